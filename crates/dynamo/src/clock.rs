@@ -32,10 +32,10 @@ use mds_protocol::clocks::{Clocks, Moment, WrongClock};
 use mds_types::hlc::MARK_LEAD_US;
 use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, Version, planted};
 
-use super::condition::Trouble;
-use super::links::Links;
-use super::rings::RingMap;
 use crate::api::{MachineTime, Now, RequestError};
+use crate::net::links::Links;
+use crate::observe::condition::Trouble;
+use crate::rings::RingMap;
 use crate::wire::Pong;
 
 /// Timestamps are followed once they exceed the skew bound by this much. A clock that is near the
@@ -77,11 +77,11 @@ impl Lead {
 
 /// The state of the node's clock, beside the [`HlcClock`] that issues the timestamps.
 #[derive(Debug)]
-pub(super) struct Timekeeping {
+pub struct Timekeeping {
     clocks: Clocks,
     bound_us: u64,
     /// The last reading of the machine's wall clock, right or wrong.
-    pub(super) own_wall_us: u64,
+    pub(crate) own_wall_us: u64,
     wrong: Option<WrongClock>,
     /// Enough peers have reported their clocks since the start.
     is_compared: bool,
@@ -106,7 +106,7 @@ fn moment(now: MachineTime) -> Moment {
 }
 
 impl Timekeeping {
-    pub(super) fn new(bound_us: u64, rings: &RingMap, me: NodeId) -> Timekeeping {
+    pub(crate) fn new(bound_us: u64, rings: &RingMap, me: NodeId) -> Timekeeping {
         let mut time = Timekeeping {
             clocks: Clocks::new(bound_us),
             bound_us,
@@ -124,7 +124,7 @@ impl Timekeeping {
         time
     }
 
-    pub(super) fn on_ring(&mut self, rings: &RingMap, me: NodeId) {
+    pub(crate) fn on_ring(&mut self, rings: &RingMap, me: NodeId) {
         let members = rings.rings().current.topology.members.iter();
         let peers = members.filter(|member| member.node != me).count();
         self.clocks.expect(peers);
@@ -132,14 +132,14 @@ impl Timekeeping {
     }
 
     /// The time to use, noting whether the machine's clock is wrong. Call it once for each input.
-    pub(super) fn judge(&mut self, now: MachineTime) -> Now {
+    pub fn judge(&mut self, now: MachineTime) -> Now {
         self.own_wall_us = now.wall_us;
         self.wrong = self.wrong_at(now);
         self.peek(now)
     }
 
     /// The time as [`Timekeeping::judge`] returns it, without noting anything.
-    pub(super) fn peek(&self, now: MachineTime) -> Now {
+    pub fn peek(&self, now: MachineTime) -> Now {
         Now {
             mono_ns: now.mono_ns,
             wall_us: match self.wrong_at(now) {
@@ -154,7 +154,7 @@ impl Timekeeping {
     }
 
     /// What the machine's own clocks show, right or wrong.
-    pub(super) fn own_time(&self, now: Now) -> MachineTime {
+    pub fn own_time(&self, now: Now) -> MachineTime {
         MachineTime {
             mono_ns: now.mono_ns,
             wall_us: self.own_wall_us,
@@ -162,18 +162,18 @@ impl Timekeeping {
     }
 
     /// By how much the machine's wall clock is ahead of the members' median.
-    pub(super) fn ahead_us(&self, now: Now) -> i64 {
+    pub(crate) fn ahead_us(&self, now: Now) -> i64 {
         self.clocks.ahead_us(moment(self.own_time(now)))
     }
 
     /// The time on the slowest known clock of the cluster. None while this node's clock is wrong.
-    pub(super) fn slowest_ms(&self, now: Now) -> Option<u64> {
+    pub fn slowest_ms(&self, now: Now) -> Option<u64> {
         let slowest_us = self.clocks.slowest_us(moment(self.own_time(now)));
         self.wrong.is_none().then_some(slowest_us / 1_000)
     }
 
     /// The time that timestamps are issued by and checked against, microseconds since 1970.
-    pub(super) fn stamping_us(&self, now: Now) -> u64 {
+    pub fn stamping_us(&self, now: Now) -> u64 {
         now.wall_us.max(self.lead_us(now))
     }
 
@@ -185,7 +185,7 @@ impl Timekeeping {
     ///
     /// # Errors
     /// Its clock is wrong.
-    pub(super) fn may_stamp(&mut self, links: &Links) -> Result<bool, RequestError> {
+    pub fn may_stamp(&mut self, links: &Links) -> Result<bool, RequestError> {
         if let Some(wrong) = self.wrong {
             let why = Trouble::ClockWrong(wrong).to_string();
             return Err(RequestError::NotReady(why));
@@ -202,7 +202,7 @@ impl Timekeeping {
     /// # Errors
     /// The clock is wrong and the other clocks cannot replace it, or it has not been compared yet.
     /// Or the time has jumped since `started`, by which a front-end goes on to judge the answer.
-    pub(super) fn check_for_expiry(
+    pub fn check_for_expiry(
         &self,
         started: Now,
         now: Now,
@@ -229,7 +229,7 @@ impl Timekeeping {
     ///
     /// # Errors
     /// The clock is wrong; the caller counts that.
-    pub(super) fn draw_stamp(
+    pub fn draw_stamp(
         &mut self,
         now: Now,
         above: Hlc,
@@ -264,7 +264,7 @@ impl Timekeeping {
 
     /// Why a timestamp issued now would be refused, here or by every peer. `floor` is that of the
     /// current epoch.
-    pub(super) fn trouble(
+    pub(crate) fn trouble(
         &self,
         now: MachineTime,
         clock: &HlcClock,
@@ -286,7 +286,7 @@ impl Timekeeping {
     }
 
     /// A pong with this node's clocks, and nothing else.
-    pub(super) fn pong(&self, now: Now, clock: &HlcClock) -> Pong {
+    pub(crate) fn pong(&self, now: Now, clock: &HlcClock) -> Pong {
         Pong {
             clock_us: self.own_wall_us,
             hybrid: clock.last().max(self.stored).0,
@@ -297,7 +297,7 @@ impl Timekeeping {
 
     /// Takes the clocks from a peer's pong. An unsolicited pong has no id, and one of an older
     /// release has no clock.
-    pub(super) fn on_pong(&mut self, now: Now, from: NodeId, pong: &Pong, clock: &mut HlcClock) {
+    pub(crate) fn on_pong(&mut self, now: Now, from: NodeId, pong: &Pong, clock: &mut HlcClock) {
         if pong.clock_us == 0 || pong.id == 0 {
             return;
         }
@@ -317,7 +317,7 @@ impl Timekeeping {
     }
 
     /// A timestamp was seen in this node's own store.
-    pub(super) fn note_stored(&mut self, stamp: Hlc) {
+    pub fn note_stored(&mut self, stamp: Hlc) {
         self.stored = self.stored.max(stamp);
     }
 
@@ -361,12 +361,13 @@ impl Timekeeping {
         }
     }
 
-    pub(super) fn is_syncing_mark(&self) -> bool {
+    /// Whether a higher upper bound of the clock is on its way to the disk.
+    pub fn is_syncing_mark(&self) -> bool {
         self.mark_asked_ns.is_some()
     }
 
     /// The store has synced the mark, or had no space for it.
-    pub(super) fn on_mark(&mut self, now: Now, is_durable: bool) {
+    pub(crate) fn on_mark(&mut self, now: Now, is_durable: bool) {
         let asked_ns = self.mark_asked_ns.take().unwrap_or(now.mono_ns);
         let took_us = now.mono_ns.saturating_sub(asked_ns) / 1_000;
         // The lead doubles at most, so that one long sync does not put a restart far ahead.
@@ -376,12 +377,12 @@ impl Timekeeping {
     }
 
     /// Whether the store has refused the latest mark.
-    pub(super) fn is_mark_refused(&self) -> bool {
+    pub fn is_mark_refused(&self) -> bool {
         self.mark_refused_ns.is_some()
     }
 
     /// Forgets old readings, follows the members' timestamps, and renews `mark` if necessary.
-    pub(super) fn tick(
+    pub(crate) fn tick(
         &mut self,
         now: Now,
         rings: &RingMap,

@@ -1,6 +1,5 @@
-//! What a node may choose for its core.
+//! The settings of the store.
 
-use mds_commands::{Events, Sizes};
 use mds_types::limits::{CLOCK_SKEW_US_MAX, VALUE_BYTES_MAX};
 
 use crate::api::RequestError;
@@ -12,7 +11,7 @@ const SCRUB_INTERVAL_MS: u64 = 24 * 60 * 60 * 1_000;
 /// So that a hundred million records take an hour and a half.
 const SCRUB_ROWS_PER_S: u32 = 20_000;
 
-/// What a node may choose for its core. Times in the unit of their name.
+/// The settings of a [`Core`](crate::Core).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CoreConfig {
     /// How long a request may take unless it says otherwise.
@@ -30,31 +29,22 @@ pub struct CoreConfig {
     pub value_bytes_max: usize,
     /// Largest distance of a stamp into the future.
     pub clock_skew_us_max: u64,
-    /// From which length on collections are cut, and into what.
-    pub collections: Sizes,
-    /// Timings and limits of garbage collection.
-    pub gc: GcConfig,
     /// All that is here is read and compared with the other replicas this often; 0: never.
     pub scrub_interval_ms: u64,
     /// At this rate at most, records and index rows in a second.
     pub scrub_rows_per_s: u32,
-    /// What clients are told of changes of keys, until one of them chooses otherwise.
-    pub events: Events,
-    /// Commands on any keys outlive the node that they were handed to, as those on keys of a
-    /// database do. That takes a further round trip.
-    pub confirms_all_drafts: bool,
     /// The memory limit.
     pub memory: Memory,
 }
 
 impl CoreConfig {
     /// The time of a request: `timeout_ms` if its client has chosen one, else the default.
-    pub(super) fn timeout_ns(&self, timeout_ms: Option<u32>) -> u64 {
+    pub fn timeout_ns(&self, timeout_ms: Option<u32>) -> u64 {
         u64::from(timeout_ms.unwrap_or(self.request_timeout_ms).max(1)) * 1_000_000
     }
 
     /// Refuses a value of so many bytes if it is too long.
-    pub(super) fn check_value(&self, bytes: usize) -> Result<(), RequestError> {
+    pub(crate) fn check_value(&self, bytes: usize) -> Result<(), RequestError> {
         let (what, limit) = ("value", self.value_bytes_max);
         match bytes > limit {
             true => Err(RequestError::TooLarge { what, bytes, limit }),
@@ -64,7 +54,7 @@ impl CoreConfig {
 
     /// The refusal of a request that would exceed `pending_bytes_max`. It names the memory limit if
     /// that is what has set the bound.
-    pub(super) fn too_many_bytes(&self) -> RequestError {
+    pub fn too_many_bytes(&self) -> RequestError {
         let derived = self.memory.budget().pending;
         if self.pending_bytes_max == derived && derived < Budget::default().pending {
             self.memory.count_refusal();
@@ -84,44 +74,9 @@ impl Default for CoreConfig {
             pending_bytes_max: Budget::default().pending,
             value_bytes_max: VALUE_BYTES_MAX,
             clock_skew_us_max: CLOCK_SKEW_US_MAX,
-            collections: Sizes::default(),
-            gc: GcConfig::default(),
             scrub_interval_ms: SCRUB_INTERVAL_MS,
             scrub_rows_per_s: SCRUB_ROWS_PER_S,
-            events: Events::NONE,
-            confirms_all_drafts: false,
             memory: Memory::default(),
-        }
-    }
-}
-
-/// Timings and limits of the garbage collection of expired keys and orphaned pages.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct GcConfig {
-    /// How long after a key has expired, or pages were orphaned, their deletion begins.
-    pub delay_ms: u64,
-    /// The shortest pause between two scans of a partition. It doubles while deletions fail.
-    pub retry_ms: u64,
-    /// A partition is scanned this often even if nothing is known to be missed, unless that would
-    /// take more than 1% of the time.
-    pub scan_interval_ms: u64,
-    /// Records that scans read in a second, at most. Each KiB counts as one more record.
-    pub scan_rows_per_s: u32,
-    /// Deletion votes in flight, at most.
-    pub votes_max: usize,
-    /// Memory of the expiry index, and of the queue of orphaned pages, at most.
-    pub index_bytes_max: usize,
-}
-
-impl Default for GcConfig {
-    fn default() -> Self {
-        GcConfig {
-            delay_ms: 1_000,
-            retry_ms: 5_000,
-            scan_interval_ms: 600_000,
-            scan_rows_per_s: 50_000,
-            votes_max: 512,
-            index_bytes_max: Budget::default().gc_index,
         }
     }
 }

@@ -1,91 +1,4 @@
-//! The core: the running database as one machine that is driven in turns.
-//!
-//! It has inputs (a client's request, bytes from a peer, what the store has done, the time, a new
-//! view of the cluster) and fills outputs (bytes for peers, a batch for the store, questions for
-//! its reader, answers for clients). It owns no socket, file, clock or task. Whoever drives it (the
-//! tokio shell, the simulator, a test) calls inputs as they come and then [`Core::end_turn`], which
-//! hands the outputs over: that is a *turn*. Everything that one turn produced leaves together,
-//! which is what makes an operation cheap: one write per peer, one batch and one sync at the store,
-//! whatever the number of requests.
-//!
-//! The parts, each a file:
-//!
-//! - [`driver`]: the end of a turn, and where the outputs go;
-//! - [`requests`]: which clients' requests are let in, and how each ends; [`turns`]: large writes
-//!   wait for theirs;
-//! - [`write`] and [`read`]: the coordinator. It stamps, sends to all replicas or asks R of them,
-//!   counts, hedges, repairs, and answers; [`scan`] does the same for pages of a partition;
-//! - [`paxos`]: the proposer, which makes commands that read before they write atomic;
-//!   [`consensus`] connects it to the other parts;
-//! - [`sequencer`]: one order for all commands of a database;
-//! - [`replica`]: the replica's side; [`exchange`]: what is asked of replicas, here through a
-//!   queue, elsewhere over the wire;
-//! - [`anti_entropy`]: compares closed epochs with the other replicas, repairs, copies partitions;
-//! - [`keyspace`]: blocked clients, eviction, garbage collection, keyspace events and pub/sub;
-//! - [`cut`]: consistent snapshots, for backups;
-//! - [`hinting`]: delivers what other nodes missed;
-//! - [`survey`]: what each replica has, and how each node is, for those who only look; [`trace`]:
-//!   what becomes of single requests;
-//! - [`rings`]: who holds what, in the ring and in the one that it changes to;
-//! - [`links`]: connections to peers and their health; [`outbox`]: what goes to the store;
-//! - [`ability`]: which nodes complete their work, and so should fill the roles;
-//! - [`pulse`]: how often all of that is looked after;
-//! - [`condition`], [`readiness`]: whether this node is ready, and why not;
-//! - [`self_repair`]: reports damage in the store, and has it salvaged;
-//! - [`space`]: what is refused while disks are below their reserve;
-//! - [`admission`]: which answers of replicas are refused for lack of memory;
-//! - [`slab`]: operations in flight;
-//! - [`timekeeping`]: this node's clock among the others'.
-//!
-//! **Invariants**
-//!
-//! 1. Only members of a key's replica set, by the agreed topology, count for its quorums.
-//! 2. A write is stamped once. Only a Paxos round stamps it again, after a majority has proved that
-//!    its first version is lost.
-//! 3. An error that says "nothing was done" is only given when no replica can have done anything.
-//! 4. All that is queued is bounded; beyond a bound, requests are refused, not delayed.
-//! 5. Given the same inputs, the core produces the same outputs: no clock, no randomness, no
-//!    iteration in hash order.
-
-mod ability;
-mod admission;
-mod anti_entropy;
-mod batched;
-mod condition;
-mod config;
-mod consensus;
-mod cursors;
-mod cut;
-mod deferred_reads;
-mod driver;
-mod exchange;
-mod hinting;
-mod keyspace;
-mod links;
-mod listing;
-mod loading;
-mod outbox;
-mod paxos;
-mod pulse;
-mod read;
-mod readiness;
-mod replica;
-mod requests;
-mod rings;
-mod scan;
-mod self_repair;
-mod sequencer;
-mod slab;
-mod space;
-mod stats;
-mod survey;
-#[cfg(test)]
-mod tests;
-mod timekeeping;
-mod trace;
-mod turns;
-mod upgrade;
-mod write;
+//! The state of the store on one node, and the inputs that concern all of its parts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -93,110 +6,103 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{ClusterView, MemberState};
 use mds_protocol::placement::Placement;
-use mds_storage::store::{Acceptors, Ledger};
+use mds_storage::store::Ledger;
 use mds_types::slot::partition_of;
-use mds_types::{Epoch, FeatureLevel, Hlc, HlcClock, NodeId, PartitionId, planted};
+use mds_types::{Epoch, Hlc, HlcClock, NodeId, PartitionId, planted};
 
-pub use anti_entropy::{Copying, RingReport, ScrubStats, SyncReport, SyncStats};
-pub use condition::{Condition, Trouble, Unserved};
-pub use config::{CoreConfig, GcConfig};
-pub use driver::{Driver, Due};
-pub use hinting::HINT_BACKLOG_BYTES_MAX;
-pub use links::{Direction, LINK_BACKLOG_BYTES_MAX, LinkId};
-pub use outbox::STORE_BACKLOG_MAX;
-pub use paxos::{LongRun, LongRunDone};
-pub use self_repair::{RepairStep, salvage_order};
-pub use sequencer::{Run, RunDone};
-pub use stats::{CoreStats, LATENCY_BUCKETS, LatencyHistogram, Outcomes};
-pub use survey::Inquiry;
-pub use turns::{LARGE_VALUE_BYTES, TURN_WAIT_MS_MAX};
-
-use crate::api::{MachineTime, Now, Outcome, Request, RequestError, Submit, Tag};
-use crate::store_io::{LedgerOrder, ReadAnswer, ReadQuery, StoreDone, Ticket};
-use crate::wire::{self, Message, Status, WireError};
-use ability::Abilities;
-use anti_entropy::AntiEntropy;
-use exchange::{ReplicaReply, ReplicaRequest};
-use hinting::Hinting;
-use keyspace::Keyspace;
-use links::Links;
-use outbox::Outbox;
-use paxos::Proposer;
-use pulse::Pulse;
-use readiness::Readiness;
-use rings::{Replicas, RingMap};
-use sequencer::Sequencers;
-pub use slab::Slab;
-use slab::{AnsweredWrites, Deadlines};
-use space::Disks;
-use survey::SurveyAnswer;
-use timekeeping::Timekeeping;
-use trace::Traces;
-use turns::Turns;
-use write::{RequestIds, Unstamped};
-
-#[cfg(test)]
-use tests::trio;
+use crate::anti_entropy::{AntiEntropy, RingReport, SyncReport};
+use crate::api::{MachineTime, Now};
+use crate::clock::Timekeeping;
+use crate::coordinator::Pending;
+use crate::coordinator::cursors::Cursors;
+use crate::coordinator::hints::Hinting;
+use crate::coordinator::large_writes::Turns;
+use crate::coordinator::read::Hedging;
+use crate::coordinator::retries::RequestIds;
+use crate::net::exchange::{ReplicaReply, ReplicaRequest};
+use crate::net::links::{Direction, LinkId, Links};
+use crate::observe::ability::Abilities;
+use crate::observe::poll::Inquiry;
+use crate::observe::readiness::Readiness;
+use crate::observe::stats::{CoreStats, Outcomes};
+use crate::observe::trace::Traces;
+use crate::replica::deferred_reads::DeferredReads;
+use crate::replica::outbox::Outbox;
+use crate::replica::self_repair::SelfRepair;
+use crate::replica::space::Disks;
+use crate::rings::RingMap;
+use crate::slab::{AnsweredWrites, Deadlines, Slab};
+use crate::store_io::{LedgerOrder, ReplyTo, StoreDone};
+use crate::ticker::Pulse;
+use crate::wire::{self, Message, WireError};
+use crate::{CoreConfig, Hooks};
 
 /// An epoch this far behind the present one is closed: no client's write of it is taken any more.
 pub const CLOSED_BEHIND: u64 = 2;
 
-/// An operation in flight at its coordinator. Anti-entropy and the proposer keep their own.
-enum Pending {
-    Write(write::WriteOp),
-    Read(read::ReadOp),
-    Scan(scan::ScanOp),
-    HintDelivery(hinting::Delivery),
-    Survey(Box<survey::SurveyOp>),
-}
-
-/// The core. See the module's chapter.
+/// The coordinator and the replica of one node. The layers above may use its public fields.
 pub struct Core {
-    config: CoreConfig,
-    view: Arc<ClusterView>,
-    rings: RingMap,
-    clock: HlcClock,
-    time: Timekeeping,
-    /// Without a store this node is no replica and stamps nothing.
-    is_store_open: bool,
-    /// No new work is taken, because the node is shutting down; what is in flight goes on.
-    is_draining: bool,
-    /// Set when the store has stopped or the node is leaving: why nothing is served.
-    stopped: Option<String>,
-    links: Links,
-    pending: Slab<Pending>,
-    pending_bytes: usize,
-    deadlines: Deadlines,
-    answered_writes: AnsweredWrites,
-    hedging: read::Hedging,
+    /// The settings.
+    pub config: CoreConfig,
+    /// What this node knows of the cluster.
+    pub view: Arc<ClusterView>,
+    /// The replicas of each partition.
+    pub rings: RingMap,
+    /// The source of versions.
+    pub clock: HlcClock,
+    /// This node's wall clock, compared with the others'.
+    pub time: Timekeeping,
+    /// The connections to peers.
+    pub links: Links,
+    /// When periodic work is due.
+    pub pulse: Pulse,
+    /// Without a store, this node is no replica and stamps nothing.
+    pub is_store_open: bool,
+    /// The node is shutting down. It finishes its work and takes no more.
+    pub is_draining: bool,
+    /// Why nothing is served any more.
+    pub(crate) stopped: Option<String>,
+
+    // The coordinator.
+    pub(crate) pending: Slab<Pending>,
+    /// The bytes of the records and commands in flight.
+    pub pending_bytes: usize,
+    pub(crate) deadlines: Deadlines,
+    pub(crate) answered_writes: AnsweredWrites,
+    /// Admission control for large values.
+    pub large_writes: Turns,
+    /// The idempotency keys of recent writes.
+    pub request_ids: RequestIds,
+    pub(crate) hedging: Hedging,
     /// Reads that ask another replica at the end of the turn, each with the replica's index.
-    conditional_reads: Vec<(u64, usize)>,
-    local_requests: VecDeque<(u64, ReplicaRequest)>,
-    keyspace: Keyspace,
-    local_replies: VecDeque<(u64, ReplicaReply)>,
-    turns: Turns,
-    deferred_reads: deferred_reads::DeferredReads,
-    /// Writes that wait for a durable clock mark, or for the clock to be compared.
-    awaiting_mark: Vec<(Unstamped, u64)>,
-    request_ids: RequestIds,
-    proposer: Proposer,
-    sequencers: Sequencers,
-    cuts: cut::Cuts,
-    cursors: cursors::Cursors,
-    hinting: Hinting,
-    sync: AntiEntropy,
-    store: Outbox,
-    done: Vec<(Tag, Result<Outcome, RequestError>)>,
-    /// Nodes that have asked since the last turn how this one is.
-    inquiries: Vec<Inquiry>,
-    traces: Traces,
-    pulse: Pulse,
-    readiness: Readiness,
-    abilities: Abilities,
-    fence: loading::Fence,
-    disks: Disks,
-    repair: self_repair::SelfRepair,
-    stats: CoreStats,
+    pub(crate) conditional_reads: Vec<(u64, usize)>,
+    /// The keys of the cursors that this node has issued.
+    pub cursors: Cursors,
+    pub(crate) hinting: Hinting,
+
+    // The replica.
+    /// The requests of this node to its own replica, by their ids.
+    pub local_requests: VecDeque<(u64, ReplicaRequest)>,
+    pub(crate) local_replies: VecDeque<(u64, ReplicaReply)>,
+    /// The work for the store's threads.
+    pub store: Outbox,
+    pub(crate) deferred_reads: DeferredReads,
+    /// The free space of the members' disks.
+    pub disks: Disks,
+    pub(crate) repair: SelfRepair,
+    /// Anti-entropy.
+    pub sync: AntiEntropy,
+
+    // Observation.
+    /// Whether this node and its peers are ready.
+    pub readiness: Readiness,
+    /// Which nodes complete their work.
+    pub abilities: Abilities,
+    /// The peers' questions for this node's status, until the end of the turn.
+    pub inquiries: Vec<Inquiry>,
+    pub(crate) traces: Traces,
+    /// The counters.
+    pub stats: CoreStats,
 }
 
 impl Core {
@@ -208,11 +114,9 @@ impl Core {
         let time = Timekeeping::new(config.clock_skew_us_max, &rings, view.me);
         let memory = config.memory.clone();
         let budget = memory.budget();
-        let keyspace = Keyspace::new(config.events, budget);
         Core {
             config,
             rings,
-            fence: loading::Fence::default().after(&view),
             view,
             clock,
             time,
@@ -222,32 +126,26 @@ impl Core {
             pending_bytes: 0,
             deadlines: Deadlines::default(),
             answered_writes: AnsweredWrites::default(),
-            hedging: read::Hedging::default(),
+            hedging: Hedging::default(),
             conditional_reads: Vec::new(),
             local_requests: VecDeque::new(),
-            keyspace,
             local_replies: VecDeque::new(),
-            turns: Turns::new(budget),
+            large_writes: Turns::new(budget),
             deferred_reads: Default::default(),
-            awaiting_mark: Vec::new(),
             request_ids: RequestIds::default(),
-            proposer: Proposer::new(&memory),
-            sequencers: Sequencers::default(),
-            cuts: cut::Cuts::default(),
-            cursors: cursors::Cursors::default(),
+            cursors: Cursors::default(),
             hinting: Hinting::default(),
             sync: AntiEntropy::default(),
             is_store_open: false,
             store: Outbox::new(budget),
             is_draining: false,
-            done: Vec::new(),
             inquiries: Vec::new(),
             traces: Traces::default(),
             pulse: Pulse::default(),
             readiness: Readiness::default(),
             abilities: Abilities::default(),
             disks: Disks::default(),
-            repair: self_repair::SelfRepair::default(),
+            repair: SelfRepair::default(),
             stats: CoreStats::default(),
         }
     }
@@ -262,25 +160,14 @@ impl Core {
         Now { wall_us, ..now }
     }
 
-    /// Takes a request that comes through no front-end on this thread.
-    pub fn submit(&mut self, now: MachineTime, request: Request, tag: Tag) {
-        let now = self.time.judge(now);
-        Submit::submit(self, now, request, tag);
-    }
-
     /// Takes a new view of the cluster.
     pub fn on_view(&mut self, view: Arc<ClusterView>) {
         self.pulse.stir();
-        let gone = self
-            .view
-            .members
-            .keys()
-            .filter(|node| !view.members.contains_key(node));
-        gone.for_each(|node| self.keyspace.pubsub.forget(&mut self.links, *node));
+
         let epoch_before = self.view.epoch;
         let floors_before = std::mem::replace(&mut self.view, view).floors.clone();
         self.rings.adopt(self.view.rings.clone());
-        self.fence = self.fence.after(&self.view);
+
         self.time.on_ring(&self.rings, self.view.me);
         // The clocks of as many as agree on an epoch had reached its floor.
         self.time.note_stored(self.view.floors.latest());
@@ -295,7 +182,6 @@ impl Core {
         self.disks.forget_all_but(is_known);
         self.abilities.retain(is_known);
         self.sync.regroup(&self.rings, self.view.me);
-        self.sequencers.wake();
     }
 
     /// The cluster is in a later epoch: what is two behind is closed.
@@ -310,14 +196,9 @@ impl Core {
     }
 
     /// The store is open: what it has promised, and so many hints per target lie on its disk.
-    pub fn on_store_open(
-        &mut self,
-        ledger: Arc<Ledger>,
-        acceptors: &Acceptors,
-        hints_pending: Vec<(NodeId, u64)>,
-    ) {
+    pub fn on_store_open(&mut self, ledger: Arc<Ledger>, hints_pending: Vec<(NodeId, u64)>) {
         self.pulse.stir();
-        self.sequencers.on_store_open(ledger.clone(), acceptors);
+
         self.is_store_open = true;
         if self.view.epoch > Epoch(0) {
             self.begin_epoch();
@@ -330,14 +211,7 @@ impl Core {
     pub fn on_link_open(&mut self, now: MachineTime, peer: NodeId, direction: Direction) -> LinkId {
         self.pulse.stir();
         let now = self.time.judge(now);
-        let link = self.links.open(now.mono_ns, peer, direction);
-        if direction == Direction::Dialled {
-            if let Some(setting) = self.keyspace.events.setting() {
-                self.links.tell(peer, &setting);
-            }
-            self.keyspace.pubsub.on_link_open(peer);
-        }
-        link
+        self.links.open(now.mono_ns, peer, direction)
     }
 
     /// Bytes from a peer: takes all whole frames off the front of `input`.
@@ -346,6 +220,7 @@ impl Core {
     /// When the bytes make no sense: close the connection.
     pub fn on_link_bytes(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: MachineTime,
         link: LinkId,
         input: &mut BytesMut,
@@ -359,13 +234,14 @@ impl Core {
             self.links.heard(now.mono_ns, link);
         }
         while let Some(frame) = wire::next_frame(input)? {
-            self.on_frame(now, link, direction, frame)?;
+            self.on_frame(hooks, now, link, direction, frame)?;
         }
         Ok(())
     }
 
     fn on_frame(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         link: LinkId,
         direction: Direction,
@@ -392,37 +268,30 @@ impl Core {
             _ => self.pulse.stir(),
         }
         match (direction, message) {
-            (_, Message::Batch(batch)) => self.on_batch(now, link, batch)?,
+            (_, Message::Batch(batch)) => self.on_batch(hooks, now, link, batch)?,
             (_, Message::ScriptText(_)) => {}
-            (_, Message::PublishClock(it)) => {
-                (self.keyspace.pubsub).on_clock(&self.view, &mut self.links, &it.positions);
-            }
-            (_, it) if it.database().is_some() => self.on_sequencer_message(now, link, it),
-            (_, it @ (Message::CutRequest(_) | Message::CutReply(_))) => {
-                self.on_cut_message(now, Some(link), it);
-            }
-            (Direction::Accepted, it) => self.on_peer_request(now, link, it),
-            (Direction::Dialled, it) => self.on_peer_reply(now, link, it),
+            (Direction::Accepted, it) => self.on_peer_request(hooks, now, link, it),
+            (Direction::Dialled, it) => self.on_peer_reply(hooks, now, link, it),
         }
         Ok(())
     }
 
     /// A connection has ended. What was asked on it fails now, not at its deadline.
-    pub fn on_link_closed(&mut self, now: MachineTime, link: LinkId) {
+    pub fn on_link_closed(&mut self, hooks: &mut dyn Hooks, now: MachineTime, link: LinkId) {
         self.pulse.stir();
         let now = self.time.judge(now);
         self.traces.hung_up(link);
         if let Some(peer) = self.links.close(link) {
             self.readiness.hung_up(peer);
             self.abilities.retain(|node| *node != peer);
-            self.on_peer_lost(now, peer);
+            self.on_peer_lost(hooks, now, peer);
         }
     }
 
-    /// The store has done something.
-    pub fn on_store_done(&mut self, now: MachineTime, mut done: StoreDone) {
+    /// The first of four steps after the store has carried out a batch: its failure, and the upper
+    /// bound of the clock.
+    pub fn on_mark_done(&mut self, now: Now, done: &StoreDone) {
         self.pulse.stir();
-        let now = self.time.judge(now);
         if let Some(reason) = &done.failed {
             tracing::error!(%reason, "the store has stopped");
             self.on_store_stopped(now, format!("the store has stopped: {reason}"));
@@ -430,138 +299,75 @@ impl Core {
         if let Some(mark) = done.mark {
             self.clock.mark_persisted(mark);
             self.time.on_mark(now, true);
-            self.sequencers.wake();
-            self.retry_unstamped(now);
         }
         if done.mark_refused {
             self.time.on_mark(now, false);
-            self.refuse_unstamped(now, u64::MAX);
         }
+    }
+
+    /// The second step: the state of the disk, and the store's backlog.
+    pub fn on_store_status(&mut self, now: Now, done: &mut StoreDone) {
         if let Some(space) = done.disk {
             self.on_disk_measured(now, space);
         }
         if let Some(partitions) = done.damaged.take() {
             self.on_damage(partitions);
         }
-        self.store.on_done(&done);
+        self.store.on_done(done);
         self.abilities.work.on_store_done();
-        if let Some(ledger) = &done.ledger {
-            self.sequencers.on_ledger(ledger.clone());
-        }
-        self.on_sequenced(now, std::mem::take(&mut done.sequenced));
+    }
+
+    /// The third step: the replica answers the requests whose records and promises are durable.
+    pub fn on_merges_done(&mut self, hooks: &mut dyn Hooks, now: Now, done: &mut StoreDone) {
         let closed = self.closed_epoch();
-        let (sync, mut desk) = self.anti_entropy(now);
-        sync.on_store_done(&mut desk, &mut done);
+        let (sync, mut desk) = self.anti_entropy(hooks, now);
+        sync.on_store_done(&mut desk, done);
         if self.view.load.is_some() && self.closed_epoch() > closed {
             self.send_pongs(now);
         }
-        let cleanup = &mut self.proposer.cleanup;
-        cleanup.on_blocked(now, std::mem::take(&mut done.kept_out));
-        if let Some(left_over) = done.left_over.take() {
-            cleanup.on_unfinished(now, left_over);
-        }
         self.on_prepared(std::mem::take(&mut done.asked));
-        self.on_merged(done.merges);
-        self.on_pins_done(now, done.pins);
-        if !done.candidates.is_empty() {
-            self.with_keyspace(now, |it, cx| it.gc.note_candidates(cx, done.candidates));
-        }
-        if self.keyspace.eviction.is_active() {
-            let (changes, watch_id) = (&done.cache_changes, done.cache_watch_id);
-            self.with_keyspace(now, |it, cx| {
-                it.eviction.on_store_done(cx, changes, watch_id)
-            });
-        }
+        self.on_merged(std::mem::take(&mut done.merges));
+    }
+
+    /// The last step: the hints that the store has kept, counted or read.
+    pub fn on_hints_done(&mut self, now: Now, done: &mut StoreDone) {
         self.stats.hints_stored += done.hints_stored;
         self.stats.hints_dropped += done.hints_dropped;
-        if let Some(pending) = done.hints_pending {
+        if let Some(pending) = done.hints_pending.take() {
             self.on_hints_pending(now, pending);
         }
-        for (target, records, token) in done.hint_batches {
+        for (target, records, token) in done.hint_batches.drain(..) {
             self.on_hints_read(now, target, records, token);
         }
     }
 
-    /// The store's reader has answered; `None` means that it failed.
-    pub fn on_read_done(
-        &mut self,
-        now: MachineTime,
-        ticket: Ticket,
-        query: &ReadQuery,
-        answer: Option<ReadAnswer>,
-    ) {
-        let now = self.time.judge(now);
-        self.abilities.work.on_read_done(query);
-        self.on_read_answer(now, ticket, query, answer);
-    }
-
-    /// Time has passed: deadlines, hedges, health, hints.
-    pub fn on_timer(&mut self, now: MachineTime) {
-        let now = self.time.judge(now);
-        while let Some(id) = self.hedging.due.pop_due(now.mono_ns) {
-            self.on_hedge_due(now, id);
-        }
-        while let Some(id) = self.deadlines.pop_due(now.mono_ns) {
-            match self.is_in_grace(now, id) {
-                true => self.deadlines.insert(now.mono_ns + ability::RECHECK_NS, id),
-                false => self.on_deadline(now, id),
-            }
-        }
-        self.with_proposer(now, Proposer::on_timer);
-        if self
-            .sequencers
-            .next_deadline_ns()
-            .is_some_and(|at_ns| at_ns <= now.mono_ns)
-        {
-            self.sequencers.wake();
-        }
-        self.refuse_unstamped(now, now.mono_ns);
-        self.refuse_late_turns(now);
-        self.on_cut_timer(now);
-        match self.is_draining {
-            true => self.unblock(now, |it| it.unblock_prefix(&[])),
-            false => self.unblock(now, |it| it.unblock_due(now)),
-        }
-        if self
-            .sync
-            .due_ns()
-            .is_some_and(|due_ns| due_ns <= now.mono_ns)
-        {
-            let (sync, mut desk) = self.anti_entropy(now);
+    /// Handles the timers of anti-entropy that are due.
+    pub fn expire_anti_entropy(&mut self, hooks: &mut dyn Hooks, now: Now) {
+        if self.sync.due_ns().is_some_and(|it| it <= now.mono_ns) {
+            let (sync, mut desk) = self.anti_entropy(hooks, now);
             sync.on_time(&mut desk);
         }
-        if self.pulse.take_due(now.mono_ns) {
-            for peer in self.links.tick(now.mono_ns) {
-                tracing::warn!(%peer, "peer does not answer pings; treating it as unreachable");
-                self.on_peer_lost(now, peer);
-            }
-            let mark = &mut self.store.batch.mark;
-            self.time.tick(now, &self.rings, &mut self.clock, mark);
-            self.stats.clock_ahead_us = self.time.ahead_us(now);
-            self.measure_work(now);
-            self.update_readiness(now);
-            self.bypass_slow_replicas(now);
-            self.retry_unstamped(now);
-            self.tick_hints(now);
-            if self.view.level >= FeatureLevel::VOTES && self.is_store_open {
-                self.with_proposer(now, Proposer::tick);
-            }
-            if let Some(delay_us) = self.keyspace.gc.backpressure.adjust(now.mono_ns) {
-                self.keyspace.delayed.set_delay(self.view.me, delay_us);
-                self.send_pongs(now);
-            }
-            self.tick_sequencers(now);
-            self.with_keyspace(now, Keyspace::tick);
-            let eviction = &mut self.keyspace.eviction;
-            eviction.share_reads(self.view.level, &self.rings, &mut self.links);
-            self.tick_anti_entropy(now);
-            self.settle_pulse(now.mono_ns);
-        }
     }
 
-    fn tick_anti_entropy(&mut self, now: Now) {
-        let has_drained = self.sync.owes_acknowledgement(&self.rings) && self.has_drained();
-        let (sync, mut desk) = self.anti_entropy(now);
+    /// Begins a tick if one is due: pings the peers, and compares the clocks.
+    pub fn begin_tick(&mut self, hooks: &mut dyn Hooks, now: Now) -> bool {
+        if !self.pulse.take_due(now.mono_ns) {
+            return false;
+        }
+        for peer in self.links.tick(now.mono_ns) {
+            tracing::warn!(%peer, "peer does not answer pings; treating it as unreachable");
+            self.on_peer_lost(hooks, now, peer);
+        }
+        let mark = &mut self.store.batch.mark;
+        self.time.tick(now, &self.rings, &mut self.clock, mark);
+        self.stats.clock_ahead_us = self.time.ahead_us(now);
+        true
+    }
+
+    /// The periodic work of anti-entropy.
+    pub fn tick_anti_entropy(&mut self, hooks: &mut dyn Hooks, now: Now) {
+        let has_drained = self.sync.owes_acknowledgement(&self.rings) && self.has_drained(hooks);
+        let (sync, mut desk) = self.anti_entropy(hooks, now);
         sync.tick(&mut desk, has_drained);
     }
 
@@ -585,35 +391,48 @@ impl Core {
 
     // ---- outputs ------------------------------------------------------------------------------
 
-    /// Brings requests to and answers from this node's own replica round, and makes the batch
-    /// ready.
-    fn settle(&mut self, now: MachineTime) {
-        let now = self.time.judge(now);
-        self.take_turns(now);
-        if self.keyspace.gc.can_continue() {
-            self.with_keyspace(now, |it, cx| it.gc.collect(cx));
+    /// Delivers one request or reply between this node's coordinator and its own replica. False if
+    /// none waits.
+    pub fn deliver_local(&mut self, hooks: &mut dyn Hooks, now: Now) -> bool {
+        if let Some((id, request)) = self.local_requests.pop_front() {
+            self.serve(hooks, now, ReplyTo::Me, id, self.rings.version(), request);
+        } else if let Some((id, reply)) = self.local_replies.pop_front() {
+            self.on_reply(hooks, now, self.view.me, id, reply);
+        } else {
+            return false;
         }
-        loop {
-            if let Some((id, request)) = self.local_requests.pop_front() {
-                let version = self.rings.version();
-                self.serve(now, crate::store_io::ReplyTo::Me, id, version, request);
-            } else if let Some((id, reply)) = self.local_replies.pop_front() {
-                let me = self.view.me;
-                self.on_reply(now, me, id, reply);
-            } else if self.sequencers.has_work() {
-                self.step_sequencers(now);
-            } else if self.cuts.has_work() {
-                self.step_cuts(now);
-            } else {
-                break;
-            }
-        }
+        true
+    }
+
+    /// Completes the batch for the store, once no local message waits.
+    pub fn complete_batch(&mut self, hooks: &mut dyn Hooks, now: Now) {
         if self.sync.is_unsettled() {
-            let (sync, mut desk) = self.anti_entropy(now);
+            let (sync, mut desk) = self.anti_entropy(hooks, now);
             sync.settle(&mut desk);
         }
         self.store.batch.wall_ms = now.wall_ms();
         self.store.batch.mono_ns = now.mono_ns;
+    }
+
+    /// Hands the unwritten bytes of each link to `write`.
+    pub fn write_links(&mut self, write: impl FnMut(LinkId, &mut BytesMut)) {
+        self.links.write_dirty(write);
+        self.deferred_reads.resume(&self.links, &mut self.store);
+    }
+
+    /// Whether another turn would make progress without any input.
+    pub fn has_work(&self) -> bool {
+        !self.local_requests.is_empty()
+            || !self.local_replies.is_empty()
+            || !self.store.reads.is_empty()
+            || !self.conditional_reads.is_empty()
+            || self.large_writes.is_next_due()
+            || self.links.can_feed()
+    }
+
+    /// Whether a turn is due because a socket has taken bytes of [`Core::link_output`].
+    pub fn has_more_output(&self) -> bool {
+        self.links.can_feed()
     }
 
     /// The unwritten bytes of a link, once its socket takes more: what it takes is to be taken off
@@ -622,33 +441,20 @@ impl Core {
         self.links.output(link)
     }
 
-    /// When [`Core::on_timer`] wants to be called next, monotonic nanoseconds.
+    /// When the next timer is due, monotonic nanoseconds.
     pub fn next_deadline_ns(&mut self) -> u64 {
         let pending = &self.pending;
         self.hedging.due.prune(|id| pending.contains(id));
         self.deadlines.prune(|id| pending.contains(id));
-        let waiting = self.awaiting_mark.iter();
-        // With slow disks, some of these writes may wait beyond their deadlines.
-        let mark = waiting.map(|it| self.unstamped_due_ns(it)).min();
-        let sync = self.sync.due_ns();
-        let late = self.turns.next_late_ns();
         let due = [
             self.hedging.due.next_ns(),
             self.deadlines.next_ns(),
-            self.proposer.next_deadline_ns(),
-            self.sequencers.next_deadline_ns(),
-            self.cuts.next_deadline_ns(),
-            mark,
-            late,
-            sync,
-            self.keyspace.delayed.next_ns(),
-            self.keyspace.blocked.next_deadline_ns(),
+            self.large_writes.next_late_ns(),
+            self.sync.due_ns(),
         ];
         due.into_iter()
             .flatten()
-            .min()
-            .unwrap_or(u64::MAX)
-            .min(self.pulse.next_ns())
+            .fold(self.pulse.next_ns(), u64::min)
     }
 
     /// Requests served so far, as coordinator or as replica: who works in the background gives way
@@ -676,7 +482,6 @@ impl Core {
     /// Counters and gauges.
     pub fn stats(&self) -> CoreStats {
         CoreStats {
-            pending: (self.operations() + self.sync.in_flight()) as u64,
             pending_bytes: self.pending_bytes as u64,
             store_backlog: self.store.merges_unanswered() as u64,
             hints_pending: self.hinting.pending_total(),
@@ -684,11 +489,7 @@ impl Core {
             hint_backlog_bytes: self.store.hint_bytes_unanswered() as u64,
             link_backlog_bytes: self.links.greatest_backlog() as u64,
             scrub: self.sync.scrub_stats(),
-            bounded_bytes: self.keyspace.eviction.bytes(),
             disk: self.disks.own,
-            sequenced_databases: self.sequencers.leading() as u64,
-            sequencer_gaps: self.sequencers.gaps() as u64,
-            gc_delayed_replies: self.keyspace.delayed.count(),
             ..self.stats
         }
     }
@@ -698,13 +499,14 @@ impl Core {
         self.sync.report()
     }
 
-    /// What there is to tell those that lead a change of the ring, if it is something new.
-    pub fn take_ring_report(&mut self) -> Option<RingReport> {
-        let wanted = self.sequencers.wanted_epoch();
-        let sequences = (
-            self.has_joint_batches(),
-            wanted.max(self.fence.wanted_epoch()),
-        );
+    /// The report for the leader of a ring change, if it is new. `has_joint_batches` and
+    /// `wanted_epoch` are the part of the layers above.
+    pub fn take_ring_report(
+        &mut self,
+        has_joint_batches: bool,
+        wanted_epoch: Epoch,
+    ) -> Option<RingReport> {
+        let sequences = (has_joint_batches, wanted_epoch);
         let store = self.store_report();
         self.sync
             .take_ring_report(&self.rings, self.view.me, sequences, store)
@@ -725,11 +527,11 @@ impl Core {
         self.rings.is_holder(partition, self.view.me)
     }
 
-    // ---- common to the coordinator's parts ----------------------------------------------------
+    // ---- common to all parts ------------------------------------------------------------------
 
     /// Whether this node answers as a replica: also while it waits to become a part of the ring,
     /// and takes what is written to the next one.
-    fn is_replica_serving(&self) -> bool {
+    pub fn is_replica_serving(&self) -> bool {
         let holds_data = match self.view.standing {
             MemberState::Active => true,
             _ => self.rings.rings().holds_data(self.view.me),
@@ -738,7 +540,7 @@ impl Core {
     }
 
     /// Whether this node is a member in working order, on the ring or not.
-    fn is_member_serving(&self) -> bool {
+    pub(crate) fn is_member_serving(&self) -> bool {
         let is_member = matches!(
             self.view.standing,
             MemberState::Active | MemberState::Waiting
@@ -750,7 +552,7 @@ impl Core {
     }
 
     /// Whether a replica can be asked now.
-    fn is_usable(&self, node: NodeId) -> bool {
+    pub fn is_usable(&self, node: NodeId) -> bool {
         if node == self.view.me {
             self.is_replica_serving()
         } else {
@@ -758,112 +560,13 @@ impl Core {
         }
     }
 
-    fn partition_of(&self, key: &[u8]) -> PartitionId {
+    /// The partition of a key.
+    #[inline]
+    pub fn partition_of(&self, key: &[u8]) -> PartitionId {
         partition_of(key, self.rings.partition_count())
     }
 
-    fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.view.epoch
-    }
-
-    /// An answer of a replica to one of this node's operations.
-    fn on_reply(&mut self, now: Now, from: NodeId, id: u64, reply: ReplicaReply) {
-        let Some(reply) = self.admit_reply(now, id, reply) else {
-            return;
-        };
-        if paxos::is_proposer_id(id) {
-            return self.with_proposer(now, |proposer, cx| proposer.on_reply(cx, from, id, reply));
-        }
-        if self.traces.has(id) {
-            self.trace_reply(id, from, &reply);
-        }
-        match (self.pending.get_mut(id), reply) {
-            (Some(Pending::Write(_)), ReplicaReply::Newer(top, never)) => {
-                self.on_write_outrun(now, id, from, top, never);
-            }
-            (Some(Pending::Write(_)), ReplicaReply::Outvoted(top, never)) => {
-                self.on_write_outvoted(now, id, from, top, never);
-            }
-            (Some(Pending::Read(_)), ReplicaReply::Newer(..)) => {
-                self.on_repair_outrun(now, id, from);
-            }
-            (Some(_), ReplicaReply::Outvoted(..)) => {
-                self.on_reply(now, from, id, ReplicaReply::Put(Status::Outvoted));
-            }
-            // To all others it is as good as what they sent.
-            (Some(_), ReplicaReply::Newer(..)) => {
-                self.on_reply(now, from, id, ReplicaReply::Put(Status::Ok));
-            }
-            (Some(Pending::Write(_)), ReplicaReply::Put(status)) => {
-                self.on_write_reply(now, id, from, status);
-            }
-            (Some(Pending::Read(_)), ReplicaReply::Get(status, reading)) => {
-                self.on_get_reply(now, id, from, status, reading);
-            }
-            (Some(Pending::Read(_)), ReplicaReply::Put(status)) => {
-                self.on_repair_reply(now, id, from, status);
-            }
-            (Some(Pending::Scan(_)), ReplicaReply::Page(status, page)) => {
-                self.on_page_reply(now, id, from, status, page);
-            }
-            (Some(Pending::Scan(_)), ReplicaReply::Count(status, count)) => {
-                self.on_count_reply(now, id, from, status, count);
-            }
-            (Some(Pending::HintDelivery(_)), ReplicaReply::Put(status)) => {
-                self.on_hint_reply(now, id, status);
-            }
-            (Some(Pending::Survey(_)), ReplicaReply::Get(status, reading)) => {
-                self.on_survey_answer(id, from, SurveyAnswer::Holding(status, reading));
-            }
-            // The operation has ended, or the answer is not one to its question.
-            _ => {}
-        }
-    }
-
-    /// A peer cannot be asked any more: everything that waits for it moves on at once.
-    fn on_peer_lost(&mut self, now: Now, peer: NodeId) {
-        let ids = self.pending.ids();
-        self.with_proposer(now, |proposer, cx| proposer.on_peer_lost(cx, peer));
-        self.on_sequencer_lost(now, peer);
-        self.on_cut_peer_lost(now, peer);
-        // This node may miss the peer's writes, so its blocked clients register again.
-        self.unblock(now, |it| it.unblock_prefix(&[]));
-        for id in ids {
-            match self.pending.get_mut(id) {
-                Some(Pending::Write(op)) => {
-                    if let Some(index) = op.replicas.index_of(peer) {
-                        self.on_write_failed(now, id, index, false);
-                    }
-                }
-                Some(Pending::Read(op)) => {
-                    if let Some(index) = op.replicas.index_of(peer) {
-                        self.on_read_failed(now, id, index);
-                    }
-                }
-                Some(Pending::Scan(op)) => {
-                    if let Some(index) = op.replicas.index_of(peer) {
-                        self.on_scan_failed(now, id, index);
-                    }
-                }
-                Some(Pending::HintDelivery(op)) if op.target == peer => {
-                    self.on_delivery_failed(now, id);
-                }
-                Some(Pending::Survey(_)) => self.on_survey_answer(id, peer, SurveyAnswer::Lost),
-                Some(Pending::HintDelivery(_)) | None => {}
-            }
-        }
-        let (sync, mut desk) = self.anti_entropy(now);
-        sync.on_peer_lost(&mut desk, peer);
-    }
-
-    fn on_deadline(&mut self, now: Now, id: u64) {
-        match self.pending.get_mut(id) {
-            Some(Pending::Write(_)) => self.on_write_deadline(now, id),
-            Some(Pending::Read(_)) => self.on_read_deadline(now, id),
-            Some(Pending::Scan(_)) => self.on_scan_deadline(now, id),
-            Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
-            Some(Pending::Survey(_)) => self.end_survey(id),
-            None => {}
-        }
     }
 }

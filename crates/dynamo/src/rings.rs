@@ -23,7 +23,7 @@ use mds_types::{
 
 /// The agreed rings, with placement.
 #[derive(Debug)]
-pub(super) struct RingMap {
+pub struct RingMap {
     rings: Arc<Rings>,
     current: Arc<Placement>,
     next: Option<Arc<Placement>>,
@@ -36,7 +36,7 @@ impl Default for RingMap {
 }
 
 impl RingMap {
-    pub(super) fn new(rings: Arc<Rings>) -> RingMap {
+    pub(crate) fn new(rings: Arc<Rings>) -> RingMap {
         let placed = |ring: &Ring| Arc::new(Placement::compute(&ring.topology, &ring.config));
         RingMap {
             current: placed(&rings.current),
@@ -48,7 +48,7 @@ impl RingMap {
     /// Follows the agreed rings. What is placed as before is not placed anew: a stage that only
     /// moves on costs nothing, and the ring that was the next one is known already when it becomes
     /// the present one.
-    pub(super) fn adopt(&mut self, rings: Arc<Rings>) {
+    pub(crate) fn adopt(&mut self, rings: Arc<Rings>) {
         if self.rings == rings {
             return;
         }
@@ -74,47 +74,50 @@ impl RingMap {
         };
     }
 
-    pub(super) fn rings(&self) -> &Arc<Rings> {
+    /// The rings as Raft has agreed on them.
+    pub fn rings(&self) -> &Arc<Rings> {
         &self.rings
     }
 
     /// Placement of the present ring.
-    pub(super) fn current(&self) -> &Arc<Placement> {
+    pub fn current(&self) -> &Arc<Placement> {
         &self.current
     }
 
     /// Placement of the ring that the present one changes to.
-    pub(super) fn next(&self) -> Option<&Arc<Placement>> {
+    pub fn next(&self) -> Option<&Arc<Placement>> {
         self.next.as_ref()
     }
 
     /// What every message about data carries.
-    pub(super) fn version(&self) -> TopologyVersion {
+    pub fn version(&self) -> TopologyVersion {
         self.rings.version
     }
 
-    pub(super) fn stage(&self) -> RingStage {
+    /// How far a ring change has come.
+    pub fn stage(&self) -> RingStage {
         self.rings.stage
     }
 
-    pub(super) fn partition_count(&self) -> u16 {
+    /// The number of partitions.
+    pub fn partition_count(&self) -> u16 {
         self.current.partition_count()
     }
 
     /// Whether a node holds a partition, in any ring that is written to.
-    pub(super) fn is_holder(&self, partition: PartitionId, node: NodeId) -> bool {
+    pub fn is_holder(&self, partition: PartitionId, node: NodeId) -> bool {
         self.holds_in(self.rings.stage.writes(), partition, node)
     }
 
     /// Whether a node is a replica of a partition in one of these rings.
-    pub(super) fn holds_in(&self, rings: RingUse, partition: PartitionId, node: NodeId) -> bool {
+    pub fn holds_in(&self, rings: RingUse, partition: PartitionId, node: NodeId) -> bool {
         let holds = |placed: &Placement| placed.replicas(partition).contains(&node);
         (rings.current && holds(&self.current))
             || (rings.next && self.next.as_ref().is_some_and(|next| holds(next)))
     }
 
     /// The replicas of a partition in these rings.
-    pub(super) fn replicas(&self, partition: PartitionId, rings: RingUse) -> Replicas {
+    pub fn replicas(&self, partition: PartitionId, rings: RingUse) -> Replicas {
         let mut replicas = Replicas::default();
         if rings.current {
             for &node in self.current.replicas(partition) {
@@ -132,12 +135,12 @@ impl RingMap {
     }
 
     /// The replicas that a write goes to.
-    pub(super) fn write_replicas(&self, partition: PartitionId) -> Replicas {
+    pub fn write_replicas(&self, partition: PartitionId) -> Replicas {
         self.replicas(partition, self.rings.stage.writes())
     }
 
     /// The configuration that new requests go by: that of the ring they are read from.
-    pub(super) fn config(&self) -> &ClusterConfig {
+    pub fn config(&self) -> &ClusterConfig {
         match (&self.rings.next, self.rings.stage.reads()) {
             (Some(next), rings) if rings.next => &next.config,
             _ => &self.rings.current.config,
@@ -145,7 +148,7 @@ impl RingMap {
     }
 
     /// W in each ring that writes go to. `asked` is the request's own W.
-    pub(super) fn write_needs(&self, replicas: &Replicas, asked: Option<u8>) -> Needs {
+    pub(crate) fn write_needs(&self, replicas: &Replicas, asked: Option<u8>) -> Needs {
         let rings = self.rings.stage.writes();
         let w = |config: &ClusterConfig| {
             let w = asked.unwrap_or(config.write_quorum);
@@ -155,7 +158,7 @@ impl RingMap {
     }
 
     /// W in the present ring, while it is the only one. `asked` is the request's own W.
-    pub(super) fn stable_w(&self, replicas: &Replicas, asked: Option<u8>) -> u8 {
+    pub(crate) fn stable_w(&self, replicas: &Replicas, asked: Option<u8>) -> u8 {
         let w = |config: &ClusterConfig| asked.unwrap_or(config.write_quorum);
         self.quorum_in(&self.rings.current, replicas, replicas.current, asked, w)
     }
@@ -208,7 +211,7 @@ impl RingMap {
     }
 
     /// Whether such a quorum is a majority, in each ring that is written to.
-    pub(super) fn is_majority(&self, quorum: impl Fn(&ClusterConfig) -> u8) -> bool {
+    pub(crate) fn is_majority(&self, quorum: impl Fn(&ClusterConfig) -> u8) -> bool {
         let next = self
             .rings
             .next
@@ -219,13 +222,13 @@ impl RingMap {
     }
 
     /// What a vote needs in each ring that writes go to: the promises of a majority.
-    pub(super) fn vote_needs(&self, replicas: &Replicas) -> Needs {
+    pub fn vote_needs(&self, replicas: &Replicas) -> Needs {
         let majority = |config: &ClusterConfig| config.replicas / 2 + 1;
         self.needs(replicas, self.rings.stage.writes(), None, majority)
     }
 
     /// What a cut needs in each of these rings: a majority, and enough to meet every quorum of W.
-    pub(super) fn cut_needs(&self, replicas: &Replicas, rings: RingUse) -> Needs {
+    pub fn cut_needs(&self, replicas: &Replicas, rings: RingUse) -> Needs {
         let needed = |config: &ClusterConfig| {
             let (n, w) = (config.replicas, config.write_quorum);
             (n / 2).max(n.saturating_sub(w)) + 1
@@ -234,12 +237,12 @@ impl RingMap {
     }
 
     /// What a sequencer needs in each ring that writes go to.
-    pub(super) fn sequence_needs(&self, replicas: &Replicas) -> Needs {
+    pub fn sequence_needs(&self, replicas: &Replicas) -> Needs {
         self.majority_of_remaining(replicas, self.rings.stage.writes())
     }
 
     /// What its fetch needs in each ring that is read.
-    pub(super) fn fetch_needs(&self, replicas: &Replicas) -> Needs {
+    pub fn fetch_needs(&self, replicas: &Replicas) -> Needs {
         self.majority_of_remaining(replicas, self.rings.stage.reads())
     }
 
@@ -261,7 +264,7 @@ impl RingMap {
 
     /// What the result of a vote needs in each ring that writes go to: a majority, and W. `asked`
     /// is the greatest W that a request asked for; one below the majority has no effect.
-    pub(super) fn result_needs(&self, replicas: &Replicas, asked: u8) -> Needs {
+    pub fn result_needs(&self, replicas: &Replicas, asked: u8) -> Needs {
         let needed = |config: &ClusterConfig| {
             let majority = config.replicas / 2 + 1;
             let w = config.write_quorum.max(asked).min(config.replicas);
@@ -271,7 +274,7 @@ impl RingMap {
     }
 
     /// The bookkeeping of a write to these replicas.
-    pub(super) fn write_quorum(&self, replicas: &Replicas, asked: Option<u8>) -> WriteQuorum {
+    pub(crate) fn write_quorum(&self, replicas: &Replicas, asked: Option<u8>) -> WriteQuorum {
         if self.rings.stage == RingStage::Stable {
             return WriteQuorum::new(self.stable_w(replicas, asked), replicas.len);
         }
@@ -281,7 +284,7 @@ impl RingMap {
     /// The bookkeeping of a read of these replicas: `r` says what R is, given a ring's
     /// configuration. `asked_r` is the request's own R, and `asked_w` its own W, for what is
     /// written back.
-    pub(super) fn read_quorum(
+    pub(crate) fn read_quorum(
         &self,
         replicas: &Replicas,
         r: impl Fn(&ClusterConfig) -> u8,
@@ -304,7 +307,7 @@ impl RingMap {
 
 /// The nodes that a request may concern, and which ring each belongs to.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Replicas {
+pub struct Replicas {
     nodes: [NodeId; REPLICAS_JOINT_MAX as usize],
     len: u8,
     /// Those of the current ring, by index.
@@ -342,12 +345,12 @@ impl Replicas {
     }
 
     /// The nodes, those of the current ring first.
-    pub(super) fn nodes(&self) -> &[NodeId] {
+    pub fn nodes(&self) -> &[NodeId] {
         &self.nodes[..usize::from(self.len)]
     }
 
     /// Those that belong to one of these rings.
-    pub(super) fn of(&self, rings: RingUse) -> ReplicaSet {
+    pub fn of(&self, rings: RingUse) -> ReplicaSet {
         let pick = |of: ReplicaSet, is_used| match is_used {
             true => of,
             false => ReplicaSet::EMPTY,
@@ -355,11 +358,13 @@ impl Replicas {
         pick(self.current, rings.current).union(pick(self.next, rings.next))
     }
 
-    pub(super) fn index_of(&self, node: NodeId) -> Option<usize> {
+    /// The position of a node among these replicas.
+    pub fn index_of(&self, node: NodeId) -> Option<usize> {
         self.nodes().iter().position(|&replica| replica == node)
     }
 
-    pub(super) fn node(&self, index: usize) -> Option<NodeId> {
+    /// The replica at a position.
+    pub fn node(&self, index: usize) -> Option<NodeId> {
         self.nodes().get(index).copied()
     }
 }

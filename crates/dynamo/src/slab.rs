@@ -80,7 +80,8 @@ impl<T, K: From<u64> + Into<u64>> Slab<T, K> {
             .flatten()
     }
 
-    pub(crate) fn contains(&self, id: K) -> bool {
+    /// Whether the value with this id is still there.
+    pub fn contains(&self, id: K) -> bool {
         self.get(id).is_some()
     }
 
@@ -112,12 +113,12 @@ impl<T, K: From<u64> + Into<u64>> Slab<T, K> {
     }
 
     /// All entries, in index order.
-    pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
+    pub fn values(&self) -> impl Iterator<Item = &T> {
         self.entries.iter().filter_map(|entry| entry.value.as_ref())
     }
 
     /// Numbers of all entries, in index order. For rare events that concern everything in flight.
-    pub(crate) fn ids(&self) -> Vec<u64> {
+    pub fn ids(&self) -> Vec<u64> {
         let live = self
             .entries
             .iter()
@@ -132,13 +133,14 @@ impl<T, K: From<u64> + Into<u64>> Slab<T, K> {
 /// order and a queue holds them; the others go into an ordered set. Ended operations are not
 /// removed: their numbers are found stale when they come up.
 #[derive(Debug, Default)]
-pub(crate) struct Deadlines {
+pub struct Deadlines {
     in_order: VecDeque<(u64, u64)>,
     others: BTreeSet<(u64, u64)>,
 }
 
 impl Deadlines {
-    pub(crate) fn insert(&mut self, at_ns: u64, id: u64) {
+    /// Adds the deadline of an operation.
+    pub fn insert(&mut self, at_ns: u64, id: u64) {
         if self
             .in_order
             .back()
@@ -150,14 +152,15 @@ impl Deadlines {
         }
     }
 
-    pub(crate) fn next_ns(&self) -> Option<u64> {
+    /// The earliest deadline.
+    pub fn next_ns(&self) -> Option<u64> {
         let first = self.in_order.front().map(|&(at_ns, _)| at_ns);
         let other = self.others.first().map(|&(at_ns, _)| at_ns);
         [first, other].into_iter().flatten().min()
     }
 
     /// Takes one that is due.
-    pub(crate) fn pop_due(&mut self, now_ns: u64) -> Option<u64> {
+    pub fn pop_due(&mut self, now_ns: u64) -> Option<u64> {
         if self
             .in_order
             .front()
@@ -176,7 +179,7 @@ impl Deadlines {
     }
 
     /// Drops entries at the front that `is_live` no longer knows, so that they wake nobody.
-    pub(crate) fn prune(&mut self, mut is_live: impl FnMut(u64) -> bool) {
+    pub fn prune(&mut self, mut is_live: impl FnMut(u64) -> bool) {
         while self.in_order.front().is_some_and(|&(_, id)| !is_live(id)) {
             self.in_order.pop_front();
         }
@@ -189,17 +192,17 @@ impl Deadlines {
 /// Writes that have been answered and only wait for the remaining replicas, oldest first. They are
 /// ended early when the table of operations fills up.
 #[derive(Debug, Default)]
-pub(crate) struct AnsweredWrites(VecDeque<u64>);
+pub struct AnsweredWrites(VecDeque<u64>);
 
 impl AnsweredWrites {
     /// Adds a write, and drops the oldest ones that `is_live` no longer knows.
-    pub(crate) fn push(&mut self, id: u64, is_live: impl Fn(u64) -> bool) {
+    pub fn push(&mut self, id: u64, is_live: impl Fn(u64) -> bool) {
         while self.0.pop_front_if(|id| !is_live(*id)).is_some() {}
         self.0.push_back(id);
     }
 
     /// Takes the oldest write. It may have ended already.
-    pub(crate) fn pop(&mut self) -> Option<u64> {
+    pub fn pop(&mut self) -> Option<u64> {
         self.0.pop_front()
     }
 }

@@ -1,4 +1,4 @@
-//! The pulse: how often the core looks after what nobody tells it of.
+//! The ticker: how often the core does its periodic work.
 //!
 //! Links, hints, epochs, copies and the scrub are looked after in *ticks*. While anything goes on
 //! there is one every [`TICK_NS`]. A node at rest would do nothing else than wake up for them,
@@ -13,18 +13,18 @@
 
 use mds_types::RingStage;
 
-use super::Core;
+use crate::Core;
 
 /// Between ticks while something goes on, nanoseconds.
-pub(super) const TICK_NS: u64 = 50_000_000;
+pub const TICK_NS: u64 = 50_000_000;
 
 /// Between ticks while nothing does. Short enough for pings, which are sent to silent peers in
 /// ticks.
-pub(super) const QUIET_TICK_NS: u64 = 250_000_000;
+pub const QUIET_TICK_NS: u64 = 250_000_000;
 
 /// When the next tick is due.
 #[derive(Debug, Default)]
-pub(super) struct Pulse {
+pub struct Pulse {
     next_ns: u64,
     /// Something has happened since the last tick.
     is_stirred: bool,
@@ -32,24 +32,25 @@ pub(super) struct Pulse {
 
 impl Pulse {
     /// Something happens that a tick may have to follow.
-    pub(super) fn stir(&mut self) {
+    pub fn stir(&mut self) {
         self.is_stirred = true;
     }
 
     /// A turn is about to end: if anything happened in it, the next tick is near.
-    pub(super) fn hasten(&mut self, now_ns: u64) {
+    pub fn hasten(&mut self, now_ns: u64) {
         if self.is_stirred {
             self.next_ns = self.next_ns.min(now_ns + TICK_NS);
         }
     }
 
-    pub(super) fn next_ns(&self) -> u64 {
+    /// When the next tick is due.
+    pub fn next_ns(&self) -> u64 {
         self.next_ns
     }
 
     /// Whether a tick is due now. If so, the next one is at the quick pace, until [`Pulse::calm`]
     /// says otherwise.
-    pub(super) fn take_due(&mut self, now_ns: u64) -> bool {
+    pub(crate) fn take_due(&mut self, now_ns: u64) -> bool {
         let is_due = now_ns >= self.next_ns;
         if is_due {
             self.next_ns = now_ns + TICK_NS;
@@ -67,9 +68,9 @@ impl Pulse {
 }
 
 impl Core {
-    /// Ends a tick: chooses the pace.
-    pub(super) fn settle_pulse(&mut self, now_ns: u64) {
-        if self.is_at_rest(now_ns) {
+    /// Ends a tick, and chooses the pace. `is_idle`: the layers above have nothing in flight.
+    pub fn end_tick(&mut self, now_ns: u64, is_idle: bool) {
+        if is_idle && self.is_at_rest(now_ns) {
             self.pulse.calm(now_ns);
         }
     }
@@ -79,9 +80,7 @@ impl Core {
         self.operations() == 0
             && self.store.is_at_rest()
             && self.abilities.work.is_at_rest()
-            && self.sequencers.is_at_rest()
-            && self.awaiting_mark.is_empty()
-            && self.turns.waiting_count() == 0
+            && self.large_writes.waiting_count() == 0
             && self.hinting.pending_total() == 0
             && self.links.is_calm()
             && self.rings.stage() == RingStage::Stable

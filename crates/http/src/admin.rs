@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use mds_cluster::{ClusterView, MemberStage, MemberState, RaftRole};
-use mds_node::core::Condition;
+use mds_node::Condition;
 use mds_types::{ClusterConfig, NodeId};
 
 use super::bodies::{

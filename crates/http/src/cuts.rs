@@ -11,7 +11,7 @@ use bytes::Bytes;
 use mds_cluster::state::LastBackup;
 use mds_cluster::{ClusterView, RingRequest};
 use mds_node::api::{Op, Outcome, RequestOptions};
-use mds_node::cut::{Cut, CutOp, CutOutcome, Token};
+use mds_node::snapshot::{Cut, CutOp, CutOutcome, Token};
 use mds_runtime::users_of;
 use mds_transfer::{Page, cut, wire};
 use mds_types::database::DATABASE_COUNT;

@@ -14,7 +14,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use mds_cluster::ClusterView;
-use mds_node::core::Copying;
+use mds_node::Copying;
 use mds_node::epoch_set::{EpochSet, Found};
 use mds_types::{Epoch, PartitionId};
 

@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use mds_node::core::Trouble;
-use mds_node::cut::{CutOp, CutOutcome, Token};
+use mds_node::Trouble;
 use mds_node::front::RdbOptions;
+use mds_node::snapshot::{CutOp, CutOutcome, Token};
 use mds_runtime::RdbCalls;
 use mds_transfer::cut::Cut;
 use mds_transfer::export::{Export, check_open};

@@ -1,38 +1,41 @@
 //! The end of a turn: everything that its inputs brought about leaves the core, in one order.
 //!
 //! The tokio shell, the simulator and tests call a core's inputs as they come, and then
-//! [`Core::end_turn`]. Where the outputs go is theirs to say, as its [`Driver`]; which there are,
+//! [`Node::end_turn`]. Where the outputs go is theirs to say, as its [`Driver`]; which there are,
 //! and what comes before what, is said here.
 
 use bytes::{Bytes, BytesMut};
+use mds_dynamo::net::links::LinkId;
 use mds_types::NodeId;
 
-use super::{Core, Inquiry, LinkId, LongRun, Run};
 use crate::api::{MachineTime, Now, Outcome, RequestError, Tag};
 use crate::front::ChangeReport;
+use crate::paxos::LongRun;
+use crate::sequencer::Run;
 use crate::store_io::{ReadQuery, StoreBatch, Ticket};
 use crate::wire::{News, Publish};
+use crate::{Inquiry, Node};
 
-/// Whoever drives a core: takes what leaves it at the end of a turn.
+/// Whoever drives a node: takes what leaves it at the end of a turn.
 pub trait Driver {
-    /// Questions for the store's reader. Each is answered by [`Core::on_read_done`], now or later.
-    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>);
+    /// Questions for the store's reader. Each is answered by [`Node::on_read_done`], now or later.
+    fn read(&mut self, node: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>);
 
-    /// Commands for another thread. Each run is answered by [`Core::on_long_run`], now or later.
-    fn run(&mut self, core: &mut Core, now: MachineTime, run: LongRun) {
-        core.on_long_run(now, run.run(now));
+    /// Commands for another thread. Each run is answered by [`Node::on_long_run`], now or later.
+    fn run(&mut self, node: &mut Node, now: MachineTime, run: LongRun) {
+        node.on_long_run(now, run.run(now));
     }
 
     /// Commands of a database, for [`Run::run_briefly`] here or [`Run::run`] on another thread.
-    /// Each run is answered by [`Core::on_run`], now or later.
-    fn sequence(&mut self, core: &mut Core, now: MachineTime, run: Run) {
-        core.on_run(now, run.run(None));
+    /// Each run is answered by [`Node::on_run`], now or later.
+    fn sequence(&mut self, node: &mut Node, now: MachineTime, run: Run) {
+        node.on_run(now, run.run(None));
     }
 
     /// Answers for front-ends, which may submit further requests at once.
     fn answer(
         &mut self,
-        core: &mut Core,
+        node: &mut Node,
         now: Now,
         answers: Vec<(Tag, Result<Outcome, RequestError>)>,
     );
@@ -70,18 +73,18 @@ pub trait Driver {
         drop((from, news));
     }
 
-    /// Other nodes ask how this one is. Each is answered by [`Core::describe`], now or later.
-    fn describe(&mut self, core: &mut Core, inquiries: Vec<Inquiry>) {
+    /// Other nodes ask how this one is. Each is answered by [`Core::describe`](mds_dynamo::Core::describe), now or later.
+    fn describe(&mut self, node: &mut Node, inquiries: Vec<Inquiry>) {
         for inquiry in inquiries {
-            core.describe(inquiry, Bytes::new());
+            node.describe(inquiry, Bytes::new());
         }
     }
 
-    /// Work for the owner of the store, answered by [`Core::on_store_done`] later.
-    fn store(&mut self, core: &mut Core, batch: StoreBatch);
+    /// Work for the owner of the store, answered by [`Node::on_store_done`] later.
+    fn store(&mut self, node: &mut Node, batch: StoreBatch);
 
     /// A link has bytes to write. What its socket takes is to be taken off the front of `out`; the
-    /// rest stays there, for [`Core::link_output`].
+    /// rest stays there, for [`Core::link_output`](mds_dynamo::Core::link_output).
     fn write(&mut self, link: LinkId, out: &mut BytesMut);
 
     /// A link has been silent for so long that it is to be closed, and dialled anew.
@@ -94,92 +97,105 @@ pub trait Driver {
 pub struct Due {
     /// The next turn, at once: what was answered has led to more.
     pub is_turn_due: bool,
-    /// [`Core::on_timer`], at this time, monotonic nanoseconds.
+    /// [`Node::on_timer`], at this time, monotonic nanoseconds.
     pub timer_ns: u64,
 }
 
-impl Core {
-    /// Ends a turn: everything that its inputs brought about leaves together. What the answers
-    /// bring about in their turn is for the next one, so that inputs which wait get in between.
+impl Node {
+    /// Ends a turn: all outputs of its inputs leave together. The requests that the answers cause
+    /// belong to the next turn, so that other inputs get in between.
     pub fn end_turn(&mut self, now: MachineTime, driver: &mut impl Driver) -> Due {
         self.settle(now);
-        let questions = take_sized(&mut self.store.reads);
+        let questions = take_sized(&mut self.core.store.reads);
         if !questions.is_empty() {
             let queries = questions.iter().map(|(_, query)| query);
-            self.abilities.work.before_reads(queries);
+            self.core.abilities.work.before_reads(queries);
             driver.read(self, now, questions);
-            self.abilities.work.after_reads();
+            self.core.abilities.work.after_reads();
             self.settle(now);
         }
-        if !self.conditional_reads.is_empty() {
-            let now = self.time.judge(now);
-            self.send_conditional_reads(now);
-        }
-        for run in std::mem::take(&mut self.proposer.evaluator.long_runs) {
+        self.core.send_conditional_reads(&mut self.layers, now);
+        for run in std::mem::take(&mut self.layers.proposer.evaluator.long_runs) {
             driver.run(self, now, run);
         }
-        if self.sequencers.has_runs() {
-            for run in self.sequencers.take_runs() {
+        if self.layers.sequencers.has_runs() {
+            for run in self.layers.sequencers.take_runs() {
                 driver.sequence(self, now, run);
             }
             self.settle(now);
         }
-        let changes = &mut self.keyspace.changes;
-        changes.end_turn(now.mono_ns, &self.view, &mut self.links, driver);
-        let mut answers = take_sized(&mut self.done);
-        self.abilities.note_answers(answers.iter().map(|it| it.0));
-        self.keyspace.delayed.hold(now.mono_ns, &mut answers);
-        let is_stopping = self.is_draining || self.stopped.is_some();
-        let by_ns = if is_stopping { u64::MAX } else { now.mono_ns };
-        self.keyspace.delayed.release(by_ns, &mut answers);
-        if !answers.is_empty() {
-            let now = self.now(now);
-            driver.answer(self, now, answers);
-        }
-        self.keyspace
-            .pubsub
-            .end_turn((now.mono_ns, &self.view), &mut self.links, driver);
-        let inquiries = std::mem::take(&mut self.inquiries);
-        if !inquiries.is_empty() {
-            driver.describe(self, inquiries);
-        }
-        // Until there is a store, what is for it waits here.
-        while self.is_store_open
-            && let Some(batch) = self.cuts.pins.next_batch(&mut self.store.batch)
+        self.answer_fronts(now, driver);
+        // Until there is a store, its work waits here.
+        while self.core.is_store_open
+            && let Some(batch) = (self.layers.cuts.pins).next_batch(&mut self.core.store.batch)
         {
             driver.store(self, batch);
         }
-        self.links.write_dirty(|link, out| driver.write(link, out));
-        self.deferred_reads.resume(&self.links, &mut self.store);
-        for link in self.links.take_given_up() {
+        self.core.write_links(|link, out| driver.write(link, out));
+        for link in self.core.links.take_given_up() {
             driver.close(link);
         }
-        self.pulse.hasten(now.mono_ns);
+        self.core.pulse.hasten(now.mono_ns);
         Due {
-            is_turn_due: self.has_unsettled(),
+            is_turn_due: self.has_work(),
             timer_ns: self.next_deadline_ns(),
         }
     }
 
-    /// Whether something is left that a turn can bring further without any input.
-    fn has_unsettled(&self) -> bool {
-        !self.local_requests.is_empty()
-            || !self.local_replies.is_empty()
-            || !self.store.reads.is_empty()
-            || !self.conditional_reads.is_empty()
-            || !self.done.is_empty()
-            || !self.proposer.evaluator.long_runs.is_empty()
-            || self.sequencers.has_work()
-            || self.sequencers.has_runs()
-            || self.keyspace.gc.can_continue()
-            || self.cuts.has_work()
-            || self.turns.is_next_due()
-            || self.links.can_feed()
+    /// Does all that needs no input, such as the messages from this node to itself.
+    fn settle(&mut self, now: MachineTime) {
+        let Node { core, layers } = self;
+        let now = core.time.judge(now);
+        layers.resume_large_writes(core, now);
+        if layers.keyspace.gc.can_continue() {
+            layers.with_keyspace(core, now, |it, cx| it.gc.collect(cx));
+        }
+        loop {
+            while core.deliver_local(layers, now) {}
+            if layers.sequencers.has_work() {
+                layers.step_sequencers(core, now);
+            } else if layers.cuts.has_work() {
+                layers.step_cuts(core, now);
+            } else {
+                break;
+            }
+        }
+        core.complete_batch(layers, now);
     }
 
-    /// Whether a turn is due because a socket has taken bytes of [`Core::link_output`].
-    pub fn has_more_output(&self) -> bool {
-        self.links.can_feed()
+    /// Hands over changed keys, answers, published messages and inquiries, in this order.
+    fn answer_fronts(&mut self, now: MachineTime, driver: &mut impl Driver) {
+        let Node { core, layers } = self;
+        let keyspace = &mut layers.keyspace;
+        (keyspace.changes).end_turn(now.mono_ns, &core.view, &mut core.links, driver);
+        let mut answers = take_sized(&mut layers.done);
+        core.abilities.note_answers(answers.iter().map(|it| it.0));
+        keyspace.delayed.hold(now.mono_ns, &mut answers);
+        let is_stopping = core.is_draining || core.stopped().is_some();
+        let by_ns = if is_stopping { u64::MAX } else { now.mono_ns };
+        keyspace.delayed.release(by_ns, &mut answers);
+        if !answers.is_empty() {
+            let now = core.now(now);
+            driver.answer(self, now, answers);
+        }
+        let Node { core, layers } = self;
+        (layers.keyspace.pubsub).end_turn((now.mono_ns, &core.view), &mut core.links, driver);
+        let inquiries = std::mem::take(&mut core.inquiries);
+        if !inquiries.is_empty() {
+            driver.describe(self, inquiries);
+        }
+    }
+
+    /// Whether another turn would make progress without any input.
+    fn has_work(&self) -> bool {
+        let layers = &self.layers;
+        self.core.has_work()
+            || !layers.done.is_empty()
+            || !layers.proposer.evaluator.long_runs.is_empty()
+            || layers.sequencers.has_work()
+            || layers.sequencers.has_runs()
+            || layers.keyspace.gc.can_continue()
+            || layers.cuts.has_work()
     }
 }
 

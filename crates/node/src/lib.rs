@@ -1,34 +1,57 @@
-//! The running database.
+//! A database node: the Dynamo store of [`mds_dynamo`], and the layers that make it a Redis.
 //!
-//! A node is a pure core (`core`) in a thin shell. The core takes requests, bytes from peers and
-//! what the store has done, and fills outputs; it owns no socket, file, clock or task. The `shell`
-//! here drives it with tokio; the simulator (crate `mds-sim`) is another shell around the same
-//! core.
+//! [`Node`] does no I/O. It takes requests, bytes from peers and the results of the store, and hands
+//! its outputs to a [`Driver`]. The runtime and the simulator are two shells around it.
 //!
-//! - [`api`]: what a front-end asks and hears;
-//! - [`core`]: coordinator, replica, hints, repair;
-//! - [`wire`]: what nodes say to each other about data;
-//! - [`handshake`]: how they greet each other;
-//! - [`store_io`]: what the core asks of the disk, and how it is carried out;
-//! - [`front`]: what a protocol for clients has to offer;
-//! - [`activity`]: hot keys, slow commands and clients;
-//! - [`inventory`]: keys and bytes by database, and the biggest keys;
-//! - [`listing`]: requests for keys without values, and cursors;
-//! - [`memory`]: the memory limit, and what follows from it;
-//! - [`digest`]: what a replica holds, in a few numbers;
-//! - [`epoch_set`]: what a replica has of one epoch of a partition, to compare by eye.
+//! - [`api`]: requests and their results; [`front`]: what a client protocol implements;
+//! - [`node`]: the inputs; [`driver`]: the end of a turn;
+//! - [`router`]: which protocol serves a request;
+//! - [`layers`]: the state above the store, and the store's calls into it;
+//! - [`paxos`]: the proposer, for commands that read before they write;
+//! - [`sequencer`]: one order for all commands of a database; [`upgrade`]: changing over to it;
+//! - [`keyspace`]: blocked clients, eviction, garbage collection, events and pub/sub;
+//! - [`snapshot`]: consistent snapshots, for backups; [`loading`]: imports;
+//! - [`activity`]: hot keys and slow commands; [`inventory`]: keys and bytes by database.
+//!
+//! The parts of the store that front-ends and shells need are re-exported here.
 
 pub mod activity;
 pub mod api;
-pub mod core;
-pub mod cut;
-pub mod digest;
-pub mod epoch_set;
+mod codec;
+mod config;
+mod driver;
 pub mod front;
-pub mod handshake;
 pub mod inventory;
-pub mod listing;
-pub mod memory;
+mod keyspace;
+mod layers;
+mod loading;
+mod node;
+mod paxos;
+mod router;
+mod sequencer;
+pub mod snapshot;
 pub mod store_io;
-pub mod sync_io;
-pub mod wire;
+#[cfg(test)]
+mod tests;
+mod upgrade;
+
+pub use mds_dynamo::anti_entropy::{Copying, RingReport, ScrubStats, SyncReport, SyncStats};
+pub use mds_dynamo::coordinator::hints::HINT_BACKLOG_BYTES_MAX;
+pub use mds_dynamo::coordinator::large_writes::{LARGE_VALUE_BYTES, TURN_WAIT_MS_MAX};
+pub use mds_dynamo::net::handshake;
+pub use mds_dynamo::net::links::{Direction, LINK_BACKLOG_BYTES_MAX, LinkId};
+pub use mds_dynamo::observe::condition::{Condition, Trouble, Unserved};
+pub use mds_dynamo::observe::poll::Inquiry;
+pub use mds_dynamo::observe::stats::{CoreStats, LATENCY_BUCKETS, LatencyHistogram, Outcomes};
+pub use mds_dynamo::observe::{digest, epoch_set};
+pub use mds_dynamo::replica::outbox::STORE_BACKLOG_MAX;
+pub use mds_dynamo::replica::self_repair::{RepairStep, salvage_order};
+pub use mds_dynamo::slab::Slab;
+pub use mds_dynamo::{CLOSED_BEHIND, CoreConfig, listing, memory, sync_io, wire};
+
+pub use self::codec::publish_of;
+pub use self::config::{GcConfig, LayerConfig};
+pub use self::driver::{Driver, Due};
+pub use self::node::Node;
+pub use self::paxos::{LongRun, LongRunDone};
+pub use self::sequencer::{Run, RunDone};

@@ -1,28 +1,33 @@
-//! Clients' requests: who is let in, how long each may take, and how each ends.
+//! The router: it admits a client's request, and chooses the protocol that serves it.
 //!
-//! What is done between the two is the coordinator's business, in [`write`](super::write),
-//! [`read`](super::read) and [`scan`](super::scan). Every request that comes in here goes out by
-//! [`Core::finish_kind`], once: that is where it is counted and answered.
+//! | Request | Cluster keyspace | A database |
+//! |---|---|---|
+//! | Plain write | [quorum write](mds_dynamo::coordinator::write) | [sequencer](crate::sequencer) |
+//! | Read | quorum read | quorum read; the sequencer if it is pipelined |
+//! | Command or script | [Paxos round](crate::paxos) | sequencer |
+//!
+//! A plain write may have to wait, for its share of the window for large values or for the clock.
+//! It has no version until then, so it is routed again afterwards.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_commands::{Events, PageCache};
+use mds_dynamo::Core;
+use mds_dynamo::coordinator::OpKind;
+use mds_dynamo::coordinator::write::{PlainWrite, Write, WriteClient, Writer};
+use mds_dynamo::rings::Replicas;
 use mds_protocol::Placement;
-use mds_types::limits::KEY_BYTES_MAX;
-use mds_types::planted;
-use mds_types::{FeatureLevel, NodeId};
+use mds_types::{FeatureLevel, NodeId, planted};
 
-use super::keyspace::{Wait, WaitId};
-use super::paxos::{Operation, Submission, check_keys};
-use super::turns::TURN_WAIT_MS_MAX;
-use super::write::Unstamped;
-use super::{Core, Pending, Replicas};
-use crate::api::{
-    FRONT_RESP, Load, MachineTime, Now, Op, Outcome, Request, RequestError, Submit, Tag,
-};
+use crate::api::{FRONT_RESP, Load, Now, Op, Request, RequestError, RequestOptions, Submit, Tag};
+use crate::keyspace::{Wait, WaitId};
+use crate::layers::Layers;
+use crate::paxos::{Operation, Submission, check_keys};
+use crate::sequencer::{sequenced, sequencer_of};
 use crate::wire::Publish;
+use crate::{Node, TURN_WAIT_MS_MAX, loading};
 
 /// A count reads its whole partition, which may be a database of millions of keys. Unless its
 /// client says otherwise it has the time of so many requests.
@@ -36,176 +41,275 @@ const WINDOW_PARTS: usize = 4;
 /// than these would leave each too little for its throughput, and rarely all meet.
 const WINDOW_SHARERS_MAX: usize = 4;
 
-/// Requests as they are counted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum OpKind {
-    Get,
-    Put,
-    Delete,
-    Update,
-    Scan,
-}
+/// Writes that wait for the clock, at most. Further ones are refused as overloaded.
+const UNSTAMPED_MAX: usize = 4 * 1024;
 
-impl OpKind {
-    /// `None` for a survey, which must not change what it looks at, and for a cut.
-    pub(super) fn of(op: &Op) -> Option<OpKind> {
-        match op {
-            Op::Get { .. } => Some(OpKind::Get),
-            Op::Put { .. } => Some(OpKind::Put),
-            Op::Delete { .. } => Some(OpKind::Delete),
-            Op::Update { .. } | Op::Await { .. } | Op::Flush { .. } => Some(OpKind::Update),
-            Op::Scan { .. } | Op::Keys(_) | Op::Count { .. } | Op::Size { .. } => {
-                Some(OpKind::Scan)
-            }
-            Op::Survey(_) | Op::Cut(_) => None,
-        }
-    }
-}
+const TOO_MANY: RequestError = RequestError::Overloaded("too many requests in flight");
 
-/// Refuses a key that is empty or too long.
-pub(super) fn check_key(key: &Bytes) -> Result<(), RequestError> {
-    if key.is_empty() {
-        return Err(RequestError::BadRequest("the key is empty".to_owned()));
-    }
-    if key.len() > KEY_BYTES_MAX {
-        let (what, bytes, limit) = ("key", key.len(), KEY_BYTES_MAX);
-        return Err(RequestError::TooLarge { what, bytes, limit });
-    }
-    Ok(())
-}
-
-impl Submit for Core {
+impl Submit for Node {
     fn submit(&mut self, now: Now, mut request: Request, tag: Tag) {
-        self.pulse.stir();
+        let Node { core, layers } = self;
+        core.pulse.stir();
         let now =
-            planted!(FrontOnMachineClock => self.time.peek(self.time.own_time(now)), else now);
+            planted!(FrontOnMachineClock => core.time.peek(core.time.own_time(now)), else now);
         planted!(SessionIgnored => request.options.seen = None);
         // A Redis connection carries its token by itself, and its client cannot drop one that lies
         // in the future.
         if tag.front == FRONT_RESP
             && let Some(seen) = request.options.seen
-            && self.observe_client(now, seen).is_err()
+            && core.observe_client(now, seen).is_err()
         {
             request.options.seen = None;
         }
-        if self.keyspace.delayed.is_active() {
-            self.apply_backpressure(now, &request.op, tag);
+        if layers.keyspace.delayed.is_active() {
+            layers.apply_backpressure(core, now, &request.op, tag);
         }
         if request.options.timeout_ms.is_some() {
-            self.abilities.note_own_timeout(tag);
+            core.abilities.note_own_timeout(tag);
         }
-        if self.needs_turn(&request) {
-            return self.wait_for_turn(now, request, tag);
-        }
-        let timeout_ns = match (&request.op, request.options.timeout_ms) {
-            (Op::Count { .. }, None) => COUNT_TIMEOUTS * self.config.timeout_ns(None),
-            (_, timeout_ms) => self.config.timeout_ns(timeout_ms),
+        let (key, value, expires_at_ms, kind) = match request.op {
+            Op::Put {
+                key,
+                value,
+                expires_at_ms,
+            } => (key, Some(value), expires_at_ms, OpKind::Put),
+            Op::Delete { key } => (key, None, None, OpKind::Delete),
+            _ => return layers.submit(core, now, request, tag),
         };
-        self.resubmit(now, request, tag, now.mono_ns + timeout_ns);
+        let (started_ns, request_id) = (now.mono_ns, request.options.request_id);
+        let write = Write {
+            key,
+            content: PlainWrite {
+                value,
+                expires_at_ms,
+            },
+            writer: Writer::Client(WriteClient {
+                tag,
+                kind,
+                started_ns,
+                request_id,
+            }),
+            deadline_ns: now.mono_ns + core.config.timeout_ns(request.options.timeout_ms),
+            options: request.options,
+            is_routed: false,
+        };
+        layers.submit_write(core, now, write);
     }
 
     fn window(&self) -> Load {
         let limits = Load {
-            requests: self.config.pending_max,
-            bytes: self.config.pending_bytes_max,
+            requests: self.core.config.pending_max,
+            bytes: self.core.config.pending_bytes_max,
         };
-        limits.divided_by(WINDOW_PARTS * self.view.members.len().clamp(1, WINDOW_SHARERS_MAX))
+        limits.divided_by(WINDOW_PARTS * self.core.view.members.len().clamp(1, WINDOW_SHARERS_MAX))
     }
 
     fn cancel_wait(&mut self, now: Now, tag: Tag) {
-        self.unblock(now, |it| Vec::from_iter(it.remove(WaitId::Client(tag))));
-        self.with_proposer(now, |proposer, cx| proposer.cancel_wait(cx, tag));
+        self.layers.unblock(&mut self.core, now, |it| {
+            Vec::from_iter(it.remove(WaitId::Client(tag)))
+        });
+        self.layers
+            .with_proposer(&mut self.core, now, |proposer, cx| {
+                proposer.cancel_wait(cx, tag)
+            });
     }
 
     fn view(&self) -> &Arc<ClusterView> {
-        &self.view
+        &self.core.view
     }
 
     fn ring(&self) -> Arc<Placement> {
-        self.rings.current().clone()
+        self.core.rings.current().clone()
     }
 
     fn publish(&mut self, now: Now, message: Publish) -> bool {
-        let node = (now.mono_ns, &*self.view);
-        (self.keyspace.pubsub).publish_for_front(node, &mut self.links, message)
+        let node = (now.mono_ns, &*self.core.view);
+        (self.layers.keyspace.pubsub).publish_for_front(node, &mut self.core.links, message)
     }
 
     fn serves(&self, node: NodeId) -> bool {
-        self.readiness.is_ready(node, self.view.me, &self.links)
+        self.core
+            .readiness
+            .is_ready(node, self.core.view.me, &self.core.links)
     }
 
     fn is_leaving(&self) -> bool {
-        self.readiness.is_leaving || self.is_draining
+        self.core.readiness.is_leaving || self.core.is_draining
     }
 
     fn pages(&self) -> Option<&PageCache> {
-        Some(&self.proposer.evaluator.pages)
+        Some(&self.layers.proposer.evaluator.pages)
     }
 
     fn value_bytes_max(&self) -> usize {
-        self.config.value_bytes_max
+        self.core.config.value_bytes_max
     }
 
     fn evicted_keys(&self) -> u64 {
-        self.stats.evicted_keys
+        self.core.stats.evicted_keys
     }
 
     fn cache_bytes(&self, database: u8) -> Option<u64> {
-        self.keyspace.eviction.bytes_of(database)
+        self.layers.keyspace.eviction.bytes_of(database)
     }
 
     fn expired_keys(&self) -> u64 {
-        self.stats.gc_expired_keys
+        self.core.stats.gc_expired_keys
     }
 
     fn expired_fields(&self) -> u64 {
-        self.stats.gc_expired_fields
+        self.core.stats.gc_expired_fields
     }
 
     fn events(&self) -> Events {
-        self.keyspace.events.enabled()
+        self.layers.keyspace.events.enabled()
     }
 
     fn choose_events(&mut self, now: Now, events: Events) {
-        self.keyspace.events.configure(now, events);
-        if let Some(setting) = self.keyspace.events.setting() {
-            self.links.tell_all(&setting);
+        self.layers.keyspace.events.configure(now, events);
+        if let Some(setting) = self.layers.keyspace.events.setting() {
+            self.core.links.tell_all(&setting);
         }
     }
 }
 
-impl Core {
-    pub(super) fn resubmit(&mut self, now: Now, request: Request, tag: Tag, deadline_ns: u64) {
-        let refusal = super::loading::refusal(&self.view, &request);
-        if let Some(error) = refusal.or_else(|| request.options.load.and_then(|_| self.fenced())) {
-            return self.finish(now, now.mono_ns, &request.op, tag, Err(error));
+/// What a request is counted as. Surveys and snapshots are not counted.
+fn kind_of(op: &Op) -> Option<OpKind> {
+    match op {
+        Op::Get { .. } => Some(OpKind::Get),
+        Op::Put { .. } => Some(OpKind::Put),
+        Op::Delete { .. } => Some(OpKind::Delete),
+        Op::Update { .. } | Op::Await { .. } | Op::Flush { .. } => Some(OpKind::Update),
+        Op::Scan { .. } | Op::Keys(_) | Op::Count { .. } | Op::Size { .. } => Some(OpKind::Scan),
+        Op::Survey(_) | Op::Cut(_) => None,
+    }
+}
+
+/// The database whose sequencer has to run a write.
+fn sequencer_of_write(core: &Core, write: &Write) -> Option<u8> {
+    let passes = write.content.value.is_some() && planted!(WeakWritePassesSequencer);
+    sequenced(&core.view, &write.key).filter(|_| !passes)
+}
+
+/// Whether a write has to join the queue of large writes.
+fn must_queue(core: &Core, write: &Write) -> bool {
+    core.large_writes.must_wait(write) && sequencer_of_write(core, write).is_none()
+}
+
+fn replicas_of(core: &Core, key: &Bytes) -> Replicas {
+    core.rings.write_replicas(core.partition_of(key))
+}
+
+/// When a write that waits for the clock is refused. With slow disks that is after its deadline.
+pub(crate) fn unstamped_due_ns(core: &Core, write: &Write) -> u64 {
+    let replicas = || replicas_of(core, &write.key);
+    write.deadline_ns + (core.ranking()).request_grace_ns(write.writer.tag(), replicas)
+}
+
+impl Layers {
+    // ---- plain writes -------------------------------------------------------------------------
+
+    fn submit_write(&mut self, core: &mut Core, now: Now, write: Write) {
+        match must_queue(core, &write) {
+            true => self.queue_large_write(core, now, write),
+            false => self.route_write(core, now, write),
         }
-        // A replica that is slow to acknowledge must not fill the table with writes that are long
-        // answered.
-        while (self.operations() > self.config.pending_max / 2
-            || self.pending_bytes > self.config.pending_bytes_max / 2)
-            && self.end_oldest_answered_write(now)
-        {}
-        let level = self.view.level;
-        let refusal = match &request.op {
-            _ if self.operations() >= self.config.pending_max => {
-                Some(RequestError::Overloaded("too many requests in flight"))
+    }
+
+    fn route_write(&mut self, core: &mut Core, now: Now, mut write: Write) {
+        if let Writer::Client(client) = &mut write.writer {
+            client.started_ns = now.mono_ns;
+        }
+        let (writer, load) = (write.writer, write.options.load);
+        let refusal = loading::refusal_of_key(&core.view, &write.key, load);
+        let begun = self.admit(core, now, refusal, load).and_then(|()| {
+            match sequencer_of_write(core, &write) {
+                Some(database) => self.sequence_write(core, now, database, write),
+                None => core.begin_write(self, now, write),
             }
-            _ if let Some(database) = self.sequencer_of(&request) => {
-                return self.begin_sequenced(now, (database, request), tag, deadline_ns);
-            }
-            Op::Put { .. } | Op::Delete { .. } => {
-                return self.begin_write(now, request, tag, deadline_ns);
-            }
+        });
+        if let Err(error) = begun {
+            self.refuse_write(core, now, writer, error);
+        }
+    }
+
+    /// Coordinates a plain write that was routed to this node as the proposer of its key.
+    pub(crate) fn begin_routed_write(&mut self, core: &mut Core, now: Now, submission: Submission) {
+        let (Some(key), Operation::Write(content), Some(writer)) = (
+            submission.keys.first(),
+            &submission.operation,
+            submission.caller.writer(),
+        ) else {
+            return self.with_proposer(core, now, |it, cx| it.run_in_round(cx, submission));
+        };
+        let write = Write {
+            key: key.clone(),
+            content: content.clone(),
+            options: RequestOptions {
+                write_quorum: Some(submission.write_quorum).filter(|it| *it > 0),
+                ..RequestOptions::default()
+            },
+            writer,
+            deadline_ns: submission.deadline_ns,
+            is_routed: true,
+        };
+        let begun = match loading::refusal_to_write(&core.view, key, None) {
+            Some(error) => Err(error),
+            None => core.begin_write(self, now, write),
+        };
+        if let Err(error) = begun {
+            self.refuse_write(core, now, writer, error);
+        }
+    }
+
+    pub(crate) fn refuse_write(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        writer: Writer,
+        error: RequestError,
+    ) {
+        self.reply(core, now, writer.into(), Err(error));
+    }
+
+    // ---- all other requests -------------------------------------------------------------------
+
+    fn submit(&mut self, core: &mut Core, now: Now, request: Request, tag: Tag) {
+        let kind = kind_of(&request.op);
+        match (self.route(core, now, request, tag), kind) {
+            (Ok(()), _) => {}
+            (Err(error), Some(kind)) => self.finish(core, now, now.mono_ns, kind, tag, Err(error)),
+            (Err(error), None) => self.done.push((tag, Err(error))),
+        }
+    }
+
+    fn route(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        request: Request,
+        tag: Tag,
+    ) -> Result<(), RequestError> {
+        let timeout_ns = match (&request.op, request.options.timeout_ms) {
+            (Op::Count { .. }, None) => COUNT_TIMEOUTS * core.config.timeout_ns(None),
+            (_, timeout_ms) => core.config.timeout_ns(timeout_ms),
+        };
+        let deadline_ns = now.mono_ns + timeout_ns;
+        let refusal = loading::refusal(&core.view, &request);
+        self.admit(core, now, refusal, request.options.load)?;
+        if let Some(database) = sequencer_of(&core.view, &request) {
+            return self.sequence_request(core, now, database, request, tag, deadline_ns);
+        }
+        let (options, level) = (&request.options, core.view.level);
+        match request.op {
+            Op::Get { key } => core.begin_read(self, now, key, options, tag, deadline_ns),
             Op::Update { keys, program } => {
-                let partitions = program.load().map(|_| self.rings.partition_count());
-                let submitted = check_keys(keys, level, partitions).and_then(|keys| {
-                    self.coordinating()?;
-                    self.with_proposer(now, |proposer, cx| {
-                        proposer.submit_for_client(cx, keys, program, tag, deadline_ns)
-                    })
-                });
-                submitted.err()
+                let partitions = program.load().map(|_| core.rings.partition_count());
+                let keys = check_keys(&keys, level, partitions)?;
+                core.coordinating()?;
+                self.with_proposer(core, now, |it, cx| {
+                    it.submit_for_client(cx, keys, &program, tag, deadline_ns)
+                })
             }
             Op::Await {
                 keys,
@@ -214,297 +318,181 @@ impl Core {
                 awaited,
                 waited_us,
             } => {
-                let deadline_ns = now.mono_ns + self.config.timeout_ns(Some(*timeout_ms));
-                let block = |keys| {
-                    self.coordinating()?;
-                    let wait = Operation::Block(Wait::new(now, *seen, awaited.clone(), *waited_us));
-                    let client = Submission::of_client(now, tag, keys, wait, deadline_ns);
-                    self.with_proposer(now, |proposer, cx| proposer.route(cx, client));
-                    Ok(())
-                };
-                check_keys(keys, level, None).and_then(block).err()
+                let keys = check_keys(&keys, level, None)?;
+                core.coordinating()?;
+                let deadline_ns = now.mono_ns + core.config.timeout_ns(Some(timeout_ms));
+                let wait = Operation::Block(Wait::new(now, seen, awaited, waited_us));
+                let client = Submission::of_client(now, tag, keys, wait, deadline_ns);
+                self.with_proposer(core, now, |it, cx| it.route(cx, client));
+                Ok(())
             }
-            Op::Get { key } => self
-                .begin_read(now, key, &request.options, tag, deadline_ns)
-                .err(),
             Op::Scan {
                 partition,
                 after,
                 limit,
-            } => {
-                let after = after.clone();
-                self.begin_scan(
-                    now,
-                    *partition,
-                    after,
-                    *limit,
-                    &request.options,
-                    tag,
-                    deadline_ns,
-                )
-                .err()
-            }
-            Op::Keys(listing) => self
-                .begin_listing(now, listing, &request.options, tag, deadline_ns)
-                .err(),
+            } => core.begin_scan(
+                self,
+                now,
+                (partition, after, limit),
+                options,
+                tag,
+                deadline_ns,
+            ),
+            Op::Keys(listing) => core.begin_listing(self, now, &listing, options, tag, deadline_ns),
             Op::Count { partition, prefix } => {
-                let prefix = prefix.clone();
-                self.begin_count(now, *partition, prefix, tag, deadline_ns)
-                    .err()
+                core.begin_count(self, now, partition, prefix, tag, deadline_ns)
             }
+            Op::Survey(survey) => core.begin_survey(self, now, &survey, tag, deadline_ns),
+            Op::Cut(op) => self.begin_cut(core, now, &op, tag, deadline_ns),
             Op::Flush { .. } | Op::Size { .. } => {
                 let why = format!("this needs feature level {}", FeatureLevel::FLUSH_MARKS);
-                Some(RequestError::NotReady(why))
+                Err(RequestError::NotReady(why))
             }
-            Op::Survey(survey) => self.begin_survey(now, survey, tag, deadline_ns).err(),
-            Op::Cut(op) => self.begin_cut(now, op, tag, deadline_ns).err(),
-        };
-        if let Some(error) = refusal {
-            self.finish(now, now.mono_ns, &request.op, tag, Err(error));
+            Op::Put { .. } | Op::Delete { .. } => unreachable!("a plain write has its own route"),
         }
     }
 
-    /// What follows from a request that was let in is begun in any case. So it waits for fewer late
-    /// replicas, if need be.
-    pub(super) fn make_room(&mut self, now: Now) {
-        while self.operations() >= self.config.pending_max && self.end_oldest_answered_write(now) {}
-    }
+    // ---- admission ----------------------------------------------------------------------------
 
-    fn needs_turn(&self, request: &Request) -> bool {
-        self.turns.must_wait(&request.op) && self.sequencer_of(request).is_none()
-    }
-
-    /// Has a write wait until it can be done in time, unless too many do.
-    fn wait_for_turn(&mut self, now: Now, request: Request, tag: Tag) {
-        let value_bytes = match &request.op {
-            Op::Put { value, .. } => value.len(),
-            _ => 0,
-        };
-        let bytes = self.pending_bytes + self.turns.waiting_bytes() + value_bytes;
-        let count = self.operations() + self.turns.waiting_count();
-        let refusal = if let Err(error) = self.coordinating() {
-            Some(error)
-        } else if bytes > self.config.pending_bytes_max {
-            Some(self.config.too_many_bytes())
-        } else if count >= self.config.pending_max {
-            Some(RequestError::Overloaded("too many requests in flight"))
-        } else {
-            None
-        };
-        if let Some(error) = refusal {
-            return self.finish(now, now.mono_ns, &request.op, tag, Err(error));
+    /// Refuses a request that an import excludes, or that exceeds the limit on operations.
+    #[inline]
+    fn admit(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        refusal: Option<RequestError>,
+        load: Option<u64>,
+    ) -> Result<(), RequestError> {
+        if let Some(error) = refusal.or_else(|| load.and_then(|_| self.fence.refusal(core))) {
+            return Err(error);
         }
-        // Who chose a time of its own does not want to wait for longer before it even begins.
-        let wait_ms = request.options.timeout_ms.unwrap_or(TURN_WAIT_MS_MAX);
+        // A replica that is slow to acknowledge must not fill the table with answered writes.
+        while (self.operations(core) > core.config.pending_max / 2
+            || core.pending_bytes > core.config.pending_bytes_max / 2)
+            && self.end_oldest_answered(core, now)
+        {}
+        match self.operations(core) < core.config.pending_max {
+            true => Ok(()),
+            false => Err(TOO_MANY),
+        }
+    }
+
+    /// Makes room for an operation that an admitted request needs, and that cannot be refused.
+    pub(crate) fn make_room(&mut self, core: &mut Core, now: Now) {
+        while self.operations(core) >= core.config.pending_max
+            && self.end_oldest_answered(core, now)
+        {}
+    }
+
+    /// Ends the oldest write or round that only waits for slow replicas. False if there is none.
+    fn end_oldest_answered(&mut self, core: &mut Core, now: Now) -> bool {
+        core.end_oldest_answered_write(self, now) || {
+            let (proposer, _, mut context) = self.consensus(core, now);
+            proposer.end_oldest_committed(&mut context)
+        }
+    }
+
+    // ---- writes that wait in the queue of large writes ----------------------------------------
+
+    fn queue_large_write(&mut self, core: &mut Core, now: Now, write: Write) {
+        let queue = &core.large_writes;
+        let admitted = core
+            .coordinating()
+            .and_then(|()| core.check_room(queue.waiting_bytes() + write.content.bytes()));
+        let is_full = self.operations(core) + queue.waiting_count() >= core.config.pending_max;
+        if let Some(error) = admitted.err().or(is_full.then_some(TOO_MANY)) {
+            return self.refuse_write(core, now, write.writer, error);
+        }
+        // A client's own timeout also limits this wait.
+        let wait_ms = write.options.timeout_ms.unwrap_or(TURN_WAIT_MS_MAX);
         let wait_ns = u64::from(wait_ms.min(TURN_WAIT_MS_MAX)) * 1_000_000;
-        self.turns.wait(request, tag, now.mono_ns + wait_ns);
+        core.large_writes.wait(write, now.mono_ns + wait_ns);
     }
 
-    /// Begins the writes whose turn it is. Their time begins now.
-    pub(super) fn take_turns(&mut self, now: Now) {
-        while let Some(next) = self.turns.next() {
-            let deadline_ns = now.mono_ns + self.config.timeout_ns(next.request.options.timeout_ms);
-            self.resubmit(now, next.request, next.tag, deadline_ns);
+    /// Begins the queued writes that the window has room for. Their timeout starts now.
+    pub(crate) fn resume_large_writes(&mut self, core: &mut Core, now: Now) {
+        while let Some(mut write) = core.large_writes.take_next() {
+            write.deadline_ns = now.mono_ns + core.config.timeout_ns(write.options.timeout_ms);
+            self.route_write(core, now, write);
         }
     }
 
-    /// Refuses the writes that have waited for too long.
-    pub(super) fn refuse_late_turns(&mut self, now: Now) {
-        while let Some(late) = self.turns.take_late(now.mono_ns) {
-            let error = RequestError::Overloaded("too many large values are being written");
-            self.finish(now, now.mono_ns, &late.request.op, late.tag, Err(error));
+    /// Refuses the queued writes whose wait ends by `due_ns`.
+    pub(crate) fn refuse_large_writes(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        due_ns: u64,
+        error: &RequestError,
+    ) {
+        while let Some(write) = core.large_writes.take_late(due_ns) {
+            self.refuse_write(core, now, write.writer, error.clone());
         }
     }
 
-    /// Whether this node may coordinate requests.
-    pub(super) fn coordinating(&self) -> Result<(), RequestError> {
-        match self.own_trouble() {
-            Some(trouble) => Err(RequestError::NotReady(trouble.to_string())),
-            None => Ok(()),
+    // ---- writes that wait for the clock -------------------------------------------------------
+
+    pub(crate) fn keep_unstamped(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        write: Write,
+    ) -> Result<(), RequestError> {
+        if self.unstamped.len() < UNSTAMPED_MAX {
+            self.unstamped.push(write);
+        } else if write.is_routed {
+            // A round waits for the clock too.
+            self.with_proposer(core, now, |it, cx| {
+                it.run_in_round(cx, Submission::of_write(&write))
+            });
+        } else {
+            let why = "waiting for the clock's upper bound to be synced to disk; retry";
+            return Err(RequestError::Overloaded(why));
         }
+        Ok(())
     }
 
-    /// Tries again to begin the writes that wait for the clock.
-    pub(super) fn retry_unstamped(&mut self, now: Now) {
-        if self.time.is_syncing_mark() || self.awaiting_mark.is_empty() {
+    /// Begins them again, unless the clock's upper bound is still being synced.
+    pub(crate) fn retry_unstamped(&mut self, core: &mut Core, now: Now) {
+        if core.time.is_syncing_mark() {
             return;
         }
-        for (write, deadline_ns) in std::mem::take(&mut self.awaiting_mark) {
-            match write {
-                // It has not counted as under way, so others have been admitted beside it.
-                Unstamped::Request(request, tag) if self.needs_turn(&request) => {
-                    self.wait_for_turn(now, request, tag);
-                }
-                Unstamped::Request(request, tag) => self.resubmit(now, request, tag, deadline_ns),
-                Unstamped::Handed(write) => {
-                    self.with_proposer(now, |it, cx| it.run_here(cx, write))
-                }
+        for write in std::mem::take(&mut self.unstamped) {
+            match write.is_routed {
+                true => self.with_proposer(core, now, |it, cx| {
+                    it.run_here(cx, Submission::of_write(&write))
+                }),
+                // Other large writes may have filled the window meanwhile.
+                false => self.submit_write(core, now, write),
             }
         }
     }
 
-    /// Gives the writes that wait for a slow disk to sync the clock's mark to more able replicas.
-    pub(super) fn reroute_unstamped(&mut self, now: Now) {
-        for (write, deadline_ns) in std::mem::take(&mut self.awaiting_mark) {
-            match write {
-                _ if !self
-                    .ranking()
-                    .should_step_aside(|| self.replicas_of(&write)) =>
-                {
-                    self.awaiting_mark.push((write, deadline_ns));
-                }
-                Unstamped::Request(request, tag) if !self.needs_turn(&request) => {
-                    self.resubmit(now, request, tag, deadline_ns);
-                }
-                Unstamped::Request(..) => self.awaiting_mark.push((write, deadline_ns)),
-                Unstamped::Handed(write) => {
-                    self.with_proposer(now, |it, cx| it.give_back(cx, write));
-                }
+    /// Gives them to more able replicas, if this node's disk is slow.
+    pub(crate) fn reroute_unstamped(&mut self, core: &mut Core, now: Now) {
+        for write in std::mem::take(&mut self.unstamped) {
+            let should_move = (core.ranking()).should_step_aside(|| replicas_of(core, &write.key));
+            if should_move && write.is_routed {
+                self.with_proposer(core, now, |it, cx| {
+                    it.give_back(cx, Submission::of_write(&write))
+                });
+            } else if should_move && !must_queue(core, &write) {
+                self.route_write(core, now, write);
+            } else {
+                self.unstamped.push(write);
             }
         }
     }
 
-    fn replicas_of(&self, write: &Unstamped) -> Replicas {
-        let of_key = |key: &Bytes| self.rings.write_replicas(self.partition_of(key));
-        write.key().map(of_key).unwrap_or_default()
-    }
-
-    fn end_unstamped(&mut self, now: Now, write: Unstamped, error: RequestError) {
-        match write {
-            Unstamped::Request(request, tag) => {
-                self.finish(now, now.mono_ns, &request.op, tag, Err(error));
-            }
-            Unstamped::Handed(write) => self.reply(now, write.caller, Err(error)),
+    /// Refuses those that are due by `due_ns`.
+    pub(crate) fn refuse_unstamped(&mut self, core: &mut Core, now: Now, due_ns: u64) {
+        let due = self
+            .unstamped
+            .extract_if(.., |it| unstamped_due_ns(core, it) <= due_ns);
+        for write in Vec::from_iter(due) {
+            let why = "the clock's upper bound cannot be synced to disk; check whether the disk is \
+                full";
+            self.refuse_write(core, now, write.writer, RequestError::Overloaded(why));
         }
-    }
-
-    /// When a write that waits for the clock's mark is refused, given its deadline.
-    pub(super) fn unstamped_due_ns(&self, (write, at_ns): &(Unstamped, u64)) -> u64 {
-        let replicas = || self.replicas_of(write);
-        at_ns + self.ranking().request_grace_ns(write.tag(), replicas)
-    }
-
-    /// Refuses the writes that wait for the clock's mark and are due by then.
-    pub(super) fn refuse_unstamped(&mut self, now: Now, due_ns: u64) {
-        let waiting = std::mem::take(&mut self.awaiting_mark);
-        let is_due = |it: &(Unstamped, u64)| self.unstamped_due_ns(it) <= due_ns;
-        let (due, rest): (Vec<_>, _) = waiting.into_iter().partition(is_due);
-        self.awaiting_mark = rest;
-        for (write, _) in due {
-            let error = RequestError::Overloaded(
-                "the clock's upper bound cannot be synced to disk; check whether the disk is full",
-            );
-            self.end_unstamped(now, write, error);
-        }
-    }
-
-    /// Counts how a request ended and hands the answer out.
-    pub(super) fn finish(
-        &mut self,
-        now: Now,
-        started_ns: u64,
-        op: &Op,
-        tag: Tag,
-        result: Result<Outcome, RequestError>,
-    ) {
-        match OpKind::of(op) {
-            Some(kind) => self.finish_kind(now, started_ns, kind, tag, result),
-            None => self.done.push((tag, result)),
-        }
-    }
-
-    pub(super) fn finish_kind(
-        &mut self,
-        now: Now,
-        started_ns: u64,
-        kind: OpKind,
-        tag: Tag,
-        result: Result<Outcome, RequestError>,
-    ) {
-        let counts = match kind {
-            OpKind::Get => &mut self.stats.gets,
-            OpKind::Put => &mut self.stats.puts,
-            OpKind::Delete => &mut self.stats.deletes,
-            OpKind::Update => &mut self.stats.updates,
-            OpKind::Scan => &mut self.stats.scans,
-        };
-        match &result {
-            Ok(_) => {
-                counts.ok += 1;
-                counts
-                    .latency
-                    .record(now.mono_ns.saturating_sub(started_ns));
-            }
-            Err(
-                RequestError::BadRequest(_)
-                | RequestError::TooLarge { .. }
-                | RequestError::DiskFull,
-            ) => counts.refused += 1,
-            Err(RequestError::Unavailable { .. }) => counts.unavailable += 1,
-            Err(RequestError::Overloaded(_) | RequestError::OutOfMemory) => counts.overloaded += 1,
-            Err(RequestError::NotReady(_)) => counts.not_ready += 1,
-            Err(
-                RequestError::Unknown { .. }
-                | RequestError::Undecided
-                | RequestError::TimedOut { .. },
-            ) => {
-                counts.uncertain += 1;
-            }
-        }
-        self.done.push((tag, result));
-    }
-
-    /// Requests that somebody still waits for: a graceful shutdown waits for zero. (A hint on its
-    /// way, and a write that its client has heard of, are nobody's wait.)
-    pub fn in_flight(&self) -> usize {
-        let is_waited_for = |op: &&Pending| match op {
-            Pending::Write(op) => !op.is_answered,
-            Pending::Read(_) | Pending::Scan(_) => true,
-            Pending::HintDelivery(_) | Pending::Survey(_) => false,
-        };
-        let waiting = self.pending.values().filter(is_waited_for).count();
-        let unanswered = self.store.merges_unanswered();
-        waiting
-            + self.proposer.unanswered()
-            + self.sequencers.unanswered()
-            + self.turns.waiting_count()
-            + self.awaiting_mark.len()
-            + self.keyspace.delayed.held()
-            + unanswered
-    }
-
-    /// Gives up what is still in flight: every client hears what is true of its request now.
-    pub fn abandon(&mut self, now: MachineTime) {
-        let now = self.time.judge(now);
-        let leaving = || RequestError::NotReady("this node is shutting down".to_owned());
-        for (write, _) in std::mem::take(&mut self.awaiting_mark) {
-            self.end_unstamped(now, write, leaving());
-        }
-        while let Some(waiting) = self.turns.take_late(u64::MAX) {
-            self.finish(
-                now,
-                now.mono_ns,
-                &waiting.request.op,
-                waiting.tag,
-                Err(leaving()),
-            );
-        }
-        let ids = self.pending.ids();
-        self.with_proposer(now, |proposer, cx| proposer.abandon(cx, &leaving()));
-        self.abandon_sequenced(now, &leaving());
-        self.abandon_cuts(&leaving());
-        for id in ids {
-            match self.pending.get_mut(id) {
-                Some(Pending::Write(_)) => self.end_waiting(now, id),
-                Some(Pending::Read(_)) => self.end_read(now, id, Err(leaving())),
-                Some(Pending::Scan(_)) => self.end_scan(now, id, Err(leaving())),
-                Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
-                Some(Pending::Survey(_)) => self.end_survey(id),
-                None => {}
-            }
-        }
-        self.unblock(now, |it| it.unblock_prefix(&[]));
-        self.sync.abandon();
-        self.stop("this node is shutting down".to_owned());
     }
 }

@@ -17,8 +17,8 @@ use mds_exec::Program;
 use mds_node::api::{
     FRONT_RESP, MachineTime, Now, Op, Outcome, Request, RequestError, RequestOptions, Tag,
 };
-use mds_node::core::{Core, CoreConfig, Direction, Driver, LinkId};
 use mds_node::store_io::{ReadQuery, StoreBatch, StoreIo, Ticket, read};
+use mds_node::{CoreConfig, Direction, Driver, LinkId, Node};
 use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::pace::Unpaced;
@@ -73,7 +73,7 @@ struct Wire {
 
 /// Three cores over stores in memory, and the wires between them.
 struct Trio {
-    cores: Vec<Core>,
+    cores: Vec<Node>,
     stores: Vec<StoreIo>,
     wires: Vec<Wire>,
     now: MachineTime,
@@ -91,7 +91,7 @@ struct Outputs {
 }
 
 impl Driver for Outputs {
-    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         self.is_any = true;
         for (ticket, query) in questions {
             let before = ALLOCATIONS.with(Cell::get);
@@ -101,7 +101,7 @@ impl Driver for Outputs {
         }
     }
 
-    fn answer(&mut self, _: &mut Core, _: Now, answers: Vec<(Tag, Result<Outcome, RequestError>)>) {
+    fn answer(&mut self, _: &mut Node, _: Now, answers: Vec<(Tag, Result<Outcome, RequestError>)>) {
         self.is_any = true;
         for (_, result) in answers {
             match result.unwrap() {
@@ -113,7 +113,7 @@ impl Driver for Outputs {
         }
     }
 
-    fn store(&mut self, _: &mut Core, batch: StoreBatch) {
+    fn store(&mut self, _: &mut Node, batch: StoreBatch) {
         self.batch = Some(batch);
     }
 
@@ -172,7 +172,7 @@ fn store_of(node: u64) -> StoreIo {
     };
     let store = Store::open(disk.clone(), Arc::new(MemoryEngine::new()), options).unwrap();
     let hints = HintStore::open(disk.clone(), HintLimits::default()).unwrap();
-    StoreIo::new(disk, store, hints)
+    StoreIo::new(disk, store, hints, &mds_node::store_io::RedisValues)
 }
 
 impl Trio {
@@ -184,7 +184,12 @@ impl Trio {
         let stores: Vec<_> = (1..=NODES).map(store_of).collect();
         let mut cores = Vec::new();
         for (node, store) in (1..=NODES).zip(&stores) {
-            let mut core = Core::new(CoreConfig::default(), view_of(NodeId(node), level), Hlc(0));
+            let mut core = Node::new(
+                CoreConfig::default(),
+                Default::default(),
+                view_of(NodeId(node), level),
+                Hlc(0),
+            );
             core.on_store_open(store.ledger(), &store.acceptors(), Vec::new());
             cores.push(core);
         }
@@ -217,7 +222,7 @@ impl Trio {
     }
 
     /// A call of a core, whose allocations count.
-    fn counted<T>(&mut self, node: usize, call: impl FnOnce(&mut Core, MachineTime) -> T) -> T {
+    fn counted<T>(&mut self, node: usize, call: impl FnOnce(&mut Node, MachineTime) -> T) -> T {
         let before = ALLOCATIONS.with(Cell::get);
         let result = call(&mut self.cores[node], self.now);
         self.allocations += ALLOCATIONS.with(Cell::get) - before;
@@ -334,7 +339,7 @@ impl Trio {
 fn requests_allocate_within_their_budgets() {
     let mut trio = Trio::new(FeatureLevel::KNOWN);
     for node in 0..trio.cores.len() {
-        trio.counted(node, Core::on_timer);
+        trio.counted(node, Node::on_timer);
     }
     trio.run();
     // A round backs off while its node's clock mark is not durable. A plain write waits for it.

@@ -4,7 +4,7 @@
 //! the key tells the two apart.
 
 /// The node's slab, with keys that cannot be mistaken for client ids or other numbers.
-pub(super) type Slab<T> = mds_node::core::Slab<T, Key>;
+pub(super) type Slab<T> = mds_node::Slab<T, Key>;
 
 /// An entry of a slab, and its generation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -22,13 +22,11 @@ use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
-use mds_node::core::{
-    Condition, Core, CoreStats, Driver as _, Inquiry, LinkId, RingReport, SyncReport,
-};
 use mds_node::front::Frontend;
 use mds_node::handshake::HelloMaker;
 use mds_node::memory::Memory;
 use mds_node::store_io::StoreBatch;
+use mds_node::{Condition, CoreStats, Driver as _, Inquiry, LinkId, Node, RingReport, SyncReport};
 use mds_protocol::Placement;
 use mds_storage::store::{Ledger, StoreReader};
 use mds_tls::Tls;
@@ -103,7 +101,7 @@ pub(super) struct OpenStore {
 
 /// What the data thread is started with.
 pub(super) struct DataLoopParts {
-    pub(super) core: Core,
+    pub(super) core: Node,
     pub(super) memory: Memory,
     pub(super) front: Box<dyn FnOnce() -> Box<dyn Frontend> + Send>,
     /// The store, once it is open: at the start, or when the cluster is born.
@@ -154,13 +152,13 @@ pub(super) struct Health {
     pub(super) stopped: Option<String>,
     /// Why not everything can be done, though reads go on.
     pub(super) hindrance: Option<String>,
-    pub(super) repair_step: Option<mds_node::core::RepairStep>,
+    pub(super) repair_step: Option<mds_node::RepairStep>,
     pub(super) reason_to_exit: Option<String>,
 }
 
 /// The data thread's state, shared by its tasks.
 pub(super) struct DataLoop {
-    pub(super) core: RefCell<Core>,
+    pub(super) core: RefCell<Node>,
     pub(super) front: RefCell<Box<dyn Frontend>>,
     pub(super) store: RefCell<Option<OpenStore>>,
     pub(super) scripts: RefCell<ScriptThreads>,
@@ -331,7 +329,7 @@ impl DataLoop {
         number
     }
 
-    pub(super) fn publish_health(&self, now: MachineTime, core: &Core) {
+    pub(super) fn publish_health(&self, now: MachineTime, core: &Node) {
         let condition = core.condition(now);
         let mut health = self.health.lock();
         for (sentence, is_bad) in condition.news_since(&health.condition) {

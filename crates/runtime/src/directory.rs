@@ -150,7 +150,7 @@ impl StoreOpener {
         };
         let hints = HintStore::open(self.disk.clone(), self.hints)
             .map_err(|error| NodeError::new(at("cannot open the hints in"), error))?;
-        let mut io = StoreIo::new(self.disk, store, hints);
+        let mut io = StoreIo::new(self.disk, store, hints, &mds_node::store_io::RedisValues);
         io.set_reserve(reserve);
         let (reader, flusher) = (io.store().reader(), io.store().flusher());
         let (ledger, hints_pending) = (io.ledger(), io.hints_pending());

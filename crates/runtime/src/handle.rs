@@ -8,11 +8,11 @@ use bytes::Bytes;
 use mds_cluster::{AdminError, AdminReply, AdminRequest, ClusterView};
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Outcome, Request, RequestError};
-use mds_node::core::{Condition, CoreStats, SyncReport, Trouble};
 use mds_node::digest::{PartitionDigest, digest};
 use mds_node::epoch_set::{EpochSet, epoch_set};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::memory::{Memory, MemoryReport};
+use mds_node::{Condition, CoreStats, SyncReport, Trouble};
 use mds_protocol::Placement;
 use mds_storage::RunInfo;
 use mds_storage::store::{Ledger, StoreReader, StoreStats};
@@ -179,7 +179,7 @@ impl NodeHandle {
     }
 
     /// What the process has to do for the repair of a damaged store.
-    pub fn repair_step(&self) -> Option<mds_node::core::RepairStep> {
+    pub fn repair_step(&self) -> Option<mds_node::RepairStep> {
         self.health.lock().repair_step.clone()
     }
 

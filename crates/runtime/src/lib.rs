@@ -50,9 +50,9 @@ use std::thread::JoinHandle;
 use mds_cluster::{Control, ControlConfig};
 use mds_disk::datadir::DirLock;
 use mds_disk::{Disk, datadir};
-use mds_node::core::{Core, CoreConfig};
 use mds_node::front::Frontend;
 use mds_node::handshake::HelloMaker;
+use mds_node::{CoreConfig, LayerConfig, Node};
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{StoreError, StoreOptions};
 use mds_tls::Tls;
@@ -105,6 +105,8 @@ pub struct NodeConfig {
     pub hints: HintLimits,
     /// The core's settings.
     pub core: CoreConfig,
+    /// The settings of Paxos, the sequencers and the keyspace.
+    pub layers: LayerConfig,
     /// Gossip and Raft.
     pub control: ControlConfig,
     /// The highest feature level that this node lets the cluster rise to.
@@ -265,7 +267,12 @@ impl Runtime {
                 .open_when_born(view.clone(), fatal_tx.clone())
                 .map(|()| None)?,
         };
-        let core = Core::new(config.core, view.borrow().clone(), opened.mark);
+        let core = Node::new(
+            config.core,
+            config.layers,
+            view.borrow().clone(),
+            opened.mark,
+        );
         let data_parts = DataLoopParts {
             core,
             memory: memory.clone(),

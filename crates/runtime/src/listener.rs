@@ -14,7 +14,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use mds_node::core::{Condition, Trouble};
+use mds_node::{Condition, Trouble};
 use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
 
 use super::data_loop::DataLoop;

@@ -5,10 +5,10 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use mds_node::api::{FRONT_HTTP, MachineTime, Now, Outcome, RequestError, Tag};
-use mds_node::core::{Core, Driver, Inquiry, LinkId, LongRun, Run};
 use mds_node::front::ChangeReport;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
 use mds_node::wire::{News, Publish};
+use mds_node::{Driver, Inquiry, LinkId, LongRun, Node, Run};
 use mds_types::NodeId;
 
 use super::data_loop::{DataLoop, OpenStore};
@@ -19,7 +19,7 @@ pub(super) struct Outputs<'a>(pub(super) &'a Rc<DataLoop>);
 
 impl Driver for Outputs<'_> {
     /// Answers what memory can answer, and hands the rest to the threads that read.
-    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         let mut store = self.0.store.borrow_mut();
         let Some(store) = &mut *store else {
             for (ticket, query) in questions {
@@ -40,11 +40,11 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn run(&mut self, _: &mut Core, _: MachineTime, run: LongRun) {
+    fn run(&mut self, _: &mut Node, _: MachineTime, run: LongRun) {
         self.0.scripts.borrow_mut().run(Work::Round(Box::new(run)));
     }
 
-    fn sequence(&mut self, core: &mut Core, now: MachineTime, run: Run) {
+    fn sequence(&mut self, core: &mut Node, now: MachineTime, run: Run) {
         let store = self.0.store.borrow();
         let Some(OpenStore { reader, .. }) = &*store else {
             return core.on_run(now, run.run(None));
@@ -57,7 +57,7 @@ impl Driver for Outputs<'_> {
 
     fn answer(
         &mut self,
-        core: &mut Core,
+        core: &mut Node,
         now: Now,
         answers: Vec<(Tag, Result<Outcome, RequestError>)>,
     ) {
@@ -104,11 +104,11 @@ impl Driver for Outputs<'_> {
         self.0.front.borrow_mut().on_news(from, news);
     }
 
-    fn describe(&mut self, _: &mut Core, inquiries: Vec<Inquiry>) {
+    fn describe(&mut self, _: &mut Node, inquiries: Vec<Inquiry>) {
         self.0.describe(inquiries);
     }
 
-    fn store(&mut self, core: &mut Core, batch: StoreBatch) {
+    fn store(&mut self, core: &mut Node, batch: StoreBatch) {
         let store = self.0.store.borrow();
         if store
             .as_ref()

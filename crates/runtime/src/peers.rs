@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
-use mds_node::core::{Direction, LinkId};
+use mds_node::{Direction, LinkId};
 use mds_tls::Session;
 use mds_types::NodeId;
 use tokio::net::TcpStream;

@@ -12,8 +12,8 @@ use std::sync::mpsc::{Receiver, SendError, Sender, channel};
 use std::time::Duration;
 
 use mds_node::api::MachineTime;
-use mds_node::core::{Core, LongRun, LongRunDone, Run, RunDone};
 use mds_node::front::{Frontend, Task, TaskResult};
+use mds_node::{LongRun, LongRunDone, Node, Run, RunDone};
 use mds_storage::store::StoreReader;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
@@ -52,7 +52,7 @@ pub(super) enum WorkDone {
 }
 
 impl WorkDone {
-    pub(super) fn tell(self, core: &mut Core, front: &mut dyn Frontend, now: MachineTime) {
+    pub(super) fn tell(self, core: &mut Node, front: &mut dyn Frontend, now: MachineTime) {
         match self {
             WorkDone::Round(done) => core.on_long_run(now, *done),
             WorkDone::Sequence(done) => core.on_run(now, done),

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_commands::{Pages, TreeName, elements_in_pages};
 use mds_node::api::{Op, Outcome, Request, RequestError, RequestOptions};
-use mds_node::cut::{Cut, CutOp, CutOutcome};
+use mds_node::snapshot::{Cut, CutOp, CutOutcome};
 use mds_types::database::{client_key, database_of};
 use mds_types::slot::partition_of;
 use mds_types::{Collection, PartitionId, Record};

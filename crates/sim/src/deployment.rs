@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use mds_cluster::Quorums;
-use mds_node::core::{CoreConfig, GcConfig};
 use mds_node::memory::{Budget, LIMIT_BYTES_MIN, Memory};
+use mds_node::{CoreConfig, LayerConfig};
 use mds_types::limits::VALUE_BYTES_MAX;
 
 use crate::faults::{Action, Counts, SECOND_NS, Schedule, sickness};
@@ -250,26 +250,28 @@ impl Deployment {
 
     /// The settings of a node's core. `small` has the simulator's short queues and timers, which
     /// make races likely. They would refuse requests, so progress is checked with the defaults.
-    pub(crate) fn core_config(&self, node: usize, small: CoreConfig) -> CoreConfig {
+    pub(crate) fn node_config(
+        &self,
+        node: usize,
+        small: (CoreConfig, LayerConfig),
+    ) -> (CoreConfig, LayerConfig) {
         let limits = self.limits(node);
         let memory = limits.memory();
-        let base = match self.trial {
-            Trial::RandomFaults => small,
-            Trial::OneSickNode => CoreConfig {
-                pending_bytes_max: memory.budget().pending,
-                scrub_interval_ms: small.scrub_interval_ms,
-                gc: GcConfig {
-                    index_bytes_max: memory.budget().gc_index,
-                    ..GcConfig::default()
-                },
-                ..CoreConfig::default()
-            },
-        };
-        CoreConfig {
-            value_bytes_max: limits.value_bytes_max,
-            memory,
-            ..base
+        let (mut core, mut layers) = small;
+        match self.trial {
+            Trial::RandomFaults => {}
+            Trial::OneSickNode => {
+                core = CoreConfig {
+                    pending_bytes_max: memory.budget().pending,
+                    scrub_interval_ms: core.scrub_interval_ms,
+                    ..CoreConfig::default()
+                };
+                layers = LayerConfig::default();
+                layers.gc.index_bytes_max = memory.budget().gc_index;
+            }
         }
+        (core.value_bytes_max, core.memory) = (limits.value_bytes_max, memory);
+        (core, layers)
     }
 
     /// Fits a drawn schedule to this cluster, and adds its ring changes and some sick nodes.

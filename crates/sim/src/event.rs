@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_node::api::{Outcome, Request, RequestError};
-use mds_node::core::{LongRun, Run};
 use mds_node::store_io::{MergeResult, ReadQuery, StoreDone, Ticket};
+use mds_node::{LongRun, Run};
 use mds_types::NodeId;
 
 use crate::faults::{Action, Traffic};

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_node::core::RepairStep;
+use mds_node::RepairStep;
 use mds_storage::store::PartitionState;
 use mds_types::database::database_of;
 use mds_types::slot::partition_of;

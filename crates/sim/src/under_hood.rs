@@ -10,7 +10,7 @@
 //! goes on. That is what its proof says.
 
 use bytes::Bytes;
-use mds_node::core::ScrubStats;
+use mds_node::ScrubStats;
 use mds_storage::engine::Engine;
 use mds_storage::keys::ENGINE_KEY_PREFIX_BYTES;
 use mds_types::{Kind, Record};

@@ -17,6 +17,9 @@ pub const RECORD_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 64;
 /// Bound on one frame between two nodes; a longer one ends the connection.
 pub const FRAME_BYTES_MAX: usize = RECORD_BYTES_MAX + 1024 * 1024;
 
+/// The memory of a script in a database that has a sequencer. It has room for 128 MiB of elements.
+pub const DATABASE_SCRIPT_BYTES_MAX: usize = 256 * 1024 * 1024;
+
 /// Slots of the key space, as in Redis Cluster.
 pub const SLOT_COUNT: u16 = 16384;
 

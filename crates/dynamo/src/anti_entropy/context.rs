@@ -1,30 +1,27 @@
-//! What anti-entropy sees of the core, and may touch: its desk.
+//! The parts of the core that anti-entropy may use.
 //!
-//! It looks at the time, the rings and the view of the cluster; it talks to peers and to this
-//! node's own store. Clients' requests, hints and the clock are out of its reach, so whoever
-//! changes a write need not think of a scrub, and the other way round.
+//! It reads the time, the rings and the cluster view, and talks to peers and to this node's store.
+//! It cannot reach the requests of clients, the hints or the clock.
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_storage::store::{Prepare, Purpose};
-use mds_types::planted;
-use mds_types::{Epoch, HlcClock, NodeId, PartitionId, Record};
+use mds_types::{Epoch, HlcClock, NodeId, PartitionId, Record, planted};
 
 use super::AntiEntropy;
 use crate::api::Now;
-use crate::core::config::CoreConfig;
-use crate::core::keyspace::KeyspaceEvents;
-use crate::core::links::Links;
-use crate::core::outbox::Outbox;
-use crate::core::rings::RingMap;
-use crate::core::sequencer::Sequencers;
-use crate::core::{Core, LinkId, Pending};
+use crate::config::CoreConfig;
+use crate::coordinator::Pending;
+use crate::net::links::{LinkId, Links};
+use crate::replica::outbox::Outbox;
+use crate::rings::RingMap;
 use crate::store_io::{LedgerOrder, ReadQuery, ReplyTo, Ticket};
 use crate::sync_io::SyncQuery;
 use crate::wire::Message;
+use crate::{Core, Hooks};
 
-/// The desk, laid out anew for each event.
-pub(in crate::core) struct Desk<'a> {
+/// What anti-entropy borrows for one event.
+pub(crate) struct Desk<'a> {
     /// The judged time.
     pub(super) now: Now,
     pub(super) view: &'a ClusterView,
@@ -43,9 +40,9 @@ pub(in crate::core) struct Desk<'a> {
     stamping_us: u64,
     clock_skew_refusals: &'a mut u64,
     links: &'a mut Links,
-    events: &'a mut KeyspaceEvents,
+
     store: &'a mut Outbox,
-    sequencers: &'a Sequencers,
+    hooks: &'a mut dyn Hooks,
 }
 
 impl Desk<'_> {
@@ -61,9 +58,8 @@ impl Desk<'_> {
 
     /// Whether this replica has still to recover its acceptor for a database in this partition.
     pub(super) fn has_forgotten_acceptor(&self, partition: PartitionId) -> bool {
-        let count = self.rings.partition_count();
-        let mut slots = self.sequencers.forgotten_slots();
-        slots.any(|slot| mds_types::slot::partition_of_slot(slot, count) == partition)
+        self.hooks
+            .has_forgotten_acceptor(partition, self.rings.partition_count())
     }
 
     /// Sends a question to a member. False: nothing was sent.
@@ -99,7 +95,7 @@ impl Desk<'_> {
     /// Leaves a key whose time is over to the vote that takes it away, if clients are to hear of
     /// it. A key that is being loaded is left alone too.
     pub(super) fn leaves_to_vote(&mut self, key: &Bytes) -> bool {
-        crate::core::loading::is_loading(self.view, key) || self.events.note_expired(key)
+        crate::loading::is_loading(self.view, key) || self.hooks.on_expired(key)
     }
 
     /// Has the store promise something about epochs or partitions.
@@ -151,8 +147,12 @@ impl Desk<'_> {
 }
 
 impl Core {
-    /// Anti-entropy at its desk.
-    pub(in crate::core) fn anti_entropy(&mut self, now: Now) -> (&mut AntiEntropy, Desk<'_>) {
+    /// Anti-entropy, and its context.
+    pub(crate) fn anti_entropy<'a>(
+        &'a mut self,
+        hooks: &'a mut dyn Hooks,
+        now: Now,
+    ) -> (&'a mut AntiEntropy, Desk<'a>) {
         let desk = Desk {
             now,
             is_at_work: self.is_member_serving() && !self.is_draining,
@@ -166,21 +166,19 @@ impl Core {
             clock: &self.clock,
             clock_skew_refusals: &mut self.stats.clock_skew_refusals,
             links: &mut self.links,
-            events: &mut self.keyspace.events,
+
             store: &mut self.store,
-            sequencers: &self.sequencers,
+            hooks,
         };
         (&mut self.sync, desk)
     }
 
     /// Whether all requests that were begun under older versions of the rings have ended.
-    pub(in crate::core) fn has_drained(&self) -> bool {
+    pub(crate) fn has_drained(&self, hooks: &dyn Hooks) -> bool {
         let version = self.rings.version();
-        self.proposer.has_drained(version)
-            && self.sequencers.has_drained(version)
-            && self.cuts.has_drained(version)
+        hooks.has_drained(version)
             && self.pending.values().all(|op| match op {
-                Pending::Write(op) => op.is_answered || op.ring >= version,
+                Pending::Write(op) => op.is_answered() || op.ring >= version,
                 Pending::Read(op) => op.ring >= version,
                 Pending::Scan(op) => op.ring >= version,
                 Pending::HintDelivery(_) | Pending::Survey(_) => true,

@@ -13,8 +13,6 @@
 //! 4. Where no replica lacks rows, nothing is sent.
 
 mod page;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 
@@ -22,12 +20,13 @@ use mds_protocol::full_repair::{Decision, FullRepair, Report, Situation};
 use mds_storage::store::{Ledger, PartitionState, Settlement};
 use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingStage, TopologyVersion};
 
-pub(super) use self::page::PageOp;
 use super::settling::may_settle;
 use super::{AntiEntropy, Desk, is_moving, settled_of};
-use crate::core::rings::RingMap;
+use crate::rings::RingMap;
 use crate::store_io::LedgerOrder;
 use crate::wire::{Message, RepairReport, RepairReports, hash_bytes, hash_of};
+
+pub(super) use self::page::PageOp;
 
 /// Pages in flight on one node, at most.
 const PAGES_MAX: usize = 4;
@@ -43,7 +42,7 @@ const ORDER_AGAIN_NS: u64 = 1_000_000_000;
 
 /// The only replica of a partition settles up to this many epochs one by one, which reads each
 /// epoch's index. For more, one scan of the records is cheaper.
-const BACKLOG_EPOCHS_MAX: u64 = 256;
+pub const BACKLOG_EPOCHS_MAX: u64 = 256;
 
 /// The full repairs of this node.
 #[derive(Debug, Default)]

@@ -22,8 +22,7 @@
 //!    bounded pages; a member that does not answer is asked less and less often.
 //! 4. A cluster in which nothing was written costs a few messages an epoch, and nothing between.
 
-mod desk;
-mod duty;
+mod context;
 mod full_repair;
 mod pacing;
 mod refill;
@@ -34,35 +33,35 @@ mod scrub;
 mod serve;
 mod settling;
 mod stream;
-#[cfg(test)]
-mod tests;
+mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use mds_protocol::verification::Progress;
 use mds_storage::store::{Ledger, PartitionState, Purpose};
 use mds_types::{Epoch, NodeId, PartitionId, Record, RingUse, TopologyVersion};
 
-use bytes::Bytes;
-pub(super) use desk::Desk;
-use duty::RingDuty;
-pub use duty::RingReport;
+use crate::rings::RingMap;
+use crate::slab::{Deadlines, Slab};
+use crate::store_io::{LedgerOrder, ReplyTo, StoreDone, Ticket};
+use crate::sync_io::{SyncAnswer, SyncQuery};
+use crate::wire::{Message, Status};
+
+pub(crate) use context::Desk;
+pub use full_repair::BACKLOG_EPOCHS_MAX;
 use full_repair::{FullRepairs, PageOp};
 use pacing::Pacing;
 use repair::RepairOp;
 pub use report::{Copying, SyncReport};
 use rounds::CompareOp;
 use scrub::ScrubOp;
-pub use scrub::ScrubStats;
+pub use scrub::{STEP_LOOKS_MIN, ScrubStats};
 use serve::failed_answer;
 use stream::StreamOp;
-
-use super::rings::RingMap;
-use super::slab::{Deadlines, Slab};
-use crate::store_io::{LedgerOrder, ReplyTo, StoreDone, Ticket};
-use crate::sync_io::{SyncAnswer, SyncQuery};
-use crate::wire::{Message, Status};
+use tasks::RingDuty;
+pub use tasks::RingReport;
 
 /// A question to a member, or to this node's own store, has to be answered within this time,
 /// nanoseconds.
@@ -109,7 +108,7 @@ pub struct SyncStats {
 
 /// What this node knows of the verification of the partitions that it holds.
 #[derive(Default)]
-pub(super) struct AntiEntropy {
+pub struct AntiEntropy {
     /// Operations in flight. Their numbers are their own: members answer by a message of another
     /// kind than a request's, and the store by [`ReplyTo::AntiEntropy`].
     ops: Slab<SyncOp>,
@@ -180,7 +179,7 @@ impl SyncOp {
 
 impl AntiEntropy {
     /// The store's promises have changed.
-    pub(super) fn on_ledger(&mut self, ledger: Arc<Ledger>, rings: &RingMap, me: NodeId) {
+    pub(crate) fn on_ledger(&mut self, ledger: Arc<Ledger>, rings: &RingMap, me: NodeId) {
         let before = self.ledger.replace(ledger.clone());
         if let Some(before) = &before {
             self.stats.note_ledger(before, &ledger);
@@ -203,7 +202,7 @@ impl AntiEntropy {
     }
 
     /// Goes by the groups of the rings in force.
-    pub(super) fn regroup(&mut self, rings: &RingMap, me: NodeId) {
+    pub(crate) fn regroup(&mut self, rings: &RingMap, me: NodeId) {
         let Some(ledger) = self.ledger.clone() else {
             return;
         };
@@ -240,7 +239,7 @@ impl AntiEntropy {
     }
 
     /// The store has carried out orders.
-    pub(super) fn on_store_done(&mut self, desk: &mut Desk<'_>, done: &mut StoreDone) {
+    pub(crate) fn on_store_done(&mut self, desk: &mut Desk<'_>, done: &mut StoreDone) {
         if let Some(refused) = done.settled.take() {
             self.duty.is_settling = false;
             self.on_settle_refused(&refused);
@@ -273,17 +272,17 @@ impl AntiEntropy {
 
     /// The store has merged a record for an operation, or has not. What follows from it comes with
     /// [`AntiEntropy::settle`].
-    pub(super) fn on_merged(&mut self, id: u64, status: Status) {
+    pub(crate) fn on_merged(&mut self, id: u64, status: Status) {
         self.merged.push_back((id, status));
     }
 
     /// Whether there is something to [settle](AntiEntropy::settle).
-    pub(super) fn is_unsettled(&self) -> bool {
+    pub(crate) fn is_unsettled(&self) -> bool {
         !self.merged.is_empty()
     }
 
     /// The end of a turn: operations hear what became of their records.
-    pub(super) fn settle(&mut self, desk: &mut Desk<'_>) {
+    pub(crate) fn settle(&mut self, desk: &mut Desk<'_>) {
         while let Some((id, status)) = self.merged.pop_front() {
             match self.ops.get(id) {
                 Some(SyncOp::Repair(_)) => self.on_repair_merged(desk, id, status),
@@ -297,7 +296,7 @@ impl AntiEntropy {
 
     /// The store's reader has answered a question of this node's own, or of a member. `None`: it
     /// failed.
-    pub(super) fn on_read(
+    pub(crate) fn on_read(
         &mut self,
         desk: &mut Desk<'_>,
         ticket: Ticket,
@@ -325,7 +324,7 @@ impl AntiEntropy {
     }
 
     /// A member cannot be asked any more: what waits for it moves on at once.
-    pub(super) fn on_peer_lost(&mut self, desk: &mut Desk<'_>, peer: NodeId) {
+    pub(crate) fn on_peer_lost(&mut self, desk: &mut Desk<'_>, peer: NodeId) {
         for id in self.ops.ids() {
             match self.ops.get(id) {
                 Some(op) if !op.waits_for(peer) => {}
@@ -340,7 +339,7 @@ impl AntiEntropy {
     }
 
     /// When [`AntiEntropy::on_time`] is due, if it is, monotonic nanoseconds.
-    pub(super) fn due_ns(&mut self) -> Option<u64> {
+    pub(crate) fn due_ns(&mut self) -> Option<u64> {
         let ops = &self.ops;
         self.deadlines.prune(|id| ops.contains(id));
         let due = [self.deadlines.next_ns(), self.pacing.due_ns()];
@@ -348,7 +347,7 @@ impl AntiEntropy {
     }
 
     /// Time has passed: deadlines, and rests that are over.
-    pub(super) fn on_time(&mut self, desk: &mut Desk<'_>) {
+    pub(crate) fn on_time(&mut self, desk: &mut Desk<'_>) {
         while let Some(id) = self.deadlines.pop_due(desk.now.mono_ns) {
             match self.ops.get(id) {
                 Some(SyncOp::Compare(_)) => self.on_compare_failed(desk, id),
@@ -366,7 +365,7 @@ impl AntiEntropy {
 
     /// Begins a round, repairs and streams, if there is something to do. `has_drained`: all
     /// requests that were begun under older versions of the rings have ended.
-    pub(super) fn tick(&mut self, desk: &mut Desk<'_>, has_drained: bool) {
+    pub(crate) fn tick(&mut self, desk: &mut Desk<'_>, has_drained: bool) {
         if !desk.is_at_work || self.ledger.is_none() {
             return;
         }
@@ -382,7 +381,7 @@ impl AntiEntropy {
     }
 
     /// Gives up all that is in flight: this node is shutting down.
-    pub(super) fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         for id in self.ops.ids() {
             self.ops.remove(id);
         }
@@ -391,18 +390,18 @@ impl AntiEntropy {
     // ---- what the core asks it ------------------------------------------------------------------
 
     /// What the store has promised, once it is open.
-    pub(super) fn ledger(&self) -> Option<&Arc<Ledger>> {
+    pub fn ledger(&self) -> Option<&Arc<Ledger>> {
         self.ledger.as_ref()
     }
 
     /// Operations in flight.
-    pub(super) fn in_flight(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         self.ops.len()
     }
 
     /// Whether nothing is under way, or left to be done, that ticks carry on. Epochs that others
     /// have not closed yet are asked about in quiet ticks, too.
-    pub(super) fn is_at_rest(&self, now_ns: u64, rings: &RingMap, epoch: Epoch) -> bool {
+    pub(crate) fn is_at_rest(&self, now_ns: u64, rings: &RingMap, epoch: Epoch) -> bool {
         self.ops.len() == 0
             && self.differing.is_empty()
             && self.resting.is_empty()
@@ -469,7 +468,7 @@ fn decode_all(encoded: &[Bytes]) -> Option<Vec<Record>> {
 }
 
 /// Whether the replicas of a partition are others in the next ring.
-pub(super) fn is_moving(rings: &RingMap, partition: PartitionId) -> bool {
+pub fn is_moving(rings: &RingMap, partition: PartitionId) -> bool {
     let sorted = |nodes: &[NodeId]| {
         let mut nodes = nodes.to_vec();
         nodes.sort_unstable();
@@ -481,7 +480,7 @@ pub(super) fn is_moving(rings: &RingMap, partition: PartitionId) -> bool {
 }
 
 /// From where on a partition is compared: a stream brings what its source had settled.
-fn settled_of(ledger: &Ledger, partition: PartitionId) -> Epoch {
+pub fn settled_of(ledger: &Ledger, partition: PartitionId) -> Epoch {
     let entry = ledger.partition(partition);
     match &entry.state {
         PartitionState::Streaming { settled, .. } => entry.settled.max(*settled),

@@ -31,7 +31,7 @@ use mds_storage::store::{Ledger, PartitionState};
 use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingUse, planted};
 
 use super::Desk;
-use crate::core::CLOSED_BEHIND;
+use crate::CLOSED_BEHIND;
 
 /// The fence of each partition that is being refilled.
 #[derive(Debug, Default)]
@@ -99,6 +99,3 @@ impl Refill {
             && (needed.all(|node| self.done.contains(node)) || planted!(RefillFromOneSource))
     }
 }
-
-#[cfg(test)]
-mod tests;

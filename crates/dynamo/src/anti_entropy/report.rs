@@ -94,7 +94,7 @@ impl SyncStats {
 
 impl AntiEntropy {
     /// How it goes with anti-entropy here.
-    pub(in crate::core) fn report(&self) -> SyncReport {
+    pub(crate) fn report(&self) -> SyncReport {
         SyncReport {
             stats: self.stats,
             blocked: self.blocked.clone(),
@@ -102,8 +102,23 @@ impl AntiEntropy {
         }
     }
 
-    /// What the slow rebuild has found and cost.
-    pub(in crate::core) fn scrub_stats(&self) -> ScrubStats {
+    /// Whether this replica is reading its roots, to compare them with the others'.
+    pub fn is_in_round(&self) -> bool {
+        self.round.is_some()
+    }
+
+    /// The repairs that are paused, to limit their rate.
+    pub fn paused_repairs(&self) -> usize {
+        self.resting.len()
+    }
+
+    /// Schedules the next scrub anew, by the present interval.
+    pub fn reschedule_scrub(&mut self) {
+        self.scrub.due_ns = None;
+    }
+
+    /// What the scrub has found and cost.
+    pub(crate) fn scrub_stats(&self) -> ScrubStats {
         self.scrub.stats
     }
 

@@ -2,7 +2,7 @@
 //! and bringing back what was lost under the hood.
 //!
 //! Verification compares what the index says was *received*. Whether the disk has it still is found
-//! out here. A **pass** goes partition after partition, each at its time ([`course`]), and page
+//! out here. A **pass** goes partition after partition, each at its time ([`schedule`]), and page
 //! after page at a bounded rate. Of each step the store says what it found
 //! (`mds_storage::store::Scrub`), and this is what follows:
 //!
@@ -29,10 +29,8 @@
 //! [`SCRUB_LOOKS_MAX`]: crate::sync_io::SCRUB_LOOKS_MAX
 
 mod compare;
-mod course;
 mod fetch;
-#[cfg(test)]
-mod tests;
+mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,14 +41,14 @@ use mds_storage::store::{
 };
 use mds_types::{Epoch, NodeId, PartitionId, RingStage};
 
-use super::super::pulse::{QUIET_TICK_NS, TICK_NS};
-
 use super::{AntiEntropy, Desk, Progress, STEP_TIMEOUT_NS, SyncOp};
 use crate::store_io::LedgerOrder;
 use crate::sync_io::{RangeAnswer, SyncAnswer, SyncQuery};
+use crate::ticker::{QUIET_TICK_NS, TICK_NS};
 use crate::wire::{Message, encoded_len};
+
 use compare::Difference;
-use course::Course;
+use schedule::Course;
 
 /// The first pass begins this long after the start, or after the interval if that is shorter,
 /// nanoseconds.
@@ -65,7 +63,7 @@ const TRIES_MAX: u32 = 10;
 
 /// A step counts as at least so many rows, whatever it found: bounds the messages of small
 /// partitions.
-const STEP_LOOKS_MIN: u64 = 64;
+pub const STEP_LOOKS_MIN: u64 = 64;
 
 /// Values that expire within this time of a pass are not compared, milliseconds: clocks may differ,
 /// and what one replica has collected another may still hold.

@@ -9,8 +9,8 @@ use mds_storage::store::{RangeOf, ScrubStep};
 use mds_types::{Epoch, Hlc, NodeId, PartitionId, Version};
 
 use super::{AntiEntropy, Desk};
-use crate::core::LinkId;
-use crate::core::exchange::encode;
+use crate::net::exchange::encode;
+use crate::net::links::LinkId;
 use crate::store_io::ReplyTo;
 use crate::sync_io::{
     Compared, RangeAnswer, RangeAsk, RangeQuery, RootOf, SyncAnswer, SyncQuery, VersionsPage,
@@ -24,7 +24,7 @@ use crate::wire::{
 
 impl AntiEntropy {
     /// Takes a member's question. False: it is none of anti-entropy.
-    pub(in crate::core) fn on_request(
+    pub(crate) fn on_request(
         &mut self,
         desk: &mut Desk<'_>,
         link: LinkId,
@@ -142,7 +142,7 @@ impl AntiEntropy {
     }
 
     /// A member's answer to a question of anti-entropy. False: it is none.
-    pub(in crate::core) fn on_reply(
+    pub(crate) fn on_reply(
         &mut self,
         desk: &mut Desk<'_>,
         from: NodeId,

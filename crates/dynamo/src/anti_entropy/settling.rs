@@ -12,7 +12,7 @@ use mds_storage::store::{Ledger, PartitionState, Settlement};
 use mds_types::{Epoch, PartitionId, RingStage};
 
 use super::{AntiEntropy, Desk, is_moving, settled_of};
-use crate::core::rings::RingMap;
+use crate::rings::RingMap;
 use crate::store_io::LedgerOrder;
 use crate::sync_io::RootOf;
 

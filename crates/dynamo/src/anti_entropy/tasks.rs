@@ -19,8 +19,8 @@ use mds_storage::store::PartitionState;
 use mds_types::{Epoch, NodeId, PartitionId, RingStage, RingUse, TopologyVersion};
 
 use super::{AntiEntropy, Desk, is_moving, settled_of};
-use crate::core::CLOSED_BEHIND;
-use crate::core::rings::RingMap;
+use crate::CLOSED_BEHIND;
+use crate::rings::RingMap;
 use crate::store_io::LedgerOrder;
 
 /// Orders to wipe or acknowledge are repeated after this long, if nothing has come of them,
@@ -66,19 +66,19 @@ pub struct RingReport {
 
 impl AntiEntropy {
     /// Whether this node, started again, knows less of the ring than it had acknowledged.
-    pub(in crate::core) fn is_behind_its_word(&self, rings: &RingMap) -> bool {
+    pub(crate) fn is_behind_its_word(&self, rings: &RingMap) -> bool {
         let ledger = self.ledger.as_ref();
         ledger.is_some_and(|ledger| ledger.acked > rings.version())
     }
 
     /// Whether this node has still to acknowledge the rings in force.
-    pub(in crate::core) fn owes_acknowledgement(&self, rings: &RingMap) -> bool {
+    pub(crate) fn owes_acknowledgement(&self, rings: &RingMap) -> bool {
         let ledger = self.ledger.as_ref();
         ledger.is_some_and(|ledger| ledger.acked < rings.version())
     }
 
     /// What there is to tell, if it is something new.
-    pub(in crate::core) fn take_ring_report(
+    pub(crate) fn take_ring_report(
         &mut self,
         rings: &RingMap,
         me: NodeId,
@@ -208,7 +208,7 @@ impl AntiEntropy {
 
     /// Whether this node holds, whole and verified, all that changes hands and is its own in the
     /// next ring.
-    pub(super) fn is_ready(&self, rings: &RingMap, me: NodeId) -> bool {
+    pub fn is_ready(&self, rings: &RingMap, me: NodeId) -> bool {
         let (Some(ledger), Some(first)) = (&self.ledger, rings.rings().first_epoch) else {
             return false;
         };

@@ -25,7 +25,7 @@ struct Cursor {
 
 /// The keys of recent cursors.
 #[derive(Debug, Default)]
-pub(super) struct Cursors {
+pub struct Cursors {
     by_name: BTreeMap<CursorName, Cursor>,
     by_rank: BTreeMap<Rank, CursorName>,
     changes: u64,
@@ -33,7 +33,7 @@ pub(super) struct Cursors {
 
 impl Cursors {
     /// Remembers a cursor that a client is about to get.
-    pub(super) fn issue(&mut self, name: CursorName, key: &[u8]) {
+    pub(crate) fn issue(&mut self, name: CursorName, key: &[u8]) {
         let awaited = self.remove(name).map_or(0, |it| it.awaited);
         self.insert(name, Bytes::copy_from_slice(key), awaited.saturating_add(1));
         if self.by_name.len() > CURSORS_MAX
@@ -44,7 +44,7 @@ impl Cursors {
     }
 
     /// The key of a cursor that a client has come back with. It stays, in case of a retry.
-    pub(super) fn resume(&mut self, name: CursorName) -> Option<Bytes> {
+    pub(crate) fn resume(&mut self, name: CursorName) -> Option<Bytes> {
         let Cursor { key, awaited, .. } = self.remove(name)?;
         self.insert(name, key.clone(), awaited.saturating_sub(1));
         Some(key)

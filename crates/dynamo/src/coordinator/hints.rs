@@ -14,20 +14,21 @@
 use std::collections::BTreeMap;
 
 use mds_storage::hints::HintToken;
-use mds_types::planted;
-use mds_types::{NodeId, Record};
+use mds_types::{NodeId, Record, planted};
 
-use super::exchange::ReplicaRequest;
-use super::outbox::Outbox;
-use super::{Core, CoreStats, Pending};
+use super::Pending;
+use crate::Core;
 use crate::api::Now;
+use crate::net::exchange::ReplicaRequest;
+use crate::observe::stats::CoreStats;
+use crate::replica::outbox::Outbox;
 use crate::wire::{Purpose, Status};
 
 /// A first failed delivery is tried again after this long.
 const BACKOFF_NS_MIN: u64 = 200_000_000;
 
 /// No delivery waits longer than this for its next try, while its target can be reached.
-pub(super) const BACKOFF_NS_MAX: u64 = 10_000_000_000;
+pub(crate) const BACKOFF_NS_MAX: u64 = 10_000_000_000;
 
 /// A batch has to be acknowledged within this time.
 const DELIVERY_TIMEOUT_NS: u64 = 10_000_000_000;
@@ -38,7 +39,7 @@ pub const HINT_BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Who has hints waiting.
 #[derive(Debug, Default)]
-pub(super) struct Hinting {
+pub(crate) struct Hinting {
     targets: BTreeMap<NodeId, Target>,
 }
 
@@ -51,8 +52,8 @@ struct Target {
 }
 
 /// A batch of hints on its way.
-pub(super) struct Delivery {
-    pub(super) target: NodeId,
+pub(crate) struct Delivery {
+    pub(crate) target: NodeId,
     token: HintToken,
     unacked: usize,
     count: u64,
@@ -61,7 +62,7 @@ pub(super) struct Delivery {
 }
 
 impl Hinting {
-    pub(super) fn set_pending(&mut self, pending: Vec<(NodeId, u64)>) {
+    pub(crate) fn set_pending(&mut self, pending: Vec<(NodeId, u64)>) {
         for target in self.targets.values_mut() {
             target.pending = 0;
         }
@@ -81,11 +82,11 @@ impl Hinting {
             .collect()
     }
 
-    pub(super) fn has_some_for(&self, node: NodeId) -> bool {
+    pub(crate) fn has_some_for(&self, node: NodeId) -> bool {
         self.targets.get(&node).is_some_and(|it| it.pending > 0)
     }
 
-    pub(super) fn pending_total(&self) -> u64 {
+    pub(crate) fn pending_total(&self) -> u64 {
         self.targets.values().map(|target| target.pending).sum()
     }
 
@@ -104,7 +105,7 @@ impl Hinting {
 }
 
 /// Keeps a write for a replica that missed it, if there is room.
-pub(super) fn keep_hint(store: &mut Outbox, stats: &mut CoreStats, node: NodeId, record: &Record) {
+pub fn keep_hint(store: &mut Outbox, stats: &mut CoreStats, node: NodeId, record: &Record) {
     if !store.has_room_for_hint(record.encoded_len()) {
         stats.hints_dropped += 1;
         return;
@@ -119,7 +120,7 @@ impl Core {
     }
 
     /// The store has counted the hints. A target that has had its last one learns so at once.
-    pub(super) fn on_hints_pending(&mut self, now: Now, pending: Vec<(NodeId, u64)>) {
+    pub(crate) fn on_hints_pending(&mut self, now: Now, pending: Vec<(NodeId, u64)>) {
         let before = self.hinting.pending();
         self.hinting.set_pending(pending);
         if before.iter().any(|it| !self.hinting.has_some_for(it.0)) {
@@ -128,7 +129,7 @@ impl Core {
     }
 
     /// Asks the store for hints of every target that can be reached and has some.
-    pub(super) fn tick_hints(&mut self, now: Now) {
+    pub fn tick_hints(&mut self, now: Now) {
         self.forget_hints_of_nobody();
         let due: Vec<NodeId> = self
             .hinting
@@ -178,7 +179,7 @@ impl Core {
     }
 
     /// The store has read a batch of hints: send it.
-    pub(super) fn on_hints_read(
+    pub(crate) fn on_hints_read(
         &mut self,
         now: Now,
         target: NodeId,
@@ -219,7 +220,7 @@ impl Core {
     }
 
     /// The target has answered to one hint of a batch.
-    pub(super) fn on_hint_reply(&mut self, now: Now, id: u64, status: Status) {
+    pub(crate) fn on_hint_reply(&mut self, now: Now, id: u64, status: Status) {
         let is_refused = match status {
             Status::Ok => false,
             // The target has a newer version, or has promised one to a Paxos round.
@@ -255,7 +256,7 @@ impl Core {
     }
 
     /// A batch did not arrive whole: it stays on disk and is sent again later.
-    pub(super) fn on_delivery_failed(&mut self, now: Now, id: u64) {
+    pub(crate) fn on_delivery_failed(&mut self, now: Now, id: u64) {
         if let Some(Pending::HintDelivery(delivery)) = self.pending.remove(id) {
             tracing::debug!(target_node = %delivery.target, "hinted handoff failed; will retry");
             self.hinting.landed(now.mono_ns, delivery.target, false);

@@ -1,10 +1,9 @@
-//! Large writes take turns.
+//! Admission control for large writes.
 //!
-//! A hundred values of a megabyte are more than the disks of a small cluster take in the time that
-//! a request has. Begun all at once, most would miss their deadlines, each after it had cost as
-//! much as one that succeeds, and small requests would wait behind them. So only as many are under
-//! way as are answered in a part of that time; the others wait here, and their time begins with
-//! their turn.
+//! A hundred values of a megabyte are more than the disks of a small cluster can store within a
+//! request's timeout. If all began at once, most would time out at full cost, and small requests
+//! would wait behind them. So only as many are in flight as can be answered in a part of the
+//! timeout. The others wait in a queue, and their timeout starts when they leave it.
 //!
 //! **How many** follows from how long they take: [`Window`] grows while they are quick, and shrinks
 //! when they are not.
@@ -21,7 +20,7 @@ use std::collections::VecDeque;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::api::{Op, Request, Tag};
+use super::write::Write;
 use crate::memory::Budget;
 
 /// Values from so many bytes on are large.
@@ -37,27 +36,17 @@ const TIMEOUT_PARTS: u64 = 4;
 const WINDOW_BYTES_START: usize = 8 * 1024 * 1024;
 
 /// A replica that is behind the others may have so many times as much to do as they.
-pub(super) const LAG_WINDOWS: usize = 2;
+pub(crate) const LAG_WINDOWS: usize = 2;
 
 /// Keys that wait are counted by hash, in so many counters; two that share one merely wait for each
 /// other.
 const KEY_COUNTERS: usize = 64;
 
-/// Bytes of a write's value, if they are so many that it needs a turn; else 0.
-pub(super) fn turn_bytes(op: &Op) -> usize {
-    match op {
-        Op::Put { value, .. } if value.len() >= LARGE_VALUE_BYTES => value.len(),
-        _ => 0,
-    }
-}
-
-/// A write that waits.
-pub(super) struct Waiting {
-    pub(super) request: Request,
-    pub(super) tag: Tag,
+/// A write in the queue.
+struct Waiting {
+    write: Write,
     /// When it is refused.
     give_up_ns: u64,
-    bytes: usize,
 }
 
 /// How many bytes may be under way.
@@ -84,7 +73,7 @@ impl Window {
 }
 
 /// Who is under way, and who waits.
-pub(super) struct Turns {
+pub struct Turns {
     window: Window,
     /// Of writes that their clients wait for.
     begun_bytes: usize,
@@ -96,7 +85,8 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    pub(super) fn new(budget: &Budget) -> Turns {
+    /// An empty queue, with the window that the budget allows.
+    pub fn new(budget: &Budget) -> Turns {
         Turns {
             window: Window {
                 bytes: WINDOW_BYTES_START.min(budget.large_writes),
@@ -112,30 +102,19 @@ impl Turns {
     }
 }
 
-fn counter(op: &Op) -> Option<usize> {
-    match op {
-        Op::Put { key, .. } | Op::Delete { key } => Some(xxh3_64(key) as usize % KEY_COUNTERS),
-        Op::Get { .. }
-        | Op::Update { .. }
-        | Op::Await { .. }
-        | Op::Scan { .. }
-        | Op::Keys(_)
-        | Op::Count { .. }
-        | Op::Flush { .. }
-        | Op::Size { .. }
-        | Op::Survey(_)
-        | Op::Cut(_) => None,
-    }
+fn counter(write: &Write) -> usize {
+    xxh3_64(&write.key) as usize % KEY_COUNTERS
 }
 
 impl Turns {
-    /// Whether a request has to wait for its turn.
-    pub(super) fn must_wait(&self, op: &Op) -> bool {
-        let bytes = turn_bytes(op);
+    /// Whether a write has to join the queue.
+    #[inline]
+    pub fn must_wait(&self, write: &Write) -> bool {
+        let bytes = write.window_bytes();
         if self.waiting.is_empty() {
             return bytes > 0 && !self.has_room(bytes);
         }
-        bytes > 0 || counter(op).is_some_and(|counter| self.waiting_keys[counter] > 0)
+        bytes > 0 || self.waiting_keys[counter(write)] > 0
     }
 
     fn has_room(&self, bytes: usize) -> bool {
@@ -145,77 +124,66 @@ impl Turns {
             && (unfinished == 0 || unfinished + bytes <= LAG_WINDOWS * self.window.bytes)
     }
 
-    /// Has a request wait until `give_up_ns` at the latest.
-    pub(super) fn wait(&mut self, request: Request, tag: Tag, give_up_ns: u64) {
-        let bytes = match &request.op {
-            Op::Put { value, .. } => value.len(),
-            _ => 0,
-        };
-        if let Some(counter) = counter(&request.op) {
-            self.waiting_keys[counter] += 1;
-        }
-        self.waiting_bytes += bytes;
-        self.waiting.push_back(Waiting {
-            request,
-            tag,
-            give_up_ns,
-            bytes,
-        });
+    /// Adds a write to the queue, until `give_up_ns` at the latest.
+    pub fn wait(&mut self, write: Write, give_up_ns: u64) {
+        self.waiting_keys[counter(&write)] += 1;
+        self.waiting_bytes += write.content.bytes();
+        self.waiting.push_back(Waiting { write, give_up_ns });
     }
 
     /// Whether it is the turn of a write that waits.
-    pub(super) fn is_next_due(&self) -> bool {
+    pub(crate) fn is_next_due(&self) -> bool {
         self.waiting.front().is_some_and(|next| {
-            let bytes = turn_bytes(&next.request.op);
+            let bytes = next.write.window_bytes();
             bytes == 0 || self.has_room(bytes)
         })
     }
 
     /// The next write whose turn it is.
-    pub(super) fn next(&mut self) -> Option<Waiting> {
+    pub fn take_next(&mut self) -> Option<Write> {
         self.is_next_due().then(|| self.remove(0))?
     }
 
-    fn remove(&mut self, index: usize) -> Option<Waiting> {
-        let waiting = self.waiting.remove(index)?;
-        self.waiting_bytes -= waiting.bytes;
-        if let Some(counter) = counter(&waiting.request.op) {
-            self.waiting_keys[counter] -= 1;
-        }
-        Some(waiting)
+    fn remove(&mut self, index: usize) -> Option<Write> {
+        let Waiting { write, .. } = self.waiting.remove(index)?;
+        self.waiting_bytes -= write.content.bytes();
+        self.waiting_keys[counter(&write)] -= 1;
+        Some(write)
     }
 
     /// The next write that has waited for too long by then.
-    pub(super) fn take_late(&mut self, now_ns: u64) -> Option<Waiting> {
+    pub fn take_late(&mut self, now_ns: u64) -> Option<Write> {
         let mut waiting = self.waiting.iter();
         let late = waiting.position(|waiting| waiting.give_up_ns <= now_ns)?;
         self.remove(late)
     }
 
     /// When the first of them has waited for too long.
-    pub(super) fn next_late_ns(&self) -> Option<u64> {
+    pub(crate) fn next_late_ns(&self) -> Option<u64> {
         self.waiting.iter().map(|waiting| waiting.give_up_ns).min()
     }
 
-    pub(super) fn waiting_count(&self) -> usize {
+    /// The writes in the queue.
+    pub fn waiting_count(&self) -> usize {
         self.waiting.len()
     }
 
-    pub(super) fn waiting_bytes(&self) -> usize {
+    /// The bytes of the values in the queue.
+    pub fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
     }
 
     /// A large write is under way.
-    pub(super) fn begin(&mut self, bytes: usize) {
+    pub(crate) fn begin(&mut self, bytes: usize) {
         self.begun_bytes += bytes;
     }
 
     /// Its client has its answer: well, if that was because enough replicas have it.
-    pub(super) fn answered(
+    pub(crate) fn answered(
         &mut self,
         (now_ns, begun_ns): (u64, u64),
         bytes: usize,
-        timeout_ns: u64,
+        timeout_ms: u32,
         is_well: bool,
     ) {
         if bytes == 0 {
@@ -223,12 +191,13 @@ impl Turns {
         }
         self.begun_bytes -= bytes;
         self.lagging_bytes += bytes;
+        let timeout_ns = u64::from(timeout_ms) * 1_000_000;
         let is_quick = is_well && now_ns.saturating_sub(begun_ns) <= timeout_ns / TIMEOUT_PARTS;
         self.window.learn(now_ns, begun_ns, bytes, is_quick);
     }
 
     /// All replicas have answered, or are not waited for any more.
-    pub(super) fn ended(&mut self, bytes: usize) {
+    pub(crate) fn ended(&mut self, bytes: usize) {
         self.lagging_bytes -= bytes;
     }
 }
@@ -238,28 +207,45 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::api::RequestOptions;
+    use crate::api::{RequestOptions, Tag};
+    use crate::coordinator::OpKind;
+    use crate::coordinator::write::{PlainWrite, WriteClient, Writer};
 
     const MIB: usize = 1024 * 1024;
     const SECOND_NS: u64 = 1_000_000_000;
 
-    fn put(key: &'static str, bytes: usize) -> Op {
-        Op::Put {
+    fn client(id: u64) -> Writer {
+        Writer::Client(WriteClient {
+            tag: Tag { front: 0, id },
+            kind: OpKind::Put,
+            started_ns: 0,
+            request_id: None,
+        })
+    }
+
+    fn put(key: &'static str, bytes: usize) -> Write {
+        Write {
             key: Bytes::from_static(key.as_bytes()),
-            value: Bytes::from(vec![0; bytes]),
-            expires_at_ms: None,
+            content: PlainWrite {
+                value: Some(Bytes::from(vec![0; bytes])),
+                expires_at_ms: None,
+            },
+            options: RequestOptions::default(),
+            writer: client(0),
+            deadline_ns: 0,
+            is_routed: false,
         }
     }
 
-    fn wait(turns: &mut Turns, id: u64, op: Op, give_up_ns: u64) {
-        let options = RequestOptions::default();
-        turns.wait(Request { op, options }, Tag { front: 0, id }, give_up_ns);
+    fn wait(turns: &mut Turns, id: u64, mut write: Write, give_up_ns: u64) {
+        write.writer = client(id);
+        turns.wait(write, give_up_ns);
     }
 
     fn next(turns: &mut Turns) -> Option<u64> {
-        let next = turns.next()?;
-        turns.begin(turn_bytes(&next.request.op));
-        Some(next.tag.id)
+        let next = turns.take_next()?;
+        turns.begin(next.window_bytes());
+        Some(next.writer.tag()?.id)
     }
 
     #[test]
@@ -275,11 +261,11 @@ mod tests {
         assert!(turns.must_wait(&put("a", 1)), "it would be stamped first");
         wait(&mut turns, 2, put("a", 1), 9);
         assert!(!turns.must_wait(&put("b", 1)));
-        let key = Bytes::from_static(b"a");
-        assert!(!turns.must_wait(&Op::Get { key: key.clone() }));
-        assert!(turns.must_wait(&Op::Delete { key }));
+        let mut delete = put("a", 0);
+        delete.content.value = None;
+        assert!(turns.must_wait(&delete));
         assert_eq!(next(&mut turns), None);
-        turns.answered((1, 0), MIB, SECOND_NS, true);
+        turns.answered((1, 0), MIB, 1_000, true);
         assert_eq!((next(&mut turns), next(&mut turns)), (Some(1), Some(2)));
         assert_eq!((turns.waiting_count(), turns.waiting_bytes()), (0, 0));
         assert!(!turns.must_wait(&put("a", 1)));
@@ -295,9 +281,9 @@ mod tests {
         wait(&mut turns, 2, put("c", 16 * MIB), 10);
         assert_eq!(turns.next_late_ns(), Some(10));
         assert!(turns.take_late(9).is_none());
-        assert_eq!(turns.take_late(10).map(|late| late.tag.id), Some(2));
+        assert_eq!(turns.take_late(10).unwrap().key, "c");
         // A replica that is far behind keeps the next one back until it is given up.
-        turns.answered((1, 0), 16 * MIB, SECOND_NS, true);
+        turns.answered((1, 0), 16 * MIB, 1_000, true);
         assert_eq!(next(&mut turns), None);
         turns.ended(16 * MIB);
         assert_eq!(next(&mut turns), Some(1));
@@ -324,7 +310,7 @@ mod tests {
                 if round > 500 {
                     worst_ns = worst_ns.max(now_ns - begun_ns);
                 }
-                turns.answered((now_ns, begun_ns), MIB, 2 * SECOND_NS, true);
+                turns.answered((now_ns, begun_ns), MIB, 2_000, true);
                 turns.ended(MIB);
             }
             let window = turns.window.bytes / MIB;

@@ -14,18 +14,18 @@ use mds_protocol::quorum::{AbsenceRule, Shortfall};
 use mds_types::database::database_of;
 use mds_types::{FeatureLevel, Record};
 
-use super::exchange::{ReplicaPage, ReplicaRequest};
-use super::replica::PAGE_RECORDS_MAX;
 use super::scan::AlignedPages;
 use crate::api::Outcome;
 use crate::listing::{CursorName, Goal, KeyListing, hash_bits, stored_key_hash};
+use crate::net::exchange::{ReplicaPage, ReplicaRequest};
+use crate::replica::PAGE_RECORDS_MAX;
 use crate::wire::KeySelection;
 
 /// The records that a replica is asked for at least, if it sends tombstones too.
 const UNSELECTED_RECORDS_MIN: u32 = 512;
 
 /// A listing in flight.
-pub(super) struct Listing {
+pub(crate) struct Listing {
     asked: KeyListing,
     hash_bits: u32,
     /// Whether replicas understand a [`KeySelection`].
@@ -50,7 +50,7 @@ impl Listing {
     }
 
     /// What each replica is asked in this round.
-    pub(super) fn request(&self) -> ReplicaRequest {
+    pub(crate) fn request(&self) -> ReplicaRequest {
         let (limit, cursor_hash) = match self.asked.goal {
             // One more tells whether the page is the last.
             Goal::Page { limit, .. } => (limit.saturating_add(1), 0),
@@ -75,7 +75,7 @@ impl Listing {
     ///
     /// # Errors
     /// If a key depends on replicas that have not answered. The listing is unchanged then.
-    pub(super) fn take(
+    pub(crate) fn take(
         &mut self,
         pages: &[(usize, ReplicaPage)],
         rule: AbsenceRule,
@@ -92,7 +92,7 @@ impl Listing {
     }
 
     /// The cursor that the finished page may give its client, and its key.
-    pub(super) fn cursor(&self) -> Option<(CursorName, &Bytes)> {
+    pub(crate) fn cursor(&self) -> Option<(CursorName, &Bytes)> {
         let is_cursor = matches!(self.asked.goal, Goal::Page { is_cursor, .. } if is_cursor);
         let key = self.next.as_ref().filter(|_| is_cursor)?;
         let name = CursorName {

@@ -7,7 +7,7 @@
 //! behind the reply.
 //!
 //! The other replicas send their record only if it differs from this node's
-//! ([conditional reads](super::batched)).
+//! ([conditional reads](crate::net::batched)).
 //!
 //! A record from the future (a wrong clock has stamped it) that too few replicas hold, and the
 //! others refuse, is nobody's acknowledged write: it is passed over, so that one such replica
@@ -16,7 +16,7 @@
 //! A replica that has promised something to a vote keeps a write-back out. The read pauses and asks
 //! again; if that vote does not come to an end, it holds one itself.
 //!
-//! A read of a key that a pending batch writes goes to the [sequencer](super::sequencer), which
+//! A read of a key that a pending batch writes goes to the sequencer, which
 //! alone knows whether the batch is committed. So does a read that finds a record from before a
 //! flush, because the sequencer replaces that with a tombstone, whose version `WATCH` can rely on.
 //!
@@ -31,25 +31,21 @@
 //! client sees it as absent.
 
 use bytes::Bytes;
-use mds_commands::FieldTimes;
-use mds_exec::{DATABASE_TIME_MAX, Program};
 use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
 use mds_protocol::sequence::is_flushed;
-use mds_types::database::{client_key, database_of};
 use mds_types::{
     ClusterConfig, FeatureLevel, Hlc, NodeId, Record, TopologyVersion, Version, planted,
 };
 
-use super::exchange::{Encoded, Reading, ReplicaRequest};
-use super::loading::{before_any_expiry, is_loading};
-use super::paxos::{Caller, Operation, Submission, backoff_ns_max};
-use super::requests::{OpKind, check_key};
-use super::sequencer::{Action, Command, Origin};
-use super::slab::Deadlines;
-use super::write::unavailable;
-use super::{Core, Pending, Replicas};
-use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag};
+use super::{OpKind, Pending, backoff_ns_max, unavailable};
+use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag, check_key};
+use crate::hooks::UndecidedRead;
+use crate::loading::{before_any_expiry, is_loading};
+use crate::net::exchange::{Encoded, Reading, ReplicaRequest};
+use crate::rings::Replicas;
+use crate::slab::Deadlines;
 use crate::wire::{Purpose, Status, TracedOp};
+use crate::{Core, Hooks};
 
 /// A read asks its replicas so often, at most, if what they answered turns out to be out of date.
 /// Each time a replica has settled more than it had, so that once again is enough, nearly always.
@@ -65,10 +61,10 @@ const TIED_PAUSES_MAX: u8 = 4;
 const KEPT_OUT_NS_MAX: u64 = 100_000_000;
 
 /// A read in flight.
-pub(super) struct ReadOp {
-    pub(super) tag: Tag,
+pub(crate) struct ReadOp {
+    pub(crate) tag: Tag,
     key: Bytes,
-    pub(super) replicas: Replicas,
+    pub(crate) replicas: Replicas,
     quorum: ReadQuorum,
     /// W: replicas that must hold a repaired record before the client hears it.
     write_quorum: u8,
@@ -99,9 +95,9 @@ pub(super) struct ReadOp {
     is_strict: bool,
     renewals: Renewals,
     /// The version of the rings that it goes by.
-    pub(super) ring: TopologyVersion,
+    pub(crate) ring: TopologyVersion,
     started: Now,
-    pub(super) deadline_ns: u64,
+    pub(crate) deadline_ns: u64,
 }
 
 /// Whether a read has waited for the commands that may renew its expired key.
@@ -123,7 +119,7 @@ enum Offered {
 
 impl ReadOp {
     /// Its key, and the record for its conditional reads: the newest at the time of the first.
-    pub(super) fn offer(&mut self) -> (&Bytes, Option<&Record>) {
+    pub(crate) fn offer(&mut self) -> (&Bytes, Option<&Record>) {
         let record = match self.offered.get_or_insert(Offered::Newest) {
             Offered::Newest => self.quorum.newest(),
             Offered::Earlier(record) => record.as_deref(),
@@ -143,8 +139,8 @@ impl ReadOp {
 }
 
 /// When reads ask a further replica, or try again.
-pub(super) struct Hedging {
-    pub(super) due: Deadlines,
+pub(crate) struct Hedging {
+    pub(crate) due: Deadlines,
     /// Smoothed latency of replica reads and its deviation.
     latency_us: (u64, u64),
 }
@@ -162,16 +158,17 @@ impl Core {
     /// Begins a read.
     ///
     /// # Errors
-    /// When it is refused at once; else the answer comes through [`super::Driver::answer`].
-    pub(super) fn begin_read(
+    /// When it is refused at once; else the answer comes through [`Hooks::answer`].
+    pub fn begin_read(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
-        key: &Bytes,
+        key: Bytes,
         options: &RequestOptions,
         tag: Tag,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
-        check_key(key)?;
+        check_key(&key)?;
         self.coordinating()?;
         let config = self.rings.config();
         let write_quorum = options.write_quorum.unwrap_or(config.write_quorum);
@@ -185,7 +182,7 @@ impl Core {
         }
         // What is read may have to be written back to replicas that are not read: they are on the
         // list.
-        let replicas = self.rings.write_replicas(self.partition_of(key));
+        let replicas = self.rings.write_replicas(self.partition_of(&key));
         let readable = replicas.of(self.rings.stage().reads());
         let has_token = options.seen.is_some();
         let r = |config: &ClusterConfig| {
@@ -206,9 +203,10 @@ impl Core {
             .at_time(now.wall_ms());
         let write_quorum = self.rings.stable_w(&replicas, asked_w);
         self.admit_quorum(&replicas, readable, &mut quorum)?;
+        let traced = self.traces.are_wanted(now).then(|| key.clone());
         let op = ReadOp {
             tag,
-            key: key.clone(),
+            key,
             replicas,
             quorum,
             write_quorum,
@@ -236,10 +234,10 @@ impl Core {
         let needed = op.quorum.needed();
         let id = self.pending.insert(Pending::Read(op));
         self.deadlines.insert(deadline_ns, id);
-        if self.traces.are_wanted(now) {
-            self.trace(now, id, (TracedOp::Get, key), (needed, &replicas), None);
+        if let Some(key) = traced {
+            self.trace(now, id, (TracedOp::Get, &key), (needed, &replicas), None);
         }
-        self.settle_read(now, id);
+        self.settle_read(hooks, now, id);
         self.schedule_hedge(now, id);
         Ok(())
     }
@@ -248,7 +246,7 @@ impl Core {
     ///
     /// # Errors
     /// When too few can: nothing is sent.
-    pub(super) fn admit_quorum(
+    pub(crate) fn admit_quorum(
         &self,
         replicas: &Replicas,
         readable: ReplicaSet,
@@ -270,7 +268,7 @@ impl Core {
 
     /// Which of these replicas to ask next: this node's own first, then in the order of the ring.
     /// Slow ones come last, and so do those that leave values to the others for lack of space.
-    pub(super) fn preferred(&self, replicas: &Replicas, among: ReplicaSet) -> Option<usize> {
+    pub(crate) fn preferred(&self, replicas: &Replicas, among: ReplicaSet) -> Option<usize> {
         let own = replicas.index_of(self.view.me);
         let own = own.filter(|&index| among.contains(index));
         let in_order = || own.into_iter().chain(among.iter());
@@ -332,11 +330,11 @@ impl Core {
     }
 
     /// A read has waited long enough: ask somebody else too.
-    pub(super) fn on_hedge_due(&mut self, now: Now, id: u64) {
+    pub(crate) fn on_hedge_due(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         if let Some(Pending::Read(op)) = self.pending.get_mut(id)
             && let Some(first) = op.outvoted_by.take()
         {
-            return self.read_again(now, id, first);
+            return self.read_again(hooks, now, id, first);
         }
         let is_waiting = match self.pending.get_mut(id) {
             Some(Pending::Read(op)) => op.repairing.is_none(),
@@ -349,8 +347,9 @@ impl Core {
     }
 
     /// A replica's answer.
-    pub(super) fn on_get_reply(
+    pub(crate) fn on_get_reply(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         id: u64,
         from: NodeId,
@@ -364,7 +363,7 @@ impl Core {
             is_pending,
             flushed,
         } = reading;
-        if (is_pending || is_tied) && self.leave_to_sequencer(now, id, is_pending) {
+        if (is_pending || is_tied) && self.leave_to_sequencer(hooks, now, id, is_pending) {
             return;
         }
         let time_us = self.time.stamping_us(now);
@@ -382,7 +381,7 @@ impl Core {
         let is_unwelcome = (planted!(NotFoundIsFailure) && record.is_none())
             || (op.passes_future_over && record.as_ref().is_some_and(is_future));
         if status != Status::Ok || is_foreign || is_unwelcome {
-            return self.on_read_failed(now, id, index);
+            return self.on_read_failed(hooks, now, id, index);
         }
         if op.repairing.is_some() {
             return;
@@ -399,11 +398,18 @@ impl Core {
             op.offered = Some(Offered::Earlier(newest.map(Box::new)));
         }
         op.quorum.answer_settled(index, record, settled);
-        self.on_counted(now, id, from, flushed);
+        self.on_counted(hooks, now, id, from, flushed);
     }
 
     /// A replica has the record of [`ReadOp::offer`]. `reading` has the rest of its answer.
-    pub(super) fn on_same_reply(&mut self, now: Now, id: u64, from: NodeId, reading: Reading) {
+    pub(crate) fn on_same_reply(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        id: u64,
+        from: NodeId,
+        reading: Reading,
+    ) {
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -411,18 +417,25 @@ impl Core {
             // That record has passed the checks of an answer already.
             (Some(Offered::Newest), Some(index)) if op.repairing.is_none() => {
                 op.quorum.answer_with_newest(index, reading.settled);
-                self.on_counted(now, id, from, reading.flushed);
+                self.on_counted(hooks, now, id, from, reading.flushed);
             }
             (Some(_), _) => {
                 let record = op.offer().1.cloned();
-                self.on_get_reply(now, id, from, Status::Ok, Reading { record, ..reading });
+                self.on_get_reply(
+                    hooks,
+                    now,
+                    id,
+                    from,
+                    Status::Ok,
+                    Reading { record, ..reading },
+                );
             }
             (None, _) => {}
         }
     }
 
     /// An answer has been counted in the quorum.
-    fn on_counted(&mut self, now: Now, id: u64, from: NodeId, flushed: Hlc) {
+    fn on_counted(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64, from: NodeId, flushed: Hlc) {
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -436,11 +449,18 @@ impl Core {
                 (deviation_us * 3 + off_us) / 4,
             );
         }
-        self.settle_read(now, id);
+        self.settle_read(hooks, now, id);
     }
 
     /// A replica acknowledged (or refused) a write-back.
-    pub(super) fn on_repair_reply(&mut self, now: Now, id: u64, from: NodeId, status: Status) {
+    pub(crate) fn on_repair_reply(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        id: u64,
+        from: NodeId,
+        status: Status,
+    ) {
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -448,7 +468,7 @@ impl Core {
             return;
         };
         if status == Status::Settled && op.times_read < TIMES_READ_MAX {
-            return self.read_again(now, id, index);
+            return self.read_again(hooks, now, id, index);
         }
         if status == Status::Outvoted {
             // The vote stores something newer within a moment, or proves that nobody may see this.
@@ -459,7 +479,7 @@ impl Core {
                 if op.note_kept_out(now) >= KEPT_OUT_NS_MAX {
                     op.kept_out = None;
                     let key = op.key.clone();
-                    self.with_proposer(now, |proposer, cx| proposer.repair(cx, key));
+                    hooks.finish_round(self, now, key);
                 }
             }
             return;
@@ -468,27 +488,33 @@ impl Core {
             op.refused_future = Some(index);
         }
         if status != Status::Ok {
-            return self.on_read_failed(now, id, index);
+            return self.on_read_failed(hooks, now, id, index);
         }
         if let Some(version) = op.quorum.newest().map(|newest| newest.version) {
             op.quorum.repair_acked(index, version);
-            self.settle_read(now, id);
+            self.settle_read(hooks, now, id);
         }
     }
 
     /// A replica has something newer than what a reader writes back. If too few hold exactly that,
     /// a later reader could find something older: so everybody is asked again.
-    pub(super) fn on_repair_outrun(&mut self, now: Now, id: u64, from: NodeId) {
+    pub(crate) fn on_repair_outrun(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        id: u64,
+        from: NodeId,
+    ) {
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
         if !op.is_strict || planted!(NewerCountsForRead) {
-            return self.on_repair_reply(now, id, from, Status::Ok);
+            return self.on_repair_reply(hooks, now, id, from, Status::Ok);
         }
         match op.replicas.index_of(from) {
-            Some(first) if op.times_read < TIMES_READ_MAX => self.read_again(now, id, first),
+            Some(first) if op.times_read < TIMES_READ_MAX => self.read_again(hooks, now, id, first),
             // Somebody writes it all the time: a pause helps.
-            _ => self.on_repair_reply(now, id, from, Status::Outvoted),
+            _ => self.on_repair_reply(hooks, now, id, from, Status::Outvoted),
         }
     }
 
@@ -496,7 +522,7 @@ impl Core {
     /// anything newer: it was deleted or overwritten everywhere, and that was proved and forgotten
     /// meanwhile. So the answers are out of date, and everybody is asked again, that replica first.
     /// Under another number, so that what is still on its way counts for nothing.
-    fn read_again(&mut self, now: Now, id: u64, first: usize) {
+    fn read_again(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64, first: usize) {
         let Some(Pending::Read(mut op)) = self.pending.remove(id) else {
             return;
         };
@@ -518,12 +544,18 @@ impl Core {
         {
             op.quorum.fail(first);
         }
-        self.settle_read(now, id);
+        self.settle_read(hooks, now, id);
         self.schedule_hedge(now, id);
     }
 
     /// A replica failed this read: it could not be asked, refused, or was lost.
-    pub(super) fn on_read_failed(&mut self, now: Now, id: u64, index: usize) {
+    pub(crate) fn on_read_failed(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        id: u64,
+        index: usize,
+    ) {
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -533,10 +565,10 @@ impl Core {
                 op.quorum.fail(index);
             }
         }
-        self.settle_read(now, id);
+        self.settle_read(hooks, now, id);
     }
 
-    pub(super) fn on_read_deadline(&mut self, now: Now, id: u64) {
+    pub(crate) fn on_read_deadline(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -554,11 +586,11 @@ impl Core {
             got: short.got,
             of: short.of,
         };
-        self.end_read(now, id, Err(error));
+        self.end_read(hooks, now, id, Err(error));
     }
 
     /// Does what the state of a read asks for: ask more replicas, repair, answer.
-    fn settle_read(&mut self, now: Now, id: u64) {
+    fn settle_read(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         loop {
             let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
                 return;
@@ -573,12 +605,12 @@ impl Core {
                 }
                 Quorum::Impossible { .. } => {
                     let short = op.quorum.hopeless().unwrap_or(op.quorum.shortfall());
-                    return self.end_read(now, id, Err(unavailable(short)));
+                    return self.end_read(hooks, now, id, Err(unavailable(short)));
                 }
                 Quorum::Met if op.quorum.dispute().is_some() => {
                     if op.quorum.arbiters().is_empty() {
                         let error = unavailable(op.quorum.shortfall());
-                        return self.end_read(now, id, Err(error));
+                        return self.end_read(hooks, now, id, Err(error));
                     }
                     if op.quorum.to_ask(op.asked).is_empty() {
                         return;
@@ -591,23 +623,26 @@ impl Core {
                         .newest()
                         .is_some_and(|it| is_flushed(it, op.flushed)) =>
                 {
-                    if !self.leave_to_sequencer(now, id, true) {
-                        self.end_read(now, id, Ok(visible(None, now)));
+                    if !self.leave_to_sequencer(hooks, now, id, true) {
+                        self.end_read(hooks, now, id, Ok(visible(None, now)));
                     }
                     return;
                 }
                 Quorum::Met if op.quorum.may_answer(op.write_quorum) => {
                     let is_stale = op.repairing.is_none() && !op.quorum.stale().is_empty();
                     let result = match op.quorum.newest() {
-                        Some(newest) if has_expiry(newest) => {
+                        Some(newest) if has_expiry(hooks, newest) => {
                             let (started, newest) = (op.started, newest.clone());
                             let (at, is_final) = match op.renewals {
                                 Renewals::Ended(at) => (at, true),
                                 _ => (now, !op.is_strict),
                             };
-                            let shown = self.show((started, at), now, Some(&newest));
-                            if shown.is_ok() && !is_final && self.may_be_renewed(now, &newest) {
-                                return self.follow_renewals(now, id);
+                            let shown = self.show(hooks, (started, at), now, Some(&newest));
+                            if shown.is_ok()
+                                && !is_final
+                                && hooks.may_be_renewed(self, now, &newest)
+                            {
+                                return self.follow_renewals(hooks, now, id);
                             }
                             shown
                         }
@@ -615,14 +650,14 @@ impl Core {
                     };
                     if is_stale && result.is_ok() {
                         // Enough replicas hold it: the repair of the rest goes on behind the reply.
-                        self.begin_repair(now, id);
+                        self.begin_repair(hooks, now, id);
                     }
-                    return self.end_read(now, id, result);
+                    return self.end_read(hooks, now, id, result);
                 }
                 // Everybody is asked again in a moment.
                 Quorum::Met if op.outvoted_by.is_some() => return,
                 Quorum::Met => match op.repairing {
-                    None => self.begin_repair(now, id),
+                    None => self.begin_repair(hooks, now, id),
                     Some(sent) => {
                         // The quorum can still be met by those that have it and those still asked.
                         let short = op.quorum.repair_shortfall(op.write_quorum, sent);
@@ -633,33 +668,18 @@ impl Core {
                             && let Some(first) = op.refused_future
                         {
                             op.passes_future_over = true;
-                            return self.read_again(now, id, first);
+                            return self.read_again(hooks, now, id, first);
                         }
-                        return self.end_read(now, id, Err(unavailable(short)));
+                        return self.end_read(hooks, now, id, Err(unavailable(short)));
                     }
                 },
             }
         }
     }
 
-    /// Whether a record has expired so recently that a command from before may still be running.
-    fn may_be_renewed(&self, now: Now, record: &Record) -> bool {
-        let mut command_ms = u64::from(self.config.request_timeout_ms);
-        let mut field_ms = None;
-        if self.sequenced(&record.key).is_some() {
-            command_ms += DATABASE_TIME_MAX.as_millis() as u64;
-            // Elsewhere, a hash whose fields expire all the time would need a round for each read.
-            field_ms = FieldTimes::of(&record.body).map(|times| times.first_ms);
-        }
-        let is_recent =
-            |at_ms| (now.wall_ms().checked_sub(at_ms)).is_some_and(|it| it < command_ms);
-        let mut times = record.expires_at_ms.into_iter().chain(field_ms);
-        times.any(is_recent) && !is_loading(&self.view, &record.key)
-    }
-
     /// Puts a read behind the commands that are running on its key.
-    fn follow_renewals(&mut self, now: Now, id: u64) {
-        if self.leave_to_sequencer(now, id, false) {
+    fn follow_renewals(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
+        if self.leave_to_sequencer(hooks, now, id, false) {
             return;
         }
         let Some(Pending::Read(mut op)) = self.pending.remove(id) else {
@@ -671,21 +691,19 @@ impl Core {
         let waiting = self.pending.insert(Pending::Read(op));
         self.traces.renumber(id, waiting);
         self.deadlines.insert(deadline_ns, waiting);
-        let look = Operation::Run(Program::builtin(["TYPE".into(), client_key(&key)]));
-        let round = Submission::new(Caller::Read(waiting), vec![key], look, deadline_ns);
-        self.with_proposer(now, |proposer, cx| proposer.route(cx, round));
+        hooks.await_commands(self, now, waiting, key, deadline_ns);
     }
 
     /// The round of [`Core::follow_renewals`] has ended. If it has failed, as on full disks, the
     /// read goes on too: a renewal would hardly have succeeded.
-    pub(super) fn on_renewals_ended(&mut self, now: Now, id: u64) {
+    pub fn on_renewals_ended(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         if let Some(Pending::Read(op)) = self.pending.get_mut(id)
             && let Renewals::Awaited(since) = op.renewals
         {
             op.renewals = Renewals::Ended(since);
             let (replicas, readable) = (op.replicas, op.readable);
             let first = self.preferred(&replicas, readable).unwrap_or_default();
-            self.read_again(now, id, first);
+            self.read_again(hooks, now, id, first);
         }
     }
 
@@ -693,19 +711,20 @@ impl Core {
     ///
     /// # Errors
     /// If that depends on the time, and this node cannot tell the time.
-    pub(super) fn show(
+    pub fn show(
         &mut self,
+        hooks: &mut dyn Hooks,
         (started, at): (Now, Now),
         now: Now,
         record: Option<&Record>,
     ) -> Result<Outcome, RequestError> {
-        if let Some(record) = record.filter(|record| has_expiry(record)) {
+        if let Some(record) = record.filter(|record| has_expiry(hooks, record)) {
             if is_loading(&self.view, &record.key) {
                 return Ok(visible(Some(record), before_any_expiry(now)));
             }
             self.time.check_for_expiry(started, now, &self.links)?;
             if record.value().is_some() && record.visible_value(at.wall_ms()).is_none() {
-                self.keyspace.events.note_expired(&record.key);
+                hooks.on_expired(&record.key);
             }
         }
         Ok(visible(record, at))
@@ -713,7 +732,13 @@ impl Core {
 
     /// Leaves a read to the sequencer of its key's database, because a batch or a write intent
     /// concerns the key. False if there is none, or if a weak read could not reach it.
-    fn leave_to_sequencer(&mut self, now: Now, id: u64, is_pending: bool) -> bool {
+    fn leave_to_sequencer(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        id: u64,
+        is_pending: bool,
+    ) -> bool {
         let Some(Pending::Read(op)) = self.pending.get(id) else {
             return false;
         };
@@ -725,29 +750,31 @@ impl Core {
             .rings
             .vote_needs(&op.replicas)
             .are_met_by(usable.collect());
-        // A pending batch shows a feature level that this node may not have heard of yet.
-        let database = self
-            .sequenced(&op.key)
-            .or(database_of(&op.key).filter(|_| is_pending));
-        let Some(database) = database.filter(|_| op.is_strict || has_majority) else {
+        if !op.is_strict && !has_majority {
+            return false;
+        }
+        let read = UndecidedRead {
+            key: op.key.clone(),
+            tag: op.tag,
+            started: op.started,
+            deadline_ns: op.deadline_ns,
+            is_pending,
+        };
+        let Some(taken) = hooks.take_read(self, now, read) else {
             return false;
         };
-        let (tag, started, deadline_ns) = (op.tag, op.started, op.deadline_ns);
-        let command = Command::new(vec![op.key.clone()], Action::Get);
-        let is_patient = deadline_ns == started.mono_ns + self.config.timeout_ns(None);
-        let request = (database, Origin::Reader { tag, started }, command);
-        match self.sequence(now, request, (deadline_ns, is_patient)) {
+        match taken {
             Ok(()) => {
                 self.pending.remove(id);
                 self.traces.end(id);
             }
-            Err(error) => self.end_read(now, id, Err(error)),
+            Err(error) => self.end_read(hooks, now, id, Err(error)),
         }
         true
     }
 
     /// The answers differ: writes the newest back to everybody who is not known to have it.
-    fn begin_repair(&mut self, now: Now, id: u64) {
+    fn begin_repair(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         let time_us = self.time.stamping_us(now);
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
@@ -764,7 +791,7 @@ impl Core {
             let pause_ns = backoff_ns_max(pauses.into());
             self.hedging.due.insert(now.mono_ns + pause_ns, id);
             if is_stuck {
-                self.with_proposer(now, |proposer, cx| proposer.repair(cx, key));
+                hooks.finish_round(self, now, key);
             }
             return;
         }
@@ -795,21 +822,28 @@ impl Core {
         }
     }
 
-    pub(super) fn end_read(&mut self, now: Now, id: u64, result: Result<Outcome, RequestError>) {
+    pub(crate) fn end_read(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        id: u64,
+        result: Result<Outcome, RequestError>,
+    ) {
         if let Some(Pending::Read(op)) = self.pending.get(id) {
             let at = (id, self.time.own_wall_us);
             self.traces
                 .note_answer(at, result.is_ok(), op.quorum.newest());
             self.traces.end(id);
-            self.finish_kind(now, op.started.mono_ns, OpKind::Get, op.tag, result);
+            self.finish(hooks, now, op.started.mono_ns, OpKind::Get, op.tag, result);
             self.pending.discard(id);
         }
     }
 }
 
 /// Whether what a client sees of a record depends on the time.
-pub(super) fn has_expiry(record: &Record) -> bool {
-    record.expires_at_ms.is_some() || FieldTimes::of(&record.body).is_some()
+pub(crate) fn has_expiry(hooks: &dyn Hooks, record: &Record) -> bool {
+    record.expires_at_ms.is_some()
+        || (record.collection().is_some() && hooks.has_expiring_parts(record))
 }
 
 /// What a client sees of a record.

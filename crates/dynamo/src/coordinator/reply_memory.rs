@@ -9,10 +9,11 @@
 
 use mds_types::{Hlc, Record};
 
-use super::exchange::{Reading, Rejection, ReplicaPage, ReplicaReply};
-use super::{Core, Pending};
+use super::Pending;
 use crate::api::{Now, RequestError};
+use crate::net::exchange::{Reading, Rejection, ReplicaPage, ReplicaReply};
 use crate::wire::Status;
+use crate::{Core, Hooks};
 
 impl ReplicaReply {
     /// The bytes of its records.
@@ -40,8 +41,9 @@ impl ReplicaReply {
 impl Core {
     /// The answer to one of this node's operations as far as it fits. `None`: the operation has
     /// been ended.
-    pub(super) fn admit_reply(
+    pub(crate) fn admit_reply(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         id: u64,
         reply: ReplicaReply,
@@ -50,15 +52,15 @@ impl Core {
         if !memory.is_limited() {
             return Some(reply);
         }
-        if super::paxos::is_proposer_id(id) {
+        if super::is_foreign_id(id) {
             return Some(self.reply_within_reserve(reply));
         }
         match self.pending.get(id) {
             Some(Pending::Read(_)) if !memory.admits(reply.bytes()) => {
-                self.end_read(now, id, Err(RequestError::OutOfMemory));
+                self.end_read(hooks, now, id, Err(RequestError::OutOfMemory));
             }
             Some(Pending::Scan(_)) if !memory.admits_from_reserve(reply.bytes()) => {
-                self.end_scan(now, id, Err(RequestError::OutOfMemory));
+                self.end_scan(hooks, now, id, Err(RequestError::OutOfMemory));
             }
             _ => return Some(reply),
         }
@@ -66,7 +68,7 @@ impl Core {
     }
 
     /// An answer for another node or for the proposer, or a refusal in its place.
-    pub(super) fn reply_within_reserve(&self, reply: ReplicaReply) -> ReplicaReply {
+    pub(crate) fn reply_within_reserve(&self, reply: ReplicaReply) -> ReplicaReply {
         let memory = &self.config.memory;
         match !memory.is_limited() || memory.admits_from_reserve(reply.bytes()) {
             true => reply,

@@ -19,18 +19,18 @@ use mds_protocol::quorum::{
 };
 use mds_types::{Census, ClusterConfig, NodeId, PartitionId, Record, TopologyVersion};
 
-use super::exchange::{ReplicaPage, ReplicaRequest};
 use super::listing::Listing;
-use super::loading::{before_any_expiry, is_loading};
 use super::read::has_expiry;
-use super::replica::PAGE_RECORDS_MAX;
-use super::requests::OpKind;
-use super::write::unavailable;
-use super::{Core, Pending, Replicas};
+use super::{OpKind, Pending, unavailable};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag};
 use crate::listing::{Goal, KeyListing};
+use crate::loading::{before_any_expiry, is_loading};
+use crate::net::exchange::{ReplicaPage, ReplicaRequest};
+use crate::replica::PAGE_RECORDS_MAX;
+use crate::rings::Replicas;
 use crate::store_io::Flushes;
 use crate::wire::Status;
+use crate::{Core, Hooks};
 
 /// What a scan asks for.
 enum Subject {
@@ -40,14 +40,14 @@ enum Subject {
 }
 
 /// A client's scan, listing or count.
-pub(super) struct Question {
-    pub(super) tag: Tag,
+pub(crate) struct Question {
+    pub(crate) tag: Tag,
     partition: PartitionId,
     subject: Subject,
     read_quorum: Option<u8>,
     is_for_load: bool,
     started_ns: u64,
-    pub(super) deadline_ns: u64,
+    pub(crate) deadline_ns: u64,
 }
 
 impl Question {
@@ -62,14 +62,14 @@ impl Question {
 }
 
 /// One round of a [`Question`].
-pub(super) struct ScanOp {
-    pub(super) question: Question,
-    pub(super) replicas: Replicas,
+pub(crate) struct ScanOp {
+    pub(crate) question: Question,
+    pub(crate) replicas: Replicas,
     /// Counts answers only; the records are in `pages`.
     quorum: ReadQuorum,
     asked: ReplicaSet,
     /// The version of the rings that it goes by.
-    pub(super) ring: TopologyVersion,
+    pub(crate) ring: TopologyVersion,
     /// With the index of each one's replica.
     pages: Vec<(usize, ReplicaPage)>,
     count: Census,
@@ -77,9 +77,10 @@ pub(super) struct ScanOp {
 
 impl ScanOp {
     /// A count does not say whether any of its keys has an expiry.
-    fn depends_on_time(&self) -> bool {
+    fn depends_on_time(&self, hooks: &dyn Hooks) -> bool {
         let mut records = self.pages.iter().flat_map(|(_, page)| &page.records);
-        matches!(self.question.subject, Subject::Count { .. }) || records.any(has_expiry)
+        matches!(self.question.subject, Subject::Count { .. })
+            || records.any(|it| has_expiry(hooks, it))
     }
 
     /// What the pages of a quorum come to. `None` if a listing needs its second round.
@@ -110,16 +111,12 @@ fn check_limit(limit: u32) -> Result<(), RequestError> {
 }
 
 impl Core {
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "the request's fields, taken apart once"
-    )]
-    pub(super) fn begin_scan(
+    /// Begins a scan of at most `limit` records after a key.
+    pub fn begin_scan(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
-        partition: PartitionId,
-        after: Option<Bytes>,
-        limit: u32,
+        (partition, after, limit): (PartitionId, Option<Bytes>, u32),
         options: &RequestOptions,
         tag: Tag,
         deadline_ns: u64,
@@ -128,11 +125,13 @@ impl Core {
         check_limit(limit)?;
         let limit = limit.min(PAGE_RECORDS_MAX);
         let subject = Subject::Records { after, limit };
-        self.begin_question(now, (partition, subject), options, tag, deadline_ns)
+        self.begin_question(hooks, now, (partition, subject), options, tag, deadline_ns)
     }
 
-    pub(super) fn begin_listing(
+    /// Begins a listing of keys without their values.
+    pub fn begin_listing(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         asked: &KeyListing,
         options: &RequestOptions,
@@ -145,11 +144,20 @@ impl Core {
         }
         let listing = Listing::new(asked.clone(), self.rings.partition_count(), self.view.level);
         let subject = Subject::Keys(Box::new(listing));
-        self.begin_question(now, (asked.partition, subject), options, tag, deadline_ns)
+        self.begin_question(
+            hooks,
+            now,
+            (asked.partition, subject),
+            options,
+            tag,
+            deadline_ns,
+        )
     }
 
-    pub(super) fn begin_count(
+    /// Begins to count the keys with a prefix, on one replica.
+    pub fn begin_count(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         partition: PartitionId,
         prefix: Bytes,
@@ -162,11 +170,12 @@ impl Core {
             ..RequestOptions::default()
         };
         let subject = Subject::Count { prefix };
-        self.begin_question(now, (partition, subject), &options, tag, deadline_ns)
+        self.begin_question(hooks, now, (partition, subject), &options, tag, deadline_ns)
     }
 
     fn begin_question(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         (partition, subject): (PartitionId, Subject),
         options: &RequestOptions,
@@ -192,10 +201,15 @@ impl Core {
             started_ns: now.mono_ns,
             deadline_ns,
         };
-        self.begin_round(now, question)
+        self.begin_round(hooks, now, question)
     }
 
-    fn begin_round(&mut self, now: Now, question: Question) -> Result<(), RequestError> {
+    fn begin_round(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        question: Question,
+    ) -> Result<(), RequestError> {
         let (read_quorum, deadline_ns) = (question.read_quorum, question.deadline_ns);
         let reads = self.rings.stage().reads();
         let replicas = self.rings.replicas(question.partition, reads);
@@ -219,12 +233,13 @@ impl Core {
         };
         let id = self.pending.insert(Pending::Scan(op));
         self.deadlines.insert(deadline_ns, id);
-        self.settle_scan(now, id);
+        self.settle_scan(hooks, now, id);
         Ok(())
     }
 
-    pub(super) fn on_page_reply(
+    pub(crate) fn on_page_reply(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         id: u64,
         from: NodeId,
@@ -238,17 +253,18 @@ impl Core {
             return;
         };
         if status != Status::Ok {
-            return self.on_scan_failed(now, id, index);
+            return self.on_scan_failed(hooks, now, id, index);
         }
         if op.quorum.outstanding().contains(index) {
             op.pages.push((index, page));
             op.quorum.answer(index, None);
         }
-        self.settle_scan(now, id);
+        self.settle_scan(hooks, now, id);
     }
 
-    pub(super) fn on_count_reply(
+    pub(crate) fn on_count_reply(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         id: u64,
         from: NodeId,
@@ -259,17 +275,23 @@ impl Core {
             return;
         };
         op.count = count;
-        self.on_page_reply(now, id, from, status, ReplicaPage::default());
+        self.on_page_reply(hooks, now, id, from, status, ReplicaPage::default());
     }
 
-    pub(super) fn on_scan_failed(&mut self, now: Now, id: u64, index: usize) {
+    pub(crate) fn on_scan_failed(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        id: u64,
+        index: usize,
+    ) {
         if let Some(Pending::Scan(op)) = self.pending.get_mut(id) {
             op.quorum.fail(index);
-            self.settle_scan(now, id);
+            self.settle_scan(hooks, now, id);
         }
     }
 
-    pub(super) fn on_scan_deadline(&mut self, now: Now, id: u64) {
+    pub(crate) fn on_scan_deadline(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         let Some(Pending::Scan(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -279,32 +301,32 @@ impl Core {
             got: short.got,
             of: short.of,
         };
-        self.end_scan(now, id, Err(error));
+        self.end_scan(hooks, now, id, Err(error));
     }
 
-    fn settle_scan(&mut self, now: Now, id: u64) {
+    fn settle_scan(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         loop {
             let Some(Pending::Scan(op)) = self.pending.get_mut(id) else {
                 return;
             };
             let among = match op.quorum.outcome() {
                 Quorum::Met => {
-                    if op.depends_on_time()
+                    if op.depends_on_time(hooks)
                         && let Err(error) = self.time.check_for_expiry(now, now, &self.links)
                     {
-                        return self.end_scan(now, id, Err(error));
+                        return self.end_scan(hooks, now, id, Err(error));
                     }
                     match op.conclude(now) {
-                        Ok(outcome) => return self.end_round(now, id, outcome),
+                        Ok(outcome) => return self.end_round(hooks, now, id, outcome),
                         Err(short) if op.quorum.arbiters().is_empty() => {
-                            return self.end_scan(now, id, Err(unavailable(short)));
+                            return self.end_scan(hooks, now, id, Err(unavailable(short)));
                         }
                         Err(_) => op.quorum.arbiters().without(op.asked),
                     }
                 }
                 Quorum::Impossible { .. } => {
                     let short = op.quorum.hopeless().unwrap_or(op.quorum.shortfall());
-                    return self.end_scan(now, id, Err(unavailable(short)));
+                    return self.end_scan(hooks, now, id, Err(unavailable(short)));
                 }
                 Quorum::Pending => op.quorum.to_ask(op.asked),
             };
@@ -331,7 +353,7 @@ impl Core {
     }
 
     /// Asks one more replica if the scan waits for a slow one.
-    pub(super) fn hedge_scan(&mut self, now: Now, id: u64) {
+    pub(crate) fn hedge_scan(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         let Some(Pending::Scan(op)) = self.pending.get(id) else {
             return;
         };
@@ -341,19 +363,19 @@ impl Core {
             && let Some(index) = self.preferred(&op.replicas, outstanding.without(op.asked))
         {
             self.ask_for_page(now, id, index);
-            self.settle_scan(now, id);
+            self.settle_scan(hooks, now, id);
         }
     }
 
     /// Answers the client. Without an outcome, it begins the second round of a listing.
-    fn end_round(&mut self, now: Now, id: u64, outcome: Option<Outcome>) {
+    fn end_round(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64, outcome: Option<Outcome>) {
         let Some(Pending::Scan(ScanOp { question, .. })) = self.pending.remove(id) else {
             return;
         };
         let (tag, started_ns) = (question.tag, question.started_ns);
         let Some(mut outcome) = outcome else {
-            if let Err(error) = self.begin_round(now, question) {
-                self.finish_kind(now, started_ns, OpKind::Scan, tag, Err(error));
+            if let Err(error) = self.begin_round(hooks, now, question) {
+                self.finish(hooks, now, started_ns, OpKind::Scan, tag, Err(error));
             }
             return;
         };
@@ -365,24 +387,37 @@ impl Core {
         if let (Outcome::Page { records, .. }, false) = (&mut outcome, question.is_for_load) {
             records.retain(|record| !is_loading(&self.view, &record.key));
         }
-        self.finish_kind(now, started_ns, OpKind::Scan, tag, Ok(outcome));
+        self.finish(hooks, now, started_ns, OpKind::Scan, tag, Ok(outcome));
     }
 
-    pub(super) fn end_scan(&mut self, now: Now, id: u64, result: Result<Outcome, RequestError>) {
+    pub(crate) fn end_scan(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        id: u64,
+        result: Result<Outcome, RequestError>,
+    ) {
         if let Some(Pending::Scan(ScanOp { question, .. })) = self.pending.remove(id) {
-            self.finish_kind(now, question.started_ns, OpKind::Scan, question.tag, result);
+            self.finish(
+                hooks,
+                now,
+                question.started_ns,
+                OpKind::Scan,
+                question.tag,
+                result,
+            );
         }
     }
 }
 
 /// The replicas' pages, up to the first key beyond which one has not said what it has.
-pub(super) struct AlignedPages<'a> {
+pub(crate) struct AlignedPages<'a> {
     pages: &'a [(usize, ReplicaPage)],
     rule: AbsenceRule,
     /// The records of each key, with the index of their replica.
-    pub(super) held: BTreeMap<&'a Bytes, Vec<(usize, &'a Record)>>,
-    pub(super) end: Option<Bytes>,
-    pub(super) flushes: Flushes,
+    pub(crate) held: BTreeMap<&'a Bytes, Vec<(usize, &'a Record)>>,
+    pub(crate) end: Option<Bytes>,
+    pub(crate) flushes: Flushes,
 }
 
 impl<'a> AlignedPages<'a> {
@@ -412,7 +447,7 @@ impl<'a> AlignedPages<'a> {
     ///
     /// # Errors
     /// If that depends on replicas that have not answered.
-    pub(super) fn newest(
+    pub(crate) fn newest(
         &self,
         held: &[(usize, &'a Record)],
     ) -> Result<Option<&'a Record>, Shortfall> {

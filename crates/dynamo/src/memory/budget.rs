@@ -8,11 +8,12 @@
 //!    program itself and for requests in progress.
 //! 4. A value of the maximum size fits into every queue.
 
-use mds_exec::DATABASE_MEMORY_BYTES_MAX;
 use mds_storage::engine::EngineOptions;
 use mds_storage::store::StoreOptions;
+use mds_types::limits::DATABASE_SCRIPT_BYTES_MAX;
 
-use crate::core::{HINT_BACKLOG_BYTES_MAX, LINK_BACKLOG_BYTES_MAX};
+use crate::coordinator::hints::HINT_BACKLOG_BYTES_MAX;
+use crate::net::links::LINK_BACKLOG_BYTES_MAX;
 
 /// The smallest limit that a node starts with. It is decimal, so that both `256M` and `256Mi` pass.
 pub const LIMIT_BYTES_MIN: u64 = 256_000_000;
@@ -118,7 +119,7 @@ impl Budget {
             unread_replies: share(4, 1024 * MIB),
             http_bodies: share(8, 256 * MIB),
             http_connections: share(MIB / 2, 1024),
-            script: share(16, DATABASE_MEMORY_BYTES_MAX),
+            script: share(16, DATABASE_SCRIPT_BYTES_MAX),
             script_threads: share(256 * MIB, 4).max(2),
         }
     }

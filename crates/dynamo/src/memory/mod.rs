@@ -20,7 +20,8 @@
 mod budget;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 pub use budget::{Budget, LIMIT_BYTES_MIN};
 

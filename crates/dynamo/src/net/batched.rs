@@ -12,19 +12,25 @@ use std::borrow::Cow;
 use mds_types::{FeatureLevel, TopologyVersion, planted};
 
 use super::exchange::{Reading, ReplicaReply, ReplicaRequest};
-use super::{Core, Direction, LinkId, Pending};
-use crate::api::Now;
+use super::links::{Direction, LinkId};
+use crate::api::{MachineTime, Now};
+use crate::coordinator::Pending;
 use crate::store_io::{ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use crate::wire::{Batch, Entry, Fingerprint, Purpose, Status, WireError};
+use crate::{Core, Hooks};
 
 impl Core {
     /// Whether the messages of an operation go into batches. A traced one needs their long form.
-    pub(super) fn is_batched(&self, id: u64) -> bool {
+    pub(crate) fn is_batched(&self, id: u64) -> bool {
         self.view.level >= FeatureLevel::BATCHED_REQUESTS && !self.traces.has(id)
     }
 
     /// Sends the reads that have waited for this node's own replica.
-    pub(super) fn send_conditional_reads(&mut self, now: Now) {
+    pub fn send_conditional_reads(&mut self, hooks: &mut dyn Hooks, now: MachineTime) {
+        if self.conditional_reads.is_empty() {
+            return;
+        }
+        let now = self.time.judge(now);
         let mut waiting = std::mem::take(&mut self.conditional_reads);
         for (id, index) in waiting.drain(..) {
             let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
@@ -37,7 +43,7 @@ impl Core {
                 .links
                 .send_entry(node, self.rings.version(), id, &entry);
             if sent.is_err() {
-                self.on_read_failed(now, id, index);
+                self.on_read_failed(hooks, now, id, index);
             }
         }
         if self.conditional_reads.is_empty() {
@@ -46,7 +52,7 @@ impl Core {
     }
 
     /// Answers a conditional read with "same" if that is right. Returns whether it has.
-    pub(super) fn confirm(
+    pub(crate) fn confirm(
         &mut self,
         ticket: Ticket,
         query: &ReadQuery,
@@ -80,8 +86,9 @@ impl Core {
     }
 
     /// Takes a peer's batch. An entry that belongs on a link of the other direction is ignored.
-    pub(super) fn on_batch(
+    pub(crate) fn on_batch(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         link: LinkId,
         batch: Batch,
@@ -96,15 +103,15 @@ impl Core {
                 (Direction::Accepted, Entry::Write(record)) => {
                     let (record, purpose) = (record.into_owned(), Purpose::Write);
                     let request = ReplicaRequest::Put { record, purpose };
-                    self.serve(now, reply_to, id, version, request);
+                    self.serve(hooks, now, reply_to, id, version, request);
                 }
                 (Direction::Accepted, Entry::Read(key, known)) => {
                     let (key, known) = (key.into_owned(), Some(known));
                     let request = ReplicaRequest::Get { key, known };
-                    self.serve(now, reply_to, id, version, request);
+                    self.serve(hooks, now, reply_to, id, version, request);
                 }
                 (Direction::Dialled, Entry::Written) => {
-                    self.on_reply(now, peer, id, ReplicaReply::Put(Status::Ok));
+                    self.on_reply(hooks, now, peer, id, ReplicaReply::Put(Status::Ok));
                 }
                 (Direction::Dialled, Entry::Same { settled, flushed }) => {
                     let reading = Reading {
@@ -112,7 +119,7 @@ impl Core {
                         flushed,
                         ..Reading::default()
                     };
-                    self.on_same_reply(now, id, peer, reading);
+                    self.on_same_reply(hooks, now, id, peer, reading);
                 }
                 _ => {}
             }

@@ -3,8 +3,8 @@
 //! A coordinator sends a [`ReplicaRequest`] and hears a [`ReplicaReply`], whether the replica is
 //! another node or this one: here they go through a queue, elsewhere they travel as [`Message`]s.
 //! Both directions of both stand in this file. What a replica does is said in
-//! [`replica`](super::replica), what is concluded from its answer with each operation, and what
-//! [anti-entropy](super::anti_entropy) has to say to other members is its own.
+//! [`replica`](crate::replica), what is concluded from its answer with each operation, and what
+//! [anti-entropy](crate::anti_entropy) has to say to other members is its own.
 
 use std::borrow::Cow;
 
@@ -14,24 +14,24 @@ use mds_types::{
     Census, Epoch, FeatureLevel, Hlc, NodeId, PartitionId, Record, TopologyVersion, Version,
 };
 
-use super::keyspace::WaitId;
-use super::survey::{Inquiry, SurveyAnswer};
-use super::{Core, Direction, LinkId};
+use super::links::{Direction, LinkId};
 use crate::api::Now;
+use crate::observe::poll::{Inquiry, SurveyAnswer};
 use crate::store_io::{Flushes, ReplyTo};
 use crate::wire::{
     Accept, AcceptedRecord, BATCHED_RECORD_BYTES_MAX, Ballot, BallotAction, Descent, Entry,
     Fingerprint, Get, GetReply, KeySelection, Message, Promise, PromisedKey, Purpose, Put,
     PutReply, Scan, ScanReply, Status, Trace, TraceReply,
 };
+use crate::{Core, Hooks};
 
 /// A request to a replica, from a peer or from this node's own coordinator.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum ReplicaRequest {
-    Put {
-        record: Record,
-        purpose: Purpose,
-    },
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum ReplicaRequest {
+    /// Store a record, unless a newer one is there.
+    Put { record: Record, purpose: Purpose },
+    /// Return the record of a key.
     Get {
         key: Bytes,
         /// The record that the coordinator has, if the read is [conditional](super::batched).
@@ -50,6 +50,7 @@ pub(crate) enum ReplicaRequest {
         keys: Vec<Bytes>,
         records: Vec<(Option<Version>, Record)>,
     },
+    /// Return the records of a partition after a key, at most `limit`.
     Page {
         partition: PartitionId,
         after: Option<Bytes>,
@@ -57,6 +58,7 @@ pub(crate) enum ReplicaRequest {
         /// Only the headers of these keys.
         selection: Option<Box<KeySelection>>,
     },
+    /// Count the live keys of a partition.
     Count {
         partition: PartitionId,
         /// Only keys that begin so.
@@ -66,25 +68,26 @@ pub(crate) enum ReplicaRequest {
 
 /// What an acceptor returns with its promise.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Promises {
+pub struct Promises {
     /// In the order of the keys.
-    pub(super) held: Vec<Promised>,
+    pub held: Vec<Promised>,
     /// Some of the keys had a write intent of an earlier round.
-    pub(super) had_intent: bool,
+    pub had_intent: bool,
 }
 
 /// Why an acceptor has not promised.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Rejection {
-    pub(super) status: Status,
+pub struct Rejection {
+    /// The reason.
+    pub status: Status,
     /// Nothing below this stamp comes in.
-    pub(super) top: Hlc,
+    pub top: Hlc,
     /// The other keys of a write intent, which the round has to include.
-    pub(super) intent_keys: Vec<Bytes>,
+    pub intent_keys: Vec<Bytes>,
 }
 
 impl Rejection {
-    pub(super) fn new(status: Status, top: Hlc) -> Rejection {
+    pub(crate) fn new(status: Status, top: Hlc) -> Rejection {
         Rejection {
             status,
             top,
@@ -95,26 +98,27 @@ impl Rejection {
 
 /// What a replica has at a key.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct Reading {
-    pub(super) record: Option<Record>,
+pub struct Reading {
+    /// The newest record, which may be a tombstone.
+    pub record: Option<Record>,
     /// The watermark of the key's partition.
-    pub(super) settled: Epoch,
+    pub(crate) settled: Epoch,
     /// The record may be half of what a vote on several keys has stored.
-    pub(super) is_tied: bool,
+    pub(crate) is_tied: bool,
     /// Only the sequencer of its database knows whether the record is current.
-    pub(super) is_pending: bool,
+    pub(crate) is_pending: bool,
     /// The last flush of its database.
-    pub(super) flushed: Hlc,
+    pub(crate) flushed: Hlc,
 }
 
 impl ReplicaRequest {
     /// A read that wants the record in any case.
-    pub(super) fn get(key: Bytes) -> ReplicaRequest {
+    pub fn get(key: Bytes) -> ReplicaRequest {
         ReplicaRequest::Get { key, known: None }
     }
 
     /// A page of a partition, or its count if the limit is zero.
-    pub(super) fn scan(
+    pub(crate) fn scan(
         partition: PartitionId,
         after: Option<Bytes>,
         limit: u32,
@@ -134,8 +138,32 @@ impl ReplicaRequest {
         }
     }
 
+    /// The bytes of the records that it stores.
+    pub(crate) fn record_bytes(&self) -> usize {
+        match self {
+            ReplicaRequest::Put { record, .. } => record.encoded_len(),
+            ReplicaRequest::Accept { records, .. } => {
+                records.iter().map(|(_, it)| it.encoded_len()).sum()
+            }
+            _ => 0,
+        }
+    }
+
+    /// The reply that refuses it.
+    pub(crate) fn refusal(&self, status: Status) -> ReplicaReply {
+        match self {
+            ReplicaRequest::Put { .. } | ReplicaRequest::Accept { .. } => ReplicaReply::Put(status),
+            ReplicaRequest::Ballot { .. } => {
+                ReplicaReply::Promise(Err(Rejection::new(status, Hlc(0))))
+            }
+            ReplicaRequest::Get { .. } => ReplicaReply::Get(status, Reading::default()),
+            ReplicaRequest::Page { .. } => ReplicaReply::Page(status, ReplicaPage::default()),
+            ReplicaRequest::Count { .. } => ReplicaReply::Count(status, Census::default()),
+        }
+    }
+
     /// The message that carries it. Those of Paxos have no timeout, and are not traced.
-    pub(super) fn to_wire(
+    pub fn to_wire(
         &self,
         id: u64,
         TopologyVersion(topology): TopologyVersion,
@@ -221,7 +249,8 @@ impl ReplicaRequest {
 
 /// A replica's answer.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum ReplicaReply {
+pub enum ReplicaReply {
+    /// To a put or an accept.
     Put(Status),
     /// To a put: durable is not the record but something newer, with this stamp. Whether the record
     /// was certainly never there.
@@ -231,39 +260,42 @@ pub(crate) enum ReplicaReply {
     Outvoted(Hlc, bool),
     /// To a prepare.
     Promise(Result<Promises, Rejection>),
+    /// To a get.
     Get(Status, Reading),
+    /// To a request for a page.
     Page(Status, ReplicaPage),
+    /// To a request for a count.
     Count(Status, Census),
 }
 
 /// A replica's page of a partition.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct ReplicaPage {
+pub struct ReplicaPage {
     /// In the order of keys, tombstones included unless live keys were selected.
-    pub(super) records: Vec<Record>,
+    pub(crate) records: Vec<Record>,
     /// The key up to which it is complete, if keys may follow.
-    pub(super) end: Option<Bytes>,
+    pub(crate) end: Option<Bytes>,
     /// The replica's watermark of the partition, from before it read the page.
-    pub(super) settled: Epoch,
-    pub(super) flushes: Flushes,
+    pub(crate) settled: Epoch,
+    pub(crate) flushes: Flushes,
 }
 
 impl ReplicaPage {
     /// The end of a page that says only whether keys may follow after its last record.
-    pub(super) fn end_of(records: &[Record], has_more: bool) -> Option<Bytes> {
+    pub(crate) fn end_of(records: &[Record], has_more: bool) -> Option<Bytes> {
         let last = records.last().filter(|_| has_more);
         last.map(|record| record.key.clone())
     }
 }
 
 /// The binary form of a record, made at most once for all the replicas it goes to.
-pub(super) struct Encoded<'a> {
+pub(crate) struct Encoded<'a> {
     record: &'a Record,
     bytes: Option<Bytes>,
 }
 
 impl<'a> Encoded<'a> {
-    pub(super) fn new(record: &'a Record) -> Encoded<'a> {
+    pub(crate) fn new(record: &'a Record) -> Encoded<'a> {
         Encoded {
             record,
             bytes: None,
@@ -278,7 +310,7 @@ impl<'a> Encoded<'a> {
 
 impl Core {
     /// Sends a request to a replica, which may be this node's own. False: it was not sent.
-    pub(super) fn ask(
+    pub(crate) fn ask(
         &mut self,
         now: Now,
         to: NodeId,
@@ -303,7 +335,7 @@ impl Core {
     }
 
     /// Hands a record to a replica. False if it could not be handed over: nothing was sent.
-    pub(super) fn send_put(
+    pub(crate) fn send_put(
         &mut self,
         to: NodeId,
         id: u64,
@@ -343,7 +375,13 @@ impl Core {
     }
 
     /// Takes a message that came on an accepted link: a peer's request.
-    pub(super) fn on_peer_request(&mut self, now: Now, link: LinkId, message: Message) {
+    pub(crate) fn on_peer_request(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        link: LinkId,
+        message: Message,
+    ) {
         let reply_to = ReplyTo::Link(link);
         match message {
             Message::Put(put) => {
@@ -356,7 +394,7 @@ impl Core {
                 match Record::decode(put.record) {
                     Ok(record) => {
                         let request = ReplicaRequest::Put { record, purpose };
-                        self.serve(now, reply_to, put.id, version, request);
+                        self.serve(hooks, now, reply_to, put.id, version, request);
                     }
                     Err(_) => {
                         self.answer(reply_to, put.id, ReplicaReply::Put(Status::Malformed));
@@ -369,7 +407,7 @@ impl Core {
                 }
                 let version = TopologyVersion(get.topology);
                 let request = ReplicaRequest::get(get.key);
-                self.serve(now, reply_to, get.id, version, request);
+                self.serve(hooks, now, reply_to, get.id, version, request);
             }
             Message::Scan(scan) => {
                 let Some(partition) = u16::try_from(scan.partition).ok().map(PartitionId) else {
@@ -379,7 +417,7 @@ impl Core {
                 let request =
                     ReplicaRequest::scan(partition, scan.after, scan.limit, scan.selection);
                 let version = TopologyVersion(scan.topology);
-                self.serve(now, reply_to, scan.id, version, request);
+                self.serve(hooks, now, reply_to, scan.id, version, request);
             }
             Message::Ballot(request) => {
                 let action = request.action();
@@ -392,7 +430,7 @@ impl Core {
                     action,
                 };
                 let version = TopologyVersion(request.topology);
-                self.serve(now, reply_to, request.id, version, ballot);
+                self.serve(hooks, now, reply_to, request.id, version, ballot);
             }
             Message::Accept(accept) => {
                 let version = TopologyVersion(accept.topology);
@@ -409,43 +447,14 @@ impl Core {
                     Ok(records) => {
                         let keys = accept.keys;
                         let request = ReplicaRequest::Accept { keys, records };
-                        self.serve(now, reply_to, accept.id, version, request);
+                        self.serve(hooks, now, reply_to, accept.id, version, request);
                     }
                     Err(_) => {
                         self.answer(reply_to, accept.id, ReplicaReply::Put(Status::Malformed));
                     }
                 }
             }
-            Message::Forward(request) => {
-                self.make_room(now);
-                self.with_proposer(now, |proposer, cx| proposer.on_forward(cx, link, request));
-            }
-            Message::CancelWait(it) => {
-                self.keyspace.blocked.remove(WaitId::Peer(link, it.id));
-            }
-            Message::ProvisionalAck(ack) => {
-                self.with_proposer(now, |it, cx| it.on_provisional_ack(cx, link, &ack));
-            }
-            Message::Publish(message) => self.keyspace.pubsub.on_publish(message),
-            Message::NumberedPublish(message) => {
-                let node = (now.mono_ns, &*self.view);
-                (self.keyspace.pubsub).on_numbered(node, &mut self.links, message);
-            }
-            Message::Changes(changes) => {
-                if let Some((from, _)) = self.links.peer(link) {
-                    self.keyspace.changes.on_message(now, from, changes);
-                }
-            }
-            Message::KeysRead(keys) => self.keyspace.eviction.on_keys_read(now, &keys),
             Message::LargeTransfer(it) => self.links.expect_transfer(now.mono_ns, it.bytes),
-            Message::Telling(telling) => self.keyspace.events.on_setting(telling),
-            Message::News(news) => {
-                let from = self.links.peer(link);
-                self.keyspace
-                    .pubsub
-                    .news
-                    .extend(from.map(|(from, _)| (from, news)));
-            }
             Message::Trace(Trace { id, since }) => {
                 let requests = self.take_traces(now, since);
                 let reply = TraceReply { id, requests };
@@ -454,17 +463,16 @@ impl Core {
             Message::FindCursor(question) => self.answer_find_cursor(link, &question),
             Message::Describe(question) => self.inquiries.push(Inquiry::new(link, question)),
             Message::Ping(ping) => self.send_pong(now, link, ping.id),
-            // Of anti-entropy; or a reply, which belongs on the link that we dialled and answers
-            // nothing here.
-            message => {
-                let (sync, mut desk) = self.anti_entropy(now);
+            message if message.is_for_anti_entropy() => {
+                let (sync, mut desk) = self.anti_entropy(hooks, now);
                 sync.on_request(&mut desk, link, &message);
             }
+            message => hooks.on_peer_request(self, now, link, message),
         }
     }
 
     /// Sends a replica's answer where it belongs.
-    pub(super) fn answer(&mut self, reply_to: ReplyTo, id: u64, reply: ReplicaReply) {
+    pub(crate) fn answer(&mut self, reply_to: ReplyTo, id: u64, reply: ReplicaReply) {
         match (reply_to, reply) {
             (ReplyTo::Me, reply) => self.local_replies.push_back((id, reply)),
             (ReplyTo::Link(link), reply) => {
@@ -494,7 +502,13 @@ impl Core {
     }
 
     /// Takes a message that came on a link we dialled: an answer to this node's own request.
-    pub(super) fn on_peer_reply(&mut self, now: Now, link: LinkId, message: Message) {
+    pub(crate) fn on_peer_reply(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        now: Now,
+        link: LinkId,
+        message: Message,
+    ) {
         let Some((peer, Direction::Dialled)) = self.links.peer(link) else {
             return;
         };
@@ -514,27 +528,34 @@ impl Core {
                 }
                 (status, _) => (reply.id, ReplicaReply::Put(status)),
             },
-            Message::Pong(pong) => return self.on_pong(now, peer, &pong),
+            Message::Pong(pong) => {
+                self.on_pong(now, peer, &pong);
+                return hooks.on_peer_reply(self, now, link, peer, Message::Pong(pong));
+            }
             Message::TraceReply(reply) => {
                 return self.on_survey_answer(
+                    hooks,
                     reply.id,
                     peer,
                     SurveyAnswer::Requests(reply.requests),
                 );
             }
             Message::CursorKey(reply) => {
-                return self.on_survey_answer(reply.id, peer, SurveyAnswer::Cursor(reply.key));
+                return self.on_survey_answer(
+                    hooks,
+                    reply.id,
+                    peer,
+                    SurveyAnswer::Cursor(reply.key),
+                );
             }
             Message::Description(said) => {
-                return self.on_survey_answer(said.id, peer, SurveyAnswer::Description(said));
+                return self.on_survey_answer(
+                    hooks,
+                    said.id,
+                    peer,
+                    SurveyAnswer::Description(said),
+                );
             }
-            Message::ForwardReply(reply) => {
-                return self.with_proposer(now, |it, cx| it.on_forward_reply(cx, peer, reply));
-            }
-            Message::Provisional(reply) => {
-                return self.with_proposer(now, |it, cx| it.on_provisional(cx, peer, reply));
-            }
-            Message::Affinity(affinity) => return self.proposer.on_affinity(&affinity.key),
             Message::Promise(reply) => {
                 let first = PromisedKey {
                     record: reply.record,
@@ -616,14 +637,14 @@ impl Core {
                     (reply.id, ReplicaReply::Page(status, page))
                 }
             }
-            // Of anti-entropy; or a request, which does not come on this link.
-            message => {
-                let (sync, mut desk) = self.anti_entropy(now);
+            message if message.is_for_anti_entropy() => {
+                let (sync, mut desk) = self.anti_entropy(hooks, now);
                 sync.on_reply(&mut desk, peer, &message);
                 return;
             }
+            message => return hooks.on_peer_reply(self, now, link, peer, message),
         };
-        self.on_reply(now, peer, id, reply);
+        self.on_reply(hooks, now, peer, id, reply);
     }
 }
 
@@ -632,7 +653,8 @@ fn base_of(hlc: u64, node: u64) -> Option<Version> {
     Some(version_of(hlc, node)).filter(|base| *base != Version::default())
 }
 
-pub(super) fn version_of(hlc: u64, node: u64) -> Version {
+/// A version from its two fields in a message.
+pub fn version_of(hlc: u64, node: u64) -> Version {
     Version {
         hlc: Hlc(hlc),
         node: NodeId(node),
@@ -660,12 +682,14 @@ fn told(descent: &mds_types::Descent) -> Descent {
     }
 }
 
-pub(super) fn status_of(number: i32) -> Status {
+/// A status from its number in a message.
+pub fn status_of(number: i32) -> Status {
     // A status of a newer node: nothing is known of what it did.
     Status::try_from(number).unwrap_or(Status::StorageFailed)
 }
 
-pub(super) fn encode(record: &Record) -> Bytes {
+/// The binary form of a record.
+pub fn encode(record: &Record) -> Bytes {
     let mut bytes = Vec::with_capacity(record.encoded_len());
     record.encode(&mut bytes);
     Bytes::from(bytes)

@@ -85,11 +85,11 @@ pub struct Unserved {
 }
 
 impl Unserved {
-    pub(super) fn are_most(self, partitions: u16) -> bool {
+    pub(crate) fn are_most(self, partitions: u16) -> bool {
         u32::from(partitions) * 2 > u32::from(self.of)
     }
 
-    pub(super) fn is_worse_than(self, other: Unserved) -> bool {
+    pub(crate) fn is_worse_than(self, other: Unserved) -> bool {
         self.reads > other.reads || self.writes > other.writes
     }
 }
@@ -329,7 +329,7 @@ impl fmt::Display for Condition {
     }
 }
 
-pub(super) fn standing_trouble(standing: &MemberState) -> Option<Trouble> {
+pub(crate) fn standing_trouble(standing: &MemberState) -> Option<Trouble> {
     match standing {
         MemberState::Active | MemberState::Waiting => None,
         MemberState::Unborn => Some(Trouble::Unborn),

@@ -12,14 +12,15 @@ use mds_protocol::sequence::is_flushed;
 use mds_types::{FeatureLevel, NodeId, PartitionId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::exchange::{Reading, ReplicaRequest};
-use super::requests::check_key;
-use super::{Core, LinkId, Pending};
-use crate::api::{Described, Holding, Now, Outcome, RequestError, Survey, Tag};
+use crate::api::{Described, Holding, Now, Outcome, RequestError, Survey, Tag, check_key};
+use crate::coordinator::Pending;
 use crate::listing::CursorName;
+use crate::net::exchange::{Reading, ReplicaRequest};
+use crate::net::links::LinkId;
 use crate::wire::{
     CursorKey, Describe, Description, FindCursor, Message, Status, Trace, TracedRequest,
 };
+use crate::{Core, Hooks};
 
 /// A peer's question for this node's status, or for a report.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,7 +33,7 @@ pub struct Inquiry {
 }
 
 impl Inquiry {
-    pub(super) fn new(link: LinkId, asked: Describe) -> Inquiry {
+    pub(crate) fn new(link: LinkId, asked: Describe) -> Inquiry {
         Inquiry {
             link,
             id: asked.id,
@@ -43,7 +44,7 @@ impl Inquiry {
 }
 
 /// A survey in flight.
-pub(super) struct SurveyOp {
+pub(crate) struct SurveyOp {
     tag: Tag,
     /// Nodes that may still answer.
     awaited: Vec<NodeId>,
@@ -52,7 +53,7 @@ pub(super) struct SurveyOp {
 }
 
 /// One node's part of a survey.
-pub(super) enum SurveyAnswer {
+pub(crate) enum SurveyAnswer {
     Holding(Status, Reading),
     Description(Description),
     Requests(Vec<TracedRequest>),
@@ -110,8 +111,9 @@ impl Core {
     ///
     /// # Errors
     /// The key is invalid, or this node knows no ring.
-    pub(super) fn begin_survey(
+    pub fn begin_survey(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         survey: &Survey,
         tag: Tag,
@@ -192,11 +194,11 @@ impl Core {
                 }
             };
             if !is_sent {
-                self.on_survey_answer(id, node, SurveyAnswer::Lost);
+                self.on_survey_answer(hooks, id, node, SurveyAnswer::Lost);
             }
         }
         if matches!(self.pending.get(id), Some(Pending::Survey(op)) if op.awaited.is_empty()) {
-            self.end_survey(id);
+            self.end_survey(hooks, id);
         }
         Ok(())
     }
@@ -212,7 +214,7 @@ impl Core {
     }
 
     /// Tells a peer the key of a cursor, if this node has issued it.
-    pub(super) fn answer_find_cursor(&mut self, link: LinkId, question: &FindCursor) {
+    pub(crate) fn answer_find_cursor(&mut self, link: LinkId, question: &FindCursor) {
         let database = question.database.map(u8::try_from).transpose();
         let key = match (u16::try_from(question.partition), database) {
             (Ok(partition), Ok(database)) => self.cursors.resume(CursorName {
@@ -226,19 +228,25 @@ impl Core {
         (self.links).reply(link, &Message::CursorKey(CursorKey { id, key }));
     }
 
-    pub(super) fn on_survey_answer(&mut self, id: u64, from: NodeId, answer: SurveyAnswer) {
+    pub(crate) fn on_survey_answer(
+        &mut self,
+        hooks: &mut dyn Hooks,
+        id: u64,
+        from: NodeId,
+        answer: SurveyAnswer,
+    ) {
         if let Some(Pending::Survey(op)) = self.pending.get_mut(id) {
             op.take(from, answer);
             if op.awaited.is_empty() {
-                self.end_survey(id);
+                self.end_survey(hooks, id);
             }
         }
     }
 
     /// Answers the client with what has arrived.
-    pub(super) fn end_survey(&mut self, id: u64) {
+    pub(crate) fn end_survey(&mut self, hooks: &mut dyn Hooks, id: u64) {
         if let Some(Pending::Survey(op)) = self.pending.remove(id) {
-            self.done.push((op.tag, Ok(op.outcome)));
+            hooks.answer(op.tag, Ok(op.outcome));
         }
     }
 

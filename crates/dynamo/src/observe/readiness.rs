@@ -11,11 +11,11 @@ use mds_storage::space::DiskSpace;
 use mds_types::{ClusterConfig, Epoch, NodeId, PartitionId, TopologyVersion};
 
 use super::condition::{Condition, Trouble, Unserved, standing_trouble};
-use super::links::Links;
-use super::rings::RingMap;
-use super::{CLOSED_BEHIND, Core, LinkId};
 use crate::api::{MachineTime, Now};
+use crate::net::links::{LinkId, Links};
+use crate::rings::RingMap;
 use crate::wire::{Message, Pong};
+use crate::{CLOSED_BEHIND, Core};
 
 /// A lost quorum or peer is reported only after this long, because links break and reconnect.
 const GRACE_NS: u64 = 1_000_000_000;
@@ -31,13 +31,15 @@ enum Reach {
 
 /// The facts behind the condition that no other part of the core keeps.
 #[derive(Debug, Default)]
-pub(super) struct Readiness {
+pub struct Readiness {
     /// Why the store refuses some writes.
     hindrance: Option<String>,
     /// What the members report about themselves.
     peers: BTreeMap<NodeId, Reported>,
     /// This node is about to stop, and still serves.
-    pub(super) is_leaving: bool,
+    pub is_leaving: bool,
+    /// The delay that this node asks of replies that add to its background work, microseconds.
+    pub reply_delay_us: u32,
     /// What this node last reported about itself.
     is_ready: bool,
     /// What `found` was computed from.
@@ -63,20 +65,25 @@ struct Reported {
 
 impl Readiness {
     /// A peer is in this epoch, or in a later one.
-    pub(super) fn heard_epoch(&mut self, peer: NodeId, epoch: Epoch) {
+    pub(crate) fn heard_epoch(&mut self, peer: NodeId, epoch: Epoch) {
         let reported = self.peers.entry(peer).or_default();
         reported.epoch = epoch.max(reported.epoch);
     }
 
+    /// A peer has refused a write because it has closed this epoch.
+    pub fn heard_closed(&mut self, peer: NodeId, closed: Epoch) {
+        self.heard_epoch(peer, Epoch(closed.0.saturating_add(CLOSED_BEHIND)));
+    }
+
     /// The link to a peer has closed: the next answer may come from a new process.
-    pub(super) fn hung_up(&mut self, peer: NodeId) {
+    pub(crate) fn hung_up(&mut self, peer: NodeId) {
         if let Some(reported) = self.peers.get_mut(&peer) {
             (reported.is_ready, reported.is_handed_off) = (false, false);
         }
     }
 
     /// Whether clients should be sent to a node.
-    pub(super) fn is_ready(&self, node: NodeId, me: NodeId, links: &Links) -> bool {
+    pub fn is_ready(&self, node: NodeId, me: NodeId, links: &Links) -> bool {
         match node == me {
             true => self.is_ready,
             false => links.is_usable(node) && self.peers.get(&node).is_some_and(|it| it.is_ready),
@@ -210,7 +217,7 @@ impl Core {
     }
 
     /// Why this node coordinates nothing at all, if so.
-    pub(super) fn own_trouble(&self) -> Option<Trouble> {
+    pub(crate) fn own_trouble(&self) -> Option<Trouble> {
         if let Some(reason) = &self.stopped {
             return Some(Trouble::Stopped(reason.clone()));
         }
@@ -247,7 +254,7 @@ impl Core {
 
     /// Computes the condition again, and tells all peers at once if readiness or ability has
     /// changed.
-    pub(super) fn update_readiness(&mut self, now: Now) {
+    pub fn update_readiness(&mut self, now: Now) {
         let members = &self.view.members;
         let peers = &mut self.readiness.peers;
         peers.retain(|node, _| members.contains_key(node));
@@ -265,13 +272,13 @@ impl Core {
     }
 
     /// The latest epoch that this node has durably closed.
-    pub(super) fn closed_epoch(&self) -> Epoch {
+    pub(crate) fn closed_epoch(&self) -> Epoch {
         self.sync.ledger().map_or(Epoch(0), |ledger| ledger.closed)
     }
 
     /// Whether every reachable member has left this epoch, and the replicas that have closed it
     /// form a read quorum and a write quorum of every partition.
-    pub(super) fn is_epoch_over(&self, epoch: Epoch) -> bool {
+    pub fn is_epoch_over(&self, epoch: Epoch) -> bool {
         let reported = |node| self.readiness.peers.get(&node).copied().unwrap_or_default();
         let has_closed = |node| match node == self.view.me {
             true => self.closed_epoch() >= epoch,
@@ -286,14 +293,14 @@ impl Core {
     }
 
     /// Whether a reachable member may still deliver hints to this node.
-    pub(super) fn awaits_hints(&self) -> bool {
+    pub fn awaits_hints(&self) -> bool {
         let reported = |node| self.readiness.peers.get(&node).copied().unwrap_or_default();
         let mut reachable = self.links.usable();
         reachable.any(|it| !reported(it).is_handed_off && self.view.members.contains_key(&it))
     }
 
     /// Reports this node's condition to the peer of a link.
-    pub(super) fn send_pong(&mut self, now: Now, link: LinkId, id: u64) {
+    pub(crate) fn send_pong(&mut self, now: Now, link: LinkId, id: u64) {
         let peer = self.links.peer(link);
         let pong = Pong {
             id,
@@ -302,7 +309,7 @@ impl Core {
             closed_epoch: self.closed_epoch().0,
             is_unfit: !self.readiness.is_ready,
             disk_level: self.disks.number(self.view.me),
-            reply_delay_us: self.keyspace.delayed.delay_us(self.view.me),
+            reply_delay_us: self.readiness.reply_delay_us,
             ..self.time.pong(now, &self.clock)
         };
         let pong = self.with_own_report(pong);
@@ -310,13 +317,13 @@ impl Core {
     }
 
     /// Sends an unsolicited pong to every peer.
-    pub(super) fn send_pongs(&mut self, now: Now) {
+    pub fn send_pongs(&mut self, now: Now) {
         for link in self.links.accepted() {
             self.send_pong(now, link, 0);
         }
     }
 
-    pub(super) fn on_pong(&mut self, now: Now, from: NodeId, pong: &Pong) {
+    pub(crate) fn on_pong(&mut self, now: Now, from: NodeId, pong: &Pong) {
         self.links.answered(from);
         self.readiness.heard_epoch(from, Epoch(pong.epoch));
         let reported = self.readiness.peers.entry(from).or_default();
@@ -325,8 +332,7 @@ impl Core {
         reported.closed = reported.closed.max(Epoch(pong.closed_epoch));
         self.disks.hear(from, pong.disk_level);
         self.abilities.hear(from, pong);
-        self.keyspace.delayed.set_delay(from, pong.reply_delay_us);
+
         self.time.on_pong(now, from, pong, &mut self.clock);
-        self.retry_unstamped(now);
     }
 }

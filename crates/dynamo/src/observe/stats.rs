@@ -3,7 +3,8 @@
 
 use mds_storage::space::DiskSpace;
 
-use super::ScrubStats;
+use crate::anti_entropy::ScrubStats;
+use crate::api::RequestError;
 
 /// Latency buckets: bucket `i` counts operations of less than `2^i * 16` microseconds; the last
 /// also everything slower.
@@ -149,6 +150,43 @@ pub struct CoreStats {
     pub disk: Option<DiskSpace>,
     /// What the slow rebuild has looked at, found and cost.
     pub scrub: ScrubStats,
+}
+
+/// The kinds of requests that are counted separately.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the names are those of the metrics")]
+pub enum OpKind {
+    Get,
+    Put,
+    Delete,
+    Update,
+    Scan,
+}
+
+impl CoreStats {
+    /// Counts a request that has ended after this time, with this error if any.
+    #[inline]
+    pub fn count(&mut self, kind: OpKind, latency_ns: u64, error: Option<&RequestError>) {
+        use RequestError as E;
+        let counts = match kind {
+            OpKind::Get => &mut self.gets,
+            OpKind::Put => &mut self.puts,
+            OpKind::Delete => &mut self.deletes,
+            OpKind::Update => &mut self.updates,
+            OpKind::Scan => &mut self.scans,
+        };
+        match error {
+            None => {
+                counts.ok += 1;
+                counts.latency.record(latency_ns);
+            }
+            Some(E::BadRequest(_) | E::TooLarge { .. } | E::DiskFull) => counts.refused += 1,
+            Some(E::Unavailable { .. }) => counts.unavailable += 1,
+            Some(E::Overloaded(_) | E::OutOfMemory) => counts.overloaded += 1,
+            Some(E::NotReady(_)) => counts.not_ready += 1,
+            Some(E::Unknown { .. } | E::Undecided | E::TimedOut { .. }) => counts.uncertain += 1,
+        }
+    }
 }
 
 #[cfg(test)]

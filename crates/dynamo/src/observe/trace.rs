@@ -12,13 +12,15 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use mds_types::{NodeId, Record};
 
-use super::exchange::ReplicaReply;
-use super::{Core, LinkId, Replicas};
+use crate::Core;
 use crate::api::Now;
+use crate::net::exchange::ReplicaReply;
+use crate::net::links::LinkId;
+use crate::rings::Replicas;
 use crate::wire::{Moments, Status, TracedOp, TracedRecord, TracedReplica, TracedRequest};
 
 /// Requests that are noted within a second, at most.
-pub(super) const PER_SECOND_MAX: u32 = 5;
+pub(crate) const PER_SECOND_MAX: u32 = 5;
 
 /// Whoever wants to see requests asks again within this time, nanoseconds.
 const WANTED_NS: u64 = 3_000_000_000;
@@ -37,7 +39,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 /// Requests that are noted, here and for others.
 #[derive(Debug, Default)]
-pub(super) struct Traces {
+pub(crate) struct Traces {
     /// Until then somebody wants to see requests; 0: nobody ever did.
     wanted_until_ns: u64,
     /// The second that requests are counted in, and how many of it are noted.
@@ -54,12 +56,12 @@ pub(super) struct Traces {
 
 impl Traces {
     /// Whether an operation is noted.
-    pub(super) fn has(&self, id: u64) -> bool {
+    pub(crate) fn has(&self, id: u64) -> bool {
         !self.open.is_empty() && self.open.contains_key(&id)
     }
 
     /// Whether somebody wants to see requests.
-    pub(super) fn are_wanted(&self, now: Now) -> bool {
+    pub(crate) fn are_wanted(&self, now: Now) -> bool {
         now.mono_ns < self.wanted_until_ns
     }
 
@@ -80,14 +82,14 @@ impl Traces {
     }
 
     /// A replica is asked.
-    pub(super) fn note_asked(&mut self, id: u64, node: NodeId, now_us: u64) {
+    pub(crate) fn note_asked(&mut self, id: u64, node: NodeId, now_us: u64) {
         if let Some(replica) = self.replica(id, node) {
             replica.asked_us = now_us;
         }
     }
 
     /// A replica says when it had to do with a request.
-    pub(super) fn note_moments(&mut self, id: u64, node: NodeId, moments: Option<Moments>) {
+    pub(crate) fn note_moments(&mut self, id: u64, node: NodeId, moments: Option<Moments>) {
         if moments.is_some()
             && let Some(replica) = self.replica(id, node)
         {
@@ -96,14 +98,14 @@ impl Traces {
     }
 
     /// Another node traces what it asks this one for.
-    pub(super) fn note_served(&mut self, link: LinkId, id: u64, now_us: u64) {
+    pub(crate) fn note_served(&mut self, link: LinkId, id: u64, now_us: u64) {
         if self.served.len() < SERVED_MAX {
             self.served.insert((link, id), now_us);
         }
     }
 
     /// This node answers: its moments, if the other one traces that.
-    pub(super) fn served(&mut self, link: LinkId, id: u64, now_us: u64) -> Option<Moments> {
+    pub(crate) fn served(&mut self, link: LinkId, id: u64, now_us: u64) -> Option<Moments> {
         if self.served.is_empty() {
             return None;
         }
@@ -114,12 +116,12 @@ impl Traces {
     }
 
     /// A connection is gone, and with it who would hear of this.
-    pub(super) fn hung_up(&mut self, link: LinkId) {
+    pub(crate) fn hung_up(&mut self, link: LinkId) {
         self.served.retain(|(known, _), _| *known != link);
     }
 
     /// An operation goes on under another number.
-    pub(super) fn renumber(&mut self, from: u64, to: u64) {
+    pub(crate) fn renumber(&mut self, from: u64, to: u64) {
         if self.has(from)
             && let Some(request) = self.open.remove(&from)
         {
@@ -128,7 +130,7 @@ impl Traces {
     }
 
     /// The client is answered.
-    pub(super) fn note_answer(
+    pub(crate) fn note_answer(
         &mut self,
         (id, now_us): (u64, u64),
         is_ok: bool,
@@ -146,7 +148,7 @@ impl Traces {
     }
 
     /// Nothing more happens to a request.
-    pub(super) fn end(&mut self, id: u64) {
+    pub(crate) fn end(&mut self, id: u64) {
         if self.has(id)
             && let Some(mut request) = self.open.remove(&id)
         {
@@ -175,7 +177,7 @@ fn brief(record: &Record) -> TracedRecord {
 
 impl Core {
     /// A request begins that has this operation's number. `record` is what it writes.
-    pub(super) fn trace(
+    pub(crate) fn trace(
         &mut self,
         now: Now,
         id: u64,
@@ -203,7 +205,7 @@ impl Core {
     }
 
     /// A replica's answer to an operation that is noted.
-    pub(super) fn trace_reply(&mut self, id: u64, from: NodeId, reply: &ReplicaReply) {
+    pub(crate) fn trace_reply(&mut self, id: u64, from: NodeId, reply: &ReplicaReply) {
         let (status, record) = match reply {
             ReplicaReply::Put(status) => (*status, None),
             // Something newer is durable there.
@@ -224,7 +226,7 @@ impl Core {
 
     /// What has become of noted requests after the one with this number. Some of the next seconds'
     /// are noted from now on.
-    pub(super) fn take_traces(&mut self, now: Now, since: u64) -> Vec<TracedRequest> {
+    pub(crate) fn take_traces(&mut self, now: Now, since: u64) -> Vec<TracedRequest> {
         self.traces.wanted_until_ns = now.mono_ns + WANTED_NS;
         // Numbers begin anew with the process.
         let since = if since > self.traces.number { 0 } else { since };

@@ -7,15 +7,15 @@
 
 use std::collections::VecDeque;
 
-use super::links::{LONG_BYTES, Links};
 use super::outbox::Outbox;
+use crate::net::links::{LONG_BYTES, Links};
 use crate::store_io::{ReadAnswer, ReadQuery, ReplyTo, Ticket};
 
 /// Reads that wait, at most. Further ones are refused as overloaded.
 const WAITING_MAX: usize = 4_096;
 
 #[derive(Default)]
-pub(super) struct DeferredReads {
+pub(crate) struct DeferredReads {
     waiting: VecDeque<(Ticket, ReadQuery)>,
     in_flight: Option<Ticket>,
 }
@@ -26,12 +26,12 @@ fn has_room(links: &Links, ticket: &Ticket) -> bool {
 
 impl DeferredReads {
     /// The store has answered a read.
-    pub(super) fn on_answer(&mut self, ticket: Ticket) {
+    pub(crate) fn on_answer(&mut self, ticket: Ticket) {
         self.in_flight.take_if(|it| *it == ticket);
     }
 
     /// Keeps a read for later if its link has no room for this answer, and returns whether it has.
-    pub(super) fn defer(
+    pub(crate) fn defer(
         &mut self,
         links: &Links,
         (ticket, query): (Ticket, &ReadQuery),
@@ -47,7 +47,7 @@ impl DeferredReads {
     }
 
     /// Repeats the first read whose link has room.
-    pub(super) fn resume(&mut self, links: &Links, store: &mut Outbox) {
+    pub(crate) fn resume(&mut self, links: &Links, store: &mut Outbox) {
         if self.in_flight.is_none()
             && let Some(index) = self.waiting.iter().position(|it| has_room(links, &it.0))
             && let Some((ticket, query)) = self.waiting.remove(index)

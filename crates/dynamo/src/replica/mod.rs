@@ -1,209 +1,167 @@
-//! The replica's side: taking records and answering reads, for any coordinator, this node's own
-//! included.
+//! The replica: it stores records and answers reads, for any coordinator, this node's own included.
 //!
-//! A replica refuses before it begins (not serving, not its partition, a ring that is too old, too
-//! much to do, a stamp from the future), so that a refusal always means *nothing was done*; and it
-//! acknowledges only what the store has made durable.
+//! A replica checks a request before it begins, so a refusal always means *nothing was done*. It
+//! acknowledges only what the store has made durable. The replica is also the acceptor of Paxos.
+//!
+//! - [`outbox`]: its queue to the store; [`deferred_reads`]: backpressure for large values;
+//! - [`space`]: the disk reserve; [`self_repair`]: a damaged store.
 //!
 //! **Whose ring.** Every request carries the version of the rings that it was routed by. One from
 //! before the last stage that may still be in force is refused. One from a *later*
 //! version than this node knows is served without asking whether this node is a replica: the sender
 //! knows more, and keeping a record that one turns out not to own is harmless.
 
+pub(crate) mod deferred_reads;
+pub mod outbox;
+pub mod self_repair;
+pub mod space;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
-
 use mds_protocol::quorum::Promised;
 use mds_storage::store::{Held, Ledger, PartitionState, Prepare, PrepareReply};
 use mds_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use mds_types::planted;
-use mds_types::{Census, FeatureLevel, Hlc, PartitionId, Record, RingUse, TopologyVersion};
+use mds_types::{
+    Census, FeatureLevel, Hlc, PartitionId, Record, RingUse, TopologyVersion, Version, planted,
+};
 
-use super::Core;
-use super::exchange::{Promises, Reading, Rejection, ReplicaPage, ReplicaReply, ReplicaRequest};
 use crate::api::Now;
+use crate::net::exchange::{
+    Promises, Reading, Rejection, ReplicaPage, ReplicaReply, ReplicaRequest,
+};
 use crate::store_io::{KeysQuery, MergeResult, ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use crate::sync_io::SyncAnswer;
 use crate::wire::{BallotAction, KeySelection, Purpose, Status};
+use crate::{Core, Hooks};
 
 /// Records of one page of a scan, at most.
 pub(crate) const PAGE_RECORDS_MAX: u32 = 4096;
 
 impl Core {
-    /// Does a request, as a replica. `version` is that of the rings it was routed by.
-    pub(super) fn serve(
+    /// Serves a request as a replica. `version` is that of the rings that it was routed by.
+    pub(crate) fn serve(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         reply_to: ReplyTo,
         id: u64,
         version: TopologyVersion,
         request: ReplicaRequest,
     ) {
-        if let Err(status) = self.may_serve(now, version, &request) {
+        if let Err(status) = self.may_serve(hooks, now, version, &request) {
             self.stats.replica_refusals += 1;
-            let reply = match request {
-                // The other replicas may store it, so this node's latest result is not the newest.
-                ReplicaRequest::Put { record, .. } => {
-                    self.proposer.observe_write(&record.key);
-                    ReplicaReply::Put(status)
-                }
-                ReplicaRequest::Accept { records, .. } => {
-                    if reply_to != ReplyTo::Me {
-                        records
-                            .iter()
-                            .for_each(|(_, it)| self.proposer.observe_write(&it.key));
-                    }
-                    ReplicaReply::Put(status)
-                }
-                ReplicaRequest::Ballot { .. } => {
-                    ReplicaReply::Promise(Err(Rejection::new(status, Hlc(0))))
-                }
-                ReplicaRequest::Get { .. } => ReplicaReply::Get(status, Reading::default()),
-                ReplicaRequest::Page { .. } => ReplicaReply::Page(status, ReplicaPage::default()),
-                ReplicaRequest::Count { .. } => ReplicaReply::Count(status, Census::default()),
-            };
-            return self.answer(reply_to, id, reply);
+            hooks.on_refusal(reply_to, &request);
+            return self.answer(reply_to, id, request.refusal(status));
         }
-        let bytes = match &request {
-            ReplicaRequest::Put { record, .. } => record.encoded_len(),
-            ReplicaRequest::Accept { records, .. } => {
-                let bytes = records.iter().map(|(_, record)| record.encoded_len());
-                bytes.sum()
-            }
-            _ => 0,
-        };
+        hooks.on_request(self, now, reply_to, &request);
         let ticket = Ticket {
             reply_to,
             id,
-            bytes,
+            bytes: request.record_bytes(),
         };
         match request {
             ReplicaRequest::Put { record, purpose } => {
                 self.stats.replica_puts += 1;
-                self.proposer.observe_write(&record.key);
-                self.keyspace
-                    .events
-                    .note_write(&record, &self.rings, self.view.me);
-                self.unblock(now, |it| it.on_write(now, &record));
                 self.store.merge(ticket, purpose_of(purpose), record);
-            }
-            ReplicaRequest::Accept { keys, records } => {
-                self.stats.replica_puts += 1;
-                for (_, record) in &records {
-                    self.keyspace
-                        .events
-                        .note_write(record, &self.rings, self.view.me);
-                }
-                if !matches!(reply_to, ReplyTo::Me) {
-                    for (_, record) in &records {
-                        self.proposer.observe_foreign_accept(record);
-                        self.unblock(now, |it| it.on_accept(now, record));
-                    }
-                }
-                let vote = records
-                    .first()
-                    .map(|(_, first)| (first.version, first.epoch));
-                let Some((ballot, epoch)) = vote else { return };
-                self.proposer.contention.note_end(
-                    now,
-                    records.iter().map(|(_, record)| &record.key),
-                    ballot,
-                );
-                let purpose = |base| mds_storage::store::Purpose::Accept { base };
-                let records = records.into_iter();
-                let mut records = records.map(|(base, record)| (purpose(base), record));
-                if !keys.is_empty() {
-                    self.proposer.cleanup.note_round(now, &keys);
-                    let prepare = Prepare {
-                        keys,
-                        ballot,
-                        epoch,
-                        wants_lineage: false,
-                    };
-                    let records = records.collect();
-                    return self.store.merge_joint(ticket, prepare, records);
-                }
-                if let Some((purpose, record)) = records.next() {
-                    self.store.merge(ticket, purpose, record);
-                }
-            }
-            ReplicaRequest::Ballot {
-                keys,
-                ballot,
-                epoch,
-                action,
-            } => {
-                let BallotAction::Prepare { wants_lineage } = action else {
-                    self.proposer.contention.note_end(now, &keys, ballot);
-                    return self
-                        .store
-                        .end_vote(keys, ballot, action == BallotAction::Commit);
-                };
-                self.stats.replica_gets += 1;
-                self.proposer
-                    .observe_prepare(now, &keys, ballot, self.view.me);
-                keys.iter()
-                    .for_each(|key| self.keyspace.eviction.note_read(now, key));
-                let prepare = Prepare {
-                    keys,
-                    ballot,
-                    epoch,
-                    wants_lineage,
-                };
-                self.store.prepare(ticket, prepare);
             }
             ReplicaRequest::Get { key, known } => {
                 self.stats.replica_gets += 1;
-                self.keyspace.eviction.note_read(now, &key);
                 self.store.ask(ticket, ReadQuery::Get { key, known });
             }
             ReplicaRequest::Page {
                 partition,
                 after,
                 limit,
-                selection: Some(selection),
+                selection,
             } => {
-                let from = after
-                    .clone()
-                    .unwrap_or_default()
-                    .max(selection.prefix.clone());
-                let query = ReadQuery::Keys(Box::new(KeysQuery {
-                    partition,
-                    after,
-                    limit: limit.min(PAGE_RECORDS_MAX),
-                    selection: *selection,
-                }));
-                self.scan_committed(now, (partition, &from), (ticket, query));
-            }
-            ReplicaRequest::Page {
-                partition,
-                after,
-                limit,
-                selection: None,
-            } => {
-                let from = after.clone().unwrap_or_default();
-                let query = ReadQuery::Page {
-                    partition,
-                    after,
-                    limit: limit.min(PAGE_RECORDS_MAX),
+                let limit = limit.min(PAGE_RECORDS_MAX);
+                let query = match selection.map(|it| *it) {
+                    None => ReadQuery::Page {
+                        partition,
+                        after,
+                        limit,
+                    },
+                    Some(selection) => ReadQuery::Keys(Box::new(KeysQuery {
+                        partition,
+                        after,
+                        limit,
+                        selection,
+                    })),
                 };
-                self.scan_committed(now, (partition, &from), (ticket, query));
+                hooks.scan(self, now, ticket, query);
             }
             ReplicaRequest::Count { partition, prefix } => {
-                let query = ReadQuery::Count {
-                    partition,
-                    prefix: prefix.clone(),
-                    wall_ms: now.wall_ms(),
-                };
-                self.scan_committed(now, (partition, &prefix), (ticket, query));
+                let wall_ms = now.wall_ms();
+                hooks.scan(
+                    self,
+                    now,
+                    ticket,
+                    ReadQuery::Count {
+                        partition,
+                        prefix,
+                        wall_ms,
+                    },
+                );
             }
+            ReplicaRequest::Ballot {
+                keys,
+                ballot,
+                epoch,
+                action,
+            } => match action {
+                BallotAction::Prepare { wants_lineage } => {
+                    self.stats.replica_gets += 1;
+                    self.store.prepare(
+                        ticket,
+                        Prepare {
+                            keys,
+                            ballot,
+                            epoch,
+                            wants_lineage,
+                        },
+                    );
+                }
+                action => self
+                    .store
+                    .end_vote(keys, ballot, action == BallotAction::Commit),
+            },
+            ReplicaRequest::Accept { keys, records } => {
+                self.stats.replica_puts += 1;
+                self.accept(ticket, keys, records);
+            }
+        }
+    }
+
+    /// Has the result of a Paxos round stored. With several `keys`, all of it is stored or nothing.
+    fn accept(
+        &mut self,
+        ticket: Ticket,
+        keys: Vec<Bytes>,
+        records: Vec<(Option<Version>, Record)>,
+    ) {
+        let Some((ballot, epoch)) = records.first().map(|(_, it)| (it.version, it.epoch)) else {
+            return;
+        };
+        let purpose = |base| mds_storage::store::Purpose::Accept { base };
+        let mut records = records.into_iter().map(|(base, it)| (purpose(base), it));
+        if !keys.is_empty() {
+            let round = Prepare {
+                keys,
+                ballot,
+                epoch,
+                wants_lineage: false,
+            };
+            self.store.merge_joint(ticket, round, records.collect());
+        } else if let Some((purpose, record)) = records.next() {
+            self.store.merge(ticket, purpose, record);
         }
     }
 
     /// Whether this node may do a request as a replica; the refusal that says why not.
     fn may_serve(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         version: TopologyVersion,
         request: &ReplicaRequest,
@@ -214,7 +172,66 @@ impl Core {
         if version < self.rings.rings().accepted_from && !planted!(StaleRingServed) {
             return Err(Status::StaleTopology);
         }
-        let partition = match request {
+        let partition = self.partition_of_request(request)?;
+        // A neighbouring stage may write to, or read from, either ring.
+        let is_known = self.rings.holds_in(RingUse::BOTH, partition, self.view.me);
+        if !is_known && version <= self.rings.version() {
+            return Err(Status::NotReplica);
+        }
+        let written = match request {
+            ReplicaRequest::Put {
+                record,
+                purpose: Purpose::Write,
+            } => Some(&record.key),
+            ReplicaRequest::Accept { records, .. } => records.first().map(|(_, it)| &it.key),
+            ReplicaRequest::Ballot {
+                keys,
+                action: BallotAction::Prepare { .. },
+                ..
+            } => keys.first(),
+            _ => None,
+        };
+        if written.is_some_and(|key| !hooks.admits_write(now, key)) {
+            return Err(Status::NotServing);
+        }
+        if self.is_left_to_others(partition, request) {
+            return Err(Status::Overloaded);
+        }
+        // A partition that is being refilled takes only what needs no knowledge of its records.
+        let is_blind = match request {
+            ReplicaRequest::Put { purpose, .. } => match purpose {
+                Purpose::Hint => true,
+                // A strict write needs the answer whether it is the newest.
+                Purpose::Write => self.view.level < FeatureLevel::VOTES,
+                Purpose::Repair => false,
+            },
+            _ => false,
+        };
+        if self.is_rebuilding(partition) && !is_blind {
+            return Err(Status::NotServing);
+        }
+        if let ReplicaRequest::Ballot { ballot, .. } = request
+            && self
+                .clock
+                .observe(self.time.stamping_us(now), ballot.hlc)
+                .is_err()
+        {
+            self.stats.clock_skew_refusals += 1;
+            return Err(Status::ClockSkew);
+        }
+        match request {
+            ReplicaRequest::Put { record, .. } => self.may_take(now, record),
+            ReplicaRequest::Accept { records, .. } => records
+                .iter()
+                .try_for_each(|(_, it)| self.may_take(now, it)),
+            _ => Ok(()),
+        }
+    }
+
+    /// The partition of a request that is well-formed.
+    #[inline]
+    fn partition_of_request(&self, request: &ReplicaRequest) -> Result<PartitionId, Status> {
+        Ok(match request {
             ReplicaRequest::Put { record, .. } => self.partition_of(&record.key),
             ReplicaRequest::Get { key, .. } if !is_key(key) => return Err(Status::Malformed),
             ReplicaRequest::Get { key, .. } => self.partition_of(key),
@@ -254,64 +271,10 @@ impl Core {
                 }
                 *partition
             }
-        };
-        // A neighbouring stage may write to, or read from, either ring.
-        let is_known = self.rings.holds_in(RingUse::BOTH, partition, self.view.me);
-        if !is_known && version <= self.rings.version() {
-            return Err(Status::NotReplica);
-        }
-        let written = match request {
-            ReplicaRequest::Put {
-                record,
-                purpose: Purpose::Write,
-            } => Some(&record.key),
-            ReplicaRequest::Accept { records, .. } => records.first().map(|(_, it)| &it.key),
-            ReplicaRequest::Ballot {
-                keys,
-                action: BallotAction::Prepare { .. },
-                ..
-            } => keys.first(),
-            _ => None,
-        };
-        if written.is_some_and(|key| !self.admits_unsequenced(now, key)) {
-            return Err(Status::NotServing);
-        }
-        if self.is_left_to_others(partition, request) {
-            return Err(Status::Overloaded);
-        }
-        let is_new = match request {
-            ReplicaRequest::Put { purpose, .. } => match purpose {
-                Purpose::Hint => true,
-                // Where writes have to be the newest, it cannot say whether they are.
-                Purpose::Write => self.view.level < FeatureLevel::VOTES,
-                Purpose::Repair => false,
-            },
-            _ => false,
-        };
-        if self.is_rebuilding(partition) && !is_new {
-            return Err(Status::NotServing);
-        }
-        if let ReplicaRequest::Ballot { ballot, .. } = request
-            && self
-                .clock
-                .observe(self.time.stamping_us(now), ballot.hlc)
-                .is_err()
-        {
-            self.stats.clock_skew_refusals += 1;
-            return Err(Status::ClockSkew);
-        }
-        let records: Vec<&Record> = match request {
-            ReplicaRequest::Put { record, .. } => return self.may_take(now, record),
-            ReplicaRequest::Accept { records, .. } => {
-                records.iter().map(|(_, record)| record).collect()
-            }
-            _ => Vec::new(),
-        };
-        records
-            .into_iter()
-            .try_for_each(|record| self.may_take(now, record))
+        })
     }
 
+    /// Whether the store has room for a record, and its timestamp is not too far ahead.
     fn may_take(&mut self, now: Now, record: &Record) -> Result<(), Status> {
         if self.store.is_full() || !self.config.memory.admits_from_reserve(record.encoded_len()) {
             return Err(Status::Overloaded);
@@ -331,12 +294,10 @@ impl Core {
         Ok(())
     }
 
-    /// Whether this node is a replica of a partition in the present ring and yet does not hold it
-    /// whole: it was found wrong, as it is after it was left out of a change of the ring, and is
-    /// being filled again. Until it is, it knows nothing of what is absent: a read that counted it
-    /// might miss what was acknowledged. Nor may it answer a repair, for what its stream is to
-    /// bring it refuses as settled, which would be taken for "it was deleted".
-    pub(super) fn is_rebuilding(&self, partition: PartitionId) -> bool {
+    /// Whether this node is a replica of a partition that it is still refilling. Until then a key
+    /// that is absent here proves nothing, so the replica counts in no read. It takes no read repair
+    /// either: it would refuse the record as settled, which the reader takes for a deletion.
+    pub fn is_rebuilding(&self, partition: PartitionId) -> bool {
         let ledger = self.sync.ledger();
         let is_held =
             |ledger: &Arc<Ledger>| ledger.partition(partition).state == PartitionState::Held;
@@ -344,8 +305,8 @@ impl Core {
             && (self.rings).holds_in(RingUse::CURRENT, partition, self.view.me)
     }
 
-    /// Takes what became of merges.
-    pub(super) fn on_merged(&mut self, merges: Vec<(Ticket, MergeResult)>) {
+    /// The store has synced or refused these records. Their coordinators are answered.
+    pub(crate) fn on_merged(&mut self, merges: Vec<(Ticket, MergeResult)>) {
         for (ticket, result) in merges {
             let status = match result {
                 MergeResult::Newer { top, never } => {
@@ -373,7 +334,7 @@ impl Core {
     }
 
     /// Takes what the store has answered to prepares.
-    pub(super) fn on_prepared(&mut self, asked: Vec<(Ticket, Option<PrepareReply>)>) {
+    pub(crate) fn on_prepared(&mut self, asked: Vec<(Ticket, Option<PrepareReply>)>) {
         for (ticket, answer) in asked {
             let answer = match answer {
                 Some(PrepareReply::Promise { held, had_intent }) => {
@@ -407,36 +368,25 @@ impl Core {
     }
 
     /// Takes the answer to a read.
-    pub(super) fn on_read_answer(
+    pub fn on_read_answer(
         &mut self,
+        hooks: &mut dyn Hooks,
         now: Now,
         ticket: Ticket,
         query: &ReadQuery,
         answer: Option<ReadAnswer>,
     ) {
-        if let ReadQuery::Pin(query) = query {
-            return self.on_pin_read(now, (ticket, query.cut), answer);
-        }
         self.deferred_reads.on_answer(ticket);
         if self.confirm(ticket, query, answer.as_ref())
             || (self.deferred_reads).defer(&self.links, (ticket, query), answer.as_ref())
         {
             return;
         }
-        if let ReadQuery::Garbage(_) = query {
-            return self.with_keyspace(now, |it, cx| it.gc.on_read(cx, ticket.id, answer));
-        }
-        if let ReadQuery::Fetch { database, .. } = query {
-            return self.on_fetch_read(now, (*database, ticket), answer);
-        }
-        if let ReadQuery::Cache(_) = query {
-            return self.with_keyspace(now, |it, cx| it.eviction.on_read(cx, ticket.id, answer));
-        }
         if let ReadQuery::Sync(question) = query {
             let answer = answer.and_then(ReadAnswer::into_sync);
             let newest = answer.as_ref().and_then(SyncAnswer::newest_stamp);
             self.time.note_stored(newest.unwrap_or_default());
-            let (sync, mut desk) = self.anti_entropy(now);
+            let (sync, mut desk) = self.anti_entropy(hooks, now);
             return sync.on_read(&mut desk, ticket, question, answer);
         }
         let reply = match (query, answer) {
@@ -499,7 +449,7 @@ impl Core {
             (ReadQuery::Count { .. }, None) => {
                 ReplicaReply::Count(Status::StorageFailed, Census::default())
             }
-            // Dealt with above.
+            // These are not the questions of a replica.
             (ReadQuery::Pin(_), _) | (_, Some(ReadAnswer::Pin(_))) => return,
             (ReadQuery::Cache(_), _) | (_, Some(ReadAnswer::Cache(_))) => return,
             (ReadQuery::Sync(_) | ReadQuery::Garbage(_) | ReadQuery::Fetch { .. }, _)
@@ -513,7 +463,7 @@ impl Core {
 }
 
 /// Whether replicas take it for a key.
-pub(super) fn is_key(key: &[u8]) -> bool {
+pub fn is_key(key: &[u8]) -> bool {
     (1..=KEY_BYTES_MAX).contains(&key.len())
 }
 

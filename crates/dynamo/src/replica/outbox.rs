@@ -5,7 +5,7 @@
 //! the bounds on them ([`STORE_BACKLOG_MAX`], [`HINT_BACKLOG_BYTES_MAX`]) are bounds on memory,
 //! wherever it lies.
 //!
-//! [`HINT_BACKLOG_BYTES_MAX`]: super::HINT_BACKLOG_BYTES_MAX
+//! [`HINT_BACKLOG_BYTES_MAX`]: crate::HINT_BACKLOG_BYTES_MAX
 
 use bytes::Bytes;
 use mds_storage::store::{Prepare, Purpose};
@@ -21,11 +21,11 @@ pub const STORE_BACKLOG_MAX: usize = 64 * 1024;
 
 /// Work for the store, and its backlog.
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub struct Outbox {
     /// Work for the owner of the store.
-    pub(super) batch: StoreBatch,
+    pub batch: StoreBatch,
     /// Questions for its readers.
-    pub(super) reads: Vec<(Ticket, ReadQuery)>,
+    pub reads: Vec<(Ticket, ReadQuery)>,
     merges_unanswered: usize,
     merge_bytes_unanswered: usize,
     hint_bytes_unanswered: usize,
@@ -35,7 +35,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn new(budget: &Budget) -> Outbox {
+    pub(crate) fn new(budget: &Budget) -> Outbox {
         Outbox {
             merge_bytes_max: budget.store_queue,
             hint_bytes_max: budget.hint_queue,
@@ -44,12 +44,12 @@ impl Outbox {
     }
 
     /// Whether a hint of this size may wait for the store. A single one always may.
-    pub(super) fn has_room_for_hint(&self, bytes: usize) -> bool {
+    pub(crate) fn has_room_for_hint(&self, bytes: usize) -> bool {
         self.hint_bytes_unanswered == 0 || self.hint_bytes_unanswered + bytes <= self.hint_bytes_max
     }
 
     /// Has a record merged; the ticket says who hears what became of it.
-    pub(super) fn merge(&mut self, ticket: Ticket, purpose: Purpose, record: Record) {
+    pub(crate) fn merge(&mut self, ticket: Ticket, purpose: Purpose, record: Record) {
         self.merges_unanswered += 1;
         self.merge_bytes_unanswered += ticket.bytes;
         self.latest_epoch = self.latest_epoch.max(record.epoch);
@@ -57,14 +57,14 @@ impl Outbox {
     }
 
     /// Has a Paxos prepare answered; the ticket says who hears what.
-    pub(super) fn prepare(&mut self, ticket: Ticket, ask: Prepare) {
+    pub(crate) fn prepare(&mut self, ticket: Ticket, ask: Prepare) {
         self.merges_unanswered += 1;
         self.latest_epoch = self.latest_epoch.max(ask.epoch);
         self.batch.asks.push((ticket, ask));
     }
 
     /// Has what a vote on several keys has come to merged as one.
-    pub(super) fn merge_joint(
+    pub(crate) fn merge_joint(
         &mut self,
         ticket: Ticket,
         ask: Prepare,
@@ -77,7 +77,7 @@ impl Outbox {
     }
 
     /// Has the acceptor of a database take a step.
-    pub(super) fn sequence(&mut self, op: SequenceOp) {
+    pub fn sequence(&mut self, op: SequenceOp) {
         self.merges_unanswered += 1;
         self.merge_bytes_unanswered += op.ticket.bytes;
         if let SequenceStep::Accept(.., batch) = &op.step {
@@ -87,7 +87,7 @@ impl Outbox {
     }
 
     /// A vote needs its promises no more.
-    pub(super) fn end_vote(&mut self, keys: Vec<Bytes>, ballot: Version, is_decided: bool) {
+    pub(crate) fn end_vote(&mut self, keys: Vec<Bytes>, ballot: Version, is_decided: bool) {
         let ended = EndedVote {
             keys,
             ballot,
@@ -100,23 +100,23 @@ impl Outbox {
     }
 
     /// Has a write kept for a replica that missed it.
-    pub(super) fn keep_hint(&mut self, target: NodeId, record: Record) {
+    pub(crate) fn keep_hint(&mut self, target: NodeId, record: Record) {
         self.hint_bytes_unanswered += record.encoded_len();
         self.batch.hints.push((target, record));
     }
 
     /// Puts a question to the store's readers.
-    pub(super) fn ask(&mut self, ticket: Ticket, query: ReadQuery) {
+    pub fn ask(&mut self, ticket: Ticket, query: ReadQuery) {
         self.reads.push((ticket, query));
     }
 
     /// Has the store promise something about epochs or partitions.
-    pub(super) fn order(&mut self, order: LedgerOrder) {
+    pub(crate) fn order(&mut self, order: LedgerOrder) {
         self.batch.orders.push(order);
     }
 
     /// The store has carried out a batch.
-    pub(super) fn on_done(&mut self, done: &StoreDone) {
+    pub(crate) fn on_done(&mut self, done: &StoreDone) {
         let tickets = done.merges.iter().map(|(ticket, _)| ticket);
         let tickets = tickets.chain(done.sequenced.iter().map(|it| &it.op.ticket));
         let bytes: usize = tickets.map(|ticket| ticket.bytes).sum();
@@ -129,34 +129,34 @@ impl Outbox {
     }
 
     /// Whether the store has so much to do that further merges are refused.
-    pub(super) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.merges_unanswered >= STORE_BACKLOG_MAX
             || self.merge_bytes_unanswered >= self.merge_bytes_max
     }
 
     /// The latest epoch of all that was handed to the store. A coordinator may know a later epoch
     /// than this node.
-    pub(super) fn latest_epoch(&self) -> Epoch {
+    pub(crate) fn latest_epoch(&self) -> Epoch {
         self.latest_epoch
     }
 
     /// Merges that are not answered yet.
-    pub(super) fn merges_unanswered(&self) -> usize {
+    pub fn merges_unanswered(&self) -> usize {
         self.merges_unanswered
     }
 
     /// Bytes of records among them.
-    pub(super) fn merge_bytes_unanswered(&self) -> usize {
+    pub fn merge_bytes_unanswered(&self) -> usize {
         self.merge_bytes_unanswered
     }
 
     /// Bytes of hints that the store has not taken yet.
-    pub(super) fn hint_bytes_unanswered(&self) -> usize {
+    pub(crate) fn hint_bytes_unanswered(&self) -> usize {
         self.hint_bytes_unanswered
     }
 
     /// Whether nothing is asked of the store, nor under way there that somebody waits for.
-    pub(super) fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         self.batch.is_empty() && self.merges_unanswered == 0
     }
 }

@@ -22,8 +22,8 @@ use mds_storage::store::PartitionState;
 use mds_storage::store::salvage::Order;
 use mds_types::{Epoch, FeatureLevel, RingStage, RingUse};
 
-use super::{CLOSED_BEHIND, Core};
 use crate::api::{MachineTime, Now};
+use crate::{CLOSED_BEHIND, Core};
 
 /// A node whose store does not open waits so long for a grant.
 const GRANT_WAIT_NS: u64 = 60_000_000_000;
@@ -41,7 +41,7 @@ pub enum RepairStep {
 
 /// What the core knows about damage.
 #[derive(Debug, Default)]
-pub(super) struct SelfRepair {
+pub(crate) struct SelfRepair {
     /// The grant of the latest salvage. `None` until the shell has tried to open the store.
     salvaged: Option<u64>,
     damage: Option<Damage>,
@@ -77,7 +77,7 @@ impl Core {
     }
 
     /// The store has stopped for good.
-    pub(super) fn on_store_stopped(&mut self, now: Now, why: String) {
+    pub(crate) fn on_store_stopped(&mut self, now: Now, why: String) {
         self.stop(why.clone());
         self.repair.failure.get_or_insert((why, now.mono_ns));
     }
@@ -91,7 +91,7 @@ impl Core {
     }
 
     /// The engine has met damage, in these partitions as far as that is known.
-    pub(super) fn on_damage(&mut self, partitions: Vec<u16>) {
+    pub(crate) fn on_damage(&mut self, partitions: Vec<u16>) {
         tracing::error!(
             ?partitions,
             "the storage engine has damaged data: asking the cluster for a repair"
@@ -101,7 +101,7 @@ impl Core {
     }
 
     /// What Raft has to know about the store. `None` while nothing is wrong.
-    pub(super) fn store_report(&self) -> Option<StoreReport> {
+    pub(crate) fn store_report(&self) -> Option<StoreReport> {
         let damage = &self.repair.damage;
         if damage.is_none() && !self.view.repairs.open.contains_key(&self.view.me) {
             return None;

@@ -18,9 +18,10 @@ use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_storage::space::{DiskLevel, DiskSpace};
 use mds_types::{Kind, NodeId, PartitionId};
 
-use super::exchange::ReplicaRequest;
-use super::{Core, Replicas};
+use crate::Core;
 use crate::api::{Now, RequestError};
+use crate::net::exchange::ReplicaRequest;
+use crate::rings::Replicas;
 use crate::wire::BallotAction;
 
 /// The levels by their numbers in a pong.
@@ -33,40 +34,41 @@ const LEVELS: [DiskLevel; 4] = [
 
 /// What is known of the members' disks.
 #[derive(Debug, Default)]
-pub(super) struct Disks {
+pub struct Disks {
     /// This node's own, once it has been measured.
-    pub(super) own: Option<DiskSpace>,
+    pub own: Option<DiskSpace>,
     /// The members that are below their reserve, this node among them.
     low: BTreeMap<NodeId, DiskLevel>,
 }
 
 impl Disks {
-    pub(super) fn level(&self, node: NodeId) -> DiskLevel {
+    pub(crate) fn level(&self, node: NodeId) -> DiskLevel {
         self.low.get(&node).copied().unwrap_or_default()
     }
 
     /// Whether a node may refuse values.
-    pub(super) fn is_scarce(&self, node: NodeId) -> bool {
+    pub fn is_scarce(&self, node: NodeId) -> bool {
         self.level(node) >= DiskLevel::Scarce
     }
 
-    pub(super) fn is_any_low(&self) -> bool {
+    /// Whether any member is below its reserve.
+    pub fn is_any_low(&self) -> bool {
         !self.low.is_empty()
     }
 
     /// The level of a node as a pong carries it.
-    pub(super) fn number(&self, node: NodeId) -> u32 {
+    pub(crate) fn number(&self, node: NodeId) -> u32 {
         let level = self.level(node);
         LEVELS.iter().take_while(|other| **other < level).count() as u32
     }
 
     /// A peer has reported its level. One that only a newer version knows counts as low.
-    pub(super) fn hear(&mut self, node: NodeId, number: u32) {
+    pub fn hear(&mut self, node: NodeId, number: u32) {
         let level = LEVELS.get(number as usize).copied();
         self.set(node, level.unwrap_or(DiskLevel::Low));
     }
 
-    pub(super) fn forget_all_but(&mut self, is_member: impl Fn(&NodeId) -> bool) {
+    pub(crate) fn forget_all_but(&mut self, is_member: impl Fn(&NodeId) -> bool) {
         self.low.retain(|node, _| is_member(node));
     }
 
@@ -83,7 +85,7 @@ impl Disks {
     }
 
     /// Refuses a request whose quorum is met only with replicas that have no space for it.
-    pub(super) fn check(
+    pub fn check(
         &self,
         replicas: &Replicas,
         is_usable: impl Fn(NodeId) -> bool,
@@ -114,7 +116,7 @@ impl Disks {
 
 impl Core {
     /// The store has measured this node's disk.
-    pub(super) fn on_disk_measured(&mut self, now: Now, space: DiskSpace) {
+    pub(crate) fn on_disk_measured(&mut self, now: Now, space: DiskSpace) {
         let before = self.disks.level(self.view.me);
         self.disks.own = Some(space);
         self.disks.set(self.view.me, space.level);
@@ -124,7 +126,7 @@ impl Core {
     }
 
     /// Whether this replica leaves a request to the others, to save what is left of its reserve.
-    pub(super) fn is_left_to_others(
+    pub(crate) fn is_left_to_others(
         &self,
         partition: PartitionId,
         request: &ReplicaRequest,

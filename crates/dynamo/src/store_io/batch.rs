@@ -7,14 +7,13 @@ use bytes::Bytes;
 use mds_disk::Shortage;
 use mds_storage::hints::HintToken;
 use mds_storage::space::DiskSpace;
-use mds_storage::store::{Ledger, Prepare, PrepareReply, Previous, Purpose};
+use mds_storage::store::{Ledger, Prepare, PrepareReply, Purpose};
 use mds_types::{Epoch, EpochFloors, Hlc, NodeId, PartitionId, Record, Version};
 
 use super::{
     CacheChange, CacheWatch, Candidate, LedgerOrder, PinDone, PinOp, SequenceDone, SequenceOp,
-    garbage,
 };
-use crate::core::LinkId;
+use crate::net::links::LinkId;
 
 /// Who waits for an answer of the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -273,19 +272,6 @@ pub struct StoreDone {
 }
 
 impl StoreDone {
-    /// Reports that `new` has replaced `old` to garbage collection and eviction.
-    pub(super) fn note_merge(
-        &mut self,
-        watch: CacheWatch,
-        purpose: Purpose,
-        old: Option<Previous>,
-        new: &Record,
-    ) {
-        self.cache_changes.extend(watch.change(old.as_ref(), new));
-        let old = old.and_then(|it| it.collectable);
-        garbage::of_merge(purpose, old.as_ref(), new, &mut self.candidates);
-    }
-
     /// Whether the core has to hear of it although it had asked for nothing: what went on by itself
     /// has come somewhere. The changes of the ledger and of the hints that wait are told once, so
     /// they must not be dropped.

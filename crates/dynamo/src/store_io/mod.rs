@@ -4,7 +4,7 @@
 //! (a thread of its own; in the simulator, an event) and brings the [`StoreDone`] back. What is
 //! carried out together, and when, is for the [`StoreQueue`] to say; a group goes through
 //! [`StoreIo::begin`] and [`StoreIo::finish`]. Reads do not queue behind writes: they go to the
-//! [`StoreReader`](mds_storage::store::StoreReader), which any thread may ask.
+//! [`StoreReader`], which any thread may ask.
 //!
 //! **Invariants**
 //! 1. A merge is answered only after the store made it durable under its policy, and what a read
@@ -37,8 +37,8 @@ use std::sync::Arc;
 use mds_disk::{Disk, datadir};
 use mds_storage::hints::HintStore;
 use mds_storage::store::{
-    Acceptors, Ledger, Merged, PartitionLedger, PartitionState, Prepare, PrepareReply, Purpose,
-    Store, StoreError, WipeProgress,
+    Acceptors, Ledger, Merged, PartitionLedger, PartitionState, Prepare, PrepareReply, Previous,
+    Purpose, Store, StoreError, StoreReader, WipeProgress,
 };
 use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
@@ -51,7 +51,7 @@ pub use hints::{HINT_BATCH_BYTES_MAX, HINT_SYNC_EVERY_MS};
 pub use keys::{KeysAnswer, KeysQuery};
 pub use orders::{LedgerOrder, ROWS_JOINED_MAX};
 pub use pins::{PinAnswer, PinDone, PinOp, PinQuery, SharedPin};
-pub use queries::{PAGE_BYTES_MAX, ReadAnswer, ReadQuery, read, read_in_memory};
+pub use queries::{PAGE_BYTES_MAX, ReadAnswer, ReadQuery, answer, read_in_memory};
 pub use queue::StoreQueue;
 pub use sequences::{Legacy, SequenceDone, SequenceOp, SequenceStep};
 
@@ -65,6 +65,30 @@ const REMOVALS_BETWEEN_MERGES_MAX: usize = 128;
 /// Between two steps of wiping and collecting, while nothing else comes in, milliseconds: short, so
 /// that they get done, and not nothing, because a step may have to wait for the flusher.
 const TIDY_EVERY_MS: u64 = 5;
+
+/// The work of the store's threads that needs the format of values, which the store does not know.
+pub trait Inspector: Sync {
+    /// Reports in `done` what follows from `new` having replaced `old`.
+    fn on_merge(
+        &self,
+        done: &mut StoreDone,
+        watch: CacheWatch,
+        purpose: Purpose,
+        old: Option<Previous>,
+        new: &Record,
+    );
+
+    /// Answers a question of garbage collection.
+    fn garbage(
+        &self,
+        reader: &StoreReader,
+        query: &GarbageQuery,
+    ) -> Result<GarbageAnswer, StoreError>;
+
+    /// Answers a question of eviction.
+    fn cache_page(&self, reader: &StoreReader, query: &CacheQuery)
+    -> Result<CachePage, StoreError>;
+}
 
 /// A group whose records are merged. Orders about epochs, what goes on by itself, and hints are
 /// still to come.
@@ -99,6 +123,7 @@ pub struct StoreIo {
     disk: Arc<dyn Disk>,
     store: Store,
     hints: HintStore,
+    inspector: &'static dyn Inspector,
     hints_unsynced_since_ms: Option<u64>,
     wait_for_flusher: Option<WaitForFlusher>,
     floors: Arc<EpochFloors>,
@@ -131,8 +156,14 @@ pub type WaitForFlusher = Box<dyn FnMut() -> bool + Send>;
 
 impl StoreIo {
     /// Takes ownership of an opened store.
-    pub fn new(disk: Arc<dyn Disk>, store: Store, hints: HintStore) -> StoreIo {
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        store: Store,
+        hints: HintStore,
+        inspector: &'static dyn Inspector,
+    ) -> StoreIo {
         StoreIo {
+            inspector,
             floors: Arc::default(),
             ledger: store.reader().ledger(),
             searched: None,
@@ -475,7 +506,7 @@ impl StoreIo {
                 let outcomes = merges.iter().zip(&merged);
                 let applied = outcomes.filter(|(_, merged)| **merged == Merged::Applied);
                 for (((purpose, new), _), old) in applied.zip(self.store.take_replaced()) {
-                    done.note_merge(self.cache_watch, *purpose, old, new);
+                    (self.inspector).on_merge(done, self.cache_watch, *purpose, old, new);
                 }
                 let (merges, joint_merges) = merges.split_at(tickets.len());
                 let (merged, joint_merged) = merged.split_at(tickets.len());

@@ -18,7 +18,7 @@ const PAGE_LIMIT: PageLimit = PageLimit {
 
 /// A [`Pin`] that the core and the reading threads share.
 #[derive(Clone)]
-pub struct SharedPin(pub(crate) Arc<Pin>);
+pub struct SharedPin(pub Arc<Pin>);
 
 impl fmt::Debug for SharedPin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -59,21 +59,27 @@ pub enum PinDone {
 pub struct PinQuery {
     /// The cut.
     pub cut: u64,
-    pub(crate) pin: SharedPin,
-    pub(crate) partition: PartitionId,
+    /// The pin to read.
+    pub pin: SharedPin,
+    /// The partition.
+    pub partition: PartitionId,
     /// The slots whose pending batches count.
-    pub(crate) pending: Vec<u16>,
-    pub(crate) after: Option<Bytes>,
+    pub pending: Vec<u16>,
+    /// Only keys after this one.
+    pub after: Option<Bytes>,
     /// If there are any, only these are read.
-    pub(crate) keys: Vec<Bytes>,
+    pub keys: Vec<Bytes>,
 }
 
 /// The answer to a [`PinQuery`]: the fields of a [`CutReply`](crate::wire::CutReply).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PinAnswer {
-    pub(crate) records: Bytes,
-    pub(crate) end: Option<Bytes>,
-    pub(crate) settled: Epoch,
+    /// The records, in their binary form.
+    pub records: Bytes,
+    /// The key up to which the page is complete, if keys may follow.
+    pub end: Option<Bytes>,
+    /// The watermark of the partition.
+    pub settled: Epoch,
 }
 
 impl StoreIo {

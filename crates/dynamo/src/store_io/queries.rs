@@ -11,7 +11,7 @@ use super::caches::{CachePage, CacheQuery};
 use super::garbage::{GarbageAnswer, GarbageQuery};
 use super::keys::{KeysAnswer, KeysQuery};
 use super::pins::{PinAnswer, PinQuery};
-use super::{Flushes, Ticket, caches, garbage, keys, pins};
+use super::{Flushes, Inspector, Ticket, keys, pins};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
 /// Bytes of records in one page of a scan, at most (but always one record).
@@ -167,10 +167,11 @@ fn list_keys(reader: &StoreReader, database: u8) -> Result<Option<Vec<Bytes>>, S
 ///
 /// # Errors
 /// The store's: a failed read is an error, never "absent".
-pub fn read(
+pub fn answer(
     reader: &StoreReader,
     query: &ReadQuery,
     pace: &dyn Pace,
+    inspector: &dyn Inspector,
 ) -> Result<ReadAnswer, StoreError> {
     match query {
         ReadQuery::Get { key, .. } => {
@@ -205,8 +206,8 @@ pub fn read(
             })
         }
         ReadQuery::Sync(query) => Ok(ReadAnswer::Sync(sync_io::answer(reader, query, pace)?)),
-        ReadQuery::Garbage(query) => Ok(ReadAnswer::Garbage(garbage::answer(reader, query)?)),
-        ReadQuery::Cache(query) => Ok(ReadAnswer::Cache(caches::answer(reader, query)?)),
+        ReadQuery::Garbage(query) => Ok(ReadAnswer::Garbage(inspector.garbage(reader, query)?)),
+        ReadQuery::Cache(query) => Ok(ReadAnswer::Cache(inspector.cache_page(reader, query)?)),
         ReadQuery::Keys(query) => Ok(ReadAnswer::Keys(keys::answer(reader, query)?)),
         ReadQuery::Pin(query) => Ok(ReadAnswer::Pin(pins::answer(query)?)),
         ReadQuery::Page {

@@ -131,7 +131,7 @@ impl StoreIo {
         let records = batch.writes().iter().zip(outcomes);
         let records = records.filter(|(_, outcome)| *outcome == Merged::Applied);
         for ((new, _), old) in records.zip(self.store.take_replaced()) {
-            done.note_merge(self.cache_watch, Purpose::Batch, old, new);
+            (self.inspector).on_merge(done, self.cache_watch, Purpose::Batch, old, new);
         }
         // The first batch has rewritten the keys of all Paxos rounds that were under way.
         if self.sequenced.insert(database) {

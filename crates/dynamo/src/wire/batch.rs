@@ -212,8 +212,8 @@ mod tests {
     use mds_types::limits::KEY_BYTES_MAX;
     use mds_types::random::SplitMix64;
 
-    use super::super::{Message, decode, next_frame};
     use super::*;
+    use crate::wire::{Message, decode, next_frame};
 
     fn record(value_bytes: usize) -> Record {
         Record {

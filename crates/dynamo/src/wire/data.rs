@@ -327,20 +327,10 @@ pub struct Publish {
     pub is_sharded: bool,
 }
 
-impl From<mds_commands::Published> for Publish {
-    fn from(published: mds_commands::Published) -> Publish {
-        Publish {
-            channel: published.channel,
-            message: published.message,
-            is_sharded: published.is_sharded,
-        }
-    }
-}
-
 /// A client has chosen what is told of changes of keys. It has no answer.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct Telling {
-    /// Which changes, and where: [`mds_commands::Events`] in bits.
+    /// Which changes, and where: the keyspace events as bits.
     #[prost(uint32, tag = "1")]
     pub events: u32,
     /// When that was chosen, microseconds since 1970: the latest choice holds.

@@ -16,19 +16,19 @@
 //! Plain reads and writes share their frames ([`Batch`]).
 //!
 //! A message is a struct in `data`, `sync`, `paxos` or `sequencer` and a line in the table below;
-//! what it means to the core is said in `core::exchange`.
+//! what it means to the core is said in `net::exchange`.
 //!
 //! **Invariant**: whatever bytes arrive, decoding gives messages or a [`WireError`], never a panic,
 //! and never allocates more than [`FRAME_BYTES_MAX`] for one frame.
 
 mod batch;
-mod cut;
 mod data;
 mod full_repair;
 mod paxos;
 mod pubsub;
 mod script;
 mod sequencer;
+mod snapshot;
 mod sync;
 mod trace;
 
@@ -41,7 +41,6 @@ use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use batch::{BATCHED_RECORD_BYTES_MAX, Batch, BatchWriter, Entry, Fingerprint};
-pub use cut::{CutReply, CutRequest, CutStep, PinnedAcceptor};
 pub use data::{
     Changes, CursorKey, Describe, Description, FindCursor, Get, GetReply, KeySelection, KeysRead,
     Listeners, News, Pause, Ping, Pong, Publish, Purpose, Put, PutReply, Scan, ScanReply, Status,
@@ -50,9 +49,11 @@ pub use data::{
 pub use full_repair::{RepairReport, RepairReports, Versions, VersionsReply};
 pub use paxos::{
     Accept, AcceptedRecord, Affinity, Ballot, BallotAction, CancelWait, Descent, Forward,
-    ForwardReply, PlainWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen, WaitQueue,
+    ForwardReply, ForwardedWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen,
+    WaitQueue,
 };
-pub(crate) use paxos::{decode_reply, encode_reply};
+pub use snapshot::{CutReply, CutRequest, CutStep, PinnedAcceptor};
+
 pub use pubsub::{NumberedPublish, PublishClock, PublishPosition};
 pub use script::{ScriptPlace, ScriptText};
 pub use sequencer::{
@@ -195,6 +196,30 @@ messages! {
     71 => CutReply,
     90 => FindCursor,
     91 => CursorKey,
+}
+
+impl Message {
+    /// Whether it is a request or a reply of anti-entropy.
+    pub(crate) fn is_for_anti_entropy(&self) -> bool {
+        matches!(
+            self,
+            Self::Roots(_)
+                | Self::RootsReply(_)
+                | Self::Hashes(_)
+                | Self::HashesReply(_)
+                | Self::Rows(_)
+                | Self::RowsReply(_)
+                | Self::Fetch(_)
+                | Self::FetchReply(_)
+                | Self::Stream(_)
+                | Self::StreamReply(_)
+                | Self::Range(_)
+                | Self::RangeReply(_)
+                | Self::RepairReports(_)
+                | Self::Versions(_)
+                | Self::VersionsReply(_)
+        )
+    }
 }
 
 /// Bytes of a message's frame.

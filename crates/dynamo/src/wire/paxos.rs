@@ -1,13 +1,11 @@
 //! The messages of Paxos, and of forwarding requests to a proposer. A node sends them only at a
 //! feature level at which all members know them.
 
-use std::borrow::Cow;
-
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mds_commands::Reply;
+use bytes::Bytes;
 use mds_types::{Hlc, NodeId, Version};
 
 use super::Status;
+use crate::coordinator::write::PlainWrite;
 
 /// A prepare, a commit or an abort for a ballot: see [`Ballot::action`].
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -201,7 +199,7 @@ pub struct AcceptedRecord {
 
 /// A write that does not depend on what is there.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct PlainWrite {
+pub struct ForwardedWrite {
     /// The value; none deletes.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub value: Option<Bytes>,
@@ -280,7 +278,7 @@ pub struct Forward {
     pub keys: Vec<Bytes>,
     /// A plain write in the place of a command.
     #[prost(message, optional, tag = "13")]
-    pub write: Option<PlainWrite>,
+    pub write: Option<ForwardedWrite>,
     /// In the place of a command: answer when one of the keys has a value newer than this version,
     /// or at the timeout.
     #[prost(message, optional, tag = "14")]
@@ -420,117 +418,20 @@ impl ForwardReply {
     pub const UNKNOWN: Status = Status::StorageFailed;
 }
 
-/// The deepest nesting of replies.
-const DEPTH_MAX: usize = 16;
-
-/// The binary form of a reply: a letter for its type, then its content.
-pub(crate) fn encode_reply(reply: &Reply) -> Bytes {
-    let mut out = BytesMut::new();
-    put_reply(reply, &mut out);
-    out.freeze()
-}
-
-fn put_reply(reply: &Reply, out: &mut BytesMut) {
-    let put_bytes = |out: &mut BytesMut, letter, bytes: &[u8]| {
-        out.put_u8(letter);
-        out.put_u32_le(bytes.len() as u32);
-        out.put_slice(bytes);
-    };
-    let put_all = |out: &mut BytesMut, letter, replies: &[Reply]| {
-        out.put_u8(letter);
-        out.put_u32_le(replies.len() as u32);
-        replies.iter().for_each(|reply| put_reply(reply, out));
-    };
-    let put_pairs = |out: &mut BytesMut, letter, pairs: &[(Reply, Reply)]| {
-        out.put_u8(letter);
-        out.put_u32_le(pairs.len() as u32);
-        for (one, other) in pairs {
-            put_reply(one, out);
-            put_reply(other, out);
+impl From<&PlainWrite> for ForwardedWrite {
+    fn from(write: &PlainWrite) -> ForwardedWrite {
+        ForwardedWrite {
+            value: write.value.clone(),
+            expires_at_ms: write.expires_at_ms.unwrap_or(0),
         }
-    };
-    match reply {
-        Reply::Ok => out.put_u8(b'+'),
-        Reply::Status(text) => put_bytes(out, b's', text.as_bytes()),
-        Reply::Line(text) => put_bytes(out, b's', text),
-        Reply::Nil => out.put_u8(b'_'),
-        Reply::NilArray => out.put_u8(b'!'),
-        Reply::Integer(number) => {
-            out.put_u8(b':');
-            out.put_i64_le(*number);
-        }
-        Reply::Bulk(bytes) => put_bytes(out, b'$', bytes),
-        Reply::Error(text) => put_bytes(out, b'-', text.as_bytes()),
-        Reply::Double(text) => put_bytes(out, b',', text),
-        Reply::Boolean(yes) => out.put_u8(if *yes { b't' } else { b'f' }),
-        Reply::BigNumber(digits) => put_bytes(out, b'(', digits),
-        Reply::Verbatim(format, text) => put_bytes(out, b'=', &[format, &text[..]].concat()),
-        Reply::Array(replies) | Reply::Push(replies) => put_all(out, b'*', replies),
-        Reply::Set(replies) => put_all(out, b'~', replies),
-        Reply::Map(pairs) => put_pairs(out, b'%', pairs),
-        Reply::Pairs(pairs) => put_pairs(out, b'2', pairs),
-        Reply::ByKey(pairs) => put_pairs(out, b'k', pairs),
     }
 }
 
-/// Reads what [`encode_reply`] wrote.
-pub(crate) fn decode_reply(mut bytes: Bytes) -> Option<Reply> {
-    decode_within(&mut bytes, DEPTH_MAX)
-}
-
-fn decode_within(bytes: &mut Bytes, depth: usize) -> Option<Reply> {
-    let take = |bytes: &mut Bytes| {
-        let length = bytes.try_get_u32_le().ok()? as usize;
-        (length <= bytes.len()).then(|| bytes.split_to(length))
-    };
-    // Each takes a byte at least.
-    let count = |bytes: &mut Bytes| {
-        let count = bytes.try_get_u32_le().ok()?;
-        (depth > 0 && count as usize <= bytes.len()).then_some(count)
-    };
-    let list = |bytes: &mut Bytes| {
-        let replies = (0..count(bytes)?).map(|_| decode_within(bytes, depth - 1));
-        replies.collect::<Option<Vec<Reply>>>()
-    };
-    let pairs = |bytes: &mut Bytes| {
-        let count = count(bytes)?;
-        let pair = |_| {
-            let one = decode_within(bytes, depth - 1)?;
-            Some((one, decode_within(bytes, depth - 1)?))
-        };
-        (0..count).map(pair).collect::<Option<Vec<_>>>()
-    };
-    Some(match bytes.try_get_u8().ok()? {
-        b'+' => Reply::Ok,
-        b's' => status_of(&take(bytes)?),
-        b'_' => Reply::Nil,
-        b'!' => Reply::NilArray,
-        b':' => Reply::Integer(bytes.try_get_i64_le().ok()?),
-        b'$' => Reply::Bulk(take(bytes)?),
-        b'-' => Reply::Error(Cow::Owned(String::from_utf8(take(bytes)?.to_vec()).ok()?)),
-        b',' => Reply::Double(take(bytes)?),
-        b't' => Reply::Boolean(true),
-        b'f' => Reply::Boolean(false),
-        b'(' => Reply::big_number(&take(bytes)?),
-        b'=' => {
-            let all = take(bytes)?;
-            let (format, text) = all.split_first_chunk()?;
-            Reply::Verbatim(*format, all.slice_ref(text))
+impl From<ForwardedWrite> for PlainWrite {
+    fn from(write: ForwardedWrite) -> PlainWrite {
+        PlainWrite {
+            value: write.value,
+            expires_at_ms: Some(write.expires_at_ms).filter(|it| *it != 0),
         }
-        b'*' => Reply::Array(list(bytes)?),
-        b'~' => Reply::Set(list(bytes)?),
-        b'%' => Reply::Map(pairs(bytes)?),
-        b'2' => Reply::Pairs(pairs(bytes)?),
-        b'k' => Reply::ByKey(pairs(bytes)?),
-        _ => return None,
-    })
-}
-
-/// Simple strings that commands answer with. Scripts have others.
-fn status_of(text: &Bytes) -> Reply {
-    const KNOWN: [&str; 9] = [
-        "PONG", "QUEUED", "none", "string", "hash", "list", "set", "zset", "stream",
-    ];
-    let known = KNOWN.iter().find(|known| known.as_bytes() == text);
-    known.map_or_else(|| Reply::line(text), |known| Reply::Status(known))
+    }
 }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{ForwardReply, PlainWrite, Seen};
+use super::{ForwardReply, ForwardedWrite, Seen};
 
 /// Asks a replica to be the sequencer of a database, or to name it.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -82,7 +82,7 @@ pub struct SequencedCommand {
     pub words: Vec<Bytes>,
     /// What it writes.
     #[prost(message, optional, tag = "5")]
-    pub write: Option<PlainWrite>,
+    pub write: Option<ForwardedWrite>,
     /// The write repeats one with this retry token, and yields to any newer record.
     #[prost(message, optional, tag = "6")]
     pub retry_of: Option<Seen>,

@@ -387,10 +387,10 @@ pub(crate) fn hash_of(bytes: &[u8]) -> Option<u128> {
 pub(super) mod tests {
     use proptest::prelude::*;
 
-    use super::super::Message;
     use super::*;
+    use crate::wire::Message;
 
-    pub(in super::super) fn any_sync_message() -> impl Strategy<Value = Message> {
+    pub(crate) fn any_sync_message() -> impl Strategy<Value = Message> {
         let bytes = || prop::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from);
         let item =
             (any::<u32>(), any::<u64>(), bytes()).prop_map(|(partition, epoch, root)| RootItem {

@@ -1,6 +1,6 @@
-use super::*;
-use mds_commands::Reply;
 use proptest::prelude::*;
+
+use super::*;
 
 fn descent() -> Descent {
     Descent {
@@ -433,7 +433,7 @@ fn one_of_each() -> Vec<Message> {
             keys: vec![bytes("k")],
             blocks: Some(Seen { hlc: 5, node: 6 }),
             queue: None,
-            write: Some(PlainWrite {
+            write: Some(ForwardedWrite {
                 value: Some(bytes("v")),
                 expires_at_ms: 1,
             }),
@@ -578,7 +578,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
                 kind: CommandKind::Barrier as i32,
                 keys: vec![bytes("k")],
                 words: vec![bytes("w")],
-                write: Some(PlainWrite::default()),
+                write: Some(ForwardedWrite::default()),
                 retry_of: ballot(),
                 write_quorum: 7,
                 is_pipelined: true,
@@ -741,35 +741,6 @@ fn one_of_each_of_keyspace() -> Vec<Message> {
             positions: vec![position],
         }),
     ]
-}
-
-#[test]
-fn an_answer_to_a_client_survives_the_way_and_garbage_is_refused() {
-    let text = || Bytes::from_static(b"text");
-    let reply = Reply::Array(vec![
-        Reply::Ok,
-        Reply::Nil,
-        Reply::Integer(-7),
-        Reply::Bulk(text()),
-        Reply::Error("ERR no".into()),
-        Reply::Status("none"),
-        Reply::NilArray,
-        Reply::double(1.5),
-        Reply::Boolean(false),
-        Reply::big_number(b"12"),
-        Reply::Verbatim(*b"txt", text()),
-        Reply::Set(vec![Reply::Nil]),
-        Reply::Map(vec![(Reply::Nil, Reply::Ok)]),
-        Reply::Pairs(vec![(Reply::Ok, Reply::Nil)]),
-        Reply::ByKey(vec![(Reply::Ok, Reply::Nil)]),
-    ]);
-    let bytes = encode_reply(&reply);
-    assert_eq!(decode_reply(bytes.clone()), Some(reply));
-    for length in 0..bytes.len() {
-        assert_eq!(decode_reply(bytes.slice(..length)), None);
-    }
-    let endless = Bytes::from([b'*', 1, 0, 0, 0].repeat(100_000));
-    assert_eq!(decode_reply(endless.clone()), None);
 }
 
 /// Nodes of different builds run in one cluster while it is upgraded: what is released stays as it

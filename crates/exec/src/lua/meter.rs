@@ -28,9 +28,6 @@ pub const MEMORY_BYTES_MAX: usize = 96 * 1024 * 1024;
 /// its other clients.
 pub const DATABASE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The memory of such a script. It has room for 128 MiB of elements.
-pub const DATABASE_MEMORY_BYTES_MAX: usize = 256 * 1024 * 1024;
-
 const STOPPED: &str = "the script was stopped, and wrote nothing";
 
 /// Instructions between two looks at the meter.
@@ -109,7 +106,7 @@ impl Allowance {
     /// to fit its reply into one frame.
     pub fn for_database(time: Duration) -> Allowance {
         Allowance {
-            memory_bytes: DATABASE_MEMORY_BYTES_MAX,
+            memory_bytes: mds_types::limits::DATABASE_SCRIPT_BYTES_MAX,
             reply_bytes: 192 * 1024 * 1024,
             reply_items: 2_000_000,
             command_steps: 32_000_000,

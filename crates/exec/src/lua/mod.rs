@@ -44,10 +44,7 @@ mod values;
 pub use answers::{Answers, Question, SAMPLE_KEYS};
 pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy};
 pub use listings::{Listings, NO_LISTINGS};
-pub use meter::{
-    Allowance, DATABASE_MEMORY_BYTES_MAX, DATABASE_TIME_MAX, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX,
-    limit_time,
-};
+pub use meter::{Allowance, DATABASE_TIME_MAX, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX, limit_time};
 pub use needs::Needs;
 pub use script::{SCRIPT_BYTES_MAX, Script, check, check_length};
 pub use trace::Trace;

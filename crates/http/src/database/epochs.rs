@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use mds_node::core::CLOSED_BEHIND;
+use mds_node::CLOSED_BEHIND;
 use mds_runtime::NodeHandle;
 use mds_storage::RunInfo;
 use mds_storage::store::{Ledger, PartitionLedger, PartitionState};

@@ -17,10 +17,10 @@ use mds_commands::{Found, WorkingSet};
 use mds_exec::Program;
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, Survey};
-use mds_node::core::{Condition, Copying, CoreStats, SyncReport};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Caller, Errand, ErrandDone, ErrandError};
 use mds_node::wire::TracedRequest;
+use mds_node::{Condition, Copying, CoreStats, SyncReport};
 use mds_protocol::Placement;
 use mds_runtime::{Count, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount, users_of};
 use mds_storage::store::StoreStats;
@@ -348,7 +348,7 @@ impl State {
                 records: Vec::new(),
                 next: None,
             },
-            Op::Cut(_) => Outcome::Cut(Box::new(mds_node::cut::CutOutcome::Released)),
+            Op::Cut(_) => Outcome::Cut(Box::new(mds_node::snapshot::CutOutcome::Released)),
             Op::Survey(Survey::Replicas { .. }) => Outcome::Replicas(self.holdings.clone()),
             Op::Survey(Survey::Members { known }) => {
                 let says = |(node, said): &(NodeId, Described)| {

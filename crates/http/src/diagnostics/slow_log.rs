@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
 use mds_node::activity::{Latencies, SLOW_COMMANDS_MAX};
-use mds_node::core::{LATENCY_BUCKETS, LatencyHistogram};
+use mds_node::{LATENCY_BUCKETS, LatencyHistogram};
 use serde::{Deserialize, Serialize};
 
 use super::{Gathered, MissingBody, Parameters, Question, gather, respond};

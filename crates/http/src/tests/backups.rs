@@ -1,7 +1,7 @@
 //! The routes of backups.
 
 use mds_cluster::state::LastBackup;
-use mds_node::cut::CutOp;
+use mds_node::snapshot::CutOp;
 use mds_types::{FeatureLevel, PartitionId};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! What is told about the node and its cluster.
 
-use mds_node::core::{Condition, Trouble, Unserved};
+use mds_node::{Condition, Trouble, Unserved};
 
 use super::*;
 use crate::bodies::FieldBody;

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use mds_node::LatencyHistogram;
 use mds_node::activity::{
     Activity, Clients, Connection, HotKey, HotKeys, KeyName, Latencies, SlowCommand,
 };
 use mds_node::api::Described;
-use mds_node::core::LatencyHistogram;
 use mds_node::inventory::{BigKey, Inventory, Totals};
 use mds_runtime::{Count, Progress};
 use mds_types::PartitionId;

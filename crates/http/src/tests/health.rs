@@ -1,7 +1,7 @@
 //! `/v1/health`: that what nodes say of themselves reaches the assessment.
 
 use mds_node::api::Described;
-use mds_node::core::{Condition, Copying, Trouble};
+use mds_node::{Condition, Copying, Trouble};
 
 use super::*;
 use crate::database::{EpochsReport, PartitionCounts};

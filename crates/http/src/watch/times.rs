@@ -118,7 +118,7 @@ fn quantile_us(buckets: &[(f64, u64)], count: u64, part: f64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use mds_node::core::LatencyHistogram;
+    use mds_node::LatencyHistogram;
 
     use super::*;
 

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use mds_types::database::{PREFIX_BYTES, database_of};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::LatencyHistogram;
+
 pub use self::hot_keys::{HotKey, HotKeySampler, HotKeys};
-use crate::core::LatencyHistogram;
 
 /// A report keeps this many bytes of a key's name.
 pub const NAME_BYTES_MAX: usize = 256;

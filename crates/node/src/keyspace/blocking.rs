@@ -22,11 +22,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use mds_dynamo::net::links::LinkId;
 use mds_types::{Collection, Record, Version};
 
 use crate::api::{Awaited, Now, RequestError, Tag};
-use crate::core::LinkId;
-use crate::core::paxos::{Caller, LossyCache};
+use crate::paxos::{Caller, LossyCache};
 use crate::wire::WaitQueue;
 
 /// Clients that are blocked at one node, at most. Further ones are refused.
@@ -40,7 +40,7 @@ const RETRY_NS: u64 = 50_000_000;
 
 /// What a blocked client waits for, and since when.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::core) struct Wait {
+pub(crate) struct Wait {
     /// The version under which its command has found nothing.
     pub seen: Version,
     awaited: Awaited,
@@ -49,7 +49,7 @@ pub(in crate::core) struct Wait {
 }
 
 impl Wait {
-    pub(in crate::core) fn new(now: Now, seen: Version, awaited: Awaited, waited_us: u64) -> Wait {
+    pub(crate) fn new(now: Now, seen: Version, awaited: Awaited, waited_us: u64) -> Wait {
         Wait {
             seen,
             awaited,
@@ -57,7 +57,7 @@ impl Wait {
         }
     }
 
-    pub(in crate::core) fn from_wire(now: Now, seen: Version, queue: Option<WaitQueue>) -> Wait {
+    pub(crate) fn from_wire(now: Now, seen: Version, queue: Option<WaitQueue>) -> Wait {
         let waited_us = queue.as_ref().map_or(0, |it| it.waited_us);
         let awaited = match queue.map(|it| (it.group, it.is_sorted_set)) {
             None => Awaited::AnyChange,
@@ -69,7 +69,7 @@ impl Wait {
     }
 
     /// A duration crosses the wire, so that the order of a queue depends on no wall clock.
-    pub(in crate::core) fn queue_to_wire(&self, now: Now) -> Option<WaitQueue> {
+    pub(crate) fn queue_to_wire(&self, now: Now) -> Option<WaitQueue> {
         let group = match &self.awaited {
             Awaited::AnyChange => return None,
             Awaited::ListElement | Awaited::SortedSetMember => None,
@@ -89,7 +89,7 @@ fn mono_us(now: Now) -> i64 {
 
 /// Names the request of a blocked client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(in crate::core) enum WaitId {
+pub(crate) enum WaitId {
     Client(Tag),
     Peer(LinkId, u64),
 }
@@ -146,7 +146,7 @@ impl Queue {
 
 /// The clients that are blocked at this node. Methods return those that they unblock.
 #[derive(Default)]
-pub(in crate::core) struct BlockedClients {
+pub(crate) struct BlockedClients {
     clients: BTreeMap<WaitId, Client>,
     /// No queue is empty.
     queues: BTreeMap<Bytes, BTreeMap<Awaited, Queue>>,
@@ -159,16 +159,16 @@ pub(in crate::core) struct BlockedClients {
 }
 
 impl BlockedClients {
-    pub(in crate::core) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }
 
     /// Whether another proposer has recently stored elements that are newer than `seen`.
-    pub(in crate::core) fn has_changed(&self, now: Now, key: &Bytes, seen: Version) -> bool {
+    pub(crate) fn has_changed(&self, now: Now, key: &Bytes, seen: Version) -> bool {
         self.recent.get(now, key) > Some(seen)
     }
 
-    pub(in crate::core) fn block(
+    pub(crate) fn block(
         &mut self,
         caller: Caller,
         keys: Vec<Bytes>,
@@ -204,14 +204,14 @@ impl BlockedClients {
         Ok(())
     }
 
-    pub(in crate::core) fn next_deadline_ns(&self) -> Option<u64> {
+    pub(crate) fn next_deadline_ns(&self) -> Option<u64> {
         let deadline = self.by_deadline.first().map(|(at_ns, _)| *at_ns);
         let retry = self.retries.front().map(|(at_ns, _)| *at_ns);
         deadline.into_iter().chain(retry).min()
     }
 
     /// A record is stored, or is about to be.
-    pub(in crate::core) fn on_write(&mut self, now: Now, record: &Record) -> Vec<Caller> {
+    pub(crate) fn on_write(&mut self, now: Now, record: &Record) -> Vec<Caller> {
         let Some((key, _)) = self.queues.get_key_value(&record.key) else {
             return Vec::new();
         };
@@ -238,7 +238,7 @@ impl BlockedClients {
     }
 
     /// Another proposer stores a record here.
-    pub(in crate::core) fn on_accept(&mut self, now: Now, record: &Record) -> Vec<Caller> {
+    pub(crate) fn on_accept(&mut self, now: Now, record: &Record) -> Vec<Caller> {
         use Collection::{List, SortedSet, Stream};
         if let Some(List | SortedSet | Stream) = record.collection() {
             let until_ns = now.mono_ns + REGISTRATION_NS;
@@ -248,7 +248,7 @@ impl BlockedClients {
     }
 
     /// Any key with this prefix may have changed.
-    pub(in crate::core) fn unblock_prefix(&mut self, prefix: &[u8]) -> Vec<Caller> {
+    pub(crate) fn unblock_prefix(&mut self, prefix: &[u8]) -> Vec<Caller> {
         let keys = self
             .queues
             .iter()
@@ -258,7 +258,7 @@ impl BlockedClients {
     }
 
     /// Unblocks the clients whose deadline has come, and those of the offers that are overdue.
-    pub(in crate::core) fn unblock_due(&mut self, now: Now) -> Vec<Caller> {
+    pub(crate) fn unblock_due(&mut self, now: Now) -> Vec<Caller> {
         let is_due = |at_ns: u64| at_ns <= now.mono_ns;
         let due = self.by_deadline.iter().take_while(|it| is_due(it.0));
         let mut ids: Vec<WaitId> = due.map(|(_, id)| *id).collect();
@@ -275,7 +275,7 @@ impl BlockedClients {
     }
 
     /// Takes a client out of its queues.
-    pub(in crate::core) fn remove(&mut self, id: WaitId) -> Option<Caller> {
+    pub(crate) fn remove(&mut self, id: WaitId) -> Option<Caller> {
         let client = self.clients.remove(&id)?;
         self.by_deadline.remove(&(client.deadline_ns, id));
         for key in &client.keys {

@@ -18,11 +18,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_commands::is_page;
+use mds_dynamo::net::links::Links;
 use mds_types::{FeatureLevel, NodeId};
 
+use crate::Driver;
 use crate::api::{Now, Tag};
-use crate::core::Driver;
-use crate::core::links::Links;
 use crate::front::{ChangeReport, KeyChange};
 use crate::wire::{Changes, Message};
 
@@ -47,7 +47,7 @@ struct Stream {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::core) struct ChangeFeed {
+pub(crate) struct ChangeFeed {
     /// Whether this node's front-end wants the feed.
     is_wanted: bool,
     subscribers: BTreeMap<NodeId, Stream>,
@@ -61,12 +61,12 @@ pub(in crate::core) struct ChangeFeed {
 
 impl ChangeFeed {
     /// Whether any node wants to know of changes.
-    pub(in crate::core) fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.is_wanted || !self.subscribers.is_empty()
     }
 
     /// A write of a key has ended. `writer`: this node's request, if only that has changed the key.
-    pub(in crate::core) fn note(&mut self, key: &Bytes, writer: Option<Tag>) {
+    pub(crate) fn note(&mut self, key: &Bytes, writer: Option<Tag>) {
         if self.is_on() && !is_page(key) {
             let key = key.clone();
             self.own.push(KeyChange { key, writer });
@@ -74,7 +74,7 @@ impl ChangeFeed {
     }
 
     /// Any key may have changed. The subscribers learn that from a gap in their reports.
-    pub(in crate::core) fn note_flush(&mut self) {
+    pub(crate) fn note_flush(&mut self) {
         self.report.has_gap |= self.is_wanted;
         self.next_heartbeat_ns = 0;
         for stream in self.subscribers.values_mut() {
@@ -82,7 +82,7 @@ impl ChangeFeed {
         }
     }
 
-    pub(in crate::core) fn on_message(&mut self, now: Now, from: NodeId, message: Changes) {
+    pub(crate) fn on_message(&mut self, now: Now, from: NodeId, message: Changes) {
         let heard_ns = now.mono_ns;
         if message.subscribes {
             if !self.subscribers.contains_key(&from) {
@@ -102,7 +102,7 @@ impl ChangeFeed {
     }
 
     /// Reports to the subscribers and to this node's front-end, before that gets its answers.
-    pub(in crate::core) fn end_turn(
+    pub(crate) fn end_turn(
         &mut self,
         now_ns: u64,
         view: &ClusterView,

@@ -19,13 +19,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_commands::{Change, Events, FieldTimes, Published, is_in_pages};
+use mds_dynamo::rings::RingMap;
 use mds_types::database::{client_key, database_of};
 use mds_types::slot::partition_of;
 use mds_types::{FeatureLevel, NodeId, Record, Version};
 
 use super::{Context, Job};
 use crate::api::Now;
-use crate::core::rings::RingMap;
 use crate::wire::{Message, Telling};
 
 /// Keys that were found expired and wait for their rounds, at most. Others are found again.
@@ -39,7 +39,7 @@ const NEXT_REPLICA_MS: u64 = 1_000;
 
 /// The enabled events, and the keys that will cause `expired` events.
 #[derive(Debug, Default)]
-pub(in crate::core) struct KeyspaceEvents {
+pub(crate) struct KeyspaceEvents {
     enabled: Events,
     /// When a client set them, microseconds since 1970; zero if none has.
     since_us: u64,
@@ -104,7 +104,7 @@ impl KeyspaceEvents {
         }
     }
 
-    pub(in crate::core) fn enabled(&self) -> Events {
+    pub(crate) fn enabled(&self) -> Events {
         self.enabled
     }
 
@@ -123,17 +123,17 @@ impl KeyspaceEvents {
     }
 
     /// A client of this node changes the setting.
-    pub(in crate::core) fn configure(&mut self, now: Now, events: Events) {
+    pub(crate) fn configure(&mut self, now: Now, events: Events) {
         self.set(events, now.wall_us.max(self.since_us + 1));
     }
 
     /// The message that passes a client's setting on to another node.
-    pub(in crate::core) fn setting(&self) -> Option<Message> {
+    pub(crate) fn setting(&self) -> Option<Message> {
         let (events, since_us) = (self.enabled.bits().into(), self.since_us);
         (since_us > 0).then_some(Message::Telling(Telling { events, since_us }))
     }
 
-    pub(in crate::core) fn on_setting(&mut self, setting: Telling) {
+    pub(crate) fn on_setting(&mut self, setting: Telling) {
         let events = Events::from_bits(setting.events);
         if (setting.since_us, events) > (self.since_us, self.enabled) {
             self.set(events, setting.since_us);
@@ -141,7 +141,7 @@ impl KeyspaceEvents {
     }
 
     /// The events of a plain write that has met its quorum.
-    pub(in crate::core) fn of_write(&self, record: &Record) -> Vec<Published> {
+    pub(crate) fn of_write(&self, record: &Record) -> Vec<Published> {
         let database = database_of(&record.key).unwrap_or(0);
         let (key, expires) = (client_key(&record.key), record.expires_at_ms.is_some());
         self.enabled.of_write(&record.body, expires, database, &key)
@@ -149,7 +149,7 @@ impl KeyspaceEvents {
 
     /// Schedules the round for a key that was found expired. False if `expired` events are
     /// disabled, or too many keys wait.
-    pub(in crate::core) fn note_expired(&mut self, key: &Bytes) -> bool {
+    pub(crate) fn note_expired(&mut self, key: &Bytes) -> bool {
         let is_wanted = self.has_paxos && self.enabled.tells(Change::Expired);
         if !is_wanted || self.found.len() >= FOUND_MAX {
             return false;
@@ -158,7 +158,7 @@ impl KeyspaceEvents {
         true
     }
 
-    pub(in crate::core) fn note_write(&mut self, record: &Record, rings: &RingMap, me: NodeId) {
+    pub(crate) fn note_write(&mut self, record: &Record, rings: &RingMap, me: NodeId) {
         if self.tells_expiry() {
             let partition = partition_of(&record.key, rings.partition_count());
             let rank = rings.write_replicas(partition).index_of(me);

@@ -26,6 +26,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_commands::{Eviction, Reply};
+use mds_dynamo::net::links::Links;
+use mds_dynamo::rings::RingMap;
 use mds_exec::Maintenance;
 use mds_storage::store::PartitionState;
 use mds_types::database::{client_key, database_of, prefix};
@@ -34,12 +36,11 @@ use mds_types::{FeatureLevel, Hlc};
 use super::gc::Flow;
 use super::{Context, Job};
 use crate::api::Now;
-use crate::core::links::Links;
-use crate::core::loading::is_loading;
-use crate::core::paxos::{Caller, Completion};
-use crate::core::rings::RingMap;
+use crate::loading::is_loading;
+use crate::paxos::{Caller, Completion};
 use crate::store_io::{CacheChange, CacheWatch, ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use crate::wire::{KeysRead, Message};
+
 use cache::Cache;
 use pool::{Pool, Victim};
 use reads::ReadTimes;
@@ -80,7 +81,7 @@ const SHARED_READS_MAX: usize = 16 * 1024;
 
 /// The databases with a size limit of which this node is a replica.
 #[derive(Default)]
-pub(in crate::core) struct Evictor {
+pub(crate) struct Evictor {
     databases: BTreeMap<u8, Database>,
     reads: ReadTimes,
     /// A pool that is no longer needed. It is freed in steps.
@@ -117,13 +118,13 @@ struct Round {
 
 impl Evictor {
     /// The size of the databases whose limit this node enforces.
-    pub(in crate::core) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let mine = self.databases.values().filter(|it| it.is_mine);
         mine.filter_map(|it| it.cache.bytes()).sum()
     }
 
     /// The size of a database with a limit, if this node is a replica and has counted it.
-    pub(in crate::core) fn bytes_of(&self, database: u8) -> Option<u64> {
+    pub(crate) fn bytes_of(&self, database: u8) -> Option<u64> {
         self.databases.get(&database)?.cache.bytes()
     }
 
@@ -133,7 +134,7 @@ impl Evictor {
     }
 
     /// This node, as a replica or as the sequencer, is asked for a key.
-    pub(in crate::core) fn note_read(&mut self, now: Now, key: &[u8]) {
+    pub(crate) fn note_read(&mut self, now: Now, key: &[u8]) {
         if self.databases.is_empty() {
             return;
         }
@@ -146,19 +147,14 @@ impl Evictor {
     }
 
     /// Another replica was asked for these keys.
-    pub(in crate::core) fn on_keys_read(&mut self, now: Now, message: &KeysRead) {
+    pub(crate) fn on_keys_read(&mut self, now: Now, message: &KeysRead) {
         for hash in &message.hashes {
             self.reads.note(now, *hash);
         }
     }
 
     /// Tells the other replicas of the reads since the last call.
-    pub(in crate::core) fn share_reads(
-        &mut self,
-        level: FeatureLevel,
-        rings: &RingMap,
-        links: &mut Links,
-    ) {
+    pub(crate) fn share_reads(&mut self, level: FeatureLevel, rings: &RingMap, links: &mut Links) {
         for (number, it) in &mut self.databases {
             let hashes = std::mem::take(&mut it.unshared_reads);
             if hashes.is_empty() || level < FeatureLevel::SHARED_READS {
@@ -205,7 +201,7 @@ impl Evictor {
     }
 
     /// Whether the node is a replica of any database with a limit.
-    pub(in crate::core) fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         !self.databases.is_empty()
     }
 
@@ -269,7 +265,7 @@ impl Evictor {
     }
 
     /// The store has done something: these changes, and then perhaps a watch.
-    pub(in crate::core) fn on_store_done(
+    pub(crate) fn on_store_done(
         &mut self,
         cx: &mut Context<'_>,
         changes: &[CacheChange],
@@ -322,12 +318,7 @@ impl Evictor {
     }
 
     /// A page has been read. If that failed, a later tick asks again.
-    pub(in crate::core) fn on_read(
-        &mut self,
-        cx: &mut Context<'_>,
-        id: u64,
-        answer: Option<ReadAnswer>,
-    ) {
+    pub(crate) fn on_read(&mut self, cx: &mut Context<'_>, id: u64, answer: Option<ReadAnswer>) {
         let mut databases = self.databases.iter_mut();
         let Some((&number, it)) = databases.find(|(_, it)| it.read_id == Some(id)) else {
             return;
@@ -395,7 +386,7 @@ impl Evictor {
     }
 
     /// A round has evicted keys, or has failed.
-    pub(in crate::core) fn on_reply(&mut self, cx: &mut Context<'_>, id: u64, result: Completion) {
+    pub(crate) fn on_reply(&mut self, cx: &mut Context<'_>, id: u64, result: Completion) {
         let evicted = match result {
             Ok((Reply::Integer(count), version)) => Some((count.unsigned_abs(), version.hlc)),
             _ => None,

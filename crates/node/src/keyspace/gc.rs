@@ -38,11 +38,12 @@ use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, PartitionId};
 
 use super::{Context, Job};
-use crate::core::loading::holds_load;
-use crate::core::paxos::{Caller, Completion, is_evictable};
+use crate::loading::holds_load;
+use crate::paxos::{Caller, Completion, is_evictable};
 use crate::store_io::{
     Candidate, Cost, GarbageAnswer, GarbageQuery, ReadAnswer, ReadQuery, ReplyTo, Ticket,
 };
+
 use backpressure::Controller;
 pub(super) use backpressure::{DelayedReplies, Flow};
 use index::{ExpiryIndex, PageQueue};
@@ -110,7 +111,7 @@ struct Deletion {
 
 /// The state of garbage collection on this node.
 #[derive(Debug, Default)]
-pub(in crate::core) struct Collector {
+pub(crate) struct Collector {
     expiring: ExpiryIndex,
     orphans: PageQueue,
     scans: Scans,
@@ -119,7 +120,7 @@ pub(in crate::core) struct Collector {
     /// The sum over the deletions of each [`Kind`].
     in_flight: [Load; 2],
     can_continue: bool,
-    pub(in crate::core) backpressure: Controller,
+    pub(crate) backpressure: Controller,
 }
 
 /// Whether this node collects a partition: it is the first able replica, and reaches a
@@ -157,7 +158,7 @@ fn ask_store(cx: &mut Context<'_>, id: u64, query: GarbageQuery) {
 
 impl Collector {
     /// Whether more work may be possible at once, without waiting for a tick.
-    pub(in crate::core) fn can_continue(&self) -> bool {
+    pub(crate) fn can_continue(&self) -> bool {
         self.can_continue
     }
 
@@ -178,12 +179,8 @@ impl Collector {
     }
 
     /// Takes what merges or a scan have found.
-    pub(in crate::core) fn note_candidates(
-        &mut self,
-        cx: &Context<'_>,
-        candidates: Vec<Candidate>,
-    ) {
-        let config = cx.config.gc;
+    pub(crate) fn note_candidates(&mut self, cx: &Context<'_>, candidates: Vec<Candidate>) {
+        let config = *cx.gc;
         let is_mine = |key: &[u8]| is_collector_of(cx, cx.partition_of(key));
         for candidate in candidates {
             match candidate {
@@ -219,13 +216,13 @@ impl Collector {
             return self.leave_to_scan(cx, key, at_ms);
         }
         self.expiring.insert(at_ms, key, cost);
-        while let Some((at_ms, key)) = self.expiring.pop_excess(cx.config.gc.index_bytes_max) {
+        while let Some((at_ms, key)) = self.expiring.pop_excess(cx.gc.index_bytes_max) {
             self.leave_to_scan(cx, &key, at_ms);
         }
     }
 
     /// A database is flushed, so a scan has to find its keys.
-    pub(in crate::core) fn note_flush(&mut self, cx: &Context<'_>, database: u8) {
+    pub(crate) fn note_flush(&mut self, cx: &Context<'_>, database: u8) {
         let partition = cx.partition_of(&prefix(database));
         self.scans.missed(partition, cx.now.mono_ns);
     }
@@ -240,18 +237,18 @@ impl Collector {
     }
 
     /// Garbage of a partition could not be deleted: a later scan finds it again.
-    pub(in crate::core) fn retry(&mut self, cx: &Context<'_>, partition: PartitionId) {
-        self.scans.failed(partition, cx.now.mono_ns, &cx.config.gc);
+    pub(crate) fn retry(&mut self, cx: &Context<'_>, partition: PartitionId) {
+        self.scans.failed(partition, cx.now.mono_ns, cx.gc);
     }
 
     /// Begins the work that is due, as far as the limits allow.
-    pub(in crate::core) fn collect(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn collect(&mut self, cx: &mut Context<'_>) {
         self.can_continue = false;
         let may_delete = cx.view.level >= FeatureLevel::VOTES && cx.is_serving && !cx.is_draining;
         let Some(slowest_ms) = cx.time.slowest_ms(cx.now).filter(|_| may_delete) else {
             return;
         };
-        let delay_ms = cx.config.gc.delay_ms;
+        let delay_ms = cx.gc.delay_ms;
         let by_ms = slowest_ms.saturating_sub(delay_ms);
         let by_ms = by_ms - by_ms % (delay_ms / BATCHES_PER_DELAY).max(1);
         let overdue_ms = OVERDUE_DELAYS * delay_ms;
@@ -279,7 +276,7 @@ impl Collector {
         }
         // The other half is for clients.
         let operations = (cx.config.pending_max / 2).saturating_sub(cx.operations + cx.jobs.len());
-        operations.min(cx.config.gc.votes_max.saturating_sub(self.deletions.len()))
+        operations.min(cx.gc.votes_max.saturating_sub(self.deletions.len()))
     }
 
     /// Takes a batch of expired keys out of the index, and begins their rounds. False if it took
@@ -360,7 +357,7 @@ impl Collector {
     }
 
     fn scan(&mut self, cx: &mut Context<'_>, by_ms: u64) {
-        let config = cx.config.gc;
+        let config = *cx.gc;
         // What a scan found now would only overflow the index.
         if self.expiring.first(by_ms).is_some()
             || self.orphans.memory() > config.index_bytes_max / 2
@@ -380,13 +377,8 @@ impl Collector {
     }
 
     /// The store has answered a [`GarbageQuery`]; `None` means that the read failed.
-    pub(in crate::core) fn on_read(
-        &mut self,
-        cx: &mut Context<'_>,
-        id: u64,
-        answer: Option<ReadAnswer>,
-    ) {
-        let (config, now_ns) = (cx.config.gc, cx.now.mono_ns);
+    pub(crate) fn on_read(&mut self, cx: &mut Context<'_>, id: u64, answer: Option<ReadAnswer>) {
+        let (config, now_ns) = (*cx.gc, cx.now.mono_ns);
         match (self.end(id), answer) {
             (
                 None,
@@ -406,7 +398,11 @@ impl Collector {
             (Some(_), Some(ReadAnswer::Garbage(GarbageAnswer::Orphans(orphans)))) => {
                 let Some(orphans) = orphans else { return };
                 let (keys, bytes) = (orphans.keys.len(), orphans.bytes);
-                let command = Maintenance::Sweep(orphans.sweep);
+                let Some(sweep) = crate::store_io::garbage::sweep_of(orphans.owner, orphans.pages)
+                else {
+                    return;
+                };
+                let command = Maintenance::Sweep(sweep);
                 self.delete(
                     cx,
                     orphans.keys,
@@ -446,7 +442,7 @@ impl Collector {
     }
 
     /// The round of a deletion has ended, with the numbers of what it deleted unless it failed.
-    pub(in crate::core) fn on_reply(&mut self, cx: &mut Context<'_>, id: u64, result: Completion) {
+    pub(crate) fn on_reply(&mut self, cx: &mut Context<'_>, id: u64, result: Completion) {
         let Some(deletion) = self.end(id) else { return };
         let (count, fields) = match result.as_ref().map(|(reply, _)| reply) {
             Ok(Reply::Integer(pages)) => (*pages, 0),

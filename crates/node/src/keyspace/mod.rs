@@ -6,7 +6,7 @@
 //! - [`gc`]: garbage collection of expired keys and orphaned pages;
 //! - [`events`]: keyspace events; [`pubsub`]: channels, and the state that front-ends share.
 //!
-//! Each part owns its state and is a client of the [proposer](super::paxos): it changes no key
+//! Each part owns its state and is a client of the [proposer](crate::paxos): it changes no key
 //! itself, but leaves a [`Job`] in its [`Context`], and [`wiring`] submits that.
 
 mod blocking;
@@ -20,41 +20,42 @@ mod wiring;
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_commands::Events;
+use mds_dynamo::clock::Timekeeping;
+use mds_dynamo::net::links::Links;
+use mds_dynamo::observe::ability::{Abilities, Ranking};
+use mds_dynamo::replica::outbox::Outbox;
+use mds_dynamo::replica::space::Disks;
+use mds_dynamo::rings::{Replicas, RingMap};
 use mds_exec::Maintenance;
 use mds_storage::store::Ledger;
 use mds_types::slot::partition_of;
 use mds_types::{NodeId, PartitionId};
 
-pub(super) use blocking::{Wait, WaitId};
-pub(super) use events::KeyspaceEvents;
-pub(super) use pubsub::PubSub;
-
-use super::ability::{Abilities, Ranking};
-use super::links::Links;
-use super::outbox::Outbox;
-use super::paxos::Caller;
-use super::rings::{Replicas, RingMap};
-use super::sequencer::Sequencers;
-use super::space::Disks;
-use super::timekeeping::Timekeeping;
-use super::{CoreConfig, CoreStats};
 use crate::api::{Now, Outcome, RequestError};
 use crate::memory::Budget;
+use crate::paxos::Caller;
+use crate::sequencer::Sequencers;
+use crate::{CoreConfig, CoreStats};
+
+pub(crate) use blocking::{Wait, WaitId};
+pub(crate) use events::KeyspaceEvents;
+pub(crate) use pubsub::PubSub;
+pub(crate) use wiring::Source;
 
 /// The state of all parts.
 #[derive(Default)]
-pub(super) struct Keyspace {
-    pub(super) blocked: blocking::BlockedClients,
-    pub(super) changes: changes::ChangeFeed,
-    pub(super) eviction: eviction::Evictor,
-    pub(super) gc: gc::Collector,
-    pub(super) delayed: gc::DelayedReplies<Result<Outcome, RequestError>>,
-    pub(super) events: KeyspaceEvents,
-    pub(super) pubsub: PubSub,
+pub(crate) struct Keyspace {
+    pub(crate) blocked: blocking::BlockedClients,
+    pub(crate) changes: changes::ChangeFeed,
+    pub(crate) eviction: eviction::Evictor,
+    pub(crate) gc: gc::Collector,
+    pub(crate) delayed: gc::DelayedReplies<Result<Outcome, RequestError>>,
+    pub(crate) events: KeyspaceEvents,
+    pub(crate) pubsub: PubSub,
 }
 
 impl Keyspace {
-    pub(super) fn new(events: Events, budget: &Budget) -> Keyspace {
+    pub(crate) fn new(events: Events, budget: &Budget) -> Keyspace {
         let mut keyspace = Keyspace {
             events: KeyspaceEvents::new(budget.expiry_keys),
             pubsub: PubSub::new(budget.link),
@@ -64,7 +65,7 @@ impl Keyspace {
         keyspace
     }
 
-    pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         self.gc.collect(cx);
         self.events.tick(cx);
         self.pubsub.tick(cx);
@@ -74,7 +75,7 @@ impl Keyspace {
 }
 
 /// Work for the proposer.
-pub(super) enum Job {
+pub(crate) enum Job {
     /// Run a command on these keys, which are sorted, and return the reply to the caller.
     Run {
         caller: Caller,
@@ -87,11 +88,12 @@ pub(super) enum Job {
 }
 
 /// The parts of the core that the keyspace borrows for one event.
-pub(super) struct Context<'a> {
+pub(crate) struct Context<'a> {
     pub now: Now,
     pub view: &'a ClusterView,
     pub rings: &'a RingMap,
     pub config: &'a CoreConfig,
+    pub gc: &'a crate::GcConfig,
     pub time: &'a Timekeeping,
     /// Whether this node serves as a replica.
     pub is_serving: bool,

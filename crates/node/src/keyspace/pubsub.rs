@@ -24,20 +24,21 @@ mod inbox;
 use std::collections::BTreeSet;
 
 use mds_cluster::ClusterView;
+use mds_dynamo::net::links::{Links, Position};
+use mds_dynamo::ticker::QUIET_TICK_NS;
 use mds_types::{FeatureLevel, NodeId};
 
-use self::inbox::Inbox;
 use super::Context;
-use crate::core::Driver;
-use crate::core::links::{Links, Position};
-use crate::core::pulse::QUIET_TICK_NS;
+use crate::Driver;
 use crate::wire::{Message, News, NumberedPublish, Publish, PublishPosition};
+
+use self::inbox::Inbox;
 
 /// The pause after a link had no room for the full state.
 const RESYNC_PAUSE_NS: u64 = 5_000_000_000;
 
 #[derive(Default)]
-pub(in crate::core) struct PubSub {
+pub(crate) struct PubSub {
     inbox: Inbox,
     /// The number of this node's last message, when it was published, and the version of the
     /// publish clock then.
@@ -50,7 +51,7 @@ pub(in crate::core) struct PubSub {
     started_ns: Option<u64>,
     tick_ns: u64,
     /// Changes from other front-ends, since the last turn.
-    pub(in crate::core) news: Vec<(NodeId, News)>,
+    pub(crate) news: Vec<(NodeId, News)>,
     /// Nodes that have missed no change.
     in_sync: BTreeSet<NodeId>,
     /// Nodes that get the full state at the end of the turn.
@@ -67,7 +68,7 @@ impl PubSub {
     }
 
     /// Publishes a message on all nodes, this one included.
-    pub(in crate::core) fn publish(
+    pub(crate) fn publish(
         &mut self,
         (now_ns, view): (u64, &ClusterView),
         links: &mut Links,
@@ -102,7 +103,7 @@ impl PubSub {
 
     /// Publishes a message of this node's front-end. True if no other message has to precede it
     /// here: the front-end then delivers it at once, and does not get it back.
-    pub(in crate::core) fn publish_for_front(
+    pub(crate) fn publish_for_front(
         &mut self,
         node: (u64, &ClusterView),
         links: &mut Links,
@@ -114,11 +115,7 @@ impl PubSub {
     }
 
     /// Messages may have been lost with the node that was to publish them. All nodes see a gap.
-    pub(in crate::core) fn note_loss(
-        &mut self,
-        (now_ns, view): (u64, &ClusterView),
-        links: &mut Links,
-    ) {
+    pub(crate) fn note_loss(&mut self, (now_ns, view): (u64, &ClusterView), links: &mut Links) {
         if view.level >= FeatureLevel::NUMBERED_MESSAGES {
             let position = self.next_position(now_ns, view, links);
             self.inbox.resume(view.me, position, true);
@@ -151,11 +148,11 @@ impl PubSub {
     }
 
     /// Takes a message without a number.
-    pub(in crate::core) fn on_publish(&mut self, message: Publish) {
+    pub(crate) fn on_publish(&mut self, message: Publish) {
         self.inbox.released.push(message);
     }
 
-    pub(in crate::core) fn on_numbered(
+    pub(crate) fn on_numbered(
         &mut self,
         (now_ns, view): (u64, &ClusterView),
         links: &mut Links,
@@ -177,7 +174,7 @@ impl PubSub {
     }
 
     /// Another node knows of these messages.
-    pub(in crate::core) fn on_clock(
+    pub(crate) fn on_clock(
         &mut self,
         view: &ClusterView,
         links: &mut Links,
@@ -192,14 +189,14 @@ impl PubSub {
     }
 
     /// There is a new connection to a node.
-    pub(in crate::core) fn on_link_open(&mut self, peer: NodeId) {
+    pub(crate) fn on_link_open(&mut self, peer: NodeId) {
         self.in_sync.remove(&peer);
         self.to_resync.push(peer);
         self.to_resume.insert(peer);
     }
 
     /// A node has left the cluster, and its subscribers with it.
-    pub(in crate::core) fn forget(&mut self, links: &mut Links, peer: NodeId) {
+    pub(crate) fn forget(&mut self, links: &mut Links, peer: NodeId) {
         links.publish_clock.forget(peer);
         self.inbox.forget(peer);
         self.to_resume.remove(&peer);
@@ -223,7 +220,7 @@ impl PubSub {
     }
 
     /// Exchanges messages and changes with the front-end, before the links are written.
-    pub(in crate::core) fn end_turn(
+    pub(crate) fn end_turn(
         &mut self,
         (now_ns, view): (u64, &ClusterView),
         links: &mut Links,

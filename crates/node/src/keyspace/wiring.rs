@@ -2,52 +2,69 @@
 
 use bytes::Bytes;
 use mds_commands::{Flags, Reply};
-use mds_types::Version;
+use mds_dynamo::Core;
 use mds_types::database::database_of;
+use mds_types::{Record, Version};
 
 use super::blocking::BlockedClients;
 use super::{Context, Job, Keyspace};
 use crate::api::{Now, Op, Outcome, RequestError, Tag};
-use crate::core::paxos::{Caller, Operation, Proposer, Submission};
-use crate::core::sequencer::{Action, Command, Origin};
-use crate::core::{Core, paxos};
+use crate::layers::Layers;
+use crate::paxos;
+use crate::paxos::{Caller, Operation, Proposer, Submission};
+use crate::sequencer::{Action, Command, Origin, sequenced};
 
-impl Core {
+/// Where a changed record comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// This replica stores a plain write, a hint, a repair or a sequencer's batch.
+    Write,
+    /// This replica accepts the result of a round of this node.
+    OwnAccept,
+    /// This replica accepts the result of another node's round.
+    ForeignAccept,
+    /// A round of this node has committed it.
+    OwnCommit,
+}
+
+impl Layers {
     /// Calls a part of the keyspace, and submits its jobs to the proposer or a sequencer.
-    pub(in crate::core) fn with_keyspace(
+    pub(crate) fn with_keyspace(
         &mut self,
+        core: &mut Core,
         now: Now,
         call: impl FnOnce(&mut Keyspace, &mut Context<'_>),
     ) {
         let mut cx = Context {
             now,
-            is_serving: self.is_replica_serving(),
-            is_draining: self.is_draining,
-            operations: self.operations(),
-            view: &self.view,
-            rings: &self.rings,
-            config: &self.config,
-            time: &self.time,
-            links: &self.links,
+            is_serving: core.is_replica_serving(),
+            is_draining: core.is_draining,
+            operations: self.operations(core),
+            view: &core.view,
+            rings: &core.rings,
+            config: &core.config,
+            gc: &self.config.gc,
+            time: &core.time,
+            links: &core.links,
             sequencers: &self.sequencers,
-            ledger: self.sync.ledger().map(|it| &**it),
-            disks: &self.disks,
-            abilities: &self.abilities,
-            store: &mut self.store,
-            stats: &mut self.stats,
+            ledger: core.sync.ledger().map(|it| &**it),
+            disks: &core.disks,
+            abilities: &core.abilities,
+            store: &mut core.store,
+            stats: &mut core.stats,
             jobs: Vec::new(),
         };
         call(&mut self.keyspace, &mut cx);
         for job in cx.jobs {
-            self.submit_job(now, job);
+            self.submit_job(core, now, job);
         }
     }
 
-    fn submit_job(&mut self, now: Now, job: Job) {
+    fn submit_job(&mut self, core: &mut Core, now: Now, job: Job) {
         match job {
-            Job::Repair(key) => match self.sequenced(&key) {
-                Some(database) => self.touch(now, database, key),
-                None => self.with_proposer(now, |proposer, cx| proposer.repair(cx, key)),
+            Job::Repair(key) => match sequenced(&core.view, &key) {
+                Some(database) => self.touch(core, now, database, key),
+                None => self.with_proposer(core, now, |proposer, cx| proposer.repair(cx, key)),
             },
             Job::Run {
                 caller,
@@ -55,23 +72,23 @@ impl Core {
                 command,
                 deadline_ns,
             } => {
-                let Some(database) = keys.first().and_then(|key| self.sequenced(key)) else {
+                let Some(database) = keys.first().and_then(|key| sequenced(&core.view, key)) else {
                     let submit = |it: &mut Proposer, cx: &mut paxos::Context<'_>| {
                         it.submit(cx, caller, keys, *command, deadline_ns);
                     };
-                    return self.with_proposer(now, submit);
+                    return self.with_proposer(core, now, submit);
                 };
                 let command = Command::new(keys, Action::Run((*command).into()));
                 let request = (database, Origin::Caller(caller, None), command);
-                if let Err(error) = self.sequence(now, request, (deadline_ns, true)) {
-                    self.reply(now, caller, Err(error));
+                if let Err(error) = self.sequence(core, now, request, (deadline_ns, true)) {
+                    self.reply(core, now, caller, Err(error));
                 }
             }
         }
     }
 
     /// Blocks a client, unless one of its keys has changed since its command found nothing.
-    pub(in crate::core) fn block(&mut self, now: Now, client: Submission) {
+    pub(crate) fn block(&mut self, core: &mut Core, now: Now, client: Submission) {
         let (Operation::Block(wait), caller) = (client.operation, client.caller) else {
             return;
         };
@@ -81,22 +98,40 @@ impl Core {
                 || self.keyspace.blocked.has_changed(now, key, wait.seen)
                 || self.has_batch_changed(key, wait.seen)
         };
-        let registered = if self.is_draining && matches!(caller, Caller::Peer { .. }) {
+        let registered = if core.is_draining && matches!(caller, Caller::Peer { .. }) {
             // The client's node then asks the next replica.
             Err(RequestError::NotReady(String::new()))
-        } else if self.is_draining || client.keys.iter().any(has_changed) {
-            return self.unblock(now, |_| vec![caller]);
+        } else if core.is_draining || client.keys.iter().any(has_changed) {
+            return self.unblock(core, now, |_| vec![caller]);
         } else {
             (self.keyspace.blocked).block(caller, client.keys, wait, client.deadline_ns)
         };
         if let Err(error) = registered {
-            self.reply(now, caller, Err(error));
+            self.reply(core, now, caller, Err(error));
+        }
+    }
+
+    /// A record is stored, or is about to be. This is the one place that schedules its expiry event,
+    /// and wakes the clients that are blocked on its key.
+    #[inline]
+    pub(crate) fn on_change(&mut self, core: &mut Core, now: Now, record: &Record, source: Source) {
+        if source != Source::OwnCommit {
+            (self.keyspace.events).note_write(record, &core.rings, core.view.me);
+        }
+        match source {
+            // The round may still fail. Its commit wakes the clients.
+            Source::OwnAccept => {}
+            Source::ForeignAccept => self.unblock(core, now, |it| it.on_accept(now, record)),
+            Source::Write | Source::OwnCommit => {
+                self.unblock(core, now, |it| it.on_write(now, record))
+            }
         }
     }
 
     /// Tells the clients that `choose` returns to run their commands again.
-    pub(in crate::core) fn unblock(
+    pub(crate) fn unblock(
         &mut self,
+        core: &mut Core,
         now: Now,
         choose: impl FnOnce(&mut BlockedClients) -> Vec<Caller>,
     ) {
@@ -108,20 +143,20 @@ impl Core {
                     self.done
                         .push((tag, Ok(Outcome::Updated { reply, version })));
                 }
-                caller => self.reply(now, caller, Ok((reply, version))),
+                caller => self.reply(core, now, caller, Ok((reply, version))),
             }
         }
     }
 
     /// Has the reply to a request delayed if it may add work for a collector or an evictor that is
     /// behind.
-    pub(in crate::core) fn apply_backpressure(&mut self, now: Now, op: &Op, tag: Tag) {
+    pub(crate) fn apply_backpressure(&mut self, core: &mut Core, now: Now, op: &Op, tag: Tag) {
         let key = match op {
             Op::Put {
                 key, expires_at_ms, ..
             } => {
                 let is_cached =
-                    database_of(key).is_some_and(|it| self.view.bounds.contains_key(&it));
+                    database_of(key).is_some_and(|it| core.view.bounds.contains_key(&it));
                 (is_cached || expires_at_ms.is_some()).then_some(key)
             }
             Op::Update { keys, program } => {
@@ -131,7 +166,7 @@ impl Core {
             }
             _ => None,
         };
-        self.with_keyspace(now, |keyspace, cx| {
+        self.with_keyspace(core, now, |keyspace, cx| {
             if let Some(collector) = key.and_then(|key| cx.first_replica(cx.partition_of(key))) {
                 keyspace.delayed.mark(tag, collector);
             }

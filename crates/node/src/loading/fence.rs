@@ -10,17 +10,17 @@
 //! A replica that is cut off can still store a write by itself, as it can at any time.
 
 use mds_cluster::ClusterView;
+use mds_dynamo::{CLOSED_BEHIND, Core};
 use mds_types::{Epoch, planted};
 
 use crate::api::RequestError;
-use crate::core::{CLOSED_BEHIND, Core};
 
 const WAITING: &str = "the import waits until a majority has closed the current epoch, and every \
     reachable node knows of the import: see `mydatastore epochs`";
 
 /// What this node knows of the fence.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(in crate::core) enum Fence {
+pub(crate) enum Fence {
     /// There is no load.
     #[default]
     None,
@@ -33,7 +33,7 @@ pub(in crate::core) enum Fence {
 impl Fence {
     /// The fence in a new view. A load that takes the next ID has kept its keyspaces closed. With
     /// any other ID it may be a new one.
-    pub(in crate::core) fn after(self, view: &ClusterView) -> Fence {
+    pub(crate) fn after(self, view: &ClusterView) -> Fence {
         let Some(id) = view.load.as_ref().map(|load| load.id) else {
             return Fence::None;
         };
@@ -47,23 +47,21 @@ impl Fence {
     }
 
     /// The epoch that the leader should reach ahead of its schedule.
-    pub(in crate::core) fn wanted_epoch(self) -> Epoch {
+    pub(crate) fn wanted_epoch(self) -> Epoch {
         match self {
             Fence::Closing(_, epoch) => Epoch(epoch.0 + CLOSED_BEHIND),
             Fence::None | Fence::Closed(_) => Epoch(0),
         }
     }
-}
 
-impl Core {
     /// Why the requests of the present load have to wait.
-    pub(in crate::core) fn fenced(&mut self) -> Option<RequestError> {
-        if let Fence::Closing(id, epoch) = self.fence {
+    pub(crate) fn refusal(&mut self, core: &Core) -> Option<RequestError> {
+        if let Fence::Closing(id, epoch) = *self {
             // The load's own writes must not be of that epoch.
-            if self.view.epoch <= epoch || !self.is_epoch_over(epoch) {
+            if core.view.epoch <= epoch || !core.is_epoch_over(epoch) {
                 return Some(RequestError::NotReady(WAITING.to_owned()));
             }
-            self.fence = Fence::Closed(id);
+            *self = Fence::Closed(id);
         }
         None
     }

@@ -14,31 +14,23 @@ mod fence;
 
 use mds_cluster::ClusterView;
 use mds_exec::Program;
-use mds_types::database::{DATABASE_COUNT, LIBRARIES, before_keys, database_of, prefix};
+use mds_types::database::{DATABASE_COUNT, before_keys, database_of, prefix};
 use mds_types::slot::partition_of;
 use mds_types::{PartitionId, planted};
 
-pub(super) use self::fence::Fence;
-use crate::api::{Now, Op, Request, RequestError};
+use crate::api::{Op, Request, RequestError};
 
-/// Whether a stored key belongs to a keyspace that is being loaded.
-pub(super) fn is_loading(view: &ClusterView, key: &[u8]) -> bool {
-    let load = view.load.as_ref();
-    load.is_some_and(|load| load.includes(database_of(key)) && key != LIBRARIES)
-}
+pub(crate) use mds_dynamo::loading::is_loading;
+
+pub(crate) use self::fence::Fence;
 
 /// Whether a partition holds a part of such a keyspace.
-pub(super) fn holds_load(view: &ClusterView, partition: PartitionId, count: u16) -> bool {
+pub(crate) fn holds_load(view: &ClusterView, partition: PartitionId, count: u16) -> bool {
     let load = view.load.as_ref().filter(|_| !planted!(SweepWhileLoading));
     load.is_some_and(|load| {
         let mut loading = (0..DATABASE_COUNT).filter(|it| load.includes(Some(*it)));
         load.includes(None) || loading.any(|it| partition_of(&prefix(it), count) == partition)
     })
-}
-
-/// The time for a read that sees expired records too.
-pub(super) fn before_any_expiry(now: Now) -> Now {
-    Now { wall_us: 0, ..now }
 }
 
 fn unless_current(view: &ClusterView, id: u64) -> Option<RequestError> {
@@ -48,7 +40,7 @@ fn unless_current(view: &ClusterView, id: u64) -> Option<RequestError> {
 }
 
 /// Why this node assigns no version to a program on this key, or without one to a plain write.
-pub(super) fn refusal_to_write(
+pub(crate) fn refusal_to_write(
     view: &ClusterView,
     key: &[u8],
     program: Option<&Program>,
@@ -60,8 +52,20 @@ pub(super) fn refusal_to_write(
     }
 }
 
+/// [`refusal`] for a plain write of this key, which belongs to the load with this ID if any.
+pub(crate) fn refusal_of_key(
+    view: &ClusterView,
+    key: &[u8],
+    load: Option<u64>,
+) -> Option<RequestError> {
+    match load {
+        Some(id) => unless_current(view, id),
+        None => is_loading(view, key).then(|| closed(database_of(key))),
+    }
+}
+
 /// Why a request is refused because of a load, or because its load is over.
-pub(super) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestError> {
+pub(crate) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestError> {
     if let Some(id) = request.options.load {
         return unless_current(view, id);
     }

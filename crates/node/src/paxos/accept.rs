@@ -5,6 +5,9 @@
 
 use bytes::Bytes;
 use mds_commands::is_in_pages;
+use mds_dynamo::coordinator::hints::keep_hint;
+use mds_dynamo::coordinator::{is_concurrent, unavailable};
+use mds_dynamo::net::exchange::{ReplicaReply, ReplicaRequest};
 use mds_protocol::quorum::{InDoubt, Needs, Outcome as Quorum, ReplicaSet, WriteQuorum};
 use mds_types::{Epoch, NodeId, Record, Version, planted};
 
@@ -14,9 +17,6 @@ use super::evaluate::{Evaluation, Replies, is_page};
 use super::round::{Phase, Round};
 use super::{Attempt, Context, Operation, Output, Proposer};
 use crate::api::RequestError;
-use crate::core::exchange::{ReplicaReply, ReplicaRequest};
-use crate::core::hinting::keep_hint;
-use crate::core::write::{is_concurrent, unavailable};
 use crate::memory::LARGE_BYTES;
 use crate::wire::{BallotAction, Status};
 

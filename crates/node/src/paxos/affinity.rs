@@ -19,6 +19,8 @@
 
 use bytes::Bytes;
 use foldhash::HashSet;
+use mds_dynamo::net::links::{LinkId, Links};
+use mds_dynamo::observe::ability::Ability;
 use mds_types::{FeatureLevel, NodeId};
 
 use super::evaluate::{Program, is_page};
@@ -27,9 +29,6 @@ use super::round::Round;
 use super::submission::Queued;
 use super::{Caller, Context, LossyCache, Proposer};
 use crate::api::Now;
-use crate::core::LinkId;
-use crate::core::ability::Ability;
-use crate::core::links::Links;
 use crate::wire::{self, Message};
 
 /// The most keys that were handed to this node and not used since. Beyond that all are forgotten,
@@ -85,7 +84,7 @@ pub(super) fn sole_origin(commands: &[Queued], links: &Links) -> Option<(LinkId,
 
 impl Proposer {
     /// Keeps the rounds on these keys on this node for a while.
-    pub(in crate::core) fn pin<'a>(&mut self, now: Now, keys: impl IntoIterator<Item = &'a Bytes>) {
+    pub(crate) fn pin<'a>(&mut self, now: Now, keys: impl IntoIterator<Item = &'a Bytes>) {
         let until_ns = now.mono_ns + PINNED_NS;
         for key in keys {
             self.affinity.pinned.insert(key, (), until_ns);
@@ -105,7 +104,7 @@ impl Proposer {
     }
 
     /// The distinguished proposer of a key hands it to this node.
-    pub(in crate::core) fn on_affinity(&mut self, key: &[u8]) {
+    pub(crate) fn on_affinity(&mut self, key: &[u8]) {
         if self.affinity.received.len() >= KEYS_MAX {
             self.affinity.received.clear();
         }

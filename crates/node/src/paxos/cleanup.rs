@@ -40,7 +40,7 @@ struct Blocked {
 }
 
 #[derive(Default)]
-pub(in crate::core) struct Cleanup {
+pub(crate) struct Cleanup {
     blocked: BTreeMap<Bytes, Blocked>,
     /// Rounds that may be abandoned, by ballot: one of the keys, and since when the round is known.
     unfinished: BTreeMap<Version, (Bytes, u64)>,
@@ -53,7 +53,7 @@ pub(in crate::core) struct Cleanup {
 
 impl Cleanup {
     /// This node's acceptor is about to store a promise or a write intent on these keys.
-    pub(in crate::core) fn note_round(&mut self, now: Now, keys: &[Bytes]) {
+    pub(crate) fn note_round(&mut self, now: Now, keys: &[Bytes]) {
         self.needs_poll = true;
         if self.blocked.is_empty() {
             return;
@@ -71,7 +71,7 @@ impl Cleanup {
     }
 
     /// Promises have kept records of other replicas out of the store.
-    pub(in crate::core) fn on_blocked(&mut self, now: Now, keys: Vec<Bytes>) {
+    pub(crate) fn on_blocked(&mut self, now: Now, keys: Vec<Bytes>) {
         for key in keys {
             if self.blocked.len() < BLOCKED_MAX {
                 self.blocked.entry(key).or_insert(Blocked {
@@ -83,7 +83,7 @@ impl Cleanup {
     }
 
     /// The store reports the rounds that may be abandoned.
-    pub(in crate::core) fn on_unfinished(&mut self, now: Now, rounds: Vec<(Version, Bytes)>) {
+    pub(crate) fn on_unfinished(&mut self, now: Now, rounds: Vec<(Version, Bytes)>) {
         let before = std::mem::take(&mut self.unfinished);
         self.needs_poll |= !rounds.is_empty();
         for (ballot, key) in rounds {
@@ -135,7 +135,7 @@ impl Cleanup {
 
 impl Proposer {
     /// Does the periodic work. The store must be open, and the feature level must allow Paxos.
-    pub(in crate::core) fn tick(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         self.cleanup.poll_store(cx);
         self.contention.forget_old_races(cx.now);
         if !cx.is_serving {

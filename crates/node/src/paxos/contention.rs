@@ -14,17 +14,13 @@
 
 use bytes::Bytes;
 use foldhash::HashMap;
+use mds_dynamo::coordinator::{BACKOFF_NS_MIN, backoff_ns_max};
 use mds_types::Version;
 use mds_types::random::SplitMix64;
 
 use super::round::Round;
 use super::{Context, LossyCache, Proposer};
 use crate::api::Now;
-
-/// The first backoff of a preempted round. It doubles with each try.
-const BACKOFF_NS_MIN: u64 = 500_000;
-
-const BACKOFF_NS_MAX: u64 = 50_000_000;
 
 /// The longest wait for the round of another node.
 const YIELD_NS_MAX: u64 = 50_000_000;
@@ -35,13 +31,8 @@ const CONTENDED_NS: u64 = 1_000_000_000;
 /// The most contended keys that are remembered. Writes of other keys race again.
 const CONTENDED_MAX: usize = 4_096;
 
-/// The upper limit of the next backoff, after so many earlier ones.
-pub(in crate::core) fn backoff_ns_max(backoffs: u32) -> u64 {
-    (BACKOFF_NS_MIN << backoffs.min(16)).min(BACKOFF_NS_MAX)
-}
-
 #[derive(Default)]
-pub(in crate::core) struct Contention {
+pub(crate) struct Contention {
     /// The ballots of rounds that this node's acceptor has seen start, and not end.
     running: LossyCache<Version>,
     /// Keys with a recent race, and until when they count as contended.
@@ -58,7 +49,7 @@ impl Contention {
     }
 
     /// An accept, commit or abort has arrived at this node's acceptor.
-    pub(in crate::core) fn note_end<'a>(
+    pub(crate) fn note_end<'a>(
         &mut self,
         now: Now,
         keys: impl IntoIterator<Item = &'a Bytes>,
@@ -72,7 +63,7 @@ impl Contention {
     }
 
     /// Writes or rounds have raced for a key.
-    pub(in crate::core) fn note_race(&mut self, now: Now, key: &Bytes) {
+    pub(crate) fn note_race(&mut self, now: Now, key: &Bytes) {
         if self.contended.len() < CONTENDED_MAX || self.contended.contains_key(key) {
             let until_ns = now.mono_ns + CONTENDED_NS;
             self.contended.insert(Bytes::copy_from_slice(key), until_ns);

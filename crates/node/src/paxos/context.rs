@@ -8,6 +8,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
+use mds_dynamo::clock::Timekeeping;
+use mds_dynamo::net::exchange::ReplicaRequest;
+use mds_dynamo::net::links::Links;
+use mds_dynamo::observe::ability::{Abilities, Ranking};
+use mds_dynamo::replica::outbox::Outbox;
+use mds_dynamo::replica::space::Disks;
+use mds_dynamo::rings::{Replicas, RingMap};
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_types::slot::partition_of;
 use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, PartitionId, Record, Version};
@@ -15,19 +22,12 @@ use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, PartitionId, Record, Ver
 use super::evaluate::{Events, Program, Published};
 use super::{Caller, Completion, Operation, Submission};
 use crate::api::{Now, RequestError, Tag};
-use crate::core::ability::{Abilities, Ranking};
-use crate::core::exchange::ReplicaRequest;
-use crate::core::keyspace::PubSub;
-use crate::core::links::Links;
-use crate::core::outbox::Outbox;
-use crate::core::rings::{Replicas, RingMap};
-use crate::core::sequencer::sequenced;
-use crate::core::space::Disks;
-use crate::core::timekeeping::Timekeeping;
-use crate::core::{CoreConfig, CoreStats};
+use crate::keyspace::PubSub;
+use crate::sequencer::sequenced;
+use crate::{CoreConfig, CoreStats};
 
 /// A result or a request of the proposer. The core handles them in order after each call.
-pub(in crate::core) enum Output {
+pub(crate) enum Output {
     /// A submission from this node has ended.
     Reply(Caller, Completion),
     /// A round has committed this record, which may concern blocked clients.
@@ -49,11 +49,12 @@ pub(in crate::core) enum Output {
 }
 
 /// The parts of the core that the proposer borrows for one event.
-pub(in crate::core) struct Context<'a> {
+pub(crate) struct Context<'a> {
     pub now: Now,
     pub view: &'a ClusterView,
     pub rings: &'a RingMap,
     pub config: &'a CoreConfig,
+    pub layers: &'a crate::LayerConfig,
     pub disks: &'a Disks,
     pub abilities: &'a Abilities,
     /// Whether this node serves as a replica.
@@ -81,15 +82,16 @@ pub(in crate::core) struct Context<'a> {
 impl Context<'_> {
     /// Publishes the messages and keyspace events of committed commands. This has to precede their
     /// replies, so that what their clients publish next follows them.
-    pub(in crate::core) fn publish(&mut self, messages: Vec<Published>) {
+    pub(crate) fn publish(&mut self, messages: Vec<Published>) {
         for message in messages {
             let node = (self.now.mono_ns, self.view);
-            self.pubsub.publish(node, self.links, message.into());
+            self.pubsub
+                .publish(node, self.links, crate::codec::publish_of(message));
         }
     }
 
     /// A write may have been committed by a node that failed before it could publish for it.
-    pub(in crate::core) fn note_recovered_write(&mut self, program: Option<&Program>) {
+    pub(crate) fn note_recovered_write(&mut self, program: Option<&Program>) {
         if self.events.is_any() || program.is_some_and(Program::has_scripts) {
             let node = (self.now.mono_ns, self.view);
             self.pubsub.note_loss(node, self.links);
@@ -97,14 +99,14 @@ impl Context<'_> {
     }
 
     /// Whether a replica can be asked now.
-    pub(in crate::core) fn is_usable(&self, node: NodeId) -> bool {
+    pub(crate) fn is_usable(&self, node: NodeId) -> bool {
         match node == self.view.me {
             true => self.is_serving,
             false => self.links.is_usable(node),
         }
     }
 
-    pub(in crate::core) fn ranking(&self) -> Ranking<'_> {
+    pub(crate) fn ranking(&self) -> Ranking<'_> {
         Ranking {
             view: self.view,
             links: self.links,
@@ -133,7 +135,7 @@ impl Context<'_> {
         self.deadline_of(submission) > self.now.mono_ns
     }
 
-    pub(in crate::core) fn partition_of(&self, key: &[u8]) -> PartitionId {
+    pub(crate) fn partition_of(&self, key: &[u8]) -> PartitionId {
         partition_of(key, self.rings.partition_count())
     }
 
@@ -143,18 +145,18 @@ impl Context<'_> {
     }
 
     /// The replicas of a key in every ring that is written to.
-    pub(in crate::core) fn acceptors(&self, key: &[u8]) -> Replicas {
+    pub(crate) fn acceptors(&self, key: &[u8]) -> Replicas {
         self.rings.write_replicas(self.partition_of(key))
     }
 
     /// The replicas that may be the distinguished proposer of a key, in order of preference.
-    pub(in crate::core) fn proposers(&self, key: &[u8]) -> Replicas {
+    pub(crate) fn proposers(&self, key: &[u8]) -> Replicas {
         let reads = self.rings.stage().reads();
         self.rings.replicas(self.partition_of(key), reads)
     }
 
     /// A new ballot above `above`, and its epoch. `None` while the clock's mark is not durable.
-    pub(in crate::core) fn new_ballot(
+    pub(crate) fn new_ballot(
         &mut self,
         above: Hlc,
     ) -> Result<Option<(Version, Epoch)>, RequestError> {
@@ -166,12 +168,12 @@ impl Context<'_> {
     }
 
     /// Advances the clock to a timestamp of another node, unless that is too far in the future.
-    pub(in crate::core) fn observe(&mut self, stamp: Hlc) -> Result<(), HlcError> {
+    pub(crate) fn observe(&mut self, stamp: Hlc) -> Result<(), HlcError> {
         self.clock.observe(self.time.stamping_us(self.now), stamp)
     }
 
     /// Refuses a result whose quorum is met only with replicas that have no space for it.
-    pub(in crate::core) fn check_space(
+    pub(crate) fn check_space(
         &self,
         replicas: &Replicas,
         needs: impl FnOnce() -> Needs,
@@ -182,12 +184,12 @@ impl Context<'_> {
     }
 
     /// Whether so many more bytes may be in flight.
-    pub(in crate::core) fn has_room_for(&self, bytes: usize) -> bool {
+    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
         *self.pending_bytes + bytes <= self.config.pending_bytes_max
     }
 
     /// These bytes are no longer in flight.
-    pub(in crate::core) fn release(&mut self, bytes: usize) {
+    pub(crate) fn release(&mut self, bytes: usize) {
         *self.pending_bytes = self.pending_bytes.saturating_sub(bytes);
     }
 

@@ -176,7 +176,7 @@ impl RecentResults {
 
 impl Proposer {
     /// Whether this node has committed a value at a key since this version.
-    pub(in crate::core) fn has_committed_since(&self, key: &[u8], version: Version) -> bool {
+    pub(crate) fn has_committed_since(&self, key: &[u8], version: Version) -> bool {
         let record = self.recent.peek(key);
         record.is_some_and(|record| record.version > version && record.body != Body::Tombstone)
     }

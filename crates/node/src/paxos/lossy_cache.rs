@@ -16,7 +16,7 @@ struct Slot<T> {
     value: T,
 }
 
-pub(in crate::core) struct LossyCache<T>(Vec<Slot<T>>);
+pub(crate) struct LossyCache<T>(Vec<Slot<T>>);
 
 impl<T: Copy + Default> Default for LossyCache<T> {
     fn default() -> LossyCache<T> {
@@ -26,7 +26,7 @@ impl<T: Copy + Default> Default for LossyCache<T> {
 
 impl<T: Copy> LossyCache<T> {
     /// Remembers a value for a key until a time on the monotonic clock.
-    pub(in crate::core) fn insert(&mut self, key: &[u8], value: T, until_ns: u64) {
+    pub(crate) fn insert(&mut self, key: &[u8], value: T, until_ns: u64) {
         let hash = xxh3_64(key);
         self.0[hash as usize % SLOTS] = Slot {
             hash,
@@ -35,7 +35,7 @@ impl<T: Copy> LossyCache<T> {
         };
     }
 
-    pub(in crate::core) fn get(&self, now: Now, key: &[u8]) -> Option<T> {
+    pub(crate) fn get(&self, now: Now, key: &[u8]) -> Option<T> {
         let hash = xxh3_64(key);
         let slot = &self.0[hash as usize % SLOTS];
         (slot.hash == hash && slot.until_ns > now.mono_ns).then_some(slot.value)

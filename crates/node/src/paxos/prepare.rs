@@ -5,6 +5,8 @@
 //! if it writes nothing. [`cleanup`](super::cleanup) removes those that remain all the same.
 
 use bytes::Bytes;
+use mds_dynamo::coordinator::unavailable;
+use mds_dynamo::net::exchange::{Promises, Rejection, ReplicaRequest};
 use mds_protocol::quorum::{Outcome as Quorum, PrepareQuorum};
 use mds_types::{Epoch, NodeId, Version, planted};
 
@@ -14,8 +16,6 @@ use super::round::{Phase, Round};
 use super::submission::{bytes_of, refusal_by_load};
 use super::{Context, Proposer};
 use crate::api::RequestError;
-use crate::core::exchange::{Promises, Rejection, ReplicaRequest};
-use crate::core::write::unavailable;
 use crate::wire::{BallotAction, Status};
 
 /// How long a round waits for the other promises if a majority does not agree on the newest record.

@@ -3,6 +3,8 @@
 //! Each event finds its round once. The round is then out of the table, and is passed on as `&mut`.
 
 use bytes::Bytes;
+use mds_dynamo::net::exchange::ReplicaReply;
+use mds_dynamo::observe::ability::RECHECK_NS;
 use mds_types::{NodeId, Record, TopologyVersion, Version};
 
 use super::affinity::Affinity;
@@ -16,25 +18,23 @@ use super::submission::Queued;
 use super::table::{Entry, Table};
 use super::{Context, Operation, Output};
 use crate::api::{Now, RequestError};
-use crate::core::ability::RECHECK_NS;
-use crate::core::exchange::ReplicaReply;
 use crate::memory::Memory;
 
 /// The Paxos proposer of a node.
-pub(in crate::core) struct Proposer {
+pub(crate) struct Proposer {
     pub(super) table: Table,
     pub(super) queue: Queue<Queued>,
     pub(super) recent: RecentResults,
     pub(super) affinity: Affinity,
-    pub(in crate::core) contention: Contention,
-    pub(in crate::core) cleanup: Cleanup,
-    pub(in crate::core) evaluator: Evaluator,
+    pub(crate) contention: Contention,
+    pub(crate) cleanup: Cleanup,
+    pub(crate) evaluator: Evaluator,
     /// The core takes these after each call.
-    pub(in crate::core) outputs: Vec<Output>,
+    pub(crate) outputs: Vec<Output>,
 }
 
 impl Proposer {
-    pub(in crate::core) fn new(memory: &Memory) -> Proposer {
+    pub(crate) fn new(memory: &Memory) -> Proposer {
         Proposer {
             table: Table::default(),
             queue: Queue::default(),
@@ -48,12 +48,12 @@ impl Proposer {
     }
 
     /// Rounds and forwarded requests in flight.
-    pub(in crate::core) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.table.len()
     }
 
     /// Operations that a graceful shutdown waits for, queued commands included.
-    pub(in crate::core) fn unanswered(&self) -> usize {
+    pub(crate) fn unanswered(&self) -> usize {
         let is_unanswered = |entry: &&Entry| match entry {
             Entry::Round(round) => round.as_ref().is_some_and(|round| !round.is_committed()),
             Entry::Forwarded(it) => !matches!(it.submission.operation, Operation::Block(_)),
@@ -62,7 +62,7 @@ impl Proposer {
     }
 
     /// Whether all rounds that began under older versions of the rings have ended.
-    pub(in crate::core) fn has_drained(&self, version: TopologyVersion) -> bool {
+    pub(crate) fn has_drained(&self, version: TopologyVersion) -> bool {
         self.table.values().all(|entry| match entry {
             Entry::Round(Some(round)) => round.ring >= version || round.is_like_answered_write(),
             Entry::Round(None) | Entry::Forwarded(_) => true,
@@ -70,7 +70,7 @@ impl Proposer {
     }
 
     /// When [`Proposer::on_timer`] is due.
-    pub(in crate::core) fn next_deadline_ns(&mut self) -> Option<u64> {
+    pub(crate) fn next_deadline_ns(&mut self) -> Option<u64> {
         self.table.next_ns()
     }
 
@@ -94,7 +94,7 @@ impl Proposer {
     }
 
     /// An acceptor has answered.
-    pub(in crate::core) fn on_reply(
+    pub(crate) fn on_reply(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
@@ -114,7 +114,7 @@ impl Proposer {
     }
 
     /// Handles the wake-ups and deadlines that are due.
-    pub(in crate::core) fn on_timer(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
         while let Some(id) = self.table.wakeups.pop_due(cx.now.mono_ns) {
             self.with_round(id, |this, round| this.on_wakeup(cx, round));
         }
@@ -129,7 +129,7 @@ impl Proposer {
     }
 
     /// A peer is unreachable: nothing waits for it any longer.
-    pub(in crate::core) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
+    pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
         for id in self.table.ids() {
             match self.take_forwarded(cx, id, Some(peer)) {
                 Some(forwarded) => self.take_over(cx, *forwarded),
@@ -139,7 +139,7 @@ impl Proposer {
     }
 
     /// Ends all operations in flight, because the node shuts down.
-    pub(in crate::core) fn abandon(&mut self, cx: &mut Context<'_>, error: &RequestError) {
+    pub(crate) fn abandon(&mut self, cx: &mut Context<'_>, error: &RequestError) {
         for id in self.table.ids() {
             self.give_up_forwarded(cx, id);
             self.with_round(id, |this, round| match round.is_committed() {
@@ -151,7 +151,7 @@ impl Proposer {
 
     /// Makes room by ending the oldest round that only waits for slow acceptors of a committed key.
     /// They get hints instead. False if there is no such round.
-    pub(in crate::core) fn end_oldest_committed(&mut self, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn end_oldest_committed(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(id) = self.table.committed.pop() else {
             return false;
         };
@@ -167,7 +167,7 @@ impl Proposer {
     // ---- what this node's own acceptor sees ---------------------------------------------------
 
     /// A prepare has arrived, from this proposer or another.
-    pub(in crate::core) fn observe_prepare(
+    pub(crate) fn observe_prepare(
         &mut self,
         now: Now,
         keys: &[Bytes],
@@ -183,14 +183,14 @@ impl Proposer {
     }
 
     /// An accept of another proposer has arrived with this record.
-    pub(in crate::core) fn observe_foreign_accept(&mut self, record: &Record) {
+    pub(crate) fn observe_foreign_accept(&mut self, record: &Record) {
         self.recent.forget(&record.key);
         self.affinity.shared.insert(&record.key);
         self.cleanup.note_overwritten(&record.key);
     }
 
     /// A key may have been written without this proposer, so its last result is not the newest.
-    pub(in crate::core) fn observe_write(&mut self, key: &[u8]) {
+    pub(crate) fn observe_write(&mut self, key: &[u8]) {
         self.recent.forget(key);
     }
 }

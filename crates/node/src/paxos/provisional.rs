@@ -14,6 +14,7 @@
 //! 3. Without acknowledgements a command is never run again: a proposer that is cut off from the
 //!    client's node, but alive, may still be working on it.
 
+use mds_dynamo::net::links::LinkId;
 use mds_protocol::quorum::{InDoubt, ReplicaSet};
 use mds_types::{Epoch, Hlc, NodeId, Version, planted};
 
@@ -24,9 +25,9 @@ use super::routing::Forwarded;
 use super::table::Entry;
 use super::{Attempt, Caller, Context, Operation, Proposer, Submission};
 use crate::api::RequestError;
-use crate::core::LinkId;
-use crate::core::upgrade::acks::{self, MissingAcks};
-use crate::wire::{Message, Provisional, ProvisionalAck, decode_reply, encode_reply};
+use crate::codec::{decode_reply, encode_reply};
+use crate::upgrade::acks::{self, MissingAcks};
+use crate::wire::{Message, Provisional, ProvisionalAck};
 
 /// The most provisional replies that are kept for a command: one for each rejected result.
 const KEPT_MAX: usize = 8;
@@ -108,7 +109,7 @@ impl Proposer {
     }
 
     /// The node of a command's client acknowledges a provisional reply.
-    pub(in crate::core) fn on_provisional_ack(
+    pub(crate) fn on_provisional_ack(
         &mut self,
         cx: &mut Context<'_>,
         link: LinkId,
@@ -153,7 +154,7 @@ impl Proposer {
 
     /// A provisional reply for a command that this node has forwarded. If it cannot be kept or
     /// decoded, the outcome is unknown should the proposer fail.
-    pub(in crate::core) fn on_provisional(
+    pub(crate) fn on_provisional(
         &mut self,
         cx: &mut Context<'_>,
         peer: NodeId,

@@ -15,7 +15,7 @@ use super::submission::Queued;
 
 /// A result, or a plain write, that was sent to replicas and is not known to be chosen.
 #[derive(Clone, Debug)]
-pub(in crate::core) struct Attempt {
+pub(crate) struct Attempt {
     /// One of the keys that it writes.
     pub(super) key: Bytes,
     pub(super) result: InDoubt,
@@ -27,7 +27,7 @@ pub(in crate::core) struct Attempt {
 
 impl Attempt {
     /// The attempt of a plain write, and its reply.
-    pub(in crate::core) fn of_write(
+    pub(crate) fn of_write(
         key: &Bytes,
         result: InDoubt,
         ring: TopologyVersion,

@@ -9,6 +9,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use mds_dynamo::coordinator::unavailable;
+use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
 use mds_types::{Hlc, NodeId, TopologyVersion, Version};
 
@@ -21,8 +23,6 @@ use super::submission::{Queued, bytes_of};
 use super::table::Entry;
 use super::{Attempt, Caller, Context, Operation, Output, Proposer, Submission};
 use crate::api::RequestError;
-use crate::core::Replicas;
-use crate::core::write::unavailable;
 
 /// The most commands that wait for rounds. Further ones are refused as overloaded.
 const WAITING_MAX: usize = 64 * 1024;
@@ -115,7 +115,7 @@ impl Round {
 
 impl Proposer {
     /// Runs a task of this node in a round on `keys`, which are sorted and without duplicates.
-    pub(in crate::core) fn submit(
+    pub(crate) fn submit(
         &mut self,
         cx: &mut Context<'_>,
         caller: Caller,
@@ -129,7 +129,7 @@ impl Proposer {
     }
 
     /// Brings all replicas of a key to the same record, unless a round on it is in flight anyway.
-    pub(in crate::core) fn repair(&mut self, cx: &mut Context<'_>, key: Bytes) {
+    pub(crate) fn repair(&mut self, cx: &mut Context<'_>, key: Bytes) {
         if let Some(database) = cx.sequenced(&key) {
             self.outputs.push(Output::Sequenced(database));
         } else if self.queue.hold(&key) {

@@ -1,7 +1,7 @@
 //! Routing: which node proposes a command.
 //!
 //! All commands of a key go to its *distinguished proposer*, the first of the most
-//! [able](crate::core::ability) replicas in ring order. Keys that are used together are in one
+//! [able](mds_dynamo::observe::ability) replicas in ring order. Keys that are used together are in one
 //! slot, so they have the same one. It runs one round on a key at a time, and batches the commands
 //! that arrive meanwhile ([`queue`]). A counter that is incremented through all nodes thus costs
 //! one round per batch, and one clock decides about expiry. This is only for speed: two nodes that
@@ -26,6 +26,11 @@
 //! [`queue`]: super::queue
 
 use bytes::Bytes;
+use mds_dynamo::coordinator::unavailable;
+use mds_dynamo::net::exchange::{status_of, version_of};
+use mds_dynamo::net::links::{LinkId, Links};
+use mds_dynamo::observe::ability::Ability;
+use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::{InDoubt, ReplicaSet};
 use mds_types::limits::FRAME_BYTES_MAX;
 use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, TopologyVersion, Version};
@@ -35,16 +40,9 @@ use super::provisional::ProvisionalReplies;
 use super::table::Entry;
 use super::{Attempt, Caller, Completion, Context, Operation, Output, Proposer, Submission};
 use crate::api::{Now, RequestError, Tag};
-use crate::core::ability::Ability;
-use crate::core::exchange::{status_of, version_of};
-use crate::core::keyspace::Wait;
-use crate::core::links::Links;
-use crate::core::write::unavailable;
-use crate::core::{LinkId, Replicas};
-use crate::wire::{
-    CancelWait, Forward, ForwardReply, Message, PlainWrite, ScriptPlace, Status, decode_reply,
-    encode_reply,
-};
+use crate::codec::{decode_reply, encode_reply};
+use crate::keyspace::Wait;
+use crate::wire::{CancelWait, Forward, ForwardReply, Message, Status};
 
 /// The largest command: it has to fit into one frame when it is forwarded.
 const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
@@ -86,7 +84,7 @@ impl Proposer {
     ///
     /// # Errors
     /// If it is refused at once. Otherwise it ends with an [`Output::Reply`].
-    pub(in crate::core) fn submit_for_client(
+    pub(crate) fn submit_for_client(
         &mut self,
         cx: &mut Context<'_>,
         keys: Vec<Bytes>,
@@ -115,7 +113,7 @@ impl Proposer {
     }
 
     /// Takes a plain write if it should not go straight to the replicas. False if it should.
-    pub(in crate::core) fn intercept_write(
+    pub(crate) fn intercept_write(
         &mut self,
         cx: &mut Context<'_>,
         key: &Bytes,
@@ -150,7 +148,7 @@ impl Proposer {
     }
 
     /// Gives a submission to the distinguished proposer of its keys, which may be this node.
-    pub(in crate::core) fn route(&mut self, cx: &mut Context<'_>, submission: Submission) {
+    pub(crate) fn route(&mut self, cx: &mut Context<'_>, submission: Submission) {
         let forwarded = Forwarded {
             proposers: cx.proposers(&submission.keys[0]),
             submission,
@@ -191,7 +189,7 @@ impl Proposer {
             message.acks_provisional = it.provisional.are_acked;
             message.clock = cx.clock.last().0;
             if let Operation::Run(program) = &it.submission.operation {
-                message.scripts = ScriptPlace::of(program, cx.view.level);
+                message.scripts = crate::codec::script_places(program, cx.view.level);
             }
             let due_ns = it.submission.deadline_ns;
             let id = self.table.insert(Entry::Forwarded(Box::new(it)), due_ns);
@@ -237,7 +235,7 @@ impl Proposer {
     }
 
     /// Ends the wait of a blocked client, if that was forwarded.
-    pub(in crate::core) fn cancel_wait(&mut self, cx: &mut Context<'_>, tag: Tag) {
+    pub(crate) fn cancel_wait(&mut self, cx: &mut Context<'_>, tag: Tag) {
         if let Some(id) = self.table.wait_of(tag)
             && let Some(forwarded) = self.take_forwarded(cx, id, None)
         {
@@ -251,12 +249,7 @@ impl Proposer {
     }
 
     /// Another node forwards a request.
-    pub(in crate::core) fn on_forward(
-        &mut self,
-        cx: &mut Context<'_>,
-        link: LinkId,
-        message: Forward,
-    ) {
+    pub(crate) fn on_forward(&mut self, cx: &mut Context<'_>, link: LinkId, message: Forward) {
         if let Err(error) = self.admit(cx, &message) {
             return reply_to_peer(cx.links, link, message.id, Err(error));
         }
@@ -297,8 +290,8 @@ impl Proposer {
 
     /// Runs a submission that was routed to this node. A new plain write needs no round, and so
     /// does not depend on reading the record that it overwrites.
-    pub(in crate::core) fn run_here(&mut self, cx: &mut Context<'_>, submission: Submission) {
-        let is_new_write = matches!(submission.operation, Operation::Write { .. })
+    pub(crate) fn run_here(&mut self, cx: &mut Context<'_>, submission: Submission) {
+        let is_new_write = matches!(submission.operation, Operation::Write(_))
             && submission.is_new()
             && !self.queue.holds(&submission.keys[0]);
         match is_new_write {
@@ -308,7 +301,7 @@ impl Proposer {
     }
 
     /// Adds a submission to the next round of this node on its keys.
-    pub(in crate::core) fn run_in_round(&mut self, cx: &mut Context<'_>, submission: Submission) {
+    pub(crate) fn run_in_round(&mut self, cx: &mut Context<'_>, submission: Submission) {
         match submission.operation {
             Operation::Block(_) => self.outputs.push(Output::Block(submission)),
             _ => self.enqueue(cx, submission),
@@ -316,7 +309,7 @@ impl Proposer {
     }
 
     /// The node that a request was forwarded to has answered.
-    pub(in crate::core) fn on_forward_reply(
+    pub(crate) fn on_forward_reply(
         &mut self,
         cx: &mut Context<'_>,
         peer: NodeId,
@@ -340,7 +333,7 @@ impl Proposer {
 }
 
 /// How a forwarded request has ended. `None` if the node could not take it.
-pub(in crate::core) fn completion_of(reply: ForwardReply) -> Option<Completion> {
+pub(crate) fn completion_of(reply: ForwardReply) -> Option<Completion> {
     Some(match status_of(reply.status) {
         Status::Ok => match decode_reply(reply.reply) {
             Some(answer) => Ok((answer, version_of(reply.hlc, reply.node))),
@@ -366,13 +359,13 @@ pub(in crate::core) fn completion_of(reply: ForwardReply) -> Option<Completion> 
 }
 
 /// Answers a request that another node has forwarded.
-pub(in crate::core) fn reply_to_peer(links: &mut Links, link: LinkId, id: u64, result: Completion) {
+pub(crate) fn reply_to_peer(links: &mut Links, link: LinkId, id: u64, result: Completion) {
     let result = result.as_ref().map(|(reply, version)| (reply, *version));
     links.reply(link, &Message::ForwardReply(forward_reply(id, result)));
 }
 
 /// The message that says how a forwarded request has ended.
-pub(in crate::core) fn forward_reply(
+pub(crate) fn forward_reply(
     id: u64,
     result: Result<(&Reply, Version), &RequestError>,
 ) -> ForwardReply {
@@ -431,15 +424,7 @@ fn to_wire(now: Now, submission: &Submission) -> Forward {
         }
         // Never forwarded: the node that has the provisional replies recovers by itself.
         Operation::Recover => {}
-        Operation::Write {
-            value,
-            expires_at_ms,
-        } => {
-            message.write = Some(PlainWrite {
-                value: value.clone(),
-                expires_at_ms: expires_at_ms.unwrap_or(0),
-            });
-        }
+        Operation::Write(write) => message.write = Some(write.into()),
     }
     if let Some((Attempt { result, ring, .. }, _)) = submission.attempts.first() {
         (message.tried_hlc, message.tried_node) = (result.version.hlc.0, result.version.node.0);
@@ -461,10 +446,7 @@ fn from_wire(now: Now, caller: Caller, message: Forward) -> Result<Submission, R
             Operation::Run(Program::parse(message.words).map_err(RequestError::BadRequest)?)
         }
         (None, Some(seen)) => Operation::Block(Wait::from_wire(now, seen.into(), message.queue)),
-        (Some(write), _) => Operation::Write {
-            value: write.value,
-            expires_at_ms: Some(write.expires_at_ms).filter(|at_ms| *at_ms != 0),
-        },
+        (Some(write), _) => Operation::Write(write.into()),
     };
     let key = message.keys.first().filter(|_| message.tried_hlc > 0);
     let attempt = key.map(|key| Attempt::of_write(key, result, TopologyVersion(message.topology)));
@@ -482,16 +464,17 @@ fn from_wire(now: Now, caller: Caller, message: Forward) -> Result<Submission, R
 mod tests {
     use super::*;
     use crate::api::Awaited;
+    use mds_dynamo::coordinator::write::PlainWrite;
 
     impl Proposer {
         /// Whether a round of this node holds the key.
-        pub(in crate::core) fn holds(&self, key: &[u8]) -> bool {
+        pub(crate) fn holds(&self, key: &[u8]) -> bool {
             self.queue.holds(key)
         }
 
         /// Removes a forwarded request that has a provisional reply, so that its final reply is
         /// ignored. The returned function takes it over.
-        pub(in crate::core) fn orphan_forwarded(
+        pub(crate) fn orphan_forwarded(
             &mut self,
             cx: &mut Context<'_>,
         ) -> Option<impl FnOnce(&mut Proposer, &mut Context<'_>) + use<>> {
@@ -522,14 +505,14 @@ mod tests {
             never: ReplicaSet::from_iter([0, 2]),
         };
         let operations = [
-            Operation::Write {
+            Operation::Write(PlainWrite {
                 value: None,
                 expires_at_ms: None,
-            },
-            Operation::Write {
+            }),
+            Operation::Write(PlainWrite {
                 value: Some(Bytes::new()),
                 expires_at_ms: Some(7),
-            },
+            }),
             Operation::Run(Program::builtin(["DEL", "key"])),
             Operation::Block(Wait::new(
                 now,

@@ -1,7 +1,7 @@
 //! Rounds that would wait for a slow disk.
 //!
 //! A proposer needs its own disk to draw ballots and to read pages. If that is slow and another
-//! replica is more [able](crate::core::ability), it gives its commands back to be routed again. If
+//! replica is more [able](mds_dynamo::observe::ability), it gives its commands back to be routed again. If
 //! no replica is, the commands wait beyond their timeout.
 //!
 //! **Invariant**: a command is given back only if none of its results was sent to an acceptor.
@@ -29,7 +29,7 @@ impl Round {
 
 impl Proposer {
     /// Has a client's submission that this node has not begun routed again.
-    pub(in crate::core) fn give_back(&mut self, cx: &mut Context<'_>, submission: Submission) {
+    pub(crate) fn give_back(&mut self, cx: &mut Context<'_>, submission: Submission) {
         match submission.caller {
             Caller::Peer { .. } => self.complete(cx, &submission, Err(refusal())),
             _ => self.route(cx, submission),
@@ -48,7 +48,7 @@ impl Proposer {
     }
 
     /// Lets rounds go on without the slow disks that they wait for.
-    pub(in crate::core) fn bypass_slow_acceptors(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn bypass_slow_acceptors(&mut self, cx: &mut Context<'_>) {
         for id in self.table.ids() {
             self.with_round(id, |this, round| this.bypass(cx, round));
         }

@@ -1,6 +1,9 @@
 //! A request to the proposer: what is to be done on which keys, and who gets the reply.
 
 use bytes::Bytes;
+use mds_dynamo::api::check_key;
+use mds_dynamo::coordinator::write::{PlainWrite, Write, WriteClient, Writer};
+use mds_dynamo::net::links::LinkId;
 use mds_types::limits::SLOT_COUNT;
 use mds_types::slot::partition_of;
 use mds_types::{FeatureLevel, Version};
@@ -8,29 +11,22 @@ use mds_types::{FeatureLevel, Version};
 use super::evaluate::{Program, Reply};
 use super::{Attempt, Context, Output, Proposer, reply_to_peer};
 use crate::api::{Now, RequestError, Tag};
-use crate::core::LinkId;
-use crate::core::keyspace::Wait;
-use crate::core::loading::refusal_to_write;
-use crate::core::requests::{OpKind, check_key};
+use crate::keyspace::Wait;
+use crate::loading::refusal_to_write;
 
 /// The most keys in one round.
 pub(super) const KEYS_MAX: usize = 8_192;
 
 /// How a submission has ended: with its reply and the version of its keys, or with an error.
-pub(in crate::core) type Completion = Result<(Reply, Version), RequestError>;
+pub(crate) type Completion = Result<(Reply, Version), RequestError>;
 
 /// Who gets the reply.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::core) enum Caller {
+pub(crate) enum Caller {
     /// A client of this node.
     Client { tag: Tag, started_ns: u64 },
     /// A client of this node with a plain write, which may have an idempotency key.
-    Writer {
-        tag: Tag,
-        kind: OpKind,
-        started_ns: u64,
-        request_id: Option<u128>,
-    },
+    Writer(WriteClient),
     /// Another node, for a client of its own.
     Peer {
         link: LinkId,
@@ -50,22 +46,51 @@ pub(in crate::core) enum Caller {
 
 impl Caller {
     /// The request, if it is that of a client of this node.
-    pub(in crate::core) fn tag(self) -> Option<Tag> {
+    pub(crate) fn tag(self) -> Option<Tag> {
         match self {
-            Caller::Client { tag, .. } | Caller::Writer { tag, .. } => Some(tag),
+            Caller::Client { tag, .. } | Caller::Writer(WriteClient { tag, .. }) => Some(tag),
             Caller::Peer { .. } | Caller::Read(_) | Caller::Eviction(_) | Caller::Gc(_) => None,
+        }
+    }
+
+    /// This caller as the store names it. `None` if it makes no plain writes.
+    pub(crate) fn writer(self) -> Option<Writer> {
+        match self {
+            Caller::Writer(client) => Some(Writer::Client(client)),
+            Caller::Peer {
+                link,
+                id,
+                wants_provisional,
+                acks_provisional,
+            } => Some(Writer::Peer {
+                link,
+                id,
+                flags: [wants_provisional, acks_provisional],
+            }),
+            _ => None,
+        }
+    }
+}
+
+impl From<Writer> for Caller {
+    fn from(writer: Writer) -> Caller {
+        match writer {
+            Writer::Client(client) => Caller::Writer(client),
+            Writer::Peer { link, id, flags } => Caller::Peer {
+                link,
+                id,
+                wants_provisional: flags[0],
+                acks_provisional: flags[1],
+            },
         }
     }
 }
 
 /// What is to be done.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::core) enum Operation {
+pub(crate) enum Operation {
     /// A plain write. Without a value it deletes the key.
-    Write {
-        value: Option<Bytes>,
-        expires_at_ms: Option<u64>,
-    },
+    Write(PlainWrite),
     /// A command, a script, a transaction, or maintenance of this node.
     Run(Program),
     /// Wait until one of the keys changes.
@@ -78,7 +103,7 @@ impl Operation {
     /// Its share of the bytes in flight.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Operation::Write { value, .. } => value.as_ref().map_or(0, Bytes::len),
+            Operation::Write(write) => write.bytes(),
             Operation::Run(program) => program.bytes(),
             Operation::Block(_) | Operation::Recover => 0,
         }
@@ -87,7 +112,7 @@ impl Operation {
 
 /// An operation on its way to a round.
 #[derive(Clone, Debug)]
-pub(in crate::core) struct Submission {
+pub(crate) struct Submission {
     pub caller: Caller,
     /// Sorted, without duplicates.
     pub keys: Vec<Bytes>,
@@ -101,7 +126,7 @@ pub(in crate::core) struct Submission {
 
 impl Submission {
     /// One that has not been tried before.
-    pub(in crate::core) fn new(
+    pub(crate) fn new(
         caller: Caller,
         keys: Vec<Bytes>,
         operation: Operation,
@@ -117,8 +142,20 @@ impl Submission {
         }
     }
 
+    /// A plain write that has no version yet.
+    pub(crate) fn of_write(write: &Write) -> Submission {
+        let (keys, operation) = (
+            vec![write.key.clone()],
+            Operation::Write(write.content.clone()),
+        );
+        Submission {
+            write_quorum: write.options.write_quorum.unwrap_or(0),
+            ..Submission::new(write.writer.into(), keys, operation, write.deadline_ns)
+        }
+    }
+
     /// A new one from a client of this node.
-    pub(in crate::core) fn of_client(
+    pub(crate) fn of_client(
         now: Now,
         tag: Tag,
         keys: Vec<Bytes>,
@@ -173,7 +210,7 @@ pub(super) fn bytes_of(commands: &[Queued]) -> usize {
 ///
 /// # Errors
 /// If one round cannot have these keys, or the cluster's feature level has no Paxos.
-pub(in crate::core) fn check_keys(
+pub(crate) fn check_keys(
     keys: &[Bytes],
     level: FeatureLevel,
     partitions: Option<u16>,

@@ -5,19 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use mds_dynamo::coordinator::FOREIGN_ID_BIT;
+use mds_dynamo::slab::{AnsweredWrites, Deadlines, Slab};
+
 use super::Operation;
 use super::round::Round;
 use super::routing::Forwarded;
 use crate::api::Tag;
-use crate::core::slab::{AnsweredWrites, Deadlines, Slab};
-
-/// Set in every id. It is the top bit of a slab's index, which no slab reaches.
-const ID_BIT: u64 = 1 << 31;
-
-/// Whether a reply with this id is for the proposer.
-pub(in crate::core) fn is_proposer_id(id: u64) -> bool {
-    id & ID_BIT != 0
-}
 
 pub(super) enum Entry {
     /// `None` while the proposer works on the round.
@@ -61,20 +55,20 @@ impl Table {
 
     pub(super) fn insert(&mut self, entry: Entry, deadline_ns: u64) -> u64 {
         let wait = entry.wait();
-        let id = self.entries.insert(entry) ^ ID_BIT;
+        let id = self.entries.insert(entry) ^ FOREIGN_ID_BIT;
         self.waits.extend(wait.map(|tag| (tag, id)));
         self.deadlines.insert(deadline_ns, id);
         id
     }
 
     pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut Entry> {
-        self.entries.get_mut(id ^ ID_BIT)
+        self.entries.get_mut(id ^ FOREIGN_ID_BIT)
     }
 
     /// Returns a round that the proposer has worked on to its entry.
     pub(super) fn put_back(&mut self, round: Box<Round>) {
         if round.is_like_answered_write() {
-            (self.committed).push(round.id, |id| self.entries.contains(id ^ ID_BIT));
+            (self.committed).push(round.id, |id| self.entries.contains(id ^ FOREIGN_ID_BIT));
         }
         if let Some(Entry::Round(slot)) = self.get_mut(round.id) {
             *slot = Some(round);
@@ -82,7 +76,7 @@ impl Table {
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<Entry> {
-        let entry = self.entries.remove(id ^ ID_BIT)?;
+        let entry = self.entries.remove(id ^ FOREIGN_ID_BIT)?;
         if let Some(tag) = entry.wait() {
             self.waits.remove(&tag);
         }
@@ -94,7 +88,7 @@ impl Table {
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> + use<> {
-        self.entries.ids().into_iter().map(|id| id ^ ID_BIT)
+        self.entries.ids().into_iter().map(|id| id ^ FOREIGN_ID_BIT)
     }
 
     /// When the next timer of an operation in flight is due.
@@ -103,7 +97,7 @@ impl Table {
         if self.entries.len() == 0 {
             return None;
         }
-        let is_live = |id| self.entries.contains(id ^ ID_BIT);
+        let is_live = |id| self.entries.contains(id ^ FOREIGN_ID_BIT);
         self.deadlines.prune(is_live);
         self.wakeups.prune(is_live);
         let due = [self.deadlines.next_ns(), self.wakeups.next_ns()];

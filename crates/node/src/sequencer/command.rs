@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 use mds_commands::Reply;
+use mds_dynamo::coordinator::write::PlainWrite;
+use mds_dynamo::net::exchange::encode;
+use mds_dynamo::replica::is_key;
 use mds_exec::{Maintenance, Program};
 use mds_types::database::database_of;
 use mds_types::{FeatureLevel, Record, Version};
@@ -9,10 +12,8 @@ use mds_types::{FeatureLevel, Record, Version};
 use super::run::TOO_MANY_FETCHES;
 use super::sizes::SizeRequest;
 use crate::api::{Now, RequestError, Stamp, Tag};
-use crate::core::exchange::encode;
-use crate::core::paxos::{Caller, completion_of, forward_reply};
-use crate::core::replica::is_key;
-use crate::wire::{CommandKind, ForwardReply, PlainWrite, ScriptPlace, SequencedCommand};
+use crate::paxos::{Caller, completion_of, forward_reply};
+use crate::wire::{CommandKind, ForwardReply, SequencedCommand};
 
 /// The largest command, as [`Command::bytes`] counts.
 pub(super) const COMMAND_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -22,13 +23,12 @@ const WORD_OVERHEAD_BYTES: usize = 32;
 
 /// What a command does.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::core) enum Action {
+pub(crate) enum Action {
     /// Returns the record of its key.
     Get,
     /// Overwrites its key. Without a value it deletes the key.
     Write {
-        value: Option<Bytes>,
-        expires_at_ms: Option<u64>,
+        content: PlainWrite,
         /// The retry token of an earlier attempt. Any newer record stays.
         retry_of: Option<Version>,
     },
@@ -46,7 +46,7 @@ pub(in crate::core) enum Action {
 
 /// Something to be done in a database.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::core) struct Command {
+pub(crate) struct Command {
     /// As they are stored. `Get` and `Write` have exactly one.
     pub keys: Vec<Bytes>,
     pub action: Action,
@@ -62,7 +62,7 @@ pub(in crate::core) struct Command {
 
 /// Who on this node waits for a command.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::core) enum Origin {
+pub(crate) enum Origin {
     /// A plain write has its retry token with it, if its client can use one.
     Caller(Caller, Option<Stamp>),
     Reader {
@@ -98,7 +98,7 @@ impl Command {
         }
     }
 
-    pub(in crate::core) fn new(keys: Vec<Bytes>, action: Action) -> Command {
+    pub(crate) fn new(keys: Vec<Bytes>, action: Action) -> Command {
         Command {
             keys,
             action,
@@ -114,7 +114,7 @@ impl Command {
         let keys = self.keys.iter().map(|key| key.len() + WORD_OVERHEAD_BYTES);
         keys.sum::<usize>()
             + match &self.action {
-                Action::Write { value, .. } => value.as_ref().map_or(0, Bytes::len),
+                Action::Write { content, .. } => content.bytes(),
                 Action::Run(it) => it.bytes() + it.words().len() * WORD_OVERHEAD_BYTES,
                 Action::Get | Action::Touch | Action::Barrier | Action::Flush | Action::Size => 0,
             }
@@ -152,21 +152,14 @@ impl Command {
             Action::Barrier => CommandKind::Barrier,
             Action::Flush => CommandKind::Flush,
             Action::Size => CommandKind::Size,
-            Action::Write {
-                value,
-                expires_at_ms,
-                retry_of,
-            } => {
+            Action::Write { content, retry_of } => {
                 message.retry_of = retry_of.map(Into::into);
-                message.write = Some(PlainWrite {
-                    value: value.clone(),
-                    expires_at_ms: expires_at_ms.unwrap_or(0),
-                });
+                message.write = Some(content.into());
                 CommandKind::Write
             }
             Action::Run(program) => {
                 message.words = program.words().to_vec();
-                message.scripts = ScriptPlace::of(program, level);
+                message.scripts = crate::codec::script_places(program, level);
                 match program.maintenance() {
                     Some(_) => CommandKind::Maintenance,
                     None => CommandKind::Program,
@@ -186,8 +179,7 @@ impl Command {
             _ if !message.keys.iter().all(is_its) => return Err(malformed()),
             (Some(CommandKind::Get), _, 1) => Action::Get,
             (Some(CommandKind::Write), Some(write), 1) => Action::Write {
-                value: write.value,
-                expires_at_ms: Some(write.expires_at_ms).filter(|at_ms| *at_ms != 0),
+                content: write.into(),
                 retry_of: message.retry_of.map(Into::into),
             },
             (Some(CommandKind::Program), ..) => Action::Run(Program::parse(message.words)?),

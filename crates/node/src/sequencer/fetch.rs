@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use mds_dynamo::coordinator::unavailable;
 use mds_protocol::quorum::{self, AbsenceRule, Needs, ReplicaSet, Shortfall};
 use mds_types::{Epoch, Record};
 
@@ -14,8 +15,7 @@ use super::post::Scope;
 use super::round::Round;
 use super::run::Run;
 use super::term::{Phase, Term};
-use crate::core::upgrade::first_batch::needs_rewrite;
-use crate::core::write::unavailable;
+use crate::upgrade::first_batch::needs_rewrite;
 use crate::wire::{SequenceReply, Status, Step};
 
 /// The keys of one fetch, and the bytes after which a replica stops reading them.

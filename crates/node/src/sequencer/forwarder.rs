@@ -14,6 +14,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use mds_dynamo::coordinator::unavailable;
 use mds_protocol::quorum::ReplicaSet;
 use mds_types::{NodeId, Version, planted};
 
@@ -22,7 +23,6 @@ use super::post::{Output, Scope, Search, Sent, ToForwarder, ToSequencer};
 use super::round::NS_PER_BYTE;
 use super::sessions::QUEUE_FULL;
 use crate::api::{RequestError, Tag};
-use crate::core::write::unavailable;
 
 /// A message takes no further command once it has so many bytes.
 const MESSAGE_BYTES: usize = 1024 * 1024;

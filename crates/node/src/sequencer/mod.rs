@@ -60,11 +60,13 @@ use mds_storage::store::{Acceptors, Ledger};
 use mds_types::database::{DATABASE_COUNT, database_of, slot_of_database};
 use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion, Version};
 
-pub(super) use command::{Action, Command, Origin};
-pub use run::{Run, RunDone};
-
 use crate::store_io::ReplyTo;
 use crate::wire::SequenceRequest;
+
+pub(crate) use command::{Action, Command, Origin};
+pub(crate) use requests::sequencer_of;
+pub use run::{Run, RunDone};
+
 use forwarder::Forwarder;
 use post::{Post, Scope, ToForwarder, ToSequencer};
 use replica::Replica;
@@ -75,12 +77,12 @@ use worker::RunWatch;
 const EPOCHS_WANTED_EVERY_NS: u64 = 20_000_000_000;
 
 /// The database of a key, if its commands go through a sequencer.
-pub(super) fn sequenced(view: &ClusterView, key: &[u8]) -> Option<u8> {
+pub(crate) fn sequenced(view: &ClusterView, key: &[u8]) -> Option<u8> {
     database_of(key).filter(|_| view.level >= FeatureLevel::SEQUENCER)
 }
 
 /// The state of all roles for all databases.
-pub(super) struct Sequencers {
+pub(crate) struct Sequencers {
     databases: Vec<Database>,
     post: Post,
     ledger: Option<Arc<Ledger>>,
@@ -118,7 +120,7 @@ impl Default for Sequencers {
 }
 
 impl Sequencers {
-    pub(super) fn on_store_open(&mut self, ledger: Arc<Ledger>, acceptors: &Acceptors) {
+    pub(crate) fn on_store_open(&mut self, ledger: Arc<Ledger>, acceptors: &Acceptors) {
         self.ledger = Some(ledger);
         for (number, database) in (0..).zip(&mut self.databases) {
             if let Some(acceptor) = acceptors.get(&slot_of_database(number)) {
@@ -127,77 +129,77 @@ impl Sequencers {
         }
     }
 
-    pub(super) fn on_ledger(&mut self, ledger: Arc<Ledger>) {
+    pub(crate) fn on_ledger(&mut self, ledger: Arc<Ledger>) {
         self.ledger = Some(ledger);
     }
 
     /// This node's acceptor of a database, as the store last reported it.
-    pub(super) fn acceptor(&self, database: u8) -> &Acceptor {
+    pub(crate) fn acceptor(&self, database: u8) -> &Acceptor {
         self.databases[usize::from(database)].replica.acceptor()
     }
 
     /// The clock, the rings or a deadline may let the sequencers on this node go on.
-    pub(super) fn wake(&mut self) {
+    pub(crate) fn wake(&mut self) {
         self.post.wake_terms();
     }
 
     /// Commands of this node that are not answered yet.
-    pub(super) fn unanswered(&self) -> usize {
+    pub(crate) fn unanswered(&self) -> usize {
         self.post.unanswered + self.sizes.len()
     }
 
     /// Whether a turn can do more without any input.
-    pub(super) fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.post.has_work()
     }
 
     /// The runs that wait for the driver.
-    pub(super) fn take_runs(&mut self) -> Vec<Run> {
+    pub(crate) fn take_runs(&mut self) -> Vec<Run> {
         std::mem::take(&mut self.post.runs)
     }
 
-    pub(super) fn has_runs(&self) -> bool {
+    pub(crate) fn has_runs(&self) -> bool {
         !self.post.runs.is_empty()
     }
 
     /// Whether no sequencer on this node goes by an older version of the rings.
-    pub(super) fn has_drained(&self, version: TopologyVersion) -> bool {
+    pub(crate) fn has_drained(&self, version: TopologyVersion) -> bool {
         self.terms().all(|term| term.ring >= version)
     }
 
     /// Whether no sequencer on this node has anything in flight.
-    pub(super) fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         self.scans.is_empty() && self.sizes.is_empty() && self.terms().all(Term::is_at_rest)
     }
 
-    pub(super) fn next_deadline_ns(&self) -> Option<u64> {
+    pub(crate) fn next_deadline_ns(&self) -> Option<u64> {
         self.terms().filter_map(Term::next_deadline_ns).min()
     }
 
     /// The epoch that would let anti-entropy close this replica's gaps.
-    pub(super) fn wanted_epoch(&self) -> Epoch {
+    pub(crate) fn wanted_epoch(&self) -> Epoch {
         self.wanted_epoch.0
     }
 
     /// The slots of the databases whose acceptor on this node is forgotten.
-    pub(super) fn forgotten_slots(&self) -> impl Iterator<Item = u16> {
+    pub(crate) fn forgotten_slots(&self) -> impl Iterator<Item = u16> {
         let databases = (0..).zip(&self.databases);
         let forgotten = databases.filter(|(_, it)| it.replica.is_forgotten());
         forgotten.map(|(number, _)| slot_of_database(number))
     }
 
     /// The databases whose sequencer is this node.
-    pub(super) fn leading(&self) -> usize {
+    pub(crate) fn leading(&self) -> usize {
         self.terms().filter(|term| term.is_established).count()
     }
 
     /// The databases of which this replica has missed batches.
-    pub(super) fn gaps(&self) -> usize {
+    pub(crate) fn gaps(&self) -> usize {
         self.gaps
     }
 
     /// Samples the runs on worker threads, and returns the longest wait among them.
-    pub(super) fn sample_runs(&mut self, now_ns: u64) -> u64 {
+    pub(crate) fn sample_runs(&mut self, now_ns: u64) -> u64 {
         let mut longest_ns = 0;
         for database in &mut self.databases {
             database.abandoned.take_if(|watch| !watch.is_alive());

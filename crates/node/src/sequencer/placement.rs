@@ -2,7 +2,7 @@
 //!
 //! In this order, the sequencer prefers:
 //!
-//! 1. a replica that is more [able](crate::core::ability) than its own node;
+//! 1. a replica that is more [able](mds_dynamo::observe::ability) than its own node;
 //! 2. a replica without a gap;
 //! 3. for a database with a memory limit, the first able replica, which evicts and has to see the
 //!    reads;
@@ -11,11 +11,11 @@
 //! It hands over between two batches, so no command is interrupted and no replica gets a gap. If
 //! it waits for its own disk, it hands over at once: the commands that wait have had no effect.
 
+use mds_dynamo::observe::ability::Ability;
 use mds_types::NodeId;
 
 use super::post::Scope;
 use super::term::{End, Term};
-use crate::core::ability::Ability;
 
 /// The sequencer counts the commands of each node for this long.
 const WINDOW_NS: u64 = 500_000_000;

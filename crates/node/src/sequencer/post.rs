@@ -8,6 +8,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use mds_commands::PageCache;
+use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::Batch;
 use mds_storage::store::{Ledger, PartitionLedger};
@@ -17,9 +18,8 @@ use mds_types::{Epoch, Hlc, NodeId, PartitionId, Version};
 use super::command::{Answer, Command, Origin, answer_from_wire, answer_to_wire};
 use super::run::Run;
 use crate::api::RequestError;
-use crate::core::paxos::Context;
-use crate::core::rings::Replicas;
 use crate::memory::Pressure;
+use crate::paxos::Context;
 use crate::store_io::ReplyTo;
 use crate::wire::{self, Message, SequenceReply, SequenceRequest};
 

@@ -15,6 +15,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_dynamo::anti_entropy::is_moving;
+use mds_dynamo::net::exchange::encode;
+use mds_dynamo::replica::is_key;
 use mds_protocol::sequence::{Acceptor, Batch, BatchId, Commits};
 use mds_storage::store::{PartitionState, SequenceRefusal};
 use mds_types::database::{database_of, prefix};
@@ -26,9 +29,6 @@ use mds_types::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::post::{Output, Scope};
-use crate::core::anti_entropy::is_moving;
-use crate::core::exchange::encode;
-use crate::core::replica::is_key;
 use crate::memory::LARGE_BYTES;
 use crate::store_io::{
     ReadAnswer, ReadQuery, ReplyTo, SequenceDone, SequenceOp, SequenceStep, Ticket,

@@ -4,6 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::Published;
+use mds_dynamo::CLOSED_BEHIND;
+use mds_dynamo::coordinator::hints::keep_hint;
+use mds_dynamo::coordinator::unavailable;
+use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_protocol::sequence::Batch;
 use mds_types::database::prefix;
@@ -18,12 +22,8 @@ use super::run::{Effects, Known, Ran, Run, RunDone, Stop};
 use super::sessions::Verdict;
 use super::term::{End, Phase, Term, refuse};
 use crate::api::RequestError;
-use crate::core::CLOSED_BEHIND;
-use crate::core::hinting::keep_hint;
-use crate::core::loading::{is_loading, refusal_to_write};
-use crate::core::paxos::environment_at;
-use crate::core::rings::Replicas;
-use crate::core::write::unavailable;
+use crate::loading::{is_loading, refusal_to_write};
+use crate::paxos::environment_at;
 use crate::store_io::ReplyTo;
 use crate::wire::{SequenceRequest, Status, Step};
 

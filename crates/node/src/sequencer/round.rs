@@ -1,9 +1,9 @@
 //! A round: one request of the sequencer to the replicas, until a quorum has answered.
 
+use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 
 use super::post::Scope;
-use crate::core::rings::Replicas;
 use crate::wire::{SequenceRequest, Status};
 
 /// A large message gets this much more time for each byte, which allows for 10 MB a second.

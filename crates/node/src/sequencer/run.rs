@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::{Growth, PageCache, Published, Reply};
+use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Environment, Program};
 use mds_protocol::sequence::is_key;
 use mds_storage::store::StoreReader;
@@ -36,10 +37,11 @@ use super::overlay::Overlay;
 use super::post::Scope;
 use super::worker::Progress;
 use crate::api::RequestError;
-use crate::core::loading::is_loading;
+use crate::loading::is_loading;
 use crate::memory::Memory;
 use crate::store_io::ReplyTo;
 use crate::wire::ForwardReply;
+
 pub(super) use source::Known;
 use source::Source;
 
@@ -110,7 +112,7 @@ enum Obstacle {
     NeedsWorker,
 }
 
-/// Commands of a database, for [`Driver::sequence`](crate::core::Driver::sequence).
+/// Commands of a database, for [`Driver::sequence`](crate::Driver::sequence).
 pub struct Run {
     pub(super) database: u8,
     pub(super) progress: Progress,
@@ -158,7 +160,7 @@ pub struct Run {
     memory: Memory,
 }
 
-/// A run that has stopped, for [`Core::on_run`](crate::core::Core::on_run).
+/// A run that has stopped, for [`Core::on_run`](mds_dynamo::Core::on_run).
 pub struct RunDone(pub(super) Box<Run>, pub(super) Stop);
 
 /// What a run has come to.
@@ -505,8 +507,11 @@ impl Run {
     fn write(&mut self, source: &Source, command: &Command) -> Result<(), Obstacle> {
         let (
             Action::Write {
-                value,
-                expires_at_ms,
+                content:
+                    PlainWrite {
+                        value,
+                        expires_at_ms,
+                    },
                 retry_of,
             },
             [key],

@@ -5,13 +5,14 @@
 //! **Invariant**: it ends with the exact number or with an error, never with an estimate.
 
 use mds_commands::Reply;
+use mds_dynamo::Core;
 use mds_types::database::prefix;
 
 use super::command::Answer;
 use super::{Action, Command, Origin};
 use crate::api::{Now, RequestError, Tag};
-use crate::core::Core;
-use crate::core::paxos::Caller;
+use crate::layers::Layers;
+use crate::paxos::Caller;
 
 /// The pause before the sequencer is asked again.
 const PAUSE_NS: u64 = 100_000_000;
@@ -21,7 +22,7 @@ const TIMEOUTS_MAX: u64 = 30;
 
 /// A client's request for the number of keys.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::core) struct SizeRequest {
+pub(crate) struct SizeRequest {
     pub(super) database: u8,
     pub(super) tag: Tag,
     pub(super) started_ns: u64,
@@ -30,10 +31,16 @@ pub(in crate::core) struct SizeRequest {
     pub(super) is_patient: bool,
 }
 
-impl Core {
-    pub(super) fn on_size(&mut self, now: Now, request: SizeRequest, answer: Answer) {
+impl Layers {
+    pub(super) fn on_size(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        request: SizeRequest,
+        answer: Answer,
+    ) {
         let result = match answer.map(|done| (done.reply, done.version)) {
-            Ok((Reply::Nil, _)) => match self.why_not_wait(now, &request) {
+            Ok((Reply::Nil, _)) => match self.why_not_wait(core, now, &request) {
                 Some(why) => Err(RequestError::NotReady(why)),
                 None => {
                     return (self.sequencers.sizes).push_back((now.mono_ns + PAUSE_NS, request));
@@ -42,17 +49,17 @@ impl Core {
             result => result,
         };
         let (tag, started_ns) = (request.tag, request.started_ns);
-        self.reply(now, Caller::Client { tag, started_ns }, result);
+        self.reply(core, now, Caller::Client { tag, started_ns }, result);
     }
 
-    fn why_not_wait(&mut self, now: Now, request: &SizeRequest) -> Option<String> {
+    fn why_not_wait(&mut self, core: &mut Core, now: Now, request: &SizeRequest) -> Option<String> {
         let database = request.database;
-        let are_all_here = self.with_database(now, database, |_, cx| {
+        let are_all_here = self.with_database(core, now, database, |_, cx| {
             let acceptors = cx.acceptors(&prefix(database));
             usize::from(cx.usable(&acceptors).len()) == acceptors.nodes().len()
         });
         let until_ns = match request.is_patient && are_all_here {
-            true => request.started_ns + TIMEOUTS_MAX * self.config.timeout_ns(None),
+            true => request.started_ns + TIMEOUTS_MAX * core.config.timeout_ns(None),
             false => request.deadline_ns,
         };
         let hint = match are_all_here {
@@ -65,17 +72,18 @@ impl Core {
     }
 
     /// Asks again for those whose pause is over.
-    pub(super) fn resume_sizes(&mut self, now: Now) {
+    pub(super) fn resume_sizes(&mut self, core: &mut Core, now: Now) {
         let is_due = |(at_ns, _): &mut (u64, _)| *at_ns <= now.mono_ns;
         while let Some((_, request)) = self.sequencers.sizes.pop_front_if(is_due) {
             let deadline_ns = match request.is_patient {
-                true => now.mono_ns + self.config.timeout_ns(None),
+                true => now.mono_ns + core.config.timeout_ns(None),
                 false => request.deadline_ns,
             };
             let size = Command::new(Vec::new(), Action::Size);
             let command = (request.database, Origin::Size(request), size);
-            if let Err(error) = self.sequence(now, command, (deadline_ns, request.is_patient)) {
-                self.on_size(now, request, Err(error));
+            if let Err(error) = self.sequence(core, now, command, (deadline_ns, request.is_patient))
+            {
+                self.on_size(core, now, request, Err(error));
             }
         }
     }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mds_dynamo::coordinator::{backoff_ns_max, unavailable};
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::{Acceptor, Takeover};
 use mds_types::database::prefix;
@@ -19,9 +20,7 @@ use super::round::Round;
 use super::sessions::Sessions;
 use super::term::{End, NOT_SERVING, Phase, Term};
 use crate::api::RequestError;
-use crate::core::paxos::backoff_ns_max;
-use crate::core::upgrade::first_batch::{self, Leftovers};
-use crate::core::write::unavailable;
+use crate::upgrade::first_batch::{self, Leftovers};
 use crate::wire::{SequenceReply, Status, Step};
 
 /// Beyond a majority, the other reachable replicas are awaited this long. One of them may have a

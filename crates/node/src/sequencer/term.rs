@@ -9,6 +9,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mds_dynamo::coordinator::unavailable;
+use mds_dynamo::net::exchange::status_of;
+use mds_dynamo::observe::ability::DELAY_NS;
+use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::{Commits, Header};
 use mds_types::{Hlc, NodeId, TopologyVersion, Version};
@@ -26,10 +30,6 @@ use super::sessions::{Sessions, Verdict};
 use super::takeover::Promises;
 use super::worker::RunWatch;
 use crate::api::RequestError;
-use crate::core::ability::DELAY_NS;
-use crate::core::exchange::status_of;
-use crate::core::rings::Replicas;
-use crate::core::write::unavailable;
 use crate::store_io::ReplyTo;
 use crate::wire::{SequenceReply, SequenceRequest, Status, Step};
 

@@ -5,9 +5,10 @@
 //! without a result, because its thread has panicked.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
-use crate::core::ability::Wait;
+use mds_dynamo::observe::ability::Wait;
 
 /// A run may compute for this long without a read. The limit of a script is much lower.
 const COMPUTING_NS_MAX: u64 = 30_000_000_000;
@@ -72,7 +73,7 @@ impl RunWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::pulse::TICK_NS;
+    use mds_dynamo::ticker::TICK_NS;
 
     #[test]
     fn a_run_may_compute_for_long_but_not_wait() {

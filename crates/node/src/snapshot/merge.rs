@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_commands::TreeName;
+use mds_dynamo::api::check_key;
 use mds_protocol::quorum::{AbsenceRule, Answer, Needs};
 use mds_types::database::{client_key, database_of, key_in};
 use mds_types::{Collection, Epoch, Record, planted};
 
 use crate::api::RequestError;
-use crate::core::requests::check_key;
-use crate::cut::{Keyspaces, Token};
+use crate::snapshot::{Keyspaces, Token};
 use crate::store_io::Flushes;
 
 /// What one member has in a range of keys.

@@ -22,6 +22,7 @@
 //! 6. A node has at most [`PINS_MAX`] pins. One that is not read is dropped after
 //!    [`PIN_IDLE_MS_MAX`], and all are dropped when memory or disk space gets short.
 
+mod api;
 mod merge;
 mod plan;
 mod read;
@@ -30,14 +31,18 @@ mod take;
 
 use std::collections::VecDeque;
 
+use mds_dynamo::Core;
+use mds_dynamo::net::links::LinkId;
+use mds_dynamo::slab::Slab;
 use mds_types::{FeatureLevel, NodeId, TopologyVersion};
 
-use self::merge::Question;
-use super::{Core, LinkId, Slab};
 use crate::api::{Now, Outcome, RequestError, Tag};
-use crate::cut::{CutOp, CutOutcome};
+use crate::layers::Layers;
 use crate::store_io::ReplyTo;
 use crate::wire::{CutReply, CutRequest, CutStep, Message};
+
+pub use self::api::*;
+use self::merge::Question;
 
 /// The longest hold.
 const HOLD_MS_MAX: u32 = 250;
@@ -55,15 +60,21 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// This node's part in cuts.
 #[derive(Default)]
-pub(super) struct Cuts {
+pub(crate) struct Cuts {
     operations: Slab<Operation>,
-    pub(super) pins: replica::Pins,
+    pub(crate) pins: replica::Pins,
     /// Messages from this node to itself.
     local: VecDeque<Message>,
     /// The attempts that this node has begun.
     attempts: u64,
     /// The cut that the other nodes were last told to keep, and when.
     kept: (u64, u64),
+}
+
+/// What the coordinator of a snapshot borrows for one event.
+struct Context<'a> {
+    core: &'a mut Core,
+    cuts: &'a mut Cuts,
 }
 
 struct Operation {
@@ -99,21 +110,47 @@ impl Operation {
 }
 
 impl Cuts {
-    pub(super) fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         !self.local.is_empty()
     }
 
-    pub(super) fn next_deadline_ns(&self) -> Option<u64> {
+    pub(crate) fn next_deadline_ns(&self) -> Option<u64> {
         let operations = self.operations.values().map(Operation::due_ns);
         operations.chain(self.pins.hold_ends_ns()).min()
     }
 
     /// Whether no hold of this coordinator goes by an older version of the rings.
-    pub(super) fn has_drained(&self, version: TopologyVersion) -> bool {
+    pub(crate) fn has_drained(&self, version: TopologyVersion) -> bool {
         self.operations.values().all(|it| match &it.work {
             Work::Take(taking) => taking.ring().is_none_or(|ring| ring >= version),
             Work::Read(_) => true,
         })
+    }
+}
+
+impl Cuts {
+    /// False if it could not be sent.
+    fn ask_of_cut(&mut self, core: &mut Core, node: NodeId, request: CutRequest) -> bool {
+        let message = Message::CutRequest(request);
+        if node != core.view.me {
+            return core.links.send(node, &message).is_ok();
+        }
+        self.local.push_back(message);
+        true
+    }
+
+    /// Sends a step without a reply to all nodes that can be reached.
+    fn tell_all_of_cut(&mut self, core: &mut Core, request: CutRequest) {
+        let message = Message::CutRequest(request);
+        core.links.tell_all(&message);
+        self.local.push_back(message);
+    }
+
+    fn reply_of_cut(&mut self, core: &mut Core, reply_to: ReplyTo, reply: CutReply) {
+        match reply_to {
+            ReplyTo::Link(link) => core.links.reply(link, &Message::CutReply(reply)),
+            _ => self.local.push_back(Message::CutReply(reply)),
+        }
     }
 }
 
@@ -125,24 +162,26 @@ fn request(cut: u64, step: CutStep) -> CutRequest {
     }
 }
 
-impl Core {
+impl Layers {
     /// # Errors
     /// The request is wrong, or this node cannot coordinate it now.
-    pub(super) fn begin_cut(
+    pub(crate) fn begin_cut(
         &mut self,
+        core: &mut Core,
         now: Now,
         op: &CutOp,
         tag: Tag,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
-        self.coordinating()?;
-        if self.view.level < FeatureLevel::BACKUPS {
+        core.coordinating()?;
+        if core.view.level < FeatureLevel::BACKUPS {
             let why = "a backup needs feature level 11: finish the upgrade first";
             return Err(RequestError::NotReady(why.to_owned()));
         }
         let work = match op {
             CutOp::Release(cut) => {
-                self.tell_all_of_cut(request(*cut, CutStep::Drop));
+                self.cuts
+                    .tell_all_of_cut(core, request(*cut, CutStep::Drop));
                 let released = Outcome::Cut(Box::new(CutOutcome::Released));
                 self.done.push((tag, Ok(released)));
                 return Ok(());
@@ -154,7 +193,7 @@ impl Core {
                 partitions,
                 whatever_is_left,
             } => {
-                let count = self.rings.partition_count();
+                let count = core.rings.partition_count();
                 Work::Take(take::Taking::new(partitions, *whatever_is_left, count)?)
             }
             CutOp::Page { token, after } => {
@@ -170,20 +209,24 @@ impl Core {
             work,
         };
         let id = self.cuts.operations.insert(operation);
-        self.on_cut_event(now, id, Event::Time);
+        self.on_cut_event(core, now, id, Event::Time);
         Ok(())
     }
 
-    fn on_cut_event(&mut self, now: Now, id: u64, event: Event) {
+    fn on_cut_event(&mut self, core: &mut Core, now: Now, id: u64, event: Event) {
         // The operation needs the rest of the core, but no other operation.
         let mut operations = std::mem::take(&mut self.cuts.operations);
         if let Some(operation) = operations.get_mut(id) {
             let is_late = now.mono_ns >= operation.deadline_ns;
+            let cx = &mut Context {
+                core,
+                cuts: &mut self.cuts,
+            };
             let progress = match &mut operation.work {
-                Work::Take(taking) if is_late => taking.give_up(self),
-                Work::Take(taking) => taking.on_event(self, now, id, event),
+                Work::Take(taking) if is_late => taking.give_up(cx),
+                Work::Take(taking) => taking.on_event(cx, now, id, event),
                 Work::Read(reading) if is_late => reading.give_up(),
-                Work::Read(reading) => reading.on_event(self, now, id, event),
+                Work::Read(reading) => reading.on_event(cx, now, id, event),
             };
             if let Some(result) = progress {
                 let result = result.map(|outcome| Outcome::Cut(Box::new(outcome)));
@@ -194,77 +237,60 @@ impl Core {
         self.cuts.operations = operations;
     }
 
-    /// False if it could not be sent.
-    fn ask_of_cut(&mut self, node: NodeId, request: CutRequest) -> bool {
-        let message = Message::CutRequest(request);
-        if node != self.view.me {
-            return self.links.send(node, &message).is_ok();
-        }
-        self.cuts.local.push_back(message);
-        true
-    }
-
-    /// Sends a step without a reply to all nodes that can be reached.
-    fn tell_all_of_cut(&mut self, request: CutRequest) {
-        let message = Message::CutRequest(request);
-        self.links.tell_all(&message);
-        self.cuts.local.push_back(message);
-    }
-
-    fn reply_of_cut(&mut self, reply_to: ReplyTo, reply: CutReply) {
-        match reply_to {
-            ReplyTo::Link(link) => self.links.reply(link, &Message::CutReply(reply)),
-            _ => self.cuts.local.push_back(Message::CutReply(reply)),
-        }
-    }
-
     /// Takes a message about a cut from a link, or else from this node.
-    pub(super) fn on_cut_message(&mut self, now: Now, link: Option<LinkId>, message: Message) {
+    pub(crate) fn on_cut_message(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        link: Option<LinkId>,
+        message: Message,
+    ) {
         let from = match link {
-            Some(link) => self.links.peer(link).map(|(peer, _)| peer),
-            None => Some(self.view.me),
+            Some(link) => core.links.peer(link).map(|(peer, _)| peer),
+            None => Some(core.view.me),
         };
         match (message, from) {
             (Message::CutRequest(request), _) => {
-                self.serve_cut(now, link.map_or(ReplyTo::Me, ReplyTo::Link), request);
+                self.cuts
+                    .serve_cut(core, now, link.map_or(ReplyTo::Me, ReplyTo::Link), request);
             }
             (Message::CutReply(reply), Some(from)) => {
-                self.on_cut_event(now, reply.id, Event::Reply(from, reply));
+                self.on_cut_event(core, now, reply.id, Event::Reply(from, reply));
             }
             _ => {}
         }
     }
 
     /// Delivers one message from this node to itself.
-    pub(super) fn step_cuts(&mut self, now: Now) {
+    pub(crate) fn step_cuts(&mut self, core: &mut Core, now: Now) {
         if let Some(message) = self.cuts.local.pop_front() {
-            self.on_cut_message(now, None, message);
+            self.on_cut_message(core, now, None, message);
         }
     }
 
-    pub(super) fn on_cut_timer(&mut self, now: Now) {
-        self.expire_pins(now);
+    pub(crate) fn on_cut_timer(&mut self, core: &mut Core, now: Now) {
+        self.cuts.expire_pins(core, now);
         for id in self.cuts.operations.ids() {
             let operation = self.cuts.operations.get(id);
             if operation.is_some_and(|it| it.due_ns() <= now.mono_ns) {
-                self.on_cut_event(now, id, Event::Time);
+                self.on_cut_event(core, now, id, Event::Time);
             }
         }
     }
 
-    pub(super) fn on_cut_peer_lost(&mut self, now: Now, peer: NodeId) {
+    pub(crate) fn on_cut_peer_lost(&mut self, core: &mut Core, now: Now, peer: NodeId) {
         for id in self.cuts.operations.ids() {
-            self.on_cut_event(now, id, Event::Lost(peer));
+            self.on_cut_event(core, now, id, Event::Lost(peer));
         }
     }
 
     /// Ends all operations, holds and pins.
-    pub(super) fn abandon_cuts(&mut self, error: &RequestError) {
+    pub(crate) fn abandon_cuts(&mut self, core: &mut Core, error: &RequestError) {
         for id in self.cuts.operations.ids() {
             let operation = self.cuts.operations.remove(id);
             self.done
                 .extend(operation.map(|it| (it.tag, Err(error.clone()))));
         }
-        self.drop_pins(|_| true);
+        self.cuts.drop_pins(core, |_| true);
     }
 }

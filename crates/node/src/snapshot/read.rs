@@ -6,9 +6,9 @@ use bytes::Buf;
 use mds_types::{Epoch, NodeId, Record};
 
 use super::merge::{Assembly, MemberPage, Question};
-use super::{Core, Event, NS_PER_MS, PIN_IDLE_MS_MAX, Progress, request};
+use super::{Context, Event, NS_PER_MS, PIN_IDLE_MS_MAX, Progress, request};
 use crate::api::{Now, RequestError};
-use crate::cut::{CutOutcome, Token};
+use crate::snapshot::{CutOutcome, Token};
 use crate::wire::{CutReply, CutRequest, CutStep, Status};
 
 /// The members of the cut's other partitions hear this often that it is still being read.
@@ -33,20 +33,25 @@ impl Reading {
 
     pub(super) fn on_event(
         &mut self,
-        core: &mut Core,
+        cx: &mut Context<'_>,
         now: Now,
         id: u64,
         event: Event,
     ) -> Progress {
         match event {
-            Event::Time => self.keep(core, now),
+            Event::Time => self.keep(cx, now),
             Event::Lost(node) => return Some(Err(unreachable(self.awaited.take(&node)?))),
             Event::Reply(node, reply) => {
                 self.awaited.take(&node)?;
                 if reply.status == Status::NotReplica as i32 {
                     return Some(Ok(CutOutcome::Gone(node)));
                 }
-                if !core.config.memory.admits_from_reserve(reply.records.len()) {
+                if !cx
+                    .core
+                    .config
+                    .memory
+                    .admits_from_reserve(reply.records.len())
+                {
                     return Some(Err(RequestError::OutOfMemory));
                 }
                 let Some(page) = page_of(reply) else {
@@ -58,7 +63,7 @@ impl Reading {
             }
         }
         match self.assembly.question() {
-            Some(question) => self.ask(core, id, &question),
+            Some(question) => self.ask(cx, id, &question),
             None => {
                 let (records, next) = self.assembly.finish();
                 Some(Ok(CutOutcome::Page { records, next }))
@@ -66,15 +71,16 @@ impl Reading {
         }
     }
 
-    fn keep(&self, core: &mut Core, now: Now) {
-        let (cut, at_ns) = core.cuts.kept;
+    fn keep(&self, cx: &mut Context<'_>, now: Now) {
+        let (cut, at_ns) = cx.cuts.kept;
         if cut != self.token.cut || now.mono_ns >= at_ns + KEEP_EVERY_MS * NS_PER_MS {
-            core.cuts.kept = (self.token.cut, now.mono_ns);
-            core.tell_all_of_cut(request(self.token.cut, CutStep::Keep));
+            cx.cuts.kept = (self.token.cut, now.mono_ns);
+            cx.cuts
+                .tell_all_of_cut(cx.core, request(self.token.cut, CutStep::Keep));
         }
     }
 
-    fn ask(&mut self, core: &mut Core, id: u64, question: &Question) -> Progress {
+    fn ask(&mut self, cx: &mut Context<'_>, id: u64, question: &Question) -> Progress {
         for member in &self.token.members {
             let mut request = CutRequest {
                 id,
@@ -86,10 +92,10 @@ impl Reading {
                 Question::After(after) => request.after.clone_from(after),
                 Question::Keys(keys) => request.keys.clone_from(keys),
             }
-            if !core.view.members.contains_key(&member.node) {
+            if !cx.core.view.members.contains_key(&member.node) {
                 return Some(Ok(CutOutcome::Gone(member.node)));
             }
-            if !core.ask_of_cut(member.node, request) {
+            if !cx.cuts.ask_of_cut(cx.core, member.node, request) {
                 return Some(Err(unreachable(member.node)));
             }
             self.awaited.insert(member.node);

@@ -13,7 +13,7 @@ use mds_types::database::{DATABASE_COUNT, slot_of_database};
 use mds_types::slot::partition_of_slot;
 use mds_types::{PartitionId, TopologyVersion, planted};
 
-use super::{Core, HOLD_MS_MAX, NS_PER_MS, OPERATIONS_MAX, PIN_IDLE_MS_MAX, PINS_MAX};
+use super::{Core, Cuts, HOLD_MS_MAX, NS_PER_MS, OPERATIONS_MAX, PIN_IDLE_MS_MAX, PINS_MAX};
 use crate::api::Now;
 use crate::memory::Pressure;
 use crate::store_io::{
@@ -25,7 +25,7 @@ use crate::wire::{CutReply, CutRequest, CutStep, PinnedAcceptor, Status};
 const DISTRUSTED_MS: u64 = 10 * 60 * 1_000;
 
 #[derive(Default)]
-pub(in crate::core) struct Pins {
+pub(crate) struct Pins {
     hold: Option<Hold>,
     /// The batches that wait for the end of the hold. The store's backlog bounds them.
     withheld: VecDeque<StoreBatch>,
@@ -58,7 +58,7 @@ impl Pins {
     }
 
     /// The next batch that may go to the store. `new` is this turn's.
-    pub(in crate::core) fn next_batch(&mut self, new: &mut StoreBatch) -> Option<StoreBatch> {
+    pub(crate) fn next_batch(&mut self, new: &mut StoreBatch) -> Option<StoreBatch> {
         let new = (!new.is_empty()).then(|| std::mem::take(new));
         if self.hold.is_none() && self.withheld.is_empty() {
             return new;
@@ -100,87 +100,99 @@ fn expiry_ns(now: Now) -> u64 {
     now.mono_ns + PIN_IDLE_MS_MAX * NS_PER_MS
 }
 
-impl Core {
-    pub(super) fn serve_cut(&mut self, now: Now, reply_to: ReplyTo, request: CutRequest) {
+impl Cuts {
+    pub(super) fn serve_cut(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        reply_to: ReplyTo,
+        request: CutRequest,
+    ) {
         let served = match CutStep::try_from(request.step) {
-            Ok(CutStep::Prepare) => self.may_pin(&request).map(|()| {
+            Ok(CutStep::Prepare) => self.may_pin(core, &request).map(|()| {
                 let op = PinOp::Prepare(reply_to, request.clone());
-                self.store.batch.pins.push(op);
+                core.store.batch.pins.push(op);
             }),
-            Ok(CutStep::Hold) => self.hold(now, reply_to, &request),
-            Ok(CutStep::Release) => self.release(&request).map(|()| {
-                self.reply_of_cut(reply_to, reply(&request, Status::Ok));
+            Ok(CutStep::Hold) => self.hold(core, now, reply_to, &request),
+            Ok(CutStep::Release) => self.release(core, &request).map(|()| {
+                self.reply_of_cut(core, reply_to, reply(&request, Status::Ok));
             }),
-            Ok(CutStep::Read) => self.read_pin(now, reply_to, &request),
+            Ok(CutStep::Read) => self.read_pin(core, now, reply_to, &request),
             Ok(CutStep::Keep) => {
-                if let Some(pinned) = self.cuts.pins.pins.get_mut(&request.cut) {
+                if let Some(pinned) = self.pins.pins.get_mut(&request.cut) {
                     pinned.expires_ns = expiry_ns(now);
                 }
                 Ok(())
             }
-            Ok(CutStep::Drop) => return self.drop_pins(|cut| cut == request.cut),
+            Ok(CutStep::Drop) => return self.drop_pins(core, |cut| cut == request.cut),
             Err(_) => Err(Status::Malformed),
         };
         if let Err(status) = served {
-            self.reply_of_cut(reply_to, reply(&request, status));
+            self.reply_of_cut(core, reply_to, reply(&request, status));
         }
     }
 
     /// Whether this node is a replica for those who go by the request's version of the rings.
-    fn serves_ring_of(&self, request: &CutRequest) -> Result<(), Status> {
-        if !self.is_replica_serving() {
+    fn serves_ring_of(&self, core: &Core, request: &CutRequest) -> Result<(), Status> {
+        if !core.is_replica_serving() {
             return Err(Status::NotServing);
         }
-        match TopologyVersion(request.topology) < self.rings.rings().accepted_from {
+        match TopologyVersion(request.topology) < core.rings.rings().accepted_from {
             true => Err(Status::StaleTopology),
             false => Ok(()),
         }
     }
 
-    fn may_pin(&self, request: &CutRequest) -> Result<(), Status> {
-        self.serves_ring_of(request)?;
-        if partitions_of(request).any(|it| it.0 >= self.rings.partition_count()) {
+    fn may_pin(&self, core: &Core, request: &CutRequest) -> Result<(), Status> {
+        self.serves_ring_of(core, request)?;
+        if partitions_of(request).any(|it| it.0 >= core.rings.partition_count()) {
             return Err(Status::Malformed);
         }
-        match self.cuts.pins.pins.len() >= PINS_MAX || self.is_short_of_memory() {
+        match self.pins.pins.len() >= PINS_MAX || self.is_short_of_memory(core) {
             true => Err(Status::Overloaded),
             false => Ok(()),
         }
     }
 
-    fn is_short_of_memory(&self) -> bool {
-        self.config.memory.pressure() == Pressure::Critical
+    fn is_short_of_memory(&self, core: &Core) -> bool {
+        core.config.memory.pressure() == Pressure::Critical
     }
 
-    fn disk_level(&self) -> DiskLevel {
-        self.disks.own.map(|it| it.level).unwrap_or_default()
+    fn disk_level(&self, core: &Core) -> DiskLevel {
+        core.disks.own.map(|it| it.level).unwrap_or_default()
     }
 
     /// Whether this replica counts in the quorums of a partition, by this ledger.
-    fn counts_in(&self, ledger: &Ledger, partition: PartitionId) -> bool {
-        let is_rebuilding = self.is_rebuilding(partition) && !planted!(CutOfStreamingReplica);
+    fn counts_in(&self, core: &Core, ledger: &Ledger, partition: PartitionId) -> bool {
+        let is_rebuilding = core.is_rebuilding(partition) && !planted!(CutOfStreamingReplica);
         is_whole(ledger, partition) && !is_rebuilding
     }
 
-    fn hold(&mut self, now: Now, reply_to: ReplyTo, request: &CutRequest) -> Result<(), Status> {
-        self.may_pin(request)?;
-        if self.cuts.pins.hold.is_some() {
+    fn hold(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        reply_to: ReplyTo,
+        request: &CutRequest,
+    ) -> Result<(), Status> {
+        self.may_pin(core, request)?;
+        if self.pins.hold.is_some() {
             return Err(Status::Overloaded);
         }
-        self.cuts.pins.hold = Some(Hold {
+        self.pins.hold = Some(Hold {
             reply_to,
             request: request.clone(),
             ends_ns: now.mono_ns + u64::from(request.hold_ms.min(HOLD_MS_MAX)) * NS_PER_MS,
             has_begun: false,
         });
         let op = PinOp::Take(request.cut, partitions_of(request).collect());
-        self.store.batch.pins.push(op);
+        core.store.batch.pins.push(op);
         Ok(())
     }
 
-    fn release(&mut self, request: &CutRequest) -> Result<(), Status> {
-        let serves = self.serves_ring_of(request);
-        let pins = &mut self.cuts.pins;
+    fn release(&mut self, core: &mut Core, request: &CutRequest) -> Result<(), Status> {
+        let serves = self.serves_ring_of(core, request);
+        let pins = &mut self.pins;
         let has_lasted = pins.hold.take_if(|it| it.request.cut == request.cut);
         let has_lasted = has_lasted.is_some() || planted!(HoldUnconfirmed);
         let confirmed = serves.and_then(|()| match pins.pins.get_mut(&request.cut) {
@@ -190,70 +202,78 @@ impl Core {
             }
             _ => Err(Status::NotReplica),
         });
-        confirmed.inspect_err(|_| self.drop_pins(|cut| cut == request.cut))
+        confirmed.inspect_err(|_| self.drop_pins(core, |cut| cut == request.cut))
     }
 
-    pub(in crate::core) fn on_pins_done(&mut self, now: Now, all: Vec<PinDone>) {
+    pub(crate) fn on_pins_done(&mut self, core: &mut Core, now: Now, all: Vec<PinDone>) {
         for done in all {
             match done {
                 PinDone::Prepared(reply_to, request) => {
-                    self.on_prepared_pin(now, reply_to, request)
+                    self.on_prepared_pin(core, now, reply_to, request)
                 }
-                PinDone::Taken(cut, pin) => self.on_pinned(now, cut, pin),
+                PinDone::Taken(cut, pin) => self.on_pinned(core, now, cut, pin),
             }
         }
     }
 
-    fn on_prepared_pin(&mut self, now: Now, reply_to: ReplyTo, request: CutRequest) {
-        let ledger = self.sync.ledger();
-        let counts = |it: &PartitionId| ledger.is_some_and(|ledger| self.counts_in(ledger, *it));
+    fn on_prepared_pin(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        reply_to: ReplyTo,
+        request: CutRequest,
+    ) {
+        let ledger = core.sync.ledger();
+        let counts =
+            |it: &PartitionId| ledger.is_some_and(|ledger| self.counts_in(core, ledger, *it));
         let held = partitions_of(&request).filter(counts);
         let reply = CutReply {
             partitions: held.map(|partition| partition.0.into()).collect(),
-            is_last_resort: now.mono_ns < self.cuts.pins.distrusted_until_ns
-                || self.disk_level() > DiskLevel::Ample
-                || self.readiness.is_leaving,
+            is_last_resort: now.mono_ns < self.pins.distrusted_until_ns
+                || self.disk_level(core) > DiskLevel::Ample
+                || core.readiness.is_leaving,
             ..reply(&request, Status::Ok)
         };
-        self.reply_of_cut(reply_to, reply);
+        self.reply_of_cut(core, reply_to, reply);
     }
 
-    fn on_pinned(&mut self, now: Now, cut: u64, pin: Option<SharedPin>) {
-        let hold = self.cuts.pins.hold.as_ref();
+    fn on_pinned(&mut self, core: &mut Core, now: Now, cut: u64, pin: Option<SharedPin>) {
+        let hold = self.pins.hold.as_ref();
         let Some(hold) = hold.filter(|hold| hold.request.cut == cut) else {
-            return self.store.batch.pins.extend(pin.map(PinOp::Drop));
+            return core.store.batch.pins.extend(pin.map(PinOp::Drop));
         };
         let (reply_to, mut reply) = (hold.reply_to, reply(&hold.request, Status::Ok));
         let is_complete = |pin: &SharedPin| {
-            partitions_of(&hold.request).all(|it| self.counts_in(pin.0.ledger(), it))
+            partitions_of(&hold.request).all(|it| self.counts_in(core, pin.0.ledger(), it))
         };
         match pin {
             Some(pin) if is_complete(&pin) => {
-                reply.acceptors = acceptors_of(&pin.0, self.rings.partition_count());
+                reply.acceptors = acceptors_of(&pin.0, core.rings.partition_count());
                 let pinned = Pinned {
                     pin,
                     is_confirmed: false,
                     expires_ns: expiry_ns(now),
-                    disk: self.disk_level(),
+                    disk: self.disk_level(core),
                 };
-                self.cuts.pins.pins.insert(cut, pinned);
+                self.pins.pins.insert(cut, pinned);
             }
             pin => {
                 reply.status = Status::NotServing as i32;
-                self.cuts.pins.hold = None;
-                self.store.batch.pins.extend(pin.map(PinOp::Drop));
+                self.pins.hold = None;
+                core.store.batch.pins.extend(pin.map(PinOp::Drop));
             }
         }
-        self.reply_of_cut(reply_to, reply);
+        self.reply_of_cut(core, reply_to, reply);
     }
 
     fn read_pin(
         &mut self,
+        core: &mut Core,
         now: Now,
         reply_to: ReplyTo,
         request: &CutRequest,
     ) -> Result<(), Status> {
-        let pins = &mut self.cuts.pins;
+        let pins = &mut self.pins;
         let partition = partitions_of(request).next().ok_or(Status::Malformed)?;
         let pinned = pins.pins.get_mut(&request.cut);
         let pinned = pinned.filter(|it| it.is_confirmed && it.pin.0.has(partition));
@@ -277,22 +297,23 @@ impl Core {
             id: request.id,
             bytes: 0,
         };
-        self.store.ask(ticket, ReadQuery::Pin(Box::new(query)));
+        core.store.ask(ticket, ReadQuery::Pin(Box::new(query)));
         Ok(())
     }
 
-    pub(in crate::core) fn on_pin_read(
+    pub(crate) fn on_pin_read(
         &mut self,
+        core: &mut Core,
         now: Now,
         (ticket, cut): (Ticket, u64),
         answer: Option<ReadAnswer>,
     ) {
-        self.cuts.pins.reads_in_flight -= 1;
+        self.pins.reads_in_flight -= 1;
         let request = CutRequest {
             id: ticket.id,
             ..super::request(cut, CutStep::Read)
         };
-        let fits = |bytes: &Bytes| self.config.memory.admits_from_reserve(bytes.len());
+        let fits = |bytes: &Bytes| core.config.memory.admits_from_reserve(bytes.len());
         let reply = match answer {
             Some(ReadAnswer::Pin(page)) if fits(&page.records) => CutReply {
                 records: page.records,
@@ -303,42 +324,42 @@ impl Core {
             Some(_) => reply(&request, Status::Overloaded),
             // The pin is damaged, or its engine was reopened. The next cut should do without it.
             None => {
-                self.cuts.pins.distrusted_until_ns = now.mono_ns + DISTRUSTED_MS * NS_PER_MS;
-                self.drop_pins(|it| it == cut);
+                self.pins.distrusted_until_ns = now.mono_ns + DISTRUSTED_MS * NS_PER_MS;
+                self.drop_pins(core, |it| it == cut);
                 reply(&request, Status::NotReplica)
             }
         };
-        self.reply_of_cut(ticket.reply_to, reply);
+        self.reply_of_cut(core, ticket.reply_to, reply);
     }
 
     /// Ends a hold that is over, and drops the pins that are idle or cost too much.
-    pub(in crate::core) fn expire_pins(&mut self, now: Now) {
-        let pins = &mut self.cuts.pins;
+    pub(crate) fn expire_pins(&mut self, core: &mut Core, now: Now) {
+        let pins = &mut self.pins;
         if let Some(hold) = pins.hold.take_if(|hold| hold.ends_ns <= now.mono_ns)
             && !planted!(HoldUnconfirmed)
         {
-            self.drop_pins(|cut| cut == hold.request.cut);
+            self.drop_pins(core, |cut| cut == hold.request.cut);
         }
         let why = |pinned: &Pinned| match () {
             () if pinned.expires_ns <= now.mono_ns => Some("it is not being read"),
-            () if self.disk_level() > pinned.disk => Some("the disk is filling up"),
-            () if self.is_short_of_memory() => Some("memory is short"),
-            () => self.stopped.as_ref().map(|_| "this node has stopped"),
+            () if self.disk_level(core) > pinned.disk => Some("the disk is filling up"),
+            () if self.is_short_of_memory(core) => Some("memory is short"),
+            () => core.stopped().map(|_| "this node has stopped"),
         };
-        let mut pins = self.cuts.pins.pins.iter();
+        let mut pins = self.pins.pins.iter();
         if let Some((ended, reason)) = pins.find_map(|(cut, it)| Some((*cut, why(it)?))) {
             tracing::warn!(reason, "dropping the snapshot of a backup");
-            self.drop_pins(|cut| cut == ended);
+            self.drop_pins(core, |cut| cut == ended);
         }
     }
 
     /// Ends the hold and drops the pins of some cuts.
-    pub(super) fn drop_pins(&mut self, is_over: impl Fn(u64) -> bool) {
-        let pins = &mut self.cuts.pins;
+    pub(super) fn drop_pins(&mut self, core: &mut Core, is_over: impl Fn(u64) -> bool) {
+        let pins = &mut self.pins;
         pins.hold.take_if(|hold| is_over(hold.request.cut));
         let dropped = pins.pins.extract_if(.., |cut, _| is_over(*cut));
         let dropped = dropped.map(|(_, pinned)| PinOp::Drop(pinned.pin));
-        self.store.batch.pins.extend(dropped);
+        core.store.batch.pins.extend(dropped);
     }
 }
 

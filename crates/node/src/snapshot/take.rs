@@ -13,9 +13,9 @@ use mds_types::{NodeId, PartitionId, RingUse, TopologyVersion, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::plan::Choice;
-use super::{Core, Event, HOLD_MS_MAX, NS_PER_MS, PINS_MAX, Progress, plan, request};
+use super::{Context, Core, Event, HOLD_MS_MAX, NS_PER_MS, PINS_MAX, Progress, plan, request};
 use crate::api::{Now, RequestError};
-use crate::cut::{Cut, CutOutcome, Keyspaces, Member, Token};
+use crate::snapshot::{Cut, CutOutcome, Keyspaces, Member, Token};
 use crate::store_io::Flushes;
 use crate::wire::{CutReply, CutRequest, CutStep, Status};
 
@@ -108,13 +108,13 @@ impl Taking {
 
     pub(super) fn on_event(
         &mut self,
-        core: &mut Core,
+        cx: &mut Context<'_>,
         now: Now,
         id: u64,
         event: Event,
     ) -> Progress {
         let step = match self.phase {
-            Phase::Pause if matches!(event, Event::Time) => return self.prepare(core, now, id),
+            Phase::Pause if matches!(event, Event::Time) => return self.prepare(cx, now, id),
             Phase::Pause => return None,
             Phase::Prepare { .. } => CutStep::Prepare,
             Phase::Hold(_) => CutStep::Hold,
@@ -134,9 +134,9 @@ impl Taking {
         };
         if !failed.is_empty() && step != CutStep::Prepare {
             self.avoided.extend(failed);
-            return self.try_again(core, now);
+            return self.try_again(cx, now);
         }
-        self.advance(core, now, id)
+        self.advance(cx, now, id)
     }
 
     /// `None` if the replica has not done what it was asked.
@@ -162,36 +162,46 @@ impl Taking {
         Some(())
     }
 
-    fn prepare(&mut self, core: &mut Core, now: Now, id: u64) -> Progress {
-        core.cuts.attempts += 1;
-        let unique = [core.view.me.0, core.cuts.attempts, now.wall_us, now.mono_ns];
+    fn prepare(&mut self, cx: &mut Context<'_>, now: Now, id: u64) -> Progress {
+        cx.cuts.attempts += 1;
+        let unique = [
+            cx.core.view.me.0,
+            cx.cuts.attempts,
+            now.wall_us,
+            now.mono_ns,
+        ];
         self.cut = xxh3_64(unique.map(u64::to_le_bytes).as_flattened());
         let mut asked: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
         for partition in &self.partitions {
-            for node in core.rings.replicas(*partition, read_rings(core)).nodes() {
+            for node in cx
+                .core
+                .rings
+                .replicas(*partition, read_rings(cx.core))
+                .nodes()
+            {
                 asked.entry(*node).or_default().push(partition.0.into());
             }
         }
         // A ring change does not wait for them, so they may lack what was acknowledged.
-        asked.retain(|node, _| !core.rings.rings().excluded.contains(node));
+        asked.retain(|node, _| !cx.core.rings.rings().excluded.contains(node));
         self.phase = Phase::Prepare {
             prepared: Vec::new(),
             is_any_full: false,
         };
-        self.ask(core, id, CutStep::Prepare, asked);
+        self.ask(cx, id, CutStep::Prepare, asked);
         self.due_ns = now.mono_ns + PREPARE_MS_MAX * NS_PER_MS;
-        self.advance(core, now, id)
+        self.advance(cx, now, id)
     }
 
     /// Begins a phase. Returns the nodes that could not be asked.
     fn ask(
         &mut self,
-        core: &mut Core,
+        cx: &mut Context<'_>,
         id: u64,
         step: CutStep,
         asked: BTreeMap<NodeId, Vec<u32>>,
     ) -> Vec<NodeId> {
-        let topology = self.ring().unwrap_or(core.rings.version()).0;
+        let topology = self.ring().unwrap_or(cx.core.rings.version()).0;
         let mut unreachable = Vec::new();
         self.awaited.clear();
         for (node, partitions) in asked {
@@ -202,7 +212,7 @@ impl Taking {
                 hold_ms: HOLDS_MS[self.failed_attempts],
                 ..request(self.cut, step)
             };
-            match core.ask_of_cut(node, request) {
+            match cx.cuts.ask_of_cut(cx.core, node, request) {
                 true => self.awaited.extend([node]),
                 false => unreachable.push(node),
             }
@@ -211,14 +221,14 @@ impl Taking {
     }
 
     /// Enters the next phase, if this one is complete.
-    fn advance(&mut self, core: &mut Core, now: Now, id: u64) -> Progress {
+    fn advance(&mut self, cx: &mut Context<'_>, now: Now, id: u64) -> Progress {
         let mut asked: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
         let (step, wait_ms) = match &self.phase {
             Phase::Prepare {
                 prepared,
                 is_any_full,
             } => {
-                let choices = match self.choose(core, prepared, *is_any_full)? {
+                let choices = match self.choose(cx.core, prepared, *is_any_full)? {
                     Ok(choices) => choices,
                     Err(error) => return Some(Err(error)),
                 };
@@ -228,17 +238,17 @@ impl Taking {
                     }
                 }
                 self.phase = Phase::Hold(Held {
-                    ring: core.rings.version(),
+                    ring: cx.core.rings.version(),
                     choices,
-                    loading: Keyspaces::default().with(core.view.load.as_ref()),
+                    loading: Keyspaces::default().with(cx.core.view.load.as_ref()),
                     acceptors: BTreeMap::new(),
                 });
                 (CutStep::Hold, HOLDS_MS[self.failed_attempts].into())
             }
             _ if !self.awaited.is_empty() => return None,
             Phase::Hold(held) => {
-                if let Err(error) = core.time.check_for_expiry(now, now, &core.links) {
-                    self.drop_pins(core);
+                if let Err(error) = cx.core.time.check_for_expiry(now, now, &cx.core.links) {
+                    self.drop_pins(cx);
                     return Some(Err(error));
                 }
                 asked.extend(held.members().into_iter().map(|node| (node, Vec::new())));
@@ -248,17 +258,17 @@ impl Taking {
                 (CutStep::Release, RELEASE_MS_MAX)
             }
             Phase::Release(held, at_ms) => {
-                return Some(Ok(CutOutcome::Taken(self.finish(core, held, *at_ms))));
+                return Some(Ok(CutOutcome::Taken(self.finish(cx.core, held, *at_ms))));
             }
             Phase::Pause => return None,
         };
         self.due_ns = now.mono_ns + wait_ms * NS_PER_MS;
-        let unreachable = self.ask(core, id, step, asked);
+        let unreachable = self.ask(cx, id, step, asked);
         if !unreachable.is_empty() {
             self.avoided.extend(unreachable);
-            return self.try_again(core, now);
+            return self.try_again(cx, now);
         }
-        self.advance(core, now, id)
+        self.advance(cx, now, id)
     }
 
     /// The members of each partition. `None` while it is worth waiting for further replicas.
@@ -344,25 +354,26 @@ impl Taking {
     }
 
     /// Ends this attempt's holds.
-    fn drop_pins(&mut self, core: &mut Core) {
+    fn drop_pins(&mut self, cx: &mut Context<'_>) {
         if self.ring().is_some() {
-            core.tell_all_of_cut(request(self.cut, CutStep::Drop));
+            cx.cuts
+                .tell_all_of_cut(cx.core, request(self.cut, CutStep::Drop));
         }
         self.phase = Phase::Pause;
     }
 
-    fn try_again(&mut self, core: &mut Core, now: Now) -> Progress {
+    fn try_again(&mut self, cx: &mut Context<'_>, now: Now) -> Progress {
         self.failed_attempts += 1;
         if self.failed_attempts == HOLDS_MS.len() {
-            return self.give_up(core);
+            return self.give_up(cx);
         }
-        self.drop_pins(core);
+        self.drop_pins(cx);
         self.due_ns = now.mono_ns + PAUSE_MS * NS_PER_MS;
         None
     }
 
-    pub(super) fn give_up(&mut self, core: &mut Core) -> Progress {
-        self.drop_pins(core);
+    pub(super) fn give_up(&mut self, cx: &mut Context<'_>) -> Progress {
+        self.drop_pins(cx);
         Some(Err(RequestError::NotReady(format!(
             "the replicas could not pin a cut within {HOLD_MS_MAX} ms; their disks or the network \
              are too slow now"

@@ -8,7 +8,7 @@ use mds_storage::store::{Purpose, StoreError, StoreReader};
 use mds_types::database::{client_key, database_of, key_in};
 use mds_types::{Collection, PartitionId, Record};
 
-use super::Flushes;
+use super::{Candidate, Cost, Flushes, GarbageAnswer, GarbageQuery, Orphans};
 
 /// Records and bytes that one step of a scan reads, at most.
 const SCAN_STEP: (usize, usize) = (1_024, 1024 * 1024);
@@ -19,100 +19,6 @@ const PAGES_WITH_OWNER: (usize, usize) = (64, 256 * 1024);
 
 /// Pages and bytes of the later votes on a tree, at most.
 const PAGES_WITHOUT_OWNER: (usize, usize) = (OrphanList::PAGES_MAX, OrphanList::BYTES_MAX);
-
-/// Something that is, or will become, garbage. Keys are as the cluster knows them.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Candidate {
-    /// A record has an expiry, or is a hash with a field that has one.
-    Expiring {
-        /// Its key.
-        key: Bytes,
-        /// Its expiry, milliseconds since 1970.
-        at_ms: u64,
-        /// What deleting it takes.
-        cost: Cost,
-    },
-    /// A record that had an expiry was replaced.
-    Replaced {
-        /// Its key.
-        key: Bytes,
-        /// The expiry that it had.
-        at_ms: u64,
-    },
-    /// A write has added a page, or a key with an expiry.
-    Created {
-        /// Its key.
-        key: Bytes,
-        /// Which of the two it is.
-        is_page: bool,
-    },
-    /// A flush of its database has deleted a key.
-    Flushed {
-        /// Its key.
-        key: Bytes,
-        /// The length of its record.
-        bytes: usize,
-    },
-    /// The owner page of a tree that may be orphaned, or an [`OrphanList`].
-    Orphans(Bytes),
-}
-
-/// What a round needs to delete something that has expired.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Cost {
-    /// The length of its record.
-    pub bytes: usize,
-    /// Whether it is fields of a long hash, whose pages the round reads and writes.
-    pub has_pages: bool,
-}
-
-/// A question of garbage collection.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum GarbageQuery {
-    /// One step of a scan for candidates.
-    Scan {
-        /// The partition.
-        partition: PartitionId,
-        /// Where the last step ended.
-        after: Option<Bytes>,
-    },
-    /// The next pages of a tree, if it is orphaned.
-    Orphans {
-        /// A page of the tree: its owner page at first, then [`Orphans::next`].
-        after: Bytes,
-    },
-}
-
-/// The answer to a [`GarbageQuery`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum GarbageAnswer {
-    /// To `Scan`.
-    Scanned {
-        /// What the step found.
-        candidates: Vec<Candidate>,
-        /// Where the next step begins; none at the end of the partition.
-        next: Option<Bytes>,
-        /// Records read.
-        records: usize,
-        /// Their bytes.
-        bytes: usize,
-    },
-    /// To `Orphans`; none if the tree is alive, or has no pages left.
-    Orphans(Option<Box<Orphans>>),
-}
-
-/// Orphaned pages for one vote.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Orphans {
-    /// The command that deletes them.
-    pub sweep: Sweep,
-    /// The keys of its vote, sorted.
-    pub keys: Vec<Bytes>,
-    /// The bytes of the pages.
-    pub bytes: usize,
-    /// The last key that was read, if the tree may have more pages.
-    pub next: Option<Bytes>,
-}
 
 /// The cluster's name for `key`, which is in the same database as `neighbour`.
 fn beside(neighbour: &[u8], key: &Bytes) -> Bytes {
@@ -282,9 +188,16 @@ fn orphans(reader: &StoreReader, after: &Bytes) -> Result<Option<Box<Orphans>>, 
     keys.sort_unstable();
     keys.dedup();
     Ok(Some(Box::new(Orphans {
-        sweep: Sweep { tree, owner, pages },
+        owner,
+        pages,
         keys,
         bytes: records.iter().map(Record::encoded_len).sum(),
         next,
     })))
+}
+
+/// The command that deletes these pages.
+pub(crate) fn sweep_of(owner: Option<Bytes>, pages: Vec<Bytes>) -> Option<Sweep> {
+    let (tree, _) = TreeName::of_page(pages.last()?)?;
+    Some(Sweep { tree, owner, pages })
 }

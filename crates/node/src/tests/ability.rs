@@ -88,7 +88,7 @@ fn a_slow_or_hung_disk_of_the_sequencer_delays_no_client_for_a_second() {
 fn a_slow_or_hung_disk_of_the_proposer_delays_no_client_for_a_second() {
     for (group_ms, idle_ms) in [(1_500, 0), (1_500, 3_000), (60 * MINUTE_MS, 3_000)] {
         let mut trio = Trio::knowing(FeatureLevel::KNOWN);
-        let [first, second, third] = votes::replicas(&mut trio, "n");
+        let [first, second, third] = paxos::replicas(&mut trio, "n");
         for node in [first, second, third] {
             ask_within(&mut trio, node, plain("INCR n"), 1_000);
         }

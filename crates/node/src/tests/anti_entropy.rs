@@ -2,18 +2,20 @@
 
 use bytes::Bytes;
 use mds_cluster::MemberState;
+use mds_dynamo::net::exchange::ReplicaRequest;
 use mds_storage::pace::Unpaced;
 use mds_storage::space::DiskLevel;
-use mds_storage::store::{PartitionLedger, PartitionState, Settlement};
+use mds_storage::store::{Ledger, PartitionLedger, PartitionState, Settlement};
 use mds_types::{ClusterConfig, Epoch, EpochFloors, Hlc, Record, Ring, RingStage, Rings, Topology};
 
-use super::super::trio::{Trio, id, put};
+use super::trio::{Trio, id, put};
 use super::*;
 use crate::api::{Op, RequestOptions};
+use crate::sync_io::{SyncAnswer, SyncQuery};
 
 impl Trio {
     /// The cluster goes on to this epoch.
-    pub(in crate::core) fn enter(&mut self, epoch: u64) {
+    pub(crate) fn enter(&mut self, epoch: u64) {
         let mut floors = EpochFloors::default();
         for known in 1..=epoch {
             // A floor that lies just below the present.
@@ -31,7 +33,7 @@ impl Trio {
     }
 
     pub(super) fn settled(&mut self) -> Vec<Epoch> {
-        let settled = |node: &mut super::super::trio::TestNode| {
+        let settled = |node: &mut super::trio::TestNode| {
             let ledger = node.io.ledger();
             ledger.settled_everywhere().unwrap()
         };
@@ -58,7 +60,7 @@ impl Trio {
     }
 
     pub(super) fn sync_stats(&mut self, number: u64) -> SyncStats {
-        self.node(number).core.sync.stats
+        self.node(number).core.sync_report().stats
     }
 }
 
@@ -193,7 +195,7 @@ fn a_large_difference_is_brought_over_page_by_page() {
     trio.pass_ms(5_000);
     assert_eq!(trio.sync_stats(3).records, 8_000);
     assert_eq!(trio.settled(), [Epoch(1); 3]);
-    assert!(trio.node(3).core.sync.resting.is_empty());
+    assert_eq!(trio.node(3).core.sync.paused_repairs(), 0);
 }
 
 #[test]
@@ -219,13 +221,13 @@ fn a_dead_replica_blocks_settling_and_is_named_and_the_others_still_compare() {
     trio.enter(3);
     trio.pass_ms(2_000);
     assert_eq!(trio.settled(), [Epoch(0); 3]);
-    let blocked = trio.node(1).core.sync.blocked.clone();
+    let blocked = trio.node(1).core.sync_report().blocked;
     assert!(blocked.keys().eq([&id(3)]), "{blocked:?}");
     assert!(trio.sync_stats(1).comparisons > 0);
     trio.revive(3);
     trio.pass_ms(8_000);
     assert_eq!(trio.settled(), [Epoch(1); 3]);
-    assert!(trio.node(1).core.sync.blocked.is_empty());
+    assert!(trio.node(1).core.sync_report().blocked.is_empty());
 }
 
 #[test]
@@ -302,12 +304,10 @@ fn a_tombstone_that_only_the_reader_still_has_hides_what_an_excluded_member_show
 
 /// A record on its way to node 2, as if a coordinator had it still.
 fn send(trio: &mut Trio, record: &Record, purpose: crate::wire::Purpose) {
-    let mut encoded = super::super::exchange::Encoded::new(record);
-    let sent = trio
-        .node(1)
-        .core
-        .send_put(id(2), 77, &mut encoded, purpose, 1_000);
-    assert!(sent);
+    let (core, record) = (&mut trio.node(1).core, record.clone());
+    let put =
+        ReplicaRequest::Put { record, purpose }.to_wire(77, core.rings.version(), 1_000, false);
+    core.links.send(id(2), &put).unwrap();
     trio.run();
 }
 
@@ -546,7 +546,7 @@ fn epochs_that_wait_for_an_absent_replica_are_not_read_again() {
     trio.pass_ms(2_000);
     for _ in 0..100 {
         trio.step_for_us(10_000);
-        assert_eq!(trio.node(1).core.sync.round, None);
+        assert!(!trio.node(1).core.sync.is_in_round());
     }
     assert_eq!(trio.sync_stats(1).comparisons, 8 * 38);
 }

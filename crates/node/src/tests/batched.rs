@@ -4,7 +4,7 @@ use mds_commands::Reply;
 use mds_exec::{Program, Script, Transaction};
 use mds_types::FeatureLevel;
 
-use super::votes::{replicas, reply_of};
+use super::paxos::{replicas, reply_of};
 use super::*;
 
 fn at(level: FeatureLevel) -> Trio {

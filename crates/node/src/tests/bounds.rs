@@ -8,8 +8,8 @@ use mds_types::FeatureLevel;
 use mds_types::database::key_in;
 
 use super::collections::knowing_all;
+use super::paxos::replicas;
 use super::sequencer::wait;
-use super::votes::replicas;
 use super::*;
 use crate::memory::{Budget, Memory};
 
@@ -232,7 +232,7 @@ fn flushed_keys_take_no_room() {
     assert_eq!(count_left(&mut trio, 1, 0..1_500), 1_000);
     for node in trio.nodes.values() {
         assert_eq!(node.core.stats().evicted_keys, 0);
-        let bytes = node.core.keyspace.eviction.bytes_of(CACHE);
+        let bytes = node.core.layers.keyspace.eviction.bytes_of(CACHE);
         assert_eq!(bytes, Some(1_000 * SMALL_BYTES));
     }
 }

@@ -1,9 +1,9 @@
 //! What wrong clocks may do, and what they may not.
 
+use mds_dynamo::observe::condition::Trouble;
 use mds_storage::store::Purpose;
 use mds_types::{Body, Hlc, Record};
 
-use super::super::condition::Trouble;
 use super::trio::{Trio, get, id, put, value_of};
 use super::*;
 
@@ -359,8 +359,8 @@ fn front_ends_get_the_members_time_while_the_clock_is_wrong() {
 /// With a replica down, plain writes go through the first replica, whose clock is right.
 #[test]
 fn a_node_with_a_wrong_clock_forwards_no_plain_write() {
-    let mut trio = votes::voting();
-    let [_, second, third] = votes::replicas(&mut trio, "k");
+    let mut trio = paxos::voting();
+    let [_, second, third] = paxos::replicas(&mut trio, "k");
     trio.put(third, "k", "before").unwrap();
     trio.pass_ms(1_100);
     trio.kill(second);

@@ -3,7 +3,7 @@
 use mds_commands::Reply;
 use mds_types::FeatureLevel;
 
-use super::votes::{replicas, update};
+use super::paxos::{replicas, update};
 use super::*;
 
 pub(super) fn knowing_all() -> Trio {
@@ -25,7 +25,7 @@ fn pages_that_are_not_in_memory_are_read_from_the_own_replica_alone() {
     let mut trio = knowing_all();
     let [first, second, _] = replicas(&mut trio, "h");
     fill(&mut trio, first, 7);
-    trio.node(first).core.proposer.evaluator.pages = mds_commands::PageCache::new(1 << 20);
+    trio.node(first).core.layers.proposer.evaluator.pages = mds_commands::PageCache::new(1 << 20);
     let asked = trio.node(second).core.stats().replica_gets;
     assert_eq!(
         trio.command(first, "HINCRBY h field-9 1"),

@@ -1,6 +1,7 @@
 //! What a node says of itself is what its clients meet.
 
 use super::*;
+use crate::store_io::StoreDone;
 
 /// What a node says of itself now.
 fn condition(trio: &mut Trio, number: u64) -> Condition {

@@ -5,13 +5,13 @@ use mds_storage::Engine as _;
 use mds_storage::keys::{Keyspace, engine_key};
 use mds_storage::store::Settlement;
 
+use super::paxos::{update, voting};
 use super::sequencer::{ask, command, key, replicas, sequenced, text_of, wait};
-use super::votes::{update, voting};
 use super::*;
 
 impl Trio {
     /// Brings all that a node has into its engine, where the record of this key is then damaged.
-    pub(in super::super) fn damage(&mut self, number: u64, key: &str) {
+    pub(crate) fn damage(&mut self, number: u64, key: &str) {
         let node = self.node(number);
         node.io.store().freeze().unwrap();
         while node.io.store().flusher().work().unwrap() {}
@@ -69,7 +69,7 @@ fn only_commands_that_need_the_damaged_record_fail() {
     );
     trio.kill(2);
     let tags = keys.map(|key| trio.submit(1, update(&format!("INCR {key}")), Default::default()));
-    let replies = tags.map(|tag| trio.wait_for(tag, "INCR").map(votes::reply_of).ok());
+    let replies = tags.map(|tag| trio.wait_for(tag, "INCR").map(paxos::reply_of).ok());
     assert_eq!(
         replies,
         [Some(Reply::Integer(2)), None, Some(Reply::Integer(2))]

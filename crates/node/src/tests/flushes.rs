@@ -99,7 +99,7 @@ fn no_diagnostic_shows_or_counts_a_flushed_key() {
     let totals = inventory.partitions[&partition][&Some(0)];
     assert_eq!((totals.keys, totals.bytes), (0, 0));
     assert!(inventory.big_keys.is_empty());
-    let digest = crate::digest::digest(&reader, partition).unwrap();
+    let digest = mds_dynamo::observe::digest::digest(&reader, partition).unwrap();
     assert_eq!(digest.records, digest.tombstones);
     let survey = Op::Survey(Survey::Replicas { key: key("k999") });
     let tag = trio.submit(first, survey, RequestOptions::default());

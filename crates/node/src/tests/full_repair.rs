@@ -1,11 +1,11 @@
 //! Three cores of which some have lost their epoch index.
 
 use mds_disk::{Disk, FaultyDisk};
-use mds_storage::store::PartitionLedger;
-use mds_types::{ClusterConfig, Ring, Rings, Topology};
+use mds_dynamo::anti_entropy::{BACKLOG_EPOCHS_MAX, settled_of};
+use mds_storage::store::{PartitionLedger, Settlement};
+use mds_types::{ClusterConfig, Ring, RingStage, Rings, Topology};
 
-use super::super::super::trio::{Trio, id};
-use super::super::*;
+use super::trio::{Trio, id};
 use super::*;
 use crate::api::{Op, RequestOptions};
 
@@ -109,7 +109,7 @@ fn assert_caught_up(trio: &mut Trio) {
 #[test]
 fn epochs_are_verified_and_tombstones_collected_after_the_index_was_lost() {
     let mut trio = after_an_absence(FeatureLevel::FULL_REPAIR);
-    assert!(trio.node(1).core.sync.blocked.keys().eq([&id(3)]));
+    assert!(trio.node(1).core.sync_report().blocked.keys().eq([&id(3)]));
     trio.revive_third();
     trio.pass_ms(5_000);
     trio.assert_verified(3);

@@ -8,7 +8,7 @@ use mds_types::{Body, FeatureLevel};
 
 use super::collections::knowing_all;
 use super::pages::{pages, with_small_pages};
-use super::votes::replicas;
+use super::paxos::replicas;
 use super::*;
 
 /// The cluster's keys, and those of a database.
@@ -187,7 +187,7 @@ fn what_was_left_before_a_restart_is_found_by_a_scan() {
 fn what_does_not_fit_into_the_index_is_found_by_scans() {
     let mut trio = with_small_pages();
     for node in 1..=3 {
-        trio.node(node).core.config.gc = GcConfig {
+        trio.node(node).core.layers.config.gc = GcConfig {
             index_bytes_max: 1_000,
             retry_ms: 100,
             delay_ms: 50,
@@ -307,8 +307,8 @@ fn a_command_that_takes_over_the_expiry_of_other_slots_can_still_write_pages() {
 fn clients_are_slowed_down_to_the_pace_of_deletion() {
     let mut trio = knowing_all();
     for node in 1..=3 {
-        trio.node(node).core.config.gc.votes_max = 2;
-        trio.node(node).core.config.gc.delay_ms = 100;
+        trio.node(node).core.layers.config.gc.votes_max = 2;
+        trio.node(node).core.layers.config.gc.delay_ms = 100;
     }
     let (mut written, mut idle, mut backlogs) = (0, 40, Vec::new());
     for step in 1..=1_500 {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mds_commands::Reply;
 
-use super::votes::{nothing_at, replicas, update, voting};
+use super::paxos::{nothing_at, replicas, update, voting};
 use super::*;
 
 /// Counts on a key, `times` in a row, and says how many votes each node has held meanwhile.

@@ -1,11 +1,12 @@
 //! Nodes that are close to their memory limit.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use mds_commands::Reply;
 
+use super::paxos::{replicas, transaction, voting};
 use super::scripts::eval;
-use super::votes::{replicas, transaction, voting};
 use super::*;
 use crate::memory::{Budget, Gauge, Memory};
 
@@ -32,7 +33,7 @@ impl Trio {
             let memory = Memory::new(Budget::new(Some(256 * MIB)), gauge);
             memory.measure();
             let core = &mut self.node(*number).core;
-            core.proposer.evaluator = Proposer::new(&memory).evaluator;
+            core.layers.proposer.evaluator = Proposer::new(&memory).evaluator;
             core.config.pending_bytes_max = memory.budget().pending;
             core.config.memory = memory;
         }

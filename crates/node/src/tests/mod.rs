@@ -1,17 +1,18 @@
 //! What clients see of three cores, and what lies on their disks.
 
 mod ability;
+mod anti_entropy;
 mod batched;
 mod blocking;
 mod bounds;
 mod clocks;
 mod collections;
 mod condition;
-mod cuts;
 mod damage;
-mod drafts;
 mod flushes;
+mod full_repair;
 mod gc;
+mod hint_expiry;
 mod homes;
 mod large_values;
 mod listings;
@@ -19,25 +20,44 @@ mod loading;
 mod memory;
 mod notices;
 mod pages;
+pub(crate) mod paxos;
 mod planted;
+mod polls;
+mod provisional;
 mod pubsub;
+mod refill;
 mod renewals;
 mod retries;
 mod scripts;
+mod scrub;
 mod sequencer;
+mod snapshots;
 mod space;
-mod survey;
 mod trace;
-pub(super) mod trio;
-pub(super) mod votes;
+pub(crate) mod trio;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use bytes::{Bytes, BytesMut};
+use mds_cluster::{ClusterView, MemberState};
+use mds_dynamo::coordinator::large_writes::Turns;
+use mds_dynamo::net::links::Links;
 use mds_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use mds_types::{Rings, Topology, TopologyVersion, Version};
+use mds_types::slot::partition_of;
+use mds_types::{
+    Epoch, FeatureLevel, Hlc, HlcClock, NodeId, PartitionId, Rings, Topology, TopologyVersion,
+    Version,
+};
 
-use super::*;
-use crate::api::{Awaited, Op, RequestOptions, Stamp};
+use crate::api::{
+    Awaited, Now, Op, Outcome, Request, RequestError, RequestOptions, Stamp, Submit, Tag,
+};
+use crate::paxos::Proposer;
+use crate::store_io::LedgerOrder;
+use crate::wire::Message;
+use crate::*;
+
 use trio::{TestNode, Trio, get, id, put, value_of, view_of};
 
 fn count_of(partition: PartitionId) -> Op {

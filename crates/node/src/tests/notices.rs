@@ -2,7 +2,7 @@
 
 use mds_commands::Events;
 
-use super::votes::{update, voting};
+use super::paxos::{update, voting};
 use super::*;
 use crate::api::Submit as _;
 

@@ -5,7 +5,7 @@ use mds_exec::Program;
 use mds_types::Collection;
 use mds_types::random::SplitMix64;
 
-use super::votes::{STEPS_MAX, replicas, update, voting};
+use super::paxos::{STEPS_MAX, replicas, update, voting};
 use super::*;
 
 /// Three nodes that cut collections as soon as they have some elements.
@@ -15,7 +15,7 @@ pub(super) fn with_small_pages() -> Trio {
 
 fn cutting_early(mut trio: Trio) -> Trio {
     for number in 1..=3 {
-        trio.node(number).core.config.collections = Sizes {
+        trio.node(number).core.layers.config.collections = Sizes {
             whole_bytes_max: 200,
             page_bytes_max: 200,
             late_bytes_max: 100,

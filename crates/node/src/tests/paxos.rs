@@ -13,16 +13,16 @@ use crate::store_io::LedgerOrder;
 pub(super) const KEYS: [&str; 2] = ["{t}a", "{t}b"];
 
 /// A vote takes fewer messages in a row than this.
-pub(in super::super) const STEPS_MAX: usize = 12;
+pub(crate) const STEPS_MAX: usize = 12;
 
 /// Three nodes that all know votes.
-pub(in super::super) fn voting() -> Trio {
+pub(crate) fn voting() -> Trio {
     let mut trio = Trio::knowing(FeatureLevel::VOTES);
     trio.pass_ms(200);
     trio
 }
 
-pub(in super::super) fn update(words: &str) -> Op {
+pub(crate) fn update(words: &str) -> Op {
     let words = words.split(' ').map(|word| Bytes::from(word.to_owned()));
     let words: Vec<Bytes> = words.collect();
     Op::Update {
@@ -51,15 +51,11 @@ pub(super) fn reply_of(outcome: Outcome) -> Reply {
 
 impl Trio {
     /// Has a command carried out; what its client hears.
-    pub(in super::super) fn command(
-        &mut self,
-        number: u64,
-        words: &str,
-    ) -> Result<Reply, RequestError> {
+    pub(crate) fn command(&mut self, number: u64, words: &str) -> Result<Reply, RequestError> {
         self.ask_for(number, update(words))
     }
 
-    pub(in super::super) fn ask_for(&mut self, number: u64, op: Op) -> Result<Reply, RequestError> {
+    pub(crate) fn ask_for(&mut self, number: u64, op: Op) -> Result<Reply, RequestError> {
         let words = format!("{op:?}");
         let tag = self.submit(number, op, RequestOptions::default());
         self.wait_for(tag, &words).map(reply_of)
@@ -272,7 +268,7 @@ fn of_votes_that_race_only_the_last_answers_with_the_version_that_stays() {
         let wires = [(first, second), (first, third), (second, third)];
         trio.delayed = wires.map(|(from, to)| (id(from), id(to))).into();
         trio.pass_ms(10);
-        trio.node(second).core.proposer.on_affinity(b"k");
+        trio.node(second).core.layers.proposer.on_affinity(b"k");
         let fast = trio.submit(second, update("INCR k"), RequestOptions::default());
         let fast = trio.wait_for(fast, "the fast count");
         trio.delayed.remove(&(id(second), id(third)));
@@ -459,7 +455,7 @@ fn a_vote_on_several_keys_is_no_reason_to_refuse_a_read() {
 }
 
 /// The nodes that hold a key, in ring order: the first one holds its votes.
-pub(in super::super) fn replicas(trio: &mut Trio, key: impl AsRef<[u8]>) -> [u64; 3] {
+pub(crate) fn replicas(trio: &mut Trio, key: impl AsRef<[u8]>) -> [u64; 3] {
     let core = &trio.node(1).core;
     let replicas = core.rings.write_replicas(core.partition_of(key.as_ref()));
     [0, 1, 2].map(|index| replicas.nodes()[index].0)
@@ -605,6 +601,7 @@ fn a_replica_that_missed_something_holds_no_vote_while_others_do() {
     let missed = KEYS.map(|key| Bytes::from_static(key.as_bytes()));
     trio.node(third)
         .core
+        .layers
         .proposer
         .cleanup
         .on_blocked(now, missed.to_vec());
@@ -636,6 +633,7 @@ fn whoever_waits_for_a_key_looks_again_when_its_first_replica_is_lost() {
     let waits_at = |trio: &mut Trio, node: u64| {
         trio.node(node)
             .core
+            .layers
             .keyspace
             .blocked
             .next_deadline_ns()

@@ -8,11 +8,11 @@ use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::{Body, FeatureLevel, Hlc, Record};
 
 use super::collections::{counted_on_old_pages, fill, knowing_all};
-use super::drafts::{Mishap, is_done_once, orphaned};
+use super::paxos::{KEYS, STEPS_MAX, cut_short, read, replicas, transaction, update, voting};
+use super::provisional::{Mishap, is_done_once, orphaned};
 use super::scripts::eval;
-use super::votes::{KEYS, STEPS_MAX, cut_short, read, replicas, transaction, update, voting};
 use super::*;
-use crate::core::paxos::Caller;
+use crate::paxos::Caller;
 use crate::store_io::StoreQueue;
 
 #[test]

@@ -1,8 +1,9 @@
 //! Those who only look.
 
+use mds_types::FeatureLevel;
+
 use super::*;
 use crate::api::{Described, Holding, Survey};
-use mds_types::FeatureLevel;
 
 fn replicas(key: &'static str) -> Op {
     let key = Bytes::from_static(key.as_bytes());

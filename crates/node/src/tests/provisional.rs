@@ -3,8 +3,8 @@
 use mds_commands::Reply;
 use mds_exec::Program;
 
+use super::paxos::{KEYS, STEPS_MAX, replicas, reply_of, transaction, update, voting};
 use super::sequencer::before_sequencer;
-use super::votes::{KEYS, STEPS_MAX, replicas, reply_of, transaction, update, voting};
 use super::*;
 
 /// A key is 1, and its last replica's client counts it on. The first replica, which does that, dies
@@ -75,7 +75,7 @@ pub(super) fn is_done_once(keys: &[&'static str], mishap: Mishap, steps: usize) 
     let count = || transaction(keys, &commands.join(";"));
     trio.ask_for(first, count()).unwrap();
     trio.pass_ms(50);
-    trio.node(third).core.config.confirms_all_drafts = true;
+    trio.node(third).core.layers.config.acks_all_provisional = true;
     let tag = trio.submit(third, count(), RequestOptions::default());
     for _ in 0..steps {
         trio.step();
@@ -86,7 +86,10 @@ pub(super) fn is_done_once(keys: &[&'static str], mishap: Mishap, steps: usize) 
     }
     let now = trio.time();
     match mishap {
-        Mishap::IsGivenUp => trio.node(third).core.on_peer_lost(now, id(first)),
+        Mishap::IsGivenUp => {
+            let Node { core, layers } = &mut trio.node(third).core;
+            core.on_peer_lost(layers, now, id(first));
+        }
         Mishap::Dies | Mishap::DiesUnheard => {
             trio.kill(first);
             trio.frozen.insert(id(first));
@@ -124,7 +127,7 @@ fn in_a_database_nothing_is_popped_for_a_node_that_stands_still() {
     let [first, second, third] = replicas(&mut trio, std::str::from_utf8(&key).unwrap());
     trio.ask_for(first, on_jobs("RPUSH jobs a b")).unwrap();
     trio.submit(third, on_jobs("LPOP jobs"), RequestOptions::default());
-    while !trio.node(first).core.proposer.holds(&key) {
+    while !trio.node(first).core.layers.proposer.holds(&key) {
         trio.step();
     }
     trio.lost.insert((id(third), id(first)));

@@ -9,6 +9,7 @@ use mds_disk::Disk;
 use mds_exec::Program;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::space::Reserve;
+use mds_storage::store::PartitionState;
 use mds_storage::store::salvage::{self, Order, Salvage};
 use mds_storage::{Store, StoreOptions};
 use mds_types::TopologyVersion;
@@ -16,8 +17,8 @@ use mds_types::database::{DATABASE_COUNT, key_in, slot_of_database};
 
 use super::*;
 use crate::api::{Op, Outcome, RequestOptions};
-use crate::core::trio::{Trio, id, put};
 use crate::store_io::{LedgerOrder, StoreIo};
+use crate::tests::trio::{Trio, id, put};
 
 impl Trio {
     fn wipe(&mut self, number: u64) {
@@ -65,7 +66,7 @@ impl Trio {
         salvage.finish().unwrap();
         let store = Store::open(disk.clone(), Arc::new(node.engine.clone()), salvage.options);
         let hints = HintStore::open(disk.clone(), HintLimits::default()).unwrap();
-        node.io = StoreIo::new(disk, store.unwrap(), hints);
+        node.io = StoreIo::new(disk, store.unwrap(), hints, &crate::store_io::RedisValues);
         let view = node.core.view.clone();
         self.restart(number);
         self.node(number).core.on_view(view);

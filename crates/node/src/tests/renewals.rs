@@ -91,7 +91,7 @@ fn a_ttl_does_not_run_while_its_write_waits_for_a_script() {
     }
     trio.pass_ms(SCRIPT_MS);
     release_workers(&mut trio);
-    assert_eq!(wait(&mut trio, lock).map(votes::reply_of), Ok(Reply::Ok));
+    assert_eq!(wait(&mut trio, lock).map(paxos::reply_of), Ok(Reply::Ok));
     for (name, expected) in [("lock", "v"), ("relative", "v"), ("absolute", "Nil")] {
         let read = trio.submit(1, Op::Get { key: key(name) }, Default::default());
         assert_eq!(text_of(wait(&mut trio, read)), expected, "{name}");

@@ -3,7 +3,7 @@
 use mds_commands::Reply;
 use mds_exec::Script;
 
-use super::votes::{KEYS, replicas, reply_of, update, voting};
+use super::paxos::{KEYS, replicas, reply_of, update, voting};
 use super::*;
 
 /// Counts, and then goes on for too long for the thread of a core.

@@ -1,28 +1,27 @@
 //! Three cores whose engines forget things, or remember what is over.
 
+use bytes::Bytes;
+use mds_dynamo::anti_entropy::STEP_LOOKS_MIN;
 use mds_storage::engine::Engine as _;
 use mds_storage::keys::{Keyspace, engine_key};
 use mds_storage::store::Purpose;
+use mds_types::Record;
 use mds_types::slot::partition_of;
 
-use super::super::super::trio::{Trio, put};
-use super::STEP_LOOKS_MIN;
-use bytes::Bytes;
-use mds_types::Record;
-
-use super::super::*;
+use super::trio::{Trio, put};
+use super::*;
 use crate::api::{Op, RequestOptions};
 
 impl Trio {
     fn scrub_every_ms(&mut self, ms: u64) {
         for node in self.nodes.values_mut() {
             node.core.config.scrub_interval_ms = ms;
-            node.core.sync.scrub.due_ns = None;
+            node.core.sync.reschedule_scrub();
         }
     }
 
     fn scrubbed(&mut self, number: u64) -> ScrubStats {
-        self.node(number).core.sync.scrub_stats()
+        self.node(number).core.stats().scrub
     }
 
     fn flush(&mut self, number: u64) {

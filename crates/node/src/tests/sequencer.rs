@@ -194,9 +194,10 @@ fn replicas_ready_without_a_batch() -> usize {
         view.rings = Arc::new(rings);
         node.core.on_view(Arc::new(view));
     }
-    let was_ready = trio.node(3).core.has_joint_batches();
+    let is_ready = |Node { core, layers }: &mut Node| layers.has_joint_batches(core);
+    let was_ready = is_ready(&mut trio.node(3).core);
     trio.pass_ms(1_000);
-    assert!(trio.node(3).core.has_joint_batches());
+    assert!(is_ready(&mut trio.node(3).core));
     usize::from(was_ready)
 }
 

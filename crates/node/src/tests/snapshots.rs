@@ -8,7 +8,7 @@ use mds_types::{Collection, Record, RingStage};
 
 use super::collections::{fill, knowing_all};
 use super::*;
-use crate::cut::{Cut, CutOp, CutOutcome, Token};
+use crate::snapshot::{Cut, CutOp, CutOutcome, Token};
 
 fn take_op(whatever_is_left: bool) -> Op {
     Op::Cut(Box::new(CutOp::Take {
@@ -143,7 +143,8 @@ fn effects_without_their_cause(late_ms: u64) -> usize {
         let now = trio.now_at(id(1));
         let now = trio.node(1).core.now(now);
         let mono_ns = now.mono_ns + late_ms * 1_000_000;
-        trio.node(1).core.expire_pins(Now { mono_ns, ..now });
+        let Node { core, layers } = &mut trio.node(1).core;
+        layers.cuts.expire_pins(core, Now { mono_ns, ..now });
     }
     trio.lost.insert((id(3), id(2)));
     let first = submit(&mut trio, 3, put("a", "1"));

@@ -4,14 +4,14 @@ use mds_commands::{OUT_OF_SPACE, Reply};
 use mds_exec::{Program, Script, Transaction};
 use mds_storage::space::{DiskLevel, Reserve};
 
-use super::votes::{replicas, transaction, voting};
+use super::paxos::{replicas, transaction, voting};
 use super::*;
 
 const RESERVE_BYTES: u64 = 64 << 20;
 
 impl Trio {
     /// Resizes the disks of these nodes so that they are at a level, and lets them notice.
-    pub(in super::super) fn fill(&mut self, numbers: &[u64], level: DiskLevel) {
+    pub(crate) fn fill(&mut self, numbers: &[u64], level: DiskLevel) {
         let free = match level {
             DiskLevel::Ample => 2 * RESERVE_BYTES,
             DiskLevel::Low => RESERVE_BYTES * 3 / 4,

@@ -1,9 +1,10 @@
 //! What is noted of requests, and that nothing is unless somebody asks.
 
+use mds_types::FeatureLevel;
+
 use super::*;
 use crate::api::Survey;
 use crate::wire::{Status, TracedOp, TracedRequest};
-use mds_types::FeatureLevel;
 
 fn traced(trio: &mut Trio, since: &[(u64, u64)]) -> Vec<(NodeId, Vec<TracedRequest>)> {
     let since = since.iter().map(|&(node, number)| (id(node), number));

@@ -5,68 +5,71 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use mds_cluster::{MemberStage, MemberView};
+use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView};
 use mds_disk::FaultyDisk;
 use mds_storage::engine::memory::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::{Store, StoreOptions, StoreReader};
 use mds_types::{
-    ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, Record, Ring, Rings,
-    Topology, TopologyMember, TopologyVersion, Version,
+    ClusterConfig, ClusterId, Epoch, FeatureLevel, Hlc, IncarnationId, MemberInfo, NodeId, Record,
+    Ring, Rings, Topology, TopologyMember, TopologyVersion, Version,
 };
 
-use super::super::*;
-use crate::api::{FRONT_HTTP, Op, RequestOptions};
-use crate::store_io::{StoreBatch, StoreIo, StoreQueue, read};
+use crate::api::{
+    FRONT_HTTP, MachineTime, Now, Op, Outcome, Request, RequestError, RequestOptions, Tag,
+};
+use crate::paxos::{Context, Proposer};
+use crate::store_io::{ReadQuery, StoreBatch, StoreIo, StoreQueue, Ticket, read};
+use crate::{CoreConfig, Direction, Driver, Inquiry, LinkId, LongRun, Node, Run, wire};
 
 const START_US: u64 = 1_800_000_000_000_000;
 
-pub(in super::super) struct TestNode {
-    pub(in super::super) core: Core,
-    pub(in super::super) io: StoreIo,
-    pub(in super::super) queue: StoreQueue,
-    pub(in super::super) disk: FaultyDisk,
-    pub(in super::super) engine: MemoryEngine,
+pub(crate) struct TestNode {
+    pub(crate) core: Node,
+    pub(crate) io: StoreIo,
+    pub(crate) queue: StoreQueue,
+    pub(crate) disk: FaultyDisk,
+    pub(crate) engine: MemoryEngine,
     /// While set, what is for the store waits in its queue: a store that takes its time.
-    pub(in super::super) is_store_slow: bool,
+    pub(crate) is_store_slow: bool,
     /// While there is this list, long runs wait in it.
-    pub(in super::super) long_runs: Option<Vec<LongRun>>,
+    pub(crate) long_runs: Option<Vec<LongRun>>,
     /// While there is this list, the runs of sequencers wait in it.
-    pub(in super::super) runs: Option<Vec<Run>>,
+    pub(crate) runs: Option<Vec<Run>>,
     /// How long the store takes for each group, and when it ends the current one.
-    pub(in super::super) group_ms: u64,
+    pub(crate) group_ms: u64,
     group_ends_ns: Option<u64>,
 }
 
 /// Three nodes and the wires between them.
-pub(in super::super) struct Trio {
-    pub(in super::super) nodes: BTreeMap<NodeId, TestNode>,
+pub(crate) struct Trio {
+    pub(crate) nodes: BTreeMap<NodeId, TestNode>,
     /// Dialled link of the first to the second, and the second's accepted end.
-    pub(in super::super) wires: BTreeMap<(NodeId, NodeId), (LinkId, LinkId)>,
+    pub(crate) wires: BTreeMap<(NodeId, NodeId), (LinkId, LinkId)>,
     /// Wires on which nothing arrives that the first says to the second.
-    pub(in super::super) lost: BTreeSet<(NodeId, NodeId)>,
+    pub(crate) lost: BTreeSet<(NodeId, NodeId)>,
     /// What the first says to the second on the link that it has dialled waits.
-    pub(in super::super) delayed: BTreeSet<(NodeId, NodeId)>,
+    pub(crate) delayed: BTreeSet<(NodeId, NodeId)>,
     /// What the second answers on the link that the first has dialled waits.
-    pub(in super::super) unanswered: BTreeSet<(NodeId, NodeId)>,
+    pub(crate) unanswered: BTreeSet<(NodeId, NodeId)>,
     /// Nodes that take nothing in: stopped processes.
-    pub(in super::super) frozen: BTreeSet<NodeId>,
-    pub(in super::super) now: MachineTime,
+    pub(crate) frozen: BTreeSet<NodeId>,
+    pub(crate) now: MachineTime,
     /// By how much the physical clocks of nodes are ahead of `now`, microseconds.
-    pub(in super::super) ahead_us: BTreeMap<NodeId, i64>,
-    pub(in super::super) next_tag: u64,
-    pub(in super::super) answers: BTreeMap<u64, Result<Outcome, RequestError>>,
+    pub(crate) ahead_us: BTreeMap<NodeId, i64>,
+    pub(crate) next_tag: u64,
+    pub(crate) answers: BTreeMap<u64, Result<Outcome, RequestError>>,
     /// Messages for the clients of each node: channel and text.
-    pub(in super::super) heard: BTreeMap<NodeId, Vec<String>>,
+    pub(crate) heard: BTreeMap<NodeId, Vec<String>>,
     /// While there is this buffer, it gets a copy of all bytes that arrive.
-    pub(in super::super) carried: Option<BytesMut>,
+    pub(crate) carried: Option<BytesMut>,
 }
 
-pub(in super::super) fn id(number: u64) -> NodeId {
+pub(crate) fn id(number: u64) -> NodeId {
     NodeId(number)
 }
 
-pub(in super::super) fn view_of(me: NodeId) -> Arc<ClusterView> {
+pub(crate) fn view_of(me: NodeId) -> Arc<ClusterView> {
     let mut view = ClusterView::unborn(me, MemberInfo::default(), 1);
     view.standing = MemberState::Active;
     view.cluster = ClusterId(1);
@@ -110,6 +113,16 @@ pub(in super::super) fn view_of(me: NodeId) -> Arc<ClusterView> {
     Arc::new(view)
 }
 
+impl Node {
+    pub(crate) fn with_proposer<T>(
+        &mut self,
+        now: Now,
+        call: impl FnOnce(&mut Proposer, &mut Context<'_>) -> T,
+    ) -> T {
+        self.layers.with_proposer(&mut self.core, now, call)
+    }
+}
+
 impl TestNode {
     /// Has the store do what waits for it; if nothing does, what is due by itself. False if it is
     /// not done yet.
@@ -143,7 +156,7 @@ struct Outputs<'a> {
 }
 
 impl Driver for Outputs<'_> {
-    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         self.is_any = true;
         for (ticket, query) in questions {
             let answer = read(&self.reader, &query, &mds_storage::pace::Unpaced).ok();
@@ -151,7 +164,7 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn answer(&mut self, _: &mut Core, _: Now, answers: Vec<(Tag, Result<Outcome, RequestError>)>) {
+    fn answer(&mut self, _: &mut Node, _: Now, answers: Vec<(Tag, Result<Outcome, RequestError>)>) {
         self.is_any = true;
         for (tag, result) in answers {
             let before = self.answers.insert(tag.id, result);
@@ -159,14 +172,14 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn run(&mut self, core: &mut Core, now: MachineTime, run: LongRun) {
+    fn run(&mut self, core: &mut Node, now: MachineTime, run: LongRun) {
         match self.long_runs {
             Some(waiting) => waiting.push(run),
             None => core.on_long_run(now, run.run(now)),
         }
     }
 
-    fn sequence(&mut self, core: &mut Core, now: MachineTime, run: Run) {
+    fn sequence(&mut self, core: &mut Node, now: MachineTime, run: Run) {
         self.is_any = true;
         if let Some(waiting) = self.runs {
             return waiting.push(run);
@@ -186,14 +199,14 @@ impl Driver for Outputs<'_> {
         self.heard.push("(gap)".to_owned());
     }
 
-    fn describe(&mut self, core: &mut Core, inquiries: Vec<Inquiry>) {
+    fn describe(&mut self, core: &mut Node, inquiries: Vec<Inquiry>) {
         for inquiry in inquiries {
             let text = format!("node {}{}", core.view.me.0, inquiry.question.escape_ascii());
             core.describe(inquiry, text.into());
         }
     }
 
-    fn store(&mut self, _: &mut Core, batch: StoreBatch) {
+    fn store(&mut self, _: &mut Node, batch: StoreBatch) {
         self.queue.push(batch);
     }
 
@@ -204,7 +217,7 @@ impl Driver for Outputs<'_> {
 }
 
 impl Trio {
-    pub(in super::super) fn new() -> Trio {
+    pub(crate) fn new() -> Trio {
         let now = MachineTime {
             mono_ns: 1_000_000_000,
             wall_us: START_US,
@@ -236,8 +249,13 @@ impl Trio {
             let shown = Arc::new(engine.clone());
             let store = Store::open(shared.clone(), shown, options).unwrap();
             let hints = HintStore::open(shared.clone(), HintLimits::default()).unwrap();
-            let io = StoreIo::new(shared, store, hints);
-            let mut core = Core::new(CoreConfig::default(), view_of(node), Hlc(0));
+            let io = StoreIo::new(shared, store, hints, &crate::store_io::RedisValues);
+            let mut core = Node::new(
+                CoreConfig::default(),
+                Default::default(),
+                view_of(node),
+                Hlc(0),
+            );
             core.on_store_open(io.ledger(), &io.acceptors(), Vec::new());
             trio.nodes.insert(
                 node,
@@ -264,27 +282,27 @@ impl Trio {
     }
 
     /// Three nodes whose cluster has these features in force.
-    pub(in super::super) fn knowing(level: FeatureLevel) -> Trio {
+    pub(crate) fn knowing(level: FeatureLevel) -> Trio {
         let mut trio = Trio::new();
         (1..=3).for_each(|number| trio.learn_of(number, level));
         trio
     }
 
     /// A node hears which features are in force.
-    pub(in super::super) fn learn_of(&mut self, number: u64, level: FeatureLevel) {
+    pub(crate) fn learn_of(&mut self, number: u64, level: FeatureLevel) {
         let mut view = ClusterView::clone(&view_of(id(number)));
         view.level = level;
         self.node(number).core.on_view(Arc::new(view));
     }
 
     /// The time of a node whose clock is right.
-    pub(in super::super) fn time(&self) -> Now {
+    pub(crate) fn time(&self) -> Now {
         let MachineTime { mono_ns, wall_us } = self.now;
         Now { mono_ns, wall_us }
     }
 
     /// What a node's clocks show.
-    pub(in super::super) fn now_at(&self, node: NodeId) -> MachineTime {
+    pub(crate) fn now_at(&self, node: NodeId) -> MachineTime {
         let ahead_us = self.ahead_us.get(&node).copied().unwrap_or(0);
         MachineTime {
             wall_us: self.now.wall_us.saturating_add_signed(ahead_us),
@@ -292,11 +310,11 @@ impl Trio {
         }
     }
 
-    pub(in super::super) fn node(&mut self, number: u64) -> &mut TestNode {
+    pub(crate) fn node(&mut self, number: u64) -> &mut TestNode {
         self.nodes.get_mut(&id(number)).unwrap()
     }
 
-    pub(in super::super) fn connect(&mut self, from: NodeId, to: NodeId) {
+    pub(crate) fn connect(&mut self, from: NodeId, to: NodeId) {
         let core = |trio: &mut Trio, node, peer, direction| {
             let now = trio.now_at(node);
             trio.nodes
@@ -311,7 +329,7 @@ impl Trio {
     }
 
     /// The process at a node dies: every connection of it breaks.
-    pub(in super::super) fn kill(&mut self, number: u64) {
+    pub(crate) fn kill(&mut self, number: u64) {
         let gone = id(number);
         let now = self.now;
         let broken: Vec<_> = self
@@ -336,17 +354,22 @@ impl Trio {
     }
 
     /// A new process on a node's directory. It has no connections yet.
-    pub(in super::super) fn restart(&mut self, number: u64) {
+    pub(crate) fn restart(&mut self, number: u64) {
         let node = self.node(number);
         let mark = mds_disk::datadir::read_hlc_mark(&node.disk)
             .unwrap()
             .unwrap_or_default();
-        node.core = Core::new(CoreConfig::default(), view_of(id(number)), mark);
+        node.core = Node::new(
+            CoreConfig::default(),
+            Default::default(),
+            view_of(id(number)),
+            mark,
+        );
         node.core
             .on_store_open(node.io.ledger(), &node.io.acceptors(), Vec::new());
     }
 
-    pub(in super::super) fn revive(&mut self, number: u64) {
+    pub(crate) fn revive(&mut self, number: u64) {
         for other in (1..=3).filter(|&other| other != number) {
             self.connect(id(number), id(other));
             self.connect(id(other), id(number));
@@ -420,7 +443,7 @@ impl Trio {
     }
 
     /// Lets everything happen that can without time passing.
-    pub(in super::super) fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         for _ in 0..1_000 {
             if !self.step() {
                 return;
@@ -430,7 +453,7 @@ impl Trio {
     }
 
     /// A turn of each node, and all messages one hop further; whether anything happened.
-    pub(in super::super) fn step(&mut self) -> bool {
+    pub(crate) fn step(&mut self) -> bool {
         let mut moved = false;
         for node in (1..=3).map(id) {
             moved |= self.turn(node);
@@ -439,7 +462,7 @@ impl Trio {
     }
 
     /// Lets time pass, in steps of a tick.
-    pub(in super::super) fn pass_ms(&mut self, ms: u64) {
+    pub(crate) fn pass_ms(&mut self, ms: u64) {
         for _ in 0..ms.div_ceil(10) {
             self.tick(10_000);
             self.run();
@@ -448,10 +471,7 @@ impl Trio {
 
     /// Time passes while messages are on their way: a step takes so long. Returns the answers that
     /// have come.
-    pub(in super::super) fn step_for_us(
-        &mut self,
-        us: u64,
-    ) -> BTreeMap<u64, Result<Outcome, RequestError>> {
+    pub(crate) fn step_for_us(&mut self, us: u64) -> BTreeMap<u64, Result<Outcome, RequestError>> {
         self.tick(us);
         self.step();
         std::mem::take(&mut self.answers)
@@ -470,7 +490,7 @@ impl Trio {
         }
     }
 
-    pub(in super::super) fn submit(&mut self, number: u64, op: Op, options: RequestOptions) -> u64 {
+    pub(crate) fn submit(&mut self, number: u64, op: Op, options: RequestOptions) -> u64 {
         self.next_tag += 1;
         let (now, tag) = (
             self.now_at(id(number)),
@@ -485,12 +505,12 @@ impl Trio {
         self.next_tag
     }
 
-    pub(in super::super) fn answer(&mut self, tag: u64) -> Option<Result<Outcome, RequestError>> {
+    pub(crate) fn answer(&mut self, tag: u64) -> Option<Result<Outcome, RequestError>> {
         self.run();
         self.answers.remove(&tag)
     }
 
-    pub(in super::super) fn put(
+    pub(crate) fn put(
         &mut self,
         number: u64,
         key: &str,
@@ -512,11 +532,7 @@ impl Trio {
         }
     }
 
-    pub(in super::super) fn get(
-        &mut self,
-        number: u64,
-        key: &str,
-    ) -> Result<Option<String>, RequestError> {
+    pub(crate) fn get(&mut self, number: u64, key: &str) -> Result<Option<String>, RequestError> {
         let tag = self.submit(number, get(key), RequestOptions::default());
         Ok(value_of(
             self.answer(tag).expect("answered without waiting")?,
@@ -524,7 +540,7 @@ impl Trio {
     }
 
     /// What each replica holds of a key.
-    pub(in super::super) fn stored(&mut self, key: &str) -> Vec<Option<String>> {
+    pub(crate) fn stored(&mut self, key: &str) -> Vec<Option<String>> {
         let held = |node: &mut TestNode| node.io.store().reader().get(key.as_bytes()).unwrap();
         let text = |record: Record| {
             record.value().map_or("(deleted)".to_owned(), |value| {
@@ -538,7 +554,7 @@ impl Trio {
     }
 }
 
-pub(in super::super) fn put(key: &str, value: &str) -> Op {
+pub(crate) fn put(key: &str, value: &str) -> Op {
     let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
     Op::Put {
         key,
@@ -547,13 +563,13 @@ pub(in super::super) fn put(key: &str, value: &str) -> Op {
     }
 }
 
-pub(in super::super) fn get(key: &str) -> Op {
+pub(crate) fn get(key: &str) -> Op {
     Op::Get {
         key: Bytes::from(key.to_owned()),
     }
 }
 
-pub(in super::super) fn value_of(outcome: Outcome) -> Option<String> {
+pub(crate) fn value_of(outcome: Outcome) -> Option<String> {
     match outcome {
         Outcome::Read { value, .. } => {
             value.map(|value| String::from_utf8(value.to_vec()).unwrap())

@@ -13,51 +13,51 @@
 
 use std::collections::BTreeMap;
 
+use mds_dynamo::net::links::LinkId;
 use mds_types::database::database_of;
 use mds_types::{FeatureLevel, NodeId};
 
-use crate::core::LinkId;
-use crate::core::paxos::{Context, Operation, Submission};
+use crate::paxos::{Context, Operation, Submission};
 
 /// How long a round waits for acknowledgements: as long as a peer has to answer a ping.
 const WAIT_NS: u64 = 300_000_000;
 
 /// Whether this node will acknowledge the provisional replies for a command that it forwards.
-pub(in crate::core) fn are_given(cx: &Context<'_>, submission: &Submission) -> bool {
-    (cx.config.confirms_all_drafts || database_of(&submission.keys[0]).is_some())
+pub(crate) fn are_given(cx: &Context<'_>, submission: &Submission) -> bool {
+    (cx.layers.acks_all_provisional || database_of(&submission.keys[0]).is_some())
         && matches!(submission.operation, Operation::Run(_))
         && cx.view.level >= FeatureLevel::CONFIRMED_DRAFTS
 }
 
 /// The acknowledgements that a result waits for.
-pub(in crate::core) struct MissingAcks {
+pub(crate) struct MissingAcks {
     /// The indexes of commands in the round, by their links and request ids.
     commands: BTreeMap<(LinkId, u64), usize>,
     pub deadline_ns: u64,
 }
 
 impl MissingAcks {
-    pub(in crate::core) fn new(now_ns: u64) -> MissingAcks {
+    pub(crate) fn new(now_ns: u64) -> MissingAcks {
         MissingAcks {
             commands: BTreeMap::new(),
             deadline_ns: now_ns + WAIT_NS,
         }
     }
 
-    pub(in crate::core) fn expect(&mut self, link: LinkId, id: u64, index: usize) {
+    pub(crate) fn expect(&mut self, link: LinkId, id: u64, index: usize) {
         self.commands.insert((link, id), index);
     }
 
-    pub(in crate::core) fn on_ack(&mut self, link: LinkId, id: u64) {
+    pub(crate) fn on_ack(&mut self, link: LinkId, id: u64) {
         self.commands.remove(&(link, id));
     }
 
-    pub(in crate::core) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }
 
     /// The indexes of the commands whose acknowledgements will not arrive.
-    pub(in crate::core) fn withdrawn(&self, cx: &Context<'_>, lost: Option<NodeId>) -> Vec<usize> {
+    pub(crate) fn withdrawn(&self, cx: &Context<'_>, lost: Option<NodeId>) -> Vec<usize> {
         let is_withdrawn = |((link, _), _): &(&(LinkId, u64), &usize)| {
             let origin = cx.links.peer(*link).map(|(node, _)| node);
             origin.is_none() || origin == lost || cx.now.mono_ns >= self.deadline_ns

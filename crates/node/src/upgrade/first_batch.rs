@@ -18,11 +18,11 @@ use crate::wire::SequenceReply;
 
 /// The first takeover waits until plain writes and Paxos rounds have paused for this long, so that
 /// it does not interrupt them.
-pub(in crate::core) const QUIET_NS: u64 = 200_000_000;
+pub(crate) const QUIET_NS: u64 = 200_000_000;
 
 /// What the replicas that have promised a ballot hold from before the first batch.
 #[derive(Default)]
-pub(in crate::core) struct Leftovers {
+pub(crate) struct Leftovers {
     top: Hlc,
     intent_keys: BTreeSet<Bytes>,
     /// The replicas that hold nothing.
@@ -31,7 +31,7 @@ pub(in crate::core) struct Leftovers {
 
 impl Leftovers {
     /// Takes the promise of the replica with this index.
-    pub(in crate::core) fn add(&mut self, index: usize, promise: SequenceReply) {
+    pub(crate) fn add(&mut self, index: usize, promise: SequenceReply) {
         self.top = self.top.max(Hlc(promise.top.unwrap_or_default().hlc));
         self.intent_keys.extend(promise.intent_keys);
         self.empty.extend(promise.is_empty.then_some(index));
@@ -39,7 +39,7 @@ impl Leftovers {
 
     /// Completes the header that precedes the first batch, for a ballot of this epoch and so many
     /// replicas. Returns the keys that the first batch has to rewrite.
-    pub(in crate::core) fn begin(
+    pub(crate) fn begin(
         self,
         head: &mut Header,
         (ballot, epoch): (Version, Epoch),
@@ -56,7 +56,7 @@ impl Leftovers {
 
 /// Whether a key that was fetched has to be rewritten. `settled`: the watermark of this replica;
 /// `versions`: what a majority holds.
-pub(in crate::core) fn needs_rewrite(
+pub(crate) fn needs_rewrite(
     (head, settled): (&Header, Option<Epoch>),
     key: &Bytes,
     mut versions: impl Iterator<Item = Option<Version>>,

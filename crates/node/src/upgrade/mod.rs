@@ -1,4 +1,4 @@
-//! What only the upgrade of a database to the [sequencer](super::sequencer) needs.
+//! What only the upgrade of a database to the [sequencer](crate::sequencer) needs.
 //!
 //! Below feature level 10, plain writes and Paxos rounds write a database. A cluster is at such a
 //! level while it has nodes of an older release.
@@ -9,5 +9,5 @@
 //!
 //! Both are plain values. The RESP front-end has one more rule of this kind, `Access::Handover`.
 
-pub(super) mod acks;
-pub(super) mod first_batch;
+pub(crate) mod acks;
+pub(crate) mod first_batch;

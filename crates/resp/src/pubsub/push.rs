@@ -109,7 +109,7 @@ impl RespFront {
         let said = core
             .events()
             .messages(Change::Missed, "keymiss", database, key);
-        for message in said.into_iter().map(Publish::from) {
+        for message in said.into_iter().map(mds_node::publish_of) {
             if core.publish(now, message.clone()) {
                 self.deliver_message(&message);
             }

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mds_commands::{Flags, Reply, Spec, all};
+use mds_node::LatencyHistogram;
 use mds_node::activity::HotKeySampler;
 use mds_node::api::Now;
-use mds_node::core::LatencyHistogram;
 
 use self::command_log::{CommandLog, Spikes};
 use self::usage::{Usage, UsageGauge};

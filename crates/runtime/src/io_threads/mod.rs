@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::BytesMut;
-use mds_node::core::Slab;
+use mds_node::Slab;
 use mds_node::front::{Layout, LayoutParser};
 use mds_node::memory::Memory;
 use tokio::sync::oneshot;

@@ -17,8 +17,9 @@ use crate::config::{LogFormat, NodeConfig};
 const LIMITED: &[&str] = &[
     "mds_disk",
     "mds_storage",
+    "mds_dynamo::store_io",
+    "mds_dynamo::sync_io",
     "mds_node::store_io",
-    "mds_node::sync_io",
     "mds_runtime::retrying_disk",
     "mds_runtime::read_thread",
     "mds_runtime::store_thread",

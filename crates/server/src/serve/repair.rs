@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use mds_disk::RealDisk;
-use mds_node::core::{RepairStep, salvage_order};
+use mds_node::{RepairStep, salvage_order};
 use mds_runtime::NodeHandle;
 use mds_storage::store::salvage;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mds_cluster::ControlConfig;
 use mds_cluster::{GossipTiming, RaftTiming, RingMode};
-use mds_node::core::{CoreConfig, GcConfig};
+use mds_node::{CoreConfig, GcConfig, LayerConfig};
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{FsyncPolicy as StoreFsync, StoreOptions};
 use mds_tls::Tls;
@@ -43,23 +43,24 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
             age_ms_max: config.hint_age_max_ms,
         },
         core: CoreConfig {
-            confirms_all_drafts: false,
             request_timeout_ms: config.request_timeout_ms,
             hedge_us_min: core.hedge_us_min.min(hedge_us_max),
             hedge_us_max,
             pending_max: config.pending_requests_max as usize,
             pending_bytes_max: size(config.pending_bytes_max),
             value_bytes_max,
-            collections: core.collections,
-            gc: GcConfig {
-                index_bytes_max: budget.gc_index,
-                ..core.gc
-            },
             memory,
             clock_skew_us_max: config.max_clock_skew_ms * 1_000,
             scrub_interval_ms: config.scrub_interval_ms,
             scrub_rows_per_s: config.scrub_rows_per_s,
+        },
+        layers: LayerConfig {
+            gc: GcConfig {
+                index_bytes_max: budget.gc_index,
+                ..GcConfig::default()
+            },
             events: config.notify_keyspace_events,
+            ..LayerConfig::default()
         },
         control: ControlConfig {
             info: config.member_info(),
@@ -152,7 +153,7 @@ mod tests {
         assert_eq!(settings.core.clock_skew_us_max, core.clock_skew_us_max);
         assert_eq!(settings.core.scrub_interval_ms, core.scrub_interval_ms);
         assert_eq!(settings.core.scrub_rows_per_s, core.scrub_rows_per_s);
-        assert_eq!(settings.core.events, core.events);
+        assert_eq!(settings.layers.events, LayerConfig::default().events);
         let clients = of_clients(&NodeConfig::default());
         assert_eq!(clients, ClientSettings::default());
         let raft = RaftTiming::default();

@@ -2,7 +2,7 @@
 //!
 //! A whole simulated node brings Raft, gossip, a log and a disk along, and most of a run is spent
 //! on them. What coordinator and replica say to each other deserves many more runs than that
-//! allows. Here the real [`Core`]s of three nodes stand alone: their view of the cluster is given,
+//! allows. Here the real [`mds_node::Node`]s of three nodes stand alone: their view of the cluster is given,
 //! their store is a map in memory that delays, refuses and fails ([`store`]), and every single
 //! *frame* between them has a fate of its own: lost, late, doubled, overtaken. That is more than a
 //! stream does to it, so nothing here can rely on the order of a connection by accident.
@@ -24,8 +24,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView};
 use mds_node::api::{MachineTime, Tag};
-use mds_node::core::{Core, CoreConfig, Direction, LinkId};
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket};
+use mds_node::{CoreConfig, Direction, LinkId};
 use mds_storage::store::Ledger;
 use mds_types::{
     ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, Ring, Rings, Topology,
@@ -155,7 +155,7 @@ enum Event {
 
 /// One core and what surrounds it.
 struct Node {
-    core: Core,
+    core: mds_node::Node,
     view: Arc<ClusterView>,
     store: MapStore,
     wall_error_us: u64,
@@ -208,7 +208,12 @@ impl World {
                 me: node_id(index),
                 ..view.clone()
             });
-            let mut core = Core::new(CoreConfig::default(), view.clone(), Hlc(0));
+            let mut core = mds_node::Node::new(
+                CoreConfig::default(),
+                Default::default(),
+                view.clone(),
+                Hlc(0),
+            );
             core.on_store_open(
                 Arc::new(Ledger::new(PARTITION_COUNT)),
                 &Default::default(),

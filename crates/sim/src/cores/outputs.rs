@@ -3,9 +3,8 @@
 
 use bytes::{Bytes, BytesMut};
 use mds_node::api::{MachineTime, Now, Outcome, RequestError, Tag};
-use mds_node::core::{Core, Driver, LinkId};
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket};
-use mds_node::wire;
+use mds_node::{Driver, LinkId, Node, wire};
 
 use super::client::Clients;
 use super::promises::Promises;
@@ -31,7 +30,7 @@ pub(super) struct Outputs<'a> {
 
 impl Driver for Outputs<'_> {
     /// Most questions are answered at once.
-    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         for (ticket, query) in questions {
             if self.random.below(4) > 0 {
                 let answer = self.store.read(&query, self.counts);
@@ -48,7 +47,7 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn answer(&mut self, _: &mut Core, _: Now, answers: Vec<(Tag, Result<Outcome, RequestError>)>) {
+    fn answer(&mut self, _: &mut Node, _: Now, answers: Vec<(Tag, Result<Outcome, RequestError>)>) {
         for (tag, result) in answers {
             let attempt = tag.id as usize;
             let (promises, counts) = (&mut *self.promises, &mut *self.counts);
@@ -62,7 +61,7 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn store(&mut self, _: &mut Core, batch: StoreBatch) {
+    fn store(&mut self, _: &mut Node, batch: StoreBatch) {
         let at_ns = self.store.begin(self.now_ns, self.counts);
         let node = self.node;
         self.queue.push(

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mds_cluster::{
     AdminRequest, ClusterView, Control, MemberStage, MemberState, MemberView, RaftRole, RequestFate,
 };
-use mds_node::core::RingReport;
+use mds_node::RingReport;
 use mds_types::{NodeId, TopologyVersion};
 
 use super::{Origin, Process};

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_HTTP, Op, Request, Tag};
-use mds_node::core::{Core, Direction, LinkId, LongRun, Run};
-use mds_node::cut::CutOp;
 use mds_node::front::Frontend;
 use mds_node::handshake::{Answer, Channel, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
+use mds_node::snapshot::CutOp;
 use mds_node::store_io::{ReadQuery, Ticket, read};
+use mds_node::{Direction, LinkId, LongRun, Node, Run};
 use mds_storage::pace::Unpaced;
 use mds_types::NodeId;
 
@@ -30,7 +30,7 @@ use crate::under_hood;
 
 /// The data thread's state.
 pub(super) struct DataLane {
-    pub(super) core: Core,
+    pub(super) core: Node,
     view: Arc<ClusterView>,
     links: BTreeMap<LinkId, (ConnId, Side)>,
     /// What has arrived and is no whole frame yet, per connection past its handshake.
@@ -65,7 +65,7 @@ struct Dial {
 }
 
 impl DataLane {
-    pub(super) fn new(core: Core, view: Arc<ClusterView>) -> DataLane {
+    pub(super) fn new(core: Node, view: Arc<ClusterView>) -> DataLane {
         DataLane {
             core,
             view,

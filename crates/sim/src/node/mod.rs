@@ -26,7 +26,7 @@ use std::sync::Arc;
 use mds_cluster::{Control, ControlConfig, GossipTiming, RaftTiming, RingMode};
 use mds_disk::datadir::DataDir;
 use mds_disk::{Disk, FaultyDisk, datadir};
-use mds_node::core::Core;
+use mds_node::Node;
 use mds_storage::engine::MemoryEngine;
 use mds_types::slot::partition_of;
 use mds_types::{FeatureLevel, IncarnationId, MemberInfo, NodeId, PartitionId};
@@ -304,10 +304,11 @@ impl Machine {
         }
         let mut config = queues_are_bounded::limits(env.scrubs, control.view().me);
         if let Some(deployment) = &env.deployment {
-            config = deployment.core_config(self.node, config);
+            config = deployment.node_config(self.node, config);
         }
+        let (config, layers) = config;
         let front = FrontLane::new(config.memory.clone());
-        let mut core = Core::new(config, control.view().clone(), mark);
+        let mut core = Node::new(config, layers, control.view().clone(), mark);
         core.on_salvaged(salvaged);
         let is_store_damaged = damage.is_some();
         if let Some(damage) = damage {

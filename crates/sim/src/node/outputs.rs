@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_RESP, MachineTime, Now, Outcome, RequestError, Tag};
-use mds_node::core::{Core, Driver, Inquiry, LinkId, LongRun, Run};
-use mds_node::cut::CutOutcome;
 use mds_node::front::{ChangeReport, Frontend};
+use mds_node::snapshot::CutOutcome;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read, read_in_memory};
 use mds_node::wire::{News, Publish};
+use mds_node::{Driver, Inquiry, LinkId, LongRun, Node, Run};
 use mds_resp::RespFront;
 use mds_storage::pace::Unpaced;
 use mds_storage::store::StoreReader;
@@ -65,7 +65,7 @@ impl Outputs<'_> {
 }
 
 impl Driver for Outputs<'_> {
-    fn read(&mut self, core: &mut Core, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
+    fn read(&mut self, core: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         for question in questions {
             let stall_ns = self.stall_of(&question);
             let (ticket, query) = question;
@@ -86,14 +86,14 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn run(&mut self, _: &mut Core, _: MachineTime, run: LongRun) {
+    fn run(&mut self, _: &mut Node, _: MachineTime, run: LongRun) {
         let delay_ns = self.env.some_ns(100_000, 100 * MILLISECOND_NS)
             + self.env.stall_ns(self.name.0, Work::Script);
         self.env
             .node_after(delay_ns, self.name, NodeEvent::LongRun(Box::new(run)));
     }
 
-    fn sequence(&mut self, core: &mut Core, now: MachineTime, run: Run) {
+    fn sequence(&mut self, core: &mut Node, now: MachineTime, run: Run) {
         let Some(reader) = self.reader else {
             return core.on_run(now, run.run(None));
         };
@@ -110,7 +110,7 @@ impl Driver for Outputs<'_> {
 
     fn answer(
         &mut self,
-        core: &mut Core,
+        core: &mut Node,
         now: Now,
         answers: Vec<(Tag, Result<Outcome, RequestError>)>,
     ) {
@@ -172,7 +172,7 @@ impl Driver for Outputs<'_> {
         self.front.on_news(from, news);
     }
 
-    fn describe(&mut self, core: &mut Core, inquiries: Vec<Inquiry>) {
+    fn describe(&mut self, core: &mut Node, inquiries: Vec<Inquiry>) {
         let report = super::report::report(core, &self.view, self.reader, self.now);
         let text = serde_json::to_vec(&report).unwrap_or_default();
         for inquiry in inquiries {
@@ -180,7 +180,7 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn store(&mut self, _: &mut Core, batch: StoreBatch) {
+    fn store(&mut self, _: &mut Node, batch: StoreBatch) {
         self.batches.push(batch);
     }
 

@@ -3,14 +3,14 @@
 
 use mds_cluster::ClusterView;
 use mds_health::{Disk, Report};
+use mds_node::Node;
 use mds_node::api::MachineTime;
-use mds_node::core::Core;
 use mds_storage::store::{PartitionState, StoreReader};
 
 use super::Process;
 
 pub(super) fn report(
-    core: &Core,
+    core: &Node,
     view: &ClusterView,
     reader: Option<&StoreReader>,
     now: MachineTime,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mds_disk::datadir::{EPOCHS, LOG_DIR, RUNS_DIR};
 use mds_disk::frame::{FILE_HEADER_BYTES, FileHeader, FileKind, scan};
 use mds_disk::{Disk, FaultyDisk};
-use mds_node::core::{RepairStep, salvage_order};
+use mds_node::{RepairStep, salvage_order};
 use mds_storage::engine::MemoryEngine;
 use mds_storage::space::Reserve;
 use mds_storage::store::salvage::{self, Engines, Salvage};

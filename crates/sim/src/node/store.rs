@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_disk::{Disk, FaultyDisk};
-use mds_node::core::ScrubStats;
+use mds_node::ScrubStats;
 use mds_node::store_io::{
     Begun, Flushed, LedgerOrder, MergeResult, SequenceStep, StoreBatch, StoreDone, StoreIo,
     StoreQueue, flush, row_seed,
@@ -138,7 +138,7 @@ impl StoreLane {
             doing: "open the hints".to_owned(),
             source: std::io::Error::other(error),
         })?;
-        let mut io = StoreIo::new(disk, store, hints);
+        let mut io = StoreIo::new(disk, store, hints, &mds_node::store_io::RedisValues);
         if env.deployment.is_some() {
             io.set_reserve(Reserve::new(RESERVE_BYTES, DISK_BYTES));
         }

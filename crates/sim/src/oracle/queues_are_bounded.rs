@@ -6,8 +6,8 @@
 //! ones.
 
 use mds_commands::Sizes;
-use mds_node::core::{
-    CoreConfig, CoreStats, GcConfig, HINT_BACKLOG_BYTES_MAX, LINK_BACKLOG_BYTES_MAX,
+use mds_node::{
+    CoreConfig, CoreStats, GcConfig, HINT_BACKLOG_BYTES_MAX, LINK_BACKLOG_BYTES_MAX, LayerConfig,
     STORE_BACKLOG_MAX,
 };
 use mds_types::limits::KEY_BYTES_MAX;
@@ -37,11 +37,14 @@ const SIZES: Sizes = Sizes {
 };
 
 /// The limits of simulated nodes.
-pub(crate) fn limits(scrubs: bool, me: mds_types::NodeId) -> CoreConfig {
-    CoreConfig {
+pub(crate) fn limits(scrubs: bool, me: mds_types::NodeId) -> (CoreConfig, LayerConfig) {
+    let core = CoreConfig {
         pending_max: PENDING_MAX,
         pending_bytes_max: PENDING_BYTES_MAX,
         scrub_interval_ms: if scrubs { SCRUB_INTERVAL_MS } else { 0 },
+        ..CoreConfig::default()
+    };
+    let layers = LayerConfig {
         collections: SIZES,
         // Garbage collection races with clients. On some nodes its index overflows.
         gc: GcConfig {
@@ -57,9 +60,10 @@ pub(crate) fn limits(scrubs: bool, me: mds_types::NodeId) -> CoreConfig {
             ..GcConfig::default()
         },
         // Simulated keys are in no database. Votes are to hold commands of both kinds.
-        confirms_all_drafts: !me.0.is_multiple_of(3),
-        ..CoreConfig::default()
-    }
+        acks_all_provisional: !me.0.is_multiple_of(3),
+        ..LayerConfig::default()
+    };
+    (core, layers)
 }
 
 /// Looks at what waits in a node.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_node::core::LinkId;
+use mds_node::LinkId;
 use mds_node::store_io::{MergeResult, ReplyTo, StoreDone};
 use mds_storage::store::Purpose;
 use mds_types::Version;

@@ -195,7 +195,7 @@ impl Tape {
             });
         }
         if has_changed.1 {
-            let closed = epoch.saturating_sub(mds_node::core::CLOSED_BEHIND);
+            let closed = epoch.saturating_sub(mds_node::CLOSED_BEHIND);
             self.tell(What::Epoch {
                 node,
                 epoch,

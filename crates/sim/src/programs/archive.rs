@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_commands::is_marker;
 use mds_node::api::{Op, Outcome};
-use mds_node::cut::{CutOp, CutOutcome, Token};
+use mds_node::snapshot::{CutOp, CutOutcome, Token};
 use mds_transfer::backup::{
     Contents, Create, Cuts, Host, Repository, Retention, Sizes, prune, verify,
 };

@@ -15,8 +15,8 @@ use mds_storage::IndexRow;
 use mds_storage::store::Purpose;
 use mds_types::{Epoch, Kind, NodeId, PartitionId, Record};
 
-use super::super::repair::{FETCH_KEYS_MAX, rank, row_of};
-use super::super::{AntiEntropy, Desk, STEP_TIMEOUT_NS, SyncOp, decode_all, settled_of};
+use crate::anti_entropy::repair::{FETCH_KEYS_MAX, rank, row_of};
+use crate::anti_entropy::{AntiEntropy, Desk, STEP_TIMEOUT_NS, SyncOp, decode_all, settled_of};
 use crate::sync_io::{KeyVersion, SyncAnswer, SyncQuery, VersionsPage, VersionsQuery};
 use crate::wire::{Fetch, FetchReply, Message, Status, Versions, VersionsReply, hash_bytes};
 
@@ -30,7 +30,7 @@ const RETRY_NS: u64 = 100_000_000;
 const FAILED_NS: u64 = 500_000_000;
 
 /// A page in flight.
-pub(in super::super) struct PageOp {
+pub(in crate::anti_entropy) struct PageOp {
     partition: PartitionId,
     source: NodeId,
     after: Option<Bytes>,
@@ -62,7 +62,7 @@ enum Step {
 
 impl PageOp {
     /// Whether it waits for this node.
-    pub(in super::super) fn waits_for(&self, node: NodeId) -> bool {
+    pub(in crate::anti_entropy) fn waits_for(&self, node: NodeId) -> bool {
         self.source == node
     }
 }
@@ -101,7 +101,7 @@ impl AntiEntropy {
     }
 
     /// This node's own store has answered.
-    pub(in super::super) fn on_page_own(
+    pub(in crate::anti_entropy) fn on_page_own(
         &mut self,
         desk: &mut Desk<'_>,
         id: u64,
@@ -132,7 +132,7 @@ impl AntiEntropy {
         }
     }
 
-    pub(in super::super) fn on_versions_reply(
+    pub(in crate::anti_entropy) fn on_versions_reply(
         &mut self,
         desk: &mut Desk<'_>,
         reply: &VersionsReply,
@@ -200,7 +200,11 @@ impl AntiEntropy {
         );
     }
 
-    pub(in super::super) fn on_page_fetched(&mut self, desk: &mut Desk<'_>, reply: &FetchReply) {
+    pub(in crate::anti_entropy) fn on_page_fetched(
+        &mut self,
+        desk: &mut Desk<'_>,
+        reply: &FetchReply,
+    ) {
         let id = reply.id;
         let Some(op) = self.page(id).filter(|op| matches!(op.step, Step::Fetching)) else {
             return;
@@ -235,7 +239,7 @@ impl AntiEntropy {
     }
 
     /// The store has merged one of the records, or refused it.
-    pub(in super::super) fn on_page_record(
+    pub(in crate::anti_entropy) fn on_page_record(
         &mut self,
         desk: &mut Desk<'_>,
         id: u64,
@@ -279,7 +283,7 @@ impl AntiEntropy {
     }
 
     /// A deadline of a page has come: that of its present step, or of an earlier one.
-    pub(in super::super) fn on_page_deadline(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(in crate::anti_entropy) fn on_page_deadline(&mut self, desk: &mut Desk<'_>, id: u64) {
         match self.page(id).filter(|op| op.until_ns <= desk.now.mono_ns) {
             Some(op) if matches!(op.step, Step::Pausing) => self.check_missing(desk, id),
             Some(_) => self.on_page_failed(desk, id),
@@ -287,7 +291,7 @@ impl AntiEntropy {
         }
     }
 
-    pub(in super::super) fn on_page_failed(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(in crate::anti_entropy) fn on_page_failed(&mut self, desk: &mut Desk<'_>, id: u64) {
         self.end_page(desk, id, false);
     }
 

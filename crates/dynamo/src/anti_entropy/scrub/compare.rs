@@ -14,12 +14,11 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use mds_storage::IndexRow;
 use mds_storage::store::{Purpose, RangeOf};
-use mds_types::planted;
-use mds_types::{NodeId, PartitionId, Record, RingUse};
+use mds_types::{NodeId, PartitionId, Record, RingUse, planted};
 
-use super::super::repair::{FETCH_KEYS_MAX, rank, row_of};
-use super::super::{AntiEntropy, Desk};
 use super::Phase;
+use crate::anti_entropy::repair::{FETCH_KEYS_MAX, rank, row_of};
+use crate::anti_entropy::{AntiEntropy, Desk};
 use crate::sync_io::{RangeAsk, RangeQuery, SyncQuery, root_of};
 use crate::wire::{
     Fetch, Message, Range, RangeReply, Status, Verdict, encoded_len, hash_bytes, hash_of,
@@ -71,7 +70,7 @@ impl AntiEntropy {
     }
 
     /// Another replica has answered about a range.
-    pub(in super::super) fn on_range_reply(
+    pub(in crate::anti_entropy) fn on_range_reply(
         &mut self,
         desk: &mut Desk<'_>,
         id: u64,

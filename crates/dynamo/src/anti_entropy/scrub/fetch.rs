@@ -9,9 +9,9 @@ use bytes::Bytes;
 use mds_storage::store::Purpose;
 use mds_types::{NodeId, PartitionId, Record};
 
-use super::super::repair::FETCH_KEYS_MAX;
-use super::super::{AntiEntropy, Desk, Progress, decode_all};
 use super::{Phase, ScrubOp};
+use crate::anti_entropy::repair::FETCH_KEYS_MAX;
+use crate::anti_entropy::{AntiEntropy, Desk, Progress, decode_all};
 use crate::wire::{Fetch, FetchReply, Message, Status, encoded_len};
 
 impl AntiEntropy {
@@ -49,7 +49,7 @@ impl AntiEntropy {
     }
 
     /// Somebody has sent records, of either kind.
-    pub(in super::super) fn on_scrub_fetched(
+    pub(in crate::anti_entropy) fn on_scrub_fetched(
         &mut self,
         desk: &mut Desk<'_>,
         id: u64,
@@ -89,7 +89,7 @@ impl AntiEntropy {
     }
 
     /// The store has merged one of the records.
-    pub(in super::super) fn on_scrub_merged(
+    pub(in crate::anti_entropy) fn on_scrub_merged(
         &mut self,
         desk: &mut Desk<'_>,
         id: u64,

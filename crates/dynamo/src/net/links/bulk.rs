@@ -15,7 +15,7 @@ use mds_types::limits::FRAME_BYTES_MAX;
 use crate::wire::{self, Message};
 
 /// A message of this length is long.
-pub(in crate::core) const LONG_BYTES: usize = 256 * 1024;
+pub(crate) const LONG_BYTES: usize = 256 * 1024;
 
 /// The link gets further messages while it has fewer unwritten bytes than this.
 pub(super) const STEP_BYTES: usize = 256 * 1024;

@@ -25,19 +25,20 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use mds_types::{NodeId, TopologyVersion};
 
-pub(super) use self::bulk::LONG_BYTES;
-use self::bulk::{BulkQueue, STEP_BYTES};
-pub(super) use self::publish_clock::Position;
-use self::publish_clock::VectorClock;
-use self::scripts::{ReceivedScripts, SentScripts};
-use super::pulse::TICK_NS;
-use super::turns::LAG_WINDOWS;
 use crate::api::Now;
+use crate::coordinator::large_writes::LAG_WINDOWS;
 use crate::memory::Budget;
+use crate::ticker::TICK_NS;
 use crate::wire::{
     self, BatchWriter, Entry, GetReply, LargeTransfer, Message, Part, Ping, Promise, ScanReply,
     Status, WireError,
 };
+
+pub(crate) use self::bulk::LONG_BYTES;
+use self::bulk::{BulkQueue, STEP_BYTES};
+pub use self::publish_clock::Position;
+use self::publish_clock::VectorClock;
+use self::scripts::{ReceivedScripts, SentScripts};
 
 /// Names one connection for as long as it lives; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -81,7 +82,7 @@ const IDLE_PING_EVERY_NS: u64 = 1_000_000_000;
 
 /// Why a request could not be handed to a link. Nothing was sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SendRefusal {
+pub enum SendRefusal {
     /// No connection, or nobody answers on it.
     Down,
     /// Too much is waiting to be written already.
@@ -161,7 +162,7 @@ impl Link {
 
 /// All links of this node.
 #[derive(Debug, Default)]
-pub(crate) struct Links {
+pub struct Links {
     links: BTreeMap<LinkId, Link>,
     dialled: BTreeMap<NodeId, LinkId>,
     dirty: Vec<LinkId>,
@@ -179,11 +180,13 @@ pub(crate) struct Links {
     limits: (usize, usize),
     /// Some link may have long messages.
     has_bulk: bool,
-    pub(crate) publish_clock: VectorClock,
+    /// The published messages that this node has seen, for their causal order.
+    pub publish_clock: VectorClock,
 }
 
 impl Links {
-    pub(crate) fn new(budget: &Budget) -> Links {
+    /// No links yet. The budget limits the backlog of each.
+    pub fn new(budget: &Budget) -> Links {
         Links {
             limits: (budget.link, budget.link + LAG_WINDOWS * budget.large_writes),
             ..Links::default()
@@ -240,12 +243,13 @@ impl Links {
         None
     }
 
-    pub(crate) fn peer(&self, id: LinkId) -> Option<(NodeId, Direction)> {
+    /// The node at the other end of an open link, and which side has dialled.
+    pub fn peer(&self, id: LinkId) -> Option<(NodeId, Direction)> {
         self.links.get(&id).map(|link| (link.peer, link.direction))
     }
 
     /// Whether a node can be asked now.
-    pub(crate) fn is_usable(&self, peer: NodeId) -> bool {
+    pub fn is_usable(&self, peer: NodeId) -> bool {
         let link = self.dialled.get(&peer).and_then(|id| self.links.get(id));
         link.is_some_and(|link| !link.is_unresponsive)
     }
@@ -276,7 +280,7 @@ impl Links {
     }
 
     /// Peers that can be asked now.
-    pub(crate) fn usable(&self) -> impl Iterator<Item = NodeId> {
+    pub fn usable(&self) -> impl Iterator<Item = NodeId> {
         self.dialled
             .keys()
             .copied()
@@ -284,13 +288,13 @@ impl Links {
     }
 
     /// Peers to which a link is open, whether or not they answer on it.
-    pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
+    pub fn connected(&self) -> impl Iterator<Item = NodeId> {
         self.dialled.keys().copied()
     }
 
     /// As [`Links::tell`], also to an unresponsive peer. If that was only paused, it gets the
     /// message later.
-    pub(crate) fn tell_connected(&mut self, peer: NodeId, message: &Message) -> bool {
+    pub fn tell_connected(&mut self, peer: NodeId, message: &Message) -> bool {
         let Some(&id) = self.dialled.get(&peer) else {
             return false;
         };
@@ -316,23 +320,19 @@ impl Links {
     }
 
     /// Sends a message that needs no answer to every peer that takes it now.
-    pub(crate) fn tell_all(&mut self, message: &Message) {
+    pub fn tell_all(&mut self, message: &Message) {
         for peer in self.usable().collect::<Vec<_>>() {
             self.tell(peer, message);
         }
     }
 
     /// Puts a request on the link we dialled.
-    pub(crate) fn send(&mut self, peer: NodeId, message: &Message) -> Result<(), SendRefusal> {
+    pub fn send(&mut self, peer: NodeId, message: &Message) -> Result<(), SendRefusal> {
         self.hand(peer, message, true)
     }
 
     /// As [`Links::send`], for a message that may have script places.
-    pub(crate) fn send_commands(
-        &mut self,
-        peer: NodeId,
-        mut message: Message,
-    ) -> Result<(), SendRefusal> {
+    pub fn send_commands(&mut self, peer: NodeId, mut message: Message) -> Result<(), SendRefusal> {
         let id = *self.dialled.get(&peer).ok_or(SendRefusal::Down)?;
         let link = self.links.get_mut(&id).ok_or(SendRefusal::Down)?;
         // The script table is reset only while the link is below its backlog limit. So a backlogged
@@ -398,7 +398,7 @@ impl Links {
 
     /// Says something to a peer that needs no answer, if it takes it now.
     /// False: it cannot be reached, or takes too little, and does not hear it.
-    pub(crate) fn tell(&mut self, peer: NodeId, message: &Message) -> bool {
+    pub fn tell(&mut self, peer: NodeId, message: &Message) -> bool {
         self.hand(peer, message, false).is_ok()
     }
 
@@ -424,7 +424,7 @@ impl Links {
     }
 
     /// Puts a reply on the link that its request came by, if that still exists.
-    pub(crate) fn reply(&mut self, id: LinkId, message: &Message) {
+    pub fn reply(&mut self, id: LinkId, message: &Message) {
         self.send_clock_before(id, message);
         let Some(link) = self.links.get_mut(&id) else {
             self.replies_dropped += 1;
@@ -465,7 +465,7 @@ impl Links {
 
     /// Puts a reply on its link that must not be lost while later ones arrive. If too much waits
     /// already, the link is closed instead.
-    pub(crate) fn reply_in_order(&mut self, id: LinkId, message: &Message) {
+    pub fn reply_in_order(&mut self, id: LinkId, message: &Message) {
         self.send_clock_before(id, message);
         let Some(link) = self.links.get_mut(&id).filter(|link| !link.is_given_up) else {
             return;
@@ -481,7 +481,7 @@ impl Links {
     }
 
     /// Tells all peers if a message of this length is a large transfer, and returns whether it is.
-    pub(crate) fn announce_transfer(&mut self, now_ns: u64, bytes: usize) -> bool {
+    pub fn announce_transfer(&mut self, now_ns: u64, bytes: usize) -> bool {
         if bytes < LARGE_TRANSFER_BYTES {
             return false;
         }
@@ -639,7 +639,7 @@ impl Links {
     }
 
     /// Links that have been silent for so long that a new connection is the better hope.
-    pub(crate) fn take_given_up(&mut self) -> Vec<LinkId> {
+    pub fn take_given_up(&mut self) -> Vec<LinkId> {
         std::mem::take(&mut self.given_up)
     }
 

@@ -12,18 +12,22 @@ use crate::wire::{Message, PublishClock, PublishPosition};
 
 /// The place of a message among those of its node. A later start has greater ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) struct Position {
+pub struct Position {
+    /// The start of the publishing node.
     pub boot: u64,
+    /// The number of the message since that start.
     pub number: u64,
 }
 
 impl Position {
-    pub(crate) fn from_wire(it: &PublishPosition) -> (NodeId, Position) {
+    /// Reads a position and its node from a message.
+    pub fn from_wire(it: &PublishPosition) -> (NodeId, Position) {
         let (boot, number) = (it.boot, it.number);
         (NodeId(it.node), Position { boot, number })
     }
 
-    pub(crate) fn to_wire(self, NodeId(node): NodeId) -> PublishPosition {
+    /// The form in a message.
+    pub fn to_wire(self, NodeId(node): NodeId) -> PublishPosition {
         let Position { boot, number } = self;
         PublishPosition { node, boot, number }
     }
@@ -31,7 +35,7 @@ impl Position {
 
 /// The latest message of each node that this node knows of.
 #[derive(Debug, Default)]
-pub(crate) struct VectorClock {
+pub struct VectorClock {
     /// Each with the version in which it was set.
     positions: BTreeMap<NodeId, (Position, u64)>,
     version: u64,
@@ -39,23 +43,23 @@ pub(crate) struct VectorClock {
 
 impl VectorClock {
     /// A number that grows with every change.
-    pub(crate) fn version(&self) -> u64 {
+    pub fn version(&self) -> u64 {
         self.version
     }
 
-    pub(crate) fn advance(&mut self, node: NodeId, position: Position) {
+    pub fn advance(&mut self, node: NodeId, position: Position) {
         if self.positions.get(&node).is_none_or(|it| it.0 < position) {
             self.version += 1;
             self.positions.insert(node, (position, self.version));
         }
     }
 
-    pub(crate) fn forget(&mut self, node: NodeId) {
+    pub fn forget(&mut self, node: NodeId) {
         self.positions.remove(&node);
     }
 
     /// The positions that have changed after this version.
-    pub(crate) fn since(&self, version: u64) -> impl Iterator<Item = (NodeId, Position)> {
+    pub fn since(&self, version: u64) -> impl Iterator<Item = (NodeId, Position)> {
         let changed = self.positions.iter().filter(move |(_, it)| it.1 > version);
         changed.map(|(node, (position, _))| (*node, *position))
     }

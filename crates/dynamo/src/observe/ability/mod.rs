@@ -24,24 +24,25 @@ use mds_cluster::ClusterView;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_types::NodeId;
 
-pub(super) use work::{DELAY_NS, Wait};
-
-use super::links::Links;
-use super::rings::Replicas;
-use super::space::Disks;
 use crate::api::{FRONT_RESP, Tag};
 use crate::memory::Memory;
+use crate::net::links::Links;
+use crate::replica::space::Disks;
+use crate::rings::Replicas;
 use crate::wire::Pong;
+
+pub use work::{DELAY_NS, Wait};
 
 /// A request waits for slow disks this much longer than its timeout, at most.
 const GRACE_NS: u64 = 60_000_000_000;
 
 /// A request that waits beyond its timeout is checked again after this long.
-pub(super) const RECHECK_NS: u64 = 100_000_000;
+pub const RECHECK_NS: u64 = 100_000_000;
 
 /// How well a node can fill a role for a set of replicas, from the best to the worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Ability {
+pub enum Ability {
+    /// It completes its work in time.
     Able,
     /// It cannot reach a replica that is alive, so one of the two misses writes.
     CutOff,
@@ -51,6 +52,7 @@ pub(super) enum Ability {
     LowDisk,
     /// It is not ready: for example it is stopping, its clock is wrong, or its disk has stalled.
     Unready,
+    /// It cannot be asked.
     Unreachable,
 }
 
@@ -96,11 +98,12 @@ impl Report {
 
 /// The reports of all members, and the measurements behind this node's own.
 #[derive(Debug, Default)]
-pub(super) struct Abilities {
+pub struct Abilities {
     reports: BTreeMap<NodeId, Report>,
     /// Whether any state is not normal. It spares requests the lookups.
-    is_any_lagging: bool,
-    pub(super) work: work::WorkMeter,
+    pub is_any_lagging: bool,
+    /// Measures the work of this node.
+    pub work: work::WorkMeter,
     /// The requests in flight whose Redis clients have chosen a timeout.
     own_timeouts: BTreeSet<u64>,
 }
@@ -112,29 +115,29 @@ impl Abilities {
     }
 
     /// Whether a node has reported that it is slow or not ready.
-    pub(super) fn lags(&self, node: NodeId) -> bool {
+    pub fn lags(&self, node: NodeId) -> bool {
         self.is_any_lagging && self.reports.get(&node).is_some_and(Report::is_lagging)
     }
 
-    pub(super) fn hear(&mut self, node: NodeId, pong: &Pong) {
+    pub(crate) fn hear(&mut self, node: NodeId, pong: &Pong) {
         self.set(node, Report::of(pong));
     }
 
     /// Keeps the reports of these nodes only.
-    pub(super) fn retain(&mut self, is_kept: impl Fn(&NodeId) -> bool) {
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&NodeId) -> bool) {
         self.reports.retain(|node, _| is_kept(node));
         self.is_any_lagging = self.reports.values().any(Report::is_lagging);
     }
 
     /// A client has chosen the timeout of this request, so it gets no grace.
-    pub(super) fn note_own_timeout(&mut self, tag: Tag) {
+    pub fn note_own_timeout(&mut self, tag: Tag) {
         if tag.front == FRONT_RESP {
             self.own_timeouts.insert(tag.id);
         }
     }
 
     /// These requests have ended.
-    pub(super) fn note_answers(&mut self, tags: impl Iterator<Item = Tag>) {
+    pub fn note_answers(&mut self, tags: impl Iterator<Item = Tag>) {
         if !self.own_timeouts.is_empty() {
             for tag in tags.filter(|tag| tag.front == FRONT_RESP) {
                 self.own_timeouts.remove(&tag.id);
@@ -145,10 +148,14 @@ impl Abilities {
 
 /// The abilities of all nodes, as this node sees them.
 #[derive(Clone, Copy)]
-pub(super) struct Ranking<'a> {
+pub struct Ranking<'a> {
+    /// The members.
     pub view: &'a ClusterView,
+    /// Which of them can be reached.
     pub links: &'a Links,
+    /// Which of them lack space.
     pub disks: &'a Disks,
+    /// What they report about their work.
     pub abilities: &'a Abilities,
     /// Whether this node serves as a replica.
     pub is_serving: bool,
@@ -185,17 +192,17 @@ impl Ranking<'_> {
     }
 
     /// The ability of a node to work with these replicas.
-    pub(super) fn of(&self, node: NodeId, replicas: &Replicas) -> Ability {
+    pub fn of(&self, node: NodeId, replicas: &Replicas) -> Ability {
         self.judge(node, replicas, State::Delayed)
     }
 
     /// Whether a node is worse than [`Ability::CutOff`], so that a quorum should not rely on it.
-    pub(super) fn is_impaired(&self, node: NodeId) -> bool {
+    pub fn is_impaired(&self, node: NodeId) -> bool {
         self.impairment(node, State::Delayed).is_some()
     }
 
     /// Whether a node reaches every one of these replicas that the failure detector calls alive.
-    pub(super) fn reaches_live(&self, node: NodeId, replicas: &Replicas) -> bool {
+    pub fn reaches_live(&self, node: NodeId, replicas: &Replicas) -> bool {
         let is_cut = |other: &NodeId| match node == self.view.me {
             true => !self.is_usable(*other),
             false => (self.report(node)).is_some_and(|it| it.unreachable.contains(other)),
@@ -205,20 +212,20 @@ impl Ranking<'_> {
     }
 
     /// Whether one of these replicas is more able than this node.
-    pub(super) fn is_outranked(&self, replicas: &Replicas) -> bool {
+    pub fn is_outranked(&self, replicas: &Replicas) -> bool {
         let own = self.of(self.view.me, replicas);
         let mut nodes = replicas.nodes().iter();
         own > Ability::Able && nodes.any(|node| self.of(*node, replicas) < own)
     }
 
     /// Whether this node lags, and one of these replicas should do the work instead.
-    pub(super) fn should_step_aside(&self, replicas: impl FnOnce() -> Replicas) -> bool {
+    pub fn should_step_aside(&self, replicas: impl FnOnce() -> Replicas) -> bool {
         self.abilities.lags(self.view.me) && self.is_outranked(&replicas())
     }
 
     /// The first of the most able replicas, for a role in the background. Moving such a role costs
     /// a scan, so a short delay of a disk does not count.
-    pub(super) fn background_node(&self, replicas: &Replicas) -> Option<NodeId> {
+    pub fn background_node(&self, replicas: &Replicas) -> Option<NodeId> {
         let mut best = (Ability::Unreachable, None);
         for &node in replicas.nodes() {
             match self.judge(node, replicas, State::Slow) {
@@ -238,7 +245,7 @@ impl Ranking<'_> {
     }
 
     /// The impaired replicas, if the others meet these needs without them.
-    pub(super) fn dispensable(&self, replicas: &Replicas, needs: Needs) -> ReplicaSet {
+    pub fn dispensable(&self, replicas: &Replicas, needs: Needs) -> ReplicaSet {
         let all = ReplicaSet::all(replicas.nodes().len() as u8);
         let is_impaired = |index: &usize| self.is_impaired(replicas.nodes()[*index]);
         let impaired: ReplicaSet = all.iter().filter(is_impaired).collect();
@@ -250,7 +257,7 @@ impl Ranking<'_> {
 
     /// How much longer than its timeout work on these replicas may take. A stalled disk is not
     /// waited for.
-    pub(super) fn grace_ns(&self, replicas: impl FnOnce() -> Replicas) -> u64 {
+    pub fn grace_ns(&self, replicas: impl FnOnce() -> Replicas) -> u64 {
         let is_any_slow = self.abilities.is_any_lagging
             && (self.is_slow(self.view.me)
                 || replicas().nodes().iter().any(|node| self.is_slow(*node)));
@@ -259,11 +266,7 @@ impl Ranking<'_> {
 
     /// As [`Ranking::grace_ns`], for a request that may be a client's. Redis clients do not retry.
     /// HTTP clients do, so they keep their timeout, as does a client that has chosen its own.
-    pub(super) fn request_grace_ns(
-        &self,
-        tag: Option<Tag>,
-        replicas: impl FnOnce() -> Replicas,
-    ) -> u64 {
+    pub fn request_grace_ns(&self, tag: Option<Tag>, replicas: impl FnOnce() -> Replicas) -> u64 {
         let own_timeouts = &self.abilities.own_timeouts;
         match tag.is_none_or(|tag| tag.front == FRONT_RESP && !own_timeouts.contains(&tag.id)) {
             true => self.grace_ns(replicas),
@@ -273,12 +276,7 @@ impl Ranking<'_> {
 
     /// The largest batch that enough of these replicas have memory for. Impaired replicas count
     /// only if every batch needs them, since all commands would wait for one large batch.
-    pub(super) fn batch_bytes_max(
-        &self,
-        replicas: &Replicas,
-        needs: Needs,
-        own_memory: &Memory,
-    ) -> usize {
+    pub fn batch_bytes_max(&self, replicas: &Replicas, needs: Needs, own_memory: &Memory) -> usize {
         let dispensable = self.dispensable(replicas, needs);
         let is_dispensable = |node| {
             replicas

@@ -4,13 +4,14 @@
 use super::work::Pace;
 use super::{Ranking, Report, State};
 use crate::api::Now;
-use crate::core::condition::Trouble;
-use crate::core::paxos::Proposer;
-use crate::core::{Core, Pending};
+use crate::coordinator::Pending;
+use crate::observe::condition::Trouble;
 use crate::wire::Pong;
+use crate::{Core, Hooks};
 
 impl Core {
-    pub(in crate::core) fn ranking(&self) -> Ranking<'_> {
+    /// The ranking of the nodes by their ability, as of now.
+    pub fn ranking(&self) -> Ranking<'_> {
         Ranking {
             view: &self.view,
             links: &self.links,
@@ -20,16 +21,16 @@ impl Core {
         }
     }
 
-    /// Samples the work in progress.
-    pub(in crate::core) fn measure_work(&mut self, now: Now) {
+    /// Samples the work in progress. `runs_ns` is for how long the commands of sequencers have run.
+    pub fn measure_work(&mut self, now: Now, runs_ns: u64) {
         let is_waiting = self.store.merges_unanswered() > 0 || self.time.is_syncing_mark();
         let bytes = (is_waiting && self.is_store_open).then(|| self.store.merge_bytes_unanswered());
-        let runs_ns = self.sequencers.sample_runs(now.mono_ns);
+
         self.abilities.work.sample(now.mono_ns, bytes, runs_ns);
     }
 
     /// What the measurements add to this node's condition.
-    pub(in crate::core) fn disk_trouble(&self) -> Option<Trouble> {
+    pub(crate) fn disk_trouble(&self) -> Option<Trouble> {
         match self.abilities.work.pace() {
             Pace::Prompt | Pace::Delayed => None,
             Pace::Slow => Some(Trouble::DiskSlow),
@@ -38,7 +39,7 @@ impl Core {
     }
 
     /// Renews this node's report. Returns whether it has changed.
-    pub(in crate::core) fn update_own_report(&mut self, is_ready: bool) -> bool {
+    pub(crate) fn update_own_report(&mut self, is_ready: bool) -> bool {
         let (me, members) = (self.view.me, self.view.members.keys().copied());
         let unreachable = members.filter(|node| *node != me && !self.links.is_usable(*node));
         let report = Report {
@@ -60,7 +61,7 @@ impl Core {
     }
 
     /// Adds this node's report to a pong.
-    pub(in crate::core) fn with_own_report(&self, mut pong: Pong) -> Pong {
+    pub(crate) fn with_own_report(&self, mut pong: Pong) -> Pong {
         if let Some(report) = self.abilities.reports.get(&self.view.me) {
             pong.state = report.state as u32;
             pong.unreachable = report.unreachable.iter().map(|node| node.0).collect();
@@ -70,26 +71,21 @@ impl Core {
     }
 
     /// Has the requests that wait for a slow replica go on without it, where they can.
-    pub(in crate::core) fn bypass_slow_replicas(&mut self, now: Now) {
-        if !self.abilities.is_any_lagging {
-            return;
-        }
-        self.with_proposer(now, Proposer::bypass_slow_acceptors);
-        self.reroute_unstamped(now);
+    pub fn bypass_slow_replicas(&mut self, hooks: &mut dyn Hooks, now: Now) {
         for id in self.pending.ids() {
             match self.pending.get(id) {
-                Some(Pending::Write(_)) => self.bypass_for_write(now, id),
-                Some(Pending::Scan(_)) => self.hedge_scan(now, id),
+                Some(Pending::Write(_)) => self.bypass_for_write(hooks, now, id),
+                Some(Pending::Scan(_)) => self.hedge_scan(hooks, now, id),
                 _ => {}
             }
         }
     }
 
     /// Whether an operation whose timeout has passed goes on waiting for slow disks.
-    pub(in crate::core) fn is_in_grace(&self, now: Now, id: u64) -> bool {
+    pub(crate) fn is_in_grace(&self, now: Now, id: u64) -> bool {
         let (tag, replicas, deadline_ns) = match self.pending.get(id) {
-            Some(Pending::Write(op)) if !op.is_answered => {
-                (op.caller.tag(), op.replicas, op.deadline_ns)
+            Some(Pending::Write(op)) if !op.is_answered() => {
+                (op.writer.tag(), op.replicas, op.deadline_ns)
             }
             Some(Pending::Read(op)) => (Some(op.tag), op.replicas, op.deadline_ns),
             Some(Pending::Scan(op)) => {

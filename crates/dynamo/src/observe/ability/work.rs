@@ -4,11 +4,11 @@
 //! sample these counters, so a request costs no reading of a clock. Work *waits* while it is
 //! pending and its counter stands still. A long queue that moves is therefore no wait.
 
-use crate::core::pulse::TICK_NS;
 use crate::store_io::ReadQuery;
+use crate::ticker::TICK_NS;
 
 /// Work that has waited this long is delayed.
-pub(in crate::core) const DELAY_NS: u64 = 200_000_000;
+pub const DELAY_NS: u64 = 200_000_000;
 
 /// A delay counts for twice its length after its end, within these limits. Otherwise a slow node
 /// would seem able again while the next one does the work that it has passed on.
@@ -29,7 +29,7 @@ const STORE_NS_PER_BYTE: u64 = 10;
 
 /// How promptly the disk works.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(in crate::core) enum Pace {
+pub(crate) enum Pace {
     #[default]
     Prompt,
     Delayed,
@@ -39,7 +39,7 @@ pub(in crate::core) enum Pace {
 
 /// How long one kind of work has been pending without completing a step.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::core) struct Wait {
+pub struct Wait {
     steps: Option<u64>,
     sampled_ns: u64,
     waited_ns: u64,
@@ -49,7 +49,7 @@ pub(in crate::core) struct Wait {
 impl Wait {
     /// Takes a sample. `steps`: the completed steps, if work is pending. `allowed_ns`: how long a
     /// step that begins now may take without counting as a wait.
-    pub(in crate::core) fn sample(&mut self, now_ns: u64, steps: Option<u64>, allowed_ns: u64) {
+    pub fn sample(&mut self, now_ns: u64, steps: Option<u64>, allowed_ns: u64) {
         // If the whole process was stopped or starved, that says nothing about the disk.
         let passed_ns = now_ns.saturating_sub(self.sampled_ns).min(2 * TICK_NS);
         match steps.is_some() && steps == self.steps {
@@ -59,7 +59,8 @@ impl Wait {
         (self.steps, self.sampled_ns) = (steps, now_ns);
     }
 
-    pub(in crate::core) fn ns(&self) -> u64 {
+    /// For how long the work has made no progress.
+    pub fn ns(&self) -> u64 {
         self.waited_ns.saturating_sub(self.allowed_ns)
     }
 }
@@ -76,7 +77,7 @@ struct Reads {
 
 /// The measurements of this node.
 #[derive(Debug, Default)]
-pub(in crate::core) struct WorkMeter {
+pub struct WorkMeter {
     store_steps: u64,
     store: Wait,
     /// Single keys, and pages of scans.
@@ -99,10 +100,7 @@ impl WorkMeter {
     }
 
     /// These reads are about to be handed to the driver.
-    pub(in crate::core) fn before_reads<'a>(
-        &mut self,
-        queries: impl Iterator<Item = &'a ReadQuery>,
-    ) {
+    pub fn before_reads<'a>(&mut self, queries: impl Iterator<Item = &'a ReadQuery>) {
         for reads in &mut self.reads {
             reads.pending_before = reads.pending;
         }
@@ -114,24 +112,24 @@ impl WorkMeter {
     }
 
     /// The driver has answered those that memory could.
-    pub(in crate::core) fn after_reads(&mut self) {
+    pub fn after_reads(&mut self) {
         for reads in &mut self.reads {
             reads.from_disk += reads.pending.saturating_sub(reads.pending_before);
         }
     }
 
-    pub(in crate::core) fn on_read_done(&mut self, query: &ReadQuery) {
+    pub fn on_read_done(&mut self, query: &ReadQuery) {
         if let Some(reads) = self.reads_of(query) {
             reads.pending = reads.pending.saturating_sub(1);
         }
     }
 
     /// Work that fails is not completed, so it counts like a short delay.
-    pub(in crate::core) fn note_failed_read(&mut self, now_ns: u64) {
+    pub fn note_failed_read(&mut self, now_ns: u64) {
         self.delayed_until_ns = self.delayed_until_ns.max(now_ns + DELAY_HOLD_NS_MIN);
     }
 
-    pub(in crate::core) fn on_store_done(&mut self) {
+    pub(crate) fn on_store_done(&mut self) {
         self.store_steps += 1;
     }
 
@@ -177,7 +175,7 @@ impl WorkMeter {
     }
 
     /// Whether no read is pending, and no work has waited at the last sample.
-    pub(in crate::core) fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         self.longest_ns == 0 && self.reads.iter().all(|reads| reads.pending == 0)
     }
 }

@@ -4,8 +4,8 @@ use mds_storage::store::{Prepare, Purpose};
 use mds_types::{Body, Epoch, Hlc, NodeId, PartitionId, Record, Version};
 use proptest::prelude::*;
 
-use super::super::{EndedVote, ROWS_JOINED_MAX, ReplyTo, Ticket};
 use super::*;
+use crate::store_io::{EndedVote, ROWS_JOINED_MAX, ReplyTo, Ticket};
 
 const NOW: Now = Now {
     mono_ns: 7,

@@ -1,6 +1,6 @@
 //! Requests, hints, repairs and the scrub: what the core counts.
 
-use mds_node::core::{CoreStats, LatencyHistogram, Outcomes};
+use mds_node::{CoreStats, LatencyHistogram, Outcomes};
 
 use crate::database::{Reading, Sample};
 

@@ -1,7 +1,7 @@
 //! Epochs: how far they are verified, and what that and copying have cost.
 
 use mds_cluster::ClusterView;
-use mds_node::core::{SyncReport, SyncStats};
+use mds_node::{SyncReport, SyncStats};
 
 use super::gauge;
 use crate::database::{EpochsReport, Sample};

@@ -15,7 +15,7 @@ mod store;
 mod view;
 
 use mds_cluster::ClusterView;
-use mds_node::core::{Condition, SyncReport};
+use mds_node::{Condition, SyncReport};
 use mds_runtime::NodeStats;
 
 use self::core::core_samples;

@@ -2,7 +2,7 @@
 
 use mds_cluster::state::RepairStage;
 use mds_cluster::{ClusterView, MemberStage, RaftRole};
-use mds_node::core::{Condition, Trouble};
+use mds_node::{Condition, Trouble};
 use mds_types::RingStage;
 
 use super::gauge;

@@ -31,7 +31,7 @@ const DELAYED_MAX: usize = 64 * 1024;
 
 /// What happened to one kind of garbage in the current interval, in records. Eviction counts bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::core) struct Flow {
+pub(crate) struct Flow {
     /// New records that can become garbage.
     pub created: i64,
     pub deleted: i64,
@@ -40,7 +40,7 @@ pub(in crate::core) struct Flow {
 
 /// The collector's side.
 #[derive(Debug, Default)]
-pub(in crate::core) struct Controller {
+pub(crate) struct Controller {
     /// Of expiring keys, of pages, and of eviction.
     pub(super) flows: [Flow; 3],
     next_ns: u64,
@@ -48,7 +48,7 @@ pub(in crate::core) struct Controller {
 }
 
 impl Controller {
-    pub(in crate::core) fn add_eviction(&mut self, flow: Flow) {
+    pub(crate) fn add_eviction(&mut self, flow: Flow) {
         let [.., sum] = &mut self.flows;
         sum.created += flow.created;
         sum.deleted += flow.deleted;
@@ -56,7 +56,7 @@ impl Controller {
     }
 
     /// The new delay, if an interval has ended and changed it.
-    pub(in crate::core) fn adjust(&mut self, now_ns: u64) -> Option<u32> {
+    pub(crate) fn adjust(&mut self, now_ns: u64) -> Option<u32> {
         if now_ns < self.next_ns {
             return None;
         }
@@ -73,7 +73,7 @@ impl Controller {
 
 /// The coordinator's side.
 #[derive(Debug)]
-pub(in crate::core) struct DelayedReplies<T> {
+pub(crate) struct DelayedReplies<T> {
     /// The collectors that ask for a delay, this node among them.
     delays_us: BTreeMap<NodeId, u32>,
     /// Requests in flight whose replies will be held.
@@ -95,23 +95,23 @@ impl<T> Default for DelayedReplies<T> {
 }
 
 impl<T> DelayedReplies<T> {
-    pub(in crate::core) fn set_delay(&mut self, collector: NodeId, delay_us: u32) {
+    pub(crate) fn set_delay(&mut self, collector: NodeId, delay_us: u32) {
         match delay_us {
             0 => self.delays_us.remove(&collector),
             _ => self.delays_us.insert(collector, delay_us.min(DELAY_US_MAX)),
         };
     }
 
-    pub(in crate::core) fn delay_us(&self, collector: NodeId) -> u32 {
+    pub(crate) fn delay_us(&self, collector: NodeId) -> u32 {
         self.delays_us.get(&collector).copied().unwrap_or(0)
     }
 
-    pub(in crate::core) fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         !self.delays_us.is_empty()
     }
 
     /// A request that may create garbage for this collector begins.
-    pub(in crate::core) fn mark(&mut self, tag: Tag, collector: NodeId) {
+    pub(crate) fn mark(&mut self, tag: Tag, collector: NodeId) {
         if let Some(delay_us) = self.delays_us.get(&collector)
             && self.marked.len() + self.held.len() < DELAYED_MAX
         {
@@ -120,7 +120,7 @@ impl<T> DelayedReplies<T> {
     }
 
     /// Takes the marked replies out of `replies`.
-    pub(in crate::core) fn hold(&mut self, now_ns: u64, replies: &mut Vec<(Tag, T)>) {
+    pub(crate) fn hold(&mut self, now_ns: u64, replies: &mut Vec<(Tag, T)>) {
         if self.marked.is_empty() {
             return;
         }
@@ -136,22 +136,22 @@ impl<T> DelayedReplies<T> {
     }
 
     /// Appends the replies that are due by `by_ns`.
-    pub(in crate::core) fn release(&mut self, by_ns: u64, replies: &mut Vec<(Tag, T)>) {
+    pub(crate) fn release(&mut self, by_ns: u64, replies: &mut Vec<(Tag, T)>) {
         while let Some(first) = self.held.first_entry().filter(|it| it.key().0 <= by_ns) {
             replies.push(first.remove());
         }
     }
 
-    pub(in crate::core) fn next_ns(&self) -> Option<u64> {
+    pub(crate) fn next_ns(&self) -> Option<u64> {
         self.held.first_key_value().map(|((at_ns, _), _)| *at_ns)
     }
 
-    pub(in crate::core) fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.held.len()
     }
 
     /// Replies that were delayed since the start.
-    pub(in crate::core) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 }

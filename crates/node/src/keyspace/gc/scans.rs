@@ -8,11 +8,11 @@
 //!    read at [`GcConfig::scan_rows_per_s`] at most.
 
 use bytes::Bytes;
+use mds_dynamo::ticker::QUIET_TICK_NS;
 use mds_types::PartitionId;
 
 use super::NS_PER_MS;
-use crate::core::GcConfig;
-use crate::core::pulse::QUIET_TICK_NS;
+use crate::GcConfig;
 
 /// Routine scans of a partition take at most one part in this many of the time.
 const ROUTINE_PARTS: u64 = 100;

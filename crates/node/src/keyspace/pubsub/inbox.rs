@@ -9,9 +9,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mds_dynamo::net::links::Position;
 use mds_types::NodeId;
 
-use crate::core::links::Position;
 use crate::wire::Publish;
 
 /// How long a node may owe messages without sending one.

@@ -7,16 +7,16 @@
 //! has read. Pages need no comparison, because the record of their collection determines them.
 
 use bytes::Bytes;
+use mds_dynamo::replica::is_key;
 use mds_protocol::quorum::PrepareQuorum;
 use mds_types::{Body, Record, Version, planted};
 
 use super::{Context, Decision, Evaluation, Program, Queued, Ran, Round, has_pages, is_page};
-use crate::core::paxos::Proposer;
-use crate::core::paxos::prepare::Preparing;
-use crate::core::replica::is_key;
+use crate::paxos::Proposer;
+use crate::paxos::prepare::Preparing;
 
 /// A dry run that had all of its inputs, as far as this node knows.
-pub(in crate::core::paxos) struct DryRun {
+pub(in crate::paxos) struct DryRun {
     /// The versions that it has read. `None` where it took a key for absent.
     read: Vec<(Bytes, Option<Version>)>,
     /// To a command that compares versions, a tombstone differs from an absent key.
@@ -76,11 +76,7 @@ impl Round {
 
 impl Proposer {
     /// Does a dry run if that may save a try. Returns the pages that it needs first.
-    pub(in crate::core::paxos) fn dry_run(
-        &mut self,
-        cx: &Context<'_>,
-        round: &mut Round,
-    ) -> Vec<Bytes> {
+    pub(in crate::paxos) fn dry_run(&mut self, cx: &Context<'_>, round: &mut Round) -> Vec<Bytes> {
         round.had_dry_run = true;
         let may_find_keys = round.may_find_keys();
         let known = round.keys.iter().map(|key| self.recent.peek(key));
@@ -114,7 +110,7 @@ impl Proposer {
     }
 
     /// Keeps the records of a majority that later dry runs can use.
-    pub(in crate::core::paxos) fn remember_found(&mut self, round: &Round, preparing: &Preparing) {
+    pub(in crate::paxos) fn remember_found(&mut self, round: &Round, preparing: &Preparing) {
         let may_find_keys = round.may_find_keys();
         let agreed = preparing.quorums.iter().filter(|it| it.is_on_majority());
         for found in agreed.filter_map(PrepareQuorum::found) {

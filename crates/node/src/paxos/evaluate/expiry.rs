@@ -10,15 +10,15 @@ use mds_types::FeatureLevel;
 use mds_types::database::{client_key, database_of};
 
 use super::{Context, Maintenance, Operation, Program, Queued, Round};
-use crate::core::paxos::round::Phase;
-use crate::core::paxos::{Output, Proposer};
+use crate::paxos::round::Phase;
+use crate::paxos::{Output, Proposer};
 
 /// Commands of clients may be queued behind the round, so it waits for the last replica only for
 /// this fraction of their timeout.
 const TIMEOUT_PARTS: u64 = 4;
 
 /// Whether an expired key may be deleted without all of its replicas.
-pub(in crate::core) fn is_evictable(view: &ClusterView, key: &[u8]) -> bool {
+pub(crate) fn is_evictable(view: &ClusterView, key: &[u8]) -> bool {
     let is_sequenced = view.level >= FeatureLevel::SEQUENCER;
     database_of(key).is_some_and(|database| is_sequenced || view.bounds.contains_key(&database))
 }
@@ -26,7 +26,7 @@ pub(in crate::core) fn is_evictable(view: &ClusterView, key: &[u8]) -> bool {
 impl Proposer {
     /// Removes the keys that not all replicas agree on from a round's [`Maintenance::Expiry`].
     /// False if the round has to wait for more promises.
-    pub(in crate::core::paxos) fn confirm_expiries(
+    pub(in crate::paxos) fn confirm_expiries(
         &mut self,
         cx: &Context<'_>,
         round: &mut Round,

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::{Growth, PageCache, Stored, is_in_pages};
+use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Allowance, Effects, Environment, Execution};
 use mds_types::database::client_key;
 use mds_types::slot::slot_of;
@@ -34,10 +35,10 @@ use crate::api::RequestError;
 use crate::memory::Memory;
 
 pub(super) use dry_run::DryRun;
-pub(in crate::core) use expiry::is_evictable;
+pub(crate) use expiry::is_evictable;
 pub(super) use mds_commands::{Events, Published, Reply};
 pub(super) use mds_exec::{Maintenance, Program};
-pub(in crate::core) use worker::script_bytes;
+pub(crate) use worker::script_bytes;
 pub use worker::{LongRun, LongRunDone};
 
 /// The most pages that one run reads from the cache, without its round including them.
@@ -52,11 +53,11 @@ const PAGES_MAX: usize = 3_000;
 const TOO_MANY_PAGES: &str =
     "the command reads or changes too much of a long collection at once: do it in smaller steps";
 
-pub(in crate::core) const DAMAGED: &str =
+pub(crate) const DAMAGED: &str =
     "the value at this key is damaged: one of its pages has the wrong content";
 
 /// The state that evaluation keeps between rounds.
-pub(in crate::core) struct Evaluator {
+pub(crate) struct Evaluator {
     /// Pages of long collections. Front-ends read from it too.
     pub pages: PageCache,
     /// Runs for a worker thread. They leave at the end of the turn.
@@ -145,12 +146,8 @@ fn environment_of(cx: &Context<'_>, round: &Round) -> Environment {
 }
 
 /// What commands on the slot of a key see now. The caller has to set the name of new trees.
-pub(in crate::core) fn environment_at(
-    cx: &Context<'_>,
-    key: &[u8],
-    write_quorum: u8,
-) -> Environment {
-    let mut sizes = cx.config.collections;
+pub(crate) fn environment_at(cx: &Context<'_>, key: &[u8], write_quorum: u8) -> Environment {
+    let mut sizes = cx.layers.collections;
     if cx.view.level < FeatureLevel::LATE_CHANGES {
         sizes.late_bytes_max = 0;
     }
@@ -167,7 +164,7 @@ pub(in crate::core) fn environment_at(
         sizes,
         level: cx.view.level,
         // With `expired` events on, every round deletes the expired keys that it finds.
-        events: match crate::core::loading::is_loading(cx.view, key) {
+        events: match crate::loading::is_loading(cx.view, key) {
             true => Events::NONE,
             false => cx.events,
         },
@@ -230,10 +227,10 @@ impl Run<'_> {
 /// What a plain write leaves at its key.
 fn written_by(operation: &Operation) -> Stored {
     let (body, expires_at_ms) = match operation {
-        Operation::Write {
+        Operation::Write(PlainWrite {
             value: Some(value),
             expires_at_ms,
-        } => (Body::Value(value.clone()), *expires_at_ms),
+        }) => (Body::Value(value.clone()), *expires_at_ms),
         _ => (Body::Tombstone, None),
     };
     Stored {

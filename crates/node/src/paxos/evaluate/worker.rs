@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mds_commands::PageCache;
+use mds_dynamo::net::exchange::ReplicaRequest;
 use mds_exec::{Allowance, Environment};
 use mds_types::Record;
 
 use super::{Context, Earlier, Evaluator, LENT_PAGES_MAX, Queued, Ran, Round, Run, environment_of};
 use crate::api::MachineTime;
-use crate::core::exchange::ReplicaRequest;
-use crate::core::paxos::Proposer;
-use crate::core::paxos::round::Phase;
 use crate::memory::Memory;
+use crate::paxos::Proposer;
+use crate::paxos::round::Phase;
 
 /// The most pages that a round reads at a time. The store's reader has to serve clients too.
 const PAGES_AT_ONCE_MAX: usize = 4_096;
@@ -33,7 +33,7 @@ const LONG_BATCH_MAX: usize = 16;
 const SCRIPT_BYTES_MIN: usize = 1024 * 1024;
 
 /// The memory that a script on a worker thread may take now.
-pub(in crate::core) fn script_bytes(memory: &Memory) -> usize {
+pub(crate) fn script_bytes(memory: &Memory) -> usize {
     let budget = memory.budget();
     if !memory.is_limited() {
         return budget.script;
@@ -57,7 +57,7 @@ pub struct LongRun {
     memory: Memory,
 }
 
-/// The result of a [`LongRun`], for [`Core::on_long_run`](crate::core::Core::on_long_run).
+/// The result of a [`LongRun`], for [`Core::on_long_run`](mds_dynamo::Core::on_long_run).
 pub struct LongRunDone {
     id: u64,
     ran: Option<Ran>,
@@ -97,7 +97,7 @@ impl std::fmt::Debug for LongRun {
 
 impl Evaluator {
     /// Hands the commands of a round to a worker thread, with the records from its promises.
-    pub(in crate::core::paxos) fn run_on_worker(&mut self, cx: &Context<'_>, round: &mut Round) {
+    pub(in crate::paxos) fn run_on_worker(&mut self, cx: &Context<'_>, round: &mut Round) {
         let (Phase::Preparing(preparing), Some(first)) = (&round.phase, round.commands.first())
         else {
             return;
@@ -120,7 +120,7 @@ impl Evaluator {
 
 impl Round {
     /// Reads pages from this node's replica. It answers each request, if only with a refusal.
-    pub(in crate::core::paxos) fn read_pages(&mut self, cx: &mut Context<'_>, pages: Vec<Bytes>) {
+    pub(in crate::paxos) fn read_pages(&mut self, cx: &mut Context<'_>, pages: Vec<Bytes>) {
         for key in pages.into_iter().take(PAGES_AT_ONCE_MAX) {
             self.pages_read.insert(key.clone());
             self.awaited += 1;
@@ -132,7 +132,7 @@ impl Round {
 
 impl Proposer {
     /// A worker thread has finished a long run.
-    pub(in crate::core) fn on_long_run(&mut self, cx: &mut Context<'_>, done: LongRunDone) {
+    pub(crate) fn on_long_run(&mut self, cx: &mut Context<'_>, done: LongRunDone) {
         self.with_round(done.id, |this, round| {
             round.awaited = 0;
             this.check_promises(cx, round, done.ran);
@@ -140,7 +140,7 @@ impl Proposer {
     }
 
     /// A page was read, or could not be.
-    pub(in crate::core::paxos) fn on_page_read(
+    pub(in crate::paxos) fn on_page_read(
         &mut self,
         cx: &mut Context<'_>,
         round: &mut Round,

@@ -4,14 +4,14 @@
 use std::rc::Rc;
 
 use mds_commands::Reply;
+use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Program};
 use mds_types::{Body, Collection, Record, Version};
 
 use super::{Action, Command, Done, Obstacle, RUN_BYTES, Run, Source, Stop};
 use crate::api::RequestError;
-use crate::core::paxos::{DAMAGED, script_bytes};
-use crate::core::requests::check_key;
 use crate::memory::LARGE_BYTES;
+use crate::paxos::{DAMAGED, script_bytes};
 
 /// The records that one command, script or transaction may write.
 const WRITTEN_BYTES_MAX: usize = 192 * 1024 * 1024;

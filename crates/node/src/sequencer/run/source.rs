@@ -11,8 +11,8 @@ use mds_storage::store::{Lookup, StoreReader};
 use mds_types::database::{PREFIX_BYTES, key_in, prefix};
 use mds_types::{Body, Hlc, Record, Version};
 
-use super::super::count::{KeyCount, Step};
 use super::{Overlay, Progress};
+use crate::sequencer::count::{KeyCount, Step};
 
 /// The records and bytes that one step of a count reads from the store, at most.
 pub(super) const COUNT_STEP_RECORDS: usize = 1_024;
@@ -23,7 +23,7 @@ const MET_FLUSHED_MAX: usize = 4_096;
 
 /// What a run knows of its database besides the store.
 #[derive(Debug, Default)]
-pub(in crate::core::sequencer) struct Known {
+pub(in crate::sequencer) struct Known {
     pub(super) overlay: Overlay,
     /// What it has written so far.
     pub(super) writes: BTreeMap<Bytes, Record>,
@@ -34,11 +34,7 @@ pub(in crate::core::sequencer) struct Known {
 }
 
 impl Known {
-    pub(in crate::core::sequencer) fn new(
-        overlay: Overlay,
-        flushed: Hlc,
-        count: KeyCount,
-    ) -> Known {
+    pub(in crate::sequencer) fn new(overlay: Overlay, flushed: Hlc, count: KeyCount) -> Known {
         Known {
             overlay,
             count,

@@ -10,9 +10,10 @@ use mds_types::database::before_keys;
 use mds_types::random::SplitMix64;
 use mds_types::slot::{partition_of, slot_of};
 
-use self::nodes::{Answer, Nodes, PARTITIONS, op_of, stored};
 use super::*;
 use crate::api::Submit;
+
+use self::nodes::{Answer, Nodes, PARTITIONS, op_of, stored};
 
 const DATABASE: u8 = 3;
 const KEYSPACES: [Keyspace; 2] = [Some(DATABASE), None];
@@ -234,7 +235,7 @@ fn a_delayed_batch_does_not_run_after_its_marker_is_deleted() {
             .world()
             .submit(node, batch(keyspace, load, "INCR k"), Some(load));
         let mut world = nodes.world();
-        let was_proposed = world.trio.node(node).core.proposer.holds(b"k");
+        let was_proposed = world.trio.node(node).core.layers.proposer.holds(b"k");
         world.load.as_mut().unwrap().id += 1;
         world.publish();
         world.trio.delayed.clear();

@@ -10,9 +10,9 @@ use mds_types::database::key_in;
 use mds_types::random::SplitMix64;
 use mds_types::{FeatureLevel, Record};
 
-use super::super::*;
 use crate::api::Submit;
 use crate::store_io::StoreQueue;
+use crate::tests::*;
 
 pub(super) const PARTITIONS: u16 = 8;
 

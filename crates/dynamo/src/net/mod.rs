@@ -1,0 +1,9 @@
+//! The connections to other nodes.
+//!
+//! - [`handshake`]: how a connection begins; [`links`]: its buffers and its health;
+//! - [`exchange`]: the requests to replicas and their replies; [`batched`]: their short form.
+
+mod batched;
+pub mod exchange;
+pub mod handshake;
+pub mod links;
