@@ -10,10 +10,10 @@ use mds_types::NodeId;
 
 use crate::api::{MachineTime, Now, Outcome, RequestError, Tag};
 use crate::front::ChangeReport;
-use crate::paxos::LongRun;
-use crate::sequencer::Run;
+
 use crate::store_io::{ReadQuery, StoreBatch, Ticket};
 use crate::wire::{News, Publish};
+use crate::worker::{Commands, WorkerJob};
 use crate::{Inquiry, Node};
 
 /// Whoever drives a node: takes what leaves it at the end of a turn.
@@ -21,15 +21,10 @@ pub trait Driver {
     /// Questions for the store's reader. Each is answered by [`Node::on_read_done`], now or later.
     fn read(&mut self, node: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>);
 
-    /// Commands for another thread. Each run is answered by [`Node::on_long_run`], now or later.
-    fn run(&mut self, node: &mut Node, now: MachineTime, run: LongRun) {
-        node.on_long_run(now, run.run(now));
-    }
-
-    /// Commands of a database, for [`Run::run_briefly`] here or [`Run::run`] on another thread.
-    /// Each run is answered by [`Node::on_run`], now or later.
-    fn sequence(&mut self, node: &mut Node, now: MachineTime, run: Run) {
-        node.on_run(now, run.run(None));
+    /// Commands that may need another thread. The job is answered by [`Node::on_job_done`], now or
+    /// later.
+    fn run(&mut self, node: &mut Node, now: MachineTime, job: WorkerJob) {
+        node.on_job_done(now, job.run(now, None));
     }
 
     /// Answers for front-ends, which may submit further requests at once.
@@ -116,11 +111,11 @@ impl Node {
         }
         self.core.send_conditional_reads(&mut self.layers, now);
         for run in std::mem::take(&mut self.layers.proposer.evaluator.long_runs) {
-            driver.run(self, now, run);
+            driver.run(self, now, WorkerJob(Commands::Round(Box::new(run))));
         }
         if self.layers.sequencers.has_runs() {
             for run in self.layers.sequencers.take_runs() {
-                driver.sequence(self, now, run);
+                driver.run(self, now, WorkerJob(Commands::Sequence(Box::new(run))));
             }
             self.settle(now);
         }

@@ -4,7 +4,7 @@
 //! its outputs to a [`Driver`]. The runtime and the simulator are two shells around it.
 //!
 //! - [`api`]: requests and their results; [`front`]: what a client protocol implements;
-//! - [`node`]: the inputs; [`driver`]: the end of a turn;
+//! - [`node`]: the inputs; [`driver`]: the end of a turn; [`worker`]: jobs for other threads;
 //! - [`router`]: which protocol serves a request;
 //! - [`layers`]: the state above the store, and the store's calls into it;
 //! - [`paxos`]: the proposer, for commands that read before they write;
@@ -34,6 +34,7 @@ pub mod store_io;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod worker;
 
 pub use mds_dynamo::anti_entropy::{Copying, RingReport, ScrubStats, SyncReport, SyncStats};
 pub use mds_dynamo::coordinator::hints::HINT_BACKLOG_BYTES_MAX;
@@ -53,5 +54,5 @@ pub use self::codec::publish_of;
 pub use self::config::{GcConfig, LayerConfig};
 pub use self::driver::{Driver, Due};
 pub use self::node::Node;
-pub use self::paxos::{LongRun, LongRunDone};
-pub use self::sequencer::{Run, RunDone};
+
+pub use self::worker::{JobDone, WorkerJob};

@@ -8,7 +8,7 @@ use mds_node::api::{FRONT_HTTP, MachineTime, Now, Outcome, RequestError, Tag};
 use mds_node::front::ChangeReport;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read_in_memory};
 use mds_node::wire::{News, Publish};
-use mds_node::{Driver, Inquiry, LinkId, LongRun, Node, Run};
+use mds_node::{Driver, Inquiry, LinkId, Node, WorkerJob};
 use mds_types::NodeId;
 
 use super::data_loop::{DataLoop, OpenStore};
@@ -40,18 +40,12 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn run(&mut self, _: &mut Node, _: MachineTime, run: LongRun) {
-        self.0.scripts.borrow_mut().run(Work::Round(Box::new(run)));
-    }
-
-    fn sequence(&mut self, core: &mut Node, now: MachineTime, run: Run) {
+    fn run(&mut self, core: &mut Node, now: MachineTime, job: WorkerJob) {
         let store = self.0.store.borrow();
-        let Some(OpenStore { reader, .. }) = &*store else {
-            return core.on_run(now, run.run(None));
-        };
-        match run.run_briefly(reader) {
-            Ok(done) => core.on_run(now, done),
-            Err(run) => (self.0.scripts.borrow_mut()).run(Work::Sequence(run, reader.clone())),
+        let reader = job.database().and(store.as_ref()).map(|it| &it.reader);
+        match job.run_briefly(reader) {
+            Ok(done) => core.on_job_done(now, done),
+            Err(job) => (self.0.scripts.borrow_mut()).run(Work::Node(job, reader.cloned())),
         }
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use mds_node::api::MachineTime;
 use mds_node::front::{Frontend, Task, TaskResult};
-use mds_node::{LongRun, LongRunDone, Node, Run, RunDone};
+use mds_node::{JobDone, Node, WorkerJob};
 use mds_storage::store::StoreReader;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
@@ -22,8 +22,7 @@ use super::clock;
 
 /// Commands that take too long for the data thread, or have to read the disk.
 pub(super) enum Work {
-    Round(Box<LongRun>),
-    Sequence(Box<Run>, StoreReader),
+    Node(WorkerJob, Option<StoreReader>),
     Front(Task),
 }
 
@@ -38,24 +37,21 @@ enum Pool {
 impl Work {
     fn run(self) -> WorkDone {
         match self {
-            Work::Round(run) => WorkDone::Round(Box::new(run.run(clock::machine()))),
-            Work::Sequence(run, reader) => WorkDone::Sequence(run.run(Some(&reader))),
+            Work::Node(job, reader) => WorkDone::Node(job.run(clock::machine(), reader.as_ref())),
             Work::Front(task) => WorkDone::Front(task()),
         }
     }
 }
 
 pub(super) enum WorkDone {
-    Round(Box<LongRunDone>),
-    Sequence(RunDone),
+    Node(JobDone),
     Front(TaskResult),
 }
 
 impl WorkDone {
     pub(super) fn tell(self, core: &mut Node, front: &mut dyn Frontend, now: MachineTime) {
         match self {
-            WorkDone::Round(done) => core.on_long_run(now, *done),
-            WorkDone::Sequence(done) => core.on_run(now, done),
+            WorkDone::Node(done) => core.on_job_done(now, done),
             WorkDone::Front(result) => front.on_task_done(core.now(now), result, core),
         }
     }
@@ -92,8 +88,10 @@ impl ScriptThreads {
     /// work has no deadline, so it is done on the calling thread.
     pub(super) fn run(&mut self, run: Work) {
         let (pool, threads) = match &run {
-            Work::Round(_) => (Pool::Rounds, self.threads),
-            Work::Sequence(run, _) => (Pool::Database(run.database()), 1),
+            Work::Node(job, _) => match job.database() {
+                Some(database) => (Pool::Database(database), 1),
+                None => (Pool::Rounds, self.threads),
+            },
             Work::Front(_) => (Pool::Front, self.front_threads),
         };
         let queue = self.queues.entry(pool);

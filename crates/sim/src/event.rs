@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
+use mds_node::WorkerJob;
 use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::store_io::{MergeResult, ReadQuery, StoreDone, Ticket};
-use mds_node::{LongRun, Run};
 use mds_types::NodeId;
 
 use crate::faults::{Action, Traffic};
@@ -106,10 +106,8 @@ pub(crate) enum NodeEvent {
     StoreIdle { seq: u64 },
     /// The thread that walks answers a question of anti-entropy.
     Walk(Box<(Ticket, ReadQuery)>),
-    /// A thread for scripts gets to these.
-    LongRun(Box<LongRun>),
-    /// A thread for scripts runs commands of a database.
-    Run(Box<Run>),
+    /// A thread for scripts runs a job.
+    Job(WorkerJob),
     /// The flusher works.
     Flush,
     /// The control loop works off its inputs.
@@ -277,8 +275,8 @@ impl NodeEvent {
                 bytes.extend_from_slice(&question.0.id.to_le_bytes());
                 "walk"
             }
-            NodeEvent::LongRun(_) => "long run",
-            NodeEvent::Run(_) => "sequenced run",
+            NodeEvent::Job(job) if job.database().is_none() => "long run",
+            NodeEvent::Job(_) => "sequenced run",
             NodeEvent::Flush => "flush",
             NodeEvent::ControlTurn => "control turn",
             NodeEvent::ControlTimer => "control timer",

@@ -49,7 +49,7 @@ mod wiring;
 
 pub(crate) use context::{Context, Output};
 pub(crate) use evaluate::{DAMAGED, environment_at, is_evictable, script_bytes};
-pub use evaluate::{LongRun, LongRunDone};
+pub(crate) use evaluate::{LongRun, LongRunDone};
 pub(crate) use lossy_cache::LossyCache;
 pub(crate) use proposer::Proposer;
 pub(crate) use recover::Attempt;

@@ -7,9 +7,8 @@ use mds_dynamo::Core;
 use mds_dynamo::coordinator::OpKind;
 use mds_dynamo::coordinator::write::WriteClient;
 
-use super::{Caller, Completion, Context, LongRunDone, Output, Proposer, reply_to_peer};
-use crate::Node;
-use crate::api::{MachineTime, Now, Outcome};
+use super::{Caller, Completion, Context, Output, Proposer, reply_to_peer};
+use crate::api::{Now, Outcome};
 use crate::keyspace::Source;
 use crate::layers::Layers;
 use crate::sequencer::Sequencers;
@@ -116,15 +115,5 @@ impl Layers {
                 self.with_keyspace(core, now, |it, cx| it.gc.on_reply(cx, job, result))
             }
         }
-    }
-}
-
-impl Node {
-    /// A worker thread has finished a long run.
-    pub fn on_long_run(&mut self, now: MachineTime, done: LongRunDone) {
-        let Node { core, layers } = self;
-        core.pulse.stir();
-        let now = core.time.judge(now);
-        layers.with_proposer(core, now, |proposer, cx| proposer.on_long_run(cx, done));
     }
 }

@@ -65,7 +65,7 @@ use crate::wire::SequenceRequest;
 
 pub(crate) use command::{Action, Command, Origin};
 pub(crate) use requests::sequencer_of;
-pub use run::{Run, RunDone};
+pub(crate) use run::{Run, RunDone};
 
 use forwarder::Forwarder;
 use post::{Post, Scope, ToForwarder, ToSequencer};

@@ -112,8 +112,8 @@ enum Obstacle {
     NeedsWorker,
 }
 
-/// Commands of a database, for [`Driver::sequence`](crate::Driver::sequence).
-pub struct Run {
+/// Commands of a database, which run as a [`WorkerJob`](crate::WorkerJob).
+pub(crate) struct Run {
     pub(super) database: u8,
     pub(super) progress: Progress,
     /// The time from its beginning to its last fetch.
@@ -160,8 +160,8 @@ pub struct Run {
     memory: Memory,
 }
 
-/// A run that has stopped, for [`Core::on_run`](mds_dynamo::Core::on_run).
-pub struct RunDone(pub(super) Box<Run>, pub(super) Stop);
+/// A run that has stopped.
+pub(crate) struct RunDone(pub(super) Box<Run>, pub(super) Stop);
 
 /// What a run has come to.
 pub(super) struct Effects {
@@ -279,7 +279,7 @@ impl Run {
     }
 
     /// The database whose commands these are.
-    pub fn database(&self) -> u8 {
+    pub(crate) fn database(&self) -> u8 {
         self.database
     }
 
@@ -287,23 +287,24 @@ impl Run {
     ///
     /// # Errors
     /// The rest of it, for [`Run::run`] on another thread.
-    pub fn run_briefly(self, reader: &StoreReader) -> Result<RunDone, Box<Run>> {
-        let mut run = Box::new(self);
-        match run.advance(Some(reader), true) {
-            Obstacle::Stop(stop) => Ok(RunDone(run, stop)),
-            Obstacle::NeedsWorker => Err(run),
+    pub(crate) fn run_briefly(
+        mut self: Box<Run>,
+        reader: &StoreReader,
+    ) -> Result<RunDone, Box<Run>> {
+        match self.advance(Some(reader), true) {
+            Obstacle::Stop(stop) => Ok(RunDone(self, stop)),
+            Obstacle::NeedsWorker => Err(self),
         }
     }
 
     /// Does the run on a thread that may block. Without a reader, all keys are fetched.
-    pub fn run(self, reader: Option<&StoreReader>) -> RunDone {
-        let mut run = Box::new(self);
-        let progress = run.progress.clone();
-        let stop = match progress.switched(|| run.advance(reader, false)) {
+    pub(crate) fn run(mut self: Box<Run>, reader: Option<&StoreReader>) -> RunDone {
+        let progress = self.progress.clone();
+        let stop = match progress.switched(|| self.advance(reader, false)) {
             Obstacle::Stop(stop) => stop,
             Obstacle::NeedsWorker => Stop::Finished,
         };
-        RunDone(run, stop)
+        RunDone(self, stop)
     }
 
     fn advance(&mut self, reader: Option<&StoreReader>, is_brief: bool) -> Obstacle {

@@ -15,8 +15,7 @@ use mds_types::{Epoch, NodeId, Version};
 use super::command::{Answer, COMMAND_BYTES_MAX, Done};
 use super::post::{Letter, Output, Scope};
 use super::{Action, Command, Database, EPOCHS_WANTED_EVERY_NS, Origin, RunDone};
-use crate::Node;
-use crate::api::{MachineTime, Now, Outcome, RequestError};
+use crate::api::{Now, Outcome, RequestError};
 use crate::keyspace::Source;
 use crate::layers::Layers;
 use crate::store_io::{ReadAnswer, ReadQuery, ReplyTo, SequenceDone, Ticket};
@@ -279,6 +278,18 @@ impl Layers {
         }
     }
 
+    /// A run has ended, or has stopped for something that it needs.
+    pub(crate) fn on_run(&mut self, core: &mut Core, now: Now, done: RunDone) {
+        self.with_database(core, now, done.0.database, |it, cx| {
+            // A term that has ended has told the forwarders that its run does not count.
+            it.with_term(cx, |term, cx| {
+                if term.worker.watches(&done.0.progress) {
+                    term.on_run(cx, done);
+                }
+            });
+        });
+    }
+
     /// The store has carried out steps of acceptors.
     pub(crate) fn on_sequenced(&mut self, core: &mut Core, now: Now, steps: Vec<SequenceDone>) {
         for done in steps {
@@ -436,22 +447,5 @@ impl Layers {
                 _ => core.store.ask(scan.ticket, scan.query),
             }
         }
-    }
-}
-
-impl Node {
-    /// The driver has done what it could of a run.
-    pub fn on_run(&mut self, now: MachineTime, done: RunDone) {
-        let Node { core, layers } = self;
-        core.pulse.stir();
-        let now = core.time.judge(now);
-        layers.with_database(core, now, done.0.database, |it, cx| {
-            // A term that has ended has told the forwarders that its run does not count.
-            it.with_term(cx, |term, cx| {
-                if term.worker.watches(&done.0.progress) {
-                    term.on_run(cx, done);
-                }
-            });
-        });
     }
 }

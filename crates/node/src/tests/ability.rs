@@ -119,7 +119,7 @@ fn a_run_that_waits_for_the_disk_is_run_by_another_replica_and_only_there() {
     }
     let (now, node) = (trio.now, trio.node(first));
     for run in node.runs.take().unwrap() {
-        node.core.on_run(now, run.run(None));
+        node.core.on_job_done(now, run.run(now, None));
     }
     assert_eq!(ask(&mut trio, second, command("INCR k")), "100");
 }

@@ -38,10 +38,10 @@ fn release_workers(trio: &mut Trio) {
     let now = trio.now;
     for node in trio.nodes.values_mut() {
         for run in node.long_runs.take().unwrap() {
-            node.core.on_long_run(now, run.run(now));
+            node.core.on_job_done(now, run.run(now, None));
         }
         for run in node.runs.take().unwrap() {
-            (node.core).on_run(now, run.run(Some(&node.io.store().reader())));
+            (node.core).on_job_done(now, run.run(now, Some(&node.io.store().reader())));
         }
     }
 }

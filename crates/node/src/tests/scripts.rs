@@ -24,7 +24,7 @@ fn together<const N: usize>(trio: &mut Trio, ops: [Op; N]) -> [Result<Reply, Req
 }
 
 /// Begins a long run on a key, and keeps it from ending.
-fn held_up(trio: &mut Trio, node: u64) -> (u64, LongRun) {
+fn held_up(trio: &mut Trio, node: u64) -> (u64, WorkerJob) {
     trio.node(node).long_runs = Some(Vec::new());
     let tag = trio.submit(node, eval(SLOW, &KEYS[..1]), RequestOptions::default());
     trio.pass_ms(50);
@@ -39,7 +39,7 @@ fn other_keys_go_on_while_a_script_runs() {
     assert_eq!(trio.command(first, "INCR {t}b"), Ok(Reply::Integer(1)));
     assert_eq!(trio.get(first, KEYS[0]), Ok(None));
     let now = trio.now;
-    trio.node(first).core.on_long_run(now, run.run(now));
+    trio.node(first).core.on_job_done(now, run.run(now, None));
     assert_eq!(
         trio.wait_for(slow, SLOW).map(reply_of),
         Ok(Reply::Integer(1))
@@ -51,13 +51,13 @@ fn a_run_that_ends_after_its_client_was_refused_stores_nothing() {
     let mut trio = voting();
     let [first, ..] = replicas(&mut trio, KEYS[0]);
     let (slow, run) = held_up(&mut trio, first);
-    let done = run.run(trio.now);
+    let done = run.run(trio.now, None);
     assert!(matches!(
         trio.wait_for(slow, SLOW),
         Err(RequestError::Overloaded(_))
     ));
     let now = trio.now;
-    trio.node(first).core.on_long_run(now, done);
+    trio.node(first).core.on_job_done(now, done);
     assert_eq!(trio.command(first, "INCR {t}a"), Ok(Reply::Integer(1)));
 }
 

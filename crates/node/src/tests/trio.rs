@@ -20,7 +20,7 @@ use crate::api::{
 };
 use crate::paxos::{Context, Proposer};
 use crate::store_io::{ReadQuery, StoreBatch, StoreIo, StoreQueue, Ticket, read};
-use crate::{CoreConfig, Direction, Driver, Inquiry, LinkId, LongRun, Node, Run, wire};
+use crate::{CoreConfig, Direction, Driver, Inquiry, LinkId, Node, WorkerJob, wire};
 
 const START_US: u64 = 1_800_000_000_000_000;
 
@@ -33,9 +33,9 @@ pub(crate) struct TestNode {
     /// While set, what is for the store waits in its queue: a store that takes its time.
     pub(crate) is_store_slow: bool,
     /// While there is this list, long runs wait in it.
-    pub(crate) long_runs: Option<Vec<LongRun>>,
+    pub(crate) long_runs: Option<Vec<WorkerJob>>,
     /// While there is this list, the runs of sequencers wait in it.
-    pub(crate) runs: Option<Vec<Run>>,
+    pub(crate) runs: Option<Vec<WorkerJob>>,
     /// How long the store takes for each group, and when it ends the current one.
     pub(crate) group_ms: u64,
     group_ends_ns: Option<u64>,
@@ -148,8 +148,8 @@ impl TestNode {
 struct Outputs<'a> {
     reader: StoreReader,
     queue: &'a mut StoreQueue,
-    long_runs: &'a mut Option<Vec<LongRun>>,
-    runs: &'a mut Option<Vec<Run>>,
+    long_runs: &'a mut Option<Vec<WorkerJob>>,
+    runs: &'a mut Option<Vec<WorkerJob>>,
     answers: &'a mut BTreeMap<u64, Result<Outcome, RequestError>>,
     heard: &'a mut Vec<String>,
     is_any: bool,
@@ -172,20 +172,20 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn run(&mut self, core: &mut Node, now: MachineTime, run: LongRun) {
-        match self.long_runs {
-            Some(waiting) => waiting.push(run),
-            None => core.on_long_run(now, run.run(now)),
+    fn run(&mut self, core: &mut Node, now: MachineTime, job: WorkerJob) {
+        let waiting = match job.database() {
+            Some(_) => {
+                self.is_any = true;
+                &mut *self.runs
+            }
+            None => &mut *self.long_runs,
+        };
+        if let Some(waiting) = waiting {
+            return waiting.push(job);
         }
-    }
-
-    fn sequence(&mut self, core: &mut Node, now: MachineTime, run: Run) {
-        self.is_any = true;
-        if let Some(waiting) = self.runs {
-            return waiting.push(run);
-        }
-        let done = run.run_briefly(&self.reader);
-        core.on_run(now, done.unwrap_or_else(|run| run.run(Some(&self.reader))));
+        let reader = Some(&self.reader);
+        let done = job.run_briefly(reader);
+        core.on_job_done(now, done.unwrap_or_else(|job| job.run(now, reader)));
     }
 
     fn publish(&mut self, messages: Vec<wire::Publish>) {

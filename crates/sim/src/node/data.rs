@@ -12,7 +12,7 @@ use mds_node::front::Frontend;
 use mds_node::handshake::{Answer, Channel, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
 use mds_node::snapshot::CutOp;
 use mds_node::store_io::{ReadQuery, Ticket, read};
-use mds_node::{Direction, LinkId, LongRun, Node, Run};
+use mds_node::{Direction, LinkId, Node, WorkerJob};
 use mds_storage::pace::Unpaced;
 use mds_types::NodeId;
 
@@ -174,17 +174,11 @@ impl Process {
         self.schedule_end_of_turn(env);
     }
 
-    /// A thread for scripts runs these.
-    pub(super) fn run_long(&mut self, run: LongRun, env: &mut Env) {
+    /// A thread for scripts runs a job.
+    pub(super) fn run_job(&mut self, job: WorkerJob, env: &mut Env) {
         let now = self.clock.at(env.now_ns);
-        self.data.core.on_long_run(now, run.run(now));
-        self.schedule_end_of_turn(env);
-    }
-
-    /// A thread for scripts runs commands of a database.
-    pub(super) fn run_sequenced(&mut self, run: Run, env: &mut Env) {
-        let done = run.run(self.store.as_ref().map(|lane| &lane.reader));
-        self.data.core.on_run(self.clock.at(env.now_ns), done);
+        let done = job.run(now, self.store.as_ref().map(|lane| &lane.reader));
+        self.data.core.on_job_done(now, done);
         self.schedule_end_of_turn(env);
     }
 

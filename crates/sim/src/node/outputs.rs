@@ -10,7 +10,7 @@ use mds_node::front::{ChangeReport, Frontend};
 use mds_node::snapshot::CutOutcome;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read, read_in_memory};
 use mds_node::wire::{News, Publish};
-use mds_node::{Driver, Inquiry, LinkId, LongRun, Node, Run};
+use mds_node::{Driver, Inquiry, LinkId, Node, WorkerJob};
 use mds_resp::RespFront;
 use mds_storage::pace::Unpaced;
 use mds_storage::store::StoreReader;
@@ -86,26 +86,17 @@ impl Driver for Outputs<'_> {
         }
     }
 
-    fn run(&mut self, _: &mut Node, _: MachineTime, run: LongRun) {
-        let delay_ns = self.env.some_ns(100_000, 100 * MILLISECOND_NS)
-            + self.env.stall_ns(self.name.0, Work::Script);
-        self.env
-            .node_after(delay_ns, self.name, NodeEvent::LongRun(Box::new(run)));
-    }
-
-    fn sequence(&mut self, core: &mut Node, now: MachineTime, run: Run) {
-        let Some(reader) = self.reader else {
-            return core.on_run(now, run.run(None));
+    fn run(&mut self, core: &mut Node, now: MachineTime, job: WorkerJob) {
+        let job = match job.run_briefly(self.reader) {
+            Ok(done) => return core.on_job_done(now, done),
+            Err(job) => job,
         };
-        match run.run_briefly(reader) {
-            Ok(done) => core.on_run(now, done),
-            Err(run) => {
-                let delay_ns = self.env.some_ns(10_000, 3 * MILLISECOND_NS)
-                    + self.env.stall_ns(self.name.0, Work::Run);
-                let event = NodeEvent::Run(run);
-                self.env.node_after(delay_ns, self.name, event);
-            }
-        }
+        let (least_ns, most_ns, work) = match job.database() {
+            Some(_) => (10_000, 3 * MILLISECOND_NS, Work::Run),
+            None => (100_000, 100 * MILLISECOND_NS, Work::Script),
+        };
+        let delay_ns = self.env.some_ns(least_ns, most_ns) + self.env.stall_ns(self.name.0, work);
+        (self.env).node_after(delay_ns, self.name, NodeEvent::Job(job));
     }
 
     fn answer(

@@ -39,7 +39,7 @@ pub(crate) use expiry::is_evictable;
 pub(super) use mds_commands::{Events, Published, Reply};
 pub(super) use mds_exec::{Maintenance, Program};
 pub(crate) use worker::script_bytes;
-pub use worker::{LongRun, LongRunDone};
+pub(crate) use worker::{LongRun, LongRunDone};
 
 /// The most pages that one run reads from the cache, without its round including them.
 const LENT_PAGES_MAX: usize = 16 * 1024;

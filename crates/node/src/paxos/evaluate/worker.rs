@@ -45,7 +45,7 @@ pub(crate) fn script_bytes(memory: &Memory) -> usize {
 }
 
 /// Commands that take too long for the data thread, with all of their inputs.
-pub struct LongRun {
+pub(crate) struct LongRun {
     id: u64,
     deadline_ns: u64,
     keys: Vec<Bytes>,
@@ -57,15 +57,15 @@ pub struct LongRun {
     memory: Memory,
 }
 
-/// The result of a [`LongRun`], for [`Core::on_long_run`](mds_dynamo::Core::on_long_run).
-pub struct LongRunDone {
+/// The result of a [`LongRun`].
+pub(crate) struct LongRunDone {
     id: u64,
     ran: Option<Ran>,
 }
 
 impl LongRun {
     /// Runs the commands, on any thread.
-    pub fn run(self, now: MachineTime) -> LongRunDone {
+    pub(crate) fn run(self, now: MachineTime) -> LongRunDone {
         let found: Vec<Option<&Record>> = self.found.iter().map(Option::as_ref).collect();
         let run = Run {
             keys: &self.keys,
