@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use mds_commands::{bytes_in_pages, type_name};
 use mds_storage::pace::Pace;
 use mds_storage::store::{StoreError, StoreReader};
@@ -73,10 +72,8 @@ impl Inventory {
         mut on_page: impl FnMut(usize),
     ) -> Result<(), StoreError> {
         let mut totals = BTreeMap::new();
-        let mut after: Option<Bytes> = None;
-        loop {
-            let (records, has_more) =
-                reader.scan_page(partition, after.as_deref(), PAGE_RECORDS, PAGE_BYTES)?;
+        for page in reader.pages(partition, None, PAGE_RECORDS, PAGE_BYTES) {
+            let records = page?;
             let flushes = Flushes::in_partition(reader, partition);
             for record in &records {
                 let of_database = totals.entry(database_of(&record.key)).or_default();
@@ -84,10 +81,6 @@ impl Inventory {
             }
             on_page(records.len());
             pace.step();
-            match records.last() {
-                Some(last) if has_more => after = Some(last.key.clone()),
-                _ => break,
-            }
         }
         self.partitions.insert(partition, totals);
         Ok(())
@@ -100,8 +93,7 @@ impl Inventory {
         (wall_ms, flushes): (u64, &Flushes),
         totals: &mut Totals,
     ) {
-        let value = record.visible_value(wall_ms);
-        let Some(value) = value.filter(|_| !flushes.hide(record)) else {
+        let Some(value) = flushes.live_value(record, wall_ms) else {
             totals.tombstones += 1;
             totals.tombstone_bytes += record.encoded_len() as u64;
             return;
@@ -129,6 +121,7 @@ impl Inventory {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use std::sync::Arc;
 
     use mds_disk::FaultyDisk;

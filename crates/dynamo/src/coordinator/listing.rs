@@ -14,7 +14,7 @@ use mds_protocol::quorum::{AbsenceRule, Shortfall};
 use mds_types::database::database_of;
 use mds_types::{FeatureLevel, Record};
 
-use super::scan::AlignedPages;
+use super::merge::PageMerge;
 use crate::api::Outcome;
 use crate::listing::{CursorName, Goal, KeyListing, hash_bits, stored_key_hash};
 use crate::net::exchange::{ReplicaPage, ReplicaRequest};
@@ -128,23 +128,24 @@ impl Listing {
         limit: usize,
         wall_ms: u64,
     ) -> Result<(), Shortfall> {
-        let aligned = AlignedPages::of(pages, rule);
+        let mut merge = PageMerge::of(pages, rule);
         let is_first_round = self.unconfirmed.is_empty();
         let mut next = match is_first_round {
-            true => aligned.end.clone().filter(|end| self.continues_after(end)),
+            true => merge.end.clone().filter(|end| self.continues_after(end)),
             false => self.next.clone(),
         };
         let may_lack_tombstones = self.is_selective && is_first_round;
-        let is_shown = |it: &&Record| it.is_visible_key(wall_ms) && !aligned.flushes.hide(it);
+
         let (mut headers, mut unconfirmed) = (Vec::new(), Vec::new());
         let mut last: Option<&Bytes> = None;
-        for (&key, held) in &aligned.held {
+        while let Some(key) = merge.next_key() {
             if !key.starts_with(&self.asked.prefix) || database_of(key) != self.asked.database {
                 continue;
             }
-            let shown = match may_lack_tombstones && held.len() < pages.len() {
+            let is_shown = |it: &&Record| merge.flushes.is_visible_key(it, wall_ms);
+            let shown = match may_lack_tombstones && merge.held().iter().any(Option::is_none) {
                 true => None,
-                false => match aligned.newest(held)?.filter(is_shown) {
+                false => match merge.newest()?.filter(is_shown) {
                     None => continue,
                     shown => shown,
                 },

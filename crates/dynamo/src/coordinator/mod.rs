@@ -3,7 +3,7 @@
 //! - [`write`](mod@write), then [`write_acks`]: a write; [`retries`]: repeating one;
 //!   [`large_writes`]: admission control;
 //! - [`read`]: a read, with hedging and read repair;
-//! - [`scan`], [`listing`] and [`cursors`]: pages of a partition;
+//! - [`scan`], [`listing`] and [`cursors`]: pages of a partition; [`merge`]: their k-way merge;
 //! - [`hints`]: hinted handoff;
 //! - [`reply_memory`]: answers that do not fit into memory.
 //!
@@ -13,6 +13,7 @@ pub mod cursors;
 pub mod hints;
 pub mod large_writes;
 mod listing;
+pub mod merge;
 pub(crate) mod read;
 mod reply_memory;
 pub mod retries;

@@ -11,15 +11,14 @@
 //!
 //! Counting asks one replica only and is an estimate by nature.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use mds_protocol::quorum::{
-    AbsenceRule, Answer, Outcome as Quorum, ReadQuorum, ReplicaSet, Shortfall, check_quorum,
+    AbsenceRule, Outcome as Quorum, ReadQuorum, ReplicaSet, Shortfall, check_quorum,
 };
-use mds_types::{Census, ClusterConfig, NodeId, PartitionId, Record, TopologyVersion};
+use mds_types::{Census, ClusterConfig, NodeId, PartitionId, TopologyVersion};
 
 use super::listing::Listing;
+use super::merge::PageMerge;
 use super::read::has_expiry;
 use super::{OpKind, Pending, unavailable};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag};
@@ -28,7 +27,6 @@ use crate::loading::{before_any_expiry, is_loading};
 use crate::net::exchange::{ReplicaPage, ReplicaRequest};
 use crate::replica::PAGE_RECORDS_MAX;
 use crate::rings::Replicas;
-use crate::store_io::Flushes;
 use crate::wire::Status;
 use crate::{Core, Hooks};
 
@@ -410,56 +408,6 @@ impl Core {
     }
 }
 
-/// The replicas' pages, up to the first key beyond which one has not said what it has.
-pub(crate) struct AlignedPages<'a> {
-    pages: &'a [(usize, ReplicaPage)],
-    rule: AbsenceRule,
-    /// The records of each key, with the index of their replica.
-    pub(crate) held: BTreeMap<&'a Bytes, Vec<(usize, &'a Record)>>,
-    pub(crate) end: Option<Bytes>,
-    pub(crate) flushes: Flushes,
-}
-
-impl<'a> AlignedPages<'a> {
-    pub(super) fn of(pages: &'a [(usize, ReplicaPage)], rule: AbsenceRule) -> AlignedPages<'a> {
-        let end = pages.iter().filter_map(|(_, page)| page.end.clone()).min();
-        let mut flushes = Flushes::default();
-        let mut held: BTreeMap<&Bytes, Vec<(usize, &Record)>> = BTreeMap::new();
-        for (replica, page) in pages {
-            flushes.merge(&page.flushes);
-            for record in &page.records {
-                if end.as_ref().is_none_or(|end| record.key <= *end) {
-                    let of_key = held.entry(&record.key).or_default();
-                    of_key.push((*replica, record));
-                }
-            }
-        }
-        AlignedPages {
-            pages,
-            rule,
-            held,
-            end,
-            flushes,
-        }
-    }
-
-    /// The newest of one key's records that is not dismissed.
-    ///
-    /// # Errors
-    /// If that depends on replicas that have not answered.
-    pub(crate) fn newest(
-        &self,
-        held: &[(usize, &'a Record)],
-    ) -> Result<Option<&'a Record>, Shortfall> {
-        let answers = self.pages.iter().map(|(replica, page)| Answer {
-            replica: *replica,
-            record: held.iter().find(|it| it.0 == *replica).map(|it| it.1),
-            settled: page.settled,
-        });
-        self.rule.newest(answers)
-    }
-}
-
 /// Merges the replicas' pages of one stretch: the newest record per key that is not dismissed.
 ///
 /// # Errors
@@ -470,10 +418,10 @@ fn merge_pages(
     limit: usize,
     now: Now,
 ) -> Result<Outcome, Shortfall> {
-    let pages = AlignedPages::of(pages, rule);
-    let newest = pages.held.values().map(|held| pages.newest(held));
-    let newest = newest.filter_map(|it| it.map(|record| record.cloned()).transpose());
-    let mut records: Vec<Record> = newest.take(limit + 1).collect::<Result<_, _>>()?;
+    let (mut pages, mut records) = (PageMerge::of(pages, rule), Vec::new());
+    while records.len() <= limit && pages.next_key().is_some() {
+        records.extend(pages.newest()?.cloned());
+    }
     let is_cut = records.len() > limit;
     records.truncate(limit);
     let next = if is_cut {
@@ -481,7 +429,7 @@ fn merge_pages(
     } else {
         pages.end.clone()
     };
-    records.retain(|record| record.is_visible_key(now.wall_ms()) && !pages.flushes.hide(record));
+    records.retain(|record| pages.flushes.is_visible_key(record, now.wall_ms()));
     Ok(Outcome::Page { records, next })
 }
 

@@ -272,12 +272,13 @@ pub enum ReplicaReply {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ReplicaPage {
     /// In the order of keys, tombstones included unless live keys were selected.
-    pub(crate) records: Vec<Record>,
+    pub records: Vec<Record>,
     /// The key up to which it is complete, if keys may follow.
-    pub(crate) end: Option<Bytes>,
+    pub end: Option<Bytes>,
     /// The replica's watermark of the partition, from before it read the page.
-    pub(crate) settled: Epoch,
-    pub(crate) flushes: Flushes,
+    pub settled: Epoch,
+    /// The flushes of the partition's databases that it knows of.
+    pub flushes: Flushes,
 }
 
 impl ReplicaPage {

@@ -1,6 +1,5 @@
 //! What a replica holds, in a few numbers: to show that replicas are equal, byte for byte.
 
-use bytes::Bytes;
 use mds_storage::store::{StoreError, StoreReader};
 use mds_types::PartitionId;
 use xxhash_rust::xxh3::Xxh3;
@@ -38,23 +37,17 @@ pub fn digest(reader: &StoreReader, partition: PartitionId) -> Result<PartitionD
         tombstones: 0,
         hash: 0,
     };
-    let mut after: Option<Bytes> = None;
+
     let mut bytes = Vec::new();
     let flushes = Flushes::in_partition(reader, partition);
-    loop {
-        let (records, more) =
-            reader.scan_page(partition, after.as_deref(), CHUNK_RECORDS, CHUNK_BYTES)?;
-        for record in &records {
+    for page in reader.pages(partition, None, CHUNK_RECORDS, CHUNK_BYTES) {
+        for record in &page? {
             bytes.clear();
             record.encode(&mut bytes);
             hash.update(&(bytes.len() as u64).to_le_bytes());
             hash.update(&bytes);
             digest.records += 1;
             digest.tombstones += u64::from(record.value().is_none() || flushes.hide(record));
-        }
-        match records.last() {
-            Some(last) if more => after = Some(last.key.clone()),
-            _ => break,
         }
     }
     digest.hash = hash.digest128();

@@ -1,5 +1,6 @@
 //! The flushes of the databases in a partition, as one or several replicas know them.
 
+use bytes::Bytes;
 use mds_protocol::sequence::is_flushed;
 use mds_storage::store::StoreReader;
 use mds_types::database::{DATABASE_COUNT, database_of, prefix, slot_of_database};
@@ -41,6 +42,16 @@ impl Flushes {
     pub fn hide(&self, record: &Record) -> bool {
         let flushed = || self.0.get(usize::from(database_of(&record.key)?));
         !self.0.is_empty() && flushed().is_some_and(|it| is_flushed(record, Hlc(*it)))
+    }
+
+    /// The value of a record, unless it is deleted, expired or flushed.
+    pub fn live_value<'a>(&self, record: &'a Record, wall_ms: u64) -> Option<&'a Bytes> {
+        record.visible_value(wall_ms).filter(|_| !self.hide(record))
+    }
+
+    /// Whether clients see a record as a key: it has a live value, and is no page of a collection.
+    pub fn is_visible_key(&self, record: &Record, wall_ms: u64) -> bool {
+        record.is_visible_key(wall_ms) && !self.hide(record)
     }
 
     /// The form on the wire.

@@ -142,7 +142,9 @@ fn list_keys(reader: &StoreReader, database: u8) -> Result<Option<Vec<Bytes>>, S
     let acceptor = reader.acceptors().remove(&slot_of_database(database));
     let pending = acceptor.as_ref().and_then(|it| it.pending());
     let mut records = pending.map(|it| it.writes().to_vec()).unwrap_or_default();
-    let (prefix, mut after) = (prefix(database), Some(before_keys(database)));
+    let (prefix, mut is_last) = (prefix(database), false);
+    let (partition, first) = (reader.partition_of(&prefix), Some(before_keys(database)));
+    let mut pages = reader.pages(partition, first, 1_024, PAGE_BYTES_MAX);
     let (mut keys, mut count, mut bytes) = (Vec::new(), 0, 0);
     loop {
         records.retain(|record| record.key.starts_with(&prefix));
@@ -152,14 +154,12 @@ fn list_keys(reader: &StoreReader, database: u8) -> Result<Option<Vec<Bytes>>, S
             return Ok(None);
         }
         keys.extend(records.iter().filter_map(key_of));
-        let Some(from) = after else {
+        let Some(page) = (!is_last).then(|| pages.next()).flatten() else {
             return Ok(Some(keys));
         };
-        let partition = reader.partition_of(&prefix);
-        let (page, has_more) = reader.scan_page(partition, Some(&from), 1_024, PAGE_BYTES_MAX)?;
-        let last = page.last().filter(|_| has_more).map(|it| it.key.clone());
-        after = last.filter(|key| key.starts_with(&prefix) || key[..] < prefix[..]);
-        records = page;
+        records = page?;
+        let is_beyond = |it: &Record| it.key[..] > prefix[..] && !it.key.starts_with(&prefix);
+        is_last = records.last().is_some_and(is_beyond);
     }
 }
 

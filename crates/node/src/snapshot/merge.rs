@@ -9,23 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mds_commands::TreeName;
 use mds_dynamo::api::check_key;
-use mds_protocol::quorum::{AbsenceRule, Answer, Needs};
+use mds_dynamo::coordinator::merge::PageMerge;
+use mds_dynamo::net::exchange::ReplicaPage;
+use mds_protocol::quorum::{AbsenceRule, Needs};
 use mds_types::database::{client_key, database_of, key_in};
-use mds_types::{Collection, Epoch, Record, planted};
+use mds_types::{Collection, Record, planted};
 
 use crate::api::RequestError;
 use crate::snapshot::{Keyspaces, Token};
 use crate::store_io::Flushes;
-
-/// What one member has in a range of keys.
-pub(super) struct MemberPage {
-    /// In key order, tombstones included.
-    pub(super) records: Vec<Record>,
-    /// Nothing is known about the keys after this one.
-    pub(super) end: Option<Bytes>,
-    /// The member's watermark.
-    pub(super) settled: Epoch,
-}
 
 /// What all members are asked.
 #[derive(Clone)]
@@ -49,47 +41,28 @@ impl Question {
 }
 
 /// The newest record of each key up to the least end of these pages, tombstones included, and that
-/// end.
-fn merge(pages: Vec<MemberPage>) -> (Vec<Record>, Option<Bytes>) {
-    let end = pages.iter().filter_map(|page| page.end.clone()).min();
-    let settled: Vec<Epoch> = pages.iter().map(|page| page.settled).collect();
-    let records = pages.into_iter().map(|mut page| {
-        planted!(CutDropsTombstones => page.records.retain(|it| it.value().is_some()));
-        page.records.into_iter().peekable()
-    });
-    let mut members: Vec<_> = records.collect();
-    let (mut merged, mut held) = (Vec::new(), Vec::new());
-    loop {
-        let firsts = members.iter_mut().filter_map(|it| Some(&it.peek()?.key));
-        let least = firsts
-            .min()
-            .filter(|key| end.as_ref().is_none_or(|end| *key <= end));
-        let Some(key) = least.cloned() else {
-            return (merged, end);
-        };
-        let members = members.iter_mut().enumerate();
-        held.extend(members.filter_map(|(at, it)| Some((at, it.next_if(|it| it.key == key)?))));
-        // Nearly always, all members have the same record.
-        if held.len() == settled.len() && held.iter().all(|(_, it)| *it == held[0].1) {
-            merged.extend(held.drain(..).next().map(|(_, record)| record));
-        } else {
-            merged.extend(newest_of(&held, &settled).cloned());
-            held.clear();
-        }
-    }
-}
-
-/// The newest record of one key that is not obsolete. All members have answered, so a majority of
-/// them decides.
-fn newest_of<'a>(held: &'a [(usize, Record)], settled: &[Epoch]) -> Option<&'a Record> {
-    let answers = settled.iter().enumerate().map(|(replica, settled)| Answer {
-        replica,
-        record: held.iter().find(|it| it.0 == replica).map(|it| &it.1),
-        settled: *settled,
-    });
-    let members = settled.len() as u8;
+/// end. All members have answered, so a majority of them decides which records are obsolete.
+fn merge(pages: Vec<ReplicaPage>) -> (Vec<Record>, Option<Bytes>) {
+    let members = pages.len() as u8;
     let (needs, now_ms) = (Needs::single(members, members), 0);
-    AbsenceRule { needs, now_ms }.newest(answers).ok()?
+    let pages = pages.into_iter().map(|mut page| {
+        planted!(CutDropsTombstones => page.records.retain(|it| it.value().is_some()));
+        page
+    });
+    let pages: Vec<_> = pages.enumerate().collect();
+    let (mut merge, mut records) = (
+        PageMerge::of(&pages, AbsenceRule { needs, now_ms }),
+        Vec::new(),
+    );
+    while merge.next_key().is_some() {
+        let newest = match merge.held() {
+            // Nearly always, all members have the same record.
+            [first, others @ ..] if others.iter().all(|it| it == first) => *first,
+            _ => merge.newest().ok().flatten(),
+        };
+        records.extend(newest.cloned());
+    }
+    (records, merge.end)
 }
 
 /// A page of a cut in the making.
@@ -131,7 +104,7 @@ impl Assembly {
     }
 
     /// Takes the answers of all members to the question.
-    pub(super) fn take(&mut self, pages: Vec<MemberPage>) {
+    pub(super) fn take(&mut self, pages: Vec<ReplicaPage>) {
         let (mut records, end) = merge(pages);
         records.retain(|record| self.is_live(record));
         if let Some(first) = self.first.take() {
@@ -165,9 +138,7 @@ impl Assembly {
     }
 
     fn is_live(&self, record: &Record) -> bool {
-        record.visible_value(self.at_ms).is_some()
-            && !self.flushes.hide(record)
-            && !self.loading.hold(&record.key)
+        self.flushes.live_value(record, self.at_ms).is_some() && !self.loading.hold(&record.key)
     }
 
     fn want_owner(&mut self, tree: Bytes, owner_page: &Record) {

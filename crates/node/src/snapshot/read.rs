@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Buf;
+use mds_dynamo::net::exchange::ReplicaPage;
 use mds_types::{Epoch, NodeId, Record};
 
-use super::merge::{Assembly, MemberPage, Question};
+use super::merge::{Assembly, Question};
 use super::{Context, Event, NS_PER_MS, PIN_IDLE_MS_MAX, Progress, request};
 use crate::api::{Now, RequestError};
 use crate::snapshot::{CutOutcome, Token};
@@ -18,7 +19,7 @@ pub(super) struct Reading {
     token: Token,
     assembly: Assembly,
     awaited: BTreeSet<NodeId>,
-    pages: Vec<MemberPage>,
+    pages: Vec<ReplicaPage>,
 }
 
 impl Reading {
@@ -119,7 +120,7 @@ fn unreachable(node: NodeId) -> RequestError {
     ))
 }
 
-fn page_of(reply: CutReply) -> Option<MemberPage> {
+fn page_of(reply: CutReply) -> Option<ReplicaPage> {
     (reply.status == Status::Ok as i32).then_some(())?;
     let (mut bytes, mut records) = (reply.records, Vec::<Record>::new());
     while !bytes.is_empty() {
@@ -128,7 +129,8 @@ fn page_of(reply: CutReply) -> Option<MemberPage> {
         records.push(Record::decode(encoded).ok()?);
     }
     records.is_sorted_by(|a, b| a.key < b.key).then_some(())?;
-    Some(MemberPage {
+    Some(ReplicaPage {
+        flushes: Default::default(),
         records,
         end: reply.end,
         settled: Epoch(reply.settled),

@@ -96,6 +96,28 @@ impl StoreReader {
         }
     }
 
+    /// All pages of a partition behind the key `after`, each as [`StoreReader::scan_page`] reads it.
+    /// The iterator ends after the last page, which may be empty, or after an error.
+    pub fn pages(
+        &self,
+        partition: PartitionId,
+        after: Option<Bytes>,
+        limit: usize,
+        bytes_max: usize,
+    ) -> impl Iterator<Item = Result<Vec<Record>, StoreError>> {
+        let mut next = Some(after);
+        std::iter::from_fn(move || {
+            let page = self.scan_page(partition, next.take()?.as_deref(), limit, bytes_max);
+            Some(page.map(|(records, has_more)| {
+                next = records
+                    .last()
+                    .filter(|_| has_more)
+                    .map(|it| Some(it.key.clone()));
+                records
+            }))
+        })
+    }
+
     /// The records of one step behind `after`; the key up to which it came, unless that was the
     /// partition's end.
     fn scan_step(
@@ -157,16 +179,20 @@ impl StoreReader {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Record>, StoreError> {
-        let mut records: Vec<Record> = Vec::new();
-        let mut more = true;
         self.shared.check_sound()?;
-        while more && records.len() < limit {
-            let after = records.last().map_or(after, |record| Some(&record.key[..]));
-            let left = limit - records.len();
-            let (page, goes_on) = self.scan_page(partition, after, left, SCAN_STEP_BYTES)?;
-            records.extend(page);
-            more = goes_on;
+        let mut records = Vec::new();
+        let mut pages = self.pages(
+            partition,
+            after.map(Bytes::copy_from_slice),
+            limit,
+            SCAN_STEP_BYTES,
+        );
+        while records.len() < limit
+            && let Some(page) = pages.next()
+        {
+            records.extend(page?);
         }
+        records.truncate(limit);
         Ok(records)
     }
 
