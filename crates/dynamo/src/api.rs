@@ -48,9 +48,9 @@ pub const FRONT_RESP: u8 = 1;
 /// Answers go to the HTTP front-end.
 pub const FRONT_HTTP: u8 = 2;
 
-/// What somebody looks at.
+/// A request that only inspects the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Survey {
+pub enum StatusPoll {
     /// What each replica has of a key.
     Replicas {
         /// The key.
@@ -70,7 +70,7 @@ pub enum Survey {
     /// The key of a cursor, if any node remembers it. The outcome is an empty [`Outcome::Page`]
     /// whose `next` is that key.
     Cursor(CursorName),
-    /// What has become of single requests, whoever coordinated them. Nodes note some of the next
+    /// What has become of single requests, on any coordinator. Nodes note some of the next
     /// seconds' when they are asked.
     Requests {
         /// The number of the last request that each node has told of.
@@ -109,9 +109,8 @@ pub struct RequestOptions {
     pub has_ttl: bool,
 }
 
-/// What a write is stamped with, once: the retry token. A retry carries all of it, because the same
-/// version with another epoch or another value would be another record, which merging could not
-/// tell from the first.
+/// The retry token of a write. It has more than the version: with another epoch or value, the same
+/// version would be a different record, and merging could not tell the two apart.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Stamp {
     /// Who wrote, when.
@@ -179,11 +178,11 @@ pub enum Outcome {
     },
     /// The keys of a partition were counted.
     Count(Census),
-    /// The answers to [`Survey::Replicas`], in ring order.
+    /// The answers to [`StatusPoll::Replicas`], in ring order.
     Replicas(Vec<(NodeId, Holding)>),
-    /// The answers to [`Survey::Members`] and [`Survey::Reports`].
+    /// The answers to [`StatusPoll::Members`] and [`StatusPoll::Reports`].
     Members(Vec<(NodeId, Described)>),
-    /// The answers to [`Survey::Requests`], this node's included.
+    /// The answers to [`StatusPoll::Requests`], this node's included.
     Requests(Vec<(NodeId, Vec<TracedRequest>)>),
 }
 
@@ -270,7 +269,7 @@ pub enum RequestError {
         /// What the write carries: the retry token.
         stamp: Stamp,
     },
-    /// An update may have been carried out, or may yet be: nobody can say. To be certain, read.
+    /// An update may have been carried out, or may yet be. To be certain, read.
     #[error("outcome unknown: the command may have been applied, or may still be applied")]
     Undecided,
     /// A read did not get its quorum in time.

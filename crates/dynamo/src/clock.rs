@@ -132,13 +132,13 @@ impl Timekeeping {
     }
 
     /// The time to use, noting whether the machine's clock is wrong. Call it once for each input.
-    pub fn judge(&mut self, now: MachineTime) -> Now {
+    pub fn corrected(&mut self, now: MachineTime) -> Now {
         self.own_wall_us = now.wall_us;
         self.wrong = self.wrong_at(now);
         self.peek(now)
     }
 
-    /// The time as [`Timekeeping::judge`] returns it, without noting anything.
+    /// The time as [`Timekeeping::corrected`] returns it, without noting anything.
     pub fn peek(&self, now: MachineTime) -> Now {
         Now {
             mono_ns: now.mono_ns,

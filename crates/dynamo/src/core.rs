@@ -16,7 +16,7 @@ use crate::clock::Timekeeping;
 use crate::coordinator::Pending;
 use crate::coordinator::cursors::Cursors;
 use crate::coordinator::hints::Hinting;
-use crate::coordinator::large_writes::Turns;
+use crate::coordinator::large_writes::LargeWrites;
 use crate::coordinator::read::Hedging;
 use crate::coordinator::retries::RequestIds;
 use crate::net::exchange::{ReplicaReply, ReplicaRequest};
@@ -33,7 +33,7 @@ use crate::replica::space::Disks;
 use crate::rings::RingMap;
 use crate::slab::{AnsweredWrites, Deadlines, Slab};
 use crate::store_io::{LedgerOrder, ReplyTo, StoreDone};
-use crate::ticker::Pulse;
+use crate::ticker::Ticker;
 use crate::wire::{self, Message, WireError};
 use crate::{CoreConfig, Hooks};
 
@@ -55,7 +55,7 @@ pub struct Core {
     /// The connections to peers.
     pub links: Links,
     /// When periodic work is due.
-    pub pulse: Pulse,
+    pub ticker: Ticker,
     /// Without a store, this node is no replica and stamps nothing.
     pub is_store_open: bool,
     /// The node is shutting down. It finishes its work and takes no more.
@@ -70,7 +70,7 @@ pub struct Core {
     pub(crate) deadlines: Deadlines,
     pub(crate) answered_writes: AnsweredWrites,
     /// Admission control for large values.
-    pub large_writes: Turns,
+    pub large_writes: LargeWrites,
     /// The idempotency keys of recent writes.
     pub request_ids: RequestIds,
     pub(crate) hedging: Hedging,
@@ -130,7 +130,7 @@ impl Core {
             conditional_reads: Vec::new(),
             local_requests: VecDeque::new(),
             local_replies: VecDeque::new(),
-            large_writes: Turns::new(budget),
+            large_writes: LargeWrites::new(budget),
             deferred_reads: Default::default(),
             request_ids: RequestIds::default(),
             cursors: Cursors::default(),
@@ -141,7 +141,7 @@ impl Core {
             is_draining: false,
             inquiries: Vec::new(),
             traces: Traces::default(),
-            pulse: Pulse::default(),
+            ticker: Ticker::default(),
             readiness: Readiness::default(),
             abilities: Abilities::default(),
             disks: Disks::default(),
@@ -155,14 +155,14 @@ impl Core {
     /// The time for a front-end. The core notes whether the machine's clock is wrong, so a shell
     /// calls this right before each call into a front-end.
     pub fn now(&mut self, machine: MachineTime) -> Now {
-        let now = self.time.judge(machine);
+        let now = self.time.corrected(machine);
         let wall_us = planted!(FrontOnMachineClock => machine.wall_us, else now.wall_us);
         Now { wall_us, ..now }
     }
 
     /// Takes a new view of the cluster.
     pub fn on_view(&mut self, view: Arc<ClusterView>) {
-        self.pulse.stir();
+        self.ticker.wake();
 
         let epoch_before = self.view.epoch;
         let floors_before = std::mem::replace(&mut self.view, view).floors.clone();
@@ -195,9 +195,9 @@ impl Core {
         }
     }
 
-    /// The store is open: what it has promised, and so many hints per target lie on its disk.
+    /// The store is open, with this ledger, and with so many hints for each node.
     pub fn on_store_open(&mut self, ledger: Arc<Ledger>, hints_pending: Vec<(NodeId, u64)>) {
-        self.pulse.stir();
+        self.ticker.wake();
 
         self.is_store_open = true;
         if self.view.epoch > Epoch(0) {
@@ -209,8 +209,8 @@ impl Core {
 
     /// A connection to a peer is open and its handshake done.
     pub fn on_link_open(&mut self, now: MachineTime, peer: NodeId, direction: Direction) -> LinkId {
-        self.pulse.stir();
-        let now = self.time.judge(now);
+        self.ticker.wake();
+        let now = self.time.corrected(now);
         self.links.open(now.mono_ns, peer, direction)
     }
 
@@ -228,7 +228,7 @@ impl Core {
         let Some((_, direction)) = self.links.peer(link) else {
             return Ok(());
         };
-        let now = self.time.judge(now);
+        let now = self.time.corrected(now);
         if !input.is_empty() {
             // A part of a large frame is a sign of life too.
             self.links.heard(now.mono_ns, link);
@@ -262,10 +262,10 @@ impl Core {
         match message {
             Message::Ping(_) | Message::Pong(_) | Message::PublishClock(_) => {}
             Message::ScriptText(_) | Message::Forward(_) | Message::Commands(_) => {
-                self.pulse.stir();
+                self.ticker.wake();
                 self.links.receive_scripts(link, &mut message)?;
             }
-            _ => self.pulse.stir(),
+            _ => self.ticker.wake(),
         }
         match (direction, message) {
             (_, Message::Batch(batch)) => self.on_batch(hooks, now, link, batch)?,
@@ -278,8 +278,8 @@ impl Core {
 
     /// A connection has ended. What was asked on it fails now, not at its deadline.
     pub fn on_link_closed(&mut self, hooks: &mut dyn Hooks, now: MachineTime, link: LinkId) {
-        self.pulse.stir();
-        let now = self.time.judge(now);
+        self.ticker.wake();
+        let now = self.time.corrected(now);
         self.traces.hung_up(link);
         if let Some(peer) = self.links.close(link) {
             self.readiness.hung_up(peer);
@@ -291,7 +291,7 @@ impl Core {
     /// The first of four steps after the store has carried out a batch: its failure, and the upper
     /// bound of the clock.
     pub fn on_mark_done(&mut self, now: Now, done: &StoreDone) {
-        self.pulse.stir();
+        self.ticker.wake();
         if let Some(reason) = &done.failed {
             tracing::error!(%reason, "the store has stopped");
             self.on_store_stopped(now, format!("the store has stopped: {reason}"));
@@ -320,8 +320,8 @@ impl Core {
     /// The third step: the replica answers the requests whose records and promises are durable.
     pub fn on_merges_done(&mut self, hooks: &mut dyn Hooks, now: Now, done: &mut StoreDone) {
         let closed = self.closed_epoch();
-        let (sync, mut desk) = self.anti_entropy(hooks, now);
-        sync.on_store_done(&mut desk, done);
+        let (sync, mut cx) = self.anti_entropy(hooks, now);
+        sync.on_store_done(&mut cx, done);
         if self.view.load.is_some() && self.closed_epoch() > closed {
             self.send_pongs(now);
         }
@@ -344,14 +344,14 @@ impl Core {
     /// Handles the timers of anti-entropy that are due.
     pub fn expire_anti_entropy(&mut self, hooks: &mut dyn Hooks, now: Now) {
         if self.sync.due_ns().is_some_and(|it| it <= now.mono_ns) {
-            let (sync, mut desk) = self.anti_entropy(hooks, now);
-            sync.on_time(&mut desk);
+            let (sync, mut cx) = self.anti_entropy(hooks, now);
+            sync.on_time(&mut cx);
         }
     }
 
     /// Begins a tick if one is due: pings the peers, and compares the clocks.
     pub fn begin_tick(&mut self, hooks: &mut dyn Hooks, now: Now) -> bool {
-        if !self.pulse.take_due(now.mono_ns) {
+        if !self.ticker.take_due(now.mono_ns) {
             return false;
         }
         for peer in self.links.tick(now.mono_ns) {
@@ -367,8 +367,8 @@ impl Core {
     /// The periodic work of anti-entropy.
     pub fn tick_anti_entropy(&mut self, hooks: &mut dyn Hooks, now: Now) {
         let has_drained = self.sync.owes_acknowledgement(&self.rings) && self.has_drained(hooks);
-        let (sync, mut desk) = self.anti_entropy(hooks, now);
-        sync.tick(&mut desk, has_drained);
+        let (sync, mut cx) = self.anti_entropy(hooks, now);
+        sync.tick(&mut cx, has_drained);
     }
 
     /// Nothing is served from here on; `reason` is what clients hear.
@@ -407,8 +407,8 @@ impl Core {
     /// Completes the batch for the store, once no local message waits.
     pub fn complete_batch(&mut self, hooks: &mut dyn Hooks, now: Now) {
         if self.sync.is_unsettled() {
-            let (sync, mut desk) = self.anti_entropy(hooks, now);
-            sync.settle(&mut desk);
+            let (sync, mut cx) = self.anti_entropy(hooks, now);
+            sync.settle(&mut cx);
         }
         self.store.batch.wall_ms = now.wall_ms();
         self.store.batch.mono_ns = now.mono_ns;
@@ -435,8 +435,7 @@ impl Core {
         self.links.can_feed()
     }
 
-    /// The unwritten bytes of a link, once its socket takes more: what it takes is to be taken off
-    /// the front.
+    /// The unwritten bytes of a link. The shell removes from the front what its socket takes.
     pub fn link_output(&mut self, link: LinkId) -> Option<&mut BytesMut> {
         self.links.output(link)
     }
@@ -454,11 +453,11 @@ impl Core {
         ];
         due.into_iter()
             .flatten()
-            .fold(self.pulse.next_ns(), u64::min)
+            .fold(self.ticker.next_ns(), u64::min)
     }
 
-    /// Requests served so far, as coordinator or as replica: who works in the background gives way
-    /// while there are any.
+    /// Requests served so far, as coordinator or as replica: background work yields while this
+    /// number grows.
     pub fn served(&self) -> u64 {
         let CoreStats {
             gets,
@@ -494,7 +493,7 @@ impl Core {
         }
     }
 
-    /// How it goes with anti-entropy here.
+    /// The progress of anti-entropy.
     pub fn sync_report(&self) -> SyncReport {
         self.sync.report()
     }

@@ -3,7 +3,8 @@
 //! A cursor is a number, so it has room only for a hash of the key at which a scan stands. A
 //! front-end gets the key back in two ways:
 //!
-//! 1. [`Survey::Cursor`](crate::api::Survey::Cursor) asks the node that has issued the cursor.
+//! 1. [`StatusPoll::Cursor`](crate::api::StatusPoll::Cursor) asks the node that has issued the
+//!    cursor.
 //! 2. If that node has restarted or forgotten it, [`Goal::Cursor`] has the replicas search their
 //!    keys, those of tombstones too.
 

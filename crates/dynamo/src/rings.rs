@@ -221,14 +221,14 @@ impl RingMap {
         rings.all(|ring| quorum(&ring.config) > ring.config.replicas / 2)
     }
 
-    /// What a vote needs in each ring that writes go to: the promises of a majority.
-    pub fn vote_needs(&self, replicas: &Replicas) -> Needs {
+    /// What a round needs in each ring that writes go to: the promises of a majority.
+    pub fn round_needs(&self, replicas: &Replicas) -> Needs {
         let majority = |config: &ClusterConfig| config.replicas / 2 + 1;
         self.needs(replicas, self.rings.stage.writes(), None, majority)
     }
 
     /// What a cut needs in each of these rings: a majority, and enough to meet every quorum of W.
-    pub fn cut_needs(&self, replicas: &Replicas, rings: RingUse) -> Needs {
+    pub fn snapshot_needs(&self, replicas: &Replicas, rings: RingUse) -> Needs {
         let needed = |config: &ClusterConfig| {
             let (n, w) = (config.replicas, config.write_quorum);
             (n / 2).max(n.saturating_sub(w)) + 1
@@ -262,7 +262,7 @@ impl RingMap {
         needs
     }
 
-    /// What the result of a vote needs in each ring that writes go to: a majority, and W. `asked`
+    /// What the result of a round needs in each ring that writes go to: a majority, and W. `asked`
     /// is the greatest W that a request asked for; one below the majority has no effect.
     pub fn result_needs(&self, replicas: &Replicas, asked: u8) -> Needs {
         let needed = |config: &ClusterConfig| {

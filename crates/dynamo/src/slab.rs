@@ -178,7 +178,7 @@ impl Deadlines {
         None
     }
 
-    /// Drops entries at the front that `is_live` no longer knows, so that they wake nobody.
+    /// Drops entries at the front that `is_live` no longer knows, so that they cause no timer.
     pub fn prune(&mut self, mut is_live: impl FnMut(u64) -> bool) {
         while self.in_order.front().is_some_and(|&(_, id)| !is_live(id)) {
             self.in_order.pop_front();

@@ -24,21 +24,21 @@ pub const QUIET_TICK_NS: u64 = 250_000_000;
 
 /// When the next tick is due.
 #[derive(Debug, Default)]
-pub struct Pulse {
+pub struct Ticker {
     next_ns: u64,
     /// Something has happened since the last tick.
-    is_stirred: bool,
+    is_woken: bool,
 }
 
-impl Pulse {
+impl Ticker {
     /// Something happens that a tick may have to follow.
-    pub fn stir(&mut self) {
-        self.is_stirred = true;
+    pub fn wake(&mut self) {
+        self.is_woken = true;
     }
 
     /// A turn is about to end: if anything happened in it, the next tick is near.
     pub fn hasten(&mut self, now_ns: u64) {
-        if self.is_stirred {
+        if self.is_woken {
             self.next_ns = self.next_ns.min(now_ns + TICK_NS);
         }
     }
@@ -48,7 +48,7 @@ impl Pulse {
         self.next_ns
     }
 
-    /// Whether a tick is due now. If so, the next one is at the quick pace, until [`Pulse::calm`]
+    /// Whether a tick is due now. If so, the next one is at the quick pace, until [`Ticker::calm`]
     /// says otherwise.
     pub(crate) fn take_due(&mut self, now_ns: u64) -> bool {
         let is_due = now_ns >= self.next_ns;
@@ -61,7 +61,7 @@ impl Pulse {
     /// A tick has ended, and nothing goes on. The next one is far if nothing happened since the
     /// last one either.
     fn calm(&mut self, now_ns: u64) {
-        if !std::mem::take(&mut self.is_stirred) {
+        if !std::mem::take(&mut self.is_woken) {
             self.next_ns = now_ns + QUIET_TICK_NS;
         }
     }
@@ -71,7 +71,7 @@ impl Core {
     /// Ends a tick, and chooses the pace. `is_idle`: the layers above have nothing in flight.
     pub fn end_tick(&mut self, now_ns: u64, is_idle: bool) {
         if is_idle && self.is_at_rest(now_ns) {
-            self.pulse.calm(now_ns);
+            self.ticker.calm(now_ns);
         }
     }
 
@@ -94,28 +94,28 @@ mod tests {
 
     #[test]
     fn ticks_are_far_apart_only_when_nothing_happened() {
-        let mut pulse = Pulse::default();
-        pulse.stir();
-        assert!(pulse.take_due(1_000));
-        pulse.calm(1_000);
-        assert_eq!(pulse.next_ns(), 1_000 + TICK_NS, "something had happened");
-        assert!(!pulse.take_due(TICK_NS));
-        assert!(pulse.take_due(1_000 + TICK_NS));
-        pulse.calm(1_000 + TICK_NS);
-        assert_eq!(pulse.next_ns(), 1_000 + TICK_NS + QUIET_TICK_NS);
+        let mut ticker = Ticker::default();
+        ticker.wake();
+        assert!(ticker.take_due(1_000));
+        ticker.calm(1_000);
+        assert_eq!(ticker.next_ns(), 1_000 + TICK_NS, "something had happened");
+        assert!(!ticker.take_due(TICK_NS));
+        assert!(ticker.take_due(1_000 + TICK_NS));
+        ticker.calm(1_000 + TICK_NS);
+        assert_eq!(ticker.next_ns(), 1_000 + TICK_NS + QUIET_TICK_NS);
     }
 
     #[test]
     fn what_happens_in_a_quiet_hour_is_followed_by_a_tick_soon() {
-        let mut pulse = Pulse::default();
-        assert!(pulse.take_due(0));
-        pulse.calm(0);
-        pulse.hasten(1_000);
-        assert_eq!(pulse.next_ns(), QUIET_TICK_NS, "a ping is nothing");
-        pulse.stir();
-        pulse.hasten(2_000);
-        assert_eq!(pulse.next_ns(), 2_000 + TICK_NS);
-        pulse.hasten(3_000);
-        assert_eq!(pulse.next_ns(), 2_000 + TICK_NS, "never later");
+        let mut ticker = Ticker::default();
+        assert!(ticker.take_due(0));
+        ticker.calm(0);
+        ticker.hasten(1_000);
+        assert_eq!(ticker.next_ns(), QUIET_TICK_NS, "a ping is nothing");
+        ticker.wake();
+        ticker.hasten(2_000);
+        assert_eq!(ticker.next_ns(), 2_000 + TICK_NS);
+        ticker.hasten(3_000);
+        assert_eq!(ticker.next_ns(), 2_000 + TICK_NS, "never later");
     }
 }

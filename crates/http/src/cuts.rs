@@ -11,7 +11,7 @@ use bytes::Bytes;
 use mds_cluster::state::LastBackup;
 use mds_cluster::{ClusterView, RingRequest};
 use mds_node::api::{Op, Outcome, RequestOptions};
-use mds_node::snapshot::{Cut, CutOp, CutOutcome, Token};
+use mds_node::snapshot::{Snapshot, SnapshotOp, SnapshotOutcome, Token};
 use mds_runtime::users_of;
 use mds_transfer::{Page, cut, wire};
 use mds_types::database::DATABASE_COUNT;
@@ -55,13 +55,13 @@ async fn supported(app: &App) -> Result<u16, Refusal> {
     }
 }
 
-pub(super) async fn ask(app: &App, op: CutOp) -> Result<CutOutcome, Refusal> {
+pub(super) async fn ask(app: &App, op: SnapshotOp) -> Result<SnapshotOutcome, Refusal> {
     let options = RequestOptions {
         timeout_ms: Some(TIMEOUT_MS),
         ..RequestOptions::default()
     };
-    match app.ask(Op::Cut(Box::new(op)), options).await {
-        Ok(Outcome::Cut(outcome)) => Ok(*outcome),
+    match app.ask(Op::Snapshot(Box::new(op)), options).await {
+        Ok(Outcome::Snapshot(outcome)) => Ok(*outcome),
         Ok(_) => Err(Box::new(reply::wrong_outcome())),
         Err(error) => {
             let mut response = reply::refused(&error);
@@ -125,19 +125,19 @@ pub(super) async fn take(
             .map_err(|error| bad_request(format!("the body does not describe a cut: {error}")))?;
         let count = supported(&app).await?;
         let partitions = wanted.partitions.unwrap_or_else(|| (0..count).collect());
-        let op = CutOp::Take {
+        let op = SnapshotOp::Take {
             partitions: partitions.into_iter().map(PartitionId).collect(),
             whatever_is_left: wanted.whatever_is_left,
         };
         match ask(&app, op).await? {
-            CutOutcome::Taken(cut) => Ok(reply::json(StatusCode::OK, &body_of(&cut))),
+            SnapshotOutcome::Taken(cut) => Ok(reply::json(StatusCode::OK, &body_of(&cut))),
             _ => Ok(reply::wrong_outcome()),
         }
     };
     respond(taken.await)
 }
 
-pub(super) fn body_of(taken: &Cut) -> cut::Cut {
+pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
     let partition = |(token, has_quorum): &(Token, bool)| cut::CutPartition {
         partition: token.partition().0,
         token: token.to_string(),
@@ -173,11 +173,11 @@ async fn reading<'a>(
     ))
 }
 
-/// Answers a [`CutOp::Page`] or a [`CutOp::Get`].
-pub(super) async fn read(app: &App, op: CutOp) -> Result<Page, Refusal> {
+/// Answers a [`SnapshotOp::Page`] or a [`SnapshotOp::Get`].
+pub(super) async fn read(app: &App, op: SnapshotOp) -> Result<Page, Refusal> {
     match ask(app, op).await? {
-        CutOutcome::Page { records, next } => Ok(Page { records, next }),
-        CutOutcome::Gone(node) => {
+        SnapshotOutcome::Page { records, next } => Ok(Page { records, next }),
+        SnapshotOutcome::Gone(node) => {
             let name = watch::name(&app.database.view(), node);
             let why = format!("{name} no longer has this cut: take a new one");
             Err(Box::new(reply::error(StatusCode::GONE, why)))
@@ -196,7 +196,7 @@ pub(super) async fn page(
         let limit = ("key", KEY_BYTES_MAX);
         let (token, (after, _permit)) = reading(&app, &asker, request, limit).await?;
         let after = Some(after).filter(|key| !key.is_empty());
-        let page = read(&app, CutOp::Page { token, after }).await?;
+        let page = read(&app, SnapshotOp::Page { token, after }).await?;
         Ok(wire::encode_page(&page).into_response())
     };
     respond(page.await)
@@ -226,7 +226,7 @@ pub(super) async fn read_keys(
     mut keys: &[Bytes],
 ) -> Result<Vec<Option<Record>>, Refusal> {
     loop {
-        let op = CutOp::Get {
+        let op = SnapshotOp::Get {
             token: token.clone(),
             keys: keys.to_vec(),
         };
@@ -246,7 +246,7 @@ pub(super) async fn release(State(app): Shared, Path(id): Path<String>) -> Respo
     let Ok(id) = u64::from_str_radix(&id, 16) else {
         return *bad_request("the ID of a cut has 16 hexadecimal digits");
     };
-    let released = ask(&app, CutOp::Release(id)).await;
+    let released = ask(&app, SnapshotOp::Release(id)).await;
     respond(released.map(|_| StatusCode::NO_CONTENT.into_response()))
 }
 

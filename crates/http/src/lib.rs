@@ -181,8 +181,8 @@ impl App {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_)
-            | Op::Cut(_) => Duration::ZERO,
+            | Op::StatusPoll(_)
+            | Op::Snapshot(_) => Duration::ZERO,
         };
         let patience = turn_wait + Duration::from_millis(timeout_ms.into()) + limits::ANSWER_GRACE;
         let answer = self.database.request(DataRequest { op, options });

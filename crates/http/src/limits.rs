@@ -31,7 +31,7 @@ pub const JSON_BYTES_MAX: usize = 64 * 1024;
 pub const ANSWER_GRACE: Duration = Duration::from_secs(5);
 
 /// How long a write may wait for its turn before its own time begins.
-pub const TURN_WAIT: Duration = Duration::from_millis(mds_node::TURN_WAIT_MS_MAX as u64);
+pub const TURN_WAIT: Duration = Duration::from_millis(mds_node::LARGE_WRITE_WAIT_MS_MAX as u64);
 
 /// Milliseconds a client may ask to wait; more is a bad request.
 pub const TIMEOUT_MS_MAX: u32 = 600_000;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use mds_node::Trouble;
 use mds_node::front::RdbOptions;
-use mds_node::snapshot::{CutOp, CutOutcome, Token};
+use mds_node::snapshot::{SnapshotOp, SnapshotOutcome, Token};
 use mds_runtime::RdbCalls;
 use mds_transfer::cut::Cut;
 use mds_transfer::export::{Export, check_open};
@@ -122,11 +122,11 @@ async fn make(app: &App, options: RdbOptions, data_dir: PathBuf, pieces: &Pieces
         return Err(Error::Refused(why.to_owned()));
     }
     let partition_count = explained(scan::partition_count(app)).await?;
-    let take = CutOp::Take {
+    let take = SnapshotOp::Take {
         partitions: (0..partition_count).map(PartitionId).collect(),
         whatever_is_left: false,
     };
-    let CutOutcome::Taken(cut) = explained(cuts::ask(app, take).await).await? else {
+    let SnapshotOutcome::Taken(cut) = explained(cuts::ask(app, take).await).await? else {
         return Err(stopped());
     };
     let (id, body) = (cut.id, cuts::body_of(&cut));
@@ -154,7 +154,7 @@ async fn make(app: &App, options: RdbOptions, data_dir: PathBuf, pieces: &Pieces
         made = made => made,
         () = keepalive => Err(stopped()),
     };
-    let _ = cuts::ask(app, CutOp::Release(id)).await;
+    let _ = cuts::ask(app, SnapshotOp::Release(id)).await;
     made
 }
 
@@ -195,7 +195,7 @@ async fn answer(app: &App, mut asked: mpsc::Receiver<Question>) -> Result<()> {
         }
         match question {
             Question::Page(token, after, to) => {
-                let page = cuts::read(app, CutOp::Page { token, after }).await;
+                let page = cuts::read(app, SnapshotOp::Page { token, after }).await;
                 drop(to.send(explained(page).await));
             }
             Question::Get(token, keys, to) => {

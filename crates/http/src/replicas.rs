@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use mds_cluster::ClusterView;
 use mds_commands::{bytes_in_pages, type_name};
-use mds_node::api::{Described, Holding, Op, Outcome, Survey};
+use mds_node::api::{Described, Holding, Op, Outcome, StatusPoll};
 use mds_types::slot::partition_of;
 use mds_types::{Collection, NodeId, Record};
 use serde::Deserialize;
@@ -31,10 +31,10 @@ pub(super) async fn replicas(State(app): Shared, request: Request) -> Response {
         Ok(asked) => asked,
         Err(refusal) => return *refusal,
     };
-    let survey = |survey| app.ask(Op::Survey(survey), options.clone());
+    let survey = |survey| app.ask(Op::StatusPoll(survey), options.clone());
     let (found, members) = tokio::join!(
-        survey(Survey::Replicas { key: key.clone() }),
-        survey(Survey::Members { known: Vec::new() }),
+        survey(StatusPoll::Replicas { key: key.clone() }),
+        survey(StatusPoll::Members { known: Vec::new() }),
     );
     let found = match found {
         Ok(Outcome::Replicas(found)) => found,

@@ -15,13 +15,13 @@ use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Census, Collection, NodeId, PartitionId, Record, Version};
 
 use crate::listing::KeyListing;
-use crate::snapshot::{CutOp, CutOutcome};
+use crate::snapshot::{SnapshotOp, SnapshotOutcome};
 use crate::wire::{Publish, TracedRequest};
 
 pub use mds_commands::{Awaited, Change, Events};
 pub use mds_dynamo::api::{
     Described, FRONT_HTTP, FRONT_RESP, Holding, MachineTime, Now, RequestError, RequestOptions,
-    Stamp, Survey, Tag,
+    Stamp, StatusPoll, Tag,
 };
 
 /// One question.
@@ -63,8 +63,8 @@ pub enum Op {
         /// It names keys without the prefix of their [database](mds_types::database).
         program: Program,
     },
-    /// Answered, with nothing new, once a command may have left something at one of these keys, or
-    /// when its time is over: for whoever waits for that, and asks again then.
+    /// Wait until a command may have left something at one of these keys, or until the timeout. The
+    /// blocked client then runs its command again.
     Await {
         /// The keys, all of one slot, as the cluster knows them.
         keys: Vec<Bytes>,
@@ -106,10 +106,10 @@ pub enum Op {
         /// The database.
         database: u8,
     },
-    /// Only look: there is no quorum, nothing is repaired, and nobody counts it.
-    Survey(Survey),
-    /// Take, read or release a cut, for a backup. It is not counted as a request.
-    Cut(Box<CutOp>),
+    /// Inspect the cluster. It needs no quorum, repairs nothing, and is not counted as a request.
+    StatusPoll(StatusPoll),
+    /// Take, read or release a snapshot, for a backup. It is not counted as a request.
+    Snapshot(Box<SnapshotOp>),
 }
 
 /// What a request came to.
@@ -158,14 +158,14 @@ pub enum Outcome {
     },
     /// Answer to `Count`.
     Count(Census),
-    /// Answer to a survey of replicas: each of them, the first one first.
+    /// Answer to a poll of replicas: each of them, the first one first.
     Replicas(Vec<(NodeId, Holding)>),
-    /// Answer to a survey of members: each other one.
+    /// Answer to a poll of members: each other one.
     Members(Vec<(NodeId, Described)>),
-    /// Answer to a survey of requests: those of each member, this node among them.
+    /// Answer to a poll of requests: those of each member, this node among them.
     Requests(Vec<(NodeId, Vec<TracedRequest>)>),
-    /// Answer to `Cut`.
-    Cut(Box<CutOutcome>),
+    /// Answer to `Snapshot`.
+    Snapshot(Box<SnapshotOutcome>),
 }
 
 impl From<mds_dynamo::api::Outcome> for Outcome {

@@ -30,8 +30,8 @@ pub struct GcConfig {
     pub scan_interval_ms: u64,
     /// Records that scans read in a second, at most. Each KiB counts as one more record.
     pub scan_rows_per_s: u32,
-    /// Deletion votes in flight, at most.
-    pub votes_max: usize,
+    /// Deletion rounds in flight, at most.
+    pub rounds_max: usize,
     /// Memory of the expiry index, and of the queue of orphaned pages, at most.
     pub index_bytes_max: usize,
 }
@@ -43,7 +43,7 @@ impl Default for GcConfig {
             retry_ms: 5_000,
             scan_interval_ms: 600_000,
             scan_rows_per_s: 50_000,
-            votes_max: 512,
+            rounds_max: 512,
             index_bytes_max: Budget::default().gc_index,
         }
     }

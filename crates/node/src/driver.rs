@@ -1,8 +1,8 @@
 //! The end of a turn: everything that its inputs brought about leaves the core, in one order.
 //!
 //! The tokio shell, the simulator and tests call a core's inputs as they come, and then
-//! [`Node::end_turn`]. Where the outputs go is theirs to say, as its [`Driver`]; which there are,
-//! and what comes before what, is said here.
+//! [`Node::end_turn`]. Each implements [`Driver`] to receive the outputs, whose order this file
+//! defines.
 
 use bytes::{Bytes, BytesMut};
 use mds_dynamo::net::links::LinkId;
@@ -16,7 +16,7 @@ use crate::wire::{News, Publish};
 use crate::worker::{Commands, WorkerJob};
 use crate::{Inquiry, Node};
 
-/// Whoever drives a node: takes what leaves it at the end of a turn.
+/// The shell around a node. It takes the outputs at the end of a turn.
 pub trait Driver {
     /// Questions for the store's reader. Each is answered by [`Node::on_read_done`], now or later.
     fn read(&mut self, node: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>);
@@ -68,7 +68,8 @@ pub trait Driver {
         drop((from, news));
     }
 
-    /// Other nodes ask how this one is. Each is answered by [`Core::describe`](mds_dynamo::Core::describe), now or later.
+    /// Other nodes ask how this one is. Each is answered by
+    /// [`Core::describe`](mds_dynamo::Core::describe), now or later.
     fn describe(&mut self, node: &mut Node, inquiries: Vec<Inquiry>) {
         for inquiry in inquiries {
             node.describe(inquiry, Bytes::new());
@@ -122,7 +123,7 @@ impl Node {
         self.answer_fronts(now, driver);
         // Until there is a store, its work waits here.
         while self.core.is_store_open
-            && let Some(batch) = (self.layers.cuts.pins).next_batch(&mut self.core.store.batch)
+            && let Some(batch) = (self.layers.snapshots.pins).next_batch(&mut self.core.store.batch)
         {
             driver.store(self, batch);
         }
@@ -130,7 +131,7 @@ impl Node {
         for link in self.core.links.take_given_up() {
             driver.close(link);
         }
-        self.core.pulse.hasten(now.mono_ns);
+        self.core.ticker.hasten(now.mono_ns);
         Due {
             is_turn_due: self.has_work(),
             timer_ns: self.next_deadline_ns(),
@@ -140,7 +141,7 @@ impl Node {
     /// Does all that needs no input, such as the messages from this node to itself.
     fn settle(&mut self, now: MachineTime) {
         let Node { core, layers } = self;
-        let now = core.time.judge(now);
+        let now = core.time.corrected(now);
         layers.resume_large_writes(core, now);
         if layers.keyspace.gc.can_continue() {
             layers.with_keyspace(core, now, |it, cx| it.gc.collect(cx));
@@ -149,8 +150,8 @@ impl Node {
             while core.deliver_local(layers, now) {}
             if layers.sequencers.has_work() {
                 layers.step_sequencers(core, now);
-            } else if layers.cuts.has_work() {
-                layers.step_cuts(core, now);
+            } else if layers.snapshots.has_work() {
+                layers.step_snapshots(core, now);
             } else {
                 break;
             }
@@ -190,7 +191,7 @@ impl Node {
             || layers.sequencers.has_work()
             || layers.sequencers.has_runs()
             || layers.keyspace.gc.can_continue()
-            || layers.cuts.has_work()
+            || layers.snapshots.has_work()
     }
 }
 

@@ -21,7 +21,7 @@ use crate::keyspace::{Keyspace, Source, WaitId};
 use crate::loading::{Fence, is_loading};
 use crate::paxos::{Attempt, Caller, Operation, Proposer, Submission, reply_to_peer};
 use crate::sequencer::{Action, Command, Origin, Sequencers, sequenced};
-use crate::snapshot::Cuts;
+use crate::snapshot::Snapshots;
 use crate::store_io::{ReadQuery, ReplyTo, Ticket};
 use crate::wire::{BallotAction, Message};
 use crate::{LayerConfig, LinkId};
@@ -32,7 +32,7 @@ pub(crate) struct Layers {
     pub proposer: Proposer,
     pub sequencers: Sequencers,
     pub keyspace: Keyspace,
-    pub cuts: Cuts,
+    pub snapshots: Snapshots,
     pub fence: Fence,
     /// Writes that wait until the clock can issue their version.
     pub unstamped: Vec<Write>,
@@ -47,7 +47,7 @@ impl Layers {
             proposer: Proposer::new(memory),
             sequencers: Sequencers::default(),
             keyspace: Keyspace::new(config.events, memory.budget()),
-            cuts: Cuts::default(),
+            snapshots: Snapshots::default(),
             fence: Fence::default().after(&core.view),
             unstamped: Vec::new(),
             done: Vec::new(),
@@ -81,8 +81,8 @@ impl Layers {
             Message::PublishClock(it) => {
                 (self.keyspace.pubsub).on_clock(&core.view, &mut core.links, &it.positions)
             }
-            Message::CutRequest(_) | Message::CutReply(_) => {
-                self.on_cut_message(core, now, Some(link), message)
+            Message::SnapshotRequest(_) | Message::SnapshotReply(_) => {
+                self.on_snapshot_message(core, now, Some(link), message)
             }
             _ if message.database().is_some() => {
                 self.on_sequencer_message(core, now, link, message)
@@ -367,7 +367,7 @@ impl Hooks for Layers {
     fn on_peer_lost(&mut self, core: &mut Core, now: Now, peer: NodeId) {
         self.with_proposer(core, now, |it, cx| it.on_peer_lost(cx, peer));
         self.on_sequencer_lost(core, now, peer);
-        self.on_cut_peer_lost(core, now, peer);
+        self.on_snapshot_peer_lost(core, now, peer);
         // This node may miss the peer's writes, so its blocked clients register again.
         self.unblock(core, now, |it| it.unblock_prefix(&[]));
     }
@@ -375,12 +375,12 @@ impl Hooks for Layers {
     fn has_drained(&self, version: TopologyVersion) -> bool {
         self.proposer.has_drained(version)
             && self.sequencers.has_drained(version)
-            && self.cuts.has_drained(version)
+            && self.snapshots.has_drained(version)
     }
 
     fn abandon(&mut self, core: &mut Core, now: Now, error: &RequestError) {
         self.with_proposer(core, now, |it, cx| it.abandon(cx, error));
         self.abandon_sequenced(core, now, error);
-        self.abandon_cuts(core, error);
+        self.abandon_snapshots(core, error);
     }
 }

@@ -1,7 +1,7 @@
 //! A database node: the Dynamo store of [`mds_dynamo`], and the layers that make it a Redis.
 //!
-//! [`Node`] does no I/O. It takes requests, bytes from peers and the results of the store, and hands
-//! its outputs to a [`Driver`]. The runtime and the simulator are two shells around it.
+//! [`Node`] does no I/O. It takes requests, bytes from peers and the results of the store, and
+//! hands its outputs to a [`Driver`]. The runtime and the simulator are two shells around it.
 //!
 //! - [`api`]: requests and their results; [`front`]: what a client protocol implements;
 //! - [`node`]: the inputs; [`driver`]: the end of a turn; [`worker`]: jobs for other threads;
@@ -38,7 +38,7 @@ mod worker;
 
 pub use mds_dynamo::anti_entropy::{Copying, RingReport, ScrubStats, SyncReport, SyncStats};
 pub use mds_dynamo::coordinator::hints::HINT_BACKLOG_BYTES_MAX;
-pub use mds_dynamo::coordinator::large_writes::{LARGE_VALUE_BYTES, TURN_WAIT_MS_MAX};
+pub use mds_dynamo::coordinator::large_writes::{LARGE_VALUE_BYTES, LARGE_WRITE_WAIT_MS_MAX};
 pub use mds_dynamo::net::handshake;
 pub use mds_dynamo::net::links::{Direction, LINK_BACKLOG_BYTES_MAX, LinkId};
 pub use mds_dynamo::observe::condition::{Condition, Trouble, Unserved};

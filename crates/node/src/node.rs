@@ -51,7 +51,7 @@ impl Node {
 
     /// Takes a request that comes through no front-end on this thread.
     pub fn submit(&mut self, now: MachineTime, request: Request, tag: Tag) {
-        let now = self.core.time.judge(now);
+        let now = self.core.time.corrected(now);
         Submit::submit(self, now, request, tag);
     }
 
@@ -112,7 +112,7 @@ impl Node {
     /// The store has carried out a batch.
     pub fn on_store_done(&mut self, now: MachineTime, mut done: StoreDone) {
         let Node { core, layers } = self;
-        let now = core.time.judge(now);
+        let now = core.time.corrected(now);
         core.on_mark_done(now, &done);
         if done.mark.is_some() {
             layers.sequencers.wake();
@@ -133,7 +133,7 @@ impl Node {
             cleanup.on_unfinished(now, left_over);
         }
         layers
-            .cuts
+            .snapshots
             .on_pins_done(core, now, std::mem::take(&mut done.pins));
         if !done.candidates.is_empty() {
             let candidates = std::mem::take(&mut done.candidates);
@@ -157,13 +157,13 @@ impl Node {
         answer: Option<ReadAnswer>,
     ) {
         let Node { core, layers } = self;
-        let now = core.time.judge(now);
+        let now = core.time.corrected(now);
         core.abilities.work.on_read_done(query);
         match query {
             ReadQuery::Pin(query) => {
                 layers
-                    .cuts
-                    .on_pin_read(core, now, (ticket, query.cut), answer)
+                    .snapshots
+                    .on_pin_read(core, now, (ticket, query.snapshot), answer)
             }
             ReadQuery::Fetch { database, .. } => {
                 layers.on_fetch_read(core, now, (*database, ticket), answer)
@@ -181,7 +181,7 @@ impl Node {
     /// Handles the timers that are due.
     pub fn on_timer(&mut self, now: MachineTime) {
         let Node { core, layers } = self;
-        let now = core.time.judge(now);
+        let now = core.time.corrected(now);
         core.expire_operations(layers, now);
         layers.with_proposer(core, now, Proposer::on_timer);
         if (layers.sequencers.next_deadline_ns()).is_some_and(|it| it <= now.mono_ns) {
@@ -190,7 +190,7 @@ impl Node {
         layers.refuse_unstamped(core, now, now.mono_ns);
         let overloaded = RequestError::Overloaded("too many large values are being written");
         layers.refuse_large_writes(core, now, now.mono_ns, &overloaded);
-        layers.on_cut_timer(core, now);
+        layers.on_snapshot_timer(core, now);
         match core.is_draining {
             true => layers.unblock(core, now, |it| it.unblock_prefix(&[])),
             false => layers.unblock(core, now, |it| it.unblock_due(now)),
@@ -244,7 +244,7 @@ impl Node {
                 .min(),
             layers.proposer.next_deadline_ns(),
             layers.sequencers.next_deadline_ns(),
-            layers.cuts.next_deadline_ns(),
+            layers.snapshots.next_deadline_ns(),
             layers.keyspace.delayed.next_ns(),
             layers.keyspace.blocked.next_deadline_ns(),
         ];
@@ -286,7 +286,7 @@ impl Node {
     /// Ends all that is in flight. Each client is told what is known of its request.
     pub fn abandon(&mut self, now: MachineTime) {
         let Node { core, layers } = self;
-        let (now, why) = (core.time.judge(now), "this node is shutting down");
+        let (now, why) = (core.time.corrected(now), "this node is shutting down");
         let error = RequestError::NotReady(why.to_owned());
         for write in std::mem::take(&mut layers.unstamped) {
             layers.refuse_write(core, now, write.writer, error.clone());

@@ -27,7 +27,7 @@ use crate::layers::Layers;
 use crate::paxos::{Operation, Submission, check_keys};
 use crate::sequencer::{sequenced, sequencer_of};
 use crate::wire::Publish;
-use crate::{Node, TURN_WAIT_MS_MAX, loading};
+use crate::{LARGE_WRITE_WAIT_MS_MAX, Node, loading};
 
 /// A count reads its whole partition, which may be a database of millions of keys. Unless its
 /// client says otherwise it has the time of so many requests.
@@ -49,7 +49,7 @@ const TOO_MANY: RequestError = RequestError::Overloaded("too many requests in fl
 impl Submit for Node {
     fn submit(&mut self, now: Now, mut request: Request, tag: Tag) {
         let Node { core, layers } = self;
-        core.pulse.stir();
+        core.ticker.wake();
         let now =
             planted!(FrontOnMachineClock => core.time.peek(core.time.own_time(now)), else now);
         planted!(SessionIgnored => request.options.seen = None);
@@ -173,7 +173,7 @@ impl Submit for Node {
     }
 }
 
-/// What a request is counted as. Surveys and snapshots are not counted.
+/// What a request is counted as. Status polls and snapshots are not counted.
 fn kind_of(op: &Op) -> Option<OpKind> {
     match op {
         Op::Get { .. } => Some(OpKind::Get),
@@ -181,7 +181,7 @@ fn kind_of(op: &Op) -> Option<OpKind> {
         Op::Delete { .. } => Some(OpKind::Delete),
         Op::Update { .. } | Op::Await { .. } | Op::Flush { .. } => Some(OpKind::Update),
         Op::Scan { .. } | Op::Keys(_) | Op::Count { .. } | Op::Size { .. } => Some(OpKind::Scan),
-        Op::Survey(_) | Op::Cut(_) => None,
+        Op::StatusPoll(_) | Op::Snapshot(_) => None,
     }
 }
 
@@ -342,8 +342,8 @@ impl Layers {
             Op::Count { partition, prefix } => {
                 core.begin_count(self, now, partition, prefix, tag, deadline_ns)
             }
-            Op::Survey(survey) => core.begin_survey(self, now, &survey, tag, deadline_ns),
-            Op::Cut(op) => self.begin_cut(core, now, &op, tag, deadline_ns),
+            Op::StatusPoll(poll) => core.begin_poll(self, now, &poll, tag, deadline_ns),
+            Op::Snapshot(op) => self.begin_snapshot(core, now, &op, tag, deadline_ns),
             Op::Flush { .. } | Op::Size { .. } => {
                 let why = format!("this needs feature level {}", FeatureLevel::FLUSH_MARKS);
                 Err(RequestError::NotReady(why))
@@ -404,8 +404,8 @@ impl Layers {
             return self.refuse_write(core, now, write.writer, error);
         }
         // A client's own timeout also limits this wait.
-        let wait_ms = write.options.timeout_ms.unwrap_or(TURN_WAIT_MS_MAX);
-        let wait_ns = u64::from(wait_ms.min(TURN_WAIT_MS_MAX)) * 1_000_000;
+        let wait_ms = write.options.timeout_ms.unwrap_or(LARGE_WRITE_WAIT_MS_MAX);
+        let wait_ns = u64::from(wait_ms.min(LARGE_WRITE_WAIT_MS_MAX)) * 1_000_000;
         core.large_writes.wait(write, now.mono_ns + wait_ns);
     }
 

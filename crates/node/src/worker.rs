@@ -62,8 +62,8 @@ impl Node {
     /// A job has ended.
     pub fn on_job_done(&mut self, now: MachineTime, done: JobDone) {
         let Node { core, layers } = self;
-        core.pulse.stir();
-        let now = core.time.judge(now);
+        core.ticker.wake();
+        let now = core.time.corrected(now);
         match done.0 {
             Ran::Round(done) => layers.with_proposer(core, now, |it, cx| it.on_long_run(cx, *done)),
             Ran::Sequence(done) => layers.on_run(core, now, done),

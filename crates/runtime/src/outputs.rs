@@ -11,7 +11,7 @@ use mds_node::wire::{News, Publish};
 use mds_node::{Driver, Inquiry, LinkId, Node, WorkerJob};
 use mds_types::NodeId;
 
-use super::data_loop::{DataLoop, OpenStore};
+use super::data_loop::DataLoop;
 use super::script_threads::Work;
 
 /// Where the core's outputs go: sockets, the store's threads, and who asked.

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_commands::{Pages, TreeName, elements_in_pages};
 use mds_node::api::{Op, Outcome, Request, RequestError, RequestOptions};
-use mds_node::snapshot::{Cut, CutOp, CutOutcome};
+use mds_node::snapshot::{Snapshot, SnapshotOp, SnapshotOutcome};
 use mds_types::database::{client_key, database_of};
 use mds_types::slot::partition_of;
 use mds_types::{Collection, PartitionId, Record};
@@ -51,7 +51,7 @@ pub(crate) struct Backup {
     /// When its last member pinned it, and when the client got it.
     pub(crate) pinned_ns: u64,
     pub(crate) taken_ns: u64,
-    pub(crate) cut: Cut,
+    pub(crate) cut: Snapshot,
     /// By stored key.
     pub(crate) records: BTreeMap<Bytes, Record>,
 }
@@ -129,7 +129,7 @@ impl Backups {
         match event {
             ClientEvent::Timeout { attempt } if is_current(attempt) => self.ask(env),
             ClientEvent::Reply { attempt, result } if is_current(attempt) => match *result {
-                Ok(Outcome::Cut(outcome)) => self.on_outcome(*outcome, env),
+                Ok(Outcome::Snapshot(outcome)) => self.on_outcome(*outcome, env),
                 Ok(_) | Err(RequestError::BadRequest(_)) => {
                     env.violated("a reply matches its request", format!("{result:?}"));
                 }
@@ -160,19 +160,19 @@ impl Backups {
             State::Idle | State::Taking if !self.is_working => return,
             State::Idle | State::Taking => {
                 self.state = State::Taking;
-                CutOp::Take {
+                SnapshotOp::Take {
                     partitions: (0..self.partitions).map(PartitionId).collect(),
                     whatever_is_left: false,
                 }
             }
-            State::Reading { backup, at, after } => CutOp::Page {
+            State::Reading { backup, at, after } => SnapshotOp::Page {
                 token: backup.cut.partitions[*at].0.clone(),
                 after: after.clone(),
             },
-            State::Releasing(id) => CutOp::Release(*id),
+            State::Releasing(id) => SnapshotOp::Release(*id),
         };
         let request = Request {
-            op: Op::Cut(Box::new(op)),
+            op: Op::Snapshot(Box::new(op)),
             options: RequestOptions {
                 timeout_ms: Some(TIMEOUT_MS),
                 ..RequestOptions::default()
@@ -189,10 +189,10 @@ impl Backups {
         self.pause(0, PAUSE_NS_MAX, env);
     }
 
-    fn on_outcome(&mut self, outcome: CutOutcome, env: &mut Env) {
+    fn on_outcome(&mut self, outcome: SnapshotOutcome, env: &mut Env) {
         self.failures = 0;
         self.state = match (std::mem::replace(&mut self.state, State::Idle), outcome) {
-            (State::Taking, CutOutcome::Taken(cut)) => {
+            (State::Taking, SnapshotOutcome::Taken(cut)) => {
                 env.line(|| format!("backup client: took {cut:?}"));
                 if env
                     .newest_ring
@@ -210,7 +210,7 @@ impl Backups {
                 let (at, after) = (0, None);
                 State::Reading { backup, at, after }
             }
-            (State::Reading { mut backup, at, .. }, CutOutcome::Page { records, next }) => {
+            (State::Reading { mut backup, at, .. }, SnapshotOutcome::Page { records, next }) => {
                 let records = records.into_iter().map(|it| (it.key.clone(), it));
                 backup.records.extend(records);
                 let (at, after) = (at + usize::from(next.is_none()), next);

@@ -261,7 +261,7 @@ impl NodeEvent {
                         MergeResult::EpochClosed => 3,
                         MergeResult::Settled => 4,
                         MergeResult::Newer { .. } => 5,
-                        MergeResult::Outvoted { .. } => 6,
+                        MergeResult::Preempted { .. } => 6,
                     });
                 }
                 bytes.extend_from_slice(&done.hints_stored.to_le_bytes());

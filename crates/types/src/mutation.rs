@@ -361,7 +361,7 @@ impl Mutation {
                 | Mutation::BatchTorn
                 | Mutation::ReleaseForgetsPromise
                 | Mutation::ReplacedTieErased
-                // `crates/node/src/core/tests/planted.rs` has these. Of the votes each takes a node
+                // `crates/node/src/tests/planted.rs` has these. Of the votes each takes a node
                 // that is lost at one certain message, and that others then ask in a certain
                 // order. The others are made up for as long as anybody else is there who knows
                 // better: a node that has forgotten its mark hears the others' stamps before its
@@ -381,7 +381,7 @@ impl Mutation {
                 | Mutation::TrialBelieved
                 | Mutation::LivingTreeSwept
                 | Mutation::PublishedBeforeStored
-                // `crates/node/src/core/anti_entropy/full_repair/tests.rs` has this one. It needs
+                // `crates/node/src/tests/full_repair.rs` has this one. It needs
                 // a replica that was excluded from a ring change and has also lost its index.
                 | Mutation::FullRepairKeepsDeleted
                 // `crates/resp/src/tests/planted.rs` has these.
@@ -406,10 +406,10 @@ impl Mutation {
                 | Mutation::BatchInClosedEpoch
                 | Mutation::PendingBatchSettled
                 | Mutation::WipeLeavesNoGap
-                // `crates/node/src/core/anti_entropy/refill/tests.rs` has this one. It needs a
+                // `crates/node/src/tests/refill.rs` has this one. It needs a
                 // batch that stays pending at its only other replica for as long as a refill takes.
                 | Mutation::CopyIgnoresPending
-                // `crates/node/src/core/tests/sequencer.rs` has these.
+                // `crates/node/src/tests/sequencer.rs` has these.
                 | Mutation::ReadReplyNotKept
                 | Mutation::ReadsUnconfirmed
                 | Mutation::OneStampPerBatch
@@ -418,7 +418,7 @@ impl Mutation {
                 | Mutation::BatchEpochFalls
                 | Mutation::BootIgnored
                 | Mutation::RivalsDuel
-                // `crates/node/src/core/tests/flushes.rs` has these.
+                // `crates/node/src/tests/flushes.rs` has these.
                 | Mutation::FlushIgnored
                 | Mutation::PendingFlushIgnored
         )

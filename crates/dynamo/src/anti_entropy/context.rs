@@ -21,8 +21,8 @@ use crate::wire::Message;
 use crate::{Core, Hooks};
 
 /// What anti-entropy borrows for one event.
-pub(crate) struct Desk<'a> {
-    /// The judged time.
+pub(crate) struct Context<'a> {
+    /// The corrected time.
     pub(super) now: Now,
     pub(super) view: &'a ClusterView,
     pub(super) rings: &'a RingMap,
@@ -45,7 +45,7 @@ pub(crate) struct Desk<'a> {
     hooks: &'a mut dyn Hooks,
 }
 
-impl Desk<'_> {
+impl Context<'_> {
     /// Whether another node can be asked now.
     pub(super) fn is_usable(&self, node: NodeId) -> bool {
         self.links.is_usable(node)
@@ -92,9 +92,9 @@ impl Desk<'_> {
         self.store.ask(ticket, ReadQuery::Sync(query));
     }
 
-    /// Leaves a key whose time is over to the vote that takes it away, if clients are to hear of
-    /// it. A key that is being loaded is left alone too.
-    pub(super) fn leaves_to_vote(&mut self, key: &Bytes) -> bool {
+    /// Leaves a key whose time is over to the Paxos round that takes it away, if clients are to
+    /// hear of it. A key that is being loaded is left alone too.
+    pub(super) fn leaves_to_round(&mut self, key: &Bytes) -> bool {
         crate::loading::is_loading(self.view, key) || self.hooks.on_expired(key)
     }
 
@@ -110,7 +110,7 @@ impl Desk<'_> {
 
     /// Has a record merged here; the operation `id` hears what became of it. False: it is from the
     /// future, and is refused as it would be if it came as a write. What a wrong clock has stamped
-    /// must not come in by another door.
+    /// must not enter on this path either.
     pub(super) fn merge(&mut self, id: u64, purpose: Purpose, record: Record) -> bool {
         let stamp = record.version.hlc;
         if self.clock.check(self.stamping_us, stamp).is_err() && !planted!(WrongClockBelieved) {
@@ -126,9 +126,14 @@ impl Desk<'_> {
         true
     }
 
-    /// Has merged, whole or not at all, what another replica has of a vote that is not known to be
-    /// decided; the operation `id` hears what became of it. False, as for [`Desk::merge`].
-    pub(super) fn merge_undecided(&mut self, id: u64, vote: Prepare, records: Vec<Record>) -> bool {
+    /// Has merged, whole or not at all, what another replica has of a Paxos round that is not known
+    /// to be decided; the operation `id` hears what became of it. False, as for [`Context::merge`].
+    pub(super) fn merge_undecided(
+        &mut self,
+        id: u64,
+        round: Prepare,
+        records: Vec<Record>,
+    ) -> bool {
         let stamps = records.iter().map(|record| record.version.hlc);
         let newest = stamps.max().unwrap_or_default();
         if self.clock.check(self.stamping_us, newest).is_err() && !planted!(WrongClockBelieved) {
@@ -141,7 +146,7 @@ impl Desk<'_> {
             bytes: records.iter().map(Record::encoded_len).sum(),
         };
         let records = records.into_iter().map(|record| (Purpose::Sync, record));
-        self.store.merge_joint(ticket, vote, records.collect());
+        self.store.merge_joint(ticket, round, records.collect());
         true
     }
 }
@@ -152,8 +157,8 @@ impl Core {
         &'a mut self,
         hooks: &'a mut dyn Hooks,
         now: Now,
-    ) -> (&'a mut AntiEntropy, Desk<'a>) {
-        let desk = Desk {
+    ) -> (&'a mut AntiEntropy, Context<'a>) {
+        let cx = Context {
             now,
             is_at_work: self.is_member_serving() && !self.is_draining,
             is_replica: self.is_replica_serving(),
@@ -170,7 +175,7 @@ impl Core {
             store: &mut self.store,
             hooks,
         };
-        (&mut self.sync, desk)
+        (&mut self.sync, cx)
     }
 
     /// Whether all requests that were begun under older versions of the rings have ended.
@@ -181,7 +186,7 @@ impl Core {
                 Pending::Write(op) => op.is_answered() || op.ring >= version,
                 Pending::Read(op) => op.ring >= version,
                 Pending::Scan(op) => op.ring >= version,
-                Pending::HintDelivery(_) | Pending::Survey(_) => true,
+                Pending::HintDelivery(_) | Pending::StatusPoll(_) => true,
             })
     }
 }

@@ -21,7 +21,7 @@ use mds_storage::store::{Ledger, PartitionState, Settlement};
 use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingStage, TopologyVersion};
 
 use super::settling::may_settle;
-use super::{AntiEntropy, Desk, is_moving, settled_of};
+use super::{AntiEntropy, Context, is_moving, settled_of};
 use crate::rings::RingMap;
 use crate::store_io::LedgerOrder;
 use crate::wire::{Message, RepairReport, RepairReports, hash_bytes, hash_of};
@@ -80,12 +80,12 @@ impl FullRepairs {
     /// reached, or else those that are not complete.
     pub(super) fn blocked_by(
         &self,
-        desk: &Desk<'_>,
+        cx: &Context<'_>,
         partition: PartitionId,
     ) -> Option<Vec<NodeId>> {
         let repair = &self.partitions.get(&partition)?.repair;
         let (reachable, away): (Vec<_>, Vec<_>) =
-            repair.unconfirmed().partition(|node| desk.is_usable(*node));
+            repair.unconfirmed().partition(|node| cx.is_usable(*node));
         Some(if away.is_empty() { reachable } else { away })
     }
 }
@@ -134,15 +134,15 @@ impl AntiEntropy {
 
     /// Starts a full repair of the partitions that have no other replica and a long backlog of
     /// epochs. With no member to pull from, it settles them all at once.
-    pub(super) fn skip_backlogs(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn skip_backlogs(&mut self, cx: &mut Context<'_>) {
         let Some(ledger) = &self.ledger else { return };
-        if desk.now.mono_ns < self.full.next_order_ns || !takes_part(desk) {
+        if cx.now.mono_ns < self.full.next_order_ns || !takes_part(cx) {
             return;
         }
         let alone = self.progress.iter().filter(|(_, it)| it.is_alone());
         let behind = alone.map(|(partition, _)| *partition).filter(|partition| {
             ledger.partition(*partition).settled.0 + BACKLOG_EPOCHS_MAX < ledger.closed.0
-                && may_settle(desk.rings, ledger, *partition)
+                && may_settle(cx.rings, ledger, *partition)
                 && !ledger.lacks_rows(*partition)
         });
         let targets: Vec<_> = behind.map(|it| (it, ledger.closed)).collect();
@@ -152,40 +152,40 @@ impl AntiEntropy {
                 up_to_epoch = ledger.closed.0,
                 "settling a backlog of epochs by a full repair"
             );
-            self.full.next_order_ns = desk.now.mono_ns + ORDER_AGAIN_NS;
-            desk.order(LedgerOrder::BeginFullRepairs(targets));
+            self.full.next_order_ns = cx.now.mono_ns + ORDER_AGAIN_NS;
+            cx.order(LedgerOrder::BeginFullRepairs(targets));
         }
     }
 
     /// Takes the decisions that are due, and sends this node's reports.
-    pub(super) fn tick_full_repairs(&mut self, desk: &mut Desk<'_>) {
-        let now_ns = desk.now.mono_ns;
-        if self.full.partitions.is_empty() || now_ns < self.full.next_look_ns || !takes_part(desk) {
+    pub(super) fn tick_full_repairs(&mut self, cx: &mut Context<'_>) {
+        let now_ns = cx.now.mono_ns;
+        if self.full.partitions.is_empty() || now_ns < self.full.next_look_ns || !takes_part(cx) {
             return;
         }
         self.full.next_look_ns = now_ns + LOOK_NS;
         if now_ns >= self.full.next_order_ns {
-            self.decide_full_repairs(desk);
+            self.decide_full_repairs(cx);
         }
         if now_ns >= self.full.next_report_ns {
             self.full.next_report_ns = now_ns + REPORT_AGAIN_NS;
-            self.send_reports(desk);
+            self.send_reports(cx);
         }
     }
 
-    fn decide_full_repairs(&mut self, desk: &mut Desk<'_>) {
+    fn decide_full_repairs(&mut self, cx: &mut Context<'_>) {
         let Some(ledger) = &self.ledger else { return };
         let (mut targets, mut wrong) = (Vec::new(), Vec::new());
         let (mut settled, mut lowered) = (Vec::new(), Vec::new());
         for (&partition, Running { repair, .. }) in &self.full.partitions {
-            let Some(needed) = needed_by_ring(desk.rings, ledger, partition) else {
+            let Some(needed) = needed_by_ring(cx.rings, ledger, partition) else {
                 continue;
             };
             let situation = Situation {
                 closed: ledger.closed,
                 needed,
-                are_all_reachable: repair.members().all(|node| desk.is_usable(node)),
-                may_settle: may_settle(desk.rings, ledger, partition),
+                are_all_reachable: repair.members().all(|node| cx.is_usable(node)),
+                may_settle: may_settle(cx.rings, ledger, partition),
             };
             let at = |epoch, chain| Settlement {
                 partition,
@@ -199,7 +199,7 @@ impl AntiEntropy {
                 Some(Decision::Wipe) => wrong.push(partition),
                 None => continue,
             }
-            self.full.next_order_ns = desk.now.mono_ns + ORDER_AGAIN_NS;
+            self.full.next_order_ns = cx.now.mono_ns + ORDER_AGAIN_NS;
         }
         if let Some((_, target)) = targets.first() {
             tracing::info!(
@@ -207,20 +207,20 @@ impl AntiEntropy {
                 up_to_epoch = target.0,
                 "starting a full repair, because a replica has lost its epoch index"
             );
-            desk.order(LedgerOrder::BeginFullRepairs(targets));
+            cx.order(LedgerOrder::BeginFullRepairs(targets));
         }
         if !settled.is_empty() {
-            desk.order(LedgerOrder::FinishFullRepairs(settled));
+            cx.order(LedgerOrder::FinishFullRepairs(settled));
         }
         if !lowered.is_empty() {
-            desk.order(LedgerOrder::LowerStreams(lowered));
+            cx.order(LedgerOrder::LowerStreams(lowered));
         }
         if !wrong.is_empty() {
-            self.on_wrong(desk, &wrong);
+            self.on_wrong(cx, &wrong);
         }
     }
 
-    fn send_reports(&mut self, desk: &mut Desk<'_>) {
+    fn send_reports(&mut self, cx: &mut Context<'_>) {
         let mut by_member: BTreeMap<NodeId, Vec<RepairReport>> = BTreeMap::new();
         for (partition, Running { repair, .. }) in &self.full.partitions {
             let report = report_to_wire(*partition, repair.report());
@@ -231,7 +231,7 @@ impl AntiEntropy {
         let topology = self.full.version.0;
         for (member, reports) in by_member {
             let message = Message::RepairReports(RepairReports { topology, reports });
-            self.send(desk, member, &message);
+            self.send(cx, member, &message);
         }
     }
 
@@ -239,12 +239,12 @@ impl AntiEntropy {
     /// member's do not count here.
     pub(super) fn on_repair_reports(
         &mut self,
-        desk: &Desk<'_>,
+        cx: &Context<'_>,
         from: NodeId,
         theirs: &RepairReports,
     ) -> Option<RepairReports> {
         let topology = self.full.version.0;
-        if theirs.topology != topology || !takes_part(desk) {
+        if theirs.topology != topology || !takes_part(cx) {
             return None;
         }
         let ledger = self.ledger.clone()?;
@@ -268,8 +268,8 @@ impl AntiEntropy {
     }
 
     /// Starts the next pages, as far as there is room and the pace allows.
-    pub(super) fn begin_pages(&mut self, desk: &mut Desk<'_>) {
-        if self.full.partitions.is_empty() || !takes_part(desk) {
+    pub(super) fn begin_pages(&mut self, cx: &mut Context<'_>) {
+        if self.full.partitions.is_empty() || !takes_part(cx) {
             return;
         }
         let Some(ledger) = &self.ledger else { return };
@@ -279,26 +279,26 @@ impl AntiEntropy {
                 break;
             }
             if running.page.is_none()
-                && running.not_before_ns <= desk.now.mono_ns
-                && needed_by_ring(desk.rings, ledger, partition).is_some()
-                && let Some(next) = running.repair.next_page(|node| desk.is_usable(node))
+                && running.not_before_ns <= cx.now.mono_ns
+                && needed_by_ring(cx.rings, ledger, partition).is_some()
+                && let Some(next) = running.repair.next_page(|node| cx.is_usable(node))
             {
                 pages.push((partition, next));
             }
         }
-        if pages.is_empty() || !self.pacing.may_go_on(desk.now) {
+        if pages.is_empty() || !self.pacing.may_go_on(cx.now) {
             return;
         }
         for (partition, (source, after)) in pages {
-            self.begin_page(desk, partition, source, after);
+            self.begin_page(cx, partition, source, after);
         }
     }
 }
 
 /// The others do not pull from an excluded replica, so its passes would prove nothing.
-fn takes_part(desk: &Desk<'_>) -> bool {
-    let is_excluded = desk.rings.rings().excluded.contains(&desk.view.me);
-    desk.view.level >= FeatureLevel::FULL_REPAIR && !is_excluded
+fn takes_part(cx: &Context<'_>) -> bool {
+    let is_excluded = cx.rings.rings().excluded.contains(&cx.view.me);
+    cx.view.level >= FeatureLevel::FULL_REPAIR && !is_excluded
 }
 
 /// The epoch up to which a ring change needs a partition to be verified; zero if none does. `None`

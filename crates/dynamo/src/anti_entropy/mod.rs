@@ -10,8 +10,8 @@
 //!
 //! Where a replica has lost its rows, the records are compared instead ([`full_repair`]).
 //!
-//! **Everybody pulls** what he lacks and nobody pushes, so two replicas never repair one another in
-//! circles.
+//! **Each replica pulls** what it lacks and none pushes, so two replicas never repair one another
+//! in circles.
 //!
 //! **Invariants**
 //!
@@ -49,7 +49,7 @@ use crate::store_io::{LedgerOrder, ReplyTo, StoreDone, Ticket};
 use crate::sync_io::{SyncAnswer, SyncQuery};
 use crate::wire::{Message, Status};
 
-pub(crate) use context::Desk;
+pub(crate) use context::Context;
 pub use full_repair::BACKLOG_EPOCHS_MAX;
 use full_repair::{FullRepairs, PageOp};
 use pacing::Pacing;
@@ -60,8 +60,8 @@ use scrub::ScrubOp;
 pub use scrub::{STEP_LOOKS_MIN, ScrubStats};
 use serve::failed_answer;
 use stream::StreamOp;
-use tasks::RingDuty;
 pub use tasks::RingReport;
+use tasks::RingTasks;
 
 /// A question to a member, or to this node's own store, has to be answered within this time,
 /// nanoseconds.
@@ -136,7 +136,7 @@ pub struct AntiEntropy {
     streams: stream::Streams,
     scrub: scrub::Scrubbing,
     full: FullRepairs,
-    duty: RingDuty,
+    tasks: RingTasks,
     /// Since when something keeps the oldest open epoch from being settled, and who.
     blocked: BTreeMap<NodeId, u64>,
     stats: SyncStats,
@@ -239,26 +239,26 @@ impl AntiEntropy {
     }
 
     /// The store has carried out orders.
-    pub(crate) fn on_store_done(&mut self, desk: &mut Desk<'_>, done: &mut StoreDone) {
+    pub(crate) fn on_store_done(&mut self, cx: &mut Context<'_>, done: &mut StoreDone) {
         if let Some(refused) = done.settled.take() {
-            self.duty.is_settling = false;
+            self.tasks.is_settling = false;
             self.on_settle_refused(&refused);
         }
         self.stats.settled += done.settled_count;
         self.stats.full_repairs += done.fully_repaired;
         if let Some(ledger) = done.ledger.take() {
-            self.on_ledger(ledger, desk.rings, desk.view.me);
-            self.on_duty_done();
+            self.on_ledger(ledger, cx.rings, cx.view.me);
+            self.on_task_done();
         }
         if !done.wrong.is_empty() {
-            self.on_wrong(desk, &done.wrong);
+            self.on_wrong(cx, &done.wrong);
         }
         self.scrub.stats.rebuilt += done.rebuilt;
     }
 
     /// Partitions whose sets were verified without what is here, or with what is not: they are
     /// copied anew.
-    fn on_wrong(&mut self, desk: &mut Desk<'_>, partitions: &[PartitionId]) {
+    fn on_wrong(&mut self, cx: &mut Context<'_>, partitions: &[PartitionId]) {
         for partition in partitions {
             tracing::error!(
                 %partition,
@@ -267,7 +267,7 @@ impl AntiEntropy {
             );
         }
         self.stats.rebuilt += partitions.len() as u64;
-        desk.order(LedgerOrder::Wipe(partitions.to_vec()));
+        cx.order(LedgerOrder::Wipe(partitions.to_vec()));
     }
 
     /// The store has merged a record for an operation, or has not. What follows from it comes with
@@ -282,13 +282,13 @@ impl AntiEntropy {
     }
 
     /// The end of a turn: operations hear what became of their records.
-    pub(crate) fn settle(&mut self, desk: &mut Desk<'_>) {
+    pub(crate) fn settle(&mut self, cx: &mut Context<'_>) {
         while let Some((id, status)) = self.merged.pop_front() {
             match self.ops.get(id) {
-                Some(SyncOp::Repair(_)) => self.on_repair_merged(desk, id, status),
-                Some(SyncOp::Stream(_)) => self.on_stream_merged(desk, id, status),
-                Some(SyncOp::Scrub(_)) => self.on_scrub_merged(desk, id, status),
-                Some(SyncOp::Page(_)) => self.on_page_record(desk, id, status),
+                Some(SyncOp::Repair(_)) => self.on_repair_merged(cx, id, status),
+                Some(SyncOp::Stream(_)) => self.on_stream_merged(cx, id, status),
+                Some(SyncOp::Scrub(_)) => self.on_scrub_merged(cx, id, status),
+                Some(SyncOp::Page(_)) => self.on_page_record(cx, id, status),
                 Some(SyncOp::Compare(_)) | None => {}
             }
         }
@@ -298,7 +298,7 @@ impl AntiEntropy {
     /// failed.
     pub(crate) fn on_read(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         ticket: Ticket,
         question: &SyncQuery,
         answer: Option<SyncAnswer>,
@@ -308,31 +308,31 @@ impl AntiEntropy {
                 Some(answer) => (Status::Ok, answer),
                 None => (Status::StorageFailed, failed_answer(question)),
             };
-            return self.answer(desk, link, ticket.id, status, answer);
+            return self.answer(cx, link, ticket.id, status, answer);
         }
         let id = ticket.id;
         match (self.ops.get(id), answer) {
             (Some(SyncOp::Compare(CompareOp::Reading)), Some(SyncAnswer::Roots(roots))) => {
-                self.on_own_roots(desk, id, &roots)
+                self.on_own_roots(cx, id, &roots)
             }
-            (Some(SyncOp::Compare(_)), _) => self.on_compare_failed(desk, id),
-            (Some(SyncOp::Repair(_)), answer) => self.on_repair_own(desk, id, answer),
-            (Some(SyncOp::Scrub(_)), answer) => self.on_scrub_own(desk, id, answer),
-            (Some(SyncOp::Page(_)), answer) => self.on_page_own(desk, id, answer),
+            (Some(SyncOp::Compare(_)), _) => self.on_compare_failed(cx, id),
+            (Some(SyncOp::Repair(_)), answer) => self.on_repair_own(cx, id, answer),
+            (Some(SyncOp::Scrub(_)), answer) => self.on_scrub_own(cx, id, answer),
+            (Some(SyncOp::Page(_)), answer) => self.on_page_own(cx, id, answer),
             (Some(SyncOp::Stream(_)) | None, _) => {}
         }
     }
 
     /// A member cannot be asked any more: what waits for it moves on at once.
-    pub(crate) fn on_peer_lost(&mut self, desk: &mut Desk<'_>, peer: NodeId) {
+    pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
         for id in self.ops.ids() {
             match self.ops.get(id) {
                 Some(op) if !op.waits_for(peer) => {}
-                Some(SyncOp::Compare(_)) => self.on_compare_failed(desk, id),
-                Some(SyncOp::Repair(_)) => self.on_repair_failed(desk, id),
-                Some(SyncOp::Stream(_)) => self.on_stream_failed(desk, id),
-                Some(SyncOp::Scrub(_)) => self.on_scrub_failed(desk, id),
-                Some(SyncOp::Page(_)) => self.on_page_failed(desk, id),
+                Some(SyncOp::Compare(_)) => self.on_compare_failed(cx, id),
+                Some(SyncOp::Repair(_)) => self.on_repair_failed(cx, id),
+                Some(SyncOp::Stream(_)) => self.on_stream_failed(cx, id),
+                Some(SyncOp::Scrub(_)) => self.on_scrub_failed(cx, id),
+                Some(SyncOp::Page(_)) => self.on_page_failed(cx, id),
                 None => {}
             }
         }
@@ -347,36 +347,36 @@ impl AntiEntropy {
     }
 
     /// Time has passed: deadlines, and rests that are over.
-    pub(crate) fn on_time(&mut self, desk: &mut Desk<'_>) {
-        while let Some(id) = self.deadlines.pop_due(desk.now.mono_ns) {
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
+        while let Some(id) = self.deadlines.pop_due(cx.now.mono_ns) {
             match self.ops.get(id) {
-                Some(SyncOp::Compare(_)) => self.on_compare_failed(desk, id),
-                Some(SyncOp::Repair(_)) => self.on_repair_deadline(desk, id),
-                Some(SyncOp::Stream(_)) => self.on_stream_failed(desk, id),
-                Some(SyncOp::Scrub(_)) => self.on_scrub_deadline(desk, id),
-                Some(SyncOp::Page(_)) => self.on_page_deadline(desk, id),
+                Some(SyncOp::Compare(_)) => self.on_compare_failed(cx, id),
+                Some(SyncOp::Repair(_)) => self.on_repair_deadline(cx, id),
+                Some(SyncOp::Stream(_)) => self.on_stream_failed(cx, id),
+                Some(SyncOp::Scrub(_)) => self.on_scrub_deadline(cx, id),
+                Some(SyncOp::Page(_)) => self.on_page_deadline(cx, id),
                 None => {}
             }
         }
-        if self.pacing.take_due(desk.now) && desk.is_at_work {
-            self.bring_on(desk);
+        if self.pacing.take_due(cx.now) && cx.is_at_work {
+            self.bring_on(cx);
         }
     }
 
     /// Begins a round, repairs and streams, if there is something to do. `has_drained`: all
     /// requests that were begun under older versions of the rings have ended.
-    pub(crate) fn tick(&mut self, desk: &mut Desk<'_>, has_drained: bool) {
-        if !desk.is_at_work || self.ledger.is_none() {
+    pub(crate) fn tick(&mut self, cx: &mut Context<'_>, has_drained: bool) {
+        if !cx.is_at_work || self.ledger.is_none() {
             return;
         }
         // Who holds no data, not yet or no more, owes the ring its word all the same.
-        self.tick_duty(desk, has_drained);
-        self.tick_report(desk);
-        self.bring_on(desk);
-        if desk.is_replica {
-            self.tick_scrub(desk);
-            self.begin_round(desk);
-            self.tick_full_repairs(desk);
+        self.tick_tasks(cx, has_drained);
+        self.tick_report(cx);
+        self.bring_on(cx);
+        if cx.is_replica {
+            self.tick_scrub(cx);
+            self.begin_round(cx);
+            self.tick_full_repairs(cx);
         }
     }
 
@@ -417,43 +417,43 @@ impl AntiEntropy {
 
 impl AntiEntropy {
     /// Goes on with what is brought here.
-    fn bring_on(&mut self, desk: &mut Desk<'_>) {
-        if desk.is_replica {
-            self.begin_repairs(desk);
-            self.tick_streams(desk);
-            self.begin_pages(desk);
+    fn bring_on(&mut self, cx: &mut Context<'_>) {
+        if cx.is_replica {
+            self.begin_repairs(cx);
+            self.tick_streams(cx);
+            self.begin_pages(cx);
             return;
         }
         // It may be about to hold something: it makes place for that before writes come.
-        let next = desk.rings.rings().next.as_ref();
-        if next.is_some_and(|ring| ring.topology.member(desk.view.me).is_some()) {
-            self.tick_streams(desk);
+        let next = cx.rings.rings().next.as_ref();
+        if next.is_some_and(|ring| ring.topology.member(cx.view.me).is_some()) {
+            self.tick_streams(cx);
         }
     }
 
     /// Has records merged here; the operation hears of each what became of it.
     fn merge(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         records: impl IntoIterator<Item = (Purpose, Record)>,
     ) {
         for (purpose, record) in records {
-            if !desk.merge(id, purpose, record) {
+            if !cx.merge(id, purpose, record) {
                 self.on_merged(id, Status::ClockSkew);
             }
         }
     }
 
     /// A page that was brought here is merged.
-    fn note_merged_page(&mut self, desk: &Desk<'_>, since_ns: u64) {
-        let took_ns = desk.now.mono_ns.saturating_sub(since_ns);
-        self.pacing.note_merged(desk.now, took_ns, desk.served);
+    fn note_merged_page(&mut self, cx: &Context<'_>, since_ns: u64) {
+        let took_ns = cx.now.mono_ns.saturating_sub(since_ns);
+        self.pacing.note_merged(cx.now, took_ns, cx.served);
     }
 
     /// Sends a question to a member. False: nothing was sent.
-    fn send(&mut self, desk: &mut Desk<'_>, to: NodeId, message: &Message) -> bool {
-        let is_sent = desk.send(to, message);
+    fn send(&mut self, cx: &mut Context<'_>, to: NodeId, message: &Message) -> bool {
+        let is_sent = cx.send(to, message);
         if is_sent {
             self.stats.note_sent(message);
         }

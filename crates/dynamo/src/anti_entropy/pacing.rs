@@ -1,8 +1,8 @@
 //! How what is brought here gives way to requests.
 //!
-//! Copies and repairs merge records by the hundred, through the same door as clients' writes. Done
+//! Copies and repairs merge records by the hundred, on the same path as clients' writes. Done
 //! as fast as can be, that is a second in which every write waits behind them; so they share a
-//! pace, and whoever would go on asks it first:
+//! pace, and each of them asks it before its next step:
 //!
 //! - all together they bring no more than [`BYTES_PER_S`];
 //! - while this node serves requests, each page is followed by a rest of [`REST_TIMES`] the time
@@ -29,7 +29,7 @@ const REST_NS_MAX: u64 = 100_000_000;
 pub(super) struct Pacing {
     /// Nothing more is asked for before this.
     until_ns: u64,
-    /// Somebody would have gone on but for that.
+    /// An operation would have gone on but for that.
     is_waited_for: bool,
     /// Requests that this node had served as a replica when the last page was merged.
     served: u64,
@@ -64,12 +64,12 @@ impl Pacing {
         self.until_ns = self.until_ns.max(now.mono_ns) + rest_ns;
     }
 
-    /// When somebody who waits may go on.
+    /// When a waiting operation may go on.
     pub(super) fn due_ns(&self) -> Option<u64> {
         self.is_waited_for.then_some(self.until_ns)
     }
 
-    /// Whether somebody has waited and may go on now. Says so once.
+    /// Whether an operation has waited and may go on now. Says so once.
     pub(super) fn take_due(&mut self, now: Now) -> bool {
         let is_due = self.due_ns().is_some_and(|due_ns| due_ns <= now.mono_ns);
         self.is_waited_for &= !is_due;

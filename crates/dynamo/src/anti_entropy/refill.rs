@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mds_storage::store::{Ledger, PartitionState};
 use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingUse, planted};
 
-use super::Desk;
+use super::Context;
 use crate::CLOSED_BEHIND;
 
 /// The fence of each partition that is being refilled.
@@ -39,13 +39,13 @@ pub(super) struct Fences(BTreeMap<PartitionId, Epoch>);
 
 impl Fences {
     /// Gives each lost partition a fence.
-    pub(super) fn update(&mut self, desk: &Desk<'_>, ledger: &Ledger) {
-        if desk.view.level < FeatureLevel::SELF_REPAIR || planted!(RefillCountsEarly) {
+    pub(super) fn update(&mut self, cx: &Context<'_>, ledger: &Ledger) {
+        if cx.view.level < FeatureLevel::SELF_REPAIR || planted!(RefillCountsEarly) {
             return;
         }
         for (partition, entry) in ledger.partitions() {
-            if is_empty_or_filling(&entry.state) && is_refill(desk, partition) {
-                self.0.entry(partition).or_insert(desk.latest_epoch());
+            if is_empty_or_filling(&entry.state) && is_refill(cx, partition) {
+                self.0.entry(partition).or_insert(cx.latest_epoch());
             }
         }
     }
@@ -76,8 +76,8 @@ fn is_empty_or_filling(state: &PartitionState) -> bool {
 }
 
 /// Whether this node has a partition in the present ring, so that a copy of it is a refill.
-pub(super) fn is_refill(desk: &Desk<'_>, partition: PartitionId) -> bool {
-    let (rings, me) = (desk.rings, desk.view.me);
+pub(super) fn is_refill(cx: &Context<'_>, partition: PartitionId) -> bool {
+    let (rings, me) = (cx.rings, cx.view.me);
     rings.holds_in(RingUse::CURRENT, partition, me)
 }
 
@@ -92,9 +92,9 @@ pub(super) struct Refill {
 
 impl Refill {
     /// Whether it has read enough of the other replicas.
-    pub(super) fn is_complete(&self, desk: &Desk<'_>, others: &[NodeId]) -> bool {
-        let is_strict = desk.view.level >= FeatureLevel::SELF_REPAIR;
-        let mut needed = others.iter().filter(|it| is_strict || desk.is_usable(**it));
+    pub(super) fn is_complete(&self, cx: &Context<'_>, others: &[NodeId]) -> bool {
+        let is_strict = cx.view.level >= FeatureLevel::SELF_REPAIR;
+        let mut needed = others.iter().filter(|it| is_strict || cx.is_usable(**it));
         !self.done.is_empty()
             && (needed.all(|node| self.done.contains(node)) || planted!(RefillFromOneSource))
     }

@@ -26,7 +26,7 @@ use mds_storage::IndexRow;
 use mds_storage::store::Purpose;
 use mds_types::{Digest, Epoch, Hlc, Kind, NodeId, PartitionId, Record, Version};
 
-use super::{AntiEntropy, Desk, STEP_TIMEOUT_NS, SyncOp, decode_all};
+use super::{AntiEntropy, Context, STEP_TIMEOUT_NS, SyncOp, decode_all};
 use crate::store_io::LedgerOrder;
 use crate::sync_io::{SyncAnswer, SyncQuery};
 use crate::wire::{
@@ -89,14 +89,14 @@ impl AntiEntropy {
     }
 
     /// Goes on with a repair that has rested, and begins others as far as there is room.
-    pub(super) fn begin_repairs(&mut self, desk: &mut Desk<'_>) {
-        if !self.pacing.may_go_on(desk.now) {
+    pub(super) fn begin_repairs(&mut self, cx: &mut Context<'_>) {
+        if !self.pacing.may_go_on(cx.now) {
             return;
         }
         // One: the next when this one has merged its page and rests in turn, or is over.
         while let Some(id) = self.resting.pop_front() {
             if self.repair(id).is_some() {
-                return self.go_on(desk, id);
+                return self.go_on(cx, id);
             }
         }
         while self.repairs < REPAIRS_MAX
@@ -119,13 +119,13 @@ impl AntiEntropy {
                 until_ns: 0,
             };
             let id = self.ops.insert(SyncOp::Repair(Box::new(op)));
-            self.set_repair_deadline(desk, id);
-            desk.ask(id, SyncQuery::Tree(partition, epoch));
+            self.set_repair_deadline(cx, id);
+            cx.ask(id, SyncQuery::Tree(partition, epoch));
         }
     }
 
     /// A repair is over, well or not.
-    fn end_repair(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn end_repair(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(SyncOp::Repair(op)) = self.ops.remove(id) else {
             return;
         };
@@ -134,14 +134,14 @@ impl AntiEntropy {
         self.queued.remove(&key);
         // Whether it helped is for the next round to find out.
         if !op.has_failed && op.passed_over == 0 {
-            self.next_round_ns = self.next_round_ns.min(desk.now.mono_ns);
+            self.next_round_ns = self.next_round_ns.min(cx.now.mono_ns);
         }
-        self.begin_repairs(desk);
+        self.begin_repairs(cx);
     }
 
     /// What it waits for next has to come in time.
-    fn set_repair_deadline(&mut self, desk: &mut Desk<'_>, id: u64) {
-        let until_ns = desk.now.mono_ns + STEP_TIMEOUT_NS;
+    fn set_repair_deadline(&mut self, cx: &mut Context<'_>, id: u64) {
+        let until_ns = cx.now.mono_ns + STEP_TIMEOUT_NS;
         if let Some(op) = self.repair(id) {
             op.until_ns = until_ns;
             self.deadlines.insert(until_ns, id);
@@ -150,20 +150,20 @@ impl AntiEntropy {
 
     /// A deadline of a repair has come: of what it waits for, or of something that has come
     /// meanwhile.
-    pub(super) fn on_repair_deadline(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(super) fn on_repair_deadline(&mut self, cx: &mut Context<'_>, id: u64) {
         if self
             .repair(id)
-            .is_some_and(|op| op.until_ns <= desk.now.mono_ns)
+            .is_some_and(|op| op.until_ns <= cx.now.mono_ns)
         {
-            self.on_repair_failed(desk, id);
+            self.on_repair_failed(cx, id);
         }
     }
 
-    pub(super) fn on_repair_failed(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(super) fn on_repair_failed(&mut self, cx: &mut Context<'_>, id: u64) {
         if let Some(SyncOp::Repair(op)) = self.ops.get_mut(id) {
             op.has_failed = true;
         }
-        self.end_repair(desk, id);
+        self.end_repair(cx, id);
     }
 
     fn repair(&mut self, id: u64) -> Option<&mut RepairOp> {
@@ -174,49 +174,49 @@ impl AntiEntropy {
     }
 
     /// Sends the repair's next question; without a way to its member it is over.
-    fn ask_member(&mut self, desk: &mut Desk<'_>, id: u64, message: &Message) {
+    fn ask_member(&mut self, cx: &mut Context<'_>, id: u64, message: &Message) {
         let Some(member) = self.repair(id).map(|op| op.member) else {
             return;
         };
-        if self.send(desk, member, message) {
-            self.set_repair_deadline(desk, id);
+        if self.send(cx, member, message) {
+            self.set_repair_deadline(cx, id);
         } else {
-            self.on_repair_failed(desk, id);
+            self.on_repair_failed(cx, id);
         }
     }
 
     /// This node's own store has answered.
     pub(super) fn on_repair_own(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         answer: Option<SyncAnswer>,
     ) {
         let Some(op) = self.repair(id) else { return };
         match (&mut op.step, answer) {
-            (Step::OwnTree, Some(SyncAnswer::Tree(Some(tree)))) => self.begin_walk(desk, id, tree),
+            (Step::OwnTree, Some(SyncAnswer::Tree(Some(tree)))) => self.begin_walk(cx, id, tree),
             (Step::OwnRows(theirs, more), Some(SyncAnswer::Rows { rows: mine, .. })) => {
                 let (theirs, more) = (std::mem::take(theirs), *more);
                 op.take_rows(theirs, &mine, more);
-                if !desk.takes_values {
+                if !cx.takes_values {
                     let count = op.missing.len();
                     op.missing.retain(|_, row| row.kind == Kind::Tombstone);
                     op.passed_over = op.passed_over.max((op.missing.len() < count).into());
                 }
-                self.go_on(desk, id);
+                self.go_on(cx, id);
             }
-            _ => self.on_repair_failed(desk, id),
+            _ => self.on_repair_failed(cx, id),
         }
     }
 
-    fn begin_walk(&mut self, desk: &mut Desk<'_>, id: u64, tree: Tree) {
+    fn begin_walk(&mut self, cx: &mut Context<'_>, id: u64, tree: Tree) {
         if let Some(op) = self.repair(id) {
             op.step = Step::Walking(Box::new(Walk::new(tree)));
-            self.walk_on(desk, id);
+            self.walk_on(cx, id);
         }
     }
 
-    fn walk_on(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn walk_on(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.repair(id) else { return };
         let Step::Walking(walk) = &op.step else {
             return;
@@ -230,16 +230,16 @@ impl AntiEntropy {
                     level,
                     nodes: nodes.to_vec(),
                 });
-                self.ask_member(desk, id, &message);
+                self.ask_member(cx, id, &message);
             }
             None => {
                 op.buckets = walk.differing().to_vec();
-                self.go_on(desk, id);
+                self.go_on(cx, id);
             }
         }
     }
 
-    pub(super) fn on_hashes_reply(&mut self, desk: &mut Desk<'_>, id: u64, reply: &HashesReply) {
+    pub(super) fn on_hashes_reply(&mut self, cx: &mut Context<'_>, id: u64, reply: &HashesReply) {
         let Some(op) = self.repair(id) else { return };
         let Step::Walking(walk) = &mut op.step else {
             return;
@@ -251,25 +251,25 @@ impl AntiEntropy {
             _ => false,
         };
         match taken {
-            true => self.walk_on(desk, id),
+            true => self.walk_on(cx, id),
             // It has settled the epoch meanwhile, say.
-            false => self.on_repair_failed(desk, id),
+            false => self.on_repair_failed(cx, id),
         }
     }
 
     /// Reads more rows until enough records are known to be missing, fetches these, or ends.
     /// Fetching is what costs: a question, and a sync when they are merged.
-    fn go_on(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn go_on(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.repair(id) else { return };
         let has_room = op.missing.len() < FETCH_KEYS_MAX;
         if op.buckets.is_empty() || !has_room {
             if op.missing.is_empty() {
-                return self.end_repair(desk, id);
+                return self.end_repair(cx, id);
             }
             op.step = Step::Records;
             let keys = op.missing.keys().take(FETCH_KEYS_MAX).cloned().collect();
             let message = Message::Fetch(Fetch { id, keys });
-            return self.ask_member(desk, id, &message);
+            return self.ask_member(cx, id, &message);
         }
         op.step = Step::TheirRows;
         let message = Message::Rows(Rows {
@@ -279,10 +279,10 @@ impl AntiEntropy {
             buckets: op.buckets.iter().map(|bucket| u32::from(*bucket)).collect(),
             after: op.after.clone(),
         });
-        self.ask_member(desk, id, &message);
+        self.ask_member(cx, id, &message);
     }
 
-    pub(super) fn on_rows_reply(&mut self, desk: &mut Desk<'_>, id: u64, reply: RowsReply) {
+    pub(super) fn on_rows_reply(&mut self, cx: &mut Context<'_>, id: u64, reply: RowsReply) {
         let Some(op) = self.repair(id) else { return };
         if !matches!(op.step, Step::TheirRows) {
             return;
@@ -297,7 +297,7 @@ impl AntiEntropy {
             && rows.is_sorted_by_key(|row| (row.bucket, row.key.clone()))
             && (count > 0 || !reply.more);
         if reply.status != Status::Ok as i32 || !is_sound {
-            return self.on_repair_failed(desk, id);
+            return self.on_repair_failed(cx, id);
         }
         op.step = Step::OwnRows(rows, reply.more);
         let query = SyncQuery::Rows {
@@ -307,11 +307,11 @@ impl AntiEntropy {
             after: op.after.clone(),
         };
         self.stats.rows += count as u64;
-        self.set_repair_deadline(desk, id);
-        desk.ask(id, query);
+        self.set_repair_deadline(cx, id);
+        cx.ask(id, query);
     }
 
-    pub(super) fn on_fetch_reply(&mut self, desk: &mut Desk<'_>, id: u64, reply: &FetchReply) {
+    pub(super) fn on_fetch_reply(&mut self, cx: &mut Context<'_>, id: u64, reply: &FetchReply) {
         let Some(op) = self.repair(id) else { return };
         if !matches!(op.step, Step::Records) {
             return;
@@ -320,13 +320,13 @@ impl AntiEntropy {
             // An answer ends before a record that cannot be read, and fails if that is its first.
             op.missing.pop_first();
             op.passed_over += 1;
-            return self.go_on(desk, id);
+            return self.go_on(cx, id);
         }
         let records = decode_all(&reply.records);
         let taken = reply.taken as usize;
         let records = match records {
             Some(records) if reply.status == Status::Ok as i32 && taken > 0 => records,
-            _ => return self.on_repair_failed(desk, id),
+            _ => return self.on_repair_failed(cx, id),
         };
         let looked_at: Vec<Bytes> = op.missing.keys().take(taken).cloned().collect();
         let mut merges = Vec::new();
@@ -343,52 +343,52 @@ impl AntiEntropy {
             op.missing.remove(&key);
         }
         op.merges_left = merges.len();
-        op.merging_since_ns = desk.now.mono_ns;
+        op.merging_since_ns = cx.now.mono_ns;
         op.step = Step::Merging;
         let is_empty = merges.is_empty();
         let bytes = merges.iter().map(Record::encoded_len).sum();
-        self.pacing.note_bytes(desk.now, bytes);
+        self.pacing.note_bytes(cx.now, bytes);
         self.stats.records += merges.len() as u64;
         let merges = merges.into_iter().map(|record| (Purpose::Sync, record));
-        self.merge(desk, id, merges);
-        self.set_repair_deadline(desk, id);
+        self.merge(cx, id, merges);
+        self.set_repair_deadline(cx, id);
         if is_empty {
-            self.on_merges_done(desk, id);
+            self.on_merges_done(cx, id);
         }
     }
 
     /// The store has merged one of the records.
-    pub(super) fn on_repair_merged(&mut self, desk: &mut Desk<'_>, id: u64, status: Status) {
+    pub(super) fn on_repair_merged(&mut self, cx: &mut Context<'_>, id: u64, status: Status) {
         let Some(op) = self.repair(id) else { return };
         op.merges_left = op.merges_left.saturating_sub(1);
         op.passed_over += usize::from(status != Status::Ok);
         op.has_failed |= op.passed_over >= PASSED_OVER_MAX;
         if op.merges_left == 0 {
-            self.on_merges_done(desk, id);
+            self.on_merges_done(cx, id);
         }
     }
 
-    fn on_merges_done(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn on_merges_done(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.repair(id) else { return };
         let (epoch, since_ns) = (op.epoch, op.merging_since_ns);
         let rows = std::mem::take(&mut op.fetched);
         if op.has_failed {
-            return self.end_repair(desk, id);
+            return self.end_repair(cx, id);
         }
         let is_over = op.is_over();
         if !rows.is_empty() {
             let rows = rows.into_iter().map(|row| (epoch, row));
-            desk.order(LedgerOrder::Rows(rows.collect()));
+            cx.order(LedgerOrder::Rows(rows.collect()));
         }
-        self.note_merged_page(desk, since_ns);
-        if !is_over && !self.pacing.may_go_on(desk.now) {
-            return self.rest_repair(desk, id);
+        self.note_merged_page(cx, since_ns);
+        if !is_over && !self.pacing.may_go_on(cx.now) {
+            return self.rest_repair(cx, id);
         }
-        self.go_on(desk, id);
+        self.go_on(cx, id);
     }
 
-    fn rest_repair(&mut self, desk: &mut Desk<'_>, id: u64) {
-        self.set_repair_deadline(desk, id);
+    fn rest_repair(&mut self, cx: &mut Context<'_>, id: u64) {
+        self.set_repair_deadline(cx, id);
         if let Some(op) = self.repair(id) {
             op.step = Step::Resting;
             self.resting.push_back(id);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use mds_storage::store::{Ledger, PartitionState};
 use mds_types::{Epoch, NodeId, PartitionId, RingStage, RingUse};
 
-use super::{AntiEntropy, Desk, ScrubStats, SyncStats, is_moving};
+use super::{AntiEntropy, Context, ScrubStats, SyncStats, is_moving};
 use crate::wire::Message;
 
 /// The figures of copying are this old at most, nanoseconds.
@@ -21,7 +21,7 @@ pub struct SyncReport {
     pub stats: SyncStats,
     /// Members without which the oldest closed epoch of some partition cannot be settled here, and
     /// since when each is waited for, milliseconds since 1970. A comparison takes a moment, so
-    /// everybody is here for a moment after an epoch was closed.
+    /// every member is listed for a moment after an epoch was closed.
     pub blocked: BTreeMap<NodeId, u64>,
     /// How far this node is with partitions that it has to get.
     pub copying: Copying,
@@ -123,14 +123,14 @@ impl AntiEntropy {
     }
 
     /// Takes the figures of copying anew when they are old.
-    pub(super) fn tick_report(&mut self, desk: &mut Desk<'_>) {
-        if desk.now.mono_ns < self.figures.taken_again_ns {
+    pub(super) fn tick_report(&mut self, cx: &mut Context<'_>) {
+        if cx.now.mono_ns < self.figures.taken_again_ns {
             return;
         }
-        let is_changing = desk.rings.stage() != RingStage::Stable;
-        let copying = self.partitions_to_get(desk);
+        let is_changing = cx.rings.stage() != RingStage::Stable;
+        let copying = self.partitions_to_get(cx);
         let (stats, figures) = (&self.stats, &mut self.figures);
-        figures.taken_again_ns = desk.now.mono_ns + REPORT_NS;
+        figures.taken_again_ns = cx.now.mono_ns + REPORT_NS;
         if is_changing && !figures.was_changing {
             figures.before = (stats.streamed, stats.streamed_bytes);
         }
@@ -143,17 +143,17 @@ impl AntiEntropy {
         };
     }
 
-    fn partitions_to_get(&self, desk: &Desk<'_>) -> Copying {
+    fn partitions_to_get(&self, cx: &Context<'_>) -> Copying {
         let mut copying = Copying::default();
         let Some(ledger) = &self.ledger else {
             return copying;
         };
-        let (me, stage) = (desk.view.me, desk.rings.stage());
+        let (me, stage) = (cx.view.me, cx.rings.stage());
         let is_changing = stage != RingStage::Stable;
-        let needed = desk.rings.rings().first_epoch;
-        for partition in (0..desk.rings.partition_count()).map(PartitionId) {
-            let is_current = desk.rings.holds_in(RingUse::CURRENT, partition, me);
-            let is_next = is_changing && desk.rings.holds_in(RingUse::NEXT, partition, me);
+        let needed = cx.rings.rings().first_epoch;
+        for partition in (0..cx.rings.partition_count()).map(PartitionId) {
+            let is_current = cx.rings.holds_in(RingUse::CURRENT, partition, me);
+            let is_next = is_changing && cx.rings.holds_in(RingUse::NEXT, partition, me);
             let is_left = ledger.partition(partition).state != PartitionState::Held;
             // What this node has anyway counts only if it was lost.
             let is_gained = is_next && !is_current;
@@ -162,7 +162,7 @@ impl AntiEntropy {
                 copying.partitions += 1;
                 copying.left += u64::from(is_left);
             }
-            if is_next && is_moving(desk.rings, partition) {
+            if is_next && is_moving(cx.rings, partition) {
                 let needed = needed.map(|first| Epoch(first.0.saturating_sub(1)));
                 let is_verified =
                     needed.is_some_and(|needed| self.is_verified_up_to(partition, needed));

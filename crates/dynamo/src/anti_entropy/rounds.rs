@@ -10,7 +10,7 @@ use mds_protocol::verification::Verdict as Seen;
 use mds_storage::store::PartitionState;
 use mds_types::{Epoch, NodeId, PartitionId, TopologyVersion};
 
-use super::{AntiEntropy, Desk, Member, STEP_TIMEOUT_NS, SyncOp};
+use super::{AntiEntropy, Context, Member, STEP_TIMEOUT_NS, SyncOp};
 use crate::sync_io::{RootOf, SyncQuery};
 use crate::wire::{Message, RootItem, RootReply, Roots, Verdict, hash_bytes, hash_of};
 
@@ -51,39 +51,38 @@ impl CompareOp {
 
 impl AntiEntropy {
     /// Begins a round, if one is due and some epoch can get further.
-    pub(super) fn begin_round(&mut self, desk: &mut Desk<'_>) {
-        if self.round.is_some() || desk.now.mono_ns < self.next_round_ns {
+    pub(super) fn begin_round(&mut self, cx: &mut Context<'_>) {
+        if self.round.is_some() || cx.now.mono_ns < self.next_round_ns {
             return;
         }
-        self.next_round_ns = desk.now.mono_ns + ROUND_NS_MIN;
-        self.settle_verified(desk);
-        self.note_blockers(desk);
-        let asked = self.pending_items(desk);
+        self.next_round_ns = cx.now.mono_ns + ROUND_NS_MIN;
+        self.settle_verified(cx);
+        self.note_blockers(cx);
+        let asked = self.pending_items(cx);
         if asked.is_empty() {
             return;
         }
-        self.skip_backlogs(desk);
+        self.skip_backlogs(cx);
         let id = self.ops.insert(SyncOp::Compare(CompareOp::Reading));
-        self.deadlines
-            .insert(desk.now.mono_ns + STEP_TIMEOUT_NS, id);
+        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
         self.round = Some(id);
-        desk.ask(id, SyncQuery::Roots(asked));
+        cx.ask(id, SyncQuery::Roots(asked));
     }
 
     /// Whether a comparison with a member can begin now.
-    fn is_free(&self, desk: &Desk<'_>, node: NodeId) -> bool {
-        let is_idle = |it: &Member| !it.in_flight && it.not_before_ns <= desk.now.mono_ns;
-        self.members.get(&node).is_some_and(is_idle) && desk.is_usable(node)
+    fn is_free(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        let is_idle = |it: &Member| !it.in_flight && it.not_before_ns <= cx.now.mono_ns;
+        self.members.get(&node).is_some_and(is_idle) && cx.is_usable(node)
     }
 
     /// What can be compared now, oldest epochs first. Epochs that wait for an absent member are
     /// left out: they would fill every round, and keep all other partitions from settling.
-    fn pending_items(&self, desk: &Desk<'_>) -> Vec<(PartitionId, Epoch)> {
+    fn pending_items(&self, cx: &Context<'_>) -> Vec<(PartitionId, Epoch)> {
         let Some(ledger) = &self.ledger else {
             return Vec::new();
         };
         let members = self.members.keys().copied();
-        let free: Vec<NodeId> = members.filter(|it| self.is_free(desk, *it)).collect();
+        let free: Vec<NodeId> = members.filter(|it| self.is_free(cx, *it)).collect();
         let can_ask = |node| free.binary_search(&node).is_ok();
         let mut items: Vec<(PartitionId, Epoch)> = Vec::new();
         for (&partition, progress) in &self.progress {
@@ -103,12 +102,12 @@ impl AntiEntropy {
     }
 
     /// This node's own roots have been read: tells them to every member that has to be asked.
-    pub(super) fn on_own_roots(&mut self, desk: &mut Desk<'_>, id: u64, roots: &[RootOf]) {
+    pub(super) fn on_own_roots(&mut self, cx: &mut Context<'_>, id: u64, roots: &[RootOf]) {
         self.ops.remove(id);
         self.round = None;
         let members: Vec<NodeId> = self.members.keys().copied().collect();
         for member in members {
-            if !self.is_free(desk, member) {
+            if !self.is_free(cx, member) {
                 continue;
             }
             let items: Vec<RootOf> = roots
@@ -124,14 +123,19 @@ impl AntiEntropy {
                 .copied()
                 .collect();
             if !items.is_empty() {
-                self.compare_with(desk, member, items);
+                self.compare_with(cx, member, items);
             }
         }
-        self.settle_alone(desk, roots);
+        self.settle_alone(cx, roots);
     }
 
-    pub(super) fn compare_with(&mut self, desk: &mut Desk<'_>, member: NodeId, items: Vec<RootOf>) {
-        let version = desk.rings.version();
+    pub(super) fn compare_with(
+        &mut self,
+        cx: &mut Context<'_>,
+        member: NodeId,
+        items: Vec<RootOf>,
+    ) {
+        let version = cx.rings.version();
         let op = CompareOp::Asked {
             member,
             version,
@@ -148,19 +152,18 @@ impl AntiEntropy {
             topology: version.0,
             items: items.collect(),
         });
-        if !self.send(desk, member, &message) {
+        if !self.send(cx, member, &message) {
             self.ops.remove(id);
             return;
         }
-        self.deadlines
-            .insert(desk.now.mono_ns + STEP_TIMEOUT_NS, id);
+        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
         if let Some(state) = self.members.get_mut(&member) {
             state.in_flight = true;
         }
     }
 
     /// A member has answered to roots.
-    pub(super) fn on_roots_reply(&mut self, desk: &mut Desk<'_>, id: u64, answers: &[RootReply]) {
+    pub(super) fn on_roots_reply(&mut self, cx: &mut Context<'_>, id: u64, answers: &[RootReply]) {
         let Some(SyncOp::Compare(CompareOp::Asked { .. })) = self.ops.get(id) else {
             return;
         };
@@ -202,15 +205,15 @@ impl AntiEntropy {
                 _ => {}
             }
         }
-        self.rest_member(desk, member, has_news);
-        self.follow(desk, followed);
-        self.settle_verified(desk);
-        self.begin_repairs(desk);
+        self.rest_member(cx, member, has_news);
+        self.follow(cx, followed);
+        self.settle_verified(cx);
+        self.begin_repairs(cx);
     }
 
     /// A comparison is over: the member is asked again at once if it had something to say, else
     /// later.
-    pub(super) fn rest_member(&mut self, desk: &mut Desk<'_>, member: NodeId, has_news: bool) {
+    pub(super) fn rest_member(&mut self, cx: &mut Context<'_>, member: NodeId, has_news: bool) {
         let Some(state) = self.members.get_mut(&member) else {
             return;
         };
@@ -219,9 +222,9 @@ impl AntiEntropy {
             true => 0,
             false => (state.pause_ns * 2).clamp(PAUSE_NS_MIN, PAUSE_NS_MAX),
         };
-        state.not_before_ns = desk.now.mono_ns + state.pause_ns;
+        state.not_before_ns = cx.now.mono_ns + state.pause_ns;
         if has_news {
-            self.next_round_ns = self.next_round_ns.min(desk.now.mono_ns + ROUND_NS_MIN);
+            self.next_round_ns = self.next_round_ns.min(cx.now.mono_ns + ROUND_NS_MIN);
         }
     }
 
@@ -236,7 +239,7 @@ impl AntiEntropy {
     /// is asked in turn without waiting for its pause to end.
     pub(super) fn note_asked(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         member: NodeId,
         partitions: &[PartitionId],
     ) {
@@ -249,16 +252,16 @@ impl AntiEntropy {
         }
         if member.lacks.len() < lacked {
             member.pause_ns = 0;
-            member.not_before_ns = desk.now.mono_ns;
+            member.not_before_ns = cx.now.mono_ns;
         }
     }
 
     /// A comparison, or the reading before it, came to nothing.
-    pub(super) fn on_compare_failed(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(super) fn on_compare_failed(&mut self, cx: &mut Context<'_>, id: u64) {
         match self.ops.remove(id) {
             Some(SyncOp::Compare(CompareOp::Reading)) => self.round = None,
             Some(SyncOp::Compare(CompareOp::Asked { member, .. })) => {
-                self.rest_member(desk, member, false);
+                self.rest_member(cx, member, false);
             }
             _ => {}
         }

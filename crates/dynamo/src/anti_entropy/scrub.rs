@@ -18,9 +18,9 @@
 //! [`SCRUB_LOOKS_MAX`] records, as long as all is well. Who differs answers with the hashes of the
 //! buckets; of differing buckets the rows are read; of missing rows the records. What a majority of
 //! the partition's replicas holds and this one lacks was lost here, and is merged as
-//! [`Purpose::Rebuild`]; the proof stands with the store's `Scrub`. What only this replica holds is
-//! *reported and kept*. Everybody looks after himself: what another one lacks is for his own pass
-//! to find.
+//! `Purpose::Rebuild`; the proof stands with the store's `Scrub`. What only this replica holds is
+//! *reported and kept*. Each replica repairs only itself: what another one lacks is for its own
+//! pass to find.
 //!
 //! **The same past** is a matter of moments, because watermarks rise several times an hour and not
 //! everywhere at once. A page that meets another past is read anew a little later; after
@@ -41,14 +41,14 @@ use mds_storage::store::{
 };
 use mds_types::{Epoch, NodeId, PartitionId, RingStage};
 
-use super::{AntiEntropy, Desk, Progress, STEP_TIMEOUT_NS, SyncOp};
+use super::{AntiEntropy, Context, Progress, STEP_TIMEOUT_NS, SyncOp};
 use crate::store_io::LedgerOrder;
 use crate::sync_io::{RangeAnswer, SyncAnswer, SyncQuery};
 use crate::ticker::{QUIET_TICK_NS, TICK_NS};
 use crate::wire::{Message, encoded_len};
 
 use compare::Difference;
-use schedule::Course;
+use schedule::Schedule;
 
 /// The first pass begins this long after the start, or after the interval if that is shorter,
 /// nanoseconds.
@@ -114,7 +114,7 @@ pub(super) struct Scrubbing {
 
 #[derive(Debug)]
 struct Pass {
-    course: Course,
+    schedule: Schedule,
     at: Scrub,
     options: ScrubOptions,
     /// The step under way.
@@ -146,7 +146,7 @@ pub(super) struct ScrubOp {
 enum Phase {
     /// This node's own store is looking.
     Own,
-    /// Somebody was asked for lost records.
+    /// A replica was asked for lost records.
     Lost { asked: NodeId, left: Vec<NodeId> },
     /// All others were told a root.
     Sums {
@@ -181,32 +181,27 @@ impl ScrubOp {
 
 impl AntiEntropy {
     /// Time for the scrub: begins a pass when one is due, and goes on with it.
-    pub(super) fn tick_scrub(&mut self, desk: &mut Desk<'_>) {
-        let interval_ns = desk.config.scrub_interval_ms.saturating_mul(1_000_000);
+    pub(super) fn tick_scrub(&mut self, cx: &mut Context<'_>) {
+        let interval_ns = cx.config.scrub_interval_ms.saturating_mul(1_000_000);
         if interval_ns == 0 {
             return;
         }
-        let first_ns = desk.now.mono_ns + interval_ns.min(FIRST_PASS_NS);
+        let first_ns = cx.now.mono_ns + interval_ns.min(FIRST_PASS_NS);
         let due_ns = *self.scrub.due_ns.get_or_insert(first_ns);
         if self.scrub.pass.is_none() {
-            if desk.now.mono_ns < due_ns {
+            if cx.now.mono_ns < due_ns {
                 return;
             }
-            self.scrub.due_ns = Some(desk.now.mono_ns + interval_ns);
-            let options = scrub_options(desk);
-            let interval_ms = desk.config.scrub_interval_ms;
-            let partitions = desk.rings.partition_count();
-            let course = Course::new(
-                partitions,
-                interval_ms,
-                desk.now.mono_ns,
-                desk.now.wall_ms(),
-            );
-            let Some((first, _)) = self.next_scrubbed(course, None) else {
+            self.scrub.due_ns = Some(cx.now.mono_ns + interval_ns);
+            let options = scrub_options(cx);
+            let interval_ms = cx.config.scrub_interval_ms;
+            let partitions = cx.rings.partition_count();
+            let schedule = Schedule::new(partitions, interval_ms, cx.now.mono_ns, cx.now.wall_ms());
+            let Some((first, _)) = self.next_scrubbed(schedule, None) else {
                 return;
             };
             self.scrub.pass = Some(Pass {
-                course,
+                schedule,
                 at: Scrub::new(first, options),
                 options,
                 step: None,
@@ -216,13 +211,13 @@ impl AntiEntropy {
                 before: self.scrub.stats,
             });
         }
-        self.scrub_on(desk);
+        self.scrub_on(cx);
     }
 
-    /// The next partition on a course that is here, and when it is due.
+    /// The next partition on a schedule that is here, and when it is due.
     fn next_scrubbed(
         &self,
-        course: Course,
+        schedule: Schedule,
         last: Option<PartitionId>,
     ) -> Option<(PartitionId, u64)> {
         let ledger = self.ledger.as_ref()?;
@@ -230,7 +225,7 @@ impl AntiEntropy {
             ledger.partition(*partition).state == PartitionState::Held
                 && self.progress.contains_key(partition)
         };
-        course.behind(last).find(is_held)
+        schedule.behind(last).find(is_held)
     }
 
     /// Whether nothing of the scrub is to be done in the next ticks.
@@ -240,10 +235,10 @@ impl AntiEntropy {
     }
 
     /// Begins the next step, if there is a pass and the rate allows it.
-    fn scrub_on(&mut self, desk: &mut Desk<'_>) {
+    fn scrub_on(&mut self, cx: &mut Context<'_>) {
         let scrub = &mut self.scrub;
-        // A tick's worth may be read ahead of time: nobody looks more often.
-        let is_paced = scrub.paced_until_ns > desk.now.mono_ns + TICK_NS;
+        // A tick's worth may be read ahead of time: the scrub runs only in ticks.
+        let is_paced = scrub.paced_until_ns > cx.now.mono_ns + TICK_NS;
         let Some(pass) = scrub.pass.as_mut().filter(|pass| pass.step.is_none()) else {
             return;
         };
@@ -253,7 +248,7 @@ impl AntiEntropy {
         let at = pass.at.clone();
         let op = ScrubOp {
             phase: Phase::Own,
-            due_ns: desk.now.mono_ns + STEP_TIMEOUT_NS,
+            due_ns: cx.now.mono_ns + STEP_TIMEOUT_NS,
             partition: at.partition(),
             next: None,
             range: None,
@@ -263,30 +258,29 @@ impl AntiEntropy {
         };
         let id = self.ops.insert(SyncOp::Scrub(Box::new(op)));
         pass.step = Some(id);
-        self.deadlines
-            .insert(desk.now.mono_ns + STEP_TIMEOUT_NS, id);
-        desk.ask(id, SyncQuery::Scrub(Box::new(at)));
+        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
+        cx.ask(id, SyncQuery::Scrub(Box::new(at)));
     }
 
     /// The step is done with.
-    fn end_scrub_step(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn end_scrub_step(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(SyncOp::Scrub(op)) = self.ops.remove(id) else {
             return;
         };
-        self.scrub_behind(desk, op.partition, op.next);
-        self.scrub_on(desk);
+        self.scrub_behind(cx, op.partition, op.next);
+        self.scrub_on(cx);
     }
 
     /// Goes on behind a step: in its partition, in the next one, or not at all.
     fn scrub_behind(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         partition: PartitionId,
         behind: Option<(Scrub, bool)>,
     ) {
-        let options = scrub_options(desk);
-        let course = self.scrub.pass.as_ref().map(|pass| pass.course);
-        let next = course.and_then(|course| self.next_scrubbed(course, Some(partition)));
+        let options = scrub_options(cx);
+        let schedule = self.scrub.pass.as_ref().map(|pass| pass.schedule);
+        let next = schedule.and_then(|schedule| self.next_scrubbed(schedule, Some(partition)));
         let scrub = &mut self.scrub;
         let Some(pass) = &mut scrub.pass else { return };
         pass.step = None;
@@ -324,7 +318,7 @@ impl AntiEntropy {
     }
 
     /// The step came to nothing: again, later; or on behind it.
-    pub(super) fn on_scrub_failed(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(super) fn on_scrub_failed(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(SyncOp::Scrub(op)) = self.ops.remove(id) else {
             return;
         };
@@ -333,9 +327,7 @@ impl AntiEntropy {
         pass.step = None;
         pass.tries += 1;
         let rest_ns = RETRY_NS * u64::from(pass.tries);
-        scrub.paced_until_ns = scrub
-            .paced_until_ns
-            .max(desk.now.mono_ns + rest_ns + TICK_NS);
+        scrub.paced_until_ns = scrub.paced_until_ns.max(cx.now.mono_ns + rest_ns + TICK_NS);
         if pass.tries >= TRIES_MAX {
             scrub.stats.skipped += 1;
             pass.is_apart = true;
@@ -345,16 +337,16 @@ impl AntiEntropy {
                 "the scrub skipped the verified records of a partition, because other replicas are \
                  unreachable or have verified different epochs; the next scrub will try again"
             );
-            self.scrub_behind(desk, op.partition, op.next);
+            self.scrub_behind(cx, op.partition, op.next);
         }
     }
 
-    pub(super) fn on_scrub_deadline(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(super) fn on_scrub_deadline(&mut self, cx: &mut Context<'_>, id: u64) {
         if self
             .scrub_op(id)
-            .is_some_and(|op| op.due_ns <= desk.now.mono_ns)
+            .is_some_and(|op| op.due_ns <= cx.now.mono_ns)
         {
-            self.on_scrub_failed(desk, id);
+            self.on_scrub_failed(cx, id);
         }
     }
 
@@ -365,8 +357,8 @@ impl AntiEntropy {
         }
     }
 
-    fn set_phase(&mut self, desk: &mut Desk<'_>, id: u64, phase: Phase) {
-        let due_ns = desk.now.mono_ns + STEP_TIMEOUT_NS;
+    fn set_phase(&mut self, cx: &mut Context<'_>, id: u64, phase: Phase) {
+        let due_ns = cx.now.mono_ns + STEP_TIMEOUT_NS;
         if let Some(op) = self.scrub_op(id) {
             op.phase = phase;
             op.due_ns = due_ns;
@@ -374,19 +366,19 @@ impl AntiEntropy {
         }
     }
 
-    /// Asks somebody; without a way to him the step has failed.
+    /// Asks a replica. The step fails if that cannot be reached.
     fn scrub_ask(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         to: NodeId,
         message: &Message,
         phase: Phase,
     ) {
-        self.set_phase(desk, id, phase);
-        match self.send(desk, to, message) {
+        self.set_phase(cx, id, phase);
+        match self.send(cx, to, message) {
             true => self.scrub.stats.bytes += encoded_len(message) as u64,
-            false => self.on_scrub_failed(desk, id),
+            false => self.on_scrub_failed(cx, id),
         }
     }
 
@@ -394,7 +386,7 @@ impl AntiEntropy {
 
     pub(super) fn on_scrub_own(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         answer: Option<SyncAnswer>,
     ) {
@@ -402,25 +394,25 @@ impl AntiEntropy {
         match (&op.phase, answer) {
             (Phase::Own, Some(SyncAnswer::Scrub(found))) => {
                 let (next, step) = *found;
-                self.take_step(desk, id, next, step);
+                self.take_step(cx, id, next, step);
             }
             (Phase::Mine, Some(SyncAnswer::Range(RangeAnswer::Rows(rows, next)))) => {
-                self.hold_against(desk, id, &rows, next);
+                self.hold_against(cx, id, &rows, next);
             }
-            _ => self.on_scrub_failed(desk, id),
+            _ => self.on_scrub_failed(cx, id),
         }
     }
 
-    fn take_step(&mut self, desk: &mut Desk<'_>, id: u64, next: Scrub, step: ScrubStep) {
+    fn take_step(&mut self, cx: &mut Context<'_>, id: u64, next: Scrub, step: ScrubStep) {
         let partition = next.partition();
-        self.pace_scrub(desk, step.looked_at);
-        let lost = self.take_findings(desk, partition, step.findings);
+        self.pace_scrub(cx, step.looked_at);
+        let lost = self.take_findings(cx, partition, step.findings);
         let is_apart = self.scrub.pass.as_ref().is_none_or(|pass| pass.is_apart);
-        let is_stable = desk.rings.stage() == RingStage::Stable;
+        let is_stable = cx.rings.stage() == RingStage::Stable;
         let replicas = self.progress.get(&partition).into_iter();
         let can_ask_all = replicas
             .flat_map(Progress::members)
-            .all(|node| desk.is_usable(node));
+            .all(|node| cx.is_usable(node));
         if let Some(pass) = &mut self.scrub.pass {
             pass.is_incomplete |= step.range.is_some() && !(is_stable && can_ask_all);
         }
@@ -428,22 +420,22 @@ impl AntiEntropy {
         op.next = Some((next, step.is_done));
         op.range = step.range.filter(|_| is_stable && !is_apart);
         op.lost = lost;
-        let others = self.others(desk, partition);
-        self.ask_for_lost(desk, id, others);
+        let others = self.others(cx, partition);
+        self.ask_for_lost(cx, id, others);
     }
 
-    fn pace_scrub(&mut self, desk: &mut Desk<'_>, looked_at: u64) {
-        let rate = u64::from(desk.config.scrub_rows_per_s.max(1));
+    fn pace_scrub(&mut self, cx: &mut Context<'_>, looked_at: u64) {
+        let rate = u64::from(cx.config.scrub_rows_per_s.max(1));
         let scrub = &mut self.scrub;
         scrub.stats.looked_at += looked_at;
         let looks_ns = looked_at.max(STEP_LOOKS_MIN) * 1_000_000_000 / rate;
-        scrub.paced_until_ns = scrub.paced_until_ns.max(desk.now.mono_ns) + looks_ns;
+        scrub.paced_until_ns = scrub.paced_until_ns.max(cx.now.mono_ns) + looks_ns;
     }
 
     /// Does what follows from findings; the rows that lack their records are returned.
     fn take_findings(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         partition: PartitionId,
         findings: Vec<ScrubFinding>,
     ) -> BTreeMap<Bytes, (Epoch, IndexRow)> {
@@ -452,7 +444,7 @@ impl AntiEntropy {
         for finding in findings {
             match finding {
                 ScrubFinding::Dead(found) => {
-                    if !found.is_expired || !desk.leaves_to_vote(&found.key) {
+                    if !found.is_expired || !cx.leaves_to_round(&found.key) {
                         dead.push(found);
                     }
                 }
@@ -464,13 +456,13 @@ impl AntiEntropy {
                     );
                     self.scrub.stats.hashes_rebuilt += 1;
                     let order = LedgerOrder::ForgetHashes(partition, epoch);
-                    desk.order(order);
+                    cx.order(order);
                 }
                 ScrubFinding::Lost { epoch, row } => {
                     // What comes back must not be added to hashes that have its row already.
                     let order = LedgerOrder::ForgetHashes(partition, epoch);
-                    if !desk.has_ordered(&order) {
-                        desk.order(order);
+                    if !cx.has_ordered(&order) {
+                        cx.order(order);
                     }
                     let greatest = lost.entry(row.key.clone()).or_insert((epoch, row.clone()));
                     if row.version > greatest.1.version {
@@ -487,10 +479,10 @@ impl AntiEntropy {
         if !dead.is_empty() {
             // A pass may take a day. If it began while most clocks were ahead, and they are right
             // by now, what it took for expired is alive.
-            let now_ms = scrub_options(desk).dead_by_ms;
+            let now_ms = scrub_options(cx).dead_by_ms;
             let pass = self.scrub.pass.as_ref();
             let dead_by_ms = pass.map_or(0, |pass| pass.options.dead_by_ms.min(now_ms));
-            desk.order(LedgerOrder::CollectDead {
+            cx.order(LedgerOrder::CollectDead {
                 partition,
                 dead,
                 dead_by_ms,
@@ -500,20 +492,20 @@ impl AntiEntropy {
     }
 
     /// The other replicas of a partition that can be asked.
-    fn others(&self, desk: &Desk<'_>, partition: PartitionId) -> Vec<NodeId> {
+    fn others(&self, cx: &Context<'_>, partition: PartitionId) -> Vec<NodeId> {
         let progress = self.progress.get(&partition);
         let members = progress.into_iter().flat_map(Progress::members);
-        members.filter(|node| desk.is_usable(*node)).collect()
+        members.filter(|node| cx.is_usable(*node)).collect()
     }
 }
 
 /// What is dead by now on all clocks, and what may not be so for long. The floor follows the
 /// slowest clock of the cluster, so that a fast one collects nothing too early.
-fn scrub_options(desk: &Desk<'_>) -> ScrubOptions {
-    let floor_ms = desk.view.floors.latest().physical_us() / 1_000;
-    let skew_ms = desk.config.clock_skew_us_max / 1_000;
+fn scrub_options(cx: &Context<'_>) -> ScrubOptions {
+    let floor_ms = cx.view.floors.latest().physical_us() / 1_000;
+    let skew_ms = cx.config.clock_skew_us_max / 1_000;
     ScrubOptions {
-        dead_by_ms: desk.now.wall_ms().min(floor_ms).saturating_sub(skew_ms),
-        left_out_ms: desk.now.wall_ms().max(floor_ms).saturating_add(LEFT_OUT_MS),
+        dead_by_ms: cx.now.wall_ms().min(floor_ms).saturating_sub(skew_ms),
+        left_out_ms: cx.now.wall_ms().max(floor_ms).saturating_add(LEFT_OUT_MS),
     }
 }

@@ -1,14 +1,14 @@
 //! Answering other replicas' questions of anti-entropy: from the wire to the store's reader, and
 //! back.
 //!
-//! Whoever asks is answered as long as this node serves as a replica; comparing needs the same
+//! Any member is answered as long as this node serves as a replica; comparing needs the same
 //! rings on both sides besides, because a group is a group under one version only.
 
 use mds_storage::IndexRow;
 use mds_storage::store::{RangeOf, ScrubStep};
 use mds_types::{Epoch, Hlc, NodeId, PartitionId, Version};
 
-use super::{AntiEntropy, Desk};
+use super::{AntiEntropy, Context};
 use crate::net::exchange::encode;
 use crate::net::links::LinkId;
 use crate::store_io::ReplyTo;
@@ -26,18 +26,18 @@ impl AntiEntropy {
     /// Takes a member's question. False: it is none of anti-entropy.
     pub(crate) fn on_request(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         link: LinkId,
         message: &Message,
     ) -> bool {
         let (id, query) = match message {
-            Message::Roots(roots) if roots.topology != desk.rings.version().0 => {
+            Message::Roots(roots) if roots.topology != cx.rings.version().0 => {
                 self.stats.note_received(message);
-                self.reply(desk, link, &other_topology(roots));
+                self.reply(cx, link, &other_topology(roots));
                 return true;
             }
             Message::Roots(roots) => {
-                self.note_asked_by(desk, link, roots);
+                self.note_asked_by(cx, link, roots);
                 (roots.id, compare_query(roots))
             }
             Message::Hashes(hashes) => {
@@ -66,19 +66,18 @@ impl AntiEntropy {
             }
             Message::Fetch(fetch) => (fetch.id, Some(SyncQuery::Records(fetch.keys.clone()))),
             // A group is a group under one version of the rings.
-            Message::Range(range) if range.topology != desk.rings.version().0 => {
+            Message::Range(range) if range.topology != cx.rings.version().0 => {
                 self.stats.note_received(message);
                 let answer = SyncAnswer::Range(RangeAnswer::OtherPast);
-                self.answer(desk, link, range.id, Status::StaleTopology, answer);
+                self.answer(cx, link, range.id, Status::StaleTopology, answer);
                 return true;
             }
             Message::Range(range) => (range.id, range_query(range)),
             Message::RepairReports(theirs) => {
                 self.stats.note_received(message);
-                let from = desk.peer(link).filter(|_| desk.is_replica);
-                if let Some(own) = from.and_then(|from| self.on_repair_reports(desk, from, theirs))
-                {
-                    self.reply(desk, link, &Message::RepairReports(own));
+                let from = cx.peer(link).filter(|_| cx.is_replica);
+                if let Some(own) = from.and_then(|from| self.on_repair_reports(cx, from, theirs)) {
+                    self.reply(cx, link, &Message::RepairReports(own));
                 }
                 return true;
             }
@@ -93,7 +92,7 @@ impl AntiEntropy {
                     fence: Epoch(stream.fence),
                     taken: stream.takes_undecided.then(|| {
                         let taken = stream.taken.iter();
-                        taken.map(|vote| version(vote.hlc, vote.node)).collect()
+                        taken.map(|round| version(round.hlc, round.node)).collect()
                     }),
                 };
                 (stream.id, Some(query))
@@ -102,49 +101,49 @@ impl AntiEntropy {
         };
         self.stats.note_received(message);
         match query {
-            Some(query) if desk.is_replica => desk.ask_for(ReplyTo::Link(link), id, query),
+            Some(query) if cx.is_replica => cx.ask_for(ReplyTo::Link(link), id, query),
             query => {
                 let status = match query {
                     Some(_) => Status::NotServing,
                     None => Status::Malformed,
                 };
-                self.answer(desk, link, id, status, refusal_of(message));
+                self.answer(cx, link, id, status, refusal_of(message));
             }
         }
         true
     }
 
-    fn note_asked_by(&mut self, desk: &mut Desk<'_>, link: LinkId, roots: &Roots) {
-        if let Some(member) = desk.peer(link) {
+    fn note_asked_by(&mut self, cx: &mut Context<'_>, link: LinkId, roots: &Roots) {
+        if let Some(member) = cx.peer(link) {
             let items = roots.items.iter();
             let partitions: Vec<_> = items.map(|item| partition(item.partition)).collect();
-            self.note_asked(desk, member, &partitions);
+            self.note_asked(cx, member, &partitions);
         }
     }
 
     /// Answers a member's question.
     pub(super) fn answer(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         link: LinkId,
         id: u64,
         status: Status,
         answer: SyncAnswer,
     ) {
         if let Some(message) = to_wire(id, status, answer) {
-            self.reply(desk, link, &message);
+            self.reply(cx, link, &message);
         }
     }
 
-    fn reply(&mut self, desk: &mut Desk<'_>, link: LinkId, message: &Message) {
+    fn reply(&mut self, cx: &mut Context<'_>, link: LinkId, message: &Message) {
         self.stats.note_sent(message);
-        desk.reply(link, message);
+        cx.reply(link, message);
     }
 
     /// A member's answer to a question of anti-entropy. False: it is none.
     pub(crate) fn on_reply(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         message: &Message,
     ) -> bool {
@@ -152,21 +151,21 @@ impl AntiEntropy {
             Message::RootsReply(reply) => {
                 let is_ok = reply.status == Status::Ok as i32;
                 match is_ok {
-                    true => self.on_roots_reply(desk, reply.id, &reply.answers),
-                    false => self.on_compare_failed(desk, reply.id),
+                    true => self.on_roots_reply(cx, reply.id, &reply.answers),
+                    false => self.on_compare_failed(cx, reply.id),
                 }
             }
-            Message::HashesReply(reply) => self.on_hashes_reply(desk, reply.id, reply),
-            Message::RowsReply(reply) => self.on_rows_reply(desk, reply.id, reply.clone()),
+            Message::HashesReply(reply) => self.on_hashes_reply(cx, reply.id, reply),
+            Message::RowsReply(reply) => self.on_rows_reply(cx, reply.id, reply.clone()),
             Message::FetchReply(reply) => {
-                self.on_fetch_reply(desk, reply.id, reply);
-                self.on_scrub_fetched(desk, reply.id, reply);
-                self.on_page_fetched(desk, reply);
+                self.on_fetch_reply(cx, reply.id, reply);
+                self.on_scrub_fetched(cx, reply.id, reply);
+                self.on_page_fetched(cx, reply);
             }
-            Message::RepairReports(theirs) => drop(self.on_repair_reports(desk, from, theirs)),
-            Message::VersionsReply(reply) => self.on_versions_reply(desk, reply),
-            Message::RangeReply(reply) => self.on_range_reply(desk, reply.id, from, reply),
-            Message::StreamReply(reply) => self.on_stream_reply(desk, reply.id, from, reply),
+            Message::RepairReports(theirs) => drop(self.on_repair_reports(cx, from, theirs)),
+            Message::VersionsReply(reply) => self.on_versions_reply(cx, reply),
+            Message::RangeReply(reply) => self.on_range_reply(cx, reply.id, from, reply),
+            Message::StreamReply(reply) => self.on_stream_reply(cx, reply.id, from, reply),
             _ => return false,
         }
         self.stats.note_received(message);
@@ -337,11 +336,11 @@ fn to_wire(id: u64, status: Status, answer: SyncAnswer) -> Option<Message> {
                 settled: page.settled.0,
                 chain: hash_bytes(page.chain),
                 superseded: page.superseded.into_iter().map(epoch_row).collect(),
-                undecided: page.undecided.map(|vote| Undecided {
-                    hlc: vote.ballot.hlc.0,
-                    node: vote.ballot.node.0,
-                    epoch: vote.epoch.0,
-                    keys: vote.keys,
+                undecided: page.undecided.map(|round| Undecided {
+                    hlc: round.ballot.hlc.0,
+                    node: round.ballot.node.0,
+                    epoch: round.epoch.0,
+                    keys: round.keys,
                 }),
                 up_to: page.up_to,
             })

@@ -11,7 +11,7 @@ use mds_protocol::verification::Progress;
 use mds_storage::store::{Ledger, PartitionState, Settlement};
 use mds_types::{Epoch, PartitionId, RingStage};
 
-use super::{AntiEntropy, Desk, is_moving, settled_of};
+use super::{AntiEntropy, Context, is_moving, settled_of};
 use crate::rings::RingMap;
 use crate::store_io::LedgerOrder;
 use crate::sync_io::RootOf;
@@ -27,13 +27,13 @@ impl AntiEntropy {
     }
 
     /// Raises the watermarks that may rise.
-    pub(super) fn settle_verified(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn settle_verified(&mut self, cx: &mut Context<'_>) {
         let Some(ledger) = self.ledger.clone() else {
             return;
         };
         let mut roots = Vec::new();
         for (&partition, progress) in &self.progress {
-            if !may_settle(desk.rings, &ledger, partition) {
+            if !may_settle(cx.rings, &ledger, partition) {
                 continue;
             }
             let settled = ledger.partition(partition).settled;
@@ -44,34 +44,34 @@ impl AntiEntropy {
                 root,
             }));
         }
-        if !roots.is_empty() && !self.duty.is_settling {
-            self.duty.is_settling = true;
-            desk.order(LedgerOrder::Settle(roots));
+        if !roots.is_empty() && !self.tasks.is_settling {
+            self.tasks.is_settling = true;
+            cx.order(LedgerOrder::Settle(roots));
         }
     }
 
     /// Settles the partitions that have no other replica to compare with.
-    pub(super) fn settle_alone(&mut self, desk: &mut Desk<'_>, roots: &[RootOf]) {
+    pub(super) fn settle_alone(&mut self, cx: &mut Context<'_>, roots: &[RootOf]) {
         let Some(ledger) = self.ledger.clone() else {
             return;
         };
         let alone = roots.iter().filter(|root| {
             let progress = self.progress.get(&root.partition);
             progress.is_some_and(Progress::is_alone)
-                && may_settle(desk.rings, &ledger, root.partition)
+                && may_settle(cx.rings, &ledger, root.partition)
         });
         let mut alone: Vec<RootOf> = alone.copied().collect();
         alone.sort_unstable_by_key(|root| (root.partition, root.epoch));
-        if !alone.is_empty() && !self.duty.is_settling {
-            self.duty.is_settling = true;
-            desk.order(LedgerOrder::Settle(alone));
+        if !alone.is_empty() && !self.tasks.is_settling {
+            self.tasks.is_settling = true;
+            cx.order(LedgerOrder::Settle(alone));
         }
     }
 
     /// A member has settled what this replica has not: it was seen equal, so it is; or it is wrong.
     pub(super) fn follow(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         followed: Vec<(PartitionId, Epoch, u128)>,
     ) {
         let Some(ledger) = &self.ledger else {
@@ -95,19 +95,19 @@ impl AntiEntropy {
             })
             .collect();
         if !others.is_empty() {
-            desk.order(LedgerOrder::Follow(others));
+            cx.order(LedgerOrder::Follow(others));
         }
     }
 
     /// Takes note of who keeps epochs from being settled, and since when.
-    pub(super) fn note_blockers(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn note_blockers(&mut self, cx: &mut Context<'_>) {
         let Some(ledger) = &self.ledger else {
             return;
         };
         let mut blockers = BTreeSet::new();
         for (&partition, progress) in &self.progress {
             let settled = settled_of(ledger, partition);
-            if let Some(members) = self.full.blocked_by(desk, partition) {
+            if let Some(members) = self.full.blocked_by(cx, partition) {
                 blockers.extend(members);
             } else if settled < ledger.closed {
                 blockers.extend(progress.blocked_by(settled));
@@ -115,7 +115,7 @@ impl AntiEntropy {
         }
         self.blocked.retain(|node, _| blockers.contains(node));
         for node in blockers {
-            self.blocked.entry(node).or_insert(desk.now.wall_ms());
+            self.blocked.entry(node).or_insert(cx.now.wall_ms());
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Copying whole partitions here: those that this node gains, and those that it had to give up as
 //! wrong.
 //!
-//! A stream pulls pages in key order from one source and merges them by the one door. Its beginning
-//! is a *probe*: the replicas that can be asked say how far they have settled, and the one with the
-//! highest watermark becomes the source. Its watermark and chain go into the ledger before the
-//! first record, because they say what the copy will have settled when it is whole; so another
-//! source may go on with a stream only if it has the same past. If it has settled less, it shows
-//! that by its roots, as it must when the first source is lost for good.
+//! A stream pulls pages in key order from one source and merges them like any other records. Its
+//! beginning is a *probe*: the replicas that can be asked say how far they have settled, and the
+//! one with the highest watermark becomes the source. Its watermark and chain go into the ledger
+//! before the first record, because they say what the copy will have settled when it is whole; so
+//! another source may go on with a stream only if it has the same past. If it has settled less, it
+//! shows that by its roots, as it must when the first source is lost for good.
 //!
 //! A copy that has begun is not wiped to begin anew from a source that has settled less: writes
 //! were acknowledged because they are in it, and it would lose them.
@@ -18,9 +18,9 @@
 //! of all that is brought here ([`super::pacing`]).
 //!
 //! A source may still settle an epoch in the moment in which a change begins, after it was asked.
-//! Then what its rows said of that epoch is gone, the copy's root of it can be nobody's, and the
-//! copy is found wrong, wiped, and made once more with the higher watermark. It costs a second copy
-//! and nothing else.
+//! Then what its rows said of that epoch is gone, the copy's root of it matches no other replica's,
+//! and the copy is found wrong, wiped, and made once more with the higher watermark. It costs a
+//! second copy and nothing else.
 //!
 //! What is written while the stream passes does not depend on it: writes reach this node by
 //! themselves, and what of closed epochs is missing is brought by verification.
@@ -28,13 +28,13 @@
 //! A partition that this node has lost is copied from all other replicas ([`super::refill`]). One
 //! that is *gained* needs no more than one source: it is read only after it was verified.
 //!
-//! **It does not wait for votes.** As long as a partition of the present ring is being filled here,
-//! votes on its keys get no promise from this replica. With another one dead they may need it to
-//! end, so a copy that waited for them would wait for ever. What the source has of a vote that is
-//! not known to be decided comes with the tie between its keys, all of it in one piece: so it
-//! counts here as it does there.
+//! **It does not wait for Paxos rounds.** As long as a partition of the present ring is being
+//! filled here, Paxos rounds on its keys get no promise from this replica. With another one dead
+//! they may need it to end, so a copy that waited for them would wait for ever. What the source has
+//! of a Paxos round that is not known to be decided comes with the write intent on its keys, all of
+//! it in one piece: so it counts here as it does there.
 //!
-//! **When nobody is left who has it.** A change may take a partition from replicas that are all
+//! **When no source is left.** A change may take a partition from replicas that are all
 //! gone for good, because an administrator has given them up. Then there is nothing to copy, and
 //! its new replicas begin with nothing: as if all epochs that are closed had been found empty. A
 //! copy that had begun ends with what has come.
@@ -57,7 +57,7 @@ use mds_types::{Epoch, NodeId, PartitionId, Record, RingStage, RingUse, Version}
 use super::refill::{Fences, Refill, is_refill};
 use super::repair::row_of;
 use super::serve::version;
-use super::{AntiEntropy, Desk, STEP_TIMEOUT_NS, SyncOp, decode_all};
+use super::{AntiEntropy, Context, STEP_TIMEOUT_NS, SyncOp, decode_all};
 use crate::store_io::{LedgerOrder, ROWS_JOINED_MAX};
 use crate::sync_io::root_of;
 use crate::wire::{Message, Seen, Status, Stream, StreamReply, Undecided, hash_of};
@@ -65,8 +65,8 @@ use crate::wire::{Message, Seen, Status, Stream, StreamReply, Undecided, hash_of
 /// Partitions that are copied at a time.
 const STREAMS_MAX: usize = 4;
 
-/// Votes that were copied undecided and are remembered for each partition, at most. One that is
-/// forgotten comes once more for each of its keys.
+/// Paxos rounds that were copied undecided and are remembered for each partition, at most. One that
+/// is forgotten comes once more for each of its keys.
 const TAKEN_MAX: usize = 256;
 
 /// Partitions for which a source is looked for at a time: what is found together is written down
@@ -80,7 +80,7 @@ const PAGES_KEPT_EVERY: u32 = 64;
 const FINISHED_MAX: usize = 32;
 
 /// A whole copy waits so long, at most, for others to be written down with it, nanoseconds: each
-/// time is a synced write, for which everybody's records wait.
+/// time is a synced write, for which all other records wait.
 const FINISHED_WAIT_NS: u64 = 100_000_000;
 
 /// A stream that failed is tried again after this long, nanoseconds.
@@ -101,7 +101,8 @@ pub(super) struct Streams {
     /// Up to which key each has come, ahead of what the ledger knows, and pages since that was
     /// told.
     at: BTreeMap<PartitionId, (Bytes, u32)>,
-    /// Votes that have come with all of their keys although they are not known to be decided.
+    /// Paxos rounds that have come with all of their keys although they are not known to be
+    /// decided.
     taken: BTreeMap<PartitionId, VecDeque<Version>>,
     /// Whole copies that are to be written down as such, and until when they may wait for that.
     finished: Vec<PartitionId>,
@@ -112,7 +113,7 @@ pub(super) struct Streams {
 
 impl Streams {
     /// Whose copy a partition takes next that is filled again, and whether it is the first. None if
-    /// nobody can be asked now.
+    /// no source can be asked now.
     fn refill_from(
         &mut self,
         partition: PartitionId,
@@ -164,7 +165,7 @@ pub(super) enum StreamOp {
         since_ns: u64,
         /// To be kept when they are there.
         superseded: Vec<(Epoch, IndexRow)>,
-        /// The vote that they belong to, if it is not known to be decided.
+        /// The Paxos round that they belong to, if it is not known to be decided.
         undecided: Option<Version>,
     },
 }
@@ -190,19 +191,19 @@ impl StreamOp {
 
 impl AntiEntropy {
     /// Begins what has to be copied here, as far as there is room.
-    pub(super) fn tick_streams(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn tick_streams(&mut self, cx: &mut Context<'_>) {
         let Some(ledger) = self.ledger.clone() else {
             return;
         };
-        self.streams.fences.update(desk, &ledger);
-        if self.pacing.may_go_on(desk.now) {
-            self.begin_streams(desk, &ledger);
+        self.streams.fences.update(cx, &ledger);
+        if self.pacing.may_go_on(cx.now) {
+            self.begin_streams(cx, &ledger);
         }
-        self.write_finished_down(desk);
+        self.write_finished_down(cx);
     }
 
-    fn begin_streams(&mut self, desk: &mut Desk<'_>, ledger: &Ledger) {
-        for partition in (0..desk.rings.partition_count()).map(PartitionId) {
+    fn begin_streams(&mut self, cx: &mut Context<'_>, ledger: &Ledger) {
+        for partition in (0..cx.rings.partition_count()).map(PartitionId) {
             let streams = &self.streams;
             let may_probe = streams.probing < PROBES_MAX;
             let may_copy = streams.busy.len() - streams.probing < STREAMS_MAX;
@@ -211,16 +212,16 @@ impl AntiEntropy {
             }
             let not_before_ns = self.streams.not_before_ns.get(&partition);
             if self.streams.busy.contains(&partition)
-                || not_before_ns.is_some_and(|&at_ns| at_ns > desk.now.mono_ns)
+                || not_before_ns.is_some_and(|&at_ns| at_ns > cx.now.mono_ns)
             {
                 continue;
             }
             match &ledger.partition(partition).state {
-                PartitionState::Absent if may_probe && wants_stream(desk, partition) => {
-                    self.probe(desk, partition);
+                PartitionState::Absent if may_probe && wants_stream(cx, partition) => {
+                    self.probe(cx, partition);
                 }
-                PartitionState::Streaming { .. } if may_copy && may_stream(desk, partition) => {
-                    self.next_page(desk, partition);
+                PartitionState::Streaming { .. } if may_copy && may_stream(cx, partition) => {
+                    self.next_page(cx, partition);
                 }
                 _ => {}
             }
@@ -228,25 +229,25 @@ impl AntiEntropy {
     }
 
     /// Has the ledger say which copies are whole, those of a while together.
-    fn write_finished_down(&mut self, desk: &mut Desk<'_>) {
+    fn write_finished_down(&mut self, cx: &mut Context<'_>) {
         let streams = &mut self.streams;
         let is_last = streams.busy.len() == streams.probing;
         let is_due = is_last
             || streams.finished.len() >= FINISHED_MAX
-            || desk.now.mono_ns >= streams.finished_until_ns;
+            || cx.now.mono_ns >= streams.finished_until_ns;
         if is_due && !streams.finished.is_empty() {
             let finished = std::mem::take(&mut streams.finished);
             for partition in &finished {
                 // The ledger should know by then.
-                let at_ns = desk.now.mono_ns + RETRY_NS;
+                let at_ns = cx.now.mono_ns + RETRY_NS;
                 streams.not_before_ns.insert(*partition, at_ns);
             }
-            desk.order(LedgerOrder::FinishStreams(finished));
+            cx.order(LedgerOrder::FinishStreams(finished));
         }
     }
 
-    /// Begins a partition that nobody has any more.
-    fn begin_with_nothing(&mut self, desk: &mut Desk<'_>, partition: PartitionId) {
+    /// Begins a partition that no replica has any more.
+    fn begin_with_nothing(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
         let closed = self.ledger.as_ref().map(|ledger| ledger.closed);
         let Some(closed) = closed else { return };
         let (known, mut so_far) = self.streams.nothing;
@@ -259,34 +260,33 @@ impl AntiEntropy {
         }
         tracing::warn!(%partition,
             "no replica of this partition is left: the partition starts empty");
-        self.rest_stream(desk, partition);
-        self.duty.begun(partition);
+        self.rest_stream(cx, partition);
+        self.tasks.begun(partition);
         let nothing = Settlement {
             partition,
             epoch: closed,
             chain: so_far,
         };
-        desk.order(LedgerOrder::BeginStreams(vec![nothing]));
+        cx.order(LedgerOrder::BeginStreams(vec![nothing]));
     }
 
-    fn probe(&mut self, desk: &mut Desk<'_>, partition: PartitionId) {
-        if is_left_by_all(desk, partition) {
-            return self.begin_with_nothing(desk, partition);
+    fn probe(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
+        if is_left_by_all(cx, partition) {
+            return self.begin_with_nothing(cx, partition);
         }
-        let sources = sources(desk, partition);
+        let sources = sources(cx, partition);
         let op = StreamOp::Probe {
             partition,
             waiting: sources.iter().copied().collect(),
             best: None,
         };
         let id = self.ops.insert(SyncOp::Stream(op));
-        self.deadlines
-            .insert(desk.now.mono_ns + STEP_TIMEOUT_NS, id);
+        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
         self.streams.busy.insert(partition);
         self.streams.probing += 1;
         let message = Message::Stream(Stream {
             id,
-            topology: desk.rings.version().0,
+            topology: cx.rings.version().0,
             partition: u32::from(partition.0),
             after: None,
             is_probe: true,
@@ -297,19 +297,19 @@ impl AntiEntropy {
             fence: 0,
         });
         for source in sources {
-            if !self.send(desk, source, &message) {
-                self.on_probed(desk, id, source, None);
+            if !self.send(cx, source, &message) {
+                self.on_probed(cx, id, source, None);
             }
         }
-        // Nobody to ask.
+        // There is no source.
         if let Some(SyncOp::Stream(StreamOp::Probe { waiting, .. })) = self.ops.get(id)
             && waiting.is_empty()
         {
-            self.on_stream_failed(desk, id);
+            self.on_stream_failed(cx, id);
         }
     }
 
-    fn on_probed(&mut self, desk: &mut Desk<'_>, id: u64, from: NodeId, said: Option<Settlement>) {
+    fn on_probed(&mut self, cx: &mut Context<'_>, id: u64, from: NodeId, said: Option<Settlement>) {
         let Some(SyncOp::Stream(StreamOp::Probe { waiting, best, .. })) = self.ops.get_mut(id)
         else {
             return;
@@ -324,7 +324,7 @@ impl AntiEntropy {
             return;
         }
         let Some(best) = *best else {
-            return self.on_stream_failed(desk, id);
+            return self.on_stream_failed(cx, id);
         };
         self.ops.remove(id);
         self.streams.busy.remove(&best.partition);
@@ -332,12 +332,12 @@ impl AntiEntropy {
         self.streams.at.remove(&best.partition);
         self.streams.taken.remove(&best.partition);
         self.streams.refills.remove(&best.partition);
-        self.rest_stream(desk, best.partition);
-        self.duty.begun(best.partition);
-        desk.order(LedgerOrder::BeginStreams(vec![best]));
+        self.rest_stream(cx, best.partition);
+        self.tasks.begun(best.partition);
+        cx.order(LedgerOrder::BeginStreams(vec![best]));
     }
 
-    fn next_page(&mut self, desk: &mut Desk<'_>, partition: PartitionId) {
+    fn next_page(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
         let Some(ledger) = &self.ledger else {
             return;
         };
@@ -347,13 +347,13 @@ impl AntiEntropy {
         };
         let (begun_at, mut after) = (settled.0, after.clone());
         let fence = self.streams.fences.of(partition);
-        if ledger.closed < fence || desk.has_forgotten_acceptor(partition) {
-            return self.rest_stream(desk, partition);
+        if ledger.closed < fence || cx.has_forgotten_acceptor(partition) {
+            return self.rest_stream(cx, partition);
         }
-        let sources = sources(desk, partition);
+        let sources = sources(cx, partition);
         // One after another gets its turn when the last one failed.
         let turn = self.stats.messages as usize;
-        let is_refill = is_refill(desk, partition);
+        let is_refill = is_refill(cx, partition);
         let source = match is_refill {
             true => self.streams.refill_from(partition, &sources, turn),
             false => sources
@@ -362,11 +362,11 @@ impl AntiEntropy {
         };
         let Some((source, is_first)) = source else {
             let refill = self.streams.refills.get(&partition);
-            let others = other_replicas(desk, partition);
-            let is_there = refill.is_some_and(|it| it.is_complete(desk, &others));
-            return match is_there || is_left_by_all(desk, partition) {
-                true => self.finish_stream(desk, partition),
-                false => self.rest_stream(desk, partition),
+            let others = other_replicas(cx, partition);
+            let is_there = refill.is_some_and(|it| it.is_complete(cx, &others));
+            return match is_there || is_left_by_all(cx, partition) {
+                true => self.finish_stream(cx, partition),
+                false => self.rest_stream(cx, partition),
             };
         };
         match self.streams.at.get(&partition) {
@@ -375,16 +375,16 @@ impl AntiEntropy {
             None => {}
         }
         let taken = self.streams.taken.get(&partition).into_iter().flatten();
-        let taken = taken.map(|vote| Seen {
-            hlc: vote.hlc.0,
-            node: vote.node.0,
+        let taken = taken.map(|round| Seen {
+            hlc: round.hlc.0,
+            node: round.node.0,
         });
         let taken = taken.collect();
         let op = StreamOp::Page { partition, source };
         let id = self.ops.insert(SyncOp::Stream(op));
         let message = Message::Stream(Stream {
             id,
-            topology: desk.rings.version().0,
+            topology: cx.rings.version().0,
             partition: u32::from(partition.0),
             after: (!after.is_empty()).then_some(after),
             is_probe: false,
@@ -394,19 +394,18 @@ impl AntiEntropy {
             newer_than: if is_first { 0 } else { begun_at },
             fence: fence.0,
         });
-        if !self.send(desk, source, &message) {
+        if !self.send(cx, source, &message) {
             self.ops.remove(id);
-            return self.rest_stream(desk, partition);
+            return self.rest_stream(cx, partition);
         }
-        self.deadlines
-            .insert(desk.now.mono_ns + STEP_TIMEOUT_NS, id);
+        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
         self.streams.busy.insert(partition);
     }
 
     /// A source has answered.
     pub(super) fn on_stream_reply(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         from: NodeId,
         reply: &StreamReply,
@@ -423,12 +422,12 @@ impl AntiEntropy {
             chain,
         });
         match *op {
-            StreamOp::Probe { .. } => self.on_probed(desk, id, from, said),
+            StreamOp::Probe { .. } => self.on_probed(cx, id, from, said),
             StreamOp::Page { .. } => match said {
-                Some(said) => self.take_page(desk, id, said, reply),
+                Some(said) => self.take_page(cx, id, said, reply),
                 None => {
                     let is_empty = reply.status == Status::NotReplica as i32;
-                    self.on_stream_failed(desk, id);
+                    self.on_stream_failed(cx, id);
                     if let Some(refill) = self.streams.refills.get_mut(&partition)
                         && is_empty
                         && !refill.done.is_empty()
@@ -441,7 +440,7 @@ impl AntiEntropy {
         }
     }
 
-    fn take_page(&mut self, desk: &mut Desk<'_>, id: u64, said: Settlement, reply: &StreamReply) {
+    fn take_page(&mut self, cx: &mut Context<'_>, id: u64, said: Settlement, reply: &StreamReply) {
         let partition = said.partition;
         let begun = self.ledger.as_ref().map(|ledger| {
             let state = &ledger.partition(partition).state;
@@ -455,57 +454,56 @@ impl AntiEntropy {
         });
         let superseded: Option<Vec<_>> = superseded.collect();
         let (Some(true), Some(records), Some(superseded)) = (begun, records, superseded) else {
-            return self.on_stream_failed(desk, id);
+            return self.on_stream_failed(cx, id);
         };
-        let is_its = |vote: &Undecided| {
-            let is_key = |record: &Record| vote.keys.binary_search(&record.key).is_ok();
-            vote.keys.is_sorted() && !records.is_empty() && records.iter().all(is_key)
+        let is_its = |round: &Undecided| {
+            let is_key = |record: &Record| round.keys.binary_search(&record.key).is_ok();
+            round.keys.is_sorted() && !records.is_empty() && records.iter().all(is_key)
         };
         if !reply.undecided.as_ref().is_none_or(is_its) {
-            return self.on_stream_failed(desk, id);
+            return self.on_stream_failed(cx, id);
         }
         let last = records.last().map(|record| record.key.clone());
         let last = reply.up_to.clone().or(last);
-        let vote = reply.undecided.as_ref().map(|vote| Prepare {
-            keys: vote.keys.clone(),
-            ballot: version(vote.hlc, vote.node),
-            epoch: Epoch(vote.epoch),
+        let round = reply.undecided.as_ref().map(|round| Prepare {
+            keys: round.keys.clone(),
+            ballot: version(round.hlc, round.node),
+            epoch: Epoch(round.epoch),
             wants_lineage: false,
         });
         let bytes: usize = records.iter().map(Record::encoded_len).sum();
         self.stats.streamed += records.len() as u64;
         self.stats.streamed_bytes += bytes as u64;
-        self.pacing.note_bytes(desk.now, bytes);
+        self.pacing.note_bytes(cx.now, bytes);
         if let Some(SyncOp::Stream(op)) = self.ops.get_mut(id) {
             *op = StreamOp::Merging {
                 partition,
                 last,
                 more: reply.more,
-                left: vote.as_ref().map_or(records.len(), |_| 1),
+                left: round.as_ref().map_or(records.len(), |_| 1),
                 has_failed: false,
-                since_ns: desk.now.mono_ns,
+                since_ns: cx.now.mono_ns,
                 superseded,
-                undecided: vote.as_ref().map(|vote| vote.ballot),
+                undecided: round.as_ref().map(|round| round.ballot),
             };
         }
-        self.deadlines
-            .insert(desk.now.mono_ns + STEP_TIMEOUT_NS, id);
-        if let Some(vote) = vote {
-            if !desk.merge_undecided(id, vote, records) {
+        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
+        if let Some(round) = round {
+            if !cx.merge_undecided(id, round, records) {
                 self.on_merged(id, Status::ClockSkew);
             }
             return;
         }
         let is_empty = records.is_empty();
         let records = records.into_iter().map(|record| (Purpose::Sync, record));
-        self.merge(desk, id, records);
+        self.merge(cx, id, records);
         if is_empty {
-            self.on_page_merged(desk, id);
+            self.on_page_merged(cx, id);
         }
     }
 
     /// The store has merged one record of a page.
-    pub(super) fn on_stream_merged(&mut self, desk: &mut Desk<'_>, id: u64, status: Status) {
+    pub(super) fn on_stream_merged(&mut self, cx: &mut Context<'_>, id: u64, status: Status) {
         let Some(SyncOp::Stream(StreamOp::Merging {
             left, has_failed, ..
         })) = self.ops.get_mut(id)
@@ -515,11 +513,11 @@ impl AntiEntropy {
         *left = left.saturating_sub(1);
         *has_failed |= status != Status::Ok;
         if *left == 0 {
-            self.on_page_merged(desk, id);
+            self.on_page_merged(cx, id);
         }
     }
 
-    fn on_page_merged(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn on_page_merged(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(SyncOp::Stream(StreamOp::Merging {
             partition,
             last,
@@ -534,9 +532,9 @@ impl AntiEntropy {
             return;
         };
         self.streams.busy.remove(&partition);
-        self.note_merged_page(desk, since_ns);
+        self.note_merged_page(cx, since_ns);
         if has_failed {
-            return self.rest_stream(desk, partition);
+            return self.rest_stream(cx, partition);
         }
         if let Some(ballot) = undecided {
             let taken = self.streams.taken.entry(partition).or_default();
@@ -544,15 +542,15 @@ impl AntiEntropy {
             taken.drain(..taken.len().saturating_sub(TAKEN_MAX));
         }
         for rows in superseded.chunks(ROWS_JOINED_MAX) {
-            desk.order(LedgerOrder::Rows(rows.to_vec()));
+            cx.order(LedgerOrder::Rows(rows.to_vec()));
         }
         if !more {
-            self.on_copied(desk, partition);
-            return self.tick_streams(desk);
+            self.on_copied(cx, partition);
+            return self.tick_streams(cx);
         }
         let streams = &mut self.streams;
         let Some(last) = last else {
-            return self.rest_stream(desk, partition);
+            return self.rest_stream(cx, partition);
         };
         let (at, pages) = streams.at.entry(partition).or_default();
         *at = last.clone();
@@ -560,101 +558,99 @@ impl AntiEntropy {
         if *pages >= PAGES_KEPT_EVERY && !streams.refills.contains_key(&partition) {
             *pages = 0;
             let order = LedgerOrder::AdvanceStreams(vec![(partition, last)]);
-            desk.order(order);
+            cx.order(order);
         }
-        self.tick_streams(desk);
+        self.tick_streams(cx);
     }
 
     /// All that a source has of a partition has come.
-    fn on_copied(&mut self, desk: &mut Desk<'_>, partition: PartitionId) {
+    fn on_copied(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
         if let Some(refill) = self.streams.refills.get_mut(&partition) {
             refill.done.extend(refill.source.take());
-            if !refill.is_complete(desk, &other_replicas(desk, partition)) {
+            if !refill.is_complete(cx, &other_replicas(cx, partition)) {
                 self.streams.at.remove(&partition);
                 return;
             }
         }
-        self.finish_stream(desk, partition);
+        self.finish_stream(cx, partition);
     }
 
     /// All that there is of a partition has come.
-    fn finish_stream(&mut self, desk: &mut Desk<'_>, partition: PartitionId) {
+    fn finish_stream(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
         let streams = &mut self.streams;
         streams.at.remove(&partition);
         streams.taken.remove(&partition);
         streams.refills.remove(&partition);
         if streams.finished.is_empty() {
-            streams.finished_until_ns = desk.now.mono_ns + FINISHED_WAIT_NS;
+            streams.finished_until_ns = cx.now.mono_ns + FINISHED_WAIT_NS;
         }
         streams.finished.push(partition);
-        self.rest_stream(desk, partition);
+        self.rest_stream(cx, partition);
     }
 
     /// A step came to nothing: its partition rests for a while.
-    pub(super) fn on_stream_failed(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(super) fn on_stream_failed(&mut self, cx: &mut Context<'_>, id: u64) {
         if let Some(SyncOp::Stream(op)) = self.ops.remove(id) {
             self.streams.busy.remove(&op.partition());
             self.streams.probing -= usize::from(matches!(op, StreamOp::Probe { .. }));
             if let Some(refill) = self.streams.refills.get_mut(&op.partition()) {
                 refill.source = None;
             }
-            self.rest_stream(desk, op.partition());
+            self.rest_stream(cx, op.partition());
         }
     }
 
-    fn rest_stream(&mut self, desk: &mut Desk<'_>, partition: PartitionId) {
-        let at_ns = desk.now.mono_ns + RETRY_NS;
+    fn rest_stream(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
+        let at_ns = cx.now.mono_ns + RETRY_NS;
         self.streams.not_before_ns.insert(partition, at_ns);
     }
 }
 
 /// Whether a partition that is not here belongs here: this node gains it, or has wiped it as
 /// wrong.
-fn wants_stream(desk: &Desk<'_>, partition: PartitionId) -> bool {
-    let me = desk.view.me;
-    match desk.rings.stage() {
-        RingStage::Stable | RingStage::Cleanup => desk.rings.is_holder(partition, me),
-        _ => desk.rings.holds_in(RingUse::BOTH, partition, me),
+fn wants_stream(cx: &Context<'_>, partition: PartitionId) -> bool {
+    let me = cx.view.me;
+    match cx.rings.stage() {
+        RingStage::Stable | RingStage::Cleanup => cx.rings.is_holder(partition, me),
+        _ => cx.rings.holds_in(RingUse::BOTH, partition, me),
     }
 }
 
 /// Whether records may be copied now: into a gained partition only when every new write reaches
 /// it.
-fn may_stream(desk: &Desk<'_>, partition: PartitionId) -> bool {
-    let is_gained = !desk
-        .rings
-        .holds_in(RingUse::CURRENT, partition, desk.view.me);
-    match desk.rings.stage() {
+fn may_stream(cx: &Context<'_>, partition: PartitionId) -> bool {
+    let is_gained = !cx.rings.holds_in(RingUse::CURRENT, partition, cx.view.me);
+    match cx.rings.stage() {
         RingStage::Prepare | RingStage::WriteBoth => !is_gained,
         _ => true,
     }
 }
 
 /// The other replicas of a partition that can be asked now.
-fn sources(desk: &Desk<'_>, partition: PartitionId) -> Vec<NodeId> {
-    let mut sources = other_replicas(desk, partition);
-    sources.retain(|node| desk.is_usable(*node));
+fn sources(cx: &Context<'_>, partition: PartitionId) -> Vec<NodeId> {
+    let mut sources = other_replicas(cx, partition);
+    sources.retain(|node| cx.is_usable(*node));
     sources
 }
 
 /// The replicas that a partition may be copied from.
-fn other_replicas(desk: &Desk<'_>, partition: PartitionId) -> Vec<NodeId> {
-    let rings = match desk.rings.stage() {
+fn other_replicas(cx: &Context<'_>, partition: PartitionId) -> Vec<NodeId> {
+    let rings = match cx.rings.stage() {
         RingStage::Cleanup => RingUse::NEXT,
         _ => RingUse::CURRENT,
     };
-    let excluded = &desk.rings.rings().excluded;
-    let replicas = desk.rings.replicas(partition, rings);
+    let excluded = &cx.rings.rings().excluded;
+    let replicas = cx.rings.replicas(partition, rings);
     let nodes = replicas.nodes().iter().copied();
     nodes
-        .filter(|node| *node != desk.view.me && !excluded.contains(node))
+        .filter(|node| *node != cx.view.me && !excluded.contains(node))
         .collect()
 }
 
 /// Whether all others that had a partition are excluded from the change under way.
-fn is_left_by_all(desk: &Desk<'_>, partition: PartitionId) -> bool {
-    let excluded = &desk.rings.rings().excluded;
-    let replicas = desk.rings.replicas(partition, RingUse::CURRENT);
+fn is_left_by_all(cx: &Context<'_>, partition: PartitionId) -> bool {
+    let excluded = &cx.rings.rings().excluded;
+    let replicas = cx.rings.replicas(partition, RingUse::CURRENT);
     let mut others = replicas.nodes().iter();
-    !excluded.is_empty() && others.all(|node| *node == desk.view.me || excluded.contains(node))
+    !excluded.is_empty() && others.all(|node| *node == cx.view.me || excluded.contains(node))
 }

@@ -10,7 +10,7 @@
 //!    to take writes.
 //! 3. Ready means: every partition of this node whose replicas change is whole, and every epoch
 //!    before E1 is verified in the group of both rings.
-//! 4. A partition that was lost is wiped only when everybody has acknowledged a ring without it.
+//! 4. A partition that was lost is wiped only when every member has acknowledged a ring without it.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use mds_cluster::state::StoreReport;
 use mds_storage::store::PartitionState;
 use mds_types::{Epoch, NodeId, PartitionId, RingStage, RingUse, TopologyVersion};
 
-use super::{AntiEntropy, Desk, is_moving, settled_of};
+use super::{AntiEntropy, Context, is_moving, settled_of};
 use crate::CLOSED_BEHIND;
 use crate::rings::RingMap;
 use crate::store_io::LedgerOrder;
@@ -29,7 +29,7 @@ const REPEAT_NS: u64 = 1_000_000_000;
 
 /// What is under way towards the ring.
 #[derive(Debug, Default)]
-pub(super) struct RingDuty {
+pub(super) struct RingTasks {
     /// An order to settle is on its way to the store.
     pub(super) is_settling: bool,
     /// Partitions for which a stream was begun in this life and under this change.
@@ -42,7 +42,7 @@ pub(super) struct RingDuty {
     told: Option<RingReport>,
 }
 
-impl RingDuty {
+impl RingTasks {
     /// A stream was begun for a partition.
     pub(super) fn begun(&mut self, partition: PartitionId) {
         self.begun.insert(partition);
@@ -98,14 +98,14 @@ impl AntiEntropy {
             wanted_epoch: wanted_epoch.max(self.streams.fences.closing_epoch()),
             store,
         };
-        (self.duty.told.replace(report.clone()).as_ref() != Some(&report)).then_some(report)
+        (self.tasks.told.replace(report.clone()).as_ref() != Some(&report)).then_some(report)
     }
 
     /// Does what the ring asks of this node now.
-    pub(super) fn tick_duty(&mut self, desk: &mut Desk<'_>, has_drained: bool) {
-        let (rings, me) = (desk.rings, desk.view.me);
+    pub(super) fn tick_tasks(&mut self, cx: &mut Context<'_>, has_drained: bool) {
+        let (rings, me) = (cx.rings, cx.view.me);
         self.follow_change(rings);
-        if desk.now.mono_ns < self.duty.ordered_until_ns {
+        if cx.now.mono_ns < self.tasks.ordered_until_ns {
             return;
         }
         let Some(ledger) = self.ledger.clone() else {
@@ -113,21 +113,21 @@ impl AntiEntropy {
         };
         let wiped = self.to_wipe(rings, me);
         if !wiped.is_empty() {
-            self.duty.ordered_until_ns = desk.now.mono_ns + REPEAT_NS;
-            desk.order(LedgerOrder::Wipe(wiped));
+            self.tasks.ordered_until_ns = cx.now.mono_ns + REPEAT_NS;
+            cx.order(LedgerOrder::Wipe(wiped));
             return;
         }
         // The order that came with the epoch is lost if the store had no room, or was behind, just
         // then.
-        let closed = Epoch(desk.view.epoch.0.saturating_sub(CLOSED_BEHIND));
+        let closed = Epoch(cx.view.epoch.0.saturating_sub(CLOSED_BEHIND));
         if ledger.closed < closed {
-            self.duty.ordered_until_ns = desk.now.mono_ns + REPEAT_NS;
-            desk.order(LedgerOrder::Close(closed));
+            self.tasks.ordered_until_ns = cx.now.mono_ns + REPEAT_NS;
+            cx.order(LedgerOrder::Close(closed));
         }
         let version = rings.version();
         if ledger.acked < version && has_drained && self.is_prepared(rings, me) {
-            self.duty.ordered_until_ns = desk.now.mono_ns + REPEAT_NS;
-            desk.order(LedgerOrder::Acknowledge(version));
+            self.tasks.ordered_until_ns = cx.now.mono_ns + REPEAT_NS;
+            cx.order(LedgerOrder::Acknowledge(version));
         }
     }
 
@@ -140,19 +140,19 @@ impl AntiEntropy {
     }
 
     /// An order may be given again: the ledger has changed.
-    pub(super) fn on_duty_done(&mut self) {
-        self.duty.ordered_until_ns = 0;
+    pub(super) fn on_task_done(&mut self) {
+        self.tasks.ordered_until_ns = 0;
     }
 
     /// Streams of an earlier change count no more.
     fn follow_change(&mut self, rings: &RingMap) {
-        let duty = &mut self.duty;
+        let tasks = &mut self.tasks;
         let is_changing = rings.stage() != RingStage::Stable;
         if !is_changing {
-            duty.begun.clear();
-            duty.begun_under = TopologyVersion(0);
-        } else if duty.begun_under == TopologyVersion(0) {
-            duty.begun_under = rings.version();
+            tasks.begun.clear();
+            tasks.begun_under = TopologyVersion(0);
+        } else if tasks.begun_under == TopologyVersion(0) {
+            tasks.begun_under = rings.version();
         }
     }
 
@@ -175,7 +175,7 @@ impl AntiEntropy {
                 PartitionState::Streaming { .. } if is_next => {
                     stage == RingStage::Prepare
                         && !has_promised
-                        && !self.duty.begun.contains(partition)
+                        && !self.tasks.begun.contains(partition)
                 }
                 PartitionState::Held | PartitionState::Streaming { .. } => {
                     stage == RingStage::Stable && is_settled

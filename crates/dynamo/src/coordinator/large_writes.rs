@@ -10,7 +10,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. What waits has no stamp and is nowhere: to refuse it is to say truly that nothing was done.
+//! 1. A queued write has no version and is on no replica, so its refusal means that nothing was
+//!    done.
 //! 2. Of two writes of a key the one that came first is stamped first. So a small write waits too
 //!    if one of its key does.
 //! 3. One large write may always be under way, whatever its length.
@@ -26,8 +27,8 @@ use crate::memory::Budget;
 /// Values from so many bytes on are large.
 pub const LARGE_VALUE_BYTES: usize = 64 * 1024;
 
-/// How long a write waits for its turn, at most. Then it is refused.
-pub const TURN_WAIT_MS_MAX: u32 = 30_000;
+/// How long a write waits in the queue, at most. Then it is refused.
+pub const LARGE_WRITE_WAIT_MS_MAX: u32 = 30_000;
 
 /// Large writes under way are to be answered in one part in so many of the time that a request has.
 const TIMEOUT_PARTS: u64 = 4;
@@ -72,8 +73,8 @@ impl Window {
     }
 }
 
-/// Who is under way, and who waits.
-pub struct Turns {
+/// The large writes in flight, and the queue.
+pub struct LargeWrites {
     window: Window,
     /// Of writes that their clients wait for.
     begun_bytes: usize,
@@ -84,10 +85,10 @@ pub struct Turns {
     waiting_keys: [u32; KEY_COUNTERS],
 }
 
-impl Turns {
+impl LargeWrites {
     /// An empty queue, with the window that the budget allows.
-    pub fn new(budget: &Budget) -> Turns {
-        Turns {
+    pub fn new(budget: &Budget) -> LargeWrites {
+        LargeWrites {
             window: Window {
                 bytes: WINDOW_BYTES_START.min(budget.large_writes),
                 bytes_max: budget.large_writes,
@@ -106,7 +107,7 @@ fn counter(write: &Write) -> usize {
     xxh3_64(&write.key) as usize % KEY_COUNTERS
 }
 
-impl Turns {
+impl LargeWrites {
     /// Whether a write has to join the queue.
     #[inline]
     pub fn must_wait(&self, write: &Write) -> bool {
@@ -131,7 +132,7 @@ impl Turns {
         self.waiting.push_back(Waiting { write, give_up_ns });
     }
 
-    /// Whether it is the turn of a write that waits.
+    /// Whether the window has room for the first write of the queue.
     pub(crate) fn is_next_due(&self) -> bool {
         self.waiting.front().is_some_and(|next| {
             let bytes = next.write.window_bytes();
@@ -139,7 +140,7 @@ impl Turns {
         })
     }
 
-    /// The next write whose turn it is.
+    /// The first write of the queue, if the window has room for it.
     pub fn take_next(&mut self) -> Option<Write> {
         self.is_next_due().then(|| self.remove(0))?
     }
@@ -178,13 +179,13 @@ impl Turns {
         self.begun_bytes += bytes;
     }
 
-    /// Its client has its answer: well, if that was because enough replicas have it.
+    /// A large write has been answered, with success if `is_ok`.
     pub(crate) fn answered(
         &mut self,
         (now_ns, begun_ns): (u64, u64),
         bytes: usize,
         timeout_ms: u32,
-        is_well: bool,
+        is_ok: bool,
     ) {
         if bytes == 0 {
             return;
@@ -192,7 +193,7 @@ impl Turns {
         self.begun_bytes -= bytes;
         self.lagging_bytes += bytes;
         let timeout_ns = u64::from(timeout_ms) * 1_000_000;
-        let is_quick = is_well && now_ns.saturating_sub(begun_ns) <= timeout_ns / TIMEOUT_PARTS;
+        let is_quick = is_ok && now_ns.saturating_sub(begun_ns) <= timeout_ns / TIMEOUT_PARTS;
         self.window.learn(now_ns, begun_ns, bytes, is_quick);
     }
 
@@ -237,56 +238,56 @@ mod tests {
         }
     }
 
-    fn wait(turns: &mut Turns, id: u64, mut write: Write, give_up_ns: u64) {
+    fn wait(writes: &mut LargeWrites, id: u64, mut write: Write, give_up_ns: u64) {
         write.writer = client(id);
-        turns.wait(write, give_up_ns);
+        writes.wait(write, give_up_ns);
     }
 
-    fn next(turns: &mut Turns) -> Option<u64> {
-        let next = turns.take_next()?;
-        turns.begin(next.window_bytes());
+    fn next(writes: &mut LargeWrites) -> Option<u64> {
+        let next = writes.take_next()?;
+        writes.begin(next.window_bytes());
         Some(next.writer.tag()?.id)
     }
 
     #[test]
     fn large_writes_wait_and_small_ones_pass_unless_theirs_is_a_key_that_waits() {
-        let mut turns = Turns::new(&Budget::default());
+        let mut writes = LargeWrites::new(&Budget::default());
         for _ in 0..8 {
-            assert!(!turns.must_wait(&put("a", MIB)));
-            turns.begin(MIB);
+            assert!(!writes.must_wait(&put("a", MIB)));
+            writes.begin(MIB);
         }
-        assert!(turns.must_wait(&put("a", MIB)) && turns.must_wait(&put("a", LARGE_VALUE_BYTES)));
-        assert!(!turns.must_wait(&put("a", LARGE_VALUE_BYTES - 1)));
-        wait(&mut turns, 1, put("a", MIB), 9);
-        assert!(turns.must_wait(&put("a", 1)), "it would be stamped first");
-        wait(&mut turns, 2, put("a", 1), 9);
-        assert!(!turns.must_wait(&put("b", 1)));
+        assert!(writes.must_wait(&put("a", MIB)) && writes.must_wait(&put("a", LARGE_VALUE_BYTES)));
+        assert!(!writes.must_wait(&put("a", LARGE_VALUE_BYTES - 1)));
+        wait(&mut writes, 1, put("a", MIB), 9);
+        assert!(writes.must_wait(&put("a", 1)), "it would be stamped first");
+        wait(&mut writes, 2, put("a", 1), 9);
+        assert!(!writes.must_wait(&put("b", 1)));
         let mut delete = put("a", 0);
         delete.content.value = None;
-        assert!(turns.must_wait(&delete));
-        assert_eq!(next(&mut turns), None);
-        turns.answered((1, 0), MIB, 1_000, true);
-        assert_eq!((next(&mut turns), next(&mut turns)), (Some(1), Some(2)));
-        assert_eq!((turns.waiting_count(), turns.waiting_bytes()), (0, 0));
-        assert!(!turns.must_wait(&put("a", 1)));
+        assert!(writes.must_wait(&delete));
+        assert_eq!(next(&mut writes), None);
+        writes.answered((1, 0), MIB, 1_000, true);
+        assert_eq!((next(&mut writes), next(&mut writes)), (Some(1), Some(2)));
+        assert_eq!((writes.waiting_count(), writes.waiting_bytes()), (0, 0));
+        assert!(!writes.must_wait(&put("a", 1)));
     }
 
     #[test]
     fn one_may_always_go_and_none_waits_for_ever() {
-        let mut turns = Turns::new(&Budget::default());
-        turns.window.bytes = LARGE_VALUE_BYTES;
-        assert!(!turns.must_wait(&put("a", 16 * MIB)));
-        turns.begin(16 * MIB);
-        wait(&mut turns, 1, put("b", 16 * MIB), 20);
-        wait(&mut turns, 2, put("c", 16 * MIB), 10);
-        assert_eq!(turns.next_late_ns(), Some(10));
-        assert!(turns.take_late(9).is_none());
-        assert_eq!(turns.take_late(10).unwrap().key, "c");
+        let mut writes = LargeWrites::new(&Budget::default());
+        writes.window.bytes = LARGE_VALUE_BYTES;
+        assert!(!writes.must_wait(&put("a", 16 * MIB)));
+        writes.begin(16 * MIB);
+        wait(&mut writes, 1, put("b", 16 * MIB), 20);
+        wait(&mut writes, 2, put("c", 16 * MIB), 10);
+        assert_eq!(writes.next_late_ns(), Some(10));
+        assert!(writes.take_late(9).is_none());
+        assert_eq!(writes.take_late(10).unwrap().key, "c");
         // A replica that is far behind keeps the next one back until it is given up.
-        turns.answered((1, 0), 16 * MIB, 1_000, true);
-        assert_eq!(next(&mut turns), None);
-        turns.ended(16 * MIB);
-        assert_eq!(next(&mut turns), Some(1));
+        writes.answered((1, 0), 16 * MIB, 1_000, true);
+        assert_eq!(next(&mut writes), None);
+        writes.ended(16 * MIB);
+        assert_eq!(next(&mut writes), Some(1));
     }
 
     #[test]
@@ -297,12 +298,12 @@ mod tests {
             (40 * MIB, 10..=40),
             (4_000 * MIB, 60..=64),
         ] {
-            let mut turns = Turns::new(&Budget::default());
+            let mut writes = LargeWrites::new(&Budget::default());
             let (mut now_ns, mut under_way) = (0, VecDeque::new());
             let mut worst_ns = 0;
             for round in 0..3_000 {
-                while turns.has_room(MIB) {
-                    turns.begin(MIB);
+                while writes.has_room(MIB) {
+                    writes.begin(MIB);
                     under_way.push_back(now_ns);
                 }
                 now_ns += SECOND_NS * MIB as u64 / speed as u64;
@@ -310,10 +311,10 @@ mod tests {
                 if round > 500 {
                     worst_ns = worst_ns.max(now_ns - begun_ns);
                 }
-                turns.answered((now_ns, begun_ns), MIB, 2_000, true);
-                turns.ended(MIB);
+                writes.answered((now_ns, begun_ns), MIB, 2_000, true);
+                writes.ended(MIB);
             }
-            let window = turns.window.bytes / MIB;
+            let window = writes.window.bytes / MIB;
             assert!(expected.contains(&window), "{speed}: {window} MiB");
             assert!(worst_ns < SECOND_NS, "{speed}: {worst_ns} ns");
         }

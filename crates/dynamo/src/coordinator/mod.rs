@@ -27,7 +27,7 @@ use mds_types::NodeId;
 use crate::api::{Now, Outcome, RequestError, Tag};
 use crate::net::exchange::ReplicaReply;
 use crate::observe::ability::RECHECK_NS;
-use crate::observe::poll::{SurveyAnswer, SurveyOp};
+use crate::observe::poll::{PollAnswer, PollOp};
 use crate::wire::Status;
 use crate::{Core, Hooks};
 
@@ -69,7 +69,7 @@ pub(crate) enum Pending {
     Read(read::ReadOp),
     Scan(scan::ScanOp),
     HintDelivery(hints::Delivery),
-    Survey(Box<SurveyOp>),
+    StatusPoll(Box<PollOp>),
 }
 
 impl Core {
@@ -130,13 +130,13 @@ impl Core {
             (Some(Pending::Write(_)), ReplicaReply::Newer(top, never)) => {
                 self.on_write_superseded(hooks, now, id, from, top, never);
             }
-            (Some(Pending::Write(_)), ReplicaReply::Outvoted(top, never)) => {
+            (Some(Pending::Write(_)), ReplicaReply::Preempted(top, never)) => {
                 self.on_write_rejected(hooks, now, id, from, top, never);
             }
             (Some(Pending::Read(_)), ReplicaReply::Newer(..)) => {
-                self.on_repair_outrun(hooks, now, id, from);
+                self.on_repair_superseded(hooks, now, id, from);
             }
-            (Some(_), ReplicaReply::Outvoted(..)) => {
+            (Some(_), ReplicaReply::Preempted(..)) => {
                 self.on_reply(hooks, now, from, id, ReplicaReply::Put(Status::Outvoted));
             }
             // For a hint, a newer record is as good as the one that was sent.
@@ -161,8 +161,8 @@ impl Core {
             (Some(Pending::HintDelivery(_)), ReplicaReply::Put(status)) => {
                 self.on_hint_reply(now, id, status);
             }
-            (Some(Pending::Survey(_)), ReplicaReply::Get(status, reading)) => {
-                self.on_survey_answer(hooks, id, from, SurveyAnswer::Holding(status, reading));
+            (Some(Pending::StatusPoll(_)), ReplicaReply::Get(status, reading)) => {
+                self.on_poll_answer(hooks, id, from, PollAnswer::Holding(status, reading));
             }
             // The operation has ended, or the answer is not one to its question.
             _ => {}
@@ -193,14 +193,14 @@ impl Core {
                 Some(Pending::HintDelivery(op)) if op.target == peer => {
                     self.on_delivery_failed(now, id);
                 }
-                Some(Pending::Survey(_)) => {
-                    self.on_survey_answer(hooks, id, peer, SurveyAnswer::Lost)
+                Some(Pending::StatusPoll(_)) => {
+                    self.on_poll_answer(hooks, id, peer, PollAnswer::Lost)
                 }
                 Some(Pending::HintDelivery(_)) | None => {}
             }
         }
-        let (sync, mut desk) = self.anti_entropy(hooks, now);
-        sync.on_peer_lost(&mut desk, peer);
+        let (sync, mut cx) = self.anti_entropy(hooks, now);
+        sync.on_peer_lost(&mut cx, peer);
     }
 
     /// Handles the hedges and the deadlines that are due.
@@ -222,7 +222,7 @@ impl Core {
             Some(Pending::Read(_)) => self.on_read_deadline(hooks, now, id),
             Some(Pending::Scan(_)) => self.on_scan_deadline(hooks, now, id),
             Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
-            Some(Pending::Survey(_)) => self.end_survey(hooks, id),
+            Some(Pending::StatusPoll(_)) => self.end_poll(hooks, id),
             None => {}
         }
     }
@@ -238,7 +238,7 @@ impl Core {
         let is_waited_for = |op: &&Pending| match op {
             Pending::Write(op) => !op.is_answered(),
             Pending::Read(_) | Pending::Scan(_) => true,
-            Pending::HintDelivery(_) | Pending::Survey(_) => false,
+            Pending::HintDelivery(_) | Pending::StatusPoll(_) => false,
         };
         self.pending.values().filter(is_waited_for).count()
             + self.large_writes.waiting_count()
@@ -255,7 +255,7 @@ impl Core {
                 Some(Pending::Read(_)) => self.end_read(hooks, now, id, Err(error.clone())),
                 Some(Pending::Scan(_)) => self.end_scan(hooks, now, id, Err(error.clone())),
                 Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
-                Some(Pending::Survey(_)) => self.end_survey(hooks, id),
+                Some(Pending::StatusPoll(_)) => self.end_poll(hooks, id),
                 None => {}
             }
         }

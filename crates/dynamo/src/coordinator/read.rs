@@ -10,11 +10,11 @@
 //! ([conditional reads](crate::net::batched)).
 //!
 //! A record from the future (a wrong clock has stamped it) that too few replicas hold, and the
-//! others refuse, is nobody's acknowledged write: it is passed over, so that one such replica
-//! cannot stop reads.
+//! others refuse, was never acknowledged. The read ignores it, so that one such replica cannot stop
+//! reads.
 //!
-//! A replica that has promised something to a vote keeps a write-back out. The read pauses and asks
-//! again; if that vote does not come to an end, it holds one itself.
+//! A replica that has promised a ballot to a Paxos round rejects a write-back. The read pauses and
+//! asks again. If that round does not end, the read has it finished by a new one.
 //!
 //! A read of a key that a pending batch writes goes to the sequencer, which
 //! alone knows whether the batch is committed. So does a read that finds a record from before a
@@ -51,13 +51,13 @@ use crate::{Core, Hooks};
 /// Each time a replica has settled more than it had, so that once again is enough, nearly always.
 const TIMES_READ_MAX: u8 = 4;
 
-/// The pauses of a read that has met a vote grow no more after so many.
-const VOTE_PAUSES_GROWING: u8 = 5;
+/// The pauses of a read that has met a Paxos round grow no more after so many.
+const BACKOFFS_MAX: u8 = 5;
 
-/// A read that finds a vote on several keys undecided so often ends it.
-const TIED_PAUSES_MAX: u8 = 4;
+/// A read that finds a Paxos round on several keys undecided so often ends it.
+const INTENT_BACKOFFS_MAX: u8 = 4;
 
-/// If promises keep the same record out for so long, their vote is taken to be cut short.
+/// If promises keep the same record out for so long, their round counts as abandoned.
 const KEPT_OUT_NS_MAX: u64 = 100_000_000;
 
 /// A read in flight.
@@ -79,8 +79,9 @@ pub(crate) struct ReadOp {
     repairing: Option<ReplicaSet>,
     /// How often its replicas were asked.
     times_read: u8,
-    /// A replica that keeps the newest record out because of a vote: it is asked again in a moment.
-    outvoted_by: Option<usize>,
+    /// A replica that keeps the newest record out because of a Paxos round: it is asked again in a
+    /// moment.
+    preempted_by: Option<usize>,
     /// The record that promises have kept out last, and since when.
     kept_out: Option<(Version, u64)>,
     /// A replica that refused the newest record because it lies in the future.
@@ -215,7 +216,7 @@ impl Core {
             offered: None,
             repairing: None,
             times_read: 1,
-            outvoted_by: None,
+            preempted_by: None,
             kept_out: None,
             refused_future: None,
             is_tied: false,
@@ -329,10 +330,10 @@ impl Core {
         }
     }
 
-    /// A read has waited long enough: ask somebody else too.
+    /// A read has waited long enough: it asks a further replica.
     pub(crate) fn on_hedge_due(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         if let Some(Pending::Read(op)) = self.pending.get_mut(id)
-            && let Some(first) = op.outvoted_by.take()
+            && let Some(first) = op.preempted_by.take()
         {
             return self.read_again(hooks, now, id, first);
         }
@@ -471,10 +472,11 @@ impl Core {
             return self.read_again(hooks, now, id, index);
         }
         if status == Status::Outvoted {
-            // The vote stores something newer within a moment, or proves that nobody may see this.
-            if op.outvoted_by.is_none() {
-                op.outvoted_by = Some(index);
-                let pause_ns = backoff_ns_max(op.times_read.min(VOTE_PAUSES_GROWING).into());
+            // The round stores something newer within a moment, or proves that no read may see
+            // this.
+            if op.preempted_by.is_none() {
+                op.preempted_by = Some(index);
+                let pause_ns = backoff_ns_max(op.times_read.min(BACKOFFS_MAX).into());
                 self.hedging.due.insert(now.mono_ns + pause_ns, id);
                 if op.note_kept_out(now) >= KEPT_OUT_NS_MAX {
                     op.kept_out = None;
@@ -497,8 +499,8 @@ impl Core {
     }
 
     /// A replica has something newer than what a reader writes back. If too few hold exactly that,
-    /// a later reader could find something older: so everybody is asked again.
-    pub(crate) fn on_repair_outrun(
+    /// a later reader could find something older: so all replicas are asked again.
+    pub(crate) fn on_repair_superseded(
         &mut self,
         hooks: &mut dyn Hooks,
         now: Now,
@@ -513,15 +515,15 @@ impl Core {
         }
         match op.replicas.index_of(from) {
             Some(first) if op.times_read < TIMES_READ_MAX => self.read_again(hooks, now, id, first),
-            // Somebody writes it all the time: a pause helps.
+            // The key is written all the time: a pause helps.
             _ => self.on_repair_reply(hooks, now, id, from, Status::Outvoted),
         }
     }
 
     /// A replica has settled the epoch of the newest record that was found, and has neither it nor
     /// anything newer: it was deleted or overwritten everywhere, and that was proved and forgotten
-    /// meanwhile. So the answers are out of date, and everybody is asked again, that replica first.
-    /// Under another number, so that what is still on its way counts for nothing.
+    /// meanwhile. So the answers are out of date, and all replicas are asked again, that replica
+    /// first. Under another number, so that what is still on its way counts for nothing.
     fn read_again(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64, first: usize) {
         let Some(Pending::Read(mut op)) = self.pending.remove(id) else {
             return;
@@ -529,7 +531,7 @@ impl Core {
         op.quorum = op.quorum.again();
         (op.repairing, op.offered) = (None, None);
         op.times_read = op.times_read.saturating_add(1);
-        op.outvoted_by = None;
+        op.preempted_by = None;
         op.is_tied = false;
         op.asked = ReplicaSet::from_iter([first]);
         let node = op.replicas.nodes()[first];
@@ -654,8 +656,8 @@ impl Core {
                     }
                     return self.end_read(hooks, now, id, result);
                 }
-                // Everybody is asked again in a moment.
-                Quorum::Met if op.outvoted_by.is_some() => return,
+                // All replicas are asked again in a moment.
+                Quorum::Met if op.preempted_by.is_some() => return,
                 Quorum::Met => match op.repairing {
                     None => self.begin_repair(hooks, now, id),
                     Some(sent) => {
@@ -748,7 +750,7 @@ impl Core {
             .map(|(index, _)| index);
         let has_majority = self
             .rings
-            .vote_needs(&op.replicas)
+            .round_needs(&op.replicas)
             .are_met_by(usable.collect());
         if !op.is_strict && !has_majority {
             return false;
@@ -773,21 +775,21 @@ impl Core {
         true
     }
 
-    /// The answers differ: writes the newest back to everybody who is not known to have it.
+    /// The answers differ: writes the newest back to each replica that is not known to have it.
     fn begin_repair(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         let time_us = self.time.stamping_us(now);
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
-        // Half of what a vote on several keys has stored must not spread by itself. The vote ends
-        // within a moment, or somebody has to end it.
+        // Half of what a Paxos round on several keys has stored must not spread by itself. The
+        // round ends within a moment, or this read has it finished.
         if op.is_tied && !planted!(SideSpreadsTied) {
             let first = op.asked.iter().next().unwrap_or_default();
             // Any of them may have it by then: the read is not in vain.
             let hoped = (0..op.replicas.nodes().len()).collect();
-            (op.repairing, op.outvoted_by) = (Some(hoped), Some(first));
-            let pauses = op.times_read.min(VOTE_PAUSES_GROWING);
-            let (is_stuck, key) = (pauses >= TIED_PAUSES_MAX, op.key.clone());
+            (op.repairing, op.preempted_by) = (Some(hoped), Some(first));
+            let pauses = op.times_read.min(BACKOFFS_MAX);
+            let (is_stuck, key) = (pauses >= INTENT_BACKOFFS_MAX, op.key.clone());
             let pause_ns = backoff_ns_max(pauses.into());
             self.hedging.due.insert(now.mono_ns + pause_ns, id);
             if is_stuck {

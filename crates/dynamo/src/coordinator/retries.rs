@@ -1,9 +1,9 @@
 //! Retries of a write whose outcome is unknown.
 //!
 //! A retry gets the version of its first attempt, so it is the same record and is harmless. A
-//! client identifies it in one of two ways. A *retry token* comes with the error, holds the version,
-//! and works through any node. An *idempotency key* is chosen by the client, and works through the
-//! node that remembers it.
+//! client identifies it in one of two ways. A *retry token* comes with the error, holds the
+//! version, and works through any node. An *idempotency key* is chosen by the client, and works
+//! through the node that remembers it.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -436,9 +436,10 @@ fn merge_pages(
 #[cfg(test)]
 mod tests {
     use mds_protocol::quorum::Needs;
-    use mds_types::{Body, Epoch, Hlc, Version};
+    use mds_types::{Body, Epoch, Hlc, Record, Version};
 
     use super::*;
+    use crate::store_io::Flushes;
 
     fn record(key: &'static str, hlc: u64, epoch: u64, value: Option<&'static str>) -> Record {
         Record {

@@ -145,6 +145,7 @@ impl Core {
         write: Write,
     ) -> Result<(), RequestError> {
         let admitted = self.admit_write(now, &write)?;
+        // A write of a contended key goes through the key's Paxos proposer instead.
         if hooks.intercept_write(self, now, &write, &admitted) {
             return Ok(());
         }
@@ -156,12 +157,8 @@ impl Core {
             // This is the retry of a write that a Paxos round has completed.
             Some(version) => {
                 let acked = self.rings.config().write_quorum;
-                self.answer_writer(
-                    hooks,
-                    now,
-                    write.writer,
-                    Ok(Outcome::Written { version, acked }),
-                );
+                let written = Outcome::Written { version, acked };
+                self.answer_writer(hooks, now, write.writer, Ok(written));
             }
         }
         Ok(())
@@ -183,10 +180,8 @@ impl Core {
         }, else asked_w);
         let quorum = self.rings.write_quorum(&replicas, w);
         self.check_reachable(&replicas, &quorum)?;
-        let (is_usable, needs) = (
-            |it| self.is_usable(it),
-            || self.rings.write_needs(&replicas, w),
-        );
+        let is_usable = |node| self.is_usable(node);
+        let needs = || self.rings.write_needs(&replicas, w);
         let adds_data = write.content.value.is_some();
         self.disks.check(&replicas, is_usable, needs, adds_data)?;
         let is_strict = self.view.level >= FeatureLevel::VOTES
@@ -223,6 +218,36 @@ impl Core {
         admitted: Admitted,
         stamped: Stamped,
     ) {
+        let (replicas, deadline_ns) = (admitted.replicas, write.deadline_ns);
+        let (id, record) = self.register_write(now, write, admitted, stamped);
+        // A Paxos round on the first attempt may assume that a replica never had this record. So a
+        // retry is sent as a hint, whose arrival a replica remembers.
+        let purpose = match stamped.is_new || self.view.level < FeatureLevel::VOTES {
+            true => Purpose::Write,
+            false => Purpose::Hint,
+        };
+        let timeout_ms = (deadline_ns.saturating_sub(now.mono_ns) / 1_000_000) as u32;
+        let mut encoded = Encoded::new(&record);
+        for (index, &node) in replicas.nodes().iter().enumerate() {
+            let is_sent =
+                self.is_usable(node) && self.send_put(node, id, &mut encoded, purpose, timeout_ms);
+            if !is_sent {
+                self.on_write_unsent(id, index);
+            }
+        }
+        self.settle_write(hooks, now, id);
+    }
+
+    /// Makes the record, and the operation that waits for its acknowledgements under the returned
+    /// id.
+    #[inline]
+    fn register_write(
+        &mut self,
+        now: Now,
+        write: Write,
+        admitted: Admitted,
+        stamped: Stamped,
+    ) -> (u64, Record) {
         let window_bytes = write.window_bytes();
         let record = Record {
             key: write.key,
@@ -260,21 +285,7 @@ impl Core {
                 Some(&record),
             );
         }
-        // A Paxos round on the first attempt may assume that a replica never had this record. A
-        // replica remembers what it got as a hint, so it can correct that.
-        let purpose = match stamped.is_new || self.view.level < FeatureLevel::VOTES {
-            true => Purpose::Write,
-            false => Purpose::Hint,
-        };
-        let timeout_ms = (write.deadline_ns.saturating_sub(now.mono_ns) / 1_000_000) as u32;
-        let mut encoded = Encoded::new(&record);
-        for (index, &node) in replicas.nodes().iter().enumerate() {
-            if !(self.is_usable(node) && self.send_put(node, id, &mut encoded, purpose, timeout_ms))
-            {
-                self.on_write_unsent(id, index);
-            }
-        }
-        self.settle_write(hooks, now, id);
+        (id, record)
     }
 
     /// Refuses a value that is too long and a W that is invalid, and any write while this node is

@@ -30,7 +30,7 @@ impl Core {
         if self.conditional_reads.is_empty() {
             return;
         }
-        let now = self.time.judge(now);
+        let now = self.time.corrected(now);
         let mut waiting = std::mem::take(&mut self.conditional_reads);
         for (id, index) in waiting.drain(..) {
             let Some(Pending::Read(op)) = self.pending.get_mut(id) else {

@@ -1,10 +1,7 @@
 //! What coordinators ask of replicas, and how it crosses the wire.
 //!
-//! A coordinator sends a [`ReplicaRequest`] and hears a [`ReplicaReply`], whether the replica is
-//! another node or this one: here they go through a queue, elsewhere they travel as [`Message`]s.
-//! Both directions of both stand in this file. What a replica does is said in
-//! [`replica`](crate::replica), what is concluded from its answer with each operation, and what
-//! [anti-entropy](crate::anti_entropy) has to say to other members is its own.
+//! A coordinator sends a [`ReplicaRequest`] and gets a [`ReplicaReply`]. For its own replica they
+//! go through a queue, and for other nodes this file turns them into [`Message`]s and back.
 
 use std::borrow::Cow;
 
@@ -16,7 +13,7 @@ use mds_types::{
 
 use super::links::{Direction, LinkId};
 use crate::api::Now;
-use crate::observe::poll::{Inquiry, SurveyAnswer};
+use crate::observe::poll::{Inquiry, PollAnswer};
 use crate::store_io::{Flushes, ReplyTo};
 use crate::wire::{
     Accept, AcceptedRecord, BATCHED_RECORD_BYTES_MAX, Ballot, BallotAction, Descent, Entry,
@@ -103,7 +100,7 @@ pub struct Reading {
     pub record: Option<Record>,
     /// The watermark of the key's partition.
     pub(crate) settled: Epoch,
-    /// The record may be half of what a vote on several keys has stored.
+    /// The record may be half of what a round on several keys has stored.
     pub(crate) is_tied: bool,
     /// Only the sequencer of its database knows whether the record is current.
     pub(crate) is_pending: bool,
@@ -255,9 +252,9 @@ pub enum ReplicaReply {
     /// To a put: durable is not the record but something newer, with this stamp. Whether the record
     /// was certainly never there.
     Newer(Hlc, bool),
-    /// To a put: a vote on the key keeps it out, and everything below this stamp. Whether the
+    /// To a put: a round on the key keeps it out, and everything below this stamp. Whether the
     /// record was certainly never there.
-    Outvoted(Hlc, bool),
+    Preempted(Hlc, bool),
     /// To a prepare.
     Promise(Result<Promises, Rejection>),
     /// To a get.
@@ -465,8 +462,8 @@ impl Core {
             Message::Describe(question) => self.inquiries.push(Inquiry::new(link, question)),
             Message::Ping(ping) => self.send_pong(now, link, ping.id),
             message if message.is_for_anti_entropy() => {
-                let (sync, mut desk) = self.anti_entropy(hooks, now);
-                sync.on_request(&mut desk, link, &message);
+                let (sync, mut cx) = self.anti_entropy(hooks, now);
+                sync.on_request(&mut cx, link, &message);
             }
             message => hooks.on_peer_request(self, now, link, message),
         }
@@ -494,7 +491,7 @@ impl Core {
                 self.links.reply(link, &message);
             }
             (ReplyTo::AntiEntropy, ReplicaReply::Put(status)) => self.sync.on_merged(id, status),
-            (ReplyTo::AntiEntropy, ReplicaReply::Outvoted(..)) => {
+            (ReplyTo::AntiEntropy, ReplicaReply::Preempted(..)) => {
                 self.sync.on_merged(id, Status::Outvoted);
             }
             // Something newer is there: as good as what was to be merged.
@@ -525,7 +522,7 @@ impl Core {
                     (reply.id, ReplicaReply::Newer(Hlc(newer), reply.never))
                 }
                 (Status::Outvoted, top) => {
-                    (reply.id, ReplicaReply::Outvoted(Hlc(top), reply.never))
+                    (reply.id, ReplicaReply::Preempted(Hlc(top), reply.never))
                 }
                 (status, _) => (reply.id, ReplicaReply::Put(status)),
             },
@@ -534,28 +531,18 @@ impl Core {
                 return hooks.on_peer_reply(self, now, link, peer, Message::Pong(pong));
             }
             Message::TraceReply(reply) => {
-                return self.on_survey_answer(
+                return self.on_poll_answer(
                     hooks,
                     reply.id,
                     peer,
-                    SurveyAnswer::Requests(reply.requests),
+                    PollAnswer::Requests(reply.requests),
                 );
             }
             Message::CursorKey(reply) => {
-                return self.on_survey_answer(
-                    hooks,
-                    reply.id,
-                    peer,
-                    SurveyAnswer::Cursor(reply.key),
-                );
+                return self.on_poll_answer(hooks, reply.id, peer, PollAnswer::Cursor(reply.key));
             }
             Message::Description(said) => {
-                return self.on_survey_answer(
-                    hooks,
-                    said.id,
-                    peer,
-                    SurveyAnswer::Description(said),
-                );
+                return self.on_poll_answer(hooks, said.id, peer, PollAnswer::Description(said));
             }
             Message::Promise(reply) => {
                 let first = PromisedKey {
@@ -639,8 +626,8 @@ impl Core {
                 }
             }
             message if message.is_for_anti_entropy() => {
-                let (sync, mut desk) = self.anti_entropy(hooks, now);
-                sync.on_reply(&mut desk, peer, &message);
+                let (sync, mut cx) = self.anti_entropy(hooks, now);
+                sync.on_reply(&mut cx, peer, &message);
                 return;
             }
             message => return hooks.on_peer_reply(self, now, link, peer, message),
@@ -662,7 +649,7 @@ pub fn version_of(hlc: u64, node: u64) -> Version {
     }
 }
 
-/// What a peer tells of the results of votes.
+/// What a peer tells of the results of rounds.
 fn descent_of(told: &Descent) -> mds_types::Descent {
     mds_types::Descent {
         first: Hlc(told.hlc.saturating_sub(told.before)),
@@ -711,7 +698,7 @@ fn to_wire(id: u64, reply: ReplicaReply) -> Message {
             never,
             moments: None,
         }),
-        ReplicaReply::Outvoted(Hlc(newer), never) => Message::PutReply(PutReply {
+        ReplicaReply::Preempted(Hlc(newer), never) => Message::PutReply(PutReply {
             id,
             status: Status::Outvoted as i32,
             newer,

@@ -1,9 +1,9 @@
 //! The first words on a connection between nodes.
 //!
-//! Whoever dials says who it is and whom it means to reach ([`Hello`]); the other side checks that
-//! against what Raft's log says and answers with a welcome or with the reason why not. So a foreign
-//! cluster, a cloned directory, an old address that now belongs to somebody else, or a client that
-//! took the wrong port is turned away before it can do harm, and hears why.
+//! The dialling node says who it is and whom it means to reach ([`Hello`]); the other side checks
+//! that against what Raft's log says and answers with a welcome or with the reason why not. So a
+//! foreign cluster, a cloned directory, an old address that now belongs to another node, or a
+//! client that took the wrong port is turned away before it can do harm, and hears why.
 //!
 //! Only what is said stands here, and how long one waits; sockets are for the shell.
 
@@ -21,7 +21,7 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes of a refusal's reason, at most.
 const REASON_BYTES_MAX: usize = 512;
 
-/// A first frame (hello, or the answer to it) that says it is longer is not read: whoever sends it
+/// A first frame (hello, or the answer to it) that says it is longer is not read: its sender
 /// is no node. Room for what later protocol versions may add.
 pub const FIRST_FRAME_BYTES_MAX: usize = 1024;
 const _: () = assert!(HELLO_BYTES < FIRST_FRAME_BYTES_MAX);

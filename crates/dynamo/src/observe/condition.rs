@@ -50,7 +50,7 @@ pub enum Trouble {
         /// How far, milliseconds.
         behind_ms: u64,
     },
-    /// This node's clock was set back: its next stamps would lie in the future of everybody.
+    /// This node's clock was set back: its next stamps would lie in the future for all nodes.
     ClockSetBack {
         /// How far they lie ahead of it, milliseconds.
         ahead_ms: u64,

@@ -5,7 +5,7 @@
 //! to compare is the **chain**, a hash over the roots of all epochs up to the watermark: two
 //! replicas with equal watermarks and equal chains had equal sets in every one of them.
 //!
-//! What it does not do: ask anybody else, or change anything.
+//! What it does not do: ask another node, or change anything.
 
 use mds_protocol::merkle::Tree;
 use mds_storage::store::{Ledger, PartitionState, StoreError, StoreReader};

@@ -2,7 +2,7 @@
 //! other nodes, their reports, their traced requests, and the key of a cursor.
 //!
 //! The node asks each peer once, and answers when all have replied, have failed or have run out of
-//! time. A survey causes no read repair, Paxos round or hint, and is not counted as a request:
+//! time. A poll causes no read repair, Paxos round or hint, and is not counted as a request:
 //! observing a cluster must not change it.
 //!
 //! A node's status and reports come from its front-end, which gets the question as an [`Inquiry`].
@@ -12,7 +12,7 @@ use mds_protocol::sequence::is_flushed;
 use mds_types::{FeatureLevel, NodeId, PartitionId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::api::{Described, Holding, Now, Outcome, RequestError, Survey, Tag, check_key};
+use crate::api::{Described, Holding, Now, Outcome, RequestError, StatusPoll, Tag, check_key};
 use crate::coordinator::Pending;
 use crate::listing::CursorName;
 use crate::net::exchange::{Reading, ReplicaRequest};
@@ -43,8 +43,8 @@ impl Inquiry {
     }
 }
 
-/// A survey in flight.
-pub(crate) struct SurveyOp {
+/// A poll in flight.
+pub(crate) struct PollOp {
     tag: Tag,
     /// Nodes that may still answer.
     awaited: Vec<NodeId>,
@@ -52,8 +52,8 @@ pub(crate) struct SurveyOp {
     outcome: Outcome,
 }
 
-/// One node's part of a survey.
-pub(crate) enum SurveyAnswer {
+/// One node's part of a poll.
+pub(crate) enum PollAnswer {
     Holding(Status, Reading),
     Description(Description),
     Requests(Vec<TracedRequest>),
@@ -62,10 +62,10 @@ pub(crate) enum SurveyAnswer {
     Lost,
 }
 
-impl SurveyOp {
-    fn take(&mut self, from: NodeId, answer: SurveyAnswer) {
+impl PollOp {
+    fn take(&mut self, from: NodeId, answer: PollAnswer) {
         match (&mut self.outcome, answer) {
-            (Outcome::Replicas(holdings), SurveyAnswer::Holding(status, reading)) => {
+            (Outcome::Replicas(holdings), PollAnswer::Holding(status, reading)) => {
                 let holding = match (status, reading.record) {
                     (Status::Ok, Some(record)) if !is_flushed(&record, reading.flushed) => {
                         Holding::Record(record)
@@ -75,19 +75,19 @@ impl SurveyOp {
                 };
                 replace(holdings, from, holding);
             }
-            (Outcome::Members(members), SurveyAnswer::Description(description)) => {
+            (Outcome::Members(members), PollAnswer::Description(description)) => {
                 let Description { mark, text, .. } = description;
                 let changed = text.map(|text| Described::Changed { mark, text });
                 replace(members, from, changed.unwrap_or(Described::AsKnown));
             }
-            (Outcome::Requests(all), SurveyAnswer::Requests(requests)) => {
+            (Outcome::Requests(all), PollAnswer::Requests(requests)) => {
                 replace(all, from, requests);
             }
-            (Outcome::Page { next, .. }, SurveyAnswer::Cursor(Some(key))) => {
+            (Outcome::Page { next, .. }, PollAnswer::Cursor(Some(key))) => {
                 *next = Some(key);
                 self.awaited.clear();
             }
-            (_, SurveyAnswer::Cursor(None) | SurveyAnswer::Lost) => {}
+            (_, PollAnswer::Cursor(None) | PollAnswer::Lost) => {}
             _ => return,
         }
         self.awaited.retain(|node| *node != from);
@@ -107,30 +107,30 @@ fn known_of(known: &[(NodeId, u64)], node: NodeId) -> u64 {
 }
 
 impl Core {
-    /// Asks every node that a survey concerns.
+    /// Asks every node that a poll concerns.
     ///
     /// # Errors
     /// The key is invalid, or this node knows no ring.
-    pub fn begin_survey(
+    pub fn begin_poll(
         &mut self,
         hooks: &mut dyn Hooks,
         now: Now,
-        survey: &Survey,
+        poll: &StatusPoll,
         tag: Tag,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
         let me = self.view.me;
         let others = self.view.members.keys().copied().filter(|node| *node != me);
-        let level = match survey {
-            Survey::Reports { .. } => FeatureLevel::ACTIVITY_REPORTS,
-            Survey::Cursor(_) => FeatureLevel::KEY_LISTINGS,
+        let level = match poll {
+            StatusPoll::Reports { .. } => FeatureLevel::ACTIVITY_REPORTS,
+            StatusPoll::Cursor(_) => FeatureLevel::KEY_LISTINGS,
             _ => FeatureLevel::SURVEYS,
         };
         let is_understood = self.view.level >= level;
         let can_answer = |node: &NodeId| is_understood && self.links.is_usable(*node);
         let mut asked: Vec<NodeId> = others.clone().filter(can_answer).collect();
-        let outcome = match survey {
-            Survey::Replicas { key } => {
+        let outcome = match poll {
+            StatusPoll::Replicas { key } => {
                 check_key(key)?;
                 if self.view.config.is_none() {
                     self.coordinating()?;
@@ -139,7 +139,7 @@ impl Core {
                 asked = replicas.nodes().to_vec();
                 Outcome::Replicas(asked.iter().map(|it| (*it, Holding::Unknown)).collect())
             }
-            Survey::Members { .. } | Survey::Reports { .. } => {
+            StatusPoll::Members { .. } | StatusPoll::Reports { .. } => {
                 let unanswered = |node| match self.links.is_usable(node) {
                     true if is_understood => Described::Silent,
                     true => Described::Unasked,
@@ -147,38 +147,38 @@ impl Core {
                 };
                 Outcome::Members(others.map(|node| (node, unanswered(node))).collect())
             }
-            Survey::Cursor(name) => {
+            StatusPoll::Cursor(name) => {
                 let (records, next) = (Vec::new(), self.cursors.resume(*name));
                 if next.is_some() {
                     asked.clear();
                 }
                 Outcome::Page { records, next }
             }
-            Survey::Requests { since } => {
+            StatusPoll::Requests { since } => {
                 let mut all = vec![(me, self.take_traces(now, known_of(since, me)))];
                 all.extend(asked.iter().map(|node| (*node, Vec::new())));
                 Outcome::Requests(all)
             }
         };
         let awaited = asked.clone();
-        let op = SurveyOp {
+        let op = PollOp {
             tag,
             awaited,
             outcome,
         };
-        let id = self.pending.insert(Pending::Survey(Box::new(op)));
+        let id = self.pending.insert(Pending::StatusPoll(Box::new(op)));
         self.deadlines.insert(deadline_ns, id);
         for node in asked {
-            let is_sent = match survey {
-                Survey::Replicas { key } => {
+            let is_sent = match poll {
+                StatusPoll::Replicas { key } => {
                     let request = ReplicaRequest::get(key.clone());
                     self.ask(now, node, id, request, deadline_ns)
                 }
-                Survey::Members { known } => {
+                StatusPoll::Members { known } => {
                     self.ask_front(node, id, known_of(known, node), Bytes::new())
                 }
-                Survey::Reports { question } => self.ask_front(node, id, 0, question.clone()),
-                Survey::Cursor(name) => {
+                StatusPoll::Reports { question } => self.ask_front(node, id, 0, question.clone()),
+                StatusPoll::Cursor(name) => {
                     let question = Message::FindCursor(FindCursor {
                         id,
                         partition: u32::from(name.partition.0),
@@ -187,18 +187,18 @@ impl Core {
                     });
                     self.links.send(node, &question).is_ok()
                 }
-                Survey::Requests { since } => {
+                StatusPoll::Requests { since } => {
                     let since = known_of(since, node);
                     let question = Message::Trace(Trace { id, since });
                     self.links.send(node, &question).is_ok()
                 }
             };
             if !is_sent {
-                self.on_survey_answer(hooks, id, node, SurveyAnswer::Lost);
+                self.on_poll_answer(hooks, id, node, PollAnswer::Lost);
             }
         }
-        if matches!(self.pending.get(id), Some(Pending::Survey(op)) if op.awaited.is_empty()) {
-            self.end_survey(hooks, id);
+        if matches!(self.pending.get(id), Some(Pending::StatusPoll(op)) if op.awaited.is_empty()) {
+            self.end_poll(hooks, id);
         }
         Ok(())
     }
@@ -228,24 +228,24 @@ impl Core {
         (self.links).reply(link, &Message::CursorKey(CursorKey { id, key }));
     }
 
-    pub(crate) fn on_survey_answer(
+    pub(crate) fn on_poll_answer(
         &mut self,
         hooks: &mut dyn Hooks,
         id: u64,
         from: NodeId,
-        answer: SurveyAnswer,
+        answer: PollAnswer,
     ) {
-        if let Some(Pending::Survey(op)) = self.pending.get_mut(id) {
+        if let Some(Pending::StatusPoll(op)) = self.pending.get_mut(id) {
             op.take(from, answer);
             if op.awaited.is_empty() {
-                self.end_survey(hooks, id);
+                self.end_poll(hooks, id);
             }
         }
     }
 
     /// Answers the client with what has arrived.
-    pub(crate) fn end_survey(&mut self, hooks: &mut dyn Hooks, id: u64) {
-        if let Some(Pending::Survey(op)) = self.pending.remove(id) {
+    pub(crate) fn end_poll(&mut self, hooks: &mut dyn Hooks, id: u64) {
+        if let Some(Pending::StatusPoll(op)) = self.pending.remove(id) {
             hooks.answer(op.tag, Ok(op.outcome));
         }
     }

@@ -240,14 +240,14 @@ impl Core {
     /// The store refuses some writes, or accepts all again.
     pub fn set_hindrance(&mut self, hindrance: Option<String>) {
         if self.readiness.hindrance != hindrance {
-            self.pulse.stir();
+            self.ticker.wake();
             self.readiness.hindrance = hindrance;
         }
     }
 
     /// Announces that this node is about to stop. It serves until [`Core::begin_drain`].
     pub fn begin_leaving(&mut self, now: MachineTime) {
-        let now = self.time.judge(now);
+        let now = self.time.corrected(now);
         self.readiness.is_leaving = true;
         self.update_readiness(now);
     }

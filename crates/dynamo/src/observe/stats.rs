@@ -77,7 +77,7 @@ pub struct CoreStats {
     pub deletes: Outcomes,
     /// Updates: commands that read before they write.
     pub updates: Outcomes,
-    /// Votes held on keys.
+    /// Paxos rounds of this node's proposer.
     pub votes: u64,
     /// Databases whose sequencer is this node.
     pub sequenced_databases: u64,
@@ -133,7 +133,7 @@ pub struct CoreStats {
     pub hints_delivered: u64,
     /// Hints waiting on disk now.
     pub hints_pending: u64,
-    /// Stamps refused because they lie too far in the future: somebody's clock is wrong.
+    /// Stamps refused because they lie too far in the future: some node's clock is wrong.
     pub clock_skew_refusals: u64,
     /// By how much this machine's clock is ahead of the members' median, microseconds; negative if
     /// it is behind.

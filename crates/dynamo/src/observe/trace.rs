@@ -1,9 +1,9 @@
 //! What becomes of single requests, moment by moment.
 //!
-//! Nobody notes anything unless somebody asks: whoever is asked ([`Core::take_traces`]) notes a few
-//! of the requests that it coordinates in the next seconds, and tells of them when it is asked
-//! again. The messages of such a request say so, and its replicas answer with their own moments.
-//! Of all other requests one number is read here.
+//! Tracing is off until a client asks for it. A node that is asked ([`Core::take_traces`]) notes a
+//! few of the requests that it coordinates in the next seconds, and tells of them when it is asked
+//! again. The messages of such a request say so, and its replicas answer with their own moments. Of
+//! all other requests one number is read here.
 //!
 //! What is noted decides nothing.
 
@@ -22,7 +22,7 @@ use crate::wire::{Moments, Status, TracedOp, TracedRecord, TracedReplica, Traced
 /// Requests that are noted within a second, at most.
 pub(crate) const PER_SECOND_MAX: u32 = 5;
 
-/// Whoever wants to see requests asks again within this time, nanoseconds.
+/// A client that wants to see requests asks again within this time, nanoseconds.
 const WANTED_NS: u64 = 3_000_000_000;
 
 /// Noted requests that have ended and are kept for those who ask, at most.
@@ -40,7 +40,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// Requests that are noted, here and for others.
 #[derive(Debug, Default)]
 pub(crate) struct Traces {
-    /// Until then somebody wants to see requests; 0: nobody ever did.
+    /// Requests are traced until then; 0 if they never were.
     wanted_until_ns: u64,
     /// The second that requests are counted in, and how many of it are noted.
     second: u64,
@@ -60,7 +60,7 @@ impl Traces {
         !self.open.is_empty() && self.open.contains_key(&id)
     }
 
-    /// Whether somebody wants to see requests.
+    /// Whether a client wants to see requests.
     pub(crate) fn are_wanted(&self, now: Now) -> bool {
         now.mono_ns < self.wanted_until_ns
     }
@@ -210,7 +210,7 @@ impl Core {
             ReplicaReply::Put(status) => (*status, None),
             // Something newer is durable there.
             ReplicaReply::Newer(..) => (Status::Ok, None),
-            ReplicaReply::Outvoted(..) => (Status::Outvoted, None),
+            ReplicaReply::Preempted(..) => (Status::Outvoted, None),
             ReplicaReply::Get(status, reading) => (*status, reading.record.as_ref().map(brief)),
             _ => return,
         };

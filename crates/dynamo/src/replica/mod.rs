@@ -124,7 +124,7 @@ impl Core {
                 }
                 action => self
                     .store
-                    .end_vote(keys, ballot, action == BallotAction::Commit),
+                    .end_round(keys, ballot, action == BallotAction::Commit),
             },
             ReplicaRequest::Accept { keys, records } => {
                 self.stats.replica_puts += 1;
@@ -246,7 +246,7 @@ impl Core {
             ReplicaRequest::Accept { keys, records } => {
                 let (_, first) = records.first().ok_or(Status::Malformed)?;
                 let partition = self.partition_of(&first.key);
-                // All of them belong to the vote, and there are no others.
+                // All of them belong to the round, and there are no others.
                 let is_right = |(_, record): &(_, Record)| {
                     record.version == first.version
                         && (keys.is_empty() || keys.binary_search(&record.key).is_ok())
@@ -295,8 +295,8 @@ impl Core {
     }
 
     /// Whether this node is a replica of a partition that it is still refilling. Until then a key
-    /// that is absent here proves nothing, so the replica counts in no read. It takes no read repair
-    /// either: it would refuse the record as settled, which the reader takes for a deletion.
+    /// that is absent here proves nothing, so the replica counts in no read. It takes no read
+    /// repair either: it would refuse the record as settled, which the reader takes for a deletion.
     pub fn is_rebuilding(&self, partition: PartitionId) -> bool {
         let ledger = self.sync.ledger();
         let is_held =
@@ -315,9 +315,9 @@ impl Core {
                     self.answer(ticket.reply_to, ticket.id, reply);
                     continue;
                 }
-                MergeResult::Outvoted { top, never } => {
+                MergeResult::Preempted { top, never } => {
                     self.time.note_stored(top);
-                    let reply = ReplicaReply::Outvoted(top, never);
+                    let reply = ReplicaReply::Preempted(top, never);
                     self.answer(ticket.reply_to, ticket.id, reply);
                     continue;
                 }
@@ -386,8 +386,8 @@ impl Core {
             let answer = answer.and_then(ReadAnswer::into_sync);
             let newest = answer.as_ref().and_then(SyncAnswer::newest_stamp);
             self.time.note_stored(newest.unwrap_or_default());
-            let (sync, mut desk) = self.anti_entropy(hooks, now);
-            return sync.on_read(&mut desk, ticket, question, answer);
+            let (sync, mut cx) = self.anti_entropy(hooks, now);
+            return sync.on_read(&mut cx, ticket, question, answer);
         }
         let reply = match (query, answer) {
             (

@@ -1,11 +1,11 @@
 //! What goes to this node's own store at the end of the turn, and how much it has still to answer.
 //!
-//! Everybody in the core writes here and nobody else talks to the store. Merges and hints are
+//! All parts of the node reach the store through this queue. Merges and hints are
 //! counted from the moment in which they are written down until the store has answered, because
 //! the bounds on them ([`STORE_BACKLOG_MAX`], [`HINT_BACKLOG_BYTES_MAX`]) are bounds on memory,
 //! wherever it lies.
 //!
-//! [`HINT_BACKLOG_BYTES_MAX`]: crate::HINT_BACKLOG_BYTES_MAX
+//! [`HINT_BACKLOG_BYTES_MAX`]: crate::coordinator::hints::HINT_BACKLOG_BYTES_MAX
 
 use bytes::Bytes;
 use mds_storage::store::{Prepare, Purpose};
@@ -13,7 +13,7 @@ use mds_types::{Epoch, NodeId, Record, Version};
 
 use crate::memory::Budget;
 use crate::store_io::{
-    EndedVote, LedgerOrder, ReadQuery, SequenceOp, SequenceStep, StoreBatch, StoreDone, Ticket,
+    EndedRound, LedgerOrder, ReadQuery, SequenceOp, SequenceStep, StoreBatch, StoreDone, Ticket,
 };
 
 /// Merges handed to the store and not answered yet, at most; further ones are refused.
@@ -48,7 +48,7 @@ impl Outbox {
         self.hint_bytes_unanswered == 0 || self.hint_bytes_unanswered + bytes <= self.hint_bytes_max
     }
 
-    /// Has a record merged; the ticket says who hears what became of it.
+    /// Queues a record for the store. The ticket routes the result.
     pub(crate) fn merge(&mut self, ticket: Ticket, purpose: Purpose, record: Record) {
         self.merges_unanswered += 1;
         self.merge_bytes_unanswered += ticket.bytes;
@@ -63,7 +63,7 @@ impl Outbox {
         self.batch.asks.push((ticket, ask));
     }
 
-    /// Has what a vote on several keys has come to merged as one.
+    /// Has the result of a round on several keys merged atomically.
     pub(crate) fn merge_joint(
         &mut self,
         ticket: Ticket,
@@ -86,9 +86,9 @@ impl Outbox {
         self.batch.sequences.push(op);
     }
 
-    /// A vote needs its promises no more.
-    pub(crate) fn end_vote(&mut self, keys: Vec<Bytes>, ballot: Version, is_decided: bool) {
-        let ended = EndedVote {
+    /// A round needs its promises no more.
+    pub(crate) fn end_round(&mut self, keys: Vec<Bytes>, ballot: Version, is_decided: bool) {
+        let ended = EndedRound {
             keys,
             ballot,
             is_decided,
@@ -155,7 +155,7 @@ impl Outbox {
         self.hint_bytes_unanswered
     }
 
-    /// Whether nothing is asked of the store, nor under way there that somebody waits for.
+    /// Whether nothing is asked of the store, nor under way there that a request waits for.
     pub(crate) fn is_at_rest(&self) -> bool {
         self.batch.is_empty() && self.merges_unanswered == 0
     }

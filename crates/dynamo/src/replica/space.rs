@@ -135,7 +135,7 @@ impl Core {
             return false;
         }
         let replicas = self.rings.write_replicas(partition);
-        let of_vote = || self.rings.result_needs(&replicas, 0);
+        let of_round = || self.rings.result_needs(&replicas, 0);
         let needs = match request {
             ReplicaRequest::Put { record, .. } if record.kind() != Kind::Tombstone => {
                 self.rings.write_needs(&replicas, None)
@@ -143,13 +143,13 @@ impl Core {
             ReplicaRequest::Accept { records, .. }
                 if records.iter().any(|(_, it)| it.kind() != Kind::Tombstone) =>
             {
-                of_vote()
+                of_round()
             }
             // A promise whose result is refused would be left over.
             ReplicaRequest::Ballot {
                 action: BallotAction::Prepare { .. },
                 ..
-            } => of_vote(),
+            } => of_round(),
             _ => return false,
         };
         let is_usable = |node| self.is_usable(node);

@@ -37,14 +37,14 @@ pub enum ReplyTo {
     Link(LinkId),
 }
 
-/// A vote that needs its promises no more.
+/// A round that needs its promises no more.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct EndedVote {
+pub struct EndedRound {
     /// Sorted.
     pub keys: Vec<Bytes>,
     /// Its ballot.
     pub ballot: Version,
-    /// It has stored something: keys are tied no more, and the promise stays.
+    /// It has stored something: its write intent ends, and the promise stays.
     pub is_decided: bool,
 }
 
@@ -58,20 +58,20 @@ pub struct StoreBatch {
     pub tickets: Vec<Ticket>,
     /// Records to merge, and why they come.
     pub merges: Vec<Merge>,
-    /// Questions of votes, each with who waits for the answer.
+    /// Paxos prepares, each with who waits for the answer.
     pub asks: Vec<(Ticket, Prepare)>,
-    /// What votes on several keys have come to, each with who waits for the answer.
+    /// What rounds on several keys have come to, each with who waits for the answer.
     pub joints: Vec<(Ticket, Prepare, Vec<Merge>)>,
     /// Steps of the acceptors of databases, in order.
     pub sequences: Vec<SequenceOp>,
-    /// Votes that had ended when the batch was begun.
-    pub ended: Vec<EndedVote>,
-    /// Votes that have ended since: their promises may be in this batch.
-    pub ended_since: Vec<EndedVote>,
-    /// Which votes may have left something over?
+    /// Rounds that had ended when the batch was begun.
+    pub ended: Vec<EndedRound>,
+    /// Rounds that have ended since: their promises may be in this batch.
+    pub ended_since: Vec<EndedRound>,
+    /// Which rounds may have left something over?
     pub asks_for_left_over: bool,
-    /// There are votes, and everything that was ever stored here lies at or below this stamp.
-    pub votes_above: Option<Hlc>,
+    /// There are rounds, and everything that was ever stored here lies at or below this stamp.
+    pub rounds_above: Option<Hlc>,
     /// A clock mark to make durable.
     pub mark: Option<Hlc>,
     /// Writes to keep for replicas that missed them.
@@ -80,7 +80,7 @@ pub struct StoreBatch {
     pub hint_reads: Vec<NodeId>,
     /// Hints that their targets have acknowledged.
     pub hints_delivered: Vec<(NodeId, HintToken)>,
-    /// Targets whose hints are of no use to anybody any more.
+    /// Targets whose hints are obsolete.
     pub hints_forgotten: Vec<NodeId>,
     /// The epoch, when it has changed.
     pub epoch: Option<Epoch>,
@@ -108,7 +108,7 @@ impl StoreBatch {
             && self.ended.is_empty()
             && self.ended_since.is_empty()
             && !self.asks_for_left_over
-            && self.votes_above.is_none()
+            && self.rounds_above.is_none()
             && self.mark.is_none()
             && self.hints.is_empty()
             && self.hint_reads.is_empty()
@@ -127,10 +127,10 @@ impl StoreBatch {
         self.merges.push((purpose, record));
     }
 
-    /// The votes that have ended, but for those whose own messages are in this batch: they are over
-    /// before any other vote is answered. Else that would find their keys tied, and go on with keys
-    /// that it does not need, in the way of others.
-    pub fn take_ended(&mut self) -> Vec<EndedVote> {
+    /// The rounds that have ended, but for those whose own messages are in this batch: they are
+    /// over before any other round is answered. Else that would find their write intents, and go on
+    /// with keys that it does not need, in the way of others.
+    pub fn take_ended(&mut self) -> Vec<EndedRound> {
         let mut ended = std::mem::take(&mut self.ended);
         if self.ended_since.is_empty() {
             return ended;
@@ -139,9 +139,9 @@ impl StoreBatch {
         let stored = self.joints.iter().map(|(_, ask, _)| ask.ballot);
         let here: HashSet<Version> = asked.chain(stored).collect();
         let since = std::mem::take(&mut self.ended_since).into_iter();
-        let (since, before) = since.partition(|vote| here.contains(&vote.ballot));
+        let (since, before) = since.partition(|round| here.contains(&round.ballot));
         self.ended_since = since;
-        ended.extend::<Vec<EndedVote>>(before);
+        ended.extend::<Vec<EndedRound>>(before);
         ended
     }
 
@@ -159,7 +159,7 @@ impl StoreBatch {
         self.joints.append(&mut later.joints);
         self.sequences.append(&mut later.sequences);
         self.asks_for_left_over |= later.asks_for_left_over;
-        self.votes_above = self.votes_above.or(later.votes_above);
+        self.rounds_above = self.rounds_above.or(later.rounds_above);
         self.mark = later.mark.max(self.mark);
         self.hints.append(&mut later.hints);
         self.hint_reads.append(&mut later.hint_reads);
@@ -187,9 +187,9 @@ pub enum MergeResult {
         /// The record was certainly never here.
         never: bool,
     },
-    /// Refused, leaving no trace: a vote was promised that nothing so old comes in. Nothing below
+    /// Refused, leaving no trace: a round was promised that nothing so old comes in. Nothing below
     /// `top` does.
-    Outvoted {
+    Preempted {
         /// The stamp.
         top: Hlc,
         /// The record was certainly never here.
@@ -213,13 +213,13 @@ pub enum MergeResult {
 pub struct StoreDone {
     /// One for each ticket, in their order. Those that the disk had no room for come first.
     pub merges: Vec<(Ticket, MergeResult)>,
-    /// One for each question of a vote; none if the store could not answer.
+    /// One for each prepare; none if the store could not answer.
     pub asked: Vec<(Ticket, Option<PrepareReply>)>,
     /// One for each step of an acceptor.
     pub sequenced: Vec<SequenceDone>,
     /// What was done for cuts.
     pub pins: Vec<PinDone>,
-    /// Votes that may have been cut short, each with one of its keys: those on several keys that
+    /// Rounds that may have been cut short, each with one of its keys: those on several keys that
     /// are not known to be decided, and where promises take much room, those with the oldest.
     pub left_over: Option<Vec<(Version, Bytes)>>,
     /// Keys of records that other replicas have, and that a promise keeps out here.

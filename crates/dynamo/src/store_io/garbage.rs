@@ -84,14 +84,14 @@ pub enum GarbageAnswer {
     Orphans(Option<Box<Orphans>>),
 }
 
-/// Orphaned pages for one vote.
+/// Orphaned pages for one round.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Orphans {
     /// The key that the tree's owner page names, if that page still exists.
     pub owner: Option<Bytes>,
     /// The pages, as their client would name them. The last is the owner page.
     pub pages: Vec<Bytes>,
-    /// The keys of its vote, sorted.
+    /// The keys of its round, sorted.
     pub keys: Vec<Bytes>,
     /// The bytes of the pages.
     pub bytes: usize,

@@ -1,4 +1,4 @@
-//! Hints, for which nobody waits: kept, read for delivery, dropped, and synced now and then.
+//! Hints, for which no request waits: kept, read for delivery, dropped, and synced now and then.
 
 use mds_storage::hints::HintToken;
 use mds_storage::store::Purpose;
@@ -23,7 +23,7 @@ impl StoreIo {
             .collect()
     }
 
-    /// Hints, for which nobody waits.
+    /// Hints, for which no request waits.
     pub(super) fn execute_hints(&mut self, batch: StoreBatch, done: &mut StoreDone) {
         let touches_hints = !batch.hints.is_empty()
             || !batch.hint_reads.is_empty()

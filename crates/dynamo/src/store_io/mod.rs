@@ -1,6 +1,6 @@
 //! What the core asks of the disk, and how that is carried out.
 //!
-//! In a turn the core fills one [`StoreBatch`]; the shell hands it to whoever owns the [`StoreIo`]
+//! In a turn the core fills one [`StoreBatch`]; the shell hands it to the owner of the [`StoreIo`]
 //! (a thread of its own; in the simulator, an event) and brings the [`StoreDone`] back. What is
 //! carried out together, and when, is for the [`StoreQueue`] to say; a group goes through
 //! [`StoreIo::begin`] and [`StoreIo::finish`]. Reads do not queue behind writes: they go to the
@@ -42,7 +42,7 @@ use mds_storage::store::{
 };
 use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
-pub use batch::{EndedVote, Merge, MergeResult, ReplyTo, StoreBatch, StoreDone, Ticket};
+pub use batch::{EndedRound, Merge, MergeResult, ReplyTo, StoreBatch, StoreDone, Ticket};
 pub use caches::{CacheChange, CachePage, CacheQuery, CacheWatch, KeyInfo};
 pub use flush::{Flushed, flush};
 pub use flushes::Flushes;
@@ -146,7 +146,7 @@ struct ToMerge<'a> {
     /// For the first records, one each.
     tickets: Vec<Ticket>,
     merges: &'a [(Purpose, Record)],
-    /// For those of votes on several keys, which come last.
+    /// For those of rounds on several keys, which come last.
     joint_tickets: Vec<Ticket>,
     joints: &'a [(Prepare, usize)],
 }
@@ -226,7 +226,7 @@ impl StoreIo {
                 _ => {}
             }
         }
-        if let Some(nothing_above) = group.votes_above.take()
+        if let Some(nothing_above) = group.rounds_above.take()
             && let Err(error) = self.store.enable_acceptor(nothing_above)
         {
             // The next start knows less of what was here; this one knows all.
@@ -238,7 +238,7 @@ impl StoreIo {
             .map(SequenceOp::records)
             .sum::<usize>();
         let steps = self.step_sequences(std::mem::take(&mut group.sequences), &mut done);
-        self.end_votes(group.take_ended());
+        self.end_rounds(group.take_ended());
         let asked = self.ask(std::mem::take(&mut group.asks), &mut done);
         let (tickets, mut merges) = (
             std::mem::take(&mut group.tickets),
@@ -258,7 +258,7 @@ impl StoreIo {
             joints: &joints,
         };
         self.merge(to_merge, &mut done);
-        self.end_votes(std::mem::take(&mut group.ended_since));
+        self.end_rounds(std::mem::take(&mut group.ended_since));
         if std::mem::take(&mut group.asks_for_left_over) {
             let mut left = self.store.intents();
             left.extend(self.store.oldest_promises());
@@ -388,7 +388,7 @@ impl StoreIo {
         self.store.close()
     }
 
-    /// Answers votes. Nobody may hear of it before the promises are durable.
+    /// Answers Paxos prepares. The answers must not leave before the promises are durable.
     fn ask(
         &mut self,
         asks: Vec<(Ticket, Prepare)>,
@@ -434,16 +434,16 @@ impl StoreIo {
         }
     }
 
-    fn end_votes(&mut self, votes: Vec<EndedVote>) {
-        for vote in votes {
-            match (vote.is_decided, vote.keys.first()) {
-                (true, Some(first)) => self.store.commit_intent(first, vote.ballot),
-                _ => self.store.abort(&vote.keys, vote.ballot),
+    fn end_rounds(&mut self, rounds: Vec<EndedRound>) {
+        for round in rounds {
+            match (round.is_decided, round.keys.first()) {
+                (true, Some(first)) => self.store.commit_intent(first, round.ballot),
+                _ => self.store.abort(&round.keys, round.ballot),
             }
         }
     }
 
-    /// What became of a vote on several keys: all of its records are here, or none. Of a copy
+    /// What became of a round on several keys: all of its records are here, or none. Of a copy
     /// something newer is as good.
     fn joint_result(&self, merges: &[(Purpose, Record)], merged: &[Merged]) -> MergeResult {
         let is_there = |((purpose, _), merged): (&(Purpose, Record), &Merged)| match merged {
@@ -460,7 +460,7 @@ impl StoreIo {
             _ => None,
         });
         let records = || merges.iter().map(|(_, record)| record);
-        refusal.unwrap_or_else(|| MergeResult::Outvoted {
+        refusal.unwrap_or_else(|| MergeResult::Preempted {
             top: records()
                 .map(|record| self.store.barrier(&record.key).hlc)
                 .max()
@@ -524,7 +524,7 @@ impl StoreIo {
                 let answer =
                     |((purpose, record), merged): (&(Purpose, Record), &Merged)| match merged {
                         Merged::Superseded => self.newer_than(*purpose, record),
-                        Merged::Promised => MergeResult::Outvoted {
+                        Merged::Promised => MergeResult::Preempted {
                             top: self.store.barrier(&record.key).hlc,
                             // It is above all that was ever here.
                             never: true,
@@ -546,8 +546,8 @@ impl StoreIo {
                     place = places.end;
                     let merges = &joint_merges[places.clone()];
                     let result = self.joint_result(merges, &joint_merged[places]);
-                    // A vote on one of the keys will be on all of them.
-                    if let (MergeResult::Outvoted { .. }, Some((Purpose::Sync, first))) =
+                    // A round on one of the keys will be on all of them.
+                    if let (MergeResult::Preempted { .. }, Some((Purpose::Sync, first))) =
                         (result, merges.first())
                     {
                         done.kept_out.push(first.key.clone());

@@ -1,6 +1,6 @@
 //! Orders about epochs and partitions: what is to be promised, and how the store is told.
 //!
-//! Each costs a synced write of the ledger, for which everybody's records wait; so those of a kind
+//! Each costs a synced write of the ledger, for which all records wait; so those of a kind
 //! that wait are joined.
 
 use bytes::Bytes;

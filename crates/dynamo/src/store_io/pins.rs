@@ -1,4 +1,4 @@
-//! What cuts ask of this node's store and of its readers.
+//! What snapshots ask of this node's store and of its readers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use mds_storage::store::{PageLimit, Pin, StoreError};
 use mds_types::{Epoch, PartitionId};
 
 use super::{StoreDone, StoreIo};
-use crate::wire::CutRequest;
+use crate::wire::SnapshotRequest;
 
 /// A page is small, because the data threads copy and merge it between two requests.
 const PAGE_LIMIT: PageLimit = PageLimit {
@@ -38,8 +38,8 @@ impl Eq for SharedPin {}
 #[derive(Debug)]
 pub enum PinOp {
     /// Get ready to pin, for this request.
-    Prepare(super::ReplyTo, CutRequest),
-    /// Pin these partitions for this cut.
+    Prepare(super::ReplyTo, SnapshotRequest),
+    /// Pin these partitions for this snapshot.
     Take(u64, Vec<PartitionId>),
     /// Free a pin. That may free whole memtables, which takes too long for the data thread.
     Drop(SharedPin),
@@ -49,7 +49,7 @@ pub enum PinOp {
 #[derive(Debug)]
 pub enum PinDone {
     /// To `Prepare`.
-    Prepared(super::ReplyTo, CutRequest),
+    Prepared(super::ReplyTo, SnapshotRequest),
     /// To `Take`. There is no pin if the store has failed.
     Taken(u64, Option<SharedPin>),
 }
@@ -57,8 +57,8 @@ pub enum PinDone {
 /// A read of a pin.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PinQuery {
-    /// The cut.
-    pub cut: u64,
+    /// The snapshot.
+    pub snapshot: u64,
     /// The pin to read.
     pub pin: SharedPin,
     /// The partition.
@@ -71,7 +71,7 @@ pub struct PinQuery {
     pub keys: Vec<Bytes>,
 }
 
-/// The answer to a [`PinQuery`]: the fields of a [`CutReply`](crate::wire::CutReply).
+/// The answer to a [`PinQuery`]: the fields of a [`SnapshotReply`](crate::wire::SnapshotReply).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PinAnswer {
     /// The records, in their binary form.
@@ -92,11 +92,11 @@ impl StoreIo {
                     }
                     done.pins.push(PinDone::Prepared(reply_to, request));
                 }
-                PinOp::Take(cut, partitions) => {
+                PinOp::Take(snapshot, partitions) => {
                     let pin = self.store.pin(&partitions);
                     let pin = pin.inspect_err(|error| tracing::warn!(%error, "cannot pin a cut"));
                     let pin = pin.ok().map(Arc::new).map(SharedPin);
-                    done.pins.push(PinDone::Taken(cut, pin));
+                    done.pins.push(PinDone::Taken(snapshot, pin));
                 }
                 PinOp::Drop(pin) => drop(pin),
             }

@@ -70,7 +70,7 @@ pub enum ReadQuery {
         /// Milliseconds since 1970: what has expired does not count.
         wall_ms: u64,
     },
-    /// A page of a cut.
+    /// A page of a snapshot.
     Pin(Box<PinQuery>),
 }
 
@@ -83,7 +83,7 @@ pub enum ReadAnswer {
         record: Option<Record>,
         /// The watermark of the key's partition.
         settled: Epoch,
-        /// It may be half of what a vote on several keys has stored.
+        /// It may be half of what a round on several keys has stored.
         is_tied: bool,
         /// Only the sequencer of its database knows whether it is current.
         is_pending: bool,

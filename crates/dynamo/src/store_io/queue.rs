@@ -1,6 +1,6 @@
 //! The store's queue: which records are merged together, and when orders get their turn.
 //!
-//! Whoever owns the [`StoreIo`](super::StoreIo) puts in what the core makes
+//! The owner of the [`StoreIo`](super::StoreIo) puts in what the core makes
 //! ([`StoreQueue::push`]), and takes the next group out whenever the store is free
 //! ([`StoreQueue::next_group`]). All that waits by then is one group and costs one sync: that is
 //! the group commit. It needs no timer: when idle, a batch of one goes at once; under load, groups
@@ -9,7 +9,7 @@
 //! **Orders about epochs and partitions stand back.** Each takes some milliseconds (a ledger that
 //! is written and synced, a page of rows that is compared), and a change of the ring brings many at
 //! once. No client waits for one; so whatever is to be merged goes first, and behind each group of
-//! merges one order is carried out. That merges overtake orders is nothing new to anybody: a
+//! merges one order is carried out. That merges overtake orders is harmless: a
 //! promise holds from when it is reported to be durable, not from when it is asked for.
 //!
 //! **Invariants**
@@ -19,7 +19,7 @@
 //!    [`GROUP_BYTES_MAX`] bytes: this bounds how long the first of them waits.
 //! 3. An order never comes before a merge that was there earlier: an epoch is closed when
 //!    everything that was accepted of it is in. Orders stay in order among themselves.
-//! 4. A vote on several keys is over before the next one on any of them is answered: where all of
+//! 4. A round on several keys is over before the next one on any of them is answered: where all of
 //!    the first is still in a group, the second's question begins another.
 //! 5. A group brings one order with it, joined with those of its kind that follow, unless more
 //!    than [`ORDERS_WAITING_MAX`] stand back.
@@ -39,7 +39,7 @@ const GROUP_RECORDS_MAX: usize = 4_096;
 /// wait for all the large ones behind it.
 const GROUP_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Orders that stand back, at most: more than so many are carried out, whoever waits.
+/// Orders that stand back, at most: more than so many are carried out, even if merges wait.
 const ORDERS_WAITING_MAX: usize = 64;
 
 /// What waits for the store. See the module's chapter.
@@ -56,8 +56,8 @@ struct Group {
     batch: StoreBatch,
     /// Bytes of its records.
     bytes: usize,
-    /// Votes on several keys of which it has messages.
-    votes: HashSet<Version>,
+    /// Rounds on several keys of which it has messages.
+    rounds: HashSet<Version>,
     /// The keys of those that are over by its end.
     ending: HashSet<Bytes>,
 }
@@ -85,22 +85,24 @@ impl Group {
         let asked = batch.asks.iter().map(|(_, ask)| ask);
         let asked = asked.filter(|ask| ask.keys.len() > 1);
         let stored = batch.joints.iter().map(|(_, ask, _)| ask);
-        self.votes.extend(asked.chain(stored).map(|ask| ask.ballot));
-        for vote in batch.ended.iter().chain(&batch.ended_since) {
-            if self.votes.contains(&vote.ballot) {
-                self.ending.extend(vote.keys.iter().cloned());
+        self.rounds
+            .extend(asked.chain(stored).map(|ask| ask.ballot));
+        for round in batch.ended.iter().chain(&batch.ended_since) {
+            if self.rounds.contains(&round.ballot) {
+                self.ending.extend(round.keys.iter().cloned());
             }
         }
     }
 
-    /// Whether a vote would be answered before one on its keys is over that has ended earlier.
+    /// Whether a round would be answered before one on its keys is over that has ended earlier.
     fn answers_too_early(&self, batch: &StoreBatch) -> bool {
         let ends = |key: &Bytes| {
             let mut ended = batch.ended.iter().chain(&batch.ended_since);
             self.ending.contains(key)
-                || ended.any(|vote| self.votes.contains(&vote.ballot) && vote.keys.contains(key))
+                || ended
+                    .any(|round| self.rounds.contains(&round.ballot) && round.keys.contains(key))
         };
-        !self.votes.is_empty() && batch.asks.iter().any(|(_, ask)| ask.keys.iter().any(ends))
+        !self.rounds.is_empty() && batch.asks.iter().any(|(_, ask)| ask.keys.iter().any(ends))
     }
 
     fn is_full(&self) -> bool {

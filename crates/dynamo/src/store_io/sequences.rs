@@ -70,7 +70,7 @@ pub struct SequenceDone {
 }
 
 impl StoreIo {
-    /// Carries out steps. Nobody may hear of them before [`StoreIo::sync_sequences`].
+    /// Carries out steps. They must not be answered before [`StoreIo::sync_sequences`].
     pub(super) fn step_sequences(
         &mut self,
         ops: Vec<SequenceOp>,

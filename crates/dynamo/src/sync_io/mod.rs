@@ -38,15 +38,15 @@ const STREAM_BYTES_MAX: usize = 128 * 1024;
 /// of any length.
 const SUPERSEDED_BYTES_MAX: usize = 256 * 1024;
 
-/// Bytes of the records of a vote that is not known to be decided, at most: with its keys they have
-/// to fit one frame between nodes.
+/// Bytes of the records of a Paxos round that is not known to be decided, at most: with its keys
+/// they have to fit one frame between nodes.
 const UNDECIDED_BYTES_MAX: usize = FRAME_BYTES_MAX - 512 * 1024;
 
 /// Records or rows that one step of a scrub looks at, roughly.
 pub const SCRUB_LOOKS_MAX: usize = 2_048;
 
-/// Records that are looked at for an answer about a range, which is a page of somebody else's
-/// scrub: he may have lost some of it.
+/// Records that are looked at for an answer about a range, which is a page of another replica's
+/// scrub: that may have lost some of it.
 const RANGE_LOOKS_MAX: usize = 4 * SCRUB_LOOKS_MAX;
 
 /// One (partition, epoch) and a root of it.
@@ -122,8 +122,8 @@ pub enum SyncQuery {
         newer_than: Epoch,
         /// This epoch has to be closed here, without a pending batch.
         fence: Epoch,
-        /// The ballots of the votes that the asker has taken although they are not known to be
-        /// decided; none if it takes no such votes.
+        /// The ballots of the Paxos rounds that the asker has taken although they are not known to
+        /// be decided; none if it takes no such Paxos rounds.
         taken: Option<Vec<Version>>,
     },
     /// The next step of a scrub of what is here.
@@ -232,7 +232,8 @@ pub struct StreamPage {
     /// With the last page: rows of later epochs that these records do not leave (see
     /// [`StoreReader::superseded_rows`]).
     pub superseded: Vec<(Epoch, IndexRow)>,
-    /// The records are all that is here of this vote's keys, which is not known to be decided.
+    /// The records are all that is here of this Paxos round's keys, which is not known to be
+    /// decided.
     pub undecided: Option<Prepare>,
     /// The last key that was looked at, if it is not that of the last record.
     pub up_to: Option<Bytes>,
@@ -399,7 +400,7 @@ fn compare(reader: &StoreReader, theirs: &RootOf) -> Result<Compared, StoreError
     if theirs.epoch <= mine.settled {
         return Ok(Compared::Ahead(mine.settled, mine.chain));
     }
-    // Nobody may settle further before the full repair ends: its target would keep moving.
+    // No replica may settle further before the full repair ends: its target would keep moving.
     if ledger.lacks_rows(theirs.partition) {
         return Ok(Compared::NotHere);
     }
@@ -414,8 +415,8 @@ fn compare(reader: &StoreReader, theirs: &RootOf) -> Result<Compared, StoreError
     })
 }
 
-/// What a vote on several keys has stored may be here alone, and half of it must not spread by
-/// itself. To be asked after the records were read.
+/// What a Paxos round on several keys has stored may be here alone, and half of it must not spread
+/// by itself. To be asked after the records were read.
 fn check_decided(reader: &StoreReader, records: &[Record]) -> Result<(), StoreError> {
     let mut keys = records.iter().map(|record| &record.key);
     match keys.any(|key| reader.is_tied(key)) && !planted!(SideSpreadsTied) {
@@ -490,13 +491,13 @@ fn stream_page(
     }))
 }
 
-/// What can be copied of these records, which were read in key order: those before the first vote
-/// that is not known to be decided; or that vote, with all that is here of its keys. Passed over is
-/// what the copier has: whatever is of an epoch up to the first of `known`, and votes that it has
-/// taken undecided.
+/// What can be copied of these records, which were read in key order: those before the first Paxos
+/// round that is not known to be decided; or that Paxos round, with all that is here of its keys.
+/// Passed over is what the copier has: whatever is of an epoch up to the first of `known`, and
+/// Paxos rounds that it has taken undecided.
 ///
-/// A copy must not wait for votes, because votes may wait for the copy: a replica that is being
-/// filled does not count among those that promise.
+/// A copy must not wait for Paxos rounds, because rounds may wait for the copy: a replica that is
+/// being filled does not count among those that promise.
 fn with_undecided(
     reader: &StoreReader,
     records: Vec<Record>,
@@ -527,7 +528,7 @@ fn with_undecided(
     Ok(page)
 }
 
-/// The vote that ties a key to others, which was looked at just now.
+/// The round that has a write intent on a key, which was looked at just now.
 fn undecided_at(reader: &StoreReader, key: Bytes) -> Result<StreamPage, StoreError> {
     let found = reader.undecided(&key)?.ok_or(StoreError::Undecided)?;
     let bytes: usize = found.records.iter().map(Record::encoded_len).sum();
@@ -547,10 +548,10 @@ fn undecided_at(reader: &StoreReader, key: Bytes) -> Result<StreamPage, StoreErr
 /// `begun_at`.
 ///
 /// They are its own, unless the copy was begun from a replica that had settled more. That replica
-/// may be lost for good, and while a partition changes hands nobody else settles as far. It could
-/// settle only because everybody had the same sets, so the others can show the same chain by their
-/// roots. That is all that they would need to follow it ([`chain_up_to`]), and what they hold is
-/// what it held.
+/// may be lost for good, and while a partition changes hands no other replica settles as far. It
+/// could settle only because all replicas had the same sets, so the others can show the same chain
+/// by their roots. That is all that they would need to follow it ([`chain_up_to`]), and what they
+/// hold is what it held.
 fn past_for(
     reader: &StoreReader,
     partition: PartitionId,

@@ -43,7 +43,7 @@ pub enum Status {
     Settled = 8,
     /// The sender's ring is too old; nothing was done.
     StaleTopology = 9,
-    /// A vote on the key keeps it out: nothing was done, and never will be.
+    /// A round on the key keeps it out: nothing was done, and never will be.
     Outvoted = 10,
 }
 
@@ -72,7 +72,7 @@ pub struct Put {
     /// The record, in its binary form.
     #[prost(bytes = "bytes", tag = "5")]
     pub record: Bytes,
-    /// Somebody wants to know when the replica had to do with it.
+    /// The request is traced, so the reply says when the replica handled it.
     #[prost(bool, tag = "6")]
     pub is_traced: bool,
 }
@@ -90,7 +90,7 @@ pub struct PutReply {
     /// zero.
     #[prost(uint64, tag = "3")]
     pub newer: u64,
-    /// If it is outvoted: this replica certainly never had the record.
+    /// If it is preempted: this replica certainly never had the record.
     #[prost(bool, tag = "4")]
     pub never: bool,
     /// If that is traced.
@@ -113,7 +113,7 @@ pub struct Get {
     /// The key.
     #[prost(bytes = "bytes", tag = "4")]
     pub key: Bytes,
-    /// Somebody wants to know when the replica had to do with it.
+    /// The request is traced, so the reply says when the replica handled it.
     #[prost(bool, tag = "5")]
     pub is_traced: bool,
 }
@@ -134,7 +134,7 @@ pub struct GetReply {
     /// nothing, so what it does not show of them was deleted or superseded.
     #[prost(uint64, tag = "4")]
     pub settled: u64,
-    /// The record may be half of what a vote on several keys has stored: nobody may pass it on.
+    /// The record may be half of what a round on several keys has stored: it must not be passed on.
     #[prost(bool, tag = "5")]
     pub is_tied: bool,
     /// If that is traced.

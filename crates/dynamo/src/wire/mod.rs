@@ -7,7 +7,7 @@
 //! ```
 //!
 //! `length` counts kind and body; `checksum` is the low half of xxh3-64 over them, because TCP's
-//! own sum is weak and a frame may hold somebody's only copy of a value. Bodies are protobuf, so
+//! own sum is weak and a frame may hold the only copy of a value. Bodies are protobuf, so
 //! fields can be added: an old node skips what it does not know. A record travels in the one binary
 //! form it also has on disk.
 //!
@@ -52,7 +52,7 @@ pub use paxos::{
     ForwardReply, ForwardedWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen,
     WaitQueue,
 };
-pub use snapshot::{CutReply, CutRequest, CutStep, PinnedAcceptor};
+pub use snapshot::{PinnedAcceptor, SnapshotReply, SnapshotRequest, SnapshotStep};
 
 pub use pubsub::{NumberedPublish, PublishClock, PublishPosition};
 pub use script::{ScriptPlace, ScriptText};
@@ -192,8 +192,8 @@ messages! {
     64 => CancelWait,
     65 => NumberedPublish,
     66 => PublishClock,
-    70 => CutRequest,
-    71 => CutReply,
+    70 => SnapshotRequest,
+    71 => SnapshotReply,
     90 => FindCursor,
     91 => CursorKey,
 }

@@ -1,11 +1,11 @@
-//! The messages of a cut. They need feature level 11.
+//! The messages of a snapshot. They need feature level 11.
 
 use bytes::Bytes;
 
-/// What a [`CutRequest`] asks of a replica.
+/// What a [`SnapshotRequest`] asks of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
-pub enum CutStep {
+pub enum SnapshotStep {
     /// Get ready to pin, and say which of the partitions are here in full.
     Prepare = 0,
     /// Pin the partitions, and store nothing more until the release.
@@ -14,23 +14,23 @@ pub enum CutStep {
     Release = 2,
     /// Read from the pin.
     Read = 3,
-    /// Keep the pin: the cut is being read. It has no reply.
+    /// Keep the pin: the snapshot is being read. It has no reply.
     Keep = 4,
     /// End the hold and drop the pin. It has no reply.
     Drop = 5,
 }
 
-/// A step of a cut, from its coordinator to a replica.
+/// A step of a snapshot, from its coordinator to a replica.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct CutRequest {
+pub struct SnapshotRequest {
     /// The asker's number.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The cut.
+    /// The snapshot.
     #[prost(uint64, tag = "2")]
-    pub cut: u64,
+    pub snapshot: u64,
     /// The step.
-    #[prost(enumeration = "CutStep", tag = "3")]
+    #[prost(enumeration = "SnapshotStep", tag = "3")]
     pub step: i32,
     /// The version of the rings by which the replicas were chosen.
     #[prost(uint64, tag = "4")]
@@ -52,17 +52,18 @@ pub struct CutRequest {
     pub keys: Vec<Bytes>,
 }
 
-/// The answer to a [`CutRequest`]. `NotReplica` means that the replica has no such hold or pin.
+/// The answer to a [`SnapshotRequest`]. `NotReplica` means that the replica has no such hold or
+/// pin.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct CutReply {
+pub struct SnapshotReply {
     /// The asker's number.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The cut.
+    /// The snapshot.
     #[prost(uint64, tag = "2")]
-    pub cut: u64,
+    pub snapshot: u64,
     /// The step.
-    #[prost(enumeration = "CutStep", tag = "3")]
+    #[prost(enumeration = "SnapshotStep", tag = "3")]
     pub step: i32,
     /// A status.
     #[prost(enumeration = "super::Status", tag = "4")]
@@ -87,7 +88,7 @@ pub struct CutReply {
     pub settled: u64,
 }
 
-/// The acceptor of a database at the instant of a cut.
+/// The acceptor of a database at the instant of a snapshot.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PinnedAcceptor {
     /// The database.

@@ -3,7 +3,7 @@
 //! Verification of a closed (partition, epoch) goes down a Merkle tree: roots of many partitions in
 //! one message ([`Roots`]), then hashes of the remote tree level by level ([`Hashes`]), then the
 //! rows of differing buckets ([`Rows`]), then only the records that are missing ([`Fetch`]).
-//! Everybody pulls what he lacks; nobody pushes. A whole partition is brought over by [`Stream`].
+//! Each replica pulls what it lacks; none pushes. A whole partition is brought over by [`Stream`].
 //!
 //! Hashes are 128 bits, little-endian, 16 bytes each.
 
@@ -236,7 +236,8 @@ pub struct Stream {
     /// not know the field.
     #[prost(uint64, tag = "6")]
     pub begun_at: u64,
-    /// The asker takes votes that are not known to be decided. Who does not has to wait for them.
+    /// The asker takes rounds that are not known to be decided. One that does not has to wait for
+    /// them.
     #[prost(bool, tag = "7")]
     pub takes_undecided: bool,
     /// It has taken these, with all of their keys.
@@ -251,7 +252,7 @@ pub struct Stream {
     pub fence: u64,
 }
 
-/// A vote on several keys that is not known to be decided.
+/// A Paxos round on several keys that is not known to be decided.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Undecided {
     /// Its ballot's stamp.
@@ -294,8 +295,8 @@ pub struct StreamReply {
     /// finds.
     #[prost(message, repeated, tag = "7")]
     pub superseded: Vec<EpochRow>,
-    /// The records are all that the source has of this vote's keys, wherever these lie. They count
-    /// together or not at all.
+    /// The records are all that the source has of this Paxos round's keys, wherever these lie. They
+    /// count together or not at all.
     #[prost(message, optional, tag = "8")]
     pub undecided: Option<Undecided>,
     /// The last key that was looked at, if it is not that of the last record.

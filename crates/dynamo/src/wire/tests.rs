@@ -660,10 +660,10 @@ fn one_of_each_of_listings() -> Vec<Message> {
 fn one_of_each_of_cuts() -> Vec<Message> {
     let bytes = |text: &'static str| Bytes::from_static(text.as_bytes());
     vec![
-        Message::CutRequest(CutRequest {
+        Message::SnapshotRequest(SnapshotRequest {
             id: 1,
-            cut: 2,
-            step: CutStep::Read as i32,
+            snapshot: 2,
+            step: SnapshotStep::Read as i32,
             topology: 4,
             partitions: vec![5],
             hold_ms: 6,
@@ -671,10 +671,10 @@ fn one_of_each_of_cuts() -> Vec<Message> {
             after: Some(bytes("a")),
             keys: vec![bytes("k")],
         }),
-        Message::CutReply(CutReply {
+        Message::SnapshotReply(SnapshotReply {
             id: 1,
-            cut: 2,
-            step: CutStep::Read as i32,
+            snapshot: 2,
+            step: SnapshotStep::Read as i32,
             status: Status::Overloaded as i32,
             partitions: vec![5],
             is_last_resort: true,

@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 
-/// What has become of requests since? Whoever is asked notes some of its next ones for a while.
+/// What has become of requests since? The node that is asked notes some of its next ones for a
+/// while.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct Trace {
     /// The asker's number.
@@ -56,7 +57,7 @@ pub struct TracedRequest {
     /// When it came.
     #[prost(uint64, tag = "5")]
     pub began_us: u64,
-    /// When its client was answered; 0: it was not, since a vote on the key has taken it over.
+    /// When its client was answered; 0: it was not, since a round on the key has taken it over.
     #[prost(uint64, tag = "6")]
     pub answered_us: u64,
     /// Whether the answer was a success.

@@ -16,7 +16,7 @@ use mds_cluster::{
 use mds_commands::{Found, WorkingSet};
 use mds_exec::Program;
 use mds_node::activity::{Activity, Topic};
-use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, Survey};
+use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, StatusPoll};
 use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Caller, Errand, ErrandDone, ErrandError};
 use mds_node::wire::TracedRequest;
@@ -344,13 +344,15 @@ impl State {
                 }
             }
             // The HTTP API lists records with the lengths of their values.
-            Op::Keys(_) | Op::Survey(Survey::Cursor(_)) => Outcome::Page {
+            Op::Keys(_) | Op::StatusPoll(StatusPoll::Cursor(_)) => Outcome::Page {
                 records: Vec::new(),
                 next: None,
             },
-            Op::Cut(_) => Outcome::Cut(Box::new(mds_node::snapshot::CutOutcome::Released)),
-            Op::Survey(Survey::Replicas { .. }) => Outcome::Replicas(self.holdings.clone()),
-            Op::Survey(Survey::Members { known }) => {
+            Op::Snapshot(_) => {
+                Outcome::Snapshot(Box::new(mds_node::snapshot::SnapshotOutcome::Released))
+            }
+            Op::StatusPoll(StatusPoll::Replicas { .. }) => Outcome::Replicas(self.holdings.clone()),
+            Op::StatusPoll(StatusPoll::Members { known }) => {
                 let says = |(node, said): &(NodeId, Described)| {
                     let has = |mark| known.contains(&(*node, mark));
                     let said = match said {
@@ -361,8 +363,8 @@ impl State {
                 };
                 Outcome::Members(self.said.iter().map(says).collect())
             }
-            Op::Survey(Survey::Reports { .. }) => Outcome::Members(self.said.clone()),
-            Op::Survey(Survey::Requests { since }) => {
+            Op::StatusPoll(StatusPoll::Reports { .. }) => Outcome::Members(self.said.clone()),
+            Op::StatusPoll(StatusPoll::Requests { since }) => {
                 let is_new = |node: &NodeId, number: u64| {
                     let known = since.iter().find(|(known, _)| known == node);
                     known.is_none_or(|(_, last)| number > *last)

@@ -25,7 +25,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_node::activity::{Activity, KeyName, Topic};
-use mds_node::api::{Described, Op, Outcome, RequestOptions, Survey};
+use mds_node::api::{Described, Op, Outcome, RequestOptions, StatusPoll};
 use mds_types::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -142,7 +142,7 @@ fn encoded(value: &impl Serialize) -> Option<Bytes> {
 /// Asks every member, and returns each one's answer or the reason why there is none.
 async fn ask_all(app: &App, question: Question) -> Vec<(Member, Result<Bytes, &'static str>)> {
     const SILENT: &str = "it did not answer in time";
-    let survey = Survey::Reports {
+    let survey = StatusPoll::Reports {
         question: encoded(&question).unwrap_or_default(),
     };
     let options = RequestOptions {
@@ -150,7 +150,7 @@ async fn ask_all(app: &App, question: Question) -> Vec<(Member, Result<Bytes, &'
         ..RequestOptions::default()
     };
     let own = tokio::time::timeout(ANSWER_WAIT_MAX, own_answer(app, question));
-    let (own, others) = tokio::join!(own, app.ask(Op::Survey(survey), options));
+    let (own, others) = tokio::join!(own, app.ask(Op::StatusPoll(survey), options));
     let others = match others {
         Ok(Outcome::Members(others)) => others,
         _ => Vec::new(),

@@ -1,7 +1,7 @@
 //! The routes of backups.
 
 use mds_cluster::state::LastBackup;
-use mds_node::snapshot::CutOp;
+use mds_node::snapshot::SnapshotOp;
 use mds_types::{FeatureLevel, PartitionId};
 
 use super::*;
@@ -65,11 +65,14 @@ fn a_cut_is_of_all_partitions_unless_some_are_named() {
         served.database.fail_next(timeout);
         let answer = served.call("POST", "/v1/cuts", &[], body.as_bytes());
         assert_eq!(answer.status, 503);
-        let expected = CutOp::Take {
+        let expected = SnapshotOp::Take {
             partitions: partitions.into_iter().map(PartitionId).collect(),
             whatever_is_left,
         };
-        assert_eq!(served.database.last_asked().op, Op::Cut(Box::new(expected)));
+        assert_eq!(
+            served.database.last_asked().op,
+            Op::Snapshot(Box::new(expected))
+        );
     }
     let release = |id| served.call("DELETE", &format!("/v1/cuts/{id}"), &[], b"");
     assert_eq!((release("ff").status, release("xyz").status), (204, 400));

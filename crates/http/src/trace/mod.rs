@@ -20,7 +20,7 @@ use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use mds_node::api::{Outcome, Survey};
+use mds_node::api::{Outcome, StatusPoll};
 use mds_types::NodeId;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Interval;
@@ -86,7 +86,7 @@ impl Reader {
         }
         self.asker.now(&self.app).filter(|user| may_trace(user))?;
         let since = self.heard.iter().map(|(node, number)| (*node, *number));
-        let survey = Survey::Requests {
+        let survey = StatusPoll::Requests {
             since: since.collect(),
         };
         let Some(Outcome::Requests(told)) = watch::ask(&self.app, survey).await else {

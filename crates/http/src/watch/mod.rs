@@ -39,7 +39,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use mds_access::{Asked, CommandId, User};
 use mds_health::Layout;
-use mds_node::api::{Op, Outcome, Request, RequestOptions, Survey};
+use mds_node::api::{Op, Outcome, Request, RequestOptions, StatusPoll};
 use mds_runtime::{Inquiries, now};
 use serde_json::{Map, Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -124,12 +124,12 @@ impl Watch {
 }
 
 /// Asks the nodes, for those who watch. None: this node is on its way up or down.
-pub(super) async fn ask(app: &App, survey: Survey) -> Option<Outcome> {
+pub(super) async fn ask(app: &App, survey: StatusPoll) -> Option<Outcome> {
     let options = RequestOptions {
         timeout_ms: Some(ANSWER_MS_MAX),
         ..RequestOptions::default()
     };
-    let op = Op::Survey(survey);
+    let op = Op::StatusPoll(survey);
     app.database.request(Request { op, options }).await.ok()
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 
 use mds_cluster::ClusterView;
 use mds_health::{Answer, Health, Layout, Report};
-use mds_node::api::{Described, Outcome, Survey};
+use mds_node::api::{Described, Outcome, StatusPoll};
 use mds_types::NodeId;
 use serde_json::Value;
 
@@ -68,7 +68,7 @@ impl Surveyor {
     pub(super) async fn ask(&mut self, app: &App) -> Round {
         let known = self.said.iter().map(|(node, said)| (*node, said.mark));
         let known = known.collect();
-        let described = match super::ask(app, Survey::Members { known }).await {
+        let described = match super::ask(app, StatusPoll::Members { known }).await {
             Some(Outcome::Members(described)) => described,
             // This node is on its way up or down: it speaks for itself alone.
             _ => Vec::new(),

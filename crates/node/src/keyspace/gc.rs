@@ -276,7 +276,7 @@ impl Collector {
         }
         // The other half is for clients.
         let operations = (cx.config.pending_max / 2).saturating_sub(cx.operations + cx.jobs.len());
-        operations.min(cx.gc.votes_max.saturating_sub(self.deletions.len()))
+        operations.min(cx.gc.rounds_max.saturating_sub(self.deletions.len()))
     }
 
     /// Takes a batch of expired keys out of the index, and begins their rounds. False if it took

@@ -111,8 +111,8 @@ impl Layers {
         }
     }
 
-    /// A record is stored, or is about to be. This is the one place that schedules its expiry event,
-    /// and wakes the clients that are blocked on its key.
+    /// A record is stored, or is about to be. This is the one place that schedules its expiry
+    /// event, and wakes the clients that are blocked on its key.
     #[inline]
     pub(crate) fn on_change(&mut self, core: &mut Core, now: Now, record: &Record, source: Source) {
         if source != Source::OwnCommit {

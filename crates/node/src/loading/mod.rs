@@ -88,7 +88,7 @@ pub(crate) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
             .includes(listing.database)
             .then_some(listing.database)?,
         Op::Flush { database } => of_key(&prefix(*database))?,
-        Op::Count { .. } | Op::Size { .. } | Op::Survey(_) | Op::Cut(_) => return None,
+        Op::Count { .. } | Op::Size { .. } | Op::StatusPoll(_) | Op::Snapshot(_) => return None,
     };
     Some(closed(database))
 }

@@ -77,7 +77,8 @@ impl Round {
 }
 
 impl Proposer {
-    /// Turns an evaluation into records with this version, and proposes them if they can be stored.
+    /// LargeWrites an evaluation into records with this version, and proposes them if they can be
+    /// stored.
     pub(super) fn propose(
         &mut self,
         cx: &mut Context<'_>,
@@ -104,7 +105,7 @@ impl Proposer {
         let needs = match round.commands.is_empty() {
             // No client is told that W replicas have it. And if the round waited for a dead node,
             // it could block the replacement of that node.
-            true => cx.rings.vote_needs(acceptors),
+            true => cx.rings.round_needs(acceptors),
             false => cx.rings.result_needs(acceptors, round.write_quorum()),
         };
         let nodes = acceptors.nodes().iter().enumerate();
@@ -171,7 +172,8 @@ impl Proposer {
         let mut is_stored = matches!(reply, ReplicaReply::Put(Status::Ok));
         let quorum = match &mut round.phase {
             Phase::Accepting(accepting) => {
-                if let ReplicaReply::Outvoted(top, never) | ReplicaReply::Newer(top, never) = *reply
+                if let ReplicaReply::Preempted(top, never) | ReplicaReply::Newer(top, never) =
+                    *reply
                 {
                     round.preempted_by = round.preempted_by.max(top);
                     if never {
@@ -209,7 +211,7 @@ impl Proposer {
                 let _ = cx.observe(newer);
                 return is_concurrent(newer, cx.time.stamping_us(cx.now));
             }
-            ReplicaReply::Outvoted(top, _) => {
+            ReplicaReply::Preempted(top, _) => {
                 let _ = cx.observe(top);
                 self.contention.note_race(cx.now, &record.key);
             }

@@ -98,7 +98,7 @@ impl Cleanup {
             // No node issues timestamps further ahead, so this is above every stored version.
             let ahead_us = cx.time.stamping_us(cx.now) + cx.config.clock_skew_us_max;
             let above = Hlc::from_physical_us(ahead_us).max(cx.clock.last());
-            cx.store.batch.votes_above = Some(above);
+            cx.store.batch.rounds_above = Some(above);
             // Write intents from before the restart are unfinished.
             self.needs_poll = true;
         }

@@ -93,7 +93,7 @@ impl Round {
         let was_chosen = attempts.iter().any(|(_, it)| *it == Resolution::Chosen)
             || earlier.iter().any(is_chosen);
         let may_lack_w = was_chosen
-            && cx.rings.result_needs(&self.acceptors, 0) != cx.rings.vote_needs(&self.acceptors);
+            && cx.rings.result_needs(&self.acceptors, 0) != cx.rings.round_needs(&self.acceptors);
         let copies_all = preparing.had_intent
             || may_lack_w
             || self.commands.iter().any(is_taken_over)

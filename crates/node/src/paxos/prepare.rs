@@ -115,7 +115,7 @@ impl Proposer {
             round.keys.iter().for_each(|key| self.recent.retire(key));
         }
         (round.acceptors, round.ring) = (cx.acceptors(&round.keys[0]), cx.rings.version());
-        let needs = cx.rings.vote_needs(&round.acceptors);
+        let needs = cx.rings.round_needs(&round.acceptors);
         let quorum = PrepareQuorum::new(needs, round.acceptors.nodes().len() as u8);
         let quorum = quorum.at_time(cx.now.wall_ms());
         let mut preparing = Box::new(Preparing {

@@ -103,7 +103,7 @@ impl Proposer {
     ) {
         self.with_round(id, |this, round| match reply {
             ReplicaReply::Promise(promise) => this.on_promise(cx, round, from, promise),
-            ReplicaReply::Put(_) | ReplicaReply::Outvoted(..) | ReplicaReply::Newer(..) => {
+            ReplicaReply::Put(_) | ReplicaReply::Preempted(..) | ReplicaReply::Newer(..) => {
                 this.on_accept_reply(cx, round, from, &reply);
             }
             ReplicaReply::Get(_, reading) if from == cx.view.me => {

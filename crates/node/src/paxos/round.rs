@@ -263,7 +263,7 @@ impl Proposer {
     }
 
     pub(super) fn on_deadline(&mut self, cx: &mut Context<'_>, round: &mut Round) {
-        let needs = cx.rings.vote_needs(&round.acceptors);
+        let needs = cx.rings.round_needs(&round.acceptors);
         let error = match &round.phase {
             Phase::Committed(_) => return round.end_with_hints(cx),
             _ if round.awaited > 0 => {

@@ -1,11 +1,11 @@
 //! Routing: which node proposes a command.
 //!
 //! All commands of a key go to its *distinguished proposer*, the first of the most
-//! [able](mds_dynamo::observe::ability) replicas in ring order. Keys that are used together are in one
-//! slot, so they have the same one. It runs one round on a key at a time, and batches the commands
-//! that arrive meanwhile ([`queue`]). A counter that is incremented through all nodes thus costs
-//! one round per batch, and one clock decides about expiry. This is only for speed: two nodes that
-//! both take the role are slow for a moment, but safe. The role can move to another replica
+//! [able](mds_dynamo::observe::ability) replicas in ring order. Keys that are used together are in
+//! one slot, so they have the same one. It runs one round on a key at a time, and batches the
+//! commands that arrive meanwhile ([`queue`]). A counter that is incremented through all nodes thus
+//! costs one round per batch, and one clock decides about expiry. This is only for speed: two nodes
+//! that both take the role are slow for a moment, but safe. The role can move to another replica
 //! ([`affinity`]).
 //!
 //! A node that cannot reach a replica which the failure detector calls alive leaves the key to the
@@ -168,7 +168,7 @@ impl Proposer {
                     (it.is_forced, it.tried) = (true, ReplicaSet::EMPTY);
                     continue;
                 }
-                let needs = cx.rings.vote_needs(&it.proposers);
+                let needs = cx.rings.round_needs(&it.proposers);
                 let error = unavailable(needs.shortfall(ReplicaSet::EMPTY));
                 return self.complete(cx, &it.submission, Err(error));
             };

@@ -1,8 +1,8 @@
 //! Rounds that would wait for a slow disk.
 //!
 //! A proposer needs its own disk to draw ballots and to read pages. If that is slow and another
-//! replica is more [able](mds_dynamo::observe::ability), it gives its commands back to be routed again. If
-//! no replica is, the commands wait beyond their timeout.
+//! replica is more [able](mds_dynamo::observe::ability), it gives its commands back to be routed
+//! again. If no replica is, the commands wait beyond their timeout.
 //!
 //! **Invariant**: a command is given back only if none of its results was sent to an acceptor.
 

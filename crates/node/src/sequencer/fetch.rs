@@ -11,7 +11,7 @@ use mds_dynamo::coordinator::unavailable;
 use mds_protocol::quorum::{self, AbsenceRule, Needs, ReplicaSet, Shortfall};
 use mds_types::{Epoch, Record};
 
-use super::post::Scope;
+use super::mailbox::Scope;
 use super::round::Round;
 use super::run::Run;
 use super::term::{Phase, Term};

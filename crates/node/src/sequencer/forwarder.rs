@@ -19,7 +19,7 @@ use mds_protocol::quorum::ReplicaSet;
 use mds_types::{NodeId, Version, planted};
 
 use super::command::{Action, Answer, Command, Origin};
-use super::post::{Output, Scope, Search, Sent, ToForwarder, ToSequencer};
+use super::mailbox::{Output, Scope, Search, Sent, ToForwarder, ToSequencer};
 use super::round::NS_PER_BYTE;
 use super::sessions::QUEUE_FULL;
 use crate::api::{RequestError, Tag};
@@ -95,7 +95,7 @@ impl Forwarder {
         let bytes = command.bytes();
         cx.node.links.announce_transfer(cx.node.now.mono_ns, bytes);
         *cx.pending_bytes += bytes;
-        cx.post.unanswered += 1;
+        cx.mailbox.unanswered += 1;
         self.requests.push_back(Some(Request {
             origin,
             command: Arc::new(command),
@@ -379,7 +379,7 @@ impl Forwarder {
         let slot = index.and_then(|index| self.requests.get_mut(index));
         if let Some(request) = slot.and_then(Option::take) {
             cx.release(request.bytes);
-            cx.post.unanswered -= 1;
+            cx.mailbox.unanswered -= 1;
             cx.output(Output::Answer(request.origin, answer));
         }
         while self.requests.pop_front_if(|it| it.is_none()).is_some() {

@@ -17,8 +17,8 @@
 //! - The [`replica`] promises ballots and accepts batches. If it has lost its WAL, [`recovery`]
 //!   comes first.
 //!
-//! They talk through the [`post`], on this node as between nodes. [`requests`] turns the requests
-//! of clients into commands, and [`wiring`] connects the roles to the rest of the core.
+//! They talk through the [`mailbox`], on this node as between nodes. [`requests`] turns the
+//! requests of clients into commands, and [`wiring`] connects the roles to the rest of the core.
 //!
 //! **Invariants**
 //!
@@ -34,9 +34,9 @@ mod command;
 mod count;
 mod fetch;
 mod forwarder;
+mod mailbox;
 mod overlay;
 mod placement;
-mod post;
 mod read_only;
 mod recovery;
 mod replica;
@@ -68,7 +68,7 @@ pub(crate) use requests::sequencer_of;
 pub(crate) use run::{Run, RunDone};
 
 use forwarder::Forwarder;
-use post::{Post, Scope, ToForwarder, ToSequencer};
+use mailbox::{Mailbox, Scope, ToForwarder, ToSequencer};
 use replica::Replica;
 use term::Term;
 use worker::RunWatch;
@@ -84,7 +84,7 @@ pub(crate) fn sequenced(view: &ClusterView, key: &[u8]) -> Option<u8> {
 /// The state of all roles for all databases.
 pub(crate) struct Sequencers {
     databases: Vec<Database>,
-    post: Post,
+    mailbox: Mailbox,
     ledger: Option<Arc<Ledger>>,
     scans: Vec<wiring::WaitingScan>,
     /// Each with the time at which it asks again.
@@ -109,7 +109,7 @@ impl Default for Sequencers {
     fn default() -> Sequencers {
         Sequencers {
             databases: (0..DATABASE_COUNT).map(|_| Database::default()).collect(),
-            post: Post::default(),
+            mailbox: Mailbox::default(),
             ledger: None,
             scans: Vec::new(),
             sizes: VecDeque::new(),
@@ -140,26 +140,26 @@ impl Sequencers {
 
     /// The clock, the rings or a deadline may let the sequencers on this node go on.
     pub(crate) fn wake(&mut self) {
-        self.post.wake_terms();
+        self.mailbox.wake_terms();
     }
 
     /// Commands of this node that are not answered yet.
     pub(crate) fn unanswered(&self) -> usize {
-        self.post.unanswered + self.sizes.len()
+        self.mailbox.unanswered + self.sizes.len()
     }
 
     /// Whether a turn can do more without any input.
     pub(crate) fn has_work(&self) -> bool {
-        self.post.has_work()
+        self.mailbox.has_work()
     }
 
     /// The runs that wait for the driver.
     pub(crate) fn take_runs(&mut self) -> Vec<Run> {
-        std::mem::take(&mut self.post.runs)
+        std::mem::take(&mut self.mailbox.runs)
     }
 
     pub(crate) fn has_runs(&self) -> bool {
-        !self.post.runs.is_empty()
+        !self.mailbox.runs.is_empty()
     }
 
     /// Whether no sequencer on this node goes by an older version of the rings.

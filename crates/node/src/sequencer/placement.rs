@@ -14,7 +14,7 @@
 use mds_dynamo::observe::ability::Ability;
 use mds_types::NodeId;
 
-use super::post::Scope;
+use super::mailbox::Scope;
 use super::term::{End, Term};
 
 /// The sequencer counts the commands of each node for this long.

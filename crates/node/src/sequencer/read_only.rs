@@ -12,8 +12,8 @@
 
 use mds_storage::store::PartitionState;
 
+use super::mailbox::Scope;
 use super::overlay::Overlay;
-use super::post::Scope;
 use super::replica::Replica;
 use super::sessions::Sessions;
 use super::term::{End, Phase, Term};

@@ -20,7 +20,7 @@ use mds_protocol::sequence::Acceptor;
 use mds_types::database::prefix;
 use mds_types::{Hlc, NodeId, RingUse, Version};
 
-use super::post::Scope;
+use super::mailbox::Scope;
 use crate::store_io::{ReplyTo, SequenceOp, SequenceStep, Ticket};
 use crate::wire::{SequenceReply, SequenceRequest, Status, Step};
 

@@ -28,7 +28,7 @@ use mds_types::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::post::{Output, Scope};
+use super::mailbox::{Output, Scope};
 use crate::memory::LARGE_BYTES;
 use crate::store_io::{
     ReadAnswer, ReadQuery, ReplyTo, SequenceDone, SequenceOp, SequenceStep, Ticket,

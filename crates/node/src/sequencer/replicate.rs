@@ -15,7 +15,7 @@ use mds_types::{Epoch, FeatureLevel, planted};
 
 use super::command::{Action, Command};
 use super::fetch::Purpose;
-use super::post::{Output, Scope, ToForwarder};
+use super::mailbox::{Output, Scope, ToForwarder};
 use super::replica::Local;
 use super::round::Round;
 use super::run::{Effects, Known, Ran, Run, RunDone, Stop};
@@ -131,7 +131,7 @@ impl Term {
             return self.fail(error);
         }
         // While lost replicas are being replaced, the others may commit only empty batches.
-        let no_majority = short_of(cx.rings.vote_needs(&self.acceptors));
+        let no_majority = short_of(cx.rings.round_needs(&self.acceptors));
         let count_after = may_count.then(|| self.count.begin_step(cx.database, now_ns));
         let mut run = self.new_run(cx, reads_store);
         run.count_after = count_after.flatten();
@@ -149,7 +149,7 @@ impl Term {
                 .batch_bytes_max(&self.acceptors, majority, &cx.config.memory);
         let mut dropped = Vec::new();
         for mut entry in self.queue.drain(..self.queue.len().min(RUN_COMMANDS_MAX)) {
-            cx.post.queued_bytes -= std::mem::take(&mut entry.bytes);
+            cx.mailbox.queued_bytes -= std::mem::take(&mut entry.bytes);
             let sender = entry.sender;
             let refusal = |command: &Command| match (&command.action, command.write_quorum) {
                 (Action::Barrier, _) => None,
@@ -250,7 +250,7 @@ impl Term {
         }
         if let Phase::Stamping(run, _) = std::mem::replace(&mut self.phase, Phase::Running) {
             self.worker.restart();
-            cx.post.runs.push(*run);
+            cx.mailbox.runs.push(*run);
         }
     }
 
@@ -303,7 +303,7 @@ impl Term {
             return cx.wake_term();
         }
         let (acceptors, rings) = (self.acceptors, cx.rings);
-        let majority = rings.vote_needs(&acceptors);
+        let majority = rings.round_needs(&acceptors);
         let needs_of = |ran: &Ran| rings.result_needs(&acceptors, ran.write_quorum());
         let is_plain = rings.result_needs(&acceptors, 0) == majority;
         let is_repeatable =
@@ -384,7 +384,7 @@ impl Term {
         cx.publish(messages);
         if cx.view.bounds.contains_key(&cx.database) {
             let commands = results.iter().filter_map(|ran| ran.command.clone());
-            cx.post.outputs.extend(commands.map(Output::Used));
+            cx.mailbox.outputs.extend(commands.map(Output::Used));
         }
         answer(cx, results);
         self.establish(cx);

@@ -3,7 +3,7 @@
 use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 
-use super::post::Scope;
+use super::mailbox::Scope;
 use crate::wire::{SequenceRequest, Status};
 
 /// A large message gets this much more time for each byte, which allows for 10 MB a second.

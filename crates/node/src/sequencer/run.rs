@@ -33,8 +33,8 @@ use mds_types::{Body, Collection, Epoch, Hlc, NodeId, Record, Version, planted};
 
 use super::command::{Action, Answer, Command, Done, answer_to_wire};
 use super::count::KeyCount;
+use super::mailbox::Scope;
 use super::overlay::Overlay;
-use super::post::Scope;
 use super::worker::Progress;
 use crate::api::RequestError;
 use crate::loading::is_loading;

@@ -12,9 +12,9 @@ use mds_protocol::sequence::{Acceptor, Takeover};
 use mds_types::database::prefix;
 use mds_types::{Epoch, FeatureLevel, NodeId, Version, planted};
 
+use super::mailbox::{Scope, Search, ToForwarder};
 use super::overlay::Overlay;
 use super::placement::Window;
-use super::post::{Scope, Search, ToForwarder};
 use super::replica::Local;
 use super::round::Round;
 use super::sessions::Sessions;
@@ -180,7 +180,7 @@ impl Term {
     }
 
     /// A replica has promised a higher ballot, or holds a batch with a greater timestamp.
-    pub(super) fn on_outvoted(&mut self, cx: &mut Scope<'_>, top: Version) {
+    pub(super) fn on_preempted(&mut self, cx: &mut Scope<'_>, top: Version) {
         let _ = cx.observe(top.hlc);
         let is_preparing = matches!(self.phase, Phase::Preparing(..));
         if !is_preparing || is_alternative(cx, top.node, &self.avoided) {

@@ -19,9 +19,9 @@ use mds_types::{Hlc, NodeId, TopologyVersion, Version};
 
 use super::count::KeyCount;
 use super::fetch::Fetch;
+use super::mailbox::{Output, Scope, Sent, ToForwarder};
 use super::overlay::Overlay;
 use super::placement::Window;
-use super::post::{Output, Scope, Sent, ToForwarder};
 use super::replica::Local;
 use super::replicate::{Late, Proposal};
 use super::round::{Round, only};
@@ -185,7 +185,7 @@ impl Term {
                 refused.push(number);
                 continue;
             }
-            cx.post.queued_bytes += bytes;
+            cx.mailbox.queued_bytes += bytes;
             let sender = Sender {
                 node,
                 from,
@@ -211,7 +211,7 @@ impl Term {
     /// This node's replica has seen this ballot.
     pub(super) fn on_ballot_seen(&mut self, cx: &mut Scope<'_>, ballot: Version) {
         if ballot > self.ballot && !matches!(self.phase, Phase::Starting(_)) {
-            self.on_outvoted(cx, ballot);
+            self.on_preempted(cx, ballot);
         }
     }
 
@@ -250,7 +250,7 @@ impl Term {
         round.on_reply(cx.now.mono_ns, index, status);
         match status {
             Status::Outvoted if top.hlc >= self.ballot.hlc && top != self.ballot => {
-                self.on_outvoted(cx, top);
+                self.on_preempted(cx, top);
             }
             _ => self.check_round(cx),
         }
@@ -414,7 +414,7 @@ impl Term {
         {
             refuse(cx, std::mem::take(&mut self.running.0));
         }
-        cx.post.queued_bytes -= self.queue.iter().map(|it| it.bytes).sum::<usize>();
+        cx.mailbox.queued_bytes -= self.queue.iter().map(|it| it.bytes).sum::<usize>();
         refuse(cx, self.queue.iter().map(|entry| entry.sender).collect());
         for (_, session) in self.sessions.iter_mut() {
             if let Some((attempt, to)) = session.route {

@@ -13,7 +13,7 @@ use mds_types::database::{DATABASE_COUNT, database_of, prefix};
 use mds_types::{Epoch, NodeId, Version};
 
 use super::command::{Answer, COMMAND_BYTES_MAX, Done};
-use super::post::{Letter, Output, Scope};
+use super::mailbox::{Output, RoleMessage, Scope};
 use super::{Action, Command, Database, EPOCHS_WANTED_EVERY_NS, Origin, RunDone};
 use crate::api::{Now, Outcome, RequestError};
 use crate::keyspace::Source;
@@ -48,13 +48,13 @@ impl Layers {
         let mut scope = Scope {
             node,
             database: number,
-            post: &mut sequencers.post,
+            mailbox: &mut sequencers.mailbox,
             ledger: sequencers.ledger.as_deref(),
             pages: &proposer.evaluator.pages,
         };
         let result = call(&mut sequencers.databases[usize::from(number)], &mut scope);
-        if !self.sequencers.post.outputs.is_empty() {
-            for output in std::mem::take(&mut self.sequencers.post.outputs) {
+        if !self.sequencers.mailbox.outputs.is_empty() {
+            for output in std::mem::take(&mut self.sequencers.mailbox.outputs) {
                 self.on_output(core, now, number, output);
             }
         }
@@ -221,55 +221,74 @@ impl Layers {
         link: LinkId,
         message: Message,
     ) {
-        let (Some((peer, direction)), Some((database, letter, clock))) =
-            (core.links.peer(link), Letter::from_wire(message))
+        let (Some((peer, direction)), Some((database, role_message, clock))) =
+            (core.links.peer(link), RoleMessage::from_wire(message))
         else {
             return;
         };
-        let is_request = matches!(letter, Letter::ToSequencer(_) | Letter::Request(_));
+        let is_request = matches!(
+            role_message,
+            RoleMessage::ToSequencer(_) | RoleMessage::Request(_)
+        );
         if let Ok(database @ ..DATABASE_COUNT) = u8::try_from(database)
             && is_request == (direction == Direction::Accepted)
         {
             let _ = core.clock.observe(core.time.stamping_us(now), clock);
-            self.on_letter(core, now, database, (peer, ReplyTo::Link(link)), letter);
+            self.on_role_message(
+                core,
+                now,
+                database,
+                (peer, ReplyTo::Link(link)),
+                role_message,
+            );
         }
     }
 
-    fn on_letter(
+    fn on_role_message(
         &mut self,
         core: &mut Core,
         now: Now,
         database: u8,
         (node, from): (NodeId, ReplyTo),
-        letter: Letter,
+        role_message: RoleMessage,
     ) {
-        self.with_database(core, now, database, |it, cx| match letter {
-            Letter::ToSequencer(message) => it.on_message(cx, from, message),
-            Letter::ToForwarder(attempt, message) => it.forwarder.on_message(cx, attempt, message),
-            Letter::Request(request) => it.on_request(cx, from, request),
-            Letter::Reply(reply) if it.recovery.awaits(node, &reply) => {
+        self.with_database(core, now, database, |it, cx| match role_message {
+            RoleMessage::ToSequencer(message) => it.on_message(cx, from, message),
+            RoleMessage::ToForwarder(attempt, message) => {
+                it.forwarder.on_message(cx, attempt, message)
+            }
+            RoleMessage::Request(request) => it.on_request(cx, from, request),
+            RoleMessage::Reply(reply) if it.recovery.awaits(node, &reply) => {
                 it.recovery.on_reply(cx, node, reply);
             }
-            Letter::Reply(reply) => it.with_term(cx, |term, cx| term.on_reply(cx, node, reply)),
+            RoleMessage::Reply(reply) => {
+                it.with_term(cx, |term, cx| term.on_reply(cx, node, reply))
+            }
         });
     }
 
     /// Does the next thing that needs no input. Sequencers come last, so that one batch takes all
     /// commands of the turn.
     pub(crate) fn step_sequencers(&mut self, core: &mut Core, now: Now) {
-        let post = &mut self.sequencers.post;
+        let mailbox = &mut self.sequencers.mailbox;
         let take_first = |bits: &mut u16| {
             let first = bits.trailing_zeros() as u8;
             *bits &= bits.wrapping_sub(1);
             (first < DATABASE_COUNT).then_some(first)
         };
-        if let Some((database, letter)) = post.letters.pop_front() {
-            self.on_letter(core, now, database, (core.view.me, ReplyTo::Me), letter);
-        } else if let Some(database) = take_first(&mut post.woken_forwarders) {
+        if let Some((database, role_message)) = mailbox.role_messages.pop_front() {
+            self.on_role_message(
+                core,
+                now,
+                database,
+                (core.view.me, ReplyTo::Me),
+                role_message,
+            );
+        } else if let Some(database) = take_first(&mut mailbox.woken_forwarders) {
             self.with_database(core, now, database, |it, cx| {
                 it.forwarder.flush(cx, it.replica.holder())
             });
-        } else if let Some(database) = take_first(&mut post.woken_terms)
+        } else if let Some(database) = take_first(&mut mailbox.woken_terms)
             && self.sequencers.databases[usize::from(database)]
                 .term
                 .is_some()

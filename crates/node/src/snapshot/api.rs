@@ -1,5 +1,5 @@
-//! What a front-end asks about cuts, and what it hears. A cut is a consistent snapshot of some
-//! partitions, from which a backup is made.
+//! What a front-end asks about snapshots, and what it hears. A snapshot is a consistent snapshot of
+//! some partitions, from which a backup is made.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,10 +9,10 @@ use mds_protocol::quorum::REPLICAS_JOINT_MAX;
 use mds_types::database::{LIBRARIES, database_of};
 use mds_types::{DecodeError, NodeId, PartitionId, Record};
 
-/// A request about a cut.
+/// A request about a snapshot.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum CutOp {
-    /// Takes a cut.
+pub enum SnapshotOp {
+    /// Takes a snapshot.
     Take {
         /// Its partitions.
         partitions: Vec<PartitionId>,
@@ -21,7 +21,7 @@ pub enum CutOp {
     },
     /// Reads a page.
     Page {
-        /// The partition and the cut.
+        /// The partition and the snapshot.
         token: Token,
         /// Only keys after this one.
         after: Option<Bytes>,
@@ -29,20 +29,20 @@ pub enum CutOp {
     /// Reads single keys. The answer is a page with those that are live, up to its `next`. It has
     /// a page of a collection even if that is orphaned.
     Get {
-        /// The partition and the cut.
+        /// The partition and the snapshot.
         token: Token,
         /// The stored keys.
         keys: Vec<Bytes>,
     },
-    /// Drops the pins of the cut with this ID.
+    /// Drops the pins of the snapshot with this ID.
     Release(u64),
 }
 
-/// The answer to a [`CutOp`].
+/// The answer to a [`SnapshotOp`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum CutOutcome {
+pub enum SnapshotOutcome {
     /// To `Take`.
-    Taken(Cut),
+    Taken(Snapshot),
     /// To `Page` and `Get`.
     Page {
         /// Live records in key order. There may be none although the partition goes on.
@@ -50,15 +50,16 @@ pub enum CutOutcome {
         /// The key after which the next page begins. `None` at the end of the partition.
         next: Option<Bytes>,
     },
-    /// To `Page`: this node has lost its pin. The partition has to be read again from a new cut.
+    /// To `Page`: this node has lost its pin. The partition has to be read again from a new
+    /// snapshot.
     Gone(NodeId),
     /// To `Release`.
     Released,
 }
 
-/// A cut whose holds were all confirmed.
+/// A snapshot whose holds were all confirmed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Cut {
+pub struct Snapshot {
     /// Its ID.
     pub id: u64,
     /// Its instant, in milliseconds since 1970.
@@ -98,11 +99,11 @@ impl Keyspaces {
     }
 }
 
-/// All that a node needs to read one partition of a cut. The client keeps it, so that any node can
-/// serve the next page.
+/// All that a node needs to read one partition of a snapshot. The client keeps it, so that any node
+/// can serve the next page.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Token {
-    pub(crate) cut: u64,
+    pub(crate) snapshot: u64,
     pub(crate) partition: PartitionId,
     pub(crate) at_ms: u64,
     pub(crate) loading: Keyspaces,
@@ -115,7 +116,7 @@ pub struct Token {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Member {
     pub(crate) node: NodeId,
-    /// The databases whose pending batch on this replica belongs to the cut, one bit for each.
+    /// The databases whose pending batch on this replica belongs to the snapshot, one bit for each.
     pub(crate) pending: u16,
 }
 
@@ -129,7 +130,7 @@ impl Token {
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = Vec::new();
-        bytes.put_u64(self.cut);
+        bytes.put_u64(self.snapshot);
         bytes.put_u16(self.partition.0);
         bytes.put_u64(self.at_ms);
         bytes.put_u32(self.loading.0);
@@ -162,7 +163,7 @@ impl FromStr for Token {
             let (mut rest, sum) = bytes.split_last_chunk()?;
             (u32::from_be_bytes(*sum) == checksum(rest)).then_some(())?;
             let mut token = Token {
-                cut: rest.try_get_u64().ok()?,
+                snapshot: rest.try_get_u64().ok()?,
                 partition: PartitionId(rest.try_get_u16().ok()?),
                 at_ms: rest.try_get_u64().ok()?,
                 loading: Keyspaces(rest.try_get_u32().ok()?),
@@ -194,7 +195,7 @@ mod tests {
             pending: 0b101,
         };
         let token = Token {
-            cut: u64::MAX,
+            snapshot: u64::MAX,
             partition: PartitionId(7),
             at_ms: 1_800_000_000_000,
             loading: Keyspaces(1 << 16),

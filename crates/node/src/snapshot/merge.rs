@@ -1,8 +1,8 @@
-//! Making a page of a cut from the pages of its members. Nothing here does I/O.
+//! Making a page of a snapshot from the pages of its members. Nothing here does I/O.
 //!
 //! A page of a long collection is live only while the collection's record names its tree. That
-//! record may be anywhere in the partition, so a page of the cut can need further questions: for
-//! the tree's owner page, and for the key that this names.
+//! record may be anywhere in the partition, so a page of the snapshot can need further questions:
+//! for the tree's owner page, and for the key that this names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +65,7 @@ fn merge(pages: Vec<ReplicaPage>) -> (Vec<Record>, Option<Bytes>) {
     (records, merge.end)
 }
 
-/// A page of a cut in the making.
+/// A page of a snapshot in the making.
 pub(super) struct Assembly {
     at_ms: u64,
     loading: Keyspaces,

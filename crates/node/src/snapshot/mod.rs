@@ -1,4 +1,4 @@
-//! Cuts: consistent snapshots of partitions, taken while the cluster serves.
+//! Consistent snapshots of partitions, taken while the cluster serves.
 //!
 //! A quorum of each partition's replicas, its *members*, pin their stores. Each then *holds*: it
 //! stores nothing more until the coordinator has heard from all and releases it. So there was one
@@ -14,9 +14,9 @@
 //! 1. A token exists only if every member has confirmed that its hold lasted until the release.
 //! 2. The members meet every quorum that can have acknowledged a write, a Paxos round or a batch.
 //!    Each has the whole partition.
-//! 3. The cut of a database includes the batch that a takeover at its members would choose, and
-//!    every committed batch that is still pending. It includes no other pending batch.
-//! 4. A page comes from the pins of all members of one cut. Tombstones, and values that have
+//! 3. The snapshot of a database includes the batch that a takeover at its members would choose,
+//!    and every committed batch that is still pending. It includes no other pending batch.
+//! 4. A page comes from the pins of all members of one snapshot. Tombstones, and values that have
 //!    expired or were flushed, are dropped only after the merge.
 //! 5. A hold delays writes and refuses none. It ends within [`HOLD_MS_MAX`], even if a node fails.
 //! 6. A node has at most [`PINS_MAX`] pins. One that is not read is dropped after
@@ -39,7 +39,7 @@ use mds_types::{FeatureLevel, NodeId, TopologyVersion};
 use crate::api::{Now, Outcome, RequestError, Tag};
 use crate::layers::Layers;
 use crate::store_io::ReplyTo;
-use crate::wire::{CutReply, CutRequest, CutStep, Message};
+use crate::wire::{Message, SnapshotReply, SnapshotRequest, SnapshotStep};
 
 pub use self::api::*;
 use self::merge::Question;
@@ -50,7 +50,7 @@ const HOLD_MS_MAX: u32 = 250;
 /// The pins of one node. Each can keep the memtables of its instant in memory.
 const PINS_MAX: usize = 2;
 
-/// How long a pin is kept while no page of its cut is read.
+/// How long a pin is kept while no page of its snapshot is read.
 const PIN_IDLE_MS_MAX: u64 = 60_000;
 
 /// The operations that a node coordinates at a time, and the reads of its pins.
@@ -58,23 +58,23 @@ const OPERATIONS_MAX: usize = 16;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// This node's part in cuts.
+/// This node's part in snapshots.
 #[derive(Default)]
-pub(crate) struct Cuts {
+pub(crate) struct Snapshots {
     operations: Slab<Operation>,
     pub(crate) pins: replica::Pins,
     /// Messages from this node to itself.
     local: VecDeque<Message>,
     /// The attempts that this node has begun.
     attempts: u64,
-    /// The cut that the other nodes were last told to keep, and when.
+    /// The snapshot that the other nodes were last told to keep, and when.
     kept: (u64, u64),
 }
 
 /// What the coordinator of a snapshot borrows for one event.
 struct Context<'a> {
     core: &'a mut Core,
-    cuts: &'a mut Cuts,
+    snapshots: &'a mut Snapshots,
 }
 
 struct Operation {
@@ -90,7 +90,7 @@ enum Work {
 
 /// What an operation is told.
 enum Event {
-    Reply(NodeId, CutReply),
+    Reply(NodeId, SnapshotReply),
     /// The node cannot be asked any more.
     Lost(NodeId),
     /// The operation has begun, or its timer is due.
@@ -98,7 +98,7 @@ enum Event {
 }
 
 /// `None` while an operation goes on.
-type Progress = Option<Result<CutOutcome, RequestError>>;
+type Progress = Option<Result<SnapshotOutcome, RequestError>>;
 
 impl Operation {
     fn due_ns(&self) -> u64 {
@@ -109,7 +109,7 @@ impl Operation {
     }
 }
 
-impl Cuts {
+impl Snapshots {
     pub(crate) fn has_work(&self) -> bool {
         !self.local.is_empty()
     }
@@ -128,10 +128,10 @@ impl Cuts {
     }
 }
 
-impl Cuts {
+impl Snapshots {
     /// False if it could not be sent.
-    fn ask_of_cut(&mut self, core: &mut Core, node: NodeId, request: CutRequest) -> bool {
-        let message = Message::CutRequest(request);
+    fn ask(&mut self, core: &mut Core, node: NodeId, request: SnapshotRequest) -> bool {
+        let message = Message::SnapshotRequest(request);
         if node != core.view.me {
             return core.links.send(node, &message).is_ok();
         }
@@ -140,36 +140,36 @@ impl Cuts {
     }
 
     /// Sends a step without a reply to all nodes that can be reached.
-    fn tell_all_of_cut(&mut self, core: &mut Core, request: CutRequest) {
-        let message = Message::CutRequest(request);
+    fn tell_all(&mut self, core: &mut Core, request: SnapshotRequest) {
+        let message = Message::SnapshotRequest(request);
         core.links.tell_all(&message);
         self.local.push_back(message);
     }
 
-    fn reply_of_cut(&mut self, core: &mut Core, reply_to: ReplyTo, reply: CutReply) {
+    fn send_reply(&mut self, core: &mut Core, reply_to: ReplyTo, reply: SnapshotReply) {
         match reply_to {
-            ReplyTo::Link(link) => core.links.reply(link, &Message::CutReply(reply)),
-            _ => self.local.push_back(Message::CutReply(reply)),
+            ReplyTo::Link(link) => core.links.reply(link, &Message::SnapshotReply(reply)),
+            _ => self.local.push_back(Message::SnapshotReply(reply)),
         }
     }
 }
 
-fn request(cut: u64, step: CutStep) -> CutRequest {
-    CutRequest {
-        cut,
+fn request(snapshot: u64, step: SnapshotStep) -> SnapshotRequest {
+    SnapshotRequest {
+        snapshot,
         step: step as i32,
-        ..CutRequest::default()
+        ..SnapshotRequest::default()
     }
 }
 
 impl Layers {
     /// # Errors
     /// The request is wrong, or this node cannot coordinate it now.
-    pub(crate) fn begin_cut(
+    pub(crate) fn begin_snapshot(
         &mut self,
         core: &mut Core,
         now: Now,
-        op: &CutOp,
+        op: &SnapshotOp,
         tag: Tag,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
@@ -179,27 +179,27 @@ impl Layers {
             return Err(RequestError::NotReady(why.to_owned()));
         }
         let work = match op {
-            CutOp::Release(cut) => {
-                self.cuts
-                    .tell_all_of_cut(core, request(*cut, CutStep::Drop));
-                let released = Outcome::Cut(Box::new(CutOutcome::Released));
+            SnapshotOp::Release(snapshot) => {
+                self.snapshots
+                    .tell_all(core, request(*snapshot, SnapshotStep::Drop));
+                let released = Outcome::Snapshot(Box::new(SnapshotOutcome::Released));
                 self.done.push((tag, Ok(released)));
                 return Ok(());
             }
-            _ if self.cuts.operations.len() >= OPERATIONS_MAX => {
+            _ if self.snapshots.operations.len() >= OPERATIONS_MAX => {
                 return Err(RequestError::Overloaded("too many requests for cuts"));
             }
-            CutOp::Take {
+            SnapshotOp::Take {
                 partitions,
                 whatever_is_left,
             } => {
                 let count = core.rings.partition_count();
                 Work::Take(take::Taking::new(partitions, *whatever_is_left, count)?)
             }
-            CutOp::Page { token, after } => {
+            SnapshotOp::Page { token, after } => {
                 Work::Read(read::Reading::new(token, Question::After(after.clone())))
             }
-            CutOp::Get { token, keys } => {
+            SnapshotOp::Get { token, keys } => {
                 Work::Read(read::Reading::new(token, Question::of(keys)?))
             }
         };
@@ -208,19 +208,19 @@ impl Layers {
             deadline_ns,
             work,
         };
-        let id = self.cuts.operations.insert(operation);
-        self.on_cut_event(core, now, id, Event::Time);
+        let id = self.snapshots.operations.insert(operation);
+        self.on_snapshot_event(core, now, id, Event::Time);
         Ok(())
     }
 
-    fn on_cut_event(&mut self, core: &mut Core, now: Now, id: u64, event: Event) {
+    fn on_snapshot_event(&mut self, core: &mut Core, now: Now, id: u64, event: Event) {
         // The operation needs the rest of the core, but no other operation.
-        let mut operations = std::mem::take(&mut self.cuts.operations);
+        let mut operations = std::mem::take(&mut self.snapshots.operations);
         if let Some(operation) = operations.get_mut(id) {
             let is_late = now.mono_ns >= operation.deadline_ns;
             let cx = &mut Context {
                 core,
-                cuts: &mut self.cuts,
+                snapshots: &mut self.snapshots,
             };
             let progress = match &mut operation.work {
                 Work::Take(taking) if is_late => taking.give_up(cx),
@@ -229,16 +229,16 @@ impl Layers {
                 Work::Read(reading) => reading.on_event(cx, now, id, event),
             };
             if let Some(result) = progress {
-                let result = result.map(|outcome| Outcome::Cut(Box::new(outcome)));
+                let result = result.map(|outcome| Outcome::Snapshot(Box::new(outcome)));
                 self.done.push((operation.tag, result));
                 operations.remove(id);
             }
         }
-        self.cuts.operations = operations;
+        self.snapshots.operations = operations;
     }
 
-    /// Takes a message about a cut from a link, or else from this node.
-    pub(crate) fn on_cut_message(
+    /// Takes a message about a snapshot from a link, or else from this node.
+    pub(crate) fn on_snapshot_message(
         &mut self,
         core: &mut Core,
         now: Now,
@@ -250,47 +250,47 @@ impl Layers {
             None => Some(core.view.me),
         };
         match (message, from) {
-            (Message::CutRequest(request), _) => {
-                self.cuts
-                    .serve_cut(core, now, link.map_or(ReplyTo::Me, ReplyTo::Link), request);
+            (Message::SnapshotRequest(request), _) => {
+                self.snapshots
+                    .serve(core, now, link.map_or(ReplyTo::Me, ReplyTo::Link), request);
             }
-            (Message::CutReply(reply), Some(from)) => {
-                self.on_cut_event(core, now, reply.id, Event::Reply(from, reply));
+            (Message::SnapshotReply(reply), Some(from)) => {
+                self.on_snapshot_event(core, now, reply.id, Event::Reply(from, reply));
             }
             _ => {}
         }
     }
 
     /// Delivers one message from this node to itself.
-    pub(crate) fn step_cuts(&mut self, core: &mut Core, now: Now) {
-        if let Some(message) = self.cuts.local.pop_front() {
-            self.on_cut_message(core, now, None, message);
+    pub(crate) fn step_snapshots(&mut self, core: &mut Core, now: Now) {
+        if let Some(message) = self.snapshots.local.pop_front() {
+            self.on_snapshot_message(core, now, None, message);
         }
     }
 
-    pub(crate) fn on_cut_timer(&mut self, core: &mut Core, now: Now) {
-        self.cuts.expire_pins(core, now);
-        for id in self.cuts.operations.ids() {
-            let operation = self.cuts.operations.get(id);
+    pub(crate) fn on_snapshot_timer(&mut self, core: &mut Core, now: Now) {
+        self.snapshots.expire_pins(core, now);
+        for id in self.snapshots.operations.ids() {
+            let operation = self.snapshots.operations.get(id);
             if operation.is_some_and(|it| it.due_ns() <= now.mono_ns) {
-                self.on_cut_event(core, now, id, Event::Time);
+                self.on_snapshot_event(core, now, id, Event::Time);
             }
         }
     }
 
-    pub(crate) fn on_cut_peer_lost(&mut self, core: &mut Core, now: Now, peer: NodeId) {
-        for id in self.cuts.operations.ids() {
-            self.on_cut_event(core, now, id, Event::Lost(peer));
+    pub(crate) fn on_snapshot_peer_lost(&mut self, core: &mut Core, now: Now, peer: NodeId) {
+        for id in self.snapshots.operations.ids() {
+            self.on_snapshot_event(core, now, id, Event::Lost(peer));
         }
     }
 
     /// Ends all operations, holds and pins.
-    pub(crate) fn abandon_cuts(&mut self, core: &mut Core, error: &RequestError) {
-        for id in self.cuts.operations.ids() {
-            let operation = self.cuts.operations.remove(id);
+    pub(crate) fn abandon_snapshots(&mut self, core: &mut Core, error: &RequestError) {
+        for id in self.snapshots.operations.ids() {
+            let operation = self.snapshots.operations.remove(id);
             self.done
                 .extend(operation.map(|it| (it.tag, Err(error.clone()))));
         }
-        self.cuts.drop_pins(core, |_| true);
+        self.snapshots.drop_pins(core, |_| true);
     }
 }

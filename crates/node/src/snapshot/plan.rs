@@ -1,4 +1,5 @@
-//! The decisions of a cut's coordinator: which replicas to pin, and which pending batches count.
+//! The decisions of a snapshot's coordinator: which replicas to pin, and which pending batches
+//! count.
 
 use mds_protocol::quorum::Needs;
 use mds_protocol::sequence::Acceptor;
@@ -41,8 +42,8 @@ pub(super) fn choose(
     }
 }
 
-/// Whether the pending batch of `member` belongs to the cut of a database. `all` are the acceptors
-/// of all members.
+/// Whether the pending batch of `member` belongs to the snapshot of a database. `all` are the
+/// acceptors of all members.
 ///
 /// The *head* is the batch with the highest position, which a takeover at these members would
 /// commit. Any other pending batch is either committed, and then the head's commits say so, or has
@@ -59,7 +60,8 @@ pub(super) fn is_in_cut(member: &Acceptor, all: &[&Acceptor]) -> bool {
     is_head || head.last().header().commits.include(batch.id())
 }
 
-/// The last flush in the cut of a database. The head may be that flush, and names any earlier one.
+/// The last flush in the snapshot of a database. The head may be that flush, and names any earlier
+/// one.
 pub(super) fn last_flush(all: &[&Acceptor]) -> Hlc {
     let head = all.iter().max_by_key(|it| it.position());
     planted!(CutLacksHead => return head.map(|it| it.flushed()).unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Reading a page of a cut from all members of its partition.
+//! Reading a page of a snapshot from all members of its partition.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,10 @@ use mds_types::{Epoch, NodeId, Record};
 use super::merge::{Assembly, Question};
 use super::{Context, Event, NS_PER_MS, PIN_IDLE_MS_MAX, Progress, request};
 use crate::api::{Now, RequestError};
-use crate::snapshot::{CutOutcome, Token};
-use crate::wire::{CutReply, CutRequest, CutStep, Status};
+use crate::snapshot::{SnapshotOutcome, Token};
+use crate::wire::{SnapshotReply, SnapshotRequest, SnapshotStep, Status};
 
-/// The members of the cut's other partitions hear this often that it is still being read.
+/// The members of the snapshot's other partitions hear this often that it is still being read.
 const KEEP_EVERY_MS: u64 = PIN_IDLE_MS_MAX / 12;
 
 pub(super) struct Reading {
@@ -45,7 +45,7 @@ impl Reading {
             Event::Reply(node, reply) => {
                 self.awaited.take(&node)?;
                 if reply.status == Status::NotReplica as i32 {
-                    return Some(Ok(CutOutcome::Gone(node)));
+                    return Some(Ok(SnapshotOutcome::Gone(node)));
                 }
                 if !cx
                     .core
@@ -67,36 +67,36 @@ impl Reading {
             Some(question) => self.ask(cx, id, &question),
             None => {
                 let (records, next) = self.assembly.finish();
-                Some(Ok(CutOutcome::Page { records, next }))
+                Some(Ok(SnapshotOutcome::Page { records, next }))
             }
         }
     }
 
     fn keep(&self, cx: &mut Context<'_>, now: Now) {
-        let (cut, at_ns) = cx.cuts.kept;
-        if cut != self.token.cut || now.mono_ns >= at_ns + KEEP_EVERY_MS * NS_PER_MS {
-            cx.cuts.kept = (self.token.cut, now.mono_ns);
-            cx.cuts
-                .tell_all_of_cut(cx.core, request(self.token.cut, CutStep::Keep));
+        let (snapshot, at_ns) = cx.snapshots.kept;
+        if snapshot != self.token.snapshot || now.mono_ns >= at_ns + KEEP_EVERY_MS * NS_PER_MS {
+            cx.snapshots.kept = (self.token.snapshot, now.mono_ns);
+            cx.snapshots
+                .tell_all(cx.core, request(self.token.snapshot, SnapshotStep::Keep));
         }
     }
 
     fn ask(&mut self, cx: &mut Context<'_>, id: u64, question: &Question) -> Progress {
         for member in &self.token.members {
-            let mut request = CutRequest {
+            let mut request = SnapshotRequest {
                 id,
                 partitions: vec![self.token.partition.0.into()],
                 pending: member.pending.into(),
-                ..request(self.token.cut, CutStep::Read)
+                ..request(self.token.snapshot, SnapshotStep::Read)
             };
             match question {
                 Question::After(after) => request.after.clone_from(after),
                 Question::Keys(keys) => request.keys.clone_from(keys),
             }
             if !cx.core.view.members.contains_key(&member.node) {
-                return Some(Ok(CutOutcome::Gone(member.node)));
+                return Some(Ok(SnapshotOutcome::Gone(member.node)));
             }
-            if !cx.cuts.ask_of_cut(cx.core, member.node, request) {
+            if !cx.snapshots.ask(cx.core, member.node, request) {
                 return Some(Err(unreachable(member.node)));
             }
             self.awaited.insert(member.node);
@@ -120,7 +120,7 @@ fn unreachable(node: NodeId) -> RequestError {
     ))
 }
 
-fn page_of(reply: CutReply) -> Option<ReplicaPage> {
+fn page_of(reply: SnapshotReply) -> Option<ReplicaPage> {
     (reply.status == Status::Ok as i32).then_some(())?;
     let (mut bytes, mut records) = (reply.records, Vec::<Record>::new());
     while !bytes.is_empty() {

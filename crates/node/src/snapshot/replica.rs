@@ -1,4 +1,4 @@
-//! A replica's side of a cut: its hold and its pins.
+//! A replica's side of a snapshot: its hold and its pins.
 //!
 //! The core holds by keeping the batches for its own store, from the one after the pin's. Whether a
 //! hold has lasted is therefore a fact about this queue, not about a clock.
@@ -13,13 +13,13 @@ use mds_types::database::{DATABASE_COUNT, slot_of_database};
 use mds_types::slot::partition_of_slot;
 use mds_types::{PartitionId, TopologyVersion, planted};
 
-use super::{Core, Cuts, HOLD_MS_MAX, NS_PER_MS, OPERATIONS_MAX, PIN_IDLE_MS_MAX, PINS_MAX};
+use super::{Core, HOLD_MS_MAX, NS_PER_MS, OPERATIONS_MAX, PIN_IDLE_MS_MAX, PINS_MAX, Snapshots};
 use crate::api::Now;
 use crate::memory::Pressure;
 use crate::store_io::{
     PinDone, PinOp, PinQuery, ReadAnswer, ReadQuery, ReplyTo, SharedPin, StoreBatch, Ticket,
 };
-use crate::wire::{CutReply, CutRequest, CutStep, PinnedAcceptor, Status};
+use crate::wire::{PinnedAcceptor, SnapshotReply, SnapshotRequest, SnapshotStep, Status};
 
 /// After a pin could not be read, other replicas are preferred for so long.
 const DISTRUSTED_MS: u64 = 10 * 60 * 1_000;
@@ -29,7 +29,7 @@ pub(crate) struct Pins {
     hold: Option<Hold>,
     /// The batches that wait for the end of the hold. The store's backlog bounds them.
     withheld: VecDeque<StoreBatch>,
-    /// By cut.
+    /// By snapshot.
     pins: BTreeMap<u64, Pinned>,
     reads_in_flight: usize,
     distrusted_until_ns: u64,
@@ -37,7 +37,7 @@ pub(crate) struct Pins {
 
 struct Hold {
     reply_to: ReplyTo,
-    request: CutRequest,
+    request: SnapshotRequest,
     ends_ns: u64,
     /// The batch that takes the pin has gone to the store.
     has_begun: bool,
@@ -70,20 +70,21 @@ impl Pins {
         }
         let batch = self.withheld.pop_front()?;
         if let Some(hold) = &mut self.hold {
-            let is_its_pin = |op: &_| matches!(op, PinOp::Take(cut, _) if *cut == hold.request.cut);
+            let id = hold.request.snapshot;
+            let is_its_pin = |op: &_| matches!(op, PinOp::Take(it, _) if *it == id);
             hold.has_begun |= batch.pins.iter().any(is_its_pin);
         }
         Some(batch)
     }
 }
 
-fn reply(request: &CutRequest, status: Status) -> CutReply {
-    CutReply {
+fn reply(request: &SnapshotRequest, status: Status) -> SnapshotReply {
+    SnapshotReply {
         id: request.id,
-        cut: request.cut,
+        snapshot: request.snapshot,
         step: request.step,
         status: status as i32,
-        ..CutReply::default()
+        ..SnapshotReply::default()
     }
 }
 
@@ -91,7 +92,7 @@ fn is_whole(ledger: &Ledger, partition: PartitionId) -> bool {
     ledger.partition(partition).state == PartitionState::Held || planted!(CutOfStreamingReplica)
 }
 
-fn partitions_of(request: &CutRequest) -> impl Iterator<Item = PartitionId> {
+fn partitions_of(request: &SnapshotRequest) -> impl Iterator<Item = PartitionId> {
     let numbers = request.partitions.iter();
     numbers.map(|number| PartitionId(u16::try_from(*number).unwrap_or(u16::MAX)))
 }
@@ -100,40 +101,42 @@ fn expiry_ns(now: Now) -> u64 {
     now.mono_ns + PIN_IDLE_MS_MAX * NS_PER_MS
 }
 
-impl Cuts {
-    pub(super) fn serve_cut(
+impl Snapshots {
+    pub(super) fn serve(
         &mut self,
         core: &mut Core,
         now: Now,
         reply_to: ReplyTo,
-        request: CutRequest,
+        request: SnapshotRequest,
     ) {
-        let served = match CutStep::try_from(request.step) {
-            Ok(CutStep::Prepare) => self.may_pin(core, &request).map(|()| {
+        let served = match SnapshotStep::try_from(request.step) {
+            Ok(SnapshotStep::Prepare) => self.may_pin(core, &request).map(|()| {
                 let op = PinOp::Prepare(reply_to, request.clone());
                 core.store.batch.pins.push(op);
             }),
-            Ok(CutStep::Hold) => self.hold(core, now, reply_to, &request),
-            Ok(CutStep::Release) => self.release(core, &request).map(|()| {
-                self.reply_of_cut(core, reply_to, reply(&request, Status::Ok));
+            Ok(SnapshotStep::Hold) => self.hold(core, now, reply_to, &request),
+            Ok(SnapshotStep::Release) => self.release(core, &request).map(|()| {
+                self.send_reply(core, reply_to, reply(&request, Status::Ok));
             }),
-            Ok(CutStep::Read) => self.read_pin(core, now, reply_to, &request),
-            Ok(CutStep::Keep) => {
-                if let Some(pinned) = self.pins.pins.get_mut(&request.cut) {
+            Ok(SnapshotStep::Read) => self.read_pin(core, now, reply_to, &request),
+            Ok(SnapshotStep::Keep) => {
+                if let Some(pinned) = self.pins.pins.get_mut(&request.snapshot) {
                     pinned.expires_ns = expiry_ns(now);
                 }
                 Ok(())
             }
-            Ok(CutStep::Drop) => return self.drop_pins(core, |cut| cut == request.cut),
+            Ok(SnapshotStep::Drop) => {
+                return self.drop_pins(core, |snapshot| snapshot == request.snapshot);
+            }
             Err(_) => Err(Status::Malformed),
         };
         if let Err(status) = served {
-            self.reply_of_cut(core, reply_to, reply(&request, status));
+            self.send_reply(core, reply_to, reply(&request, status));
         }
     }
 
     /// Whether this node is a replica for those who go by the request's version of the rings.
-    fn serves_ring_of(&self, core: &Core, request: &CutRequest) -> Result<(), Status> {
+    fn serves_ring_of(&self, core: &Core, request: &SnapshotRequest) -> Result<(), Status> {
         if !core.is_replica_serving() {
             return Err(Status::NotServing);
         }
@@ -143,7 +146,7 @@ impl Cuts {
         }
     }
 
-    fn may_pin(&self, core: &Core, request: &CutRequest) -> Result<(), Status> {
+    fn may_pin(&self, core: &Core, request: &SnapshotRequest) -> Result<(), Status> {
         self.serves_ring_of(core, request)?;
         if partitions_of(request).any(|it| it.0 >= core.rings.partition_count()) {
             return Err(Status::Malformed);
@@ -173,7 +176,7 @@ impl Cuts {
         core: &mut Core,
         now: Now,
         reply_to: ReplyTo,
-        request: &CutRequest,
+        request: &SnapshotRequest,
     ) -> Result<(), Status> {
         self.may_pin(core, request)?;
         if self.pins.hold.is_some() {
@@ -185,24 +188,26 @@ impl Cuts {
             ends_ns: now.mono_ns + u64::from(request.hold_ms.min(HOLD_MS_MAX)) * NS_PER_MS,
             has_begun: false,
         });
-        let op = PinOp::Take(request.cut, partitions_of(request).collect());
+        let op = PinOp::Take(request.snapshot, partitions_of(request).collect());
         core.store.batch.pins.push(op);
         Ok(())
     }
 
-    fn release(&mut self, core: &mut Core, request: &CutRequest) -> Result<(), Status> {
+    fn release(&mut self, core: &mut Core, request: &SnapshotRequest) -> Result<(), Status> {
         let serves = self.serves_ring_of(core, request);
         let pins = &mut self.pins;
-        let has_lasted = pins.hold.take_if(|it| it.request.cut == request.cut);
+        let has_lasted = pins
+            .hold
+            .take_if(|it| it.request.snapshot == request.snapshot);
         let has_lasted = has_lasted.is_some() || planted!(HoldUnconfirmed);
-        let confirmed = serves.and_then(|()| match pins.pins.get_mut(&request.cut) {
+        let confirmed = serves.and_then(|()| match pins.pins.get_mut(&request.snapshot) {
             Some(pinned) if has_lasted => {
                 pinned.is_confirmed = true;
                 Ok(())
             }
             _ => Err(Status::NotReplica),
         });
-        confirmed.inspect_err(|_| self.drop_pins(core, |cut| cut == request.cut))
+        confirmed.inspect_err(|_| self.drop_pins(core, |snapshot| snapshot == request.snapshot))
     }
 
     pub(crate) fn on_pins_done(&mut self, core: &mut Core, now: Now, all: Vec<PinDone>) {
@@ -211,7 +216,7 @@ impl Cuts {
                 PinDone::Prepared(reply_to, request) => {
                     self.on_prepared_pin(core, now, reply_to, request)
                 }
-                PinDone::Taken(cut, pin) => self.on_pinned(core, now, cut, pin),
+                PinDone::Taken(snapshot, pin) => self.on_pinned(core, now, snapshot, pin),
             }
         }
     }
@@ -221,25 +226,25 @@ impl Cuts {
         core: &mut Core,
         now: Now,
         reply_to: ReplyTo,
-        request: CutRequest,
+        request: SnapshotRequest,
     ) {
         let ledger = core.sync.ledger();
         let counts =
             |it: &PartitionId| ledger.is_some_and(|ledger| self.counts_in(core, ledger, *it));
         let held = partitions_of(&request).filter(counts);
-        let reply = CutReply {
+        let reply = SnapshotReply {
             partitions: held.map(|partition| partition.0.into()).collect(),
             is_last_resort: now.mono_ns < self.pins.distrusted_until_ns
                 || self.disk_level(core) > DiskLevel::Ample
                 || core.readiness.is_leaving,
             ..reply(&request, Status::Ok)
         };
-        self.reply_of_cut(core, reply_to, reply);
+        self.send_reply(core, reply_to, reply);
     }
 
-    fn on_pinned(&mut self, core: &mut Core, now: Now, cut: u64, pin: Option<SharedPin>) {
+    fn on_pinned(&mut self, core: &mut Core, now: Now, snapshot: u64, pin: Option<SharedPin>) {
         let hold = self.pins.hold.as_ref();
-        let Some(hold) = hold.filter(|hold| hold.request.cut == cut) else {
+        let Some(hold) = hold.filter(|hold| hold.request.snapshot == snapshot) else {
             return core.store.batch.pins.extend(pin.map(PinOp::Drop));
         };
         let (reply_to, mut reply) = (hold.reply_to, reply(&hold.request, Status::Ok));
@@ -255,7 +260,7 @@ impl Cuts {
                     expires_ns: expiry_ns(now),
                     disk: self.disk_level(core),
                 };
-                self.pins.pins.insert(cut, pinned);
+                self.pins.pins.insert(snapshot, pinned);
             }
             pin => {
                 reply.status = Status::NotServing as i32;
@@ -263,7 +268,7 @@ impl Cuts {
                 core.store.batch.pins.extend(pin.map(PinOp::Drop));
             }
         }
-        self.reply_of_cut(core, reply_to, reply);
+        self.send_reply(core, reply_to, reply);
     }
 
     fn read_pin(
@@ -271,11 +276,11 @@ impl Cuts {
         core: &mut Core,
         now: Now,
         reply_to: ReplyTo,
-        request: &CutRequest,
+        request: &SnapshotRequest,
     ) -> Result<(), Status> {
         let pins = &mut self.pins;
         let partition = partitions_of(request).next().ok_or(Status::Malformed)?;
-        let pinned = pins.pins.get_mut(&request.cut);
+        let pinned = pins.pins.get_mut(&request.snapshot);
         let pinned = pinned.filter(|it| it.is_confirmed && it.pin.0.has(partition));
         let pinned = pinned.ok_or(Status::NotReplica)?;
         pinned.expires_ns = expiry_ns(now);
@@ -285,7 +290,7 @@ impl Cuts {
         pins.reads_in_flight += 1;
         let databases = (0..DATABASE_COUNT).filter(|it| request.pending >> it & 1 == 1);
         let query = PinQuery {
-            cut: request.cut,
+            snapshot: request.snapshot,
             pin: pinned.pin.clone(),
             partition,
             pending: databases.map(slot_of_database).collect(),
@@ -305,31 +310,32 @@ impl Cuts {
         &mut self,
         core: &mut Core,
         now: Now,
-        (ticket, cut): (Ticket, u64),
+        (ticket, snapshot): (Ticket, u64),
         answer: Option<ReadAnswer>,
     ) {
         self.pins.reads_in_flight -= 1;
-        let request = CutRequest {
+        let request = SnapshotRequest {
             id: ticket.id,
-            ..super::request(cut, CutStep::Read)
+            ..super::request(snapshot, SnapshotStep::Read)
         };
         let fits = |bytes: &Bytes| core.config.memory.admits_from_reserve(bytes.len());
         let reply = match answer {
-            Some(ReadAnswer::Pin(page)) if fits(&page.records) => CutReply {
+            Some(ReadAnswer::Pin(page)) if fits(&page.records) => SnapshotReply {
                 records: page.records,
                 end: page.end,
                 settled: page.settled.0,
                 ..reply(&request, Status::Ok)
             },
             Some(_) => reply(&request, Status::Overloaded),
-            // The pin is damaged, or its engine was reopened. The next cut should do without it.
+            // The pin is damaged, or its engine was reopened. The next snapshot should do without
+            // it.
             None => {
                 self.pins.distrusted_until_ns = now.mono_ns + DISTRUSTED_MS * NS_PER_MS;
-                self.drop_pins(core, |it| it == cut);
+                self.drop_pins(core, |it| it == snapshot);
                 reply(&request, Status::NotReplica)
             }
         };
-        self.reply_of_cut(core, ticket.reply_to, reply);
+        self.send_reply(core, ticket.reply_to, reply);
     }
 
     /// Ends a hold that is over, and drops the pins that are idle or cost too much.
@@ -338,7 +344,7 @@ impl Cuts {
         if let Some(hold) = pins.hold.take_if(|hold| hold.ends_ns <= now.mono_ns)
             && !planted!(HoldUnconfirmed)
         {
-            self.drop_pins(core, |cut| cut == hold.request.cut);
+            self.drop_pins(core, |snapshot| snapshot == hold.request.snapshot);
         }
         let why = |pinned: &Pinned| match () {
             () if pinned.expires_ns <= now.mono_ns => Some("it is not being read"),
@@ -347,17 +353,17 @@ impl Cuts {
             () => core.stopped().map(|_| "this node has stopped"),
         };
         let mut pins = self.pins.pins.iter();
-        if let Some((ended, reason)) = pins.find_map(|(cut, it)| Some((*cut, why(it)?))) {
+        if let Some((ended, reason)) = pins.find_map(|(snapshot, it)| Some((*snapshot, why(it)?))) {
             tracing::warn!(reason, "dropping the snapshot of a backup");
-            self.drop_pins(core, |cut| cut == ended);
+            self.drop_pins(core, |snapshot| snapshot == ended);
         }
     }
 
-    /// Ends the hold and drops the pins of some cuts.
+    /// Ends the hold and drops the pins of some snapshots.
     pub(super) fn drop_pins(&mut self, core: &mut Core, is_over: impl Fn(u64) -> bool) {
         let pins = &mut self.pins;
-        pins.hold.take_if(|hold| is_over(hold.request.cut));
-        let dropped = pins.pins.extract_if(.., |cut, _| is_over(*cut));
+        pins.hold.take_if(|hold| is_over(hold.request.snapshot));
+        let dropped = pins.pins.extract_if(.., |snapshot, _| is_over(*snapshot));
         let dropped = dropped.map(|(_, pinned)| PinOp::Drop(pinned.pin));
         core.store.batch.pins.extend(dropped);
     }

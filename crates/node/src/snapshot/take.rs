@@ -1,4 +1,4 @@
-//! Taking a cut: prepare, hold, release.
+//! Taking a snapshot: prepare, hold, release.
 //!
 //! The replicas that are prepared first become the members, so a slow or dead one delays nothing.
 //! An attempt in which any hold is not confirmed is thrown away. The next one has a new ID and a
@@ -15,9 +15,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::plan::Choice;
 use super::{Context, Core, Event, HOLD_MS_MAX, NS_PER_MS, PINS_MAX, Progress, plan, request};
 use crate::api::{Now, RequestError};
-use crate::snapshot::{Cut, CutOutcome, Keyspaces, Member, Token};
+use crate::snapshot::{Keyspaces, Member, Snapshot, SnapshotOutcome, Token};
 use crate::store_io::Flushes;
-use crate::wire::{CutReply, CutRequest, CutStep, Status};
+use crate::wire::{SnapshotReply, SnapshotRequest, SnapshotStep, Status};
 
 /// The longest hold of each attempt.
 const HOLDS_MS: [u32; 6] = [50, 100, HOLD_MS_MAX, HOLD_MS_MAX, HOLD_MS_MAX, HOLD_MS_MAX];
@@ -38,8 +38,8 @@ pub(super) struct Taking {
     failed_attempts: usize,
     /// Replicas that are chosen only if no others will do.
     avoided: BTreeSet<NodeId>,
-    /// The ID of this attempt's cut.
-    cut: u64,
+    /// The ID of this attempt's snapshot.
+    snapshot: u64,
     phase: Phase,
     /// The replicas that have not answered this phase.
     awaited: BTreeSet<NodeId>,
@@ -91,7 +91,7 @@ impl Taking {
             whatever_is_left,
             failed_attempts: 0,
             avoided: BTreeSet::new(),
-            cut: 0,
+            snapshot: 0,
             phase: Phase::Pause,
             awaited: BTreeSet::new(),
             due_ns: 0,
@@ -116,14 +116,16 @@ impl Taking {
         let step = match self.phase {
             Phase::Pause if matches!(event, Event::Time) => return self.prepare(cx, now, id),
             Phase::Pause => return None,
-            Phase::Prepare { .. } => CutStep::Prepare,
-            Phase::Hold(_) => CutStep::Hold,
-            Phase::Release(..) => CutStep::Release,
+            Phase::Prepare { .. } => SnapshotStep::Prepare,
+            Phase::Hold(_) => SnapshotStep::Hold,
+            Phase::Release(..) => SnapshotStep::Release,
         };
         let failed = match event {
             Event::Time => std::mem::take(&mut self.awaited),
             Event::Lost(node) => BTreeSet::from([self.awaited.take(&node)?]),
-            Event::Reply(_, reply) if (reply.cut, reply.step) != (self.cut, step as i32) => {
+            Event::Reply(_, reply)
+                if (reply.snapshot, reply.step) != (self.snapshot, step as i32) =>
+            {
                 return None;
             }
             Event::Reply(node, reply) => {
@@ -132,7 +134,7 @@ impl Taking {
                 failed.then_some(node).into_iter().collect()
             }
         };
-        if !failed.is_empty() && step != CutStep::Prepare {
+        if !failed.is_empty() && step != SnapshotStep::Prepare {
             self.avoided.extend(failed);
             return self.try_again(cx, now);
         }
@@ -140,7 +142,7 @@ impl Taking {
     }
 
     /// `None` if the replica has not done what it was asked.
-    fn take_reply(&mut self, node: NodeId, reply: CutReply) -> Option<()> {
+    fn take_reply(&mut self, node: NodeId, reply: SnapshotReply) -> Option<()> {
         if let Phase::Prepare { is_any_full, .. } = &mut self.phase {
             *is_any_full |= reply.status == Status::Overloaded as i32;
         }
@@ -163,14 +165,14 @@ impl Taking {
     }
 
     fn prepare(&mut self, cx: &mut Context<'_>, now: Now, id: u64) -> Progress {
-        cx.cuts.attempts += 1;
+        cx.snapshots.attempts += 1;
         let unique = [
             cx.core.view.me.0,
-            cx.cuts.attempts,
+            cx.snapshots.attempts,
             now.wall_us,
             now.mono_ns,
         ];
-        self.cut = xxh3_64(unique.map(u64::to_le_bytes).as_flattened());
+        self.snapshot = xxh3_64(unique.map(u64::to_le_bytes).as_flattened());
         let mut asked: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
         for partition in &self.partitions {
             for node in cx
@@ -188,7 +190,7 @@ impl Taking {
             prepared: Vec::new(),
             is_any_full: false,
         };
-        self.ask(cx, id, CutStep::Prepare, asked);
+        self.ask(cx, id, SnapshotStep::Prepare, asked);
         self.due_ns = now.mono_ns + PREPARE_MS_MAX * NS_PER_MS;
         self.advance(cx, now, id)
     }
@@ -198,21 +200,21 @@ impl Taking {
         &mut self,
         cx: &mut Context<'_>,
         id: u64,
-        step: CutStep,
+        step: SnapshotStep,
         asked: BTreeMap<NodeId, Vec<u32>>,
     ) -> Vec<NodeId> {
         let topology = self.ring().unwrap_or(cx.core.rings.version()).0;
         let mut unreachable = Vec::new();
         self.awaited.clear();
         for (node, partitions) in asked {
-            let request = CutRequest {
+            let request = SnapshotRequest {
                 id,
                 topology,
                 partitions,
                 hold_ms: HOLDS_MS[self.failed_attempts],
-                ..request(self.cut, step)
+                ..request(self.snapshot, step)
             };
-            match cx.cuts.ask_of_cut(cx.core, node, request) {
+            match cx.snapshots.ask(cx.core, node, request) {
                 true => self.awaited.extend([node]),
                 false => unreachable.push(node),
             }
@@ -243,7 +245,7 @@ impl Taking {
                     loading: Keyspaces::default().with(cx.core.view.load.as_ref()),
                     acceptors: BTreeMap::new(),
                 });
-                (CutStep::Hold, HOLDS_MS[self.failed_attempts].into())
+                (SnapshotStep::Hold, HOLDS_MS[self.failed_attempts].into())
             }
             _ if !self.awaited.is_empty() => return None,
             Phase::Hold(held) => {
@@ -255,10 +257,12 @@ impl Taking {
                 if let Phase::Hold(held) = std::mem::replace(&mut self.phase, Phase::Pause) {
                     self.phase = Phase::Release(held, now.wall_ms());
                 }
-                (CutStep::Release, RELEASE_MS_MAX)
+                (SnapshotStep::Release, RELEASE_MS_MAX)
             }
             Phase::Release(held, at_ms) => {
-                return Some(Ok(CutOutcome::Taken(self.finish(cx.core, held, *at_ms))));
+                return Some(Ok(SnapshotOutcome::Taken(
+                    self.finish(cx.core, held, *at_ms),
+                )));
             }
             Phase::Pause => return None,
         };
@@ -288,7 +292,7 @@ impl Taking {
             let replicas = core.rings.replicas(*partition, rings);
             let holders = candidates.iter();
             let holders = holders.filter(|(_, held)| held.contains(&partition.0.into()));
-            let needs = core.rings.cut_needs(&replicas, rings);
+            let needs = core.rings.snapshot_needs(&replicas, rings);
             let choice = plan::choose(replicas.nodes(), needs, holders.map(|(node, _)| *node));
             (choice.has_quorum || is_final).then_some(choice)
         };
@@ -311,13 +315,13 @@ impl Taking {
         Some(Err(RequestError::NotReady(why)))
     }
 
-    fn finish(&self, core: &Core, held: &Held, at_ms: u64) -> Cut {
+    fn finish(&self, core: &Core, held: &Held, at_ms: u64) -> Snapshot {
         let count = core.rings.partition_count();
         let databases = (0..DATABASE_COUNT).map(|it| (it, slot_of_database(it)));
         let databases = databases.map(|(it, slot)| (it, partition_of_slot(slot, count)));
         let databases: Vec<(u8, PartitionId)> = databases.collect();
-        let mut cut = Cut {
-            id: self.cut,
+        let mut snapshot = Snapshot {
+            id: self.snapshot,
             at_ms,
             loading: held.loading.with(core.view.load.as_ref()),
             partitions: Vec::new(),
@@ -325,7 +329,7 @@ impl Taking {
         };
         for (&partition, choice) in self.partitions.iter().zip(&held.choices) {
             if choice.members.is_empty() {
-                cut.missing.push(partition);
+                snapshot.missing.push(partition);
                 continue;
             }
             let member = |&node: &NodeId| Member { node, pending: 0 };
@@ -341,23 +345,23 @@ impl Taking {
                 }
             }
             let token = Token {
-                cut: self.cut,
+                snapshot: self.snapshot,
                 partition,
                 at_ms,
-                loading: cut.loading,
+                loading: snapshot.loading,
                 flushes: flushes.to_wire(),
                 members,
             };
-            cut.partitions.push((token, choice.has_quorum));
+            snapshot.partitions.push((token, choice.has_quorum));
         }
-        cut
+        snapshot
     }
 
     /// Ends this attempt's holds.
     fn drop_pins(&mut self, cx: &mut Context<'_>) {
         if self.ring().is_some() {
-            cx.cuts
-                .tell_all_of_cut(cx.core, request(self.cut, CutStep::Drop));
+            cx.snapshots
+                .tell_all(cx.core, request(self.snapshot, SnapshotStep::Drop));
         }
         self.phase = Phase::Pause;
     }

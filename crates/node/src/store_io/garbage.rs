@@ -1,6 +1,6 @@
 //! Finding garbage in the local replica: in the records that are merged, and by scanning.
 //!
-//! All results are candidates. The replica may be stale, so only a vote decides what is deleted.
+//! All results are candidates. The replica may be stale, so only a round decides what is deleted.
 
 use bytes::Bytes;
 use mds_commands::{FieldTimes, OrphanList, Sweep, TreeName, is_in_pages};
@@ -13,11 +13,11 @@ use super::{Candidate, Cost, Flushes, GarbageAnswer, GarbageQuery, Orphans};
 /// Records and bytes that one step of a scan reads, at most.
 const SCAN_STEP: (usize, usize) = (1_024, 1024 * 1024);
 
-/// Pages and bytes of a vote that includes the owner's key, at most. Clients of that key wait for
-/// the vote, so it is small.
+/// Pages and bytes of a round that includes the owner's key, at most. Clients of that key wait for
+/// the round, so it is small.
 const PAGES_WITH_OWNER: (usize, usize) = (64, 256 * 1024);
 
-/// Pages and bytes of the later votes on a tree, at most.
+/// Pages and bytes of the later rounds on a tree, at most.
 const PAGES_WITHOUT_OWNER: (usize, usize) = (OrphanList::PAGES_MAX, OrphanList::BYTES_MAX);
 
 /// The cluster's name for `key`, which is in the same database as `neighbour`.
@@ -181,7 +181,7 @@ fn orphans(reader: &StoreReader, after: &Bytes) -> Result<Option<Box<Orphans>>, 
         return Ok(None);
     }
     let pages = records.iter().map(|record| client_key(&record.key));
-    // The owner page goes with the first vote, which marks the rest of the tree as orphaned.
+    // The owner page goes with the first round, which marks the rest of the tree as orphaned.
     let pages: Vec<Bytes> = pages.chain([tree.owner_page()]).collect();
     let keys = pages.iter().chain(&owner).map(|key| beside(after, key));
     let mut keys: Vec<Bytes> = keys.collect();

@@ -6,7 +6,7 @@ use mds_types::database::database_of;
 
 use super::sequencer::{STEPS_MAX, ask, command, key, replicas, sequenced, text_of, wait};
 use super::*;
-use crate::api::{Holding, Survey};
+use crate::api::{Holding, StatusPoll};
 use crate::inventory::Inventory;
 
 const FLUSH: Op = Op::Flush { database: 0 };
@@ -101,8 +101,8 @@ fn no_diagnostic_shows_or_counts_a_flushed_key() {
     assert!(inventory.big_keys.is_empty());
     let digest = mds_dynamo::observe::digest::digest(&reader, partition).unwrap();
     assert_eq!(digest.records, digest.tombstones);
-    let survey = Op::Survey(Survey::Replicas { key: key("k999") });
-    let tag = trio.submit(first, survey, RequestOptions::default());
+    let poll = Op::StatusPoll(StatusPoll::Replicas { key: key("k999") });
+    let tag = trio.submit(first, poll, RequestOptions::default());
     let Ok(Outcome::Replicas(holdings)) = wait(&mut trio, tag) else {
         panic!("no survey");
     };

@@ -307,7 +307,7 @@ fn a_command_that_takes_over_the_expiry_of_other_slots_can_still_write_pages() {
 fn clients_are_slowed_down_to_the_pace_of_deletion() {
     let mut trio = knowing_all();
     for node in 1..=3 {
-        trio.node(node).core.layers.config.gc.votes_max = 2;
+        trio.node(node).core.layers.config.gc.rounds_max = 2;
         trio.node(node).core.layers.config.gc.delay_ms = 100;
     }
     let (mut written, mut idle, mut backlogs) = (0, 40, Vec::new());

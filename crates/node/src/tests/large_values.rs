@@ -16,7 +16,7 @@ fn with_short_links() -> Trio {
     for node in 1..=3 {
         trio.kill(node);
         let core = &mut trio.node(node).core;
-        (core.links, core.large_writes) = (Links::new(&budget), Turns::new(&budget));
+        (core.links, core.large_writes) = (Links::new(&budget), LargeWrites::new(&budget));
     }
     (1..=3).for_each(|node| trio.revive(node));
     trio.pass_ms(100);

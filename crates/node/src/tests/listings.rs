@@ -4,7 +4,7 @@ use mds_types::database::client_key;
 
 use super::sequencer::{key, sequenced, wait};
 use super::*;
-use crate::api::Survey;
+use crate::api::StatusPoll;
 use crate::listing::{CursorName, Goal, KeyListing, hash_bits, key_hash};
 
 /// The keys of a page as clients name them, and its end.
@@ -120,7 +120,8 @@ fn the_key_of_a_cursor_is_found_on_any_node_and_after_it_was_deleted() {
             database: Some(0),
             hash: key_hash(b"b", hash_bits(1)),
         };
-        let recalled = |trio: &mut Trio, node| page(trio, node, Op::Survey(Survey::Cursor(name))).1;
+        let recalled =
+            |trio: &mut Trio, node| page(trio, node, Op::StatusPoll(StatusPoll::Cursor(name))).1;
         assert_eq!(recalled(&mut trio, 1), Some(key("b")));
         let is_told = level >= FeatureLevel::KEY_LISTINGS;
         assert_eq!(recalled(&mut trio, 2), is_told.then(|| key("b")));

@@ -41,7 +41,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{ClusterView, MemberState};
-use mds_dynamo::coordinator::large_writes::Turns;
+use mds_dynamo::coordinator::large_writes::LargeWrites;
 use mds_dynamo::net::links::Links;
 use mds_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::slot::partition_of;

@@ -3,17 +3,17 @@
 use mds_types::FeatureLevel;
 
 use super::*;
-use crate::api::{Described, Holding, Survey};
+use crate::api::{Described, Holding, StatusPoll};
 
 fn replicas(key: &'static str) -> Op {
     let key = Bytes::from_static(key.as_bytes());
-    Op::Survey(Survey::Replicas { key })
+    Op::StatusPoll(StatusPoll::Replicas { key })
 }
 
 fn members(known: &[(u64, u64)]) -> Op {
     let known = known.iter().map(|&(node, mark)| (id(node), mark));
     let known = known.collect();
-    Op::Survey(Survey::Members { known })
+    Op::StatusPoll(StatusPoll::Members { known })
 }
 
 fn ask(trio: &mut Trio, op: Op) -> Option<Outcome> {
@@ -134,7 +134,7 @@ fn nobody_is_asked_what_an_older_version_would_not_understand() {
 fn reports_are_asked_for_only_when_all_members_know_them() {
     let question = Bytes::from_static(b": clients");
     let reports = || {
-        Op::Survey(Survey::Reports {
+        Op::StatusPoll(StatusPoll::Reports {
             question: question.clone(),
         })
     };

@@ -1,4 +1,4 @@
-//! Cuts of three cores. Functions that return a number count what a backup must not show.
+//! Snapshots of three cores. Functions that return a number count what a backup must not show.
 
 use mds_exec::{Program, Transaction};
 use mds_storage::store::Settlement;
@@ -8,10 +8,10 @@ use mds_types::{Collection, Record, RingStage};
 
 use super::collections::{fill, knowing_all};
 use super::*;
-use crate::snapshot::{Cut, CutOp, CutOutcome, Token};
+use crate::snapshot::{Snapshot, SnapshotOp, SnapshotOutcome, Token};
 
 fn take_op(whatever_is_left: bool) -> Op {
-    Op::Cut(Box::new(CutOp::Take {
+    Op::Snapshot(Box::new(SnapshotOp::Take {
         partitions: (0..8).map(PartitionId).collect(),
         whatever_is_left,
     }))
@@ -40,31 +40,37 @@ fn ask(trio: &mut Trio, node: u64, op: Op) -> Result<Outcome, RequestError> {
     wait(trio, tag)
 }
 
-fn cut_of(answer: Result<Outcome, RequestError>) -> Result<Cut, RequestError> {
+fn cut_of(answer: Result<Outcome, RequestError>) -> Result<Snapshot, RequestError> {
     match answer? {
-        Outcome::Cut(ref outcome) if let CutOutcome::Taken(cut) = &**outcome => Ok(cut.clone()),
+        Outcome::Snapshot(ref outcome) if let SnapshotOutcome::Taken(snapshot) = &**outcome => {
+            Ok(snapshot.clone())
+        }
         other => panic!("{other:?}"),
     }
 }
 
-fn take(trio: &mut Trio, node: u64) -> Result<Cut, RequestError> {
+fn take(trio: &mut Trio, node: u64) -> Result<Snapshot, RequestError> {
     cut_of(ask(trio, node, take_op(false)))
 }
 
-fn page(trio: &mut Trio, node: u64, token: &Token, after: Option<Bytes>) -> CutOutcome {
+fn page(trio: &mut Trio, node: u64, token: &Token, after: Option<Bytes>) -> SnapshotOutcome {
     let token = token.clone();
-    match ask(trio, node, Op::Cut(Box::new(CutOp::Page { token, after }))) {
-        Ok(Outcome::Cut(outcome)) => *outcome,
+    match ask(
+        trio,
+        node,
+        Op::Snapshot(Box::new(SnapshotOp::Page { token, after })),
+    ) {
+        Ok(Outcome::Snapshot(outcome)) => *outcome,
         other => panic!("{other:?}"),
     }
 }
 
-fn records(trio: &mut Trio, node: u64, cut: &Cut) -> Vec<Record> {
+fn records(trio: &mut Trio, node: u64, snapshot: &Snapshot) -> Vec<Record> {
     let mut all = Vec::new();
-    for (token, _) in &cut.partitions {
+    for (token, _) in &snapshot.partitions {
         let mut after = None;
         loop {
-            let CutOutcome::Page { records, next } = page(trio, node, token, after) else {
+            let SnapshotOutcome::Page { records, next } = page(trio, node, token, after) else {
                 panic!("the cut is gone");
             };
             all.extend(records);
@@ -77,13 +83,13 @@ fn records(trio: &mut Trio, node: u64, cut: &Cut) -> Vec<Record> {
     all
 }
 
-/// The strings of a cut as `key=value`, sorted.
-fn shown(trio: &mut Trio, node: u64, cut: &Cut) -> Vec<String> {
+/// The strings of a snapshot as `key=value`, sorted.
+fn shown(trio: &mut Trio, node: u64, snapshot: &Snapshot) -> Vec<String> {
     let text = |record: Record| {
         let value = record.value().unwrap().escape_ascii();
         format!("{}={value}", client_key(&record.key).escape_ascii())
     };
-    let strings = records(trio, node, cut).into_iter();
+    let strings = records(trio, node, snapshot).into_iter();
     let strings = strings.filter(|record| record.collection().is_none());
     let mut shown: Vec<String> = strings.map(text).collect();
     shown.sort();
@@ -91,8 +97,8 @@ fn shown(trio: &mut Trio, node: u64, cut: &Cut) -> Vec<String> {
 }
 
 fn backup(trio: &mut Trio, node: u64) -> Vec<String> {
-    let cut = take(trio, node).unwrap();
-    shown(trio, node, &cut)
+    let snapshot = take(trio, node).unwrap();
+    shown(trio, node, &snapshot)
 }
 
 fn transaction(keys: &[Bytes], text: &str) -> Op {
@@ -113,9 +119,9 @@ fn wrong_with_a_stale_replica() -> usize {
     ask(&mut trio, 3, Op::Delete { key }).unwrap();
     trio.revive(1);
     trio.kill(3);
-    let cut = take(&mut trio, 1).unwrap();
+    let snapshot = take(&mut trio, 1).unwrap();
     trio.put(1, "written", "later").unwrap();
-    usize::from(shown(&mut trio, 2, &cut) != ["written=new"])
+    usize::from(shown(&mut trio, 2, &snapshot) != ["written=new"])
 }
 
 #[test]
@@ -127,12 +133,12 @@ fn a_cut_has_what_was_acknowledged_before_it_with_one_node_down() {
 }
 
 /// Node 1 pins, and the request to hold reaches node 2 late. Meanwhile a client writes `a` through
-/// nodes 1 and 3, and then `b` through all. A cut must not have `b` without `a`.
+/// nodes 1 and 3, and then `b` through all. A snapshot must not have `b` without `a`.
 fn effects_without_their_cause(late_ms: u64) -> usize {
     let mut trio = knowing_all();
     trio.put(3, "warm", "").unwrap();
     trio.delayed.insert((id(1), id(3)));
-    let cut = submit(&mut trio, 1, take_op(false));
+    let snapshot = submit(&mut trio, 1, take_op(false));
     for _ in 0..2 {
         trio.step();
     }
@@ -144,7 +150,7 @@ fn effects_without_their_cause(late_ms: u64) -> usize {
         let now = trio.node(1).core.now(now);
         let mono_ns = now.mono_ns + late_ms * 1_000_000;
         let Node { core, layers } = &mut trio.node(1).core;
-        layers.cuts.expire_pins(core, Now { mono_ns, ..now });
+        layers.snapshots.expire_pins(core, Now { mono_ns, ..now });
     }
     trio.lost.insert((id(3), id(2)));
     let first = submit(&mut trio, 3, put("a", "1"));
@@ -154,11 +160,11 @@ fn effects_without_their_cause(late_ms: u64) -> usize {
         trio.put(3, "b", "1").unwrap();
     }
     trio.delayed.clear();
-    let cut = cut_of(wait(&mut trio, cut)).unwrap();
+    let snapshot = cut_of(wait(&mut trio, snapshot)).unwrap();
     if !is_acknowledged {
         wait(&mut trio, first).expect("a hold refuses no write");
     }
-    usize::from(shown(&mut trio, 1, &cut) == ["b=1", "warm="])
+    usize::from(shown(&mut trio, 1, &snapshot) == ["b=1", "warm="])
 }
 
 #[test]
@@ -169,7 +175,7 @@ fn a_cut_is_of_one_instant() {
     });
 }
 
-/// A cut begins at each step of a transaction, and a node stops at that step.
+/// A snapshot begins at each step of a transaction, and a node stops at that step.
 fn torn_or_lost(keys: [Bytes; 2], names: [&str; 2]) -> usize {
     let [x, y] = names;
     let both = |value| format!("SET {x} {value};SET {y} {value}");
@@ -249,7 +255,7 @@ fn a_replica_that_is_copying_a_partition_is_no_member() {
         store.begin_streams(&[empty]).unwrap();
         trio.revive(2);
         trio.kill(3);
-        take(&mut trio, 1).map_or(0, |cut| 1 - shown(&mut trio, 1, &cut).len())
+        take(&mut trio, 1).map_or(0, |snapshot| 1 - shown(&mut trio, 1, &snapshot).len())
     });
 }
 
@@ -277,7 +283,7 @@ fn a_cut_pins_the_ring_that_is_read() {
             trio.node(number).core.on_view(Arc::new(view));
         }
         trio.put(2, "k", "v").unwrap();
-        take(&mut trio, 2).map_or(1, |cut| 1 - shown(&mut trio, 2, &cut).len())
+        take(&mut trio, 2).map_or(1, |snapshot| 1 - shown(&mut trio, 2, &snapshot).len())
     });
 }
 
@@ -292,9 +298,14 @@ fn without_a_majority_only_whatever_is_left_gets_a_cut() {
         error.ends_with("partitions 0, 1, 2, 3, 4, 5, 6, 7"),
         "{error}"
     );
-    let cut = cut_of(ask(&mut trio, 1, take_op(true))).unwrap();
-    assert!(cut.partitions.iter().all(|(_, has_quorum)| !has_quorum));
-    assert_eq!(shown(&mut trio, 1, &cut), ["k=v"]);
+    let snapshot = cut_of(ask(&mut trio, 1, take_op(true))).unwrap();
+    assert!(
+        snapshot
+            .partitions
+            .iter()
+            .all(|(_, has_quorum)| !has_quorum)
+    );
+    assert_eq!(shown(&mut trio, 1, &snapshot), ["k=v"]);
 }
 
 #[test]
@@ -320,10 +331,10 @@ fn pins_are_few_and_end_unless_their_cut_is_read() {
     // Node 3 has no pins, and is no majority.
     let error = take(&mut trio, 1).unwrap_err().to_string();
     assert!(error.contains("2 other backups are running"), "{error}");
-    let is_gone = |trio: &mut Trio, cut: &Cut| {
+    let is_gone = |trio: &mut Trio, snapshot: &Snapshot| {
         matches!(
-            page(trio, 3, &cut.partitions[0].0, None),
-            CutOutcome::Gone(_)
+            page(trio, 3, &snapshot.partitions[0].0, None),
+            SnapshotOutcome::Gone(_)
         )
     };
     for _ in 0..2 {
@@ -334,7 +345,12 @@ fn pins_are_few_and_end_unless_their_cut_is_read() {
         }
     }
     assert!(is_gone(&mut trio, &idle) && !is_gone(&mut trio, &read));
-    ask(&mut trio, 3, Op::Cut(Box::new(CutOp::Release(read.id)))).unwrap();
+    ask(
+        &mut trio,
+        3,
+        Op::Snapshot(Box::new(SnapshotOp::Release(read.id))),
+    )
+    .unwrap();
     trio.run();
     assert!(is_gone(&mut trio, &read));
 }
@@ -348,9 +364,9 @@ fn the_next_cut_avoids_a_replica_that_cannot_read_its_pin() {
     store.flusher().work().unwrap();
     trio.node(1).engine.damage(b"k");
     let partition = usize::from(trio.node(1).core.partition_of(b"k").0);
-    let cut = take(&mut trio, 1).unwrap();
-    let read = page(&mut trio, 1, &cut.partitions[partition].0, None);
-    assert_eq!(read, CutOutcome::Gone(id(1)));
+    let snapshot = take(&mut trio, 1).unwrap();
+    let read = page(&mut trio, 1, &snapshot.partitions[partition].0, None);
+    assert_eq!(read, SnapshotOutcome::Gone(id(1)));
     assert_eq!(backup(&mut trio, 1), ["k=v"]);
 }
 
@@ -358,30 +374,39 @@ fn the_next_cut_avoids_a_replica_that_cannot_read_its_pin() {
 fn a_cut_has_the_pages_of_living_collections_only() {
     let mut trio = knowing_all();
     let pages = |trio: &mut Trio, after_first: bool| {
-        let cut = take(trio, 2).unwrap();
-        let all = records(trio, 2, &cut).into_iter();
+        let snapshot = take(trio, 2).unwrap();
+        let all = records(trio, 2, &snapshot).into_iter();
         let mut pages: Vec<Record> = all
             .filter(|it| it.collection() == Some(Collection::Page))
             .collect();
         if after_first {
-            // A page of the cut that begins within the tree has to look up its owner page.
+            // A page of the snapshot that begins within the tree has to look up its owner page.
             let partition = usize::from(trio.node(1).core.partition_of(b"h").0);
             let after = Some(pages.remove(0).key);
-            let CutOutcome::Page { mut records, .. } =
-                page(trio, 2, &cut.partitions[partition].0, after)
+            let SnapshotOutcome::Page { mut records, .. } =
+                page(trio, 2, &snapshot.partitions[partition].0, after)
             else {
                 panic!("the cut is gone");
             };
             records.retain(|it| it.key != "h");
             assert_eq!(records, pages);
-            let token = cut.partitions[partition].0.clone();
+            let token = snapshot.partitions[partition].0.clone();
             let keys = vec![pages[1].key.clone(), "absent".into(), pages[0].key.clone()];
-            let read = ask(trio, 3, Op::Cut(Box::new(CutOp::Get { token, keys })));
+            let read = ask(
+                trio,
+                3,
+                Op::Snapshot(Box::new(SnapshotOp::Get { token, keys })),
+            );
             let (records, next) = (pages[..2].to_vec(), None);
-            let expected = CutOutcome::Page { records, next };
-            assert_eq!(read, Ok(Outcome::Cut(Box::new(expected))));
+            let expected = SnapshotOutcome::Page { records, next };
+            assert_eq!(read, Ok(Outcome::Snapshot(Box::new(expected))));
         }
-        ask(trio, 2, Op::Cut(Box::new(CutOp::Release(cut.id)))).unwrap();
+        ask(
+            trio,
+            2,
+            Op::Snapshot(Box::new(SnapshotOp::Release(snapshot.id))),
+        )
+        .unwrap();
         pages.len()
     };
     let stored = |trio: &mut Trio| {
@@ -414,9 +439,9 @@ fn expired_values_and_keyspaces_that_are_loading_are_left_out() {
         ask(&mut trio, 1, op).unwrap();
     }
     trio.pass_ms(20);
-    let cut = take(&mut trio, 1).unwrap();
+    let snapshot = take(&mut trio, 1).unwrap();
     trio.pass_ms(600);
-    assert_eq!(shown(&mut trio, 1, &cut), ["expiring=v"]);
+    assert_eq!(shown(&mut trio, 1, &snapshot), ["expiring=v"]);
 
     trio.put(1, "outside", "v").unwrap();
     let op = transaction(&[key_in(3, b"inside")], "SET inside v");
@@ -429,9 +454,9 @@ fn expired_values_and_keyspaces_that_are_loading_are_left_out() {
         note: String::new(),
     });
     trio.node(1).core.on_view(Arc::new(view));
-    let cut = take(&mut trio, 1).unwrap();
-    assert!(cut.loading.includes(Some(3)) && !cut.loading.includes(None));
-    assert_eq!(shown(&mut trio, 2, &cut), ["outside=v"]);
+    let snapshot = take(&mut trio, 1).unwrap();
+    assert!(snapshot.loading.includes(Some(3)) && !snapshot.loading.includes(None));
+    assert_eq!(shown(&mut trio, 2, &snapshot), ["outside=v"]);
 }
 
 #[test]

@@ -3,15 +3,15 @@
 use mds_types::FeatureLevel;
 
 use super::*;
-use crate::api::Survey;
+use crate::api::StatusPoll;
 use crate::wire::{Status, TracedOp, TracedRequest};
 
 fn traced(trio: &mut Trio, since: &[(u64, u64)]) -> Vec<(NodeId, Vec<TracedRequest>)> {
     let since = since.iter().map(|&(node, number)| (id(node), number));
-    let survey = Survey::Requests {
+    let poll = StatusPoll::Requests {
         since: since.collect(),
     };
-    let tag = trio.submit(1, Op::Survey(survey), RequestOptions::default());
+    let tag = trio.submit(1, Op::StatusPoll(poll), RequestOptions::default());
     match trio.answer(tag) {
         Some(Ok(Outcome::Requests(told))) => told,
         other => panic!("{other:?}"),

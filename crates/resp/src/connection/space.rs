@@ -5,7 +5,7 @@
 //! keys as their client does, and what they ask is translated on its way to the core and back.
 
 use bytes::Bytes;
-use mds_node::api::{Op, Outcome, Survey};
+use mds_node::api::{Op, Outcome, StatusPoll};
 use mds_node::listing::CursorName;
 use mds_types::Record;
 use mds_types::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, prefix};
@@ -90,16 +90,22 @@ impl Space {
                 listing.after = listing.after.as_ref().map(inner);
                 Op::Keys(listing)
             }
-            Op::Survey(Survey::Cursor(name)) => Op::Survey(Survey::Cursor(CursorName {
-                partition: partition_of(&prefix(number), partition_count),
-                database: Some(number),
-                ..name
-            })),
+            Op::StatusPoll(StatusPoll::Cursor(name)) => {
+                Op::StatusPoll(StatusPoll::Cursor(CursorName {
+                    partition: partition_of(&prefix(number), partition_count),
+                    database: Some(number),
+                    ..name
+                }))
+            }
             Op::Count { .. } => Op::Count {
                 partition: partition_of(&prefix(number), partition_count),
                 prefix: Bytes::copy_from_slice(&prefix(number)),
             },
-            Op::Scan { .. } | Op::Flush { .. } | Op::Size { .. } | Op::Survey(_) | Op::Cut(_) => op,
+            Op::Scan { .. }
+            | Op::Flush { .. }
+            | Op::Size { .. }
+            | Op::StatusPoll(_)
+            | Op::Snapshot(_) => op,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mds_commands::{Reply, glob, type_name};
-use mds_node::api::{Op, Outcome, RequestError, Survey};
+use mds_node::api::{Op, Outcome, RequestError, StatusPoll};
 use mds_node::listing::{CursorName, Goal, hash_bits, key_hash};
 use mds_types::{PartitionId, Record};
 
@@ -95,7 +95,7 @@ impl Scan {
         let partition = PartitionId(self.partition);
         let goal = match self.stage {
             Stage::Recall(hash) => {
-                return Op::Survey(Survey::Cursor(CursorName {
+                return Op::StatusPoll(StatusPoll::Cursor(CursorName {
                     partition,
                     database: None,
                     hash,

@@ -66,8 +66,8 @@ impl RespFront {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_)
-            | Op::Cut(_) => return,
+            | Op::StatusPoll(_)
+            | Op::Snapshot(_) => return,
         };
         if self.shared.stats.hot_keys.takes_next() {
             let keys = keys.iter().map(|key| (&key[..], is_write));

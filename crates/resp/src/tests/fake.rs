@@ -12,7 +12,9 @@ use mds_access::{Secret, User, Users};
 use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView, PeerView};
 use mds_commands::{Found, Published, Reply, WorkingSet};
 use mds_exec::Program;
-use mds_node::api::{Events, Load, Now, Op, Outcome, Request, RequestError, Submit, Survey, Tag};
+use mds_node::api::{
+    Events, Load, Now, Op, Outcome, Request, RequestError, StatusPoll, Submit, Tag,
+};
 use mds_node::front::{Errand, ErrandDone, ErrandError, KeyChange};
 use mds_node::listing::{Goal, KeyListing, hash_bits, key_hash};
 use mds_node::wire::Publish;
@@ -347,7 +349,7 @@ impl FakeCore {
             }
             Op::Keys(listing) => Ok(self.list(&listing, now_ms)),
             // No node remembers a cursor, as after a restart.
-            Op::Survey(Survey::Cursor(_)) => Ok(Outcome::Page {
+            Op::StatusPoll(StatusPoll::Cursor(_)) => Ok(Outcome::Page {
                 records: Vec::new(),
                 next: None,
             }),
@@ -374,7 +376,7 @@ impl FakeCore {
                 let reply = Reply::length(its.filter(|it| it.is_visible_key(now_ms)).count());
                 Ok(Outcome::Updated { reply, version })
             }
-            Op::Survey(_) | Op::Cut(_) => panic!("this front-end surveys nothing else"),
+            Op::StatusPoll(_) | Op::Snapshot(_) => panic!("this front-end surveys nothing else"),
         }
     }
 

@@ -2,10 +2,10 @@
 //!
 //! A whole simulated node brings Raft, gossip, a log and a disk along, and most of a run is spent
 //! on them. What coordinator and replica say to each other deserves many more runs than that
-//! allows. Here the real [`mds_node::Node`]s of three nodes stand alone: their view of the cluster is given,
-//! their store is a map in memory that delays, refuses and fails ([`store`]), and every single
-//! *frame* between them has a fate of its own: lost, late, doubled, overtaken. That is more than a
-//! stream does to it, so nothing here can rely on the order of a connection by accident.
+//! allows. Here the real [`mds_node::Node`]s of three nodes stand alone: their view of the cluster
+//! is given, their store is a map in memory that delays, refuses and fails ([`store`]), and every
+//! single *frame* between them has a fate of its own: lost, late, doubled, overtaken. That is more
+//! than a stream does to it, so nothing here can rely on the order of a connection by accident.
 //! Connections break besides, and one end may hear of it long before the other.
 //!
 //! What is promised is held against what each store did, in [`promises`].

@@ -36,7 +36,7 @@ impl Race {
         let races = |cut: u64| cut.is_multiple_of(RACE_ONE_IN);
         let ops = || group.pins.iter();
         Race {
-            freezes: ops().any(|op| matches!(op, PinOp::Prepare(_, it) if races(it.cut))),
+            freezes: ops().any(|op| matches!(op, PinOp::Prepare(_, it) if races(it.snapshot))),
             flushes: ops().any(|op| matches!(op, PinOp::Take(cut, _) if races(*cut))),
         }
     }

@@ -10,7 +10,7 @@ use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_HTTP, Op, Request, Tag};
 use mds_node::front::Frontend;
 use mds_node::handshake::{Answer, Channel, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
-use mds_node::snapshot::CutOp;
+use mds_node::snapshot::SnapshotOp;
 use mds_node::store_io::{ReadQuery, Ticket, read};
 use mds_node::{Direction, LinkId, Node, WorkerJob};
 use mds_storage::pace::Unpaced;
@@ -107,10 +107,10 @@ impl Process {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_)
-            | Op::Cut(_) => None,
+            | Op::StatusPoll(_)
+            | Op::Snapshot(_) => None,
         };
-        if matches!(op, Op::Cut(op) if matches!(**op, CutOp::Take { .. })) {
+        if matches!(op, Op::Snapshot(op) if matches!(**op, SnapshotOp::Take { .. })) {
             super::cuts::delay_timers(self.node, env);
         }
         self.data.calls.insert(tag.id, Call { asker: from, asked });

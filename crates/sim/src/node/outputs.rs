@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_node::api::{FRONT_RESP, MachineTime, Now, Outcome, RequestError, Tag};
 use mds_node::front::{ChangeReport, Frontend};
-use mds_node::snapshot::CutOutcome;
+use mds_node::snapshot::SnapshotOutcome;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read, read_in_memory};
 use mds_node::wire::{News, Publish};
 use mds_node::{Driver, Inquiry, LinkId, Node, WorkerJob};
@@ -115,8 +115,8 @@ impl Driver for Outputs<'_> {
                 if let Ok(Outcome::Members(said)) = &result {
                     self.env.surveyed = Some((self.name, said.clone()));
                 }
-                if let Ok(Outcome::Cut(outcome)) = &result
-                    && let CutOutcome::Taken(cut) = &**outcome
+                if let Ok(Outcome::Snapshot(outcome)) = &result
+                    && let SnapshotOutcome::Taken(cut) = &**outcome
                 {
                     let watch = &self.env.watch;
                     let partitions = cut.partitions.iter().map(|it| it.0.partition());

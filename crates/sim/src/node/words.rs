@@ -94,8 +94,10 @@ fn sync_words(message: &Message) -> String {
         Message::RepairReports(said) => format!("full repair of {} partitions", said.reports.len()),
         Message::Versions(asked) => format!("versions of partition {}", asked.partition),
         Message::VersionsReply(reply) => format!("{} versions", reply.rows.len()),
-        Message::CutRequest(it) => format!("cut {:x}: {:?}", it.cut, it.step()),
-        Message::CutReply(it) => format!("cut {:x}: {:?} {:?}", it.cut, it.step(), it.status()),
+        Message::SnapshotRequest(it) => format!("cut {:x}: {:?}", it.snapshot, it.step()),
+        Message::SnapshotReply(it) => {
+            format!("cut {:x}: {:?} {:?}", it.snapshot, it.step(), it.status())
+        }
         _ => "something".to_owned(),
     }
 }

@@ -51,7 +51,7 @@ pub(crate) fn limits(scrubs: bool, me: mds_types::NodeId) -> (CoreConfig, LayerC
             delay_ms: 50,
             retry_ms: 500,
             scan_interval_ms: 10_000,
-            votes_max: 4,
+            rounds_max: 4,
             index_bytes_max: if me.0.is_multiple_of(2) {
                 1_000
             } else {

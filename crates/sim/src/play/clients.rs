@@ -35,8 +35,8 @@ impl Tape {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
-            | Op::Survey(_)
-            | Op::Cut(_) => return,
+            | Op::StatusPoll(_)
+            | Op::Snapshot(_) => return,
         };
         if !self.follows(key) {
             return;

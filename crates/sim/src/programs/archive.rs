@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_commands::is_marker;
 use mds_node::api::{Op, Outcome};
-use mds_node::snapshot::{CutOp, CutOutcome, Token};
+use mds_node::snapshot::{SnapshotOp, SnapshotOutcome, Token};
 use mds_transfer::backup::{
     Contents, Create, Cuts, Host, Repository, Retention, Sizes, prune, verify,
 };
@@ -175,12 +175,12 @@ impl Archive<'_> {
         Ok(())
     }
 
-    fn ask(&self, op: CutOp) -> Result<CutOutcome> {
+    fn ask(&self, op: SnapshotOp) -> Result<SnapshotOutcome> {
         let mut why = "the faults have ended".to_owned();
         for _ in (0..ATTEMPTS_MAX).take_while(|_| self.link.is_working()) {
             self.link.sleep(self.link.below(THINK_NS_MAX));
-            match self.link.ask(Op::Cut(Box::new(op.clone())), None) {
-                Ok(Outcome::Cut(outcome)) => return Ok(*outcome),
+            match self.link.ask(Op::Snapshot(Box::new(op.clone())), None) {
+                Ok(Outcome::Snapshot(outcome)) => return Ok(*outcome),
                 other => why = format!("{other:?}"),
             }
         }
@@ -202,11 +202,11 @@ impl Cuts for Archive<'_> {
 
     fn take(&self, wanted: &Wanted) -> Result<Cut> {
         let partitions = wanted.partitions.iter().flatten();
-        let op = CutOp::Take {
+        let op = SnapshotOp::Take {
             partitions: partitions.copied().map(PartitionId).collect(),
             whatever_is_left: false,
         };
-        let CutOutcome::Taken(cut) = self.ask(op)? else {
+        let SnapshotOutcome::Taken(cut) = self.ask(op)? else {
             return Err(Error::Refused("the answer is no cut".to_owned()));
         };
         self.cut.set(cut.id);
@@ -234,10 +234,10 @@ impl Cuts for Archive<'_> {
             // As if a member had restarted. A backup is too short to meet that often.
             self.release(&self.cut.get().to_string());
         }
-        let Ok(CutOutcome::Page {
+        let Ok(SnapshotOutcome::Page {
             mut records,
             mut next,
-        }) = self.ask(CutOp::Page { token, after })
+        }) = self.ask(SnapshotOp::Page { token, after })
         else {
             if !is_first {
                 self.link.reached("cut lost within a partition");
@@ -260,7 +260,7 @@ impl Cuts for Archive<'_> {
     }
 
     fn release(&self, id: &str) {
-        let _ = id.parse().map(|id| self.ask(CutOp::Release(id)));
+        let _ = id.parse().map(|id| self.ask(SnapshotOp::Release(id)));
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use mds_cluster::{ClusterView, MemberStage};
 use mds_health::{Answer, Health, Layout, Level, RestartAnswer, assess};
-use mds_node::api::{Described, Op, Request, RequestOptions, Survey};
+use mds_node::api::{Described, Op, Request, RequestOptions, StatusPoll};
 use mds_types::{FeatureLevel, NodeId};
 
 use crate::event::{Asker, Event};
@@ -129,7 +129,7 @@ fn checked(world: &mut World, truth: &RefCell<Truth>, machine: usize) -> Option<
 
 fn ask(world: &mut World, machine: usize) {
     let request = Request {
-        op: Op::Survey(Survey::Members { known: Vec::new() }),
+        op: Op::StatusPoll(StatusPoll::Members { known: Vec::new() }),
         options: RequestOptions {
             timeout_ms: Some(ANSWER_MS_MAX),
             ..RequestOptions::default()

@@ -96,8 +96,8 @@ impl StoreReader {
         }
     }
 
-    /// All pages of a partition behind the key `after`, each as [`StoreReader::scan_page`] reads it.
-    /// The iterator ends after the last page, which may be empty, or after an error.
+    /// All pages of a partition behind the key `after`, each as [`StoreReader::scan_page`] reads
+    /// it. The iterator ends after the last page, which may be empty, or after an error.
     pub fn pages(
         &self,
         partition: PartitionId,

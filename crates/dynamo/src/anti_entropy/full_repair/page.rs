@@ -6,9 +6,9 @@
 //!    written meanwhile have arrived by then.
 //! 4. The rest is fetched and merged.
 //!
-//! A fetch or a merge is refused while a vote on the key is undecided. Steps 3 and 4 are then
-//! repeated for the same versions, a list that only shrinks, so busy keys do not keep a page from
-//! ending. After any other failure the page is compared again from step 1.
+//! A fetch or a merge is refused while a Paxos round on the key is undecided. Steps 3 and 4 are
+//! then repeated for the same versions, a list that only shrinks, so busy keys do not keep a page
+//! from ending. After any other failure the page is compared again from step 1.
 
 use bytes::Bytes;
 use mds_storage::IndexRow;
@@ -16,7 +16,7 @@ use mds_storage::store::Purpose;
 use mds_types::{Epoch, Kind, NodeId, PartitionId, Record};
 
 use crate::anti_entropy::repair::{FETCH_KEYS_MAX, rank, row_of};
-use crate::anti_entropy::{AntiEntropy, Desk, STEP_TIMEOUT_NS, SyncOp, decode_all, settled_of};
+use crate::anti_entropy::{AntiEntropy, Context, STEP_TIMEOUT_NS, SyncOp, decode_all, settled_of};
 use crate::sync_io::{KeyVersion, SyncAnswer, SyncQuery, VersionsPage, VersionsQuery};
 use crate::wire::{Fetch, FetchReply, Message, Status, Versions, VersionsReply, hash_bytes};
 
@@ -70,7 +70,7 @@ impl PageOp {
 impl AntiEntropy {
     pub(super) fn begin_page(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         partition: PartitionId,
         source: NodeId,
         after: Option<Bytes>,
@@ -96,14 +96,14 @@ impl AntiEntropy {
         })));
         running.page = Some(id);
         self.full.pages += 1;
-        self.enter_step(desk, id, Step::OwnVersions);
-        desk.ask(id, SyncQuery::Versions(Box::new(query)));
+        self.enter_step(cx, id, Step::OwnVersions);
+        cx.ask(id, SyncQuery::Versions(Box::new(query)));
     }
 
     /// This node's own store has answered.
     pub(in crate::anti_entropy) fn on_page_own(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         answer: Option<SyncAnswer>,
     ) {
@@ -122,19 +122,19 @@ impl AntiEntropy {
                     up_to: op.up_to.clone(),
                     root: hash_bytes(own.root),
                 });
-                self.ask_source(desk, id, Step::TheirVersions(versions), &message);
+                self.ask_source(cx, id, Step::TheirVersions(versions), &message);
             }
             (Step::Checking, Some(SyncAnswer::Missing(missing))) => {
                 op.missing = missing;
-                self.fetch_missing(desk, id);
+                self.fetch_missing(cx, id);
             }
-            _ => self.on_page_failed(desk, id),
+            _ => self.on_page_failed(cx, id),
         }
     }
 
     pub(in crate::anti_entropy) fn on_versions_reply(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         reply: &VersionsReply,
     ) {
         let (id, ledger) = (reply.id, self.ledger.clone());
@@ -147,10 +147,10 @@ impl AntiEntropy {
         let mut own = std::mem::take(own);
         let (partition, source) = (op.partition, op.source);
         let Some(theirs) = versions_of(partition, reply) else {
-            return self.on_page_failed(desk, id);
+            return self.on_page_failed(cx, id);
         };
         if reply.is_equal {
-            return self.fetch_missing(desk, id);
+            return self.fetch_missing(cx, id);
         }
         if let Some((_, last)) = theirs.last().filter(|_| reply.more) {
             own.retain(|version| version.row.key <= last.key);
@@ -161,7 +161,7 @@ impl AntiEntropy {
         self.stats.rows += theirs.len() as u64;
         let their_settled = Epoch(reply.settled);
         if their_settled > settled
-            && is_contradicted(&own, &theirs, their_settled, may_be_expired_ms(desk))
+            && is_contradicted(&own, &theirs, their_settled, may_be_expired_ms(cx))
             && let Some(running) = self.full.partitions.get_mut(&partition)
             && running.repair.contradicted_by(source)
         {
@@ -172,37 +172,32 @@ impl AntiEntropy {
                  watermark; either this replica missed a deletion or the other lost a record"
             );
         }
-        self.check_missing(desk, id);
+        self.check_missing(cx, id);
     }
 
-    fn check_missing(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn check_missing(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.page(id) else { return };
         if op.missing.is_empty() {
-            return self.fetch_missing(desk, id);
+            return self.fetch_missing(cx, id);
         }
-        desk.ask(id, SyncQuery::Missing(op.missing.clone()));
-        self.enter_step(desk, id, Step::Checking);
+        cx.ask(id, SyncQuery::Missing(op.missing.clone()));
+        self.enter_step(cx, id, Step::Checking);
     }
 
     /// Fetches the next missing records, or ends the page.
-    fn fetch_missing(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn fetch_missing(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.page(id) else { return };
         if op.missing.is_empty() {
-            return self.end_page(desk, id, true);
+            return self.end_page(cx, id, true);
         }
         let keys = op.missing.iter().take(FETCH_KEYS_MAX);
         let keys = keys.map(|row| row.key.clone()).collect();
-        self.ask_source(
-            desk,
-            id,
-            Step::Fetching,
-            &Message::Fetch(Fetch { id, keys }),
-        );
+        self.ask_source(cx, id, Step::Fetching, &Message::Fetch(Fetch { id, keys }));
     }
 
     pub(in crate::anti_entropy) fn on_page_fetched(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         reply: &FetchReply,
     ) {
         let id = reply.id;
@@ -210,7 +205,7 @@ impl AntiEntropy {
             return;
         };
         if reply.status != Status::Ok as i32 {
-            return self.retry_missing(desk, id);
+            return self.retry_missing(cx, id);
         }
         let taken = reply.taken as usize;
         let is_as_listed = |(record, row): (&Record, &IndexRow)| {
@@ -223,25 +218,25 @@ impl AntiEntropy {
                 && records.iter().zip(&op.missing).all(is_as_listed)
         });
         let Some(records) = records else {
-            return self.on_page_failed(desk, id);
+            return self.on_page_failed(cx, id);
         };
         let bytes = records.iter().map(Record::encoded_len).sum();
-        self.pacing.note_bytes(desk.now, bytes);
+        self.pacing.note_bytes(cx.now, bytes);
         self.stats.records += taken as u64;
         let merging = Step::Merging {
             taken,
             left: taken,
             is_refused: false,
-            since_ns: desk.now.mono_ns,
+            since_ns: cx.now.mono_ns,
         };
-        self.enter_step(desk, id, merging);
-        self.merge(desk, id, records.into_iter().map(|it| (Purpose::Sync, it)));
+        self.enter_step(cx, id, merging);
+        self.merge(cx, id, records.into_iter().map(|it| (Purpose::Sync, it)));
     }
 
     /// The store has merged one of the records, or refused it.
     pub(in crate::anti_entropy) fn on_page_record(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         status: Status,
     ) {
@@ -261,41 +256,41 @@ impl AntiEntropy {
             return;
         }
         if *is_refused {
-            return self.retry_missing(desk, id);
+            return self.retry_missing(cx, id);
         }
         let since_ns = *since_ns;
         op.missing.drain(..*taken);
         let is_over = op.missing.is_empty();
-        self.note_merged_page(desk, since_ns);
-        match self.pacing.rests_until_ns(desk.now) {
+        self.note_merged_page(cx, since_ns);
+        match self.pacing.rests_until_ns(cx.now) {
             Some(until_ns) if !is_over => self.wait_until(id, Step::Pausing, until_ns),
-            _ => self.fetch_missing(desk, id),
+            _ => self.fetch_missing(cx, id),
         }
     }
 
-    fn retry_missing(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn retry_missing(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.page(id) else { return };
         op.retries += 1;
         match op.retries > RETRIES_MAX {
-            true => self.on_page_failed(desk, id),
-            false => self.wait_until(id, Step::Pausing, desk.now.mono_ns + RETRY_NS),
+            true => self.on_page_failed(cx, id),
+            false => self.wait_until(id, Step::Pausing, cx.now.mono_ns + RETRY_NS),
         }
     }
 
     /// A deadline of a page has come: that of its present step, or of an earlier one.
-    pub(in crate::anti_entropy) fn on_page_deadline(&mut self, desk: &mut Desk<'_>, id: u64) {
-        match self.page(id).filter(|op| op.until_ns <= desk.now.mono_ns) {
-            Some(op) if matches!(op.step, Step::Pausing) => self.check_missing(desk, id),
-            Some(_) => self.on_page_failed(desk, id),
+    pub(in crate::anti_entropy) fn on_page_deadline(&mut self, cx: &mut Context<'_>, id: u64) {
+        match self.page(id).filter(|op| op.until_ns <= cx.now.mono_ns) {
+            Some(op) if matches!(op.step, Step::Pausing) => self.check_missing(cx, id),
+            Some(_) => self.on_page_failed(cx, id),
             None => {}
         }
     }
 
-    pub(in crate::anti_entropy) fn on_page_failed(&mut self, desk: &mut Desk<'_>, id: u64) {
-        self.end_page(desk, id, false);
+    pub(in crate::anti_entropy) fn on_page_failed(&mut self, cx: &mut Context<'_>, id: u64) {
+        self.end_page(cx, id, false);
     }
 
-    fn end_page(&mut self, desk: &mut Desk<'_>, id: u64, is_done: bool) {
+    fn end_page(&mut self, cx: &mut Context<'_>, id: u64, is_done: bool) {
         let Some(SyncOp::Page(op)) = self.ops.remove(id) else {
             return;
         };
@@ -305,28 +300,28 @@ impl AntiEntropy {
         };
         running.page = None;
         if !is_done {
-            running.not_before_ns = desk.now.mono_ns + FAILED_NS;
+            running.not_before_ns = cx.now.mono_ns + FAILED_NS;
             return;
         }
         running.repair.page_done(op.source, op.up_to);
         if running.repair.report().is_complete {
             self.full.next_report_ns = 0;
         }
-        self.begin_pages(desk);
+        self.begin_pages(cx);
     }
 
-    fn ask_source(&mut self, desk: &mut Desk<'_>, id: u64, step: Step, message: &Message) {
+    fn ask_source(&mut self, cx: &mut Context<'_>, id: u64, step: Step, message: &Message) {
         let Some(source) = self.page(id).map(|op| op.source) else {
             return;
         };
-        match self.send(desk, source, message) {
-            true => self.enter_step(desk, id, step),
-            false => self.on_page_failed(desk, id),
+        match self.send(cx, source, message) {
+            true => self.enter_step(cx, id, step),
+            false => self.on_page_failed(cx, id),
         }
     }
 
-    fn enter_step(&mut self, desk: &Desk<'_>, id: u64, step: Step) {
-        self.wait_until(id, step, desk.now.mono_ns + STEP_TIMEOUT_NS);
+    fn enter_step(&mut self, cx: &Context<'_>, id: u64, step: Step) {
+        self.wait_until(id, step, cx.now.mono_ns + STEP_TIMEOUT_NS);
     }
 
     fn wait_until(&mut self, id: u64, step: Step, until_ns: u64) {
@@ -387,8 +382,8 @@ fn is_contradicted(
 }
 
 /// No replica has collected a value that expires later than this, milliseconds since 1970.
-fn may_be_expired_ms(desk: &Desk<'_>) -> u64 {
-    let floor_ms = desk.view.floors.latest().physical_us() / 1_000;
-    let skew_ms = desk.config.clock_skew_us_max / 1_000;
-    desk.now.wall_ms().max(floor_ms).saturating_add(skew_ms)
+fn may_be_expired_ms(cx: &Context<'_>) -> u64 {
+    let floor_ms = cx.view.floors.latest().physical_us() / 1_000;
+    let skew_ms = cx.config.clock_skew_us_max / 1_000;
+    cx.now.wall_ms().max(floor_ms).saturating_add(skew_ms)
 }

@@ -1,9 +1,10 @@
 //! Comparing a page of settled records with the other replicas, and what follows from a difference.
 //!
-//! 1. All others are told the page's root. Who has another one says the hashes of his buckets.
+//! 1. All others are told the page's root. One whose root differs returns the hashes of its
+//!    buckets.
 //! 2. Only if those that differ may be a majority against this replica, their rows of the differing
-//!    buckets are read, one member after another, and then its own. Whoever cannot show all of it
-//!    at once narrows the range down, and the rest follows.
+//!    buckets are read, one member after another, and then its own. A replica that cannot show all
+//!    of it at once narrows the range down, and the rest follows.
 //! 3. What a majority holds, one and the same, and this replica lacks, is *wanted*. What this
 //!    replica holds and a majority does not is *odd*: something newer may explain it.
 //! 4. The records of both are fetched. What is wanted must be the very version and digest that the
@@ -18,7 +19,7 @@ use mds_types::{NodeId, PartitionId, Record, RingUse, planted};
 
 use super::Phase;
 use crate::anti_entropy::repair::{FETCH_KEYS_MAX, rank, row_of};
-use crate::anti_entropy::{AntiEntropy, Desk};
+use crate::anti_entropy::{AntiEntropy, Context};
 use crate::sync_io::{RangeAsk, RangeQuery, SyncQuery, root_of};
 use crate::wire::{
     Fetch, Message, Range, RangeReply, Status, Verdict, encoded_len, hash_bytes, hash_of,
@@ -45,12 +46,12 @@ pub(super) struct Difference {
 
 impl AntiEntropy {
     /// Tells the others the root of a page.
-    pub(super) fn compare_range(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(super) fn compare_range(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.scrub_op(id) else { return };
         let (partition, range) = (op.partition, op.range.clone());
-        let others = self.others(desk, partition);
+        let others = self.others(cx, partition);
         let Some(range) = range.filter(|_| !others.is_empty()) else {
-            return self.end_scrub_step(desk, id);
+            return self.end_scrub_step(cx, id);
         };
         self.scrub.stats.pages += 1;
         let phase = Phase::Sums {
@@ -58,12 +59,12 @@ impl AntiEntropy {
             equal: 0,
             differing: BTreeMap::new(),
         };
-        self.set_phase(desk, id, phase);
+        self.set_phase(cx, id, phase);
         let ask = RangeAsk::Root(root_of(&range.leaves));
-        let message = range_message(desk, id, partition, &range.of, &ask);
+        let message = range_message(cx, id, partition, &range.of, &ask);
         for other in others {
-            if !self.send(desk, other, &message) {
-                return self.on_scrub_failed(desk, id);
+            if !self.send(cx, other, &message) {
+                return self.on_scrub_failed(cx, id);
             }
             self.scrub.stats.bytes += encoded_len(&message) as u64;
         }
@@ -72,7 +73,7 @@ impl AntiEntropy {
     /// Another replica has answered about a range.
     pub(in crate::anti_entropy) fn on_range_reply(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         from: NodeId,
         reply: &RangeReply,
@@ -85,7 +86,7 @@ impl AntiEntropy {
         let verdict = Verdict::try_from(reply.verdict).unwrap_or(Verdict::Unknown);
         let is_answer = matches!(verdict, Verdict::Equal | Verdict::Differs);
         if reply.status != Status::Ok as i32 || !is_answer {
-            return self.on_scrub_failed(desk, id);
+            return self.on_scrub_failed(cx, id);
         }
         let Some(op) = self.scrub_op(id) else { return };
         match &mut op.phase {
@@ -104,16 +105,16 @@ impl AntiEntropy {
                     differing.insert(from, hashes.collect());
                 }
                 if waiting.is_empty() {
-                    self.on_sums(desk, id);
+                    self.on_sums(cx, id);
                 }
             }
-            Phase::Theirs { asked } if *asked == from => self.take_rows(desk, id, from, reply),
+            Phase::Theirs { asked } if *asked == from => self.take_rows(cx, id, from, reply),
             _ => {}
         }
     }
 
     /// All have answered: it is of interest only if those that differ may be a majority.
-    fn on_sums(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn on_sums(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.scrub_op(id) else { return };
         let partition = op.partition;
         let (
@@ -127,11 +128,11 @@ impl AntiEntropy {
         };
         let (equal, differing) = (*equal, std::mem::take(differing));
         let (of, mine) = (range.of.clone(), range.leaves.hashes.clone());
-        let replicas = desk.rings.replicas(partition, RingUse::CURRENT);
+        let replicas = cx.rings.replicas(partition, RingUse::CURRENT);
         let count = replicas.nodes().len();
         let majority = count / 2 + 1;
         if differing.len() < majority || planted!(ScrubComparesNothing) {
-            // Somebody else is the odd one, and will find out; unless those that are away would
+            // Another replica is the odd one, and will find out; unless those that are away would
             // decide.
             if !differing.is_empty() && equal + 1 < majority {
                 tracing::warn!(
@@ -140,7 +141,7 @@ impl AntiEntropy {
                 );
                 self.scrub.stats.undecided += 1;
             }
-            return self.end_scrub_step(desk, id);
+            return self.end_scrub_step(cx, id);
         }
         let difference = Difference {
             majority,
@@ -155,12 +156,12 @@ impl AntiEntropy {
         };
         if let Some(op) = self.scrub_op(id) {
             op.difference = Some(Box::new(difference));
-            self.read_theirs(desk, id);
+            self.read_theirs(cx, id);
         }
     }
 
     /// Reads the rows of the next one that differs, or else this node's own.
-    fn read_theirs(&mut self, desk: &mut Desk<'_>, id: u64) {
+    fn read_theirs(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.scrub_op(id) else { return };
         let partition = op.partition;
         let Some(difference) = &op.difference else {
@@ -172,37 +173,37 @@ impl AntiEntropy {
         let next = members.find(|member| !difference.theirs.contains_key(member));
         match next.copied() {
             Some(asked) => {
-                let message = range_message(desk, id, partition, &of, &ask);
-                self.scrub_ask(desk, id, asked, &message, Phase::Theirs { asked });
+                let message = range_message(cx, id, partition, &of, &ask);
+                self.scrub_ask(cx, id, asked, &message, Phase::Theirs { asked });
             }
             None => {
-                self.set_phase(desk, id, Phase::Mine);
+                self.set_phase(cx, id, Phase::Mine);
                 let query = RangeQuery { partition, of, ask };
-                desk.ask(id, SyncQuery::Range(Box::new(query)));
+                cx.ask(id, SyncQuery::Range(Box::new(query)));
             }
         }
     }
 
-    fn take_rows(&mut self, desk: &mut Desk<'_>, id: u64, from: NodeId, reply: &RangeReply) {
+    fn take_rows(&mut self, cx: &mut Context<'_>, id: u64, from: NodeId, reply: &RangeReply) {
         let Some(op) = self.scrub_op(id) else { return };
         let partition = op.partition;
         let rows = reply.rows.iter().cloned();
         let rows: Option<Vec<IndexRow>> = rows.map(|row| row_of(partition, row)).collect();
         let (Some(rows), Some(difference)) = (rows, &mut op.difference) else {
-            return self.on_scrub_failed(desk, id);
+            return self.on_scrub_failed(cx, id);
         };
         difference.theirs.insert(from, rows);
-        // Whoever could not show all of it narrows down what is looked at now.
+        // A replica that could not show all of it narrows down what is looked at now.
         if reply.next.is_some() {
             difference.of.up_to = reply.next.clone();
         }
-        self.read_theirs(desk, id);
+        self.read_theirs(cx, id);
     }
 
     /// Holds the others' rows against this node's own.
     pub(super) fn hold_against(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         mine: &[IndexRow],
         next: Option<Bytes>,
@@ -215,12 +216,12 @@ impl AntiEntropy {
             difference.of.up_to = next;
         }
         difference.judge(mine);
-        self.fetch_on(desk, id);
+        self.fetch_on(cx, id);
     }
 
     /// Fetches what is wanted, and what may explain what is odd; then goes on in the range, or
     /// ends.
-    pub(super) fn fetch_on(&mut self, desk: &mut Desk<'_>, id: u64) {
+    pub(super) fn fetch_on(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.scrub_op(id) else { return };
         let Some(difference) = &mut op.difference else {
             return;
@@ -237,7 +238,7 @@ impl AntiEntropy {
                     id,
                     keys: keys.clone(),
                 });
-                return self.scrub_ask(desk, id, asked, &message, Phase::Records { asked, keys });
+                return self.scrub_ask(cx, id, asked, &message, Phase::Records { asked, keys });
             }
         }
         let odd = std::mem::take(&mut difference.odd);
@@ -248,7 +249,7 @@ impl AntiEntropy {
         let (partition, before) = (op.partition, op.before);
         self.report_odd(partition, &odd);
         if !is_end {
-            return self.read_theirs(desk, id);
+            return self.read_theirs(cx, id);
         }
         let stats = self.scrub.stats;
         let (records, bytes) = (stats.rebuilt - before.rebuilt, stats.bytes - before.bytes);
@@ -259,7 +260,7 @@ impl AntiEntropy {
                  replicas"
             );
         }
-        self.end_scrub_step(desk, id);
+        self.end_scrub_step(cx, id);
     }
 
     fn report_odd(&mut self, partition: PartitionId, odd: &BTreeMap<Bytes, IndexRow>) {
@@ -329,7 +330,7 @@ impl Difference {
             false => rebuild,
         };
         if let Some(row) = self.odd.get(&record.key) {
-            // What he has now may have come after he was asked, or be a tombstone, which is not
+            // What it has now may have come after it was asked, or be a tombstone, which is not
             // compared.
             let is_explained = record.version >= row.version;
             let is_newer = record.version > row.version;
@@ -345,7 +346,7 @@ impl Difference {
     }
 }
 
-/// The buckets in which somebody differs; none, which stands for all, if that is not known.
+/// The buckets in which a replica differs; none, which stands for all, if that is not known.
 fn differing_buckets<'a>(
     mine: &[u128],
     theirs: impl Iterator<Item = &'a Vec<u128>> + Clone,
@@ -364,7 +365,7 @@ fn differing_buckets<'a>(
 
 /// A question about a range, to any of the other replicas.
 fn range_message(
-    desk: &Desk<'_>,
+    cx: &Context<'_>,
     id: u64,
     partition: PartitionId,
     of: &RangeOf,
@@ -376,7 +377,7 @@ fn range_message(
     };
     Message::Range(Range {
         id,
-        topology: desk.rings.version().0,
+        topology: cx.rings.version().0,
         partition: u32::from(partition.0),
         settled: of.settled.0,
         chain: hash_bytes(of.chain),

@@ -1,9 +1,9 @@
 //! Fetching records that this replica lacks, and merging them.
 //!
-//! What was lost *above* the watermark is missed by its row, so nothing has to be proved: whoever
-//! has that version, or a newer one, is believed, and it comes in like any other record of a closed
-//! epoch. What was lost *below* is asked for by [`compare`](super::compare), which says of each
-//! record what it is merged as.
+//! What was lost *above* the watermark is missed by its row, so nothing has to be proved: a replica
+//! that has that version, or a newer one, is believed, and it comes in like any other record of a
+//! closed epoch. What was lost *below* is asked for by [`compare`](super::compare), which says of
+//! each record what it is merged as.
 
 use bytes::Bytes;
 use mds_storage::store::Purpose;
@@ -11,31 +11,31 @@ use mds_types::{NodeId, PartitionId, Record};
 
 use super::{Phase, ScrubOp};
 use crate::anti_entropy::repair::FETCH_KEYS_MAX;
-use crate::anti_entropy::{AntiEntropy, Desk, Progress, decode_all};
+use crate::anti_entropy::{AntiEntropy, Context, Progress, decode_all};
 use crate::wire::{Fetch, FetchReply, Message, Status, encoded_len};
 
 impl AntiEntropy {
-    /// Asks the next of these for the lost records that nobody had so far.
-    pub(super) fn ask_for_lost(&mut self, desk: &mut Desk<'_>, id: u64, mut left: Vec<NodeId>) {
+    /// Asks the next of these for the lost records that no replica had so far.
+    pub(super) fn ask_for_lost(&mut self, cx: &mut Context<'_>, id: u64, mut left: Vec<NodeId>) {
         let Some(op) = self.scrub_op(id) else { return };
         if op.lost.is_empty() {
-            return self.compare_range(desk, id);
+            return self.compare_range(cx, id);
         }
         let (partition, count) = (op.partition, op.lost.len() as u64);
         let Some(asked) = left.pop() else {
-            return self.give_up_lost(desk, id, partition, count);
+            return self.give_up_lost(cx, id, partition, count);
         };
         let keys = op.lost.keys().take(FETCH_KEYS_MAX).cloned().collect();
         let message = Message::Fetch(Fetch { id, keys });
-        self.scrub_ask(desk, id, asked, &message, Phase::Lost { asked, left });
+        self.scrub_ask(cx, id, asked, &message, Phase::Lost { asked, left });
     }
 
-    fn give_up_lost(&mut self, desk: &mut Desk<'_>, id: u64, partition: PartitionId, count: u64) {
+    fn give_up_lost(&mut self, cx: &mut Context<'_>, id: u64, partition: PartitionId, count: u64) {
         let progress = self.progress.get(&partition);
         let is_alone = progress.is_none_or(Progress::is_alone);
-        if !is_alone && self.others(desk, partition).is_empty() {
-            // Nobody was asked.
-            return self.on_scrub_failed(desk, id);
+        if !is_alone && self.others(cx, partition).is_empty() {
+            // No replica was asked.
+            return self.on_scrub_failed(cx, id);
         }
         if let Some(op) = self.scrub_op(id) {
             op.lost.clear();
@@ -45,13 +45,13 @@ impl AntiEntropy {
             "records are missing on this node, and no reachable replica has them"
         );
         self.scrub.stats.unfound += count;
-        self.compare_range(desk, id);
+        self.compare_range(cx, id);
     }
 
-    /// Somebody has sent records, of either kind.
+    /// A replica has sent records, of either kind.
     pub(in crate::anti_entropy) fn on_scrub_fetched(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         reply: &FetchReply,
     ) {
@@ -64,7 +64,7 @@ impl AntiEntropy {
         let taken = reply.taken as usize;
         let records = match records {
             Some(records) if reply.status == Status::Ok as i32 && taken > 0 => records,
-            _ => return self.on_scrub_failed(desk, id),
+            _ => return self.on_scrub_failed(cx, id),
         };
         let Some(op) = self.scrub_op(id) else { return };
         let merges = match &mut op.phase {
@@ -81,17 +81,17 @@ impl AntiEntropy {
             _ => None,
         };
         if merges.is_empty() {
-            return self.after_merges(desk, id, left);
+            return self.after_merges(cx, id, left);
         }
         let count = merges.len();
-        self.set_phase(desk, id, Phase::Merging { left: count });
-        self.merge(desk, id, merges);
+        self.set_phase(cx, id, Phase::Merging { left: count });
+        self.merge(cx, id, merges);
     }
 
     /// The store has merged one of the records.
     pub(in crate::anti_entropy) fn on_scrub_merged(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         id: u64,
         status: Status,
     ) {
@@ -108,19 +108,19 @@ impl AntiEntropy {
         // meanwhile.
         stats.restored += u64::from(status == Status::Ok && !is_below);
         if is_last {
-            self.after_merges(desk, id, None);
+            self.after_merges(cx, id, None);
         }
     }
 
-    fn after_merges(&mut self, desk: &mut Desk<'_>, id: u64, left: Option<Vec<NodeId>>) {
+    fn after_merges(&mut self, cx: &mut Context<'_>, id: u64, left: Option<Vec<NodeId>>) {
         let Some(op) = self.scrub_op(id) else { return };
         let partition = op.partition;
         match (op.difference.is_some(), left) {
-            (true, _) => self.fetch_on(desk, id),
-            (false, Some(left)) => self.ask_for_lost(desk, id, left),
+            (true, _) => self.fetch_on(cx, id),
+            (false, Some(left)) => self.ask_for_lost(cx, id, left),
             (false, None) => {
-                let others = self.others(desk, partition);
-                self.ask_for_lost(desk, id, others);
+                let others = self.others(cx, partition);
+                self.ask_for_lost(cx, id, others);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Connections to other nodes, as the core sees them: buffers to fill, and whether somebody is
+//! Connections to other nodes, as the core sees them: buffers to fill, and whether the peer is
 //! there.
 //!
 //! Between two nodes there are two links, one dialled by each: a node's requests go out on the link
@@ -83,7 +83,7 @@ const IDLE_PING_EVERY_NS: u64 = 1_000_000_000;
 /// Why a request could not be handed to a link. Nothing was sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SendRefusal {
-    /// No connection, or nobody answers on it.
+    /// No connection, or the peer does not answer.
     Down,
     /// Too much is waiting to be written already.
     Backlogged,
@@ -527,7 +527,7 @@ impl Links {
         }
     }
 
-    /// Whether somebody who seems to be there has not answered its first ping yet.
+    /// Whether a peer that seems to be there has not answered its first ping yet.
     pub(crate) fn awaits_first_pong(&self) -> bool {
         let mut dialled = self.dialled.values().filter_map(|id| self.links.get(id));
         dialled.any(|link| !link.has_answered && !link.is_unresponsive)
@@ -631,7 +631,7 @@ impl Links {
         lost
     }
 
-    /// Whether nobody is asked for a sign of life, or about to be.
+    /// Whether no ping is unanswered or about to be sent.
     pub(crate) fn is_calm(&self) -> bool {
         let is_calm = |link: &Link| link.ping_sent_ns.is_none() && !link.is_busy;
         let mut dialled = self.dialled.values().filter_map(|id| self.links.get(id));

@@ -5,7 +5,7 @@ use mds_types::{Body, Epoch, Hlc, NodeId, PartitionId, Record, Version};
 use proptest::prelude::*;
 
 use super::*;
-use crate::store_io::{EndedVote, ROWS_JOINED_MAX, ReplyTo, Ticket};
+use crate::store_io::{EndedRound, ROWS_JOINED_MAX, ReplyTo, Ticket};
 
 const NOW: Now = Now {
     mono_ns: 7,
@@ -136,7 +136,7 @@ fn an_empty_queue_has_a_group_for_what_is_due_by_itself() {
     assert_eq!((group.wall_ms, group.mono_ns), (9, 7));
 }
 
-/// What a vote under this ballot asks on these keys.
+/// What a round under this ballot asks on these keys.
 fn asking(ballot: u64, keys: &[&'static str]) -> StoreBatch {
     let ask = Prepare {
         keys: keys.iter().map(|key| Bytes::from(*key)).collect(),
@@ -162,17 +162,17 @@ fn ballot_of(ballot: u64) -> Version {
     }
 }
 
-fn ended(ballot: u64, keys: &[&'static str]) -> EndedVote {
-    EndedVote {
+fn ended(ballot: u64, keys: &[&'static str]) -> EndedRound {
+    EndedRound {
         keys: keys.iter().map(|key| Bytes::from(*key)).collect(),
         ballot: ballot_of(ballot),
         is_decided: true,
     }
 }
 
-/// What a group does with votes: which end at once, which it answers, and which end then.
+/// What a group does with rounds: which end at once, which it answers, and which end then.
 fn course(mut group: StoreBatch) -> (Vec<u64>, Vec<u64>, Vec<u64>) {
-    let numbers = |votes: Vec<EndedVote>| votes.iter().map(|vote| vote.ballot.hlc.0).collect();
+    let numbers = |rounds: Vec<EndedRound>| rounds.iter().map(|round| round.ballot.hlc.0).collect();
     let before = numbers(group.take_ended());
     let asked = group.asks.iter().map(|(_, ask)| ask.ballot.hlc.0).collect();
     (before, asked, numbers(group.ended_since))
@@ -185,7 +185,7 @@ fn a_vote_is_over_before_the_next_one_on_its_keys_is_answered() {
         batches.into_iter().for_each(|batch| queue.push(batch));
         groups(&mut queue).into_iter().map(course).collect()
     };
-    // Another vote is asked for first, in the same turn or in an earlier one.
+    // Another round is asked for first, in the same turn or in an earlier one.
     let mut same_turn = asking(2, &["x", "y"]);
     same_turn.ended_since.push(ended(1, &["a", "b"]));
     same_turn.asks.extend(asking(3, &["b", "c"]).asks);

@@ -63,7 +63,7 @@ pub(super) enum ToForwarder {
 }
 
 /// A message from one role to another.
-pub(super) enum Letter {
+pub(super) enum RoleMessage {
     ToSequencer(ToSequencer),
     /// With the attempt that it belongs to.
     ToForwarder(u64, ToForwarder),
@@ -97,8 +97,8 @@ pub(super) enum Output {
 
 /// What waits to be delivered or done.
 #[derive(Default)]
-pub(super) struct Post {
-    pub letters: VecDeque<(u8, Letter)>,
+pub(super) struct Mailbox {
+    pub role_messages: VecDeque<(u8, RoleMessage)>,
     pub outputs: Vec<Output>,
     pub runs: Vec<Run>,
     /// One bit for each database whose forwarder, or sequencer, may have something to do.
@@ -111,9 +111,9 @@ pub(super) struct Post {
     last_id: u64,
 }
 
-impl Post {
+impl Mailbox {
     pub(super) fn has_work(&self) -> bool {
-        !self.letters.is_empty() || self.woken_forwarders | self.woken_terms != 0
+        !self.role_messages.is_empty() || self.woken_forwarders | self.woken_terms != 0
     }
 
     pub(super) fn wake_terms(&mut self) {
@@ -125,7 +125,7 @@ impl Post {
 pub(super) struct Scope<'a> {
     pub node: Context<'a>,
     pub database: u8,
-    pub post: &'a mut Post,
+    pub mailbox: &'a mut Mailbox,
     pub ledger: Option<&'a Ledger>,
     pub pages: &'a PageCache,
 }
@@ -189,7 +189,7 @@ impl Scope<'_> {
         };
         let bytes_max = self.config.pending_bytes_max.saturating_mul(members);
         waiting < self.config.pending_max * members
-            && (bytes == 0 || self.post.queued_bytes + bytes <= bytes_max)
+            && (bytes == 0 || self.mailbox.queued_bytes + bytes <= bytes_max)
     }
 
     /// The node at the other end.
@@ -201,32 +201,34 @@ impl Scope<'_> {
     }
 
     pub(super) fn new_id(&mut self) -> u64 {
-        self.post.last_id += 1;
-        self.post.last_id
+        self.mailbox.last_id += 1;
+        self.mailbox.last_id
     }
 
     /// Has the forwarder look at its commands before the turn ends.
     pub(super) fn wake_forwarder(&mut self) {
-        self.post.woken_forwarders |= 1 << self.database;
+        self.mailbox.woken_forwarders |= 1 << self.database;
     }
 
     /// Has the sequencer take its next step before the turn ends.
     pub(super) fn wake_term(&mut self) {
-        self.post.woken_terms |= 1 << self.database;
+        self.mailbox.woken_terms |= 1 << self.database;
     }
 
     pub(super) fn output(&mut self, output: Output) {
-        self.post.outputs.push(output);
+        self.mailbox.outputs.push(output);
     }
 
-    fn deliver_here(&mut self, letter: Letter) {
-        self.post.letters.push_back((self.database, letter));
+    fn deliver_here(&mut self, role_message: RoleMessage) {
+        self.mailbox
+            .role_messages
+            .push_back((self.database, role_message));
     }
 
     /// False if it was not sent.
     pub(super) fn tell_sequencer(&mut self, to: NodeId, message: ToSequencer) -> bool {
         if to == self.view.me {
-            self.deliver_here(Letter::ToSequencer(message));
+            self.deliver_here(RoleMessage::ToSequencer(message));
             return true;
         }
         let database = self.database.into();
@@ -258,7 +260,7 @@ impl Scope<'_> {
 
     pub(super) fn tell_forwarder(&mut self, to: ReplyTo, attempt: u64, message: ToForwarder) {
         let ReplyTo::Link(link) = to else {
-            return self.deliver_here(Letter::ToForwarder(attempt, message));
+            return self.deliver_here(RoleMessage::ToForwarder(attempt, message));
         };
         let database = self.database.into();
         let mut status = wire::SequencerStatus {
@@ -312,7 +314,7 @@ impl Scope<'_> {
     /// False if it was not sent.
     pub(super) fn ask_replica(&mut self, to: NodeId, request: &SequenceRequest) -> bool {
         if to == self.view.me {
-            self.deliver_here(Letter::Request(request.clone()));
+            self.deliver_here(RoleMessage::Request(request.clone()));
             return true;
         }
         let message = Message::SequenceRequest(request.clone());
@@ -323,25 +325,25 @@ impl Scope<'_> {
         reply.database = self.database.into();
         match to {
             ReplyTo::Link(link) => self.links.reply(link, &Message::SequenceReply(reply)),
-            _ => self.deliver_here(Letter::Reply(reply)),
+            _ => self.deliver_here(RoleMessage::Reply(reply)),
         }
     }
 }
 
-impl Letter {
-    /// The letter in a peer's message, with its database and the sender's latest timestamp.
-    pub(super) fn from_wire(message: Message) -> Option<(u32, Letter, Hlc)> {
+impl RoleMessage {
+    /// The message in a peer's message, with its database and the sender's latest timestamp.
+    pub(super) fn from_wire(message: Message) -> Option<(u32, RoleMessage, Hlc)> {
         let mut clock = Hlc(0);
-        let (database, letter) = match message {
-            Message::SequenceRequest(request) => (request.database, Letter::Request(request)),
-            Message::SequenceReply(reply) => (reply.database, Letter::Reply(reply)),
+        let (database, role_message) = match message {
+            Message::SequenceRequest(request) => (request.database, RoleMessage::Request(request)),
+            Message::SequenceReply(reply) => (reply.database, RoleMessage::Reply(reply)),
             Message::FindSequencer(find) => {
                 let search = ToSequencer::Find(Search {
                     attempt: find.attempt,
                     avoided: find.avoided.into_iter().map(NodeId).collect(),
                     is_forced: find.is_forced,
                 });
-                (find.database, Letter::ToSequencer(search))
+                (find.database, RoleMessage::ToSequencer(search))
             }
             Message::Commands(sent) => {
                 let database = u8::try_from(sent.database).ok()?;
@@ -356,7 +358,7 @@ impl Letter {
                     confirmed: sent.confirmed,
                     commands: sent.commands.into_iter().map(parse).collect(),
                 });
-                (sent.database, Letter::ToSequencer(commands))
+                (sent.database, RoleMessage::ToSequencer(commands))
             }
             Message::SequencerStatus(status) => {
                 let said = match (status.ballot, status.successor, status.refusal) {
@@ -365,7 +367,10 @@ impl Letter {
                     (.., Some(refusal)) => ToForwarder::Refused(answer_from_wire(refusal).err()?),
                     (None, None, None) => ToForwarder::Working,
                 };
-                (status.database, Letter::ToForwarder(status.attempt, said))
+                (
+                    status.database,
+                    RoleMessage::ToForwarder(status.attempt, said),
+                )
             }
             Message::Answers(sent) => {
                 let decode = |it: wire::ForwardReply| (it.id, answer_from_wire(it));
@@ -376,10 +381,10 @@ impl Letter {
                     (false, true) => ToForwarder::Overloaded(sent.not_run),
                     (false, false) => ToForwarder::NotRun(sent.not_run),
                 };
-                (sent.database, Letter::ToForwarder(sent.attempt, said))
+                (sent.database, RoleMessage::ToForwarder(sent.attempt, said))
             }
             _ => return None,
         };
-        Some((database, letter, clock))
+        Some((database, role_message, clock))
     }
 }
