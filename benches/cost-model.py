@@ -58,9 +58,9 @@ CALLS = [
 # Our functions, innermost first.
 PARTS = [
     (r"mds_storage::log\b|mds_disk::", "log: framing"),
-    (r"mds_storage::|fjall::|lsm_tree::|mds_node::store_io|mds_types::record", "store: merge, table, index"),
+    (r"mds_storage::|fjall::|lsm_tree::|::store_io|mds_types::record", "store: merge, table, index"),
     (r"mds_resp::", "RESP: parsing, replies"),
-    (r"mds_node::wire|mds_runtime::(transport|shared_socket)", "wire: frames of peers"),
+    (r"mds_dynamo::wire|mds_runtime::(transport|shared_socket)", "wire: frames of peers"),
     (r"mds_runtime::(store_thread|data_loop|peers|throttle)", "shell: buffers, queues"),
     (r"mds_(dynamo|node|runtime)::|mds_protocol::|mds_cluster::|mds_types::", "core: coordinator, replica, quorum"),
     (r"tokio::|mio::", "runtime: tokio"),
