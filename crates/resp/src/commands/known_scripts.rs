@@ -1,7 +1,7 @@
 //! The scripts that this node was given, by their hashes.
 //!
-//! Each node keeps its own, and [hears](crate::nodes::sync) of those that were loaded at others. Who names
-//! one that a node does not have is told so, and sends the text.
+//! Each node keeps its own, and [hears](crate::nodes::sync) of those that were loaded at others.
+//! Who names one that a node does not have is told so, and sends the text.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! `CLIENT TRACKING` and what belongs to it. What it comes to is said in [`crate::pubsub::invalidations`].
+//! `CLIENT TRACKING` and what belongs to it. What it comes to is said in
+//! [`crate::pubsub::invalidations`].
 
 use std::borrow::Cow;
 

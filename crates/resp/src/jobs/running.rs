@@ -33,7 +33,8 @@ pub(crate) struct RunningJob {
     pub(crate) is_answered: bool,
     pub(crate) job: Job,
     pub(crate) space: Space,
-    /// Later reads of the same key that [share](crate::pipeline::coalesce) this one's record, with their slots.
+    /// Later reads of the same key that [share](crate::pipeline::coalesce) this one's record, with
+    /// their slots.
     pub(crate) following: VecDeque<(u64, Box<Job>)>,
 }
 

@@ -197,8 +197,8 @@ impl Routing {
         }
     }
 
-    /// The node that the client is to hear of. `changes`: of the [`SlotMap`]; `serving`: the replicas
-    /// of its key that can be asked, the first one first.
+    /// The node that the client is to hear of. `changes`: of the [`SlotMap`]; `serving`: the
+    /// replicas of its key that can be asked, the first one first.
     pub(crate) fn redirect_target(
         &mut self,
         now_ns: u64,

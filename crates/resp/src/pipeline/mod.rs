@@ -4,8 +4,9 @@
 //! Requests complete in any order; replies leave in the order of the commands. Each command has a
 //! slot in its connection; a reply that comes early waits in it. In a database, the sequencer runs
 //! a connection's commands in their [`order`]. On the Cluster port a command waits for earlier ones
-//! on the same key, and the commands behind it wait too ([`Hazards`](crate::pipeline::hazards)), unless it
-//! can share their request ([`batch`](crate::pipeline::coalesce), [`batch`](crate::pipeline::batch)).
+//! on the same key, and the commands behind it wait too ([`Hazards`](crate::pipeline::hazards)),
+//! unless it can share their request ([`batch`](crate::pipeline::coalesce),
+//! [`batch`](crate::pipeline::batch)).
 
 pub(crate) mod action;
 pub(crate) mod answer;

@@ -1,8 +1,8 @@
 //! `CLIENT PAUSE`: the commands of Redis clients wait, on all nodes, until a time or `UNPAUSE`.
 //!
 //! A paused command is parsed but not planned, so it sees the data and the permissions of the time
-//! when the pause ends. Nodes tell each other of a pause as [news](crate::nodes::sync), and the latest
-//! change wins.
+//! when the pause ends. Nodes tell each other of a pause as [news](crate::nodes::sync), and the
+//! latest change wins.
 //!
 //! **Invariants**
 //!
