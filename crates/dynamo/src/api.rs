@@ -285,6 +285,7 @@ pub enum RequestError {
 }
 
 /// Refuses a key that is empty or too long.
+#[inline]
 pub fn check_key(key: &Bytes) -> Result<(), RequestError> {
     if key.is_empty() {
         return Err(RequestError::BadRequest("the key is empty".to_owned()));

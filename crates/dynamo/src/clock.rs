@@ -132,6 +132,7 @@ impl Timekeeping {
     }
 
     /// The time to use, noting whether the machine's clock is wrong. Call it once for each input.
+    #[inline]
     pub fn corrected(&mut self, now: MachineTime) -> Now {
         self.own_wall_us = now.wall_us;
         self.wrong = self.wrong_at(now);
@@ -173,6 +174,7 @@ impl Timekeeping {
     }
 
     /// The time that timestamps are issued by and checked against, microseconds since 1970.
+    #[inline]
     pub fn stamping_us(&self, now: Now) -> u64 {
         now.wall_us.max(self.lead_us(now))
     }
@@ -185,6 +187,7 @@ impl Timekeeping {
     ///
     /// # Errors
     /// Its clock is wrong.
+    #[inline]
     pub fn may_stamp(&mut self, links: &Links) -> Result<bool, RequestError> {
         if let Some(wrong) = self.wrong {
             let why = Trouble::ClockWrong(wrong).to_string();

@@ -39,11 +39,13 @@ pub struct CoreConfig {
 
 impl CoreConfig {
     /// The time of a request: `timeout_ms` if its client has chosen one, else the default.
+    #[inline]
     pub fn timeout_ns(&self, timeout_ms: Option<u32>) -> u64 {
         u64::from(timeout_ms.unwrap_or(self.request_timeout_ms).max(1)) * 1_000_000
     }
 
     /// Refuses a value of so many bytes if it is too long.
+    #[inline]
     pub(crate) fn check_value(&self, bytes: usize) -> Result<(), RequestError> {
         let (what, limit) = ("value", self.value_bytes_max);
         match bytes > limit {

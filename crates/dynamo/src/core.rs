@@ -530,6 +530,7 @@ impl Core {
 
     /// Whether this node answers as a replica: also while it waits to become a part of the ring,
     /// and takes what is written to the next one.
+    #[inline]
     pub fn is_replica_serving(&self) -> bool {
         let holds_data = match self.view.standing {
             MemberState::Active => true,
@@ -539,6 +540,7 @@ impl Core {
     }
 
     /// Whether this node is a member in working order, on the ring or not.
+    #[inline]
     pub(crate) fn is_member_serving(&self) -> bool {
         let is_member = matches!(
             self.view.standing,
@@ -551,6 +553,7 @@ impl Core {
     }
 
     /// Whether a replica can be asked now.
+    #[inline]
     pub fn is_usable(&self, node: NodeId) -> bool {
         if node == self.view.me {
             self.is_replica_serving()

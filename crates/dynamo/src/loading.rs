@@ -6,6 +6,7 @@ use mds_types::database::{LIBRARIES, database_of};
 use crate::api::Now;
 
 /// Whether a stored key belongs to a keyspace that is being loaded.
+#[inline]
 pub fn is_loading(view: &ClusterView, key: &[u8]) -> bool {
     let load = view.load.as_ref();
     load.is_some_and(|load| load.includes(database_of(key)) && key != LIBRARIES)

@@ -90,16 +90,19 @@ impl RingMap {
     }
 
     /// What every message about data carries.
+    #[inline]
     pub fn version(&self) -> TopologyVersion {
         self.rings.version
     }
 
     /// How far a ring change has come.
+    #[inline]
     pub fn stage(&self) -> RingStage {
         self.rings.stage
     }
 
     /// The number of partitions.
+    #[inline]
     pub fn partition_count(&self) -> u16 {
         self.current.partition_count()
     }
@@ -117,6 +120,7 @@ impl RingMap {
     }
 
     /// The replicas of a partition in these rings.
+    #[inline]
     pub fn replicas(&self, partition: PartitionId, rings: RingUse) -> Replicas {
         let mut replicas = Replicas::default();
         if rings.current {
@@ -135,11 +139,13 @@ impl RingMap {
     }
 
     /// The replicas that a write goes to.
+    #[inline]
     pub fn write_replicas(&self, partition: PartitionId) -> Replicas {
         self.replicas(partition, self.rings.stage.writes())
     }
 
     /// The configuration that new requests go by: that of the ring they are read from.
+    #[inline]
     pub fn config(&self) -> &ClusterConfig {
         match (&self.rings.next, self.rings.stage.reads()) {
             (Some(next), rings) if rings.next => &next.config,
@@ -211,6 +217,7 @@ impl RingMap {
     }
 
     /// Whether such a quorum is a majority, in each ring that is written to.
+    #[inline]
     pub(crate) fn is_majority(&self, quorum: impl Fn(&ClusterConfig) -> u8) -> bool {
         let next = self
             .rings
@@ -345,6 +352,7 @@ impl Replicas {
     }
 
     /// The nodes, those of the current ring first.
+    #[inline]
     pub fn nodes(&self) -> &[NodeId] {
         &self.nodes[..usize::from(self.len)]
     }
@@ -359,6 +367,7 @@ impl Replicas {
     }
 
     /// The position of a node among these replicas.
+    #[inline]
     pub fn index_of(&self, node: NodeId) -> Option<usize> {
         self.nodes().iter().position(|&replica| replica == node)
     }

@@ -133,6 +133,7 @@ impl LargeWrites {
     }
 
     /// Whether the window has room for the first write of the queue.
+    #[inline]
     pub(crate) fn is_next_due(&self) -> bool {
         self.waiting.front().is_some_and(|next| {
             let bytes = next.write.window_bytes();
@@ -141,6 +142,7 @@ impl LargeWrites {
     }
 
     /// The first write of the queue, if the window has room for it.
+    #[inline]
     pub fn take_next(&mut self) -> Option<Write> {
         self.is_next_due().then(|| self.remove(0))?
     }

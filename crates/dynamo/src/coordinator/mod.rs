@@ -74,6 +74,7 @@ pub(crate) enum Pending {
 
 impl Core {
     /// Refuses a request unless this node may coordinate it.
+    #[inline]
     pub fn coordinating(&self) -> Result<(), RequestError> {
         match self.own_trouble() {
             Some(trouble) => Err(RequestError::NotReady(trouble.to_string())),

@@ -249,6 +249,7 @@ impl Links {
     }
 
     /// Whether a node can be asked now.
+    #[inline]
     pub fn is_usable(&self, peer: NodeId) -> bool {
         let link = self.dialled.get(&peer).and_then(|id| self.links.get(id));
         link.is_some_and(|link| !link.is_unresponsive)

@@ -115,6 +115,7 @@ impl Abilities {
     }
 
     /// Whether a node has reported that it is slow or not ready.
+    #[inline]
     pub fn lags(&self, node: NodeId) -> bool {
         self.is_any_lagging && self.reports.get(&node).is_some_and(Report::is_lagging)
     }
@@ -197,11 +198,13 @@ impl Ranking<'_> {
     }
 
     /// Whether a node is worse than [`Ability::CutOff`], so that a quorum should not rely on it.
+    #[inline]
     pub fn is_impaired(&self, node: NodeId) -> bool {
         self.impairment(node, State::Delayed).is_some()
     }
 
     /// Whether a node reaches every one of these replicas that the failure detector calls alive.
+    #[inline]
     pub fn reaches_live(&self, node: NodeId, replicas: &Replicas) -> bool {
         let is_cut = |other: &NodeId| match node == self.view.me {
             true => !self.is_usable(*other),

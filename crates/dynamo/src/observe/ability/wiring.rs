@@ -11,6 +11,7 @@ use crate::{Core, Hooks};
 
 impl Core {
     /// The ranking of the nodes by their ability, as of now.
+    #[inline]
     pub fn ranking(&self) -> Ranking<'_> {
         Ranking {
             view: &self.view,
