@@ -12,7 +12,7 @@
 //! | [`force_new_cluster`] | The decision to continue with the survivors of a lost majority |
 //! | `admin`, `wire`, `outbox` | Administrators' requests; messages between nodes |
 //! | [`control`] | The state machine that drives all of this |
-//! | `decoded`, [`hello`] | Messages as the simulator shows them; the handshake of data connections |
+//! | `decoded`, [`hello`] | Messages for the simulator; the handshake of data connections |
 //!
 //! A module uses only those before it. [`mds_raft`] has Raft and the replicated [`state`].
 

@@ -397,7 +397,6 @@ impl Layers {
 
     /// Has the store scan or count a partition, once the batches that are pending in it now are
     /// merged or dropped.
-
     pub(crate) fn scan_committed(
         &mut self,
         core: &mut Core,

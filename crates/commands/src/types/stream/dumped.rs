@@ -152,7 +152,7 @@ fn restore_group(dumped: rdb::Group) -> Result<Group, Refusal> {
     let mut group = Group {
         last: dumped.last_id.into(),
         read: dumped.entries_read,
-        pending: PendingList::of(pending.into_iter()),
+        pending: PendingList::of(pending),
         ..Group::default()
     };
     for rdb::Consumer {

@@ -83,7 +83,9 @@ pub(super) const SETTINGS: &[Setting] = settings! {
     "tcp-keepalive": |call| seconds(call.shared.config.keepalive),
         |_, text| number(text, 0..=KEEPALIVE_S_MAX, |it, s| it.config.keepalive = duration(s));
     "timeout": |call| seconds(call.shared.config.settings.idle_max),
-        |_, text| number(text, 0..=i32::MAX.into(), |it, s| it.config.settings.idle_max = duration(s));
+        |_, text| number(text, 0..=i32::MAX.into(), |it, s| {
+            it.config.settings.idle_max = duration(s);
+        });
     "tracking-table-max-keys": |call| call.shared.trackers.keys_max,
         |_, text| number(text, 0..=i64::MAX, |it, n| it.trackers.keys_max = n as usize);
 };
