@@ -235,7 +235,10 @@ impl Program {
     /// Whether it is refused before it starts while commands may not add data.
     pub(crate) fn needs_space(&self) -> bool {
         match &self.kind {
-            Kind::Command(spec) => spec.adds_data(&self.words),
+            Kind::Command(spec) => {
+                let row = self.words.get(1).map_or(*spec, |word| spec.resolve(word));
+                row.adds_data(&self.words)
+            }
             Kind::Script(script) => script.growth_on_low_disk() == Growth::Refused,
             Kind::Transaction(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
         }
