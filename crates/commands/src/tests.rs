@@ -473,11 +473,13 @@ fn long_collections_are_what_short_ones_are() {
             Body::Collection(Collection::SortedSet, _) => {
                 &["ZRANGE k 0 -1", "ZSCAN k 0 COUNT 9999"]
             }
-            _ => &["DUMP k"],
+            // `DUMP` does not read the index of each consumer's pending entries.
+            _ => &["DUMP k", "XINFO STREAM k FULL COUNT 0"],
         };
         for read in reads {
             let mut command = split(read);
-            command[1] = key.clone();
+            let place = command.iter().position(|word| word == "k").unwrap();
+            command[place] = key.clone();
             seen.extend(cut.run_on(&command).1);
         }
     }
