@@ -74,3 +74,16 @@ fn a_former_replica_forgets_its_write_intents() {
 fn an_unreadable_disk_does_no_harm_to_the_other_nodes() {
     check(Trial::OneSickNode, &[2025, 2097], &["disk unreadable"]);
 }
+
+/// The only Raft voter of two nodes left and was switched off, and the other node had no vote.
+#[test]
+fn the_only_voter_hands_its_vote_over_before_it_leaves() {
+    let expected = ["cluster of two nodes", "node left"];
+    check(Trial::RandomFaults, &[100_198, 100_202], &expected);
+}
+
+/// On a low disk, `EXEC` ran the commands before an `XGROUP CREATE` and refused only that.
+#[test]
+fn a_low_disk_discards_a_whole_transaction() {
+    check(Trial::RandomFaults, &[100_174], &["disk low"]);
+}

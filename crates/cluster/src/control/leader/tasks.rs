@@ -125,8 +125,11 @@ pub(super) fn next(situation: &Situation<'_>) -> Option<LeaderTask> {
         let is_last_step =
             open.stage == RingStage::Cleanup && open.change.leave.iter().any(has_vote);
         let first = is_last_step.then(|| voting(situation)).flatten();
+        // If all voters leave, the change waits for a learner that can take over.
+        let is_leaving = |node: &NodeId| open.change.leave.contains(node);
+        let may_step = !is_last_step || !situation.voters.iter().all(is_leaving);
         let step = LeaderTask::Step(state.topology.version, situation.floor);
-        return Some(first.unwrap_or(step));
+        return first.or(may_step.then_some(step));
     }
     voting(situation)
         .or_else(|| departed(situation))
@@ -350,7 +353,7 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
     let possible = wanted.min(fit.len() + candidates.len());
     let size = voters_wanted(possible).max(1);
     let must_go = unfit.iter().any(leaves);
-    if (!must_go && size < situation.voters.len()) || fit.is_empty() {
+    if possible == 0 || !must_go && (size < situation.voters.len() || fit.is_empty()) {
         return None;
     }
     let mut voters: BTreeSet<NodeId> = match fit.len() <= size {
