@@ -441,7 +441,7 @@ pub fn is_on(mutation: Mutation) -> bool {
 /// A place where a bug is planted. Reading the code, skip it: in a server it does nothing.
 ///
 /// ```
-/// use crate::planted;
+/// use mds_types::planted;
 ///
 /// // A value: the wrong one while the bug is switched on, else the right one.
 /// let needed = planted!(WriteQuorumShort => 1, else 2);
