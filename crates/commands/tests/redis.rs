@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::Redis;
-use mds_commands::{Flags, Found, Group, Reply, Sizes, Stored, WorkingSet, parse_double};
+use mds_commands::{Flags, Found, Group, Reply, Sizes, Spec, Stored, WorkingSet, parse_double};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Hlc, NodeId, Version};
 
@@ -52,6 +52,8 @@ fn plain(reply: Reply, is_set: bool) -> Reply {
             }
             Reply::Array(replies)
         }
+        // `XREAD` takes `+` from Redis 7.4 on.
+        Reply::Error(text) => Reply::Error(text.replace("ID, '+', or", "ID or").into()),
         other => other,
     }
 }
@@ -286,10 +288,22 @@ fn random_commands_are_answered_alike() {
     ];
     let mut random = SplitMix64::new(3);
     let mut below = move |bound: usize| random.below(bound as u64) as usize;
+    let mut is_in_redis = |name: &str| {
+        let [info] = pair.redis.ask([&["COMMAND", "INFO", name]]);
+        matches!(info, Reply::Array(found) if matches!(found[..], [Reply::Array(_)]))
+    };
+    // `tests/strings` compares strings and expiries. The clock stands still here.
+    let is_of_strings = |spec: &Spec| {
+        matches!(
+            spec.group,
+            Group::String | Group::Bitmap | Group::HyperLogLog
+        ) || spec.name.contains("EXPIRE")
+    };
     let specs: Vec<_> = mds_commands::all()
         .iter()
-        .filter(|it| it.is_runnable())
+        .filter(|it| it.is_runnable() && !is_of_strings(it) && is_in_redis(it.name))
         .collect();
+    assert!(specs.len() > 100, "{} commands", specs.len());
     for _ in 0..COMMANDS_RUN {
         let spec = specs[below(specs.len())];
         if spec.group != Group::Stream && (by_lot.contains(&spec.name) || spec.has(Flags::BLOCKING))

@@ -11,11 +11,12 @@
 //! does not have is left out: `DIGEST`, `DELEX`, `DELIFEQ` and the options `IFEQ` to `IFDNE`.
 
 use bytes::Bytes;
-use mds_commands::Reply;
+use mds_commands::{Reply, WorkingSet};
+use mds_types::FeatureLevel;
 
 use super::client::Redis;
 use super::random::Random;
-use super::{Change, Value, apply_at};
+use super::{Change, Value, apply_at, apply_in};
 
 const BYTES_MAX: usize = 1 << 20;
 /// How far the clocks of a command and of the question before it may be apart.
@@ -65,7 +66,10 @@ impl Pair {
             _ => None,
         };
         let before = self.current.take();
-        let (change, our_reply) = apply_at(now_ms, BYTES_MAX, words, &[("k", before.as_ref())]);
+        // At this level a long string is one value, which can be compared. Later it has pages.
+        let mut db = WorkingSet::new(now_ms, BYTES_MAX, 0);
+        db.set_level(FeatureLevel::REDIS_7_4);
+        let (change, our_reply) = apply_in(db, words, &[("k", before.as_ref())]);
         let ours = match change {
             Change::Nothing => before.clone(),
             Change::Put(value) => Some(value),
@@ -118,15 +122,16 @@ fn same_reply(ours: &Reply, theirs: &Reply) -> bool {
     }
 }
 
-/// Two differences are on purpose. Redis 7.2 does not read the range of `BITCOUNT` and `BITPOS` if
-/// nothing is there. And where a command has two mistakes, Redis may name the offset
-/// that is too great for any value, and we the other one.
+/// Three differences are on purpose. Redis 7.2 does not read the range of `BITCOUNT` and `BITPOS`
+/// if the key is absent. Where a command has two mistakes, Redis may name the offset that is too
+/// great for any value, and we the other one. `BITCOUNT` takes a start alone, as in Valkey.
 fn is_known(words: &[Bytes], before: Option<&Value>, replies: [&Reply; 2]) -> bool {
     match replies {
         [Reply::Error(_), Reply::Error(theirs)] => theirs.starts_with("ERR bit offset"),
         [Reply::Error(_), _] => {
             before.is_none() && matches!(&words[0][..], b"BITCOUNT" | b"BITPOS")
         }
+        [_, Reply::Error(_)] => words[0] == "BITCOUNT" && words.len() == 3,
         _ => false,
     }
 }
