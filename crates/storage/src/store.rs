@@ -64,6 +64,7 @@ use bytes::Bytes;
 use mds_disk::Disk;
 use mds_disk::frame::{FRAME_HEADER_BYTES, FrameEncoder};
 use mds_disk::synced_length::SyncedLength;
+use mds_types::database::database_of;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::{Body, Epoch, Record, Version, planted};
 
@@ -208,6 +209,9 @@ pub struct Store {
     history: History,
     /// No version outside the active table is greater, if that is known.
     older_max: Option<Version>,
+    /// No record of a database is greater, if that is known, except those that sequencers' batches
+    /// have brought since the start.
+    unbatched_max: Option<Version>,
     /// When [`Store::tick`] last found the log synced or synced it, nanoseconds.
     synced_at_ns: Option<u64>,
     replaced: Replaced,
@@ -336,6 +340,11 @@ impl Store {
                 // What was in the active table is in an older one now, and that makes a difference.
                 judged = self.judge(merges.clone(), joints)?;
             }
+            for (purpose, record) in merges.clone() {
+                if purpose != Purpose::Batch && database_of(&record.key).is_some() {
+                    self.unbatched_max = self.unbatched_max.map(|it| it.max(record.version));
+                }
+            }
             self.commit_joint(&judged.accepted, &judged.joints)?;
             let records = judged
                 .accepted
@@ -360,7 +369,10 @@ impl Store {
             &self.shared,
             &self.promises,
             self.is_acceptor(),
-            self.older_max.or(self.history.greatest()),
+            judge::Bounds {
+                engine_max: self.older_max.or(self.history.greatest()),
+                unbatched_max: self.unbatched_max,
+            },
             merges,
             joints,
         )

@@ -87,3 +87,13 @@ fn the_only_voter_hands_its_vote_over_before_it_leaves() {
 fn a_low_disk_discards_a_whole_transaction() {
     check(Trial::RandomFaults, &[100_174], &["disk low"]);
 }
+
+/// A single node could not read the old record of a key, and dropped an acknowledged write of it.
+#[test]
+fn a_read_error_loses_no_write_of_a_committed_batch() {
+    check(
+        Trial::RandomFaults,
+        &[100_712],
+        &["cluster of one node", "read error"],
+    );
+}

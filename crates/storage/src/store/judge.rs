@@ -24,7 +24,8 @@
 //! the vote is decided.
 //!
 //! If the current record cannot be read, a record still wins that is newer than everything which
-//! has ever reached the engine. Any other is refused ([`Merged::Unreadable`]).
+//! has ever reached the engine. Batches come in their order, so a record of one has only to be
+//! newer than what has come in other ways. Any other is refused ([`Merged::Unreadable`]).
 //!
 //! The look-up is not on the way of a usual write: a winner never needs one (see
 //! [`crate::epoch_index`], invariant 3), nor does a loser of the current record's epoch. Nor is
@@ -216,14 +217,23 @@ struct Section<'a> {
     replaced: Vec<(&'a [u8], Option<&'a Record>)>,
 }
 
+/// What is known of the version of a record that cannot be read.
+#[derive(Clone, Copy)]
+pub(super) struct Bounds {
+    /// No version in the engine is greater.
+    pub(super) engine_max: Option<Version>,
+    /// A record of a database that is greater has come in a batch.
+    pub(super) unbatched_max: Option<Version>,
+}
+
 /// Compares each record with what is there: earlier in the batch, in the tables, in the engine.
 /// Returns what became of each, and what is to be written, into the table that is active now.
-/// `joints` are in the order of their places; no version in the engine is above `engine_max`.
+/// `joints` are in the order of their places.
 pub(super) fn judge<'a>(
     shared: &Shared,
     promises: &Promises,
     is_acceptor: bool,
-    engine_max: Option<Version>,
+    bounds: Bounds,
     merges: impl ExactSizeIterator<Item = (Purpose, &'a Record)> + Clone,
     joints: &[Joint],
 ) -> Result<Judged<'a>, StoreError> {
@@ -260,7 +270,15 @@ pub(super) fn judge<'a>(
                 let current = current_of(shared, ticket, partition, &record.key, in_tables);
                 // The place right behind the unreadable version is reserved.
                 let is_below = |max: &Version| max.hlc.0.saturating_add(1) < record.version.hlc.0;
-                let overwritten = || Some(Some(Current::Unreadable(engine_max.filter(is_below)?)));
+                let overwritten = || {
+                    let of_batch = bounds.unbatched_max.filter(|_| purpose == Purpose::Batch);
+                    let max = bounds
+                        .engine_max
+                        .into_iter()
+                        .chain(of_batch)
+                        .find(is_below)?;
+                    Some(Some(Current::Unreadable(max)))
+                };
                 shared.readable(current)?.or_else(overwritten)
             }
         };

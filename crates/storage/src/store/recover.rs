@@ -115,6 +115,9 @@ pub(super) fn open(
         promises: votes.promises,
         released: Vec::new(),
         older_max: history.greatest(),
+        unbatched_max: history
+            .greatest()
+            .or(segments.is_empty().then(Version::default)),
         history,
         shared: Arc::new(shared),
         log,
