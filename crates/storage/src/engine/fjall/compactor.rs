@@ -99,7 +99,10 @@ impl Compactor {
     }
 
     fn next_purge(&self, purges: &Purges) -> Option<Instant> {
-        if self.health.snapshots.load(Ordering::SeqCst) > 0 {
+        // Until the next pass has handled a release, a purge would keep what that snapshot showed.
+        let health = &self.health;
+        if health.snapshots.load(Ordering::SeqCst) > 0 || health.has_released.load(Ordering::SeqCst)
+        {
             return None;
         }
         let companion = &self.merger.companion;

@@ -54,8 +54,8 @@ impl Drop for FjallSnapshot {
     fn drop(&mut self) {
         // Before the compactor looks for the files that no snapshot needs.
         self.instant = None;
-        self.health.snapshots.fetch_sub(1, Ordering::SeqCst);
         self.health.has_released.store(true, Ordering::SeqCst);
+        self.health.snapshots.fetch_sub(1, Ordering::SeqCst);
         self.health.wake_compactor();
     }
 }
