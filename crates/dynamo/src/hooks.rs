@@ -4,8 +4,8 @@
 //! lists every place where the store has to tell or ask those. To read the store alone, assume that
 //! each hook does nothing: it takes no request over, admits every write, and starts a scan at once.
 //!
-//! A hook that gets the [`Core`] may call it again. So the caller looks its operation up anew
-//! afterwards.
+//! A hook that gets the [`Core`] may re-enter it, so the caller must look up its operation again
+//! after the call.
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;

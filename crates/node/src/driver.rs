@@ -83,7 +83,7 @@ pub trait Driver {
     /// rest stays there, for [`Core::link_output`](mds_dynamo::Core::link_output).
     fn write(&mut self, link: LinkId, out: &mut BytesMut);
 
-    /// A link has been silent for so long that it is to be closed, and dialled anew.
+    /// Closes a link that has timed out. The driver then reconnects.
     fn close(&mut self, link: LinkId);
 }
 

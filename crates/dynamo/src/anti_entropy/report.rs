@@ -112,7 +112,7 @@ impl AntiEntropy {
         self.resting.len()
     }
 
-    /// Schedules the next scrub anew, by the present interval.
+    /// Reschedules the next scrub with the current interval.
     pub fn reschedule_scrub(&mut self) {
         self.scrub.due_ns = None;
     }

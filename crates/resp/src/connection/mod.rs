@@ -146,7 +146,7 @@ impl Conn {
         Some(self.auth.user.as_ref()?.in_database(database))
     }
 
-    /// It is whoever has not logged in.
+    /// Resets the connection to its state before `AUTH`.
     pub(crate) fn log_out(&mut self, users: &Users) {
         if users.is_open() {
             return self.log_in(users.default_user());
