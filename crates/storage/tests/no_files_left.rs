@@ -84,6 +84,10 @@ fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
         acked += 1;
         while flusher.work().unwrap() {}
     }
+    // The flusher would wait for a compaction instead of opening files.
+    while flusher.work().unwrap() || engine.is_behind() || engine.is_compacting() {
+        std::thread::yield_now();
+    }
 
     let mut hog = Vec::new();
     let mut met = 0;
@@ -95,6 +99,7 @@ fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
             Err(StoreError::Behind { .. }) => {}
             Err(error) => assert_eq!(error.shortage(), Some(Shortage::OpenFiles), "{error}"),
         }
+        take_all(&mut hog);
         if let Err(error) = flusher.work() {
             assert_eq!(error.shortage(), Some(Shortage::OpenFiles), "{error}");
             met += 1;
