@@ -39,6 +39,10 @@ pub enum StoreError {
     /// has stored. Try again in a moment.
     #[error("a Paxos round on several keys is not decided yet")]
     Undecided,
+    /// A committed batch replaces a record that cannot be read and may be newer. The batch is still
+    /// pending; try again later.
+    #[error("a committed batch stays in the WAL, because a record that it replaces cannot be read")]
+    BatchDeferred,
     /// A record beyond a limit. Nothing of its batch was written.
     #[error("record {index} of the batch: {what}")]
     Limit {

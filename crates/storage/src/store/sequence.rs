@@ -16,6 +16,8 @@
 //!    while it is pending ([`StoreReader::closed_in`]).
 //! 3. No Paxos promise on a key keeps a committed record out.
 //! 4. A wipe keeps the promise and the last batch.
+//! 5. A read error drops no record of a committed batch, since this may be its only copy. The batch
+//!    stays pending.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -74,6 +76,13 @@ fn put_frames(encoder: &mut FrameEncoder, slot: u16, acceptor: &Acceptor, flags:
         out.put_u8(flags);
         acceptor.put(out);
     });
+}
+
+fn check_readable(outcomes: &[Merged]) -> Result<(), StoreError> {
+    match outcomes.contains(&Merged::Unreadable) {
+        true => Err(StoreError::BatchDeferred),
+        false => Ok(()),
+    }
 }
 
 /// The acceptors as recovery rebuilds them from a segment.
@@ -169,7 +178,7 @@ impl Store {
     /// to be synced.
     ///
     /// # Errors
-    /// As [`Store::merge_for`]. The batch is still pending then.
+    /// As [`Store::merge_for`], or [`StoreError::BatchDeferred`]. The batch is still pending then.
     pub fn commit_batch(
         &mut self,
         slot: u16,
@@ -241,6 +250,7 @@ impl Store {
         let merges = batch.writes().iter().map(|record| (Purpose::Batch, record));
         self.replaced.clear();
         let judged = self.judge(merges.clone(), &[])?;
+        check_readable(&judged.outcomes)?;
         let outcomes = if judged.outcomes.iter().all(|it| *it == Merged::Applied) {
             self.log_acceptor(slot, &next, APPLIES)?;
             let mut tables = self.shared.tables.write();
@@ -253,6 +263,7 @@ impl Store {
         } else {
             // Hints have brought some of its records or newer ones, so only the others are logged.
             let outcomes = self.merge_each(merges, &[])?;
+            check_readable(&outcomes)?;
             if !outcomes.iter().all(|it| it.is_there()) {
                 next = next.with_gap();
             }

@@ -108,6 +108,26 @@ fn complete_after_wipe() -> usize {
 }
 
 #[test]
+fn a_read_error_after_a_restart_leaves_a_committed_batch_pending() {
+    let bench = Bench::new();
+    let (mut store, first) = pending(&bench);
+    let second = batch_after(Some(&first), 105, "second");
+    accept(&mut store, &second).unwrap();
+    // After the restart, the store knows only that no version is above this one.
+    store.merge(&[record("other", 190, "")]).unwrap();
+    epochs::flush(&mut store);
+    drop(store);
+
+    let mut store = bench.open();
+    bench.engine.fail_next_reads(1);
+    let failed = store.commit_batch(slot(), &commits_of(&second));
+    assert!(matches!(failed, Err(StoreError::BatchDeferred)));
+    store.commit_batch(slot(), &commits_of(&second)).unwrap();
+    assert_eq!(hlc_of(&store.reader(), KEY), Some(105));
+    assert!(store.reader().is_complete(slot()));
+}
+
+#[test]
 fn the_acceptor_keeps_its_rules() {
     assert_eq!(visible_before_commit(), 0);
     assert_eq!(promises_forgotten(), 0);
