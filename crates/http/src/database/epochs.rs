@@ -119,8 +119,7 @@ pub(super) fn report(
         counts.index_bytes = of_epoch.map(|info| info.bytes).sum();
     }
     if report.lag_epochs() > 0 {
-        let since_ms = times.closed_ms(report.oldest_unverified());
-        let since_ms = since_ms.or_else(|| times.since_ms());
+        let since_ms = times.closed_by_ms(report.oldest_unverified());
         report.lag_ms = since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
     }
     report
@@ -173,8 +172,8 @@ pub(super) struct EpochTimes(Arc<Mutex<Seen>>);
 
 #[derive(Default)]
 struct Seen {
-    /// The present epoch, once one was seen, and since when anything is known.
-    last: Option<(Epoch, u64)>,
+    /// The first epoch that was seen, and when.
+    first: Option<(Epoch, u64)>,
     /// At most [`TIMES_MAX`].
     began_ms: BTreeMap<Epoch, u64>,
 }
@@ -182,18 +181,15 @@ struct Seen {
 impl EpochTimes {
     fn note(&self, epoch: Epoch, now_ms: u64) {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((last, since_ms)) = seen.last else {
+        let Some((first, _)) = seen.first else {
             // It may have begun long ago.
-            seen.last = (epoch > Epoch(0)).then_some((epoch, now_ms));
+            seen.first = (epoch > Epoch(0)).then_some((epoch, now_ms));
             return;
         };
-        if epoch <= last {
-            return;
-        }
-        seen.last = Some((epoch, since_ms));
-        let first = epoch.0.saturating_sub(TIMES_MAX as u64).max(last.0) + 1;
+        let last = seen.began_ms.last_key_value().map_or(first, |(it, _)| *it);
+        let next = epoch.0.saturating_sub(TIMES_MAX as u64).max(last.0) + 1;
         seen.began_ms
-            .extend((first..=epoch.0).map(|began| (Epoch(began), now_ms)));
+            .extend((next..=epoch.0).map(|began| (Epoch(began), now_ms)));
         while seen.began_ms.len() > TIMES_MAX {
             seen.began_ms.pop_first();
         }
@@ -209,10 +205,16 @@ impl EpochTimes {
         self.began_ms(Epoch(epoch.0.saturating_add(CLOSED_BEHIND)))
     }
 
-    /// Since when this node has seen epochs.
-    fn since_ms(&self) -> Option<u64> {
+    /// The earliest time at which an epoch is known to have been closed. `None` if it has closed
+    /// just now: the ledger may show that before the view does.
+    fn closed_by_ms(&self, epoch: Epoch) -> Option<u64> {
         let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.last.map(|(_, since_ms)| since_ms)
+        let closer = Epoch(epoch.0.saturating_add(CLOSED_BEHIND));
+        let (first, since_ms) = seen.first?;
+        match closer <= first {
+            true => Some(since_ms),
+            false => seen.began_ms.range(closer..).next().map(|(_, at)| *at),
+        }
     }
 
     /// Follows a node's view for as long as the node runs.
@@ -280,6 +282,17 @@ mod tests {
         let report = count([].into_iter(), Epoch(9), 4);
         assert_eq!((report.settled, report.lag_epochs()), (None, 0));
         assert_eq!(count([].into_iter(), Epoch(0), 4).epochs, []);
+    }
+
+    #[test]
+    fn an_epoch_that_the_ledger_has_closed_before_the_view_has_no_lag() {
+        let times = EpochTimes::default();
+        times.note(Epoch(1), 100);
+        times.note(Epoch(CLOSED_BEHIND), 200);
+        let mut ledger = Ledger::new(4);
+        ledger.closed = Epoch(1);
+        let shown = report(&ledger, Epoch(CLOSED_BEHIND), &[], &times, 9_000_000, 1);
+        assert_eq!((shown.lag_epochs(), shown.lag_ms), (1, 0));
     }
 
     #[test]
