@@ -449,7 +449,15 @@ impl Gossip {
             if let Timer::RemoveDown(id) = &timer {
                 self.forget(id);
             }
-            if let Err(error) = self.foca.handle_timer(timer, &mut self.effects) {
+            let is_probe = matches!(timer, Timer::ProbeRandomMember(_));
+            let mut handled = self.foca.handle_timer(timer, &mut self.effects);
+            if is_probe {
+                // After a change of identity foca stops probing until it applies updates. If the
+                // only peer died just then, none would come, and it would count as alive for ever.
+                let no_updates = std::iter::empty();
+                handled = handled.and(self.foca.apply_many(no_updates, false, &mut self.effects));
+            }
+            if let Err(error) = handled {
                 tracing::debug!(%error, "a gossip timer failed");
             }
         }

@@ -89,6 +89,24 @@ fn a_node_without_a_cluster_is_no_bridge_between_two() {
 }
 
 #[test]
+fn the_only_peer_is_found_dead_after_a_change_of_identity() {
+    let mut nodes = BTreeMap::from([
+        ("host-1:1".to_owned(), gossip(1, ClusterId::NONE, &[])),
+        (
+            "host-2:1".to_owned(),
+            gossip(2, ClusterId::NONE, &["host-1:1"]),
+        ),
+    ]);
+    run(&mut nodes, 0, 5_000);
+    assert!(knows(&nodes, 1, 2));
+    nodes.remove("host-2:1");
+    let survivor = nodes.get_mut("host-1:1").unwrap();
+    survivor.adopt(5_000 * MS, ClusterId(1));
+    run(&mut nodes, 5_000, 30_000);
+    assert!(!knows(&nodes, 1, 2));
+}
+
+#[test]
 fn a_copy_of_this_nodes_directory_is_noticed() {
     let mut node = gossip(1, ClusterId::NONE, &[]);
     let mut knock = |boot: u64, addr: &str| {
