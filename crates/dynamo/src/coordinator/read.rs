@@ -575,8 +575,8 @@ impl Core {
             return;
         };
         let short = match op.repairing {
-            None => op.quorum.shortfall(),
-            Some(_) => {
+            None if op.preempted_by.is_none() => op.quorum.shortfall(),
+            _ => {
                 let short = op
                     .quorum
                     .repair_shortfall(op.write_quorum, ReplicaSet::EMPTY);
@@ -657,7 +657,13 @@ impl Core {
                     return self.end_read(hooks, now, id, result);
                 }
                 // All replicas are asked again in a moment.
-                Quorum::Met if op.preempted_by.is_some() => return,
+                Quorum::Met if op.preempted_by.is_some() => {
+                    // Beside rounds without a pause, a lagging replica never agrees with another
+                    // one. The remaining replicas may.
+                    if op.repairing.is_some() || !self.ask_another(now, id) {
+                        return;
+                    }
+                }
                 Quorum::Met => match op.repairing {
                     None => self.begin_repair(hooks, now, id),
                     Some(sent) => {
@@ -785,9 +791,7 @@ impl Core {
         // round ends within a moment, or this read has it finished.
         if op.is_tied && !planted!(SideSpreadsTied) {
             let first = op.asked.iter().next().unwrap_or_default();
-            // Any of them may have it by then: the read is not in vain.
-            let hoped = (0..op.replicas.nodes().len()).collect();
-            (op.repairing, op.preempted_by) = (Some(hoped), Some(first));
+            op.preempted_by = Some(first);
             let pauses = op.times_read.min(BACKOFFS_MAX);
             let (is_stuck, key) = (pauses >= INTENT_BACKOFFS_MAX, op.key.clone());
             let pause_ns = backoff_ns_max(pauses.into());

@@ -454,6 +454,34 @@ fn a_vote_on_several_keys_is_no_reason_to_refuse_a_read() {
     }
 }
 
+/// Rounds that follow each other without a pause starved the reads of a lagging replica.
+#[test]
+fn a_read_that_meets_a_write_intent_asks_the_remaining_replica_at_once() {
+    let mut met = 0;
+    for steps in 0..STEPS_MAX {
+        let mut trio = voting();
+        let both = transaction(&KEYS, "SET {t}a 1;SET {t}b 1");
+        trio.ask_for(1, both).unwrap();
+        trio.pass_ms(50);
+        let [first, second, third] = replicas(&mut trio, KEYS[0]);
+        trio.node(third).is_store_slow = true;
+        let count = transaction(&KEYS, "INCR {t}a;INCR {t}b");
+        trio.submit(first, count, RequestOptions::default());
+        for _ in 0..steps {
+            trio.step();
+        }
+        let mut is_tied = |node| (trio.node(node).io.store().reader()).is_tied(KEYS[0].as_bytes());
+        if is_tied(first) && is_tied(second) {
+            met += 1;
+            // The news that the round is decided waits in their queues.
+            trio.node(first).is_store_slow = true;
+            trio.node(second).is_store_slow = true;
+            assert_eq!(trio.get(third, KEYS[0]), Ok(Some("2".to_owned())));
+        }
+    }
+    assert!(met > 0);
+}
+
 /// The nodes that hold a key, in ring order: the first one holds its votes.
 pub(crate) fn replicas(trio: &mut Trio, key: impl AsRef<[u8]>) -> [u64; 3] {
     let core = &trio.node(1).core;
