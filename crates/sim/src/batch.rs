@@ -8,9 +8,12 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
+
+/// When no seed has ended for this long, the first unfinished one is named.
+const SILENCE_MAX: Duration = Duration::from_secs(120);
 
 /// Has `make` called for each seed on `jobs` threads, and hands what it made to `take`, on this
 /// thread and in the order of the seeds.
@@ -37,7 +40,15 @@ pub fn for_each_seed<R: Send>(
         drop(made);
         let mut early = BTreeMap::new();
         let mut due = seeds.start;
-        for (seed, result) in results {
+        loop {
+            let (seed, result) = match results.recv_timeout(SILENCE_MAX) {
+                Ok(made) => made,
+                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Timeout) => {
+                    eprintln!("seed {due} is still running; a node may be in an endless loop");
+                    continue;
+                }
+            };
             early.insert(seed, result);
             while let Some(result) = early.remove(&due) {
                 take(result);

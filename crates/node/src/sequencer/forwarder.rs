@@ -34,6 +34,10 @@ const ASK_NS_MAX: u64 = 15_000_000_000;
 /// over, it would name that node as the sequencer.
 const HANDOVER_NS: u64 = 1_000_000_000;
 
+/// After so many terms that have ended at one instant, the search waits for the next tick. A term
+/// that needs no I/O could otherwise begin and end for ever within one turn.
+const TERMS_AT_ONCE_MAX: u32 = 8;
+
 /// A command that is not answered yet.
 struct Request {
     origin: Origin,
@@ -78,6 +82,8 @@ pub(super) struct Forwarder {
     is_forced: bool,
     /// The node that has last handed the database over, and until when it is avoided.
     resigned: Option<(NodeId, u64)>,
+    /// When a known sequencer's term has last ended, and how many have ended at that instant.
+    ended: (u64, u32),
 }
 
 impl Forwarder {
@@ -297,6 +303,12 @@ impl Forwarder {
             (ToForwarder::Elsewhere(next), Route::Asking(node, _)) => self.leave(cx, node, next),
             (ToForwarder::Elsewhere(next), Route::Known(node, _)) => {
                 self.note_handover(cx, node, next);
+                let (now_ns, (at_ns, count)) = (cx.now.mono_ns, self.ended);
+                self.ended = (now_ns, if at_ns == now_ns { count + 1 } else { 1 });
+                if self.ended.1 > TERMS_AT_ONCE_MAX {
+                    self.attempt += 1;
+                    return self.end_search(Route::Paused);
+                }
                 self.leave(cx, node, next);
             }
             (ToForwarder::Refused(error), Route::Asking(node, _)) => {

@@ -37,6 +37,10 @@ impl Term {
     }
 
     fn begin_reading(&mut self, cx: &mut Scope<'_>, replica: &Replica) {
+        // The clock decides about expiry. The forwarders hear the reason only from a failed start.
+        if let Err(error) = cx.node.time.may_stamp(cx.node.links) {
+            return self.fail(error);
+        }
         let Some(acceptor) = replica.current_acceptor() else {
             return;
         };
