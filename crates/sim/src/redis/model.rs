@@ -6,7 +6,8 @@
 //!   request may find the key alive or expired.
 //! - `EXEC` after `WATCH` may always be aborted. It may succeed only on the watched value.
 //! - The count of `DEL` on the Cluster port is not exact.
-//! - A command of a script may be refused with `OOM`, and then has no effect.
+//! - A command of a script may be refused with `OOM`, and then has no effect. That ends with the
+//!   script's first write, so on a low disk an unanswered script may lack its first commands.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -22,6 +23,8 @@ pub(super) struct Rules {
     pub(super) keeps_order: bool,
     /// How far the clocks that nodes go by can be apart, nanoseconds.
     pub(super) clock_error_ns: u64,
+    /// A disk has been low on space.
+    pub(super) may_lack_space: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -96,6 +99,8 @@ struct Execution<'a> {
     state: State,
     operation: &'a Operation,
     rules: Rules,
+    /// So many commands at the start of an unanswered script were refused with `OOM`.
+    refused: usize,
 }
 
 fn error(code: &str) -> Reply {
@@ -129,11 +134,25 @@ impl State {
     /// The states that can follow if the operation takes effect now. Empty if its reply rules
     /// that out.
     pub(super) fn after(&self, operation: &Operation, rules: Rules) -> Vec<State> {
+        let ways = match (&operation.request, &operation.ending) {
+            (Request::Script(commands, _) | Request::Stored(commands, _), Ending::Unknown)
+                if rules.may_lack_space =>
+            {
+                commands.len()
+            }
+            _ => 1,
+        };
+        let after = |refused| self.after_refusing(refused, operation, rules);
+        (0..ways).flat_map(after).collect()
+    }
+
+    fn after_refusing(&self, refused: usize, operation: &Operation, rules: Rules) -> Vec<State> {
         let run = |state| {
             let execution = Execution {
                 state,
                 operation,
                 rules,
+                refused,
             };
             execution.run()
         };
@@ -208,6 +227,7 @@ impl Execution<'_> {
                 };
                 let run = |(place, command)| match replies.get(place) {
                     Some(reply) if Reply::is_out_of_space(reply) => error("OOM"),
+                    _ if place < self.refused => error("OOM"),
                     _ => self.command(command),
                 };
                 Reply::Array(commands.iter().enumerate().map(run).collect())

@@ -268,6 +268,9 @@ fn rules_of(group: &Group, env: &Env) -> Rules {
         port: group.port,
         keeps_order: group.port == Port::Single && !env.begins_below(FeatureLevel::SEQUENCER),
         clock_error_ns: clock_error_ns(env),
+        may_lack_space: ["disk low", "disk full"]
+            .iter()
+            .any(|fault| env.counts.0.contains_key(fault)),
     }
 }
 

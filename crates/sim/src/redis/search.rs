@@ -179,6 +179,7 @@ mod tests {
             port: Port::Single,
             keeps_order: true,
             clock_error_ns: 5 * MS,
+            may_lack_space: false,
         };
         let history: Vec<Operation> = lines.iter().map(operation).collect();
         check(&history, rules) == Verdict::Serializable

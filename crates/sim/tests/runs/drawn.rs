@@ -82,10 +82,23 @@ fn the_only_voter_hands_its_vote_over_before_it_leaves() {
     check(Trial::RandomFaults, &[100_198, 100_202], &expected);
 }
 
+/// Gossip never found the other of two nodes dead, so the ring waited for its acknowledgement.
+#[test]
+fn a_node_that_has_left_a_cluster_of_two_is_found_dead() {
+    let expected = ["cluster of two nodes", "node left"];
+    check(Trial::RandomFaults, &[101_135], &expected);
+}
+
+/// With a full disk and a wrong clock, a single node began and ended read-only terms for ever.
+#[test]
+fn a_full_disk_and_a_wrong_clock_do_not_hang_a_single_node() {
+    check(Trial::RandomFaults, &[200_881], &["disk full"]);
+}
+
 /// On a low disk, `EXEC` ran the commands before an `XGROUP CREATE` and refused only that.
 #[test]
 fn a_low_disk_discards_a_whole_transaction() {
-    check(Trial::RandomFaults, &[100_174], &["disk low"]);
+    check(Trial::RandomFaults, &[100_174, 101_094], &["disk low"]);
 }
 
 /// A single node could not read the old record of a key, and dropped an acknowledged write of it.
