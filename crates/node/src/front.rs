@@ -185,34 +185,24 @@ pub trait Frontend {
     fn open(&mut self, conn: u64, peer: String);
 
     /// A client has connected at the port where a single Redis is served.
-    fn open_single(&mut self, conn: u64, peer: String) {
-        self.open(conn, peer);
-    }
+    fn open_single(&mut self, conn: u64, peer: String);
 
     /// The address at which a connection that was just opened has reached this node.
-    fn on_endpoint(&mut self, conn: u64, endpoint: Endpoint) {
-        drop((conn, endpoint));
-    }
+    fn on_endpoint(&mut self, conn: u64, endpoint: Endpoint);
 
     /// A connection was refused, because of the client limit or protected mode.
-    fn on_rejected(&mut self) {}
+    fn on_rejected(&mut self);
 
     /// Whether a client has asked the node to stop since the last call.
-    fn take_shutdown(&mut self) -> bool {
-        false
-    }
+    fn take_shutdown(&mut self) -> bool;
 
     /// The connections that have asked for an RDB file since the last call. The front-end writes
     /// nothing more to them. The shell replies, and closes them.
-    fn take_rdb_requests(&mut self) -> Vec<(u64, RdbOptions)> {
-        Vec::new()
-    }
+    fn take_rdb_requests(&mut self) -> Vec<(u64, RdbOptions)>;
 
-    /// Opens a connection that is logged in already. If its user is gone or disabled, or this
-    /// front-end has no users, none is opened, and [`Frontend::must_close_now`] says so.
-    fn open_for(&mut self, conn: u64, caller: Caller) {
-        drop((conn, caller));
-    }
+    /// Opens a connection that is logged in already. If its user is gone or disabled,
+    /// none is opened, and [`Frontend::must_close_now`] says so.
+    fn open_for(&mut self, conn: u64, caller: Caller);
 
     /// Bytes from a client: takes whole commands off the front of `input`.
     fn on_bytes(&mut self, now: Now, conn: u64, input: &mut BytesMut, core: &mut dyn Submit);
@@ -220,43 +210,29 @@ pub trait Frontend {
     /// The client has closed its sending side, or has left. The front-end answers the commands that
     /// need not wait, and then [wants to close](Frontend::wants_close). A call of
     /// [`Frontend::on_bytes`] without bytes has to follow.
-    fn on_input_end(&mut self, conn: u64) {
-        let _ = conn;
-    }
+    fn on_input_end(&mut self, conn: u64);
 
     /// Whether a paused client has to be read from nevertheless, so that the end of its input is
     /// seen.
-    fn watches_input_end(&self, conn: u64) -> bool {
-        let _ = conn;
-        false
-    }
+    fn watches_input_end(&self, conn: u64) -> bool;
 
     /// The part of parsing that an I/O thread can do.
-    fn layout_parser(&self) -> LayoutParser {
-        |_| Layout::default()
-    }
+    fn layout_parser(&self) -> LayoutParser;
 
     /// As [`Frontend::on_bytes`], for an input that is one read with this layout.
     fn on_parsed(
         &mut self,
         now: Now,
         conn: u64,
-        (input, _): (&mut BytesMut, Layout),
+        read: (&mut BytesMut, Layout),
         core: &mut dyn Submit,
-    ) {
-        self.on_bytes(now, conn, input, core);
-    }
+    );
 
     /// An I/O thread serves this connection, so its long replies can stay unencoded.
-    fn on_io_thread(&mut self, conn: u64) {
-        let _ = conn;
-    }
+    fn on_io_thread(&mut self, conn: u64);
 
     /// All output of such a connection, if some of it is not encoded yet.
-    fn take_unencoded(&mut self, conn: u64) -> Option<Box<dyn UnencodedOutput>> {
-        let _ = conn;
-        None
-    }
+    fn take_unencoded(&mut self, conn: u64) -> Option<Box<dyn UnencodedOutput>>;
 
     /// An answer to one of this front-end's requests.
     fn on_done(
@@ -268,74 +244,47 @@ pub trait Frontend {
     );
 
     /// A client of another node has published something.
-    fn on_published(&mut self, message: &Publish) {
-        let _ = message;
-    }
+    fn on_published(&mut self, message: &Publish);
 
     /// Messages were published that this front-end will never get.
-    fn on_messages_lost(&mut self) {}
+    fn on_messages_lost(&mut self);
 
     /// What the front-end has to tell those of other nodes since the last call.
-    fn take_news(&mut self) -> Vec<News> {
-        Vec::new()
-    }
+    fn take_news(&mut self) -> Vec<News>;
 
     /// All that it has to tell, for a node that may have missed something.
-    fn all_news(&self) -> Vec<News> {
-        Vec::new()
-    }
+    fn all_news(&self) -> Vec<News>;
 
     /// The front-end of another node tells something.
-    fn on_news(&mut self, from: NodeId, news: News) {
-        drop((from, news));
-    }
+    fn on_news(&mut self, from: NodeId, news: News);
 
     /// Whether it wants to know which keys change in the cluster.
-    fn wants_changes(&self) -> bool {
-        false
-    }
+    fn wants_changes(&self) -> bool;
 
     /// What has changed. The requests of this node that made the changes are answered afterwards.
-    fn on_changes(&mut self, report: ChangeReport) {
-        drop(report);
-    }
+    fn on_changes(&mut self, report: ChangeReport);
 
     /// Who may do what has changed.
-    fn on_users(&mut self, access: &Arc<Access>) {
-        let _ = access;
-    }
+    fn on_users(&mut self, access: &Arc<Access>);
 
     /// A client has shown a certificate of the cluster's authority, made out to this name.
-    fn on_certificate(&mut self, conn: u64, name: &str) {
-        let _ = (conn, name);
-    }
+    fn on_certificate(&mut self, conn: u64, name: &str);
 
     /// What has to be done elsewhere, by numbers of this front-end's own.
-    fn take_errands(&mut self) -> Vec<(u64, Errand)> {
-        Vec::new()
-    }
+    fn take_errands(&mut self) -> Vec<(u64, Errand)>;
 
     /// The connection that waits for an errand, if it is still open.
-    fn client_of_errand(&self, number: u64) -> Option<u64> {
-        let _ = number;
-        None
-    }
+    fn client_of_errand(&self, number: u64) -> Option<u64>;
 
     /// The shell has worker threads for [tasks](Frontend::take_tasks). With `clock`, in monotonic
     /// nanoseconds, the front-end can measure its work within a turn.
-    fn on_workers(&mut self, clock: fn() -> u64) {
-        let _ = clock;
-    }
+    fn on_workers(&mut self, clock: fn() -> u64);
 
     /// The tasks since the last call. A shell with worker threads calls it at the end of each turn.
-    fn take_tasks(&mut self) -> Vec<Task> {
-        Vec::new()
-    }
+    fn take_tasks(&mut self) -> Vec<Task>;
 
     /// A worker thread has finished a task.
-    fn on_task_done(&mut self, now: Now, result: TaskResult, core: &mut dyn Submit) {
-        let _ = (now, result, core);
-    }
+    fn on_task_done(&mut self, now: Now, result: TaskResult, core: &mut dyn Submit);
 
     /// What has become of an errand.
     fn on_errand(
@@ -344,30 +293,19 @@ pub trait Frontend {
         number: u64,
         done: Result<ErrandDone, ErrandError>,
         core: &mut dyn Submit,
-    ) {
-        let _ = (now, number, done, core);
-    }
+    );
 
     /// A client of another protocol has sent a request. It counts for the hot keys.
-    fn on_other_request(&mut self, now: Now, op: &Op) {
-        let _ = (now, op);
-    }
+    fn on_other_request(&mut self, now: Now, op: &Op);
 
     /// A report on what clients are doing, if this front-end keeps track of that.
-    fn activity(&self, now: Now, topic: Topic) -> Option<Activity> {
-        let _ = (now, topic);
-        None
-    }
+    fn activity(&self, now: Now, topic: Topic) -> Option<Activity>;
 
     /// Time has passed: a quarter of a second at most since the last call.
-    fn on_time(&mut self, now: Now, core: &dyn Submit) {
-        let _ = (now, core);
-    }
+    fn on_time(&mut self, now: Now, core: &dyn Submit);
 
     /// Starts the commands that have waited for a time. Called after each [`Frontend::on_time`].
-    fn start_due(&mut self, now: Now, core: &mut dyn Submit) {
-        let _ = (now, core);
-    }
+    fn start_due(&mut self, now: Now, core: &mut dyn Submit);
 
     /// Connections that have got output since the last call.
     fn take_dirty(&mut self) -> Vec<u64>;
@@ -385,45 +323,29 @@ pub trait Frontend {
     fn is_paused(&self, conn: u64) -> bool;
 
     /// Whether it is its own output, not taken yet, for which a client is not read from.
-    fn is_untaken(&self, conn: u64) -> bool {
-        let _ = conn;
-        false
-    }
+    fn is_untaken(&self, conn: u64) -> bool;
 
     /// Such a client has taken nothing at all for so long. It may be writing all that it has to say
     /// before it reads: unless it is read from, neither side will ever go on.
-    fn on_untaken(&mut self, conn: u64, still: Duration) {
-        let _ = (conn, still);
-    }
+    fn on_untaken(&mut self, conn: u64, still: Duration);
 
     /// Whether something that a client has asked for is being done.
-    fn is_serving(&self, conn: u64) -> bool {
-        let _ = conn;
-        false
-    }
+    fn is_serving(&self, conn: u64) -> bool;
 
     /// A connection on which nothing moves for longer than this is closed; none: it stays.
-    fn idle_max(&self) -> Option<Duration> {
-        None
-    }
+    fn idle_max(&self) -> Option<Duration>;
 
     /// The idle time after which TCP keepalive probes a new connection; none: never.
-    fn keepalive(&self) -> Option<Duration> {
-        Some(KEEPALIVE)
-    }
+    fn keepalive(&self) -> Option<Duration>;
 
     /// A limit on connections that is lower than the one that the node was started with.
-    fn clients_max(&self) -> usize {
-        usize::MAX
-    }
+    fn clients_max(&self) -> usize;
 
     /// Whether the connection is to be closed once its output is written.
     fn wants_close(&self, conn: u64) -> bool;
 
     /// Whether this client waits for nothing: it may be let go when it has taken its output.
-    fn is_idle(&self, conn: u64) -> bool {
-        self.wants_close(conn)
-    }
+    fn is_idle(&self, conn: u64) -> bool;
 
     /// Whether the connection is to be closed now, its output unwritten: its client does not read.
     fn must_close_now(&self, conn: u64) -> bool;

@@ -158,7 +158,7 @@ impl Job {
             Job::Walk(walk) if walk.is_over_databases() => Space::Databases,
             Job::Libraries(libraries) => libraries.space(of_client),
             Job::ScriptQueries(queries) => queries.space(of_client),
-            Job::Census(census) => census.space(),
+            Job::Census(census) => census.space,
             _ => of_client,
         }
     }
@@ -195,7 +195,7 @@ impl Job {
             Job::Walk(walk) => walk.on_done(part, result, wanted),
             Job::Scan(scan) => wanted.extend(scan.on_done(result).map(|op| (0, op))),
             Job::RandomKey(random) => wanted.extend(random.on_done(result).map(|op| (0, op))),
-            Job::Census(census) => census.on_done(part, &result, wanted),
+            Job::Census(census) => census.walk.on_done(part, result, wanted),
         }
     }
 

@@ -65,8 +65,8 @@ impl RunningJob {
 /// Keeps the result of a job that has counted keys.
 fn keep_count(now: Now, shared: &mut Shared, job: &mut Job) {
     if let Job::Census(census) = job {
-        let keyspace = shared.keyspaces.of(census.space());
-        keyspace.end(now, census.counted());
+        let keyspace = shared.keyspaces.of(census.space);
+        keyspace.end(now, census.walk.counted());
         census.set_last(keyspace.clone());
     }
 }

@@ -3,12 +3,14 @@
 //! A walk sees each partition at another moment. It is no snapshot. From feature level 11 on, the
 //! sequencer of a database counts or flushes it in one step, and only `KEYS` reads its partition.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome, RequestError};
 use mds_node::listing::{Goal, KeyListing};
 use mds_types::random::SplitMix64;
 use mds_types::slot::slot_of;
-use mds_types::{PartitionId, Record};
+use mds_types::{Census, PartitionId, Record};
 
 use super::{failed, unexpected};
 use mds_commands::{Reply, glob};
@@ -46,6 +48,8 @@ pub(super) fn keys_op(
 pub(crate) enum WalkKind {
     /// Count the records of partitions.
     Size,
+    /// Count the records of each database. The databases take the place of partitions.
+    DatabaseSizes,
     /// Collect the keys that match a pattern.
     Keys(Bytes),
     /// Collect the first keys, at most this many, and shuffle them with this seed.
@@ -85,6 +89,8 @@ pub(crate) struct Walk {
     /// The approximate memory of the keys and their reply.
     pub(super) bytes: usize,
     count: u64,
+    /// What the counts of records have found, by database. The Cluster port has number 0.
+    counted: BTreeMap<u8, Census>,
     error: Option<Reply>,
 }
 
@@ -99,6 +105,7 @@ impl Walk {
             keys: Vec::new(),
             bytes: 0,
             count: 0,
+            counted: BTreeMap::new(),
             error: None,
         }
     }
@@ -134,7 +141,7 @@ impl Walk {
         let lane = &mut self.lanes[lane as usize];
         let database = lane.partition.0 as u8;
         match &self.kind {
-            WalkKind::Size => Op::Count {
+            WalkKind::Size | WalkKind::DatabaseSizes => Op::Count {
                 partition: lane.partition,
                 prefix: Bytes::new(),
             },
@@ -167,7 +174,14 @@ impl Walk {
         wanted: &mut Vec<(u32, Op)>,
     ) {
         match result {
-            Ok(Outcome::Count(census)) => self.count += census.keys,
+            Ok(Outcome::Count(census)) => {
+                let database = match self.kind {
+                    WalkKind::DatabaseSizes => self.lanes[part as usize].partition.0 as u8,
+                    _ => 0,
+                };
+                self.count += census.keys;
+                self.counted.entry(database).or_default().add(census);
+            }
             Ok(Outcome::Updated { reply, .. }) => {
                 if let Reply::Integer(keys) = reply {
                     self.count += keys.unsigned_abs();
@@ -202,7 +216,10 @@ impl Walk {
     fn take_page(&mut self, part: u32, records: Vec<Record>, wanted: &mut Vec<(u32, Op)>) {
         for record in records {
             match &self.kind {
-                WalkKind::Size | WalkKind::SequencedSize | WalkKind::SequencedFlush => {}
+                WalkKind::Size
+                | WalkKind::DatabaseSizes
+                | WalkKind::SequencedSize
+                | WalkKind::SequencedFlush => {}
                 WalkKind::Keys(pattern) => {
                     if glob::matches(pattern, &record.key) {
                         self.collect(record.key);
@@ -246,6 +263,11 @@ impl Walk {
         self.keys.push(key);
     }
 
+    /// The records of each database, unless a count has failed.
+    pub(super) fn counted(&self) -> Option<BTreeMap<u8, Census>> {
+        self.error.is_none().then(|| self.counted.clone())
+    }
+
     /// The keys that it has collected, or its error.
     pub(super) fn into_keys(self) -> Result<Vec<Bytes>, Reply> {
         self.error.map_or(Ok(self.keys), Err)
@@ -254,9 +276,13 @@ impl Walk {
     pub(super) fn finish(self) -> Reply {
         match (self.error, self.kind) {
             (Some(error), _) => error,
-            (None, WalkKind::Size | WalkKind::SequencedSize | WalkKind::CountInSlot(_)) => {
-                Reply::Integer(i64::try_from(self.count).unwrap_or(i64::MAX))
-            }
+            (
+                None,
+                WalkKind::Size
+                | WalkKind::DatabaseSizes
+                | WalkKind::SequencedSize
+                | WalkKind::CountInSlot(_),
+            ) => Reply::Integer(i64::try_from(self.count).unwrap_or(i64::MAX)),
             (None, WalkKind::Keys(_) | WalkKind::Sample(..) | WalkKind::KeysInSlot(..)) => {
                 Reply::Array(self.keys.into_iter().map(Reply::Bulk).collect())
             }
