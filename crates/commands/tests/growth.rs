@@ -5,14 +5,15 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-mod counting;
-
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use counting::{Usage, measure};
 use mds_commands::{Found, PageCache, Reply, Sizes, WorkingSet, is_page};
+use mds_testkit::allocations::{Counting, Usage, measure};
 use mds_types::{Hlc, Version};
+
+#[global_allocator]
+static COUNTING: Counting = Counting;
 
 const SMALL: usize = 2_000;
 const LARGE: usize = 10 * SMALL;

@@ -11,14 +11,11 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-#[path = "strings/client.rs"]
-mod client;
-
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use client::Redis;
 use mds_commands::{Flags, Found, Group, Reply, Sizes, Spec, Stored, WorkingSet, parse_double};
+use mds_testkit::client::Client;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Hlc, NodeId, Version};
 
@@ -132,7 +129,7 @@ fn of_streams(mut below: impl FnMut(usize) -> usize) -> Vec<Bytes> {
 
 /// Our commands beside a Redis' own, in a database of it.
 struct Pair {
-    redis: Redis,
+    redis: Client,
     stored: BTreeMap<Bytes, Stored>,
     votes: u64,
     /// By the names of commands, the first that was answered differently.
@@ -142,7 +139,7 @@ struct Pair {
 impl Pair {
     fn new(database: u32) -> Pair {
         Pair {
-            redis: Redis::connect(database),
+            redis: Client::of_redis(database),
             stored: BTreeMap::new(),
             votes: 0,
             different: BTreeMap::new(),

@@ -3,14 +3,15 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-#[path = "../../commands/tests/counting/mod.rs"]
-mod counting;
-
 use bytes::Bytes;
 use mds_commands::{Reply, WorkingSet};
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Program, Script, Transaction};
+use mds_testkit::allocations::{Counting, measure};
 use mds_types::FeatureLevel;
 use mds_types::limits::VALUE_BYTES_MAX;
+
+#[global_allocator]
+static COUNTING: Counting = Counting;
 
 /// A script whose only argument is this number.
 fn script(text: &'static str, size: usize) -> Program {
@@ -102,7 +103,7 @@ fn allocations_grow_in_proportion_to_the_work() {
     // The first script of a thread creates the Lua state.
     run(&[script(LOOK, 1)], 1);
     for (name, programs, _) in CASES {
-        let [few, many] = [500, 5_000].map(|size| counting::measure(|| run(&programs(size), size)));
+        let [few, many] = [500, 5_000].map(|size| measure(|| run(&programs(size), size)));
         let is_linear = many.allocated < 17 * few.allocated && many.peak < 17 * few.peak;
         assert!(is_linear, "{name}: {few:?}, then {many:?}");
     }
@@ -114,7 +115,7 @@ fn the_largest_sizes_fit_into_the_allowance_of_a_database() {
     for (name, programs, largest) in CASES {
         for size in [largest / 10, largest] {
             let started = std::time::Instant::now();
-            let usage = counting::measure(|| run(&programs(size), size));
+            let usage = measure(|| run(&programs(size), size));
             println!("{name}, {size}: {:?}, {usage:?}", started.elapsed());
         }
     }

@@ -2,15 +2,16 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-#[path = "../../commands/tests/counting/mod.rs"]
-mod counting;
-
 use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
 use mds_commands::{Reply, WorkingSet};
 use mds_exec::{Allowance, Program, Script, Transaction, limit_time};
+use mds_testkit::allocations::{Counting, measure};
+
+#[global_allocator]
+static COUNTING: Counting = Counting;
 
 fn working_set(bytes_max: usize) -> WorkingSet {
     let mut db = WorkingSet::new(1_000, bytes_max, 0);
@@ -196,7 +197,7 @@ fn scripts_of_a_transaction_do_not_copy_their_collection_each() {
     reply("return 1");
     let [few, many] = [300, 3_000].map(|count| {
         let all = transaction(vec![job.clone(); count]);
-        counting::measure(|| assert!(matches!(all.run(&mut working_set(1_000)), Reply::Array(_))))
+        measure(|| assert!(matches!(all.run(&mut working_set(1_000)), Reply::Array(_))))
     });
     let is_linear = many.allocated < 17 * few.allocated && many.peak < 17 * few.peak;
     assert!(is_linear, "{few:?}, then {many:?}");

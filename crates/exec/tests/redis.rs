@@ -11,13 +11,10 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-#[path = "../../commands/tests/strings/client.rs"]
-mod client;
-
 use bytes::Bytes;
-use client::Redis;
 use mds_commands::{Found, Reply, Stored, WorkingSet};
 use mds_exec::{Libraries, Policy, Program, Script};
+use mds_testkit::client::Client;
 use mds_types::Body;
 
 const BYTES_MAX: usize = 1 << 20;
@@ -29,7 +26,7 @@ const SCRIPTS: &str = include_str!("scripts.lua");
 #[test]
 #[ignore = "needs a Redis: see the top of this file"]
 fn scripts_do_what_they_do_in_redis() {
-    let mut redis = Redis::connect(7);
+    let mut redis = Client::of_redis(7);
     let mut stored: Option<Stored> = None;
     let (mut compared, mut differences) = (0, String::new());
     for text in SCRIPTS.split("\n\n").filter(|text| !text.starts_with("--")) {
@@ -139,7 +136,7 @@ const CALLS: &[(&str, bool)] = &[
 #[test]
 #[ignore = "needs a Redis: see the top of this file"]
 fn functions_do_what_they_do_in_redis() {
-    let mut redis = Redis::connect(11);
+    let mut redis = Client::of_redis(11);
     redis.ask([&["FUNCTION", "FLUSH"]]);
     let mut libraries = Libraries::default();
     let first_lines = [

@@ -6,8 +6,6 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -23,6 +21,7 @@ use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::pace::Unpaced;
 use mds_storage::store::{Store, StoreOptions, StoreReader};
+use mds_testkit::allocations::{Counting, measure, uncounted};
 use mds_types::{
     ClusterConfig, ClusterId, Epoch, FeatureLevel, Hlc, IncarnationId, MemberInfo, NodeId, Ring,
     Rings, Topology, TopologyMember, TopologyVersion,
@@ -31,33 +30,6 @@ use mds_types::{
 const NODES: u64 = 3;
 const PARTITIONS: u16 = 8;
 const KEYS: u64 = 1_024;
-
-struct Counting;
-
-thread_local! {
-    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
-}
-
-// SAFETY: everything is handed on to the system's allocator as it came; the counter is a plain cell
-// of this thread, without a destructor, so that it may be touched at any time.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.with(|count| count.set(count.get() + 1));
-        // SAFETY: as the caller promises.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // SAFETY: as the caller promises.
-        unsafe { System.dealloc(memory, layout) }
-    }
-
-    unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        ALLOCATIONS.with(|count| count.set(count.get() + 1));
-        // SAFETY: as the caller promises.
-        unsafe { System.realloc(memory, layout, size) }
-    }
-}
 
 #[global_allocator]
 static COUNTING: Counting = Counting;
@@ -94,9 +66,7 @@ impl Driver for Outputs {
     fn read(&mut self, core: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
         self.is_any = true;
         for (ticket, query) in questions {
-            let before = ALLOCATIONS.with(Cell::get);
-            let answer = read(&self.reader, &query, &Unpaced).ok();
-            ALLOCATIONS.with(|count| count.set(before));
+            let answer = uncounted(|| read(&self.reader, &query, &Unpaced).ok());
             core.on_read_done(now, ticket, &query, answer);
         }
     }
@@ -223,10 +193,9 @@ impl Trio {
 
     /// A call of a core, whose allocations count.
     fn counted<T>(&mut self, node: usize, call: impl FnOnce(&mut Node, MachineTime) -> T) -> T {
-        let before = ALLOCATIONS.with(Cell::get);
-        let result = call(&mut self.cores[node], self.now);
-        self.allocations += ALLOCATIONS.with(Cell::get) - before;
-        result
+        let mut result = None;
+        self.allocations += measure(|| result = Some(call(&mut self.cores[node], self.now))).count;
+        result.unwrap()
     }
 
     /// One turn of one node; whether anything happened.

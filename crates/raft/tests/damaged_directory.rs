@@ -7,11 +7,6 @@
 // A test's helpers may fail like the test itself.
 #![allow(clippy::unwrap_used)]
 
-#[path = "../../storage/tests/faulty_disk/mod.rs"]
-mod faulty_disk;
-#[path = "../../storage/tests/released/mod.rs"]
-mod released;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -21,7 +16,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use faulty_disk::{FaultyDisk, home, on_a_faulty_disk};
 use mds_disk::datadir::{DataDir, Place};
 use mds_disk::{Disk, RealDisk, datadir};
 use mds_raft::exec::{Exec, lock};
@@ -30,6 +24,8 @@ use mds_storage::engine::{EngineKind, EngineOptions, EnginesOnDisk};
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::salvage::Engines;
 use mds_storage::{IndexRow, RowRange, Store, StoreError, StoreOptions};
+use mds_testkit::faulty_disk::{FaultyDisk, home, on_a_faulty_disk};
+use mds_testkit::released;
 use mds_types::format::NEWER;
 use mds_types::{Body, Epoch, Hlc, IncarnationId, NodeId, PartitionId, Record, Version};
 use openraft::StorageHelper;

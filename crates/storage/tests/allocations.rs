@@ -5,8 +5,6 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,46 +12,18 @@ use mds_disk::FaultyDisk;
 use mds_storage::Lookup;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::store::{FsyncPolicy, Store, StoreOptions};
+use mds_testkit::allocations::{Counting, measure};
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 
 const KEYS: u64 = 4_096;
 const BATCH: usize = 64;
-
-struct Counting;
-
-thread_local! {
-    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
-}
-
-// SAFETY: everything is handed on to the system's allocator as it came; the counter is a plain cell
-// of this thread, without a destructor, so that it may be touched at any time.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.with(|count| count.set(count.get() + 1));
-        // SAFETY: as the caller promises.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // SAFETY: as the caller promises.
-        unsafe { System.dealloc(memory, layout) }
-    }
-
-    unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        ALLOCATIONS.with(|count| count.set(count.get() + 1));
-        // SAFETY: as the caller promises.
-        unsafe { System.realloc(memory, layout, size) }
-    }
-}
 
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
 /// Allocations of this thread for each key.
 fn allocations_of(act: impl FnOnce()) -> f64 {
-    let before = ALLOCATIONS.with(Cell::get);
-    act();
-    (ALLOCATIONS.with(Cell::get) - before) as f64 / KEYS as f64
+    measure(act).count as f64 / KEYS as f64
 }
 
 fn records(round: u64) -> Vec<Record> {

@@ -1,23 +1,21 @@
 //! The engines on disk and the store above them on a disk that gets full or breaks, on real files:
 //! what no simulated disk shows, because engines bring their own way to files.
 //!
-//! Each test starts this very program again with the faulty disk preloaded (`faulty_disk/shim.rs`),
+//! Each test starts this very program again with the faulty disk preloaded (`mds_testkit::faulty_disk`),
 //! and the test within it does the work.
 
 // A test's helpers may fail like the test itself.
 #![allow(clippy::unwrap_used)]
-
-mod faulty_disk;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use faulty_disk::{FaultyDisk, home, on_a_faulty_disk};
 use mds_disk::RealDisk;
 use mds_storage::engine::{EngineKind, EngineOptions, open_with};
 use mds_storage::{Engine, EngineError, Store, StoreError, StoreOptions};
+use mds_testkit::faulty_disk::{FaultyDisk, home, on_a_faulty_disk};
 use mds_types::{Body, Epoch, Hlc, NodeId, Record, Version};
 
 /// How often a run is handed over again before the test gives up.

@@ -19,13 +19,11 @@
 
 #![allow(clippy::unwrap_used)]
 
-mod released;
-
 use std::fs;
 
+use mds_testkit::released::types::RELEASES;
+use mds_testkit::released::{self, NODES, PACK, data, released, tell, told, try_open, unpack};
 use mds_types::format::NEWER;
-use released::types::RELEASES;
-use released::{NODES, PACK, data, released, tell, told, try_open, unpack};
 
 /// Everything but the hints, which were taken out when they were told.
 fn that_stays(text: &str) -> Vec<&str> {

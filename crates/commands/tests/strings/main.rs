@@ -2,9 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-mod client;
 mod multi_key;
-mod one_key;
 mod properties;
 mod random;
 mod redis;
@@ -13,7 +11,7 @@ mod versions;
 
 use bytes::Bytes;
 use mds_commands::{Reply, Spec, WorkingSet, find};
-use one_key::{Change, Value, change_of};
+use mds_testkit::one_key::{Change, Value, change_of};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 const BYTES_MAX: usize = 100_000;

@@ -12,9 +12,9 @@
 
 use bytes::Bytes;
 use mds_commands::{Reply, WorkingSet};
+use mds_testkit::client::Client;
 use mds_types::FeatureLevel;
 
-use super::client::Redis;
 use super::random::Random;
 use super::{Change, Value, apply_at, apply_in};
 
@@ -33,14 +33,14 @@ fn fixed(words: &str) -> Words {
 
 /// One key of a Redis, and what is there.
 struct Pair {
-    redis: Redis,
+    redis: Client,
     current: Option<Value>,
 }
 
 impl Pair {
     fn new(database: u32) -> Pair {
         Pair {
-            redis: Redis::connect(database),
+            redis: Client::of_redis(database),
             current: None,
         }
     }
@@ -191,7 +191,7 @@ fn sketches_have_the_same_bytes() {
 #[test]
 #[ignore = "needs a Redis; see the top of the file"]
 fn subsequences_are_the_same() {
-    let (mut redis, mut random) = (Redis::connect(4), Random(4));
+    let (mut redis, mut random) = (Client::of_redis(4), Random(4));
     for _ in 0..5_000 {
         let [first, second] = [20, 12].map(|length_max| random.text(length_max, "a,b,c"));
         let option = random.among(", LEN, IDX, IDX WITHMATCHLEN, IDX MINMATCHLEN 2");
@@ -220,7 +220,7 @@ fn plain(text: &str) -> Value {
 #[test]
 #[ignore = "needs a Redis; see the top of the file"]
 fn several_keys_come_to_the_same() {
-    let (mut redis, mut random) = (Redis::connect(6), Random(6));
+    let (mut redis, mut random) = (Client::of_redis(6), Random(6));
     for _ in 0..5_000 {
         let texts = [(); 3].map(|()| random.text(9, "a,b,~,0"));
         let set = ["a", "b", "d"].into_iter().zip(&texts);

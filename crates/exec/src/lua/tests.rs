@@ -5,12 +5,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mds_commands::{Reply, WorkingSet};
+use mds_testkit::one_key::{Change, Value, change_of};
 
-use self::one_key::{Change, Value, change_of};
 use crate::{Allowance, Program, SCRIPT_BYTES_MAX, Script, Transaction, check, limit_time};
-
-#[path = "../../../commands/tests/strings/one_key.rs"]
-mod one_key;
 
 const NOW_MS: u64 = 1_700_000_000_123;
 const BYTES_MAX: usize = 1 << 20;

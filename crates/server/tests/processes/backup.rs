@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use crate::cluster::client::{Client, pipeline};
+use mds_testkit::client::{Client, pipeline};
+
 use crate::cluster::lab::{Lab, program};
 
 /// Runs command lines against a lab, in a directory and with variables of their own.

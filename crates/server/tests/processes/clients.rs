@@ -4,7 +4,8 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-use crate::cluster::client::Client;
+use mds_testkit::client::Client;
+
 use crate::cluster::lab::{Lab, PATIENCE};
 
 /// Redis clients that each node takes.

@@ -1,8 +1,8 @@
 //! Redis commands through HTTP and the command line, on real nodes.
 
+use mds_testkit::client::Client;
 use serde_json::{Value, json};
 
-use crate::cluster::client::Client;
 use crate::cluster::lab::Lab;
 use crate::votes::voting;
 

@@ -11,9 +11,9 @@
 use std::path::Path;
 use std::time::Instant;
 
-use crate::cluster::client::pipeline;
 use crate::cluster::lab::Lab;
 use mds_storage::engine;
+use mds_testkit::client::pipeline;
 
 /// Epochs of a second, unless told otherwise: two of them are soon over.
 fn epoch_interval_ms() -> String {

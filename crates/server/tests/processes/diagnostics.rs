@@ -1,8 +1,8 @@
 //! An operator's questions, put to three real nodes.
 
+use mds_testkit::client::Client;
 use serde_json::{Value, json};
 
-use crate::cluster::client::Client;
 use crate::cluster::lab::Lab;
 
 /// The exit code, standard output and standard error of a command at node 1.

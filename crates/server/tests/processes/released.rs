@@ -1,21 +1,17 @@
 //! Clusters that released versions have left, killed in the middle of their work, are started by
 //! this version. `crates/storage/tests/released_data.rs` says how they are made.
 
-#[path = "../../../storage/tests/released/pack.rs"]
-#[allow(dead_code, reason = "only the maker packs")]
-mod pack;
-#[path = "../../../storage/tests/released/types.rs"]
-#[allow(dead_code, reason = "the maker needs more of it")]
-mod types;
-
 use std::collections::BTreeSet;
 
+use mds_testkit::client::Client;
+use mds_testkit::released::types::{
+    self, BOUND, LIBRARY, LONG, RELEASES, ROUNDS, Release, USERS, element,
+};
+use mds_testkit::released::{PACK, folder, unpack};
 use mds_types::FeatureLevel;
 use serde_json::{Value, json};
 
-use crate::cluster::client::Client;
 use crate::cluster::lab::Lab;
-use types::{BOUND, LIBRARY, LONG, RELEASES, ROUNDS, Release, USERS, element};
 
 fn connect(lab: &Lab, node: usize, database: Option<u8>) -> Client {
     let mut client = lab.connect(node);
@@ -119,10 +115,9 @@ fn all_that_08e0fad4_has_stored_is_served_and_can_be_changed() {
 }
 
 fn serve_and_change(release: &Release) {
-    let kept = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/tests/released");
-    let packed = std::fs::read(format!("{kept}/{}/{}", release.folder, pack::PACK)).unwrap();
+    let packed = std::fs::read(folder().join(release.folder).join(PACK)).unwrap();
     let temp = tempfile::tempdir().unwrap();
-    pack::unpack(&packed, &temp.path().join("lab"));
+    unpack(&packed, &temp.path().join("lab"));
     let lab = Lab::resume_at(temp, release.offset, &["--epoch-interval-ms", "1000"]);
     for node in 1..=3 {
         check_keys(&lab, node, release);

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::cluster::client::Client;
+use mds_testkit::client::Client;
+
 use crate::cluster::lab::{Lab, mydatastore};
 use crate::cluster::load::check_all;
 

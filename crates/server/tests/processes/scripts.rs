@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::cluster::client::Client;
+use mds_testkit::client::Client;
+
 use crate::votes::voting;
 
 /// Gives out the next number, up to a limit.

@@ -10,10 +10,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::client::pipeline;
 use crate::cluster::lab::Lab;
 use mds_storage::engine;
 use mds_storage::keys::{Keyspace, engine_key};
+use mds_testkit::client::pipeline;
 use mds_types::slot::partition_of;
 
 /// Three threads load.

@@ -1,6 +1,7 @@
 //! Three real nodes as one single Redis.
 
-use crate::cluster::client::Client;
+use mds_testkit::client::Client;
+
 use crate::cluster::lab::Lab;
 use crate::votes::voting;
 

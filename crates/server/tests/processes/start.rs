@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
-use crate::cluster::client::Client;
+use mds_testkit::client::Client;
+
 use crate::cluster::lab::{PATIENCE, mydatastore, program};
 
 /// The Redis port of node 0. The ports of labs are higher.

@@ -6,9 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
+use mds_testkit::client::Client;
 use mds_transfer::redis::read_command;
 
-use crate::cluster::client::Client;
 use crate::cluster::lab::{Lab, program};
 use crate::votes::voting;
 

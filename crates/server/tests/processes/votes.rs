@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::cluster::client::Client;
+use mds_testkit::client::Client;
+
 use crate::cluster::lab::Lab;
 
 /// Clients that count at a time, two through each node.

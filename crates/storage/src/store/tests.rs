@@ -24,6 +24,7 @@ mod scrub;
 mod sequence;
 mod ties;
 mod votes;
+mod watched;
 
 /// A disk and an engine that outlive stores.
 struct Bench {

@@ -9,8 +9,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use super::client::Client;
-use super::faulty_disk::{self, FaultyDisk};
+use mds_testkit::client::Client;
+use mds_testkit::faulty_disk::{self, FaultyDisk};
 
 /// Labs that run at a time, at most. They mostly wait, for a node to start or to be missed, but
 /// each has three nodes or more, which share a disk.

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::client::Client;
+use mds_testkit::client::Client;
+
 use super::lab::Lab;
 
 /// A writer rests so long between two writes: there is always one on its way, and processor time is

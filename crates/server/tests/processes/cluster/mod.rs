@@ -1,7 +1,4 @@
 //! A cluster of real processes for tests: the lab that runs it, clients and writers that check it.
 
-pub(crate) mod client;
-#[path = "../../../../storage/tests/faulty_disk/mod.rs"]
-pub(crate) mod faulty_disk;
 pub(crate) mod lab;
 pub(crate) mod load;

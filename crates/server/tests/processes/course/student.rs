@@ -10,8 +10,9 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use mds_testkit::client::Client;
+
 use super::transcript::{Input, RedisLine, Step, matches};
-use crate::cluster::client::Client;
 use crate::cluster::lab::{Lab, PATIENCE};
 
 /// Time between two attempts at a step.

@@ -5,69 +5,34 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mds_types::random::SplitMix64;
 
+use super::watched::{Moment, Watched};
 use super::*;
-use crate::engine::{Engine, EngineError, KeyRange, RunItem, Snapshot};
 
 const ONLY: PartitionId = PartitionId(0);
 const LARGE_BYTES: usize = 40_000;
 
-/// An engine that counts the records that are visited, and can flush a table after a visit.
+/// Counts the records that are visited in the engine, and can flush a table after a visit.
 #[derive(Default)]
 struct Counting {
-    engine: MemoryEngine,
     visited: AtomicUsize,
     overtaker: parking_lot::Mutex<Option<Flusher>>,
 }
 
-impl Engine for Counting {
-    fn name(&self) -> &'static str {
-        self.engine.name()
-    }
-
-    fn ingest(&self, run: &mut dyn Iterator<Item = RunItem>) -> Result<(), EngineError> {
-        self.engine.ingest(run)
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.engine.get(key)
-    }
-
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
-        let has_more = self.engine.visit(from, to, &mut |key, value| {
+impl Counting {
+    fn on(&self, moment: Moment) {
+        if moment == Moment::Record {
             self.visited.fetch_add(1, Ordering::Relaxed);
-            visitor(key, value)
-        });
-        let overtaker = self.overtaker.lock().take();
-        while overtaker.as_ref().is_some_and(|it| it.work().unwrap()) {}
-        has_more
-    }
-
-    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
-        self.engine.snapshot()
-    }
-
-    fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {
-        self.engine.drop_ranges(ranges)
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        self.engine.disk_bytes()
-    }
-
-    fn close(&self) -> Result<(), EngineError> {
-        self.engine.close()
+        } else if moment == Moment::AfterVisit {
+            let overtaker = self.overtaker.lock().take();
+            while overtaker.as_ref().is_some_and(|it| it.work().unwrap()) {}
+        }
     }
 }
 
 /// A store of one partition, and the newest record of each key.
 struct Listed {
     store: Store,
-    engine: Arc<Counting>,
+    counting: Arc<Counting>,
     model: BTreeMap<Bytes, Record>,
     hlc: u64,
 }
@@ -80,10 +45,15 @@ impl Listed {
             cache_bytes_max,
             ..Bench::new().options
         };
-        let engine = Arc::new(Counting::default());
+        let (engine, counting) = (
+            Watched::new(MemoryEngine::default()),
+            Arc::new(Counting::default()),
+        );
+        let watcher = counting.clone();
+        engine.watch(move |moment| watcher.on(moment));
         Listed {
-            store: Store::open(Arc::new(FaultyDisk::new(1)), engine.clone(), options).unwrap(),
-            engine,
+            store: Store::open(Arc::new(FaultyDisk::new(1)), engine, options).unwrap(),
+            counting,
             model: BTreeMap::new(),
             hlc: 0,
         }
@@ -127,7 +97,7 @@ impl Listed {
         }
         let is_listed = |it: &&Record| it.key.starts_with(prefix) && it.is_visible_key(0);
         assert!(listed.iter().eq(self.model.values().filter(is_listed)));
-        self.engine.visited.swap(0, Ordering::Relaxed)
+        self.counting.visited.swap(0, Ordering::Relaxed)
     }
 }
 
@@ -160,7 +130,7 @@ fn listings_agree_with_a_map_while_keys_come_and_go_and_tables_are_flushed() {
                 1 => {
                     while listed.store.flusher().work().unwrap() {}
                     listed.store.freeze().unwrap();
-                    *listed.engine.overtaker.lock() = Some(listed.store.flusher());
+                    *listed.counting.overtaker.lock() = Some(listed.store.flusher());
                 }
                 _ => {}
             }

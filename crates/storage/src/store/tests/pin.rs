@@ -1,12 +1,11 @@
 //! A pin shows one instant, whatever the store does afterwards.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 
 use mds_types::mutation::{Mutation, assert_noticed};
 
+use super::watched::{Moment, Watched};
 use super::*;
-use crate::engine::{EngineError, KeyRange, RunItem, Snapshot};
 
 const ALL: [PartitionId; 4] = [
     PartitionId(0),
@@ -88,64 +87,19 @@ fn a_pin_outlasts_merges_flushes_collection_and_wipes() {
     assert_noticed(Mutation::CutReadsStore, pins_that_change);
 }
 
-/// An engine whose flusher runs right after each snapshot.
-struct Overtaken {
-    engine: MemoryEngine,
-    flusher: OnceLock<Flusher>,
-}
-
-impl Engine for Overtaken {
-    fn name(&self) -> &'static str {
-        self.engine.name()
-    }
-
-    fn ingest(&self, run: &mut dyn Iterator<Item = RunItem>) -> Result<(), EngineError> {
-        self.engine.ingest(run)
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.engine.get(key)
-    }
-
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
-        self.engine.visit(from, to, visitor)
-    }
-
-    fn snapshot(&self) -> Result<Box<dyn Snapshot>, EngineError> {
-        let snapshot = self.engine.snapshot();
-        assert!(self.flusher.get().unwrap().work().unwrap());
-        snapshot
-    }
-
-    fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {
-        self.engine.drop_ranges(ranges)
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        self.engine.disk_bytes()
-    }
-
-    fn close(&self) -> Result<(), EngineError> {
-        self.engine.close()
-    }
-}
-
 #[test]
 fn a_pin_has_what_is_flushed_while_it_is_taken() {
     assert_noticed(Mutation::EnginePinnedFirst, || {
         let bench = Bench::new();
-        let engine = Arc::new(Overtaken {
-            engine: bench.engine.clone(),
-            flusher: OnceLock::new(),
-        });
+        let engine = Watched::new(bench.engine.clone());
         let disk = Arc::new(bench.disk.clone());
         let mut store = Store::open(disk, engine.clone(), bench.options.clone()).unwrap();
-        assert!(engine.flusher.set(store.flusher()).is_ok());
+        let flusher = store.flusher();
+        engine.watch(move |moment| {
+            if moment == Moment::AfterSnapshot {
+                assert!(flusher.work().unwrap());
+            }
+        });
         merge(&mut store, "k", 1);
         store.freeze().unwrap();
         let pin = store.pin(&ALL).unwrap();

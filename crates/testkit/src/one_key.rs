@@ -1,5 +1,4 @@
-//! Runs commands on string values, and reports the change to one key. The tests of scripts use this
-//! file too.
+//! Runs commands on string values, and reports the change to one key.
 
 use bytes::Bytes;
 use mds_commands::{Found, Reply, WorkingSet};
@@ -7,13 +6,16 @@ use mds_types::{Body, Version};
 
 /// A string with its expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Value {
-    pub(crate) bytes: Bytes,
-    pub(crate) expires_at_ms: Option<u64>,
+pub struct Value {
+    /// The string.
+    pub bytes: Bytes,
+    /// Milliseconds since 1970.
+    pub expires_at_ms: Option<u64>,
 }
 
 impl Value {
-    pub(crate) fn found(&self, version: Option<Version>) -> Found {
+    /// As a working set takes it.
+    pub fn found(&self, version: Option<Version>) -> Found {
         Found {
             body: Body::Value(self.bytes.clone()),
             expires_at_ms: self.expires_at_ms,
@@ -24,14 +26,17 @@ impl Value {
 
 /// What is to be stored at a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub enum Change {
+    /// The key stays as it is.
     Nothing,
+    /// This value.
     Put(Value),
+    /// A tombstone.
     Delete,
 }
 
 /// Calls `run`, and returns its change to `key` with its reply.
-pub(crate) fn change_of(
+pub fn change_of(
     mut db: WorkingSet,
     key: &str,
     run: impl FnOnce(&mut WorkingSet) -> Reply,

@@ -7,10 +7,10 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::client::Client;
 use super::make::{Lab, SHORT_EPOCH_MS, wait_until};
 use super::types::{self, BOUND, Key, LIBRARY, PENDING, ROUNDS, Release, USERS};
 use super::{NODES, data, folder, told};
+use crate::client::Client;
 
 /// When the nodes believe they run. With stamps from the past the data can be opened on a machine
 /// with any clock, and is as old in every run.
@@ -103,7 +103,7 @@ fn cut_rounds_short(lab: &Lab, release: &Release) {
 }
 
 /// Makes the folder with the released program.
-pub(crate) fn make(release: &Release, program: PathBuf) {
+pub fn make(release: &Release, program: PathBuf) {
     let root = tempfile::tempdir().unwrap();
     let mut environment = clock_set_back();
     // The rounds that are cut short must not time out first.

@@ -3,19 +3,19 @@
 //! server.
 
 /// A release of which such a cluster is kept.
-pub(crate) struct Release {
+pub struct Release {
     /// Its commit, which names the folder.
-    pub(crate) folder: &'static str,
+    pub folder: &'static str,
     /// Added to the lab's usual ports. A killed node starts again only at the same addresses.
-    pub(crate) offset: u16,
+    pub offset: u16,
     /// Its highest feature level.
-    pub(crate) level: u8,
+    pub level: u8,
     /// Its databases have sequencers. One has been flushed, and some have a pending batch.
-    pub(crate) has_sequencers: bool,
+    pub has_sequencers: bool,
 }
 
 /// Oldest first.
-pub(crate) const RELEASES: [Release; 2] = [
+pub const RELEASES: [Release; 2] = [
     Release {
         folder: "cbd6f49",
         offset: 12_900,
@@ -35,42 +35,43 @@ const FLUSHED: u8 = 7;
 
 /// The databases in which `SET pending 5` was cut short. They are so many that each node is the
 /// sequencer of some.
-pub(crate) const PENDING: [u8; 12] = [1, 2, 4, 5, 6, 8, 9, 10, 11, 12, 13, 14];
+pub const PENDING: [u8; 12] = [1, 2, 4, 5, 6, 8, 9, 10, 11, 12, 13, 14];
 
 /// Elements of a long collection: more bytes than one record holds, so it has pages.
-pub(crate) const LONG: usize = 800;
+pub const LONG: usize = 800;
 
 /// Keys `promised-N`, and pairs `{N}tied-a` and `{N}tied-b`, on which a Paxos round was cut short.
 /// They are so many that each node leads the round of some.
-pub(crate) const ROUNDS: usize = 12;
+pub const ROUNDS: usize = 12;
 
 /// The year 2100, seconds since 1970.
 const FAR: &str = "4102444800";
 
 /// A library of functions.
-pub(crate) const LIBRARY: &str = "#!lua name=kept\n\
+pub const LIBRARY: &str = "#!lua name=kept\n\
     redis.register_function('twice', function(keys) return 2 * redis.call('GET', keys[1]) end)";
 
 /// The database that has a bound, and the bound in bytes.
-pub(crate) const BOUND: (u8, u64) = (3, 50_000_000);
+pub const BOUND: (u8, u64) = (3, 50_000_000);
 
 /// Users, as `ACL SETUSER` takes them.
-pub(crate) const USERS: [&str; 2] = [
+pub const USERS: [&str; 2] = [
     "shop on >first >second ~counter* &news +get +select",
     "retired off >first ~* +@all",
 ];
 
 /// One key. In its commands, words are separated by blanks and `KEY` stands for its name.
-pub(crate) struct Key {
+pub struct Key {
     /// Its database; none: it is on the Cluster port.
-    pub(crate) database: Option<u8>,
-    pub(crate) name: String,
+    pub database: Option<u8>,
+    /// As the client names it.
+    pub name: String,
     /// Commands whose records have reached the engine.
-    pub(crate) early: Vec<String>,
+    pub early: Vec<String>,
     /// Commands whose records are only in the log.
-    pub(crate) late: Vec<String>,
+    pub late: Vec<String>,
     /// Commands with their replies, in which `?` stands for any word. The first is `TYPE`.
-    pub(crate) reads: Vec<(String, String)>,
+    pub reads: Vec<(String, String)>,
 }
 
 impl Key {
@@ -105,12 +106,12 @@ impl Key {
     }
 
     /// Whether a listing of its database shows it.
-    pub(crate) fn exists(&self) -> bool {
+    pub fn exists(&self) -> bool {
         self.reads[0].1 != "+none"
     }
 
     /// The words of one of its commands.
-    pub(crate) fn words<'a>(&'a self, command: &'a str) -> Vec<&'a str> {
+    pub fn words<'a>(&'a self, command: &'a str) -> Vec<&'a str> {
         let named = |word: &'a str| {
             if word == "KEY" {
                 self.name.as_str()
@@ -122,7 +123,7 @@ impl Key {
     }
 
     /// Checks all that it has to read as, through `call`.
-    pub(crate) fn check(&self, mut call: impl FnMut(&[&str]) -> String) {
+    pub fn check(&self, mut call: impl FnMut(&[&str]) -> String) {
         for (command, expected) in &self.reads {
             let found = call(&self.words(command));
             let (mut found, what) = (found.split(' '), (self.database, &self.name, command));
@@ -137,7 +138,7 @@ impl Key {
 }
 
 /// An element of 40 bytes. They sort by their numbers.
-pub(crate) fn element(number: usize) -> String {
+pub fn element(number: usize) -> String {
     format!("element-{number:04}-{}", "x".repeat(27))
 }
 
@@ -248,7 +249,7 @@ fn others(database: Option<u8>) -> Vec<Key> {
 }
 
 /// All keys.
-pub(crate) fn keys(release: &Release) -> Vec<Key> {
+pub fn keys(release: &Release) -> Vec<Key> {
     let mut keys = Vec::new();
     for database in [None, Some(0), Some(BOUND.0), Some(15)] {
         keys.extend(collections(database, "short", 5));
@@ -280,7 +281,7 @@ pub(crate) fn keys(release: &Release) -> Vec<Key> {
 }
 
 /// The key of an `INCR`, and the two of an `MSET` in a transaction, that never reached a majority.
-pub(crate) fn cut_short(round: usize) -> [String; 3] {
+pub fn cut_short(round: usize) -> [String; 3] {
     [
         format!("promised-{round}"),
         format!("{{{round}}}tied-a"),

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 /// The packed lab, in its folder.
-pub(crate) const PACK: &str = "lab.pack";
+pub const PACK: &str = "lab.pack";
 
 /// Deflate, as small as it gets.
 const COMPRESSION: u8 = 10;
@@ -16,7 +16,7 @@ const COMPRESSION: u8 = 10;
 /// deflate of ( name length 2 | name | length 8 | content length 8 | content )*
 /// where the length of a directory is all ones
 /// ```
-pub(crate) fn pack(root: &Path, names: &[PathBuf]) -> Vec<u8> {
+pub(super) fn pack(root: &Path, names: &[PathBuf]) -> Vec<u8> {
     let mut plain = Vec::new();
     for name in names {
         let text = name.to_str().unwrap();
@@ -39,7 +39,7 @@ pub(crate) fn pack(root: &Path, names: &[PathBuf]) -> Vec<u8> {
 }
 
 /// Unpacks into `root`.
-pub(crate) fn unpack(packed: &[u8], root: &Path) {
+pub fn unpack(packed: &[u8], root: &Path) {
     let plain = miniz_oxide::inflate::decompress_to_vec(packed).unwrap();
     let mut rest = &plain[..];
     let mut take = |count: usize| {

@@ -1,21 +1,16 @@
 //! What a released version has left on disk, kept in the repository: packed, and told in words.
 //!
-//! A folder `format-N` beside this file is of the first version that wrote format N. It holds a lab
+//! The folder `released/format-N` is of the first version that wrote format N. It holds a lab
 //! of three nodes as one file, and for each of them a text that says all that its directory holds.
 //! Whatever comes later has to read the same there. [`make`] made it, from a build of that version.
 //! The folders that are named after a commit are of the same form, with all types, functions,
 //! users, Paxos promises and the state of sequencers: [`make_types`] made them.
 
-// Each test that shares it uses a part, and helpers may fail like the test itself.
-#![allow(dead_code, clippy::unwrap_used)]
-
-#[path = "../../../server/tests/processes/cluster/client.rs"]
-mod client;
-pub(crate) mod content;
-pub(crate) mod make;
-pub(crate) mod make_types;
+mod content;
+pub mod make;
+pub mod make_types;
 mod pack;
-pub(crate) mod types;
+pub mod types;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -29,16 +24,17 @@ use mds_storage::store::PartitionState;
 use mds_storage::{RowRange, Store, StoreOptions, engine};
 use mds_types::{Epoch, IncarnationId, Kind, PartitionId, Record};
 
-pub(crate) use pack::{PACK, pack, unpack};
+use pack::pack;
+pub use pack::{PACK, unpack};
 
 /// How many nodes it has.
-pub(crate) const NODES: usize = 3;
+pub const NODES: usize = 3;
 
 /// Hints that one call returns are of so many bytes at most.
 const HINTS_BYTES: usize = 1024 * 1024;
 
 /// The folders of all released formats.
-pub(crate) fn released() -> Vec<PathBuf> {
+pub fn released() -> Vec<PathBuf> {
     let beside = folder();
     let entries = fs::read_dir(&beside).unwrap().map(|entry| entry.unwrap());
     let mut folders: Vec<PathBuf> = entries
@@ -50,29 +46,29 @@ pub(crate) fn released() -> Vec<PathBuf> {
     folders
 }
 
-/// Where they lie. `file!()` is relative to the workspace.
-pub(crate) fn folder() -> PathBuf {
-    workspace().join(file!()).parent().unwrap().to_owned()
+/// Where they lie.
+pub fn folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("released")
 }
 
-/// Two levels above any crate.
-pub(crate) fn workspace() -> &'static Path {
+/// The root of the repository.
+pub fn workspace() -> &'static Path {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     manifest.ancestors().nth(2).unwrap()
 }
 
 /// The data directory of node 1, 2, ... of an unpacked lab.
-pub(crate) fn data(lab: &Path, node: usize) -> PathBuf {
+pub fn data(lab: &Path, node: usize) -> PathBuf {
     lab.join(format!("node-{node}/data"))
 }
 
 /// The text about a node, in its folder.
-pub(crate) fn told(folder: &Path, node: usize) -> PathBuf {
+pub fn told(folder: &Path, node: usize) -> PathBuf {
     folder.join(format!("node-{node}.txt"))
 }
 
 /// Opens a data directory as a node does, and tells all that it holds.
-pub(crate) fn tell(data: &Path) -> String {
+pub fn tell(data: &Path) -> String {
     let mut text = String::new();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(data.to_owned()));
     // Drawn for a fresh directory, which this is not.
@@ -130,7 +126,7 @@ pub(crate) fn tell(data: &Path) -> String {
 
 /// Opens everything in a data directory that a node opens here, or says as a node would why that
 /// cannot be.
-pub(crate) fn try_open(data: &Path) -> Result<(), String> {
+pub fn try_open(data: &Path) -> Result<(), String> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(data.to_owned()));
     let fresh = IncarnationId(1 << 64);
     let directory =
@@ -166,7 +162,7 @@ fn tell_records(
 }
 
 /// What is in force of the Paxos rounds that were cut short.
-pub(crate) fn tell_promises(store: &Store, text: &mut String) {
+pub fn tell_promises(store: &Store, text: &mut String) {
     for key in (0..types::ROUNDS).flat_map(types::cut_short) {
         if let Some(ballot) = store.promised(key.as_bytes()) {
             writeln!(text, "promise {key} {ballot}").unwrap();
@@ -178,7 +174,7 @@ pub(crate) fn tell_promises(store: &Store, text: &mut String) {
 }
 
 /// What the replica has promised to the sequencer of each database, and accepted from it.
-pub(crate) fn tell_acceptors(store: &Store, text: &mut String) {
+pub fn tell_acceptors(store: &Store, text: &mut String) {
     for (slot, acceptor) in store.reader().acceptors() {
         let (promise, last) = (acceptor.promise(), acceptor.last().header());
         let (number, origin, keys) = (last.id.number, last.id.origin, last.keys);

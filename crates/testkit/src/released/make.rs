@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::client::Client;
 use super::content::{COUNT, content};
 use super::{NODES, PACK, data, folder, pack, tell, told, unpack};
+use crate::client::Client;
 
 /// Nothing that a healthy machine does takes this long.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -213,7 +213,7 @@ fn names(lab: &Path, below: &Path, all: &mut Vec<PathBuf>) {
 }
 
 /// Makes the folder of a format with the program that begins it.
-pub(crate) fn make(format: &str, program: PathBuf) {
+pub fn make(format: &str, program: PathBuf) {
     let root = tempfile::tempdir().unwrap();
     let lab = Lab::start(
         program,

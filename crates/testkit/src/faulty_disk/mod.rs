@@ -1,8 +1,5 @@
 //! The test's end of the faulty disk: see `shim.rs` for what it does and how.
 
-// Each test that shares it uses a part.
-#![allow(dead_code)]
-
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -26,7 +23,7 @@ const PLACES: u64 = 10;
 
 /// The variables with which a process uses faulty disks below a directory, given absolutely.
 /// `None`, with a line that says so, where there is no such thing.
-pub(crate) fn environment(root: &Path) -> Option<[(&'static str, OsString); 2]> {
+pub fn environment(root: &Path) -> Option<[(&'static str, OsString); 2]> {
     if !cfg!(all(target_os = "linux", target_env = "gnu")) {
         println!("skipped: full, slow and broken disks are only made on Linux with glibc");
         return None;
@@ -42,7 +39,7 @@ pub(crate) fn environment(root: &Path) -> Option<[(&'static str, OsString); 2]> 
 const ROOM_VARIABLE: &str = "MDS_TEST_FAULTY_ROOM";
 
 /// Runs the ignored test of this name on a faulty disk.
-pub(crate) fn on_a_faulty_disk(name: &str) {
+pub fn on_a_faulty_disk(name: &str) {
     let root = tempfile::tempdir().expect("the test can run itself");
     let Some(environment) = environment(root.path()) else {
         return;
@@ -66,7 +63,7 @@ pub(crate) fn on_a_faulty_disk(name: &str) {
 }
 
 /// Within: the home, or nothing if the test was called by itself.
-pub(crate) fn home() -> Option<PathBuf> {
+pub fn home() -> Option<PathBuf> {
     Some(PathBuf::from(std::env::var_os(ROOM_VARIABLE)?).join("home"))
 }
 
@@ -74,9 +71,9 @@ pub(crate) fn home() -> Option<PathBuf> {
 fn shim() -> &'static Path {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     SHIM.get_or_init(|| {
-        let source = Path::new(file!());
-        let source = workspace().join(source.with_file_name("shim.rs"));
-        let target = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/faulty_disk/shim.rs");
+        let program = std::env::current_exe().expect("the test can find itself");
+        let target = program.parent().expect("it lies in the build directory");
         // Other tests may be loading it, or compiling it, at the same time.
         let (built, library) = (
             target.join(format!("libfaulty_disk-{}.so", std::process::id())),
@@ -106,15 +103,6 @@ fn shim() -> &'static Path {
     })
 }
 
-/// `file!()` is relative to the workspace, two levels above any crate.
-fn workspace() -> &'static Path {
-    let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
-    manifest
-        .ancestors()
-        .nth(2)
-        .expect("crates are in `crates/`")
-}
-
 /// The compiler of the toolchain that runs the test.
 fn rustc() -> PathBuf {
     let beside_cargo =
@@ -125,26 +113,28 @@ fn rustc() -> PathBuf {
 }
 
 /// The orders for one process's disk, and what became of them. It concerns files below `HOME/data`.
-pub(crate) struct FaultyDisk {
+pub struct FaultyDisk {
     numbers: File,
 }
 
 /// What the disk has done to its process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Counts {
+pub struct Counts {
     /// Writes that were let through, whole or cut short.
-    pub(crate) writes: u64,
+    pub writes: u64,
     /// Writes and creations that found no room.
-    pub(crate) writes_refused: u64,
-    /// Syncs, of which some were delayed and some failed.
-    pub(crate) syncs: u64,
-    pub(crate) syncs_delayed: u64,
-    pub(crate) syncs_failed: u64,
+    pub writes_refused: u64,
+    /// All syncs.
+    pub syncs: u64,
+    /// Syncs that were delayed.
+    pub syncs_delayed: u64,
+    /// Syncs that have failed.
+    pub syncs_failed: u64,
 }
 
 impl FaultyDisk {
     /// A sound disk for the process whose files are below `home/data`. Before that process starts.
-    pub(crate) fn new(home: &Path) -> FaultyDisk {
+    pub fn new(home: &Path) -> FaultyDisk {
         std::fs::create_dir_all(home).expect("a directory of the test's");
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true);
@@ -158,35 +148,35 @@ impl FaultyDisk {
     }
 
     /// How many bytes may still be written; `None`: any number.
-    pub(crate) fn set_room(&self, bytes: Option<u64>) {
+    pub fn set_room(&self, bytes: Option<u64>) {
         self.set(ROOM, bytes.unwrap_or(u64::MAX));
     }
 
     /// How many bytes may still be written, if there is an end.
-    pub(crate) fn room(&self) -> Option<u64> {
+    pub fn room(&self) -> Option<u64> {
         Some(self.get(ROOM)).filter(|&room| room != u64::MAX)
     }
 
     /// How long each sync takes, at least.
-    pub(crate) fn set_sync_delay(&self, delay: Duration) {
+    pub fn set_sync_delay(&self, delay: Duration) {
         self.set(SYNC_DELAY_MS, delay.as_millis() as u64);
     }
 
     /// Whether each sync fails.
-    pub(crate) fn set_syncs_fail(&self, fail: bool) {
+    pub fn set_syncs_fail(&self, fail: bool) {
         self.set(SYNCS_FAIL, fail.into());
     }
 
     /// Makes the sector with this byte of a file unreadable, in place of any other. The caller
     /// keeps the file open, so that no later file gets its inode.
-    pub(crate) fn set_bad_sector(&self, bad: Option<(&File, u64)>) {
+    pub fn set_bad_sector(&self, bad: Option<(&File, u64)>) {
         let inode = |file: &File| file.metadata().expect("an open file").ino();
         self.set(BAD_SECTOR, bad.map_or(0, |(_, offset)| offset));
         self.set(BAD_INODE, bad.map_or(0, |(file, _)| inode(file)));
     }
 
     /// What has happened.
-    pub(crate) fn counts(&self) -> Counts {
+    pub fn counts(&self) -> Counts {
         Counts {
             writes: self.get(WRITES),
             writes_refused: self.get(WRITES_REFUSED),

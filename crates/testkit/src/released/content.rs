@@ -1,7 +1,7 @@
 //! What was put into the kept clusters, by sorts of keys.
 
 /// So many keys of each sort.
-pub(crate) const COUNT: usize = 12;
+pub(super) const COUNT: usize = 12;
 
 /// A value that tells whose it is, of some length.
 fn value(key: &str, bytes: usize) -> String {
@@ -11,7 +11,7 @@ fn value(key: &str, bytes: usize) -> String {
 }
 
 /// Keys, and what they read as in the end.
-pub(crate) fn content() -> Vec<(String, Option<String>)> {
+pub(super) fn content() -> Vec<(String, Option<String>)> {
     let mut content = Vec::new();
     for number in 0..COUNT {
         let mut add = |sort: &str, bytes: Option<usize>| {
