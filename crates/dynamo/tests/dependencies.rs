@@ -11,7 +11,9 @@ fn add_dependencies(name: &str, found: &mut BTreeSet<&'static str>) {
     let heading = format!("name = \"{name}\"\n");
     let (_, rest) = LOCK_FILE.split_once(&heading).unwrap();
     let package = rest.split("[[package]]").next().unwrap();
-    for dependency in package.split('"').filter(|it| it.starts_with("mds-")) {
+    // The lock file lists dev-dependencies too.
+    let is_ours = |it: &&str| it.starts_with("mds-") && *it != "mds-testkit";
+    for dependency in package.split('"').filter(is_ours) {
         if found.insert(dependency) {
             add_dependencies(dependency, found);
         }

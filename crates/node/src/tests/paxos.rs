@@ -471,7 +471,9 @@ fn a_read_that_meets_a_write_intent_asks_the_remaining_replica_at_once() {
             trio.step();
         }
         let mut is_tied = |node| (trio.node(node).io.store().reader()).is_tied(KEYS[0].as_bytes());
-        if is_tied(first) && is_tied(second) {
+        let are_tied = is_tied(first) && is_tied(second);
+        let held = trio.stored(KEYS[0]).into_iter().flatten();
+        if are_tied && held.filter(|it| it == "2").count() == 2 {
             met += 1;
             // The news that the round is decided waits in their queues.
             trio.node(first).is_store_slow = true;
