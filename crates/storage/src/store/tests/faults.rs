@@ -1,5 +1,7 @@
 //! One fault at a time: what is refused, what poisons, what is named, what is survived.
 
+use mds_types::mutation::{Mutation, assert_noticed};
+
 use super::*;
 
 #[test]
@@ -95,6 +97,17 @@ fn a_full_disk_for_run_files_costs_the_engine_nothing() {
     merge(&mut store, "a", 2);
     store.freeze().unwrap();
     assert!(is_poisoned(flusher.work()));
+}
+
+/// The system reports a failed write-back once, so a second sync succeeds without the data.
+#[test]
+fn a_write_whose_sync_has_failed_is_never_acknowledged() {
+    assert_noticed(Mutation::FailedSyncRetried, || {
+        let bench = Bench::new();
+        let mut store = bench.open();
+        bench.disk.fail_sync_in(0);
+        usize::from(store.merge(&[record("a", 1, "x")]).is_ok())
+    });
 }
 
 #[test]
