@@ -3,14 +3,17 @@
 
     python3 e2e/soak.py BINARY [--nodes 3] [--epochs 35000]
 
-An epoch lasts 100 ms instead of 15 minutes, so the default takes about an hour. The load is a job queue, sessions that
-expire, a cache, a trimmed stream, and collections that grow and drain. Every reply is checked.
+An epoch lasts 100 ms instead of 15 minutes, so the default takes 60 to 90 minutes. The load is a job queue, sessions
+that expire, a cache, a trimmed stream, and collections that grow and drain. Every reply is checked.
 
 The run has ten periods, each of which ends with a backup. All nodes are restarted in turn after the first three and
 after the last, so that a leak has seven periods in which to show. Disk, memory, files, CPU time per request and start
 time of the last period may be 1.3 times those of the first. No request may fail, and except during a restart, `status`
 may never warn. A run of fewer than 10,000 epochs only prints memory and times: its caches are still filling, and its
 times are too short to compare.
+
+Short epochs add one error that a real cluster does not have: replicas refuse a plain write that has been in flight for
+a whole epoch. Such a write is sent once more, and counted.
 """
 
 from __future__ import annotations
@@ -35,6 +38,8 @@ GROWTH_MAX = 1.3
 LONG_RUN_EPOCHS = 10_000
 SAMPLE_EVERY_S = 0.5
 MIB = 1 << 20
+#: The default of the nodes. A write that fails this late has timed out.
+REQUEST_TIMEOUT_MS = 2_000
 
 #: Each part of the load adds and removes this many items in a step.
 ITEMS = 4
@@ -63,9 +68,9 @@ FIGURES = (DISK, MEMORY, FILES, DESCRIPTORS, CPU, START)
 class Load:
     """The application. Items are numbered, so each reply follows from the number of the step."""
 
-    def __init__(self, seed: int) -> None:
-        self.random = random.Random(seed)
-        self.next_item = self.requests = 0
+    def __init__(self, seed: int, epoch_ms: int) -> None:
+        self.random, self.epoch_ms = random.Random(seed), epoch_ms
+        self.next_item = self.requests = self.resent = 0
 
     def text(self, size: int) -> str:
         return self.random.randbytes(size // 2).hex()
@@ -77,6 +82,16 @@ class Load:
         for (command, wanted), reply in zip(expected, replies, strict=True):
             if wanted is not ... and reply != wanted:
                 sys.exit(f"FAILED: {command[:3]} replied {reply!r} instead of {wanted!r}")
+
+    def send_plain_write(self, client: Client, expected: list[tuple[Command, object]]) -> None:
+        began = time.monotonic()
+        try:
+            self.send(client, expected)
+        except ReplyError:
+            if not self.epoch_ms <= (time.monotonic() - began) * 1000 < REQUEST_TIMEOUT_MS:
+                raise
+            self.resent += 1
+            self.send(client, expected)
 
     def fill(self, single: Client, cluster: Client) -> None:
         """Brings the live data to its constant size."""
@@ -91,7 +106,8 @@ class Load:
         self.send(single, [it for item in items for part in parts for it in part(item)])
         cached: list[tuple[Command, object]] = [(("SET", f"page:{it}", self.text(CACHED_BYTES)), "OK") for it in items]
         self.send(single, [(("SELECT", 1), "OK"), *cached, (("SELECT", 0), "OK")])
-        self.send(cluster, [*self.sessions(items.start), (("INCR", "steps"), items.stop // ITEMS)])
+        self.send_plain_write(cluster, self.sessions(items.start))
+        self.send(cluster, [(("INCR", "steps"), items.stop // ITEMS)])
 
     def queue(self, item: int) -> list[tuple[Command, object]]:
         added: list[tuple[Command, object]] = [
@@ -135,8 +151,8 @@ REMOVALS = (("HDEL", "hash"), ("SREM", "set"), ("ZREM", "zset"))
 
 
 class Soak:
-    def __init__(self, nodes: list[Node], backups: Path, seed: int) -> None:
-        self.nodes, self.backups, self.load = nodes, backups, Load(seed)
+    def __init__(self, nodes: list[Node], backups: Path, load: Load) -> None:
+        self.nodes, self.backups, self.load = nodes, backups, load
 
     def epoch(self) -> int:
         return int(self.nodes[0].get("/v1/epochs?limit=1")["epoch"])
@@ -226,7 +242,8 @@ def run(soak: Soak, epochs: int) -> None:
     judged = [it for it in FIGURES if not it.needs_long_run or epochs >= LONG_RUN_EPOCHS]
     if grown := [it.name for it in judged if growth[it] > GROWTH_MAX]:
         sys.exit(f"FAILED: more than {GROWTH_MAX} times the first period: {', '.join(grown)}")
-    print(f"ok: {soak.load.requests:,} requests, none failed, and `status` never warned")
+    load = soak.load
+    print(f"ok: {load.requests:,} requests, {load.resent} sent twice, none failed, and `status` never warned")
 
 
 def main() -> None:
@@ -245,7 +262,7 @@ def main() -> None:
         flags = ["--epoch-interval-ms", str(options.epoch_ms), "--cache-bytes-max", "2MiB"]
         try:
             nodes = start_cluster(options.binary.resolve(), home, options.port, options.nodes, flags, stack)
-            run(Soak(nodes, home / "backups", options.seed), options.epochs)
+            run(Soak(nodes, home / "backups", Load(options.seed, options.epoch_ms)), options.epochs)
         except (SystemExit, OSError, ReplyError) as failure:
             for log in sorted(home.glob("*.log")):
                 problems = [it for it in log.read_text().splitlines() if "WARN" in it or "ERROR" in it]
