@@ -288,6 +288,24 @@ fn no_vote_comes_between_a_result_and_its_successor() {
     });
 }
 
+/// It would build on one half of a result, and the next round might drop the other half.
+#[test]
+fn a_round_on_one_key_is_told_of_its_write_intent() {
+    assert_noticed(Mutation::OneKeyPassesTie, || {
+        let (disk, engine) = (Arc::new(FaultyDisk::new(1)), Arc::new(MemoryEngine::new()));
+        let mut store = Store::open(disk, engine, StoreOptions::default()).unwrap();
+        let ask = |keys: &[&'static str], epoch| Prepare {
+            keys: keys.iter().map(|key| Bytes::from(*key)).collect(),
+            ballot: record(epoch, Body::Tombstone).version,
+            epoch: Epoch(epoch),
+            wants_lineage: false,
+        };
+        store.prepare(&[ask(&["{t}a", "{t}b"], 1)]).unwrap();
+        let reply = store.prepare(&[ask(&["{t}a"], 2)]).unwrap().remove(0);
+        usize::from(!matches!(reply, PrepareReply::Intent(_)))
+    });
+}
+
 /// The proposer of the second vote reached its majority elsewhere, and knows nothing of the first.
 #[test]
 fn giving_back_a_tie_leaves_the_one_that_it_replaced() {

@@ -84,6 +84,32 @@ fn store_alone(
 }
 
 #[test]
+fn a_write_is_read_although_the_old_value_has_a_later_timestamp() {
+    assert_noticed(Mutation::NewerCounts, || {
+        let mut trio = voting();
+        let [first, second, third] = replicas(&mut trio, "k");
+        store_alone(&mut trio, second, "k", "old", 50_000);
+        store_alone(&mut trio, third, "k", "old", 50_000);
+        let tag = trio.submit(first, put("k", "new"), RequestOptions::default());
+        trio.wait_for(tag, "SET").unwrap();
+        usize::from(read(&mut trio, second, "k").as_deref() != Some("new"))
+    });
+}
+
+#[test]
+fn a_command_that_changes_nothing_leaves_what_it_has_seen_on_a_majority() {
+    assert_noticed(Mutation::UnmetNotStored, || {
+        let mut trio = voting();
+        let [first, second, third] = replicas(&mut trio, "k");
+        store_alone(&mut trio, first, "k", "new", 10);
+        trio.kill(third);
+        trio.frozen.insert(id(third));
+        assert_eq!(trio.command(first, "SETNX k other"), Ok(Reply::Integer(0)));
+        usize::from(trio.stored("k")[second as usize - 1].is_none())
+    });
+}
+
+#[test]
 fn a_reader_hears_what_a_majority_has() {
     assert_noticed(Mutation::NewerCountsForRead, || {
         let is_alone = |steps: &usize| {

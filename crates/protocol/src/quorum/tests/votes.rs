@@ -3,6 +3,8 @@
 use mds_types::Descent;
 
 use super::super::prepare::{InDoubt, Promised, Resolution};
+use mds_types::mutation::{Mutation, assert_noticed};
+
 use super::*;
 
 /// A vote over three replicas that has these promises: which replica, its newest record, and what
@@ -176,8 +178,12 @@ fn a_result_on_several_keys_is_dead_only_if_it_is_dead_on_all() {
     // A plain write at 30 hides it at the flag.
     let flag = key([(20, Some(12)), old, (30, None)]);
     assert_eq!(flag.resolve(&tried), Resolution::Lost);
+    assert_noticed(Mutation::FateByFirstKey, || {
+        let list = key([(20, Some(12)), old, old]);
+        let fate = flag.resolve_multi_key(&[flag.clone(), list], &tried);
+        usize::from(fate != Resolution::Chosen)
+    });
     for (list, fate) in [
-        ([(20, Some(12)), old, old], Resolution::Chosen),
         // Replica 0 does not know what its newer record was computed from.
         ([(25, Some(25)), old, old], Resolution::Unknown),
         ([old, old, old], Resolution::Lost),
