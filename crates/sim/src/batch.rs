@@ -12,7 +12,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// When no seed has ended for this long, the first unfinished one is named.
+/// When no call has ended for this long, the first unfinished one is named.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
 /// Has `make` called for each seed on `jobs` threads, and hands what it made to `take`, on this
@@ -45,7 +45,7 @@ pub fn for_each_seed<R: Send>(
                 Ok(made) => made,
                 Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {
-                    eprintln!("seed {due} is still running; a node may be in an endless loop");
+                    eprintln!("number {due} has not ended yet: a long search, or an endless loop");
                     continue;
                 }
             };

@@ -1,8 +1,8 @@
 //! The engines on disk and the store above them on a disk that gets full or breaks, on real files:
 //! what no simulated disk shows, because engines bring their own way to files.
 //!
-//! Each test starts this very program again with the faulty disk preloaded (`mds_testkit::faulty_disk`),
-//! and the test within it does the work.
+//! Each test starts this very program again with the faulty disk preloaded
+//! (`mds_testkit::faulty_disk`), and the test within it does the work.
 
 // A test's helpers may fail like the test itself.
 #![allow(clippy::unwrap_used)]

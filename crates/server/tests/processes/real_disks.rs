@@ -1,6 +1,6 @@
 //! Real processes on real engines whose disk gets full or slow while they serve: see
-//! `faulty_disk/shim.rs` in the test kit for how. The simulator has these faults too;
-//! here are the kernel's files, the engine's own way to them, and the threads that wait for them.
+//! `faulty_disk/shim.rs` in the test kit for how. The simulator has these faults too; here are the
+//! kernel's files, the engine's own way to them, and the threads that wait for them.
 
 use std::time::{Duration, Instant};
 

@@ -6,8 +6,10 @@
 use bytes::{Buf, Bytes};
 use mds_node::sync_io::RootOf;
 use mds_node::wire::{
-    Accept, Ballot, Batch, Entry, Get, Message, Put, Roots, RootsReply, Verdict, decode,
+    Accept, Ballot, Batch, Entry, Get, Message, Put, Roots, RootsReply, SequenceRequest, Step,
+    Verdict, decode,
 };
+use mds_protocol::sequence;
 use mds_types::{Epoch, NodeId, PartitionId, TopologyVersion};
 
 use crate::env::Env;
@@ -40,9 +42,14 @@ impl Heard {
             };
             input = &input[FRAME_HEADER_BYTES + bytes..];
             let is_of_interest = match frame.first() {
-                Some(&(Put::KIND | Accept::KIND | Get::KIND | Ballot::KIND | Batch::KIND)) => {
-                    has_old_rings
-                }
+                Some(
+                    &(Put::KIND
+                    | Accept::KIND
+                    | Get::KIND
+                    | Ballot::KIND
+                    | Batch::KIND
+                    | SequenceRequest::KIND),
+                ) => has_old_rings,
                 Some(&(Roots::KIND | RootsReply::KIND)) => true,
                 _ => false,
             };
@@ -69,6 +76,16 @@ impl Heard {
                         Entry::Read(..) => self.gets.push(version),
                         Entry::Written | Entry::Same { .. } => {}
                     }
+                }
+            }
+            Ok(Some(Message::SequenceRequest(request))) => {
+                let version = TopologyVersion(request.topology);
+                if request.step == Step::Fetch as i32 {
+                    self.gets.push(version);
+                } else if request.step == Step::Accept as i32
+                    && let Ok(batch) = sequence::Batch::decode(request.payload)
+                {
+                    self.puts.extend(batch.writes().iter().map(|_| version));
                 }
             }
             Ok(Some(Message::Roots(roots))) => self.questions.push(roots),

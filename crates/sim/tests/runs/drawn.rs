@@ -95,6 +95,12 @@ fn a_full_disk_and_a_wrong_clock_do_not_hang_a_single_node() {
     check(Trial::RandomFaults, &[200_881], &["disk full"]);
 }
 
+/// A request of an old ring arrived together with a sequencer's batch, which the oracle missed.
+#[test]
+fn the_writes_of_a_batch_count_as_routed_by_its_ring() {
+    check(Trial::RandomFaults, &[300_349], &["n lowered"]);
+}
+
 /// On a low disk, `EXEC` ran the commands before an `XGROUP CREATE` and refused only that.
 #[test]
 fn a_low_disk_discards_a_whole_transaction() {

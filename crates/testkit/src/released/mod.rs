@@ -1,7 +1,7 @@
 //! What a released version has left on disk, kept in the repository: packed, and told in words.
 //!
-//! The folder `released/format-N` is of the first version that wrote format N. It holds a lab
-//! of three nodes as one file, and for each of them a text that says all that its directory holds.
+//! The folder `released/format-N` is of the first version that wrote format N. It holds a lab of
+//! three nodes as one file, and for each of them a text that says all that its directory holds.
 //! Whatever comes later has to read the same there. [`make`] made it, from a build of that version.
 //! The folders that are named after a commit are of the same form, with all types, functions,
 //! users, Paxos promises and the state of sequencers: [`make_types`] made them.
