@@ -8,7 +8,7 @@
 //! 1. The term draws no timestamp and proposes no batch. It refuses every command that writes.
 //! 2. It uses the highest ballot that its replica has seen, and confirms each reply like any term.
 //!    A takeover by another node, as in a ring change, therefore ends it.
-//! 3. It ends as soon as the clock's upper bound can be synced again.
+//! 3. It ends as soon as the clock's upper bound can be synced, and the WAL is worth another try.
 
 use mds_storage::store::PartitionState;
 
@@ -18,15 +18,25 @@ use super::replica::Replica;
 use super::sessions::Sessions;
 use super::term::{End, Phase, Term};
 
+/// After a full disk has refused a promise or a batch, the next takeover is tried this much later.
+const RETRY_NS: u64 = 500_000_000;
+
 impl Term {
     /// Makes the term read-only, or ends it, if the disk requires that.
     pub(super) fn adapt_to_disk(&mut self, cx: &mut Scope<'_>, replica: &Replica) {
-        let is_needed = cx.time.is_mark_refused()
+        let is_recent = |at_ns| cx.now.mono_ns < at_ns + RETRY_NS;
+        let is_wal_full =
+            replica.unlogged_ns.is_some_and(is_recent) && cx.disks.is_scarce(cx.view.me);
+        let is_needed = (cx.time.is_mark_refused() || is_wal_full)
             && self.acceptors.nodes() == [cx.view.me]
             && (cx.ledger_entry()).is_some_and(|it| it.state == PartitionState::Held);
         match (&self.phase, is_needed) {
             (Phase::Starting(_), true) => self.begin_reading(cx, replica),
             (Phase::Preparing(..) | Phase::Stamping(..), true) => {
+                self.end = Some(End::Successor(cx.view.me));
+            }
+            // Its only acceptor has refused the batch, and reads would wait behind it.
+            (Phase::Proposing(..), true) if is_wal_full && !self.is_read_only => {
                 self.end = Some(End::Successor(cx.view.me));
             }
             (Phase::Idle, false) if self.is_read_only => {

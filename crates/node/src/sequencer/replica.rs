@@ -64,6 +64,8 @@ pub(super) struct Replica {
     committing: Option<(Version, u64)>,
     /// When the acceptor last changed, or a new batch was last asked for.
     stirred_ns: u64,
+    /// When the store has last failed to log a promise or a batch.
+    pub unlogged_ns: Option<u64>,
     legacy_ns: Option<u64>,
     /// When the lists, sorted sets and streams with each hash were last written.
     changes: Vec<Hlc>,
@@ -385,6 +387,9 @@ impl Replica {
             Some(Err(SequenceRefusal::EpochClosed)) => (Status::EpochClosed, None),
             Some(Err(SequenceRefusal::NotHere)) | None => (Status::Overloaded, None),
         };
+        if status == Status::Overloaded && !matches!(done.op.step, SequenceStep::Commit(_)) {
+            self.unlogged_ns = Some(cx.now.mono_ns);
+        }
         let mut reply = self.reply(cx, id, status);
         reply.top = top.map(Into::into);
         match done.op.step {

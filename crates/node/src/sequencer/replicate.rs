@@ -141,7 +141,10 @@ impl Term {
             .may_write
             .and(cx.check_space(&self.acceptors, || needs, false));
         if self.is_read_only {
-            run.forbid_batch(RequestError::Overloaded(NO_MARK));
+            run.forbid_batch(match cx.time.is_mark_refused() {
+                true => RequestError::Overloaded(NO_MARK),
+                false => RequestError::DiskFull,
+            });
         }
         let majority = cx.rings.sequence_needs(&self.acceptors);
         run.batch_bytes_max =

@@ -323,7 +323,9 @@ impl Run {
             Err(obstacle) => Some(obstacle),
         };
         self.known = source.take_known();
-        if reader.is_some_and(|it| !it.is_complete(slot_of_database(self.database))) {
+        // A read-only term has the only replica, which may never have accepted a batch.
+        let slot = slot_of_database(self.database);
+        if !self.is_read_only && reader.is_some_and(|it| !it.is_complete(slot)) {
             return Obstacle::Stop(Stop::StoreChanged);
         }
         obstacle.unwrap_or(Obstacle::Stop(Stop::Finished))

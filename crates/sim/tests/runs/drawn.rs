@@ -101,6 +101,12 @@ fn the_writes_of_a_batch_count_as_routed_by_its_ring() {
     check(Trial::RandomFaults, &[300_349], &["n lowered"]);
 }
 
+/// A takeover waited for room in the WAL until the clock's upper bound was refused too.
+#[test]
+fn a_single_node_with_a_full_wal_serves_reads_at_once() {
+    check(Trial::OneSickNode, &[300_755, 300_756], &["disk full"]);
+}
+
 /// On a low disk, `EXEC` ran the commands before an `XGROUP CREATE` and refused only that.
 #[test]
 fn a_low_disk_discards_a_whole_transaction() {
