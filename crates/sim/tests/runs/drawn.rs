@@ -107,6 +107,13 @@ fn a_single_node_with_a_full_wal_serves_reads_at_once() {
     check(Trial::OneSickNode, &[300_755, 300_756], &["disk full"]);
 }
 
+/// A replica had missed a batch whose record had the timestamp right after that of the one before.
+/// It kept that place for a Paxos round, so the epoch was never verified.
+#[test]
+fn anti_entropy_brings_a_missed_record_that_directly_follows_its_predecessor() {
+    check(Trial::RandomFaults, &[302_043], &["ring changed"]);
+}
+
 /// On a low disk, `EXEC` ran the commands before an `XGROUP CREATE` and refused only that.
 #[test]
 fn a_low_disk_discards_a_whole_transaction() {

@@ -39,8 +39,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_disk::prefetch;
+use mds_types::database::database_of;
 use mds_types::limits::KEY_BYTES_MAX;
-use mds_types::slot::partition_of;
+use mds_types::slot::{partition_of, slot_of};
 use mds_types::{Body, Collection, Epoch, Hlc, Kind, PartitionId, Record, Version, planted};
 
 use super::acceptor::intents::Intent;
@@ -303,7 +304,8 @@ pub(super) fn judge<'a>(
                 && current
                     .iter()
                     .flatten()
-                    .any(|current| is_reserved(current.version(), record.version));
+                    .any(|current| is_reserved(current.version(), record.version))
+                && !has_committed_batch(shared, &record.key);
         let is_barred = is_barred && purpose != Purpose::Batch;
         let verdict = match current {
             Some(current) => {
@@ -420,6 +422,14 @@ pub(super) fn is_reserved(present: Version, version: Version) -> bool {
         node: present.node,
     };
     present < version && version < successor && !planted!(NothingReserved)
+}
+
+/// Whether the key is in a database with a committed batch. No Paxos round can succeed there any
+/// more, so none would ever use a reserved place, or free it.
+fn has_committed_batch(shared: &Shared, key: &[u8]) -> bool {
+    let tables = shared.tables.read();
+    let acceptor = database_of(key).and_then(|_| tables.acceptors.get(&slot_of(key)));
+    acceptor.is_some_and(|it| it.applied().number > 0)
 }
 
 /// Judges rows that another replica has, the records of which it may not have any more: `headers`
