@@ -85,7 +85,8 @@ fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
         while flusher.work().unwrap() {}
     }
     // The flusher would wait for a compaction instead of opening files.
-    while flusher.work().unwrap() || engine.is_behind() || engine.is_compacting() {
+    while store.wants_flush() || engine.is_behind() || engine.is_compacting() {
+        flusher.work().unwrap();
         std::thread::yield_now();
     }
 
@@ -98,6 +99,10 @@ fn a_store_without_files_to_open_goes_on_and_loses_nothing() {
             Ok(_) => acked += 1,
             Err(StoreError::Behind { .. }) => {}
             Err(error) => assert_eq!(error.shortage(), Some(Shortage::OpenFiles), "{error}"),
+        }
+        // Writes may be refused once a flush has failed, so a segment is cut before the first one.
+        if acked <= 120 {
+            continue;
         }
         take_all(&mut hog);
         if let Err(error) = flusher.work() {
