@@ -50,6 +50,9 @@ impl Shortage {
         match (error.kind(), error.raw_os_error()) {
             (io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded, _) => Some(Shortage::Room),
             (_, Some(libc::EMFILE | libc::ENFILE)) => Some(Shortage::OpenFiles),
+            (_, None) if begins_like(error, [libc::EMFILE, libc::ENFILE]) => {
+                Some(Shortage::OpenFiles)
+            }
             (io::ErrorKind::OutOfMemory, _) => Some(Shortage::Memory),
             (io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock, _) => {
                 Some(Shortage::Attention)
@@ -74,6 +77,14 @@ impl Shortage {
             },
         )
     }
+}
+
+/// Whether an error has the text of one of these numbers. The crate `tempfile`, which the engine
+/// uses, appends a path to an error and drops its number.
+fn begins_like(error: &io::Error, numbers: [i32; 2]) -> bool {
+    let text = error.to_string();
+    let mut own = numbers.into_iter().map(io::Error::from_raw_os_error);
+    own.any(|it| text.starts_with(&it.to_string()))
 }
 
 /// Puts a text around an error, of which everything else that callers look at stays.
@@ -107,6 +118,8 @@ mod tests {
         for (number, expected) in cases {
             let error = io::Error::from_raw_os_error(number);
             assert_eq!(Shortage::of(&error), expected, "{error}");
+            let with_path = io::Error::new(error.kind(), format!("{error} at path \"a\""));
+            assert_eq!(Shortage::of(&with_path), expected, "{with_path}");
             let named = retold(&error, format!("log/1: {error}"));
             assert_eq!(Shortage::of(&named), expected, "{named}");
             assert!(named.to_string().starts_with("log/1: "));
