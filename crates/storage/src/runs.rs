@@ -33,7 +33,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use mds_disk::Disk;
-use mds_types::{Epoch, Kind};
+use mds_types::{Epoch, Kind, PartitionId};
 use parking_lot::Mutex;
 
 use self::format::{Meta, RunReader};
@@ -60,8 +60,28 @@ pub struct RunInfo {
     pub bytes: u64,
     /// Whether it commits its segment.
     pub(crate) commits: bool,
-    /// Whether there may be tombstones among its rows: not known of files of an earlier life.
-    pub(crate) may_have_tombstones: bool,
+    /// The partitions that may have tombstones in it: all, if it was written before a restart.
+    tombstones: PartitionFilter,
+}
+
+/// A set of partitions. Beyond 256 partitions, it may also contain some that were not added.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct PartitionFilter([u64; 4]);
+
+impl PartitionFilter {
+    const ALL: PartitionFilter = PartitionFilter([u64::MAX; 4]);
+
+    fn of(partitions: impl Iterator<Item = PartitionId>) -> PartitionFilter {
+        let mut words = [0; 4];
+        for PartitionId(it) in partitions {
+            words[usize::from(it / 64 % 4)] |= 1 << (it % 64);
+        }
+        PartitionFilter(words)
+    }
+
+    fn may_contain(self, PartitionId(it): PartitionId) -> bool {
+        self.0[usize::from(it / 64 % 4)] & (1 << (it % 64)) != 0
+    }
 }
 
 /// Bounds on run files, beyond which the oldest closed epochs lose their index: partitions that
@@ -128,7 +148,7 @@ impl Runs {
                 // If a damaged file was the commit point of a segment that still exists, the
                 // segment is flushed again.
                 commits: reader.is_some_and(|reader| reader.meta().commits),
-                may_have_tombstones: true,
+                tombstones: PartitionFilter::ALL,
             };
             runs.list.lock().insert((epoch, segment), info);
         }
@@ -147,7 +167,7 @@ impl Runs {
                     segment,
                     bytes: 0,
                     commits: false,
-                    may_have_tombstones: true,
+                    tombstones: PartitionFilter::ALL,
                 }
             });
         }
@@ -255,12 +275,13 @@ impl Runs {
             bytes = format::write(file, segment, self.seed, &meta, rows, step)?;
             Ok(())
         })?;
+        let tombstones = rows.iter().filter(|row| row.kind == Kind::Tombstone);
         let info = RunInfo {
             epoch: meta.epoch,
             segment,
             bytes,
             commits: meta.commits,
-            may_have_tombstones: rows.iter().any(|row| row.kind == Kind::Tombstone),
+            tombstones: PartitionFilter::of(tombstones.map(|row| row.partition)),
         };
         self.list.lock().insert((meta.epoch, segment), info);
         Ok(())
@@ -278,14 +299,16 @@ impl Runs {
     }
 
     /// Reads rows of an epoch as [`Runs::rows`] does, but only from the files that may have
-    /// tombstones.
+    /// tombstones in the partition. Garbage collection asks this for each partition and epoch.
     pub(crate) fn rows_with_tombstones(
         &self,
         ledger: &Ledger,
         epoch: Epoch,
         range: RowRange,
     ) -> Result<Vec<IndexRow>, StoreError> {
-        self.rows_in(ledger, epoch, range, |info| info.may_have_tombstones)
+        let partition = range.partition();
+        let is_wanted = |info: &RunInfo| partition.is_none_or(|it| info.tombstones.may_contain(it));
+        self.rows_in(ledger, epoch, range, is_wanted)
     }
 
     fn rows_in(

@@ -2,7 +2,7 @@ use super::*;
 use crate::keys::bucket_of;
 use bytes::Bytes;
 use mds_disk::FaultyDisk;
-use mds_types::{Digest, Hlc, Kind, NodeId, PartitionId, Version};
+use mds_types::{Digest, Hlc, Kind, NodeId, Version};
 use proptest::prelude::*;
 
 const SEED: u64 = 5;
@@ -84,6 +84,25 @@ fn rows_come_back_sorted_by_range() {
             "{range:?}"
         );
     }
+}
+
+#[test]
+fn collection_opens_a_file_only_for_partitions_with_tombstones() {
+    let disk = FaultyDisk::new(1);
+    let runs = runs_on(&disk);
+    let (value, tombstone) = (row(2, b"kept", 2), row(5, b"deleted", 3));
+    write(&runs, 1, &[(7, vec![value, tombstone.clone()])]);
+    let read = |runs: &Runs, partition| {
+        let range = RowRange::Partition(PartitionId(partition));
+        runs.rows_with_tombstones(&ledger(), Epoch(7), range)
+    };
+    let restarted = Runs::open(Arc::new(disk.clone()), SEED, 8, 64).unwrap();
+    for runs in [&runs, &restarted] {
+        assert_eq!(read(runs, 5).unwrap(), std::slice::from_ref(&tombstone));
+    }
+    disk.remove(&run_path(Epoch(7), 1)).unwrap();
+    assert_eq!(read(&runs, 2).unwrap(), []);
+    assert!(read(&runs, 5).is_err());
 }
 
 #[test]
