@@ -381,7 +381,7 @@ pub(super) fn numbers(samples: &[Sample]) -> BTreeMap<String, f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::database::fake::three_members;
+    use crate::tests::fake::three_members;
 
     #[test]
     fn who_was_replaced_is_no_member_though_gossip_remembers_it() {

@@ -5,11 +5,9 @@
 
 mod blockers;
 mod epochs;
-#[cfg(test)]
-pub(crate) mod fake;
 mod node;
 mod sample;
-mod samples;
+pub(crate) mod samples;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

@@ -9,6 +9,7 @@ mod conditional;
 mod data;
 mod diagnostics;
 mod epochs;
+pub(crate) mod fake;
 mod health;
 mod keyspaces;
 mod limits;
@@ -37,7 +38,7 @@ use tokio::sync::oneshot;
 use super::bodies::PageBody;
 use super::{App, Settings, percent_encode, router, server};
 use crate::database::Database;
-use crate::database::fake::{FakeDatabase, three_members};
+use crate::tests::fake::{FakeDatabase, three_members};
 
 /// Clients at a time.
 const CONNECTIONS_MAX: u32 = 1_024;

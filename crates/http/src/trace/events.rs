@@ -146,7 +146,7 @@ mod tests {
     use mds_node::wire::Moments;
 
     use super::*;
-    use crate::database::fake::three_members;
+    use crate::tests::fake::three_members;
 
     fn record(value: &'static str) -> Option<TracedRecord> {
         Some(TracedRecord {

@@ -11,7 +11,7 @@ use tower::ServiceExt;
 
 use super::*;
 use crate::database::Database;
-use crate::database::fake::FakeDatabase;
+use crate::tests::fake::FakeDatabase;
 use crate::{Settings, router};
 
 async fn call(app: &Arc<App>, method: &str, path: &str, body: &'static str) -> Response {

@@ -15,8 +15,8 @@ use tower::ServiceExt;
 use super::patch::tests::merge;
 use super::*;
 use crate::database::Database;
-use crate::database::fake::{FakeDatabase, three_members};
 use crate::server::Peer;
+use crate::tests::fake::{FakeDatabase, three_members};
 use crate::{Settings, router};
 
 /// A front-end that looks more often than once a second.

@@ -25,7 +25,7 @@ mod redis;
 // The page describes the default build.
 #[cfg(test)]
 #[cfg(feature = "simulator")]
-mod reference;
+mod reference_tests;
 mod reform;
 mod replicas;
 mod ring;

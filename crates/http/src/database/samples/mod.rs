@@ -26,7 +26,7 @@ use super::{EpochsReport, Sample};
 
 /// All that a node counts. The store's numbers and those of `epochs` are there once the store is
 /// open.
-pub(super) fn node_samples(
+pub(crate) fn node_samples(
     stats: &NodeStats,
     sync: &SyncReport,
     epochs: Option<&EpochsReport>,

@@ -31,8 +31,10 @@ use mds_types::{
 };
 use tokio::sync::mpsc;
 
-use super::samples::node_samples;
-use super::{AdminError, Answer, Database, EpochsReport, Init, PartitionDigest, Reformed, Sample};
+use crate::database::samples::node_samples;
+use crate::database::{
+    AdminError, Answer, Database, EpochsReport, Init, PartitionDigest, Reformed, Sample,
+};
 
 /// The stand-in.
 pub(crate) struct FakeDatabase {
