@@ -15,10 +15,9 @@ use std::sync::Arc;
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
+use axum::http::header::{AUTHORIZATION, HeaderValue};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::middleware::Next;
-use axum::response::Response;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -30,8 +29,9 @@ use tokio::sync::oneshot;
 
 use super::keyspace::Keyspace;
 use super::query::Query;
+use super::reply::{Handled, Refusal};
 use super::server::Peer;
-use super::{App, Shared, commands, key, reply};
+use super::{App, Shared, commands, key};
 
 const REVOKED: &str = "nothing was done: the permission was revoked while the body was sent";
 
@@ -57,46 +57,32 @@ impl Asker {
 }
 
 /// Refuses what whoever asks may not do.
-pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) -> Response {
+pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) -> Handled {
     if is_public(request.uri().path()) {
-        return next.run(request).await;
+        return Ok(next.run(request).await);
     }
     let asked = asked(request.method(), request.uri());
     let peer = request.extensions().get::<Peer>();
     let protection = app.settings.protection;
     let is_refused = |peer: &Peer| protection.refuses(&app.database.view(), peer.addr.ip());
     if peer.is_some_and(is_refused) {
-        let refusal = reply::error(StatusCode::FORBIDDEN, PROTECTED);
-        return refusal;
+        return Err(Refusal::new(StatusCode::FORBIDDEN, PROTECTED));
     }
-    match who(&app, request.headers(), peer).await {
-        Ok(user) => match check(&user, asked.as_ref()) {
-            Ok(()) => {
-                let is_administrative = asked.as_ref().is_some_and(is_administrative);
-                // An import, an export or a backup sends thousands of these.
-                let is_bulk = ["/v1/load/", "/v1/records/", "/v1/cuts/"]
-                    .map(|it| request.uri().path().starts_with(it));
-                if is_administrative && *request.method() != Method::GET && !is_bulk.contains(&true)
-                {
-                    let (method, path) = (request.method(), request.uri().path());
-                    let from = peer.map(|peer| tracing::field::display(peer.addr));
-                    tracing::info!(target: "mds_audit", user = user.name, from, %method, path,
-                        "administration by HTTP");
-                }
-                let from = peer.map(|peer| peer.addr.ip());
-                let asker = Asker { user, from };
-                request.extensions_mut().insert(asker.clone());
-                run_while_allowed(app, asker, asked, request, next).await
-            }
-            Err(why) => reply::error(StatusCode::FORBIDDEN, why),
-        },
-        Err(Stranger::Unknown) => unauthorized("a user name and a password are required"),
-        Err(Stranger::Wrong) => unauthorized("wrong user name or password"),
-        Err(Stranger::Malformed) => {
-            unauthorized("the Authorization header is neither `Basic` nor `Bearer NAME.PASSWORD`")
-        }
-        Err(Stranger::Refused(why)) => reply::error(StatusCode::SERVICE_UNAVAILABLE, why),
+    let user = who(&app, request.headers(), peer).await?;
+    check(&user, asked.as_ref())?;
+    let is_administrative = asked.as_ref().is_some_and(is_administrative);
+    let (method, path) = (request.method(), request.uri().path());
+    // An import, an export or a backup sends thousands of these.
+    let is_bulk = ["/v1/load/", "/v1/records/", "/v1/cuts/"].map(|it| path.starts_with(it));
+    if is_administrative && *method != Method::GET && !is_bulk.contains(&true) {
+        let from = peer.map(|peer| tracing::field::display(peer.addr));
+        tracing::info!(target: "mds_audit", user = user.name, from, %method, path,
+            "administration by HTTP");
     }
+    let from = peer.map(|peer| peer.addr.ip());
+    let asker = Asker { user, from };
+    request.extensions_mut().insert(asker.clone());
+    run_while_allowed(app, asker, asked, request, next).await
 }
 
 /// Runs a request that was allowed when its head arrived. The client decides how long the body
@@ -107,9 +93,9 @@ async fn run_while_allowed(
     asked: Option<Asked>,
     request: Request,
     next: Next,
-) -> Response {
+) -> Handled {
     if request.body().is_end_stream() {
-        return next.run(request).await;
+        return Ok(next.run(request).await);
     }
     let (revoked, mut was_revoked) = oneshot::channel();
     let at_end = stream::once(async move {
@@ -128,16 +114,16 @@ async fn run_while_allowed(
     };
     let response = next.run(request.map(checked)).await;
     match was_revoked.try_recv() {
-        Ok(()) => reply::error(StatusCode::FORBIDDEN, REVOKED),
-        Err(_) => response,
+        Ok(()) => Err(Refusal::new(StatusCode::FORBIDDEN, REVOKED)),
+        Err(_) => Ok(response),
     }
 }
 
 /// Why a user may not make a request.
-fn check(user: &User, asked: Option<&Asked>) -> Result<(), String> {
+fn check(user: &User, asked: Option<&Asked>) -> Result<(), Refusal> {
     let Some(asked) = asked else { return Ok(()) };
     user.check(asked)
-        .map_err(|denied| user.refusal(asked.command, &denied))
+        .map_err(|denied| Refusal::new(StatusCode::FORBIDDEN, user.refusal(asked.command, &denied)))
 }
 
 fn is_administrative(asked: &Asked) -> bool {
@@ -145,15 +131,8 @@ fn is_administrative(asked: &Asked) -> bool {
     categories.any(|category| category == "admin")
 }
 
-/// Why it is not known who asks.
-enum Stranger {
-    Unknown,
-    Malformed,
-    Wrong,
-    Refused(String),
-}
-
-async fn who(app: &App, headers: &HeaderMap, peer: Option<&Peer>) -> Result<Arc<User>, Stranger> {
+async fn who(app: &App, headers: &HeaderMap, peer: Option<&Peer>) -> Result<Arc<User>, Refusal> {
+    let unauthorized = |why| Refusal::new(StatusCode::UNAUTHORIZED, why);
     let view = app.database.view();
     let given = headers.get(AUTHORIZATION);
     // Until there are users, such a header was meant for somebody on the way.
@@ -167,15 +146,16 @@ async fn who(app: &App, headers: &HeaderMap, peer: Option<&Peer>) -> Result<Arc<
         }
         return match users.is_open() {
             true => Ok(users.default_user().clone()),
-            false => Err(Stranger::Unknown),
+            false => Err(unauthorized("a user name and a password are required")),
         };
     };
-    let (name, password) = credentials(given).ok_or(Stranger::Malformed)?;
+    let malformed = "the Authorization header is neither `Basic` nor `Bearer NAME.PASSWORD`";
+    let (name, password) = credentials(given).ok_or_else(|| unauthorized(malformed))?;
     let login = Errand::LogIn { name, password };
     match app.database.run_errand(login).await {
         Ok(ErrandDone::LoggedIn(user)) => Ok(user),
-        Ok(_) | Err(ErrandError::WrongPassword) => Err(Stranger::Wrong),
-        Err(ErrandError::Refused(why)) => Err(Stranger::Refused(why)),
+        Ok(_) | Err(ErrandError::WrongPassword) => Err(unauthorized("wrong user name or password")),
+        Err(ErrandError::Refused(why)) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why)),
     }
 }
 
@@ -196,13 +176,6 @@ fn credentials(header: &HeaderValue) -> Option<(Bytes, Bytes)> {
     let both = Bytes::from(both);
     let at = both.iter().position(|byte| *byte == separator)?;
     Some((both.slice(..at), both.slice(at + 1..)))
-}
-
-fn unauthorized(why: &str) -> Response {
-    let mut response = reply::error(StatusCode::UNAUTHORIZED, why);
-    let challenge = HeaderValue::from_static("Basic realm=\"MyDataStore\", charset=\"UTF-8\"");
-    response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
-    response
 }
 
 /// Whether a path needs no login.

@@ -10,15 +10,16 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use mds_cluster::{ClusterView, MemberStage, MemberState, RaftRole};
 use mds_node::Condition;
-use mds_types::{ClusterConfig, NodeId};
+use mds_protocol::Placement;
+use mds_types::{ClusterConfig, NodeId, PartitionId, Topology};
 
 use super::bodies::{
     ClusterConfigBody, ConfigBody, DigestBody, InitBody, MemberBody, MembersBody, RaftBody,
     RingBody, RingMemberBody, StatusBody,
 };
-use super::reply::{self, Refusal, bad_request};
+use super::reply::{self, Handled, Refusal, bad_request};
 use super::{App, Shared, limits};
-use crate::database::{Init, Reading, Sample};
+use crate::database::{AdminError, Init, Reading, Sample};
 
 /// How long `init` may take: it waits for nodes to be found and for Raft to agree.
 const INIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -107,22 +108,19 @@ pub(super) async fn status(State(app): Shared) -> Response {
         members: members_of(&view, &app.database.away()),
         numbers: numbers(&app.database.samples()),
     };
-    reply::json(StatusCode::OK, &body)
+    reply::ok(&body)
 }
 
 pub(super) async fn members(State(app): Shared) -> Response {
     let members = members_of(&app.database.view(), &app.database.away());
-    reply::json(StatusCode::OK, &MembersBody { members })
+    reply::ok(&MembersBody { members })
 }
 
-pub(super) async fn ring(State(app): Shared) -> Response {
-    match ring_body(&app, &app.database.view()) {
-        Some(body) => reply::json(StatusCode::OK, &body),
-        None => {
-            let message = "no ring yet: run `mydatastore init`";
-            reply::error(StatusCode::SERVICE_UNAVAILABLE, message)
-        }
-    }
+pub(super) async fn ring(State(app): Shared) -> Handled {
+    let why = "no ring yet: run `mydatastore init`";
+    let body = ring_body(&app, &app.database.view());
+    let body = body.ok_or_else(|| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why))?;
+    Ok(reply::ok(&body))
 }
 
 /// The present ring of a view; none before there is one.
@@ -133,10 +131,7 @@ pub(super) fn ring_body(app: &App, view: &ClusterView) -> Option<RingBody> {
         let load = loads.get(&ringed.node);
         RingMemberBody {
             id: ringed.node.to_string(),
-            name: view
-                .info(ringed.node)
-                .map(|info| info.name.clone())
-                .unwrap_or_default(),
+            name: known_name(view, ringed.node),
             zone: ringed.zone.clone(),
             weight: ringed.weight,
             partitions: load.map_or(0, |load| load.partitions),
@@ -144,23 +139,33 @@ pub(super) fn ring_body(app: &App, view: &ClusterView) -> Option<RingBody> {
             load_milli: load.map_or(0, |load| load.ratio_milli()),
         }
     });
-    let index = |node: &NodeId| {
-        let members = &view.topology.members;
-        members
-            .binary_search_by_key(node, |member| member.node)
-            .ok()
-    };
-    let partitions = (0..config.partition_count).map(|partition| {
-        let replicas = placement.replicas(mds_types::PartitionId(partition));
-        replicas.iter().filter_map(index).collect()
-    });
     Some(RingBody {
         version: view.topology.version.0,
         partition_count: config.partition_count,
         n: config.replicas,
         members: members.collect(),
-        partitions: partitions.collect(),
+        partitions: replica_indices(&placement, &view.topology, config),
     })
+}
+
+/// The replicas of each partition, as indices into the members of the topology.
+pub(super) fn replica_indices(
+    placement: &Placement,
+    topology: &Topology,
+    config: &ClusterConfig,
+) -> Vec<Vec<usize>> {
+    let members = &topology.members;
+    let index = |node: &NodeId| members.binary_search_by_key(node, |it| it.node).ok();
+    let replicas = |partition| placement.replicas(PartitionId(partition)).iter();
+    let partitions = (0..config.partition_count).map(replicas);
+    partitions
+        .map(|replicas| replicas.filter_map(index).collect())
+        .collect()
+}
+
+/// A node's name; empty if it is not known.
+pub(super) fn known_name(view: &ClusterView, node: NodeId) -> String {
+    view.info(node).map_or(String::new(), |it| it.name.clone())
 }
 
 pub(super) async fn config(State(app): Shared) -> Response {
@@ -168,49 +173,49 @@ pub(super) async fn config(State(app): Shared) -> Response {
         node: app.settings.fields.clone(),
         cluster: app.database.view().config.as_ref().map(cluster_config),
     };
-    reply::json(StatusCode::OK, &body)
+    reply::ok(&body)
 }
 
-pub(super) async fn digest(State(app): Shared) -> Response {
-    match tokio::time::timeout(DIGEST_TIMEOUT, app.database.digest()).await {
-        Ok(Ok(partitions)) => {
-            let node = app.database.view().me.to_string();
-            reply::json(StatusCode::OK, &DigestBody { node, partitions })
-        }
-        Ok(Err(error)) => reply::admin_refused(&error),
-        Err(_) => reply::error(StatusCode::GATEWAY_TIMEOUT, "the digest timed out"),
-    }
+pub(super) async fn digest(State(app): Shared) -> Handled {
+    let partitions = within(
+        DIGEST_TIMEOUT,
+        app.database.digest(),
+        "the digest timed out",
+    )
+    .await?;
+    let node = app.database.view().me.to_string();
+    Ok(reply::ok(&DigestBody { node, partitions }))
 }
 
-pub(super) async fn init(State(app): Shared, body: Body) -> Response {
-    let wanted = match init_asked(&app, body).await {
-        Ok(wanted) => wanted,
-        Err(refusal) => return *refusal,
-    };
-    match tokio::time::timeout(INIT_TIMEOUT, app.database.init(wanted)).await {
-        Ok(Ok(())) => status(State(app)).await,
-        Ok(Err(error)) => reply::admin_refused(&error),
-        Err(_) => reply::error(
-            StatusCode::GATEWAY_TIMEOUT,
-            "the cluster was not initialized in time, but initialization may still complete: see \
-             /v1/status",
-        ),
+pub(super) async fn init(State(app): Shared, body: Body) -> Handled {
+    let wanted = init_asked(&app, body).await?;
+    let late = "the cluster was not initialized in time, but initialization may still complete: \
+                see /v1/status";
+    within(INIT_TIMEOUT, app.database.init(wanted), late).await?;
+    Ok(status(State(app)).await)
+}
+
+/// The answer to an administrative request, or 504 with the message `late`.
+pub(super) async fn within<T>(
+    limit: Duration,
+    answer: impl Future<Output = Result<T, AdminError>>,
+    late: &str,
+) -> Result<T, Refusal> {
+    match tokio::time::timeout(limit, answer).await {
+        Ok(answer) => Ok(answer?),
+        Err(_) => Err(Refusal::new(StatusCode::GATEWAY_TIMEOUT, late)),
     }
 }
 
 /// The whole body of an administrative request.
 pub(super) async fn json_body(body: Body) -> Result<Bytes, Refusal> {
-    match tokio::time::timeout(
-        limits::BODY_READ_TIMEOUT,
-        to_bytes(body, limits::JSON_BYTES_MAX),
-    )
-    .await
-    {
+    let read = to_bytes(body, limits::JSON_BYTES_MAX);
+    match tokio::time::timeout(limits::BODY_READ_TIMEOUT, read).await {
         Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(error)) => Err(bad_request(format!("cannot read the body: {error}"))),
         Err(_) => {
             let message = "the request body did not arrive in time";
-            Err(Box::new(reply::error(StatusCode::REQUEST_TIMEOUT, message)))
+            Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, message))
         }
     }
 }
@@ -236,9 +241,8 @@ async fn init_asked(app: &Arc<App>, body: Body) -> Result<Init, Refusal> {
     let bytes = json_body(body).await?;
     let asked = match bytes.is_empty() {
         true => InitBody::default(),
-        false => serde_json::from_slice(&bytes).map_err(|error| {
-            bad_request(format!("the body is not a valid init request: {error}"))
-        })?,
+        false => serde_json::from_slice(&bytes)
+            .map_err(|error| format!("the body is not a valid init request: {error}"))?,
     };
     if asked.nodes.is_none() {
         listen_for_seeds(app).await;

@@ -8,6 +8,7 @@ use mds_node::front::Errand;
 use mds_types::database::DATABASE_COUNT;
 use serde::{Deserialize, Serialize};
 
+use super::reply::{Handled, Refusal};
 use super::{Shared, reply};
 
 /// The smallest bound. Whoever says less has forgotten the unit, or means "none" by zero.
@@ -44,45 +45,34 @@ pub(super) async fn list(State(app): Shared) -> Response {
         bytes_max: view.bounds.get(&database).copied(),
     };
     let databases = (0..DATABASE_COUNT).map(body).collect();
-    reply::json(StatusCode::OK, &DatabasesBody { databases })
+    reply::ok(&DatabasesBody { databases })
 }
 
-pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: Bytes) -> Response {
+pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: Bytes) -> Handled {
     let Some(database) = number.parse().ok().filter(|it| *it < DATABASE_COUNT) else {
         let why = format!(
             "there is no database `{}`: the databases are 0 to 15",
             number.escape_debug()
         );
-        return reply::error(StatusCode::NOT_FOUND, why);
+        return Err(Refusal::new(StatusCode::NOT_FOUND, why));
     };
-    let bytes_max = match serde_json::from_slice(&body) {
-        Ok(Wanted { bytes_max }) => bytes_max,
-        Err(error) => {
-            let form = r#"{"bytes_max": 1000000000} or {"bytes_max": null}"#;
-            return *reply::bad_request(format!("the body must have the form {form}: {error}"));
-        }
-    };
+    let form = r#"{"bytes_max": 1000000000} or {"bytes_max": null}"#;
+    let Wanted { bytes_max } = serde_json::from_slice(&body)
+        .map_err(|error| format!("the body must have the form {form}: {error}"))?;
     if let Some(bytes @ ..BOUND_BYTES_MIN) = bytes_max {
-        return *reply::bad_request(format!(
+        return Err(reply::bad_request(format!(
             "a limit of {bytes} bytes would evict almost every key: the minimum is \
              {BOUND_BYTES_MIN}"
-        ));
+        )));
     }
-    match app
-        .database
-        .run_errand(Errand::SetBound {
-            database,
-            bytes_max,
-        })
-        .await
-    {
-        Ok(_) => reply::json(
-            StatusCode::OK,
-            &DatabaseBody {
-                database,
-                bytes_max,
-            },
-        ),
-        Err(error) => reply::error(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-    }
+    let errand = Errand::SetBound {
+        database,
+        bytes_max,
+    };
+    let done = app.database.run_errand(errand).await;
+    done.map_err(|error| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    Ok(reply::ok(&DatabaseBody {
+        database,
+        bytes_max,
+    }))
 }

@@ -6,10 +6,15 @@
 use bytes::Bytes;
 use mds_commands::{Elements, bytes_in_pages, elements, string_length};
 use mds_types::{Body, Collection, Record};
-use serde_json::{Map, Number, Value};
+use serde_json::{Number, Value, json};
 
 fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn object(fields: &[(Bytes, Bytes)]) -> Value {
+    let pair = |(field, value): &(Bytes, Bytes)| (text(field), text(value));
+    fields.iter().map(pair).collect()
 }
 
 /// The length of a string, or the size of a collection with its pages.
@@ -38,30 +43,13 @@ pub(super) fn document(elements: Option<Elements>) -> Value {
     match elements {
         None => Value::Null,
         // Whoever wants them all takes them by Redis' commands, a part after the other.
-        Some(Elements::Many(count)) => {
-            let length = ("length".to_owned(), count.into());
-            Value::Object([length].into_iter().collect())
-        }
-        Some(Elements::Fields(fields)) => {
-            let fields = fields
-                .iter()
-                .map(|(field, value)| (text(field), text(value).into()));
-            Value::Object(fields.collect::<Map<_, _>>())
-        }
+        Some(Elements::Many(count)) => json!({ "length": count }),
+        Some(Elements::Fields(fields)) => object(&fields),
         Some(Elements::Plain(elements)) => elements.iter().map(text).collect(),
-        Some(Elements::Entries(entries)) => {
-            let entry = |(id, fields): &(String, Vec<(Bytes, Bytes)>)| {
-                let fields = fields
-                    .iter()
-                    .map(|(field, value)| (text(field), text(value).into()));
-                let parts = [
-                    ("id".to_owned(), id.clone().into()),
-                    ("fields".to_owned(), Value::Object(fields.collect())),
-                ];
-                Value::Object(parts.into_iter().collect())
-            };
-            entries.iter().map(entry).collect()
-        }
+        Some(Elements::Entries(entries)) => entries
+            .iter()
+            .map(|(id, fields)| json!({ "id": id, "fields": object(fields) }))
+            .collect(),
         Some(Elements::Scored(members)) => {
             let member = |(member, score): &(Bytes, f64)| {
                 // JSON has no infinite numbers.
@@ -69,11 +57,7 @@ pub(super) fn document(elements: Option<Elements>) -> Value {
                     Some(number) => Value::Number(number),
                     None => score.to_string().into(),
                 };
-                let fields = [
-                    ("member".to_owned(), text(member).into()),
-                    ("score".to_owned(), score),
-                ];
-                Value::Object(fields.into_iter().collect())
+                json!({ "member": text(member), "score": score })
             };
             members.iter().map(member).collect()
         }

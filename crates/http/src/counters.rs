@@ -6,28 +6,18 @@
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use bytes::Bytes;
-use mds_commands::{LongDouble, OUT_OF_SPACE, Reply, integer};
-use mds_exec::Program;
-use mds_node::api::{Op, Outcome};
+use mds_commands::{LongDouble, Reply, integer};
 use mds_types::database::client_key;
 
 use super::guarded::without_code;
 use super::kv::{IDEMPOTENCY_KEY, asked};
-use super::reply::{Refusal, bad_request};
-use super::{App, Shared, reply};
+use super::reply::{Handled, Refusal, bad_request};
+use super::{Shared, reply};
 
 pub(super) const PATH: &str = "/v1/incr/";
 
-pub(super) async fn add(State(app): Shared, request: Request) -> Response {
-    match add_asked(&app, request).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn add_asked(app: &App, request: Request) -> Result<Response, Refusal> {
+pub(super) async fn add(State(app): Shared, request: Request) -> Handled {
     let (parts, body) = request.into_parts();
     let (key, options, query) = asked(&parts, PATH, &["by", "db", "timeout_ms"], false)?;
     if parts.headers.contains_key(&IDEMPOTENCY_KEY) {
@@ -53,19 +43,16 @@ async fn add_asked(app: &App, request: Request) -> Result<Response, Refusal> {
             String::from_utf8_lossy(by)
         )));
     }
-    let (keys, program) = (vec![key], Program::builtin(words));
-    Ok(match app.ask(Op::Update { keys, program }, options).await {
-        Ok(Outcome::Updated { reply, .. }) => match reply {
-            Reply::Integer(number) => reply::json_number("value", &number.to_string()),
-            Reply::Bulk(number) => reply::json_number("value", &String::from_utf8_lossy(&number)),
-            Reply::Error(why) if why == OUT_OF_SPACE => reply::disk_full(),
-            Reply::Error(why) => {
-                let why = format!("nothing was done: {}", without_code(&why));
-                reply::error(StatusCode::CONFLICT, why)
-            }
-            _ => reply::wrong_outcome(),
-        },
-        Ok(_) => reply::wrong_outcome(),
-        Err(error) => reply::refused(&error),
-    })
+    match app.update(key, words.into(), options).await?.0 {
+        Reply::Integer(number) => Ok(reply::json_number("value", &number.to_string())),
+        Reply::Bulk(number) => Ok(reply::json_number(
+            "value",
+            &String::from_utf8_lossy(&number),
+        )),
+        Reply::Error(why) => {
+            let why = format!("nothing was done: {}", without_code(&why));
+            Err(Refusal::new(StatusCode::CONFLICT, why))
+        }
+        _ => Err(reply::wrong_outcome()),
+    }
 }

@@ -21,7 +21,7 @@ use tokio::sync::SemaphorePermit;
 
 use super::access::Asker;
 use super::query::Query;
-use super::reply::{Refusal, bad_request};
+use super::reply::{Handled, Refusal, bad_request};
 use super::{App, Shared, kv, load, reply, scan, watch};
 use crate::database::Reading;
 
@@ -31,17 +31,11 @@ const TIMEOUT_MS: u32 = 15_000;
 /// A note from further in the future is refused: it would hide all later backups.
 const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
 
-type Answer = Result<Response, Refusal>;
-
-fn respond(answer: Answer) -> Response {
-    answer.unwrap_or_else(|refusal| *refusal)
-}
-
 fn admit(asker: &Asker) -> Result<(), Refusal> {
     let why = "a backup needs a user who may read all databases: add the rule `+select`";
     match asker.user.may_read_all_databases() {
         true => Ok(()),
-        false => Err(Box::new(reply::error(StatusCode::FORBIDDEN, why))),
+        false => Err(Refusal::new(StatusCode::FORBIDDEN, why)),
     }
 }
 
@@ -51,7 +45,7 @@ async fn supported(app: &App) -> Result<u16, Refusal> {
     let why = "a backup needs feature level 11: finish the upgrade first";
     match load::learns(app, |view| view.level >= FeatureLevel::BACKUPS).await {
         true => Ok(count),
-        false => Err(Box::new(reply::error(StatusCode::CONFLICT, why))),
+        false => Err(Refusal::new(StatusCode::CONFLICT, why)),
     }
 }
 
@@ -62,37 +56,35 @@ pub(super) async fn ask(app: &App, op: SnapshotOp) -> Result<SnapshotOutcome, Re
     };
     match app.ask(Op::Snapshot(Box::new(op)), options).await {
         Ok(Outcome::Snapshot(outcome)) => Ok(*outcome),
-        Ok(_) => Err(Box::new(reply::wrong_outcome())),
+        Ok(_) => Err(reply::wrong_outcome()),
         Err(error) => {
-            let mut response = reply::refused(&error);
+            let mut refusal = Refusal::from(error);
             // These requests change no data, so a timeout leaves nothing unknown.
-            if response.status() == StatusCode::GATEWAY_TIMEOUT {
-                *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            if refusal.status == StatusCode::GATEWAY_TIMEOUT {
+                refusal.status = StatusCode::SERVICE_UNAVAILABLE;
             }
-            Err(Box::new(response))
+            Err(refusal)
         }
     }
 }
 
-pub(super) async fn source(State(app): Shared, Extension(asker): Extension<Asker>) -> Response {
-    let source = |partition_count| {
-        let view = app.database.view();
-        let users = users_of(&view);
-        let source = cut::Source {
-            cluster: view.cluster.to_string(),
-            level: view.level.0,
-            partition_count,
-            users: users
-                .iter()
-                .map(|it| (it.name.clone(), it.describe()))
-                .collect(),
-            bounds: view.bounds.clone(),
-            bytes_estimate: bytes_estimate(&app, &view),
-        };
-        reply::json(StatusCode::OK, &source)
+pub(super) async fn source(State(app): Shared, Extension(asker): Extension<Asker>) -> Handled {
+    admit(&asker)?;
+    let partition_count = scan::partition_count(&app)?;
+    let view = app.database.view();
+    let users = users_of(&view);
+    let source = cut::Source {
+        cluster: view.cluster.to_string(),
+        level: view.level.0,
+        partition_count,
+        users: users
+            .iter()
+            .map(|it| (it.name.clone(), it.describe()))
+            .collect(),
+        bounds: view.bounds.clone(),
+        bytes_estimate: bytes_estimate(&app, &view),
     };
-    let count = admit(&asker).and_then(|()| scan::partition_count(&app));
-    respond(count.map(source))
+    Ok(reply::ok(&source))
 }
 
 /// The size of this node's store, as if all nodes had as much.
@@ -114,27 +106,24 @@ pub(super) async fn take(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     request: Request,
-) -> Response {
-    let taken = async {
-        admit(&asker)?;
-        let (parts, body) = request.into_parts();
-        // A list of all 16,384 partitions is longer than other JSON bodies.
-        let limit = ("request body", 256 * 1024);
-        let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
-        let wanted: cut::Wanted = serde_json::from_slice(&body)
-            .map_err(|error| bad_request(format!("the body does not describe a cut: {error}")))?;
-        let count = supported(&app).await?;
-        let partitions = wanted.partitions.unwrap_or_else(|| (0..count).collect());
-        let op = SnapshotOp::Take {
-            partitions: partitions.into_iter().map(PartitionId).collect(),
-            whatever_is_left: wanted.whatever_is_left,
-        };
-        match ask(&app, op).await? {
-            SnapshotOutcome::Taken(cut) => Ok(reply::json(StatusCode::OK, &body_of(&cut))),
-            _ => Ok(reply::wrong_outcome()),
-        }
+) -> Handled {
+    admit(&asker)?;
+    let (parts, body) = request.into_parts();
+    // A list of all 16,384 partitions is longer than other JSON bodies.
+    let limit = ("request body", 256 * 1024);
+    let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
+    let wanted: cut::Wanted = serde_json::from_slice(&body)
+        .map_err(|error| bad_request(format!("the body does not describe a cut: {error}")))?;
+    let count = supported(&app).await?;
+    let partitions = wanted.partitions.unwrap_or_else(|| (0..count).collect());
+    let op = SnapshotOp::Take {
+        partitions: partitions.into_iter().map(PartitionId).collect(),
+        whatever_is_left: wanted.whatever_is_left,
     };
-    respond(taken.await)
+    match ask(&app, op).await? {
+        SnapshotOutcome::Taken(cut) => Ok(reply::ok(&body_of(&cut))),
+        _ => Err(reply::wrong_outcome()),
+    }
 }
 
 pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
@@ -163,14 +152,12 @@ async fn reading<'a>(
 ) -> Result<(Token, (Bytes, SemaphorePermit<'a>)), Refusal> {
     admit(asker)?;
     let (parts, body) = request.into_parts();
-    let query = Query::strict(parts.uri.query(), &["token"]).map_err(bad_request)?;
+    let query = Query::strict(parts.uri.query(), &["token"])?;
     let token = query.bytes("token").and_then(|it| str::from_utf8(it).ok());
     let token = token.and_then(|token| token.parse().ok());
     let token = token.ok_or_else(|| bad_request("token is not one from POST /v1/cuts"))?;
-    Ok((
-        token,
-        kv::read_body(app, &parts.headers, body, limit).await?,
-    ))
+    let body = kv::read_body(app, &parts.headers, body, limit).await?;
+    Ok((token, body))
 }
 
 /// Answers a [`SnapshotOp::Page`] or a [`SnapshotOp::Get`].
@@ -180,9 +167,9 @@ pub(super) async fn read(app: &App, op: SnapshotOp) -> Result<Page, Refusal> {
         SnapshotOutcome::Gone(node) => {
             let name = watch::name(&app.database.view(), node);
             let why = format!("{name} no longer has this cut: take a new one");
-            Err(Box::new(reply::error(StatusCode::GONE, why)))
+            Err(Refusal::new(StatusCode::GONE, why))
         }
-        _ => Err(Box::new(reply::wrong_outcome())),
+        _ => Err(reply::wrong_outcome()),
     }
 }
 
@@ -191,15 +178,12 @@ pub(super) async fn page(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     request: Request,
-) -> Response {
-    let page = async {
-        let limit = ("key", KEY_BYTES_MAX);
-        let (token, (after, _permit)) = reading(&app, &asker, request, limit).await?;
-        let after = Some(after).filter(|key| !key.is_empty());
-        let page = read(&app, SnapshotOp::Page { token, after }).await?;
-        Ok(wire::encode_page(&page).into_response())
-    };
-    respond(page.await)
+) -> Handled {
+    let limit = ("key", KEY_BYTES_MAX);
+    let (token, (after, _permit)) = reading(&app, &asker, request, limit).await?;
+    let after = Some(after).filter(|key| !key.is_empty());
+    let page = read(&app, SnapshotOp::Page { token, after }).await?;
+    Ok(wire::encode_page(&page).into_response())
 }
 
 /// The bodies are those of `POST /v1/records/get`.
@@ -207,16 +191,13 @@ pub(super) async fn get(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     request: Request,
-) -> Response {
-    let records = async {
-        let limit = ("request body", wire::ITEMS_MAX * (KEY_BYTES_MAX + 4));
-        let (token, (body, _permit)) = reading(&app, &asker, request, limit).await?;
-        let keys = wire::split(body, wire::ITEMS_MAX);
-        let keys = keys.ok_or_else(|| bad_request("the body is not a list of keys"))?;
-        let records = read_keys(&app, &token, &keys).await?;
-        Ok(wire::encode_records(&records).into_response())
-    };
-    respond(records.await)
+) -> Handled {
+    let limit = ("request body", wire::ITEMS_MAX * (KEY_BYTES_MAX + 4));
+    let (token, (body, _permit)) = reading(&app, &asker, request, limit).await?;
+    let keys = wire::split(body, wire::ITEMS_MAX);
+    let keys = keys.ok_or_else(|| bad_request("the body is not a list of keys"))?;
+    let records = read_keys(&app, &token, &keys).await?;
+    Ok(wire::encode_records(&records).into_response())
 }
 
 /// The records of the first keys, and of one at least.
@@ -242,12 +223,11 @@ pub(super) async fn read_keys(
     }
 }
 
-pub(super) async fn release(State(app): Shared, Path(id): Path<String>) -> Response {
-    let Ok(id) = u64::from_str_radix(&id, 16) else {
-        return *bad_request("the ID of a cut has 16 hexadecimal digits");
-    };
-    let released = ask(&app, SnapshotOp::Release(id)).await;
-    respond(released.map(|_| StatusCode::NO_CONTENT.into_response()))
+pub(super) async fn release(State(app): Shared, Path(id): Path<String>) -> Handled {
+    let id = u64::from_str_radix(&id, 16);
+    let id = id.map_err(|_| bad_request("the ID of a cut has 16 hexadecimal digits"))?;
+    ask(&app, SnapshotOp::Release(id)).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// The last backup, as all routes show it.
@@ -262,34 +242,29 @@ pub(super) fn last_of(view: &ClusterView) -> Option<cut::LastBackup> {
 }
 
 pub(super) async fn last(State(app): Shared) -> Response {
-    reply::json(StatusCode::OK, &last_of(&app.database.view()))
+    reply::ok(&last_of(&app.database.view()))
 }
 
-pub(super) async fn note(State(app): Shared, body: Bytes) -> Response {
-    let noted = async {
-        let body: cut::LastBackup = serde_json::from_slice(&body).map_err(|error| {
-            bad_request(format!("the body does not describe a backup: {error}"))
-        })?;
-        let backup = LastBackup {
-            name: body.name,
-            location: body.location,
-            at_ms: body.at_ms,
-            keys: body.keys,
-            bytes: body.bytes,
-        };
-        backup.check().map_err(bad_request)?;
-        let at_ms = backup.at_ms;
-        if at_ms > mds_runtime::now().wall_ms() + AHEAD_MS_MAX {
-            return Err(bad_request("at_ms is in the future of this node's clock"));
-        }
-        // A leader of an older version could not even read the request.
-        supported(&app).await?;
-        let request = RingRequest::NoteBackup(backup);
-        let noted = app.database.change_ring(RequestId(0), request).await;
-        noted.map_err(|error| Box::new(reply::admin_refused(&error)))?;
-        let is_known = |view: &ClusterView| last_of(view).is_some_and(|it| it.at_ms >= at_ms);
-        load::learns(&app, is_known).await;
-        Ok(reply::json(StatusCode::OK, &last_of(&app.database.view())))
+pub(super) async fn note(State(app): Shared, body: Bytes) -> Handled {
+    let body: cut::LastBackup = serde_json::from_slice(&body)
+        .map_err(|error| format!("the body does not describe a backup: {error}"))?;
+    let backup = LastBackup {
+        name: body.name,
+        location: body.location,
+        at_ms: body.at_ms,
+        keys: body.keys,
+        bytes: body.bytes,
     };
-    respond(noted.await)
+    backup.check().map_err(bad_request)?;
+    let at_ms = backup.at_ms;
+    if at_ms > mds_runtime::now().wall_ms() + AHEAD_MS_MAX {
+        return Err(bad_request("at_ms is in the future of this node's clock"));
+    }
+    // A leader of an older version could not even read the request.
+    supported(&app).await?;
+    let request = RingRequest::NoteBackup(backup);
+    app.database.change_ring(RequestId(0), request).await?;
+    let is_known = |view: &ClusterView| last_of(view).is_some_and(|it| it.at_ms >= at_ms);
+    load::learns(&app, is_known).await;
+    Ok(reply::ok(&last_of(&app.database.view())))
 }

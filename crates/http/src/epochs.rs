@@ -12,18 +12,15 @@ use std::time::Duration;
 
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use mds_cluster::ClusterView;
 use mds_node::Copying;
 use mds_node::epoch_set::{EpochSet, Found};
 use mds_types::{Epoch, PartitionId};
 
-use super::bodies::{
-    AwaitedBody, CopyingBody, EpochBody, EpochSetBody, EpochsBody, LeafBody, PartitionCountsBody,
-};
+use super::bodies::{AwaitedBody, CopyingBody, EpochBody, EpochSetBody, EpochsBody, LeafBody};
 use super::query::Query;
-use super::reply::{self, Refusal, bad_request};
-use super::{App, Shared, limits, scan};
+use super::reply::{self, Handled, Refusal, bad_request};
+use super::{Shared, admin, limits, scan};
 use crate::database::{EpochCounts, EpochsReport};
 
 /// How long reading the rows of one epoch of a partition may take.
@@ -32,32 +29,23 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A member is shown as waited for only after this long, milliseconds: a comparison takes a moment.
 const AWAITED_MS_MIN: u64 = 1_000;
 
-pub(super) async fn epochs(State(app): Shared, RawQuery(query): RawQuery) -> Response {
-    let limit = Query::strict(query.as_deref(), &["limit"])
-        .and_then(|query| query.number("limit", 1, limits::EPOCHS_MAX));
-    let limit = match limit {
-        Ok(limit) => limit.unwrap_or(limits::EPOCHS),
-        Err(message) => return *bad_request(message),
-    };
+pub(super) async fn epochs(State(app): Shared, RawQuery(query): RawQuery) -> Handled {
+    let query = Query::strict(query.as_deref(), &["limit"])?;
+    let limit = query.number("limit", 1, limits::EPOCHS_MAX)?;
     let view = app.database.view();
-    match app.database.epochs(limit) {
-        Some(report) => reply::json(
-            StatusCode::OK,
-            &body(&view, &report, mds_runtime::now().wall_ms()),
-        ),
-        None => reply::error(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "not ready: the store is not open: the cluster is not initialized yet, or this node \
-             has just started",
-        ),
-    }
+    let Some(report) = app.database.epochs(limit.unwrap_or(limits::EPOCHS)) else {
+        let why = "not ready: the store is not open: the cluster is not initialized yet, or this \
+                   node has just started";
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
+    };
+    let now_ms = mds_runtime::now().wall_ms();
+    Ok(reply::ok(&body(&view, &report, now_ms)))
 }
 
 pub(super) fn body(view: &ClusterView, report: &EpochsReport, now_ms: u64) -> EpochsBody {
     let waited = |since_ms: u64| now_ms.saturating_sub(since_ms);
     let blockers = report.blocked.iter().copied();
     let blockers = blockers.filter(|(_, since_ms)| waited(*since_ms) >= AWAITED_MS_MIN);
-    let partitions = report.partitions;
     EpochsBody {
         id: view.me.to_string(),
         name: view.my_info.name.clone(),
@@ -69,19 +57,11 @@ pub(super) fn body(view: &ClusterView, report: &EpochsReport, now_ms: u64) -> Ep
         unverifiable: report.unverifiable.0,
         lag_epochs: report.lag_epochs(),
         lag_ms: report.lag_ms,
-        partitions: PartitionCountsBody {
-            held: partitions.held,
-            streaming: partitions.streaming,
-            wiping: partitions.wiping,
-            absent: partitions.absent,
-        },
+        partitions: report.partitions,
         blocked_by: blockers
             .map(|(node, since_ms)| AwaitedBody {
                 id: node.to_string(),
-                name: view
-                    .info(node)
-                    .map(|info| info.name.clone())
-                    .unwrap_or_default(),
+                name: admin::known_name(view, node),
                 alive: view.is_alive(node),
                 since_ms,
             })
@@ -114,37 +94,21 @@ fn epoch_body(present: Epoch, report: &EpochsReport, counts: &EpochCounts) -> Ep
     }
 }
 
-pub(super) async fn verify(State(app): Shared, RawQuery(query): RawQuery) -> Response {
-    match verify_asked(&app, query.as_deref()).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn verify_asked(app: &App, query: Option<&str>) -> Result<Response, Refusal> {
-    let query = Query::strict(query, &["partition", "epoch"]).map_err(bad_request)?;
-    let partitions = scan::partition_count(app)?;
+pub(super) async fn verify(State(app): Shared, RawQuery(query): RawQuery) -> Handled {
+    let query = Query::strict(query.as_deref(), &["partition", "epoch"])?;
+    let partitions = scan::partition_count(&app)?;
     let partition = query
-        .number("partition", 0, partitions - 1)
-        .map_err(bad_request)?
+        .number("partition", 0, partitions - 1)?
         .ok_or_else(|| bad_request("partition is missing"))?;
     let epoch = query
-        .number("epoch", 1, u64::MAX)
-        .map_err(bad_request)?
+        .number("epoch", 1, u64::MAX)?
         .ok_or_else(|| bad_request("epoch is missing: /v1/epochs lists the latest epochs"))?;
     let (partition, epoch) = (PartitionId(partition), Epoch(epoch));
     let read = app.database.epoch_set(partition, epoch);
-    Ok(match tokio::time::timeout(VERIFY_TIMEOUT, read).await {
-        Ok(Ok(set)) => {
-            let view = app.database.view();
-            reply::json(StatusCode::OK, &set_body(&view, partition, epoch, set))
-        }
-        Ok(Err(error)) => reply::admin_refused(&error),
-        Err(_) => reply::error(
-            StatusCode::GATEWAY_TIMEOUT,
-            "reading the index rows of that epoch timed out",
-        ),
-    })
+    let late = "reading the index rows of that epoch timed out";
+    let set = admin::within(VERIFY_TIMEOUT, read, late).await?;
+    let view = app.database.view();
+    Ok(reply::ok(&set_body(&view, partition, epoch, set)))
 }
 
 fn set_body(

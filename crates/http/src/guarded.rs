@@ -7,15 +7,13 @@ use std::sync::Arc;
 
 use axum::http::header::{HeaderName, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::Response;
 use bytes::Bytes;
-use mds_commands::{OUT_OF_SPACE, Reply};
-use mds_exec::Program;
-use mds_node::api::{Op, Outcome, RequestOptions};
+use mds_commands::Reply;
+use mds_node::api::{Outcome, RequestOptions};
 use mds_types::database::client_key;
 
-use super::kv::{put_version, version_token, written};
-use super::reply::{Refusal, bad_request};
+use super::kv::{version_token, with_version, written};
+use super::reply::{Handled, Refusal, bad_request};
 use super::{App, reply};
 
 /// What has to be so for a write, as words of a command.
@@ -31,7 +29,7 @@ pub(super) fn conditions(
         for list in headers.get_all(name) {
             // No tag of ours has a comma in it.
             for tag in list.to_str().unwrap_or("?").split(',') {
-                let tag = tag_word(name, tag.trim()).map_err(bad_request)?;
+                let tag = tag_word(name, tag.trim())?;
                 words.extend([Bytes::from(word), tag]);
             }
         }
@@ -69,7 +67,7 @@ pub(super) async fn write(
     value: Option<(Bytes, Option<u64>)>,
     conditions: Conditions,
     options: RequestOptions,
-) -> Response {
+) -> Handled {
     let mut words: Vec<Bytes> = Vec::with_capacity(5 + conditions.len());
     // As the clients of its database call it, if it is in one.
     let name = client_key(&key);
@@ -83,29 +81,19 @@ pub(super) async fn write(
         None => words.extend(["MDS.DELETE".into(), name]),
     }
     words.extend(conditions);
-    let (keys, program) = (vec![key], Program::builtin(words));
-    match app.ask(Op::Update { keys, program }, options).await {
-        Ok(Outcome::Updated { reply, version }) => match reply {
-            Reply::Ok => written(Ok(Outcome::Written {
-                version,
-                acked: app.database.view().replicas_of_vote(),
-            })),
-            Reply::Nil => reply::error(
-                StatusCode::PRECONDITION_FAILED,
-                "nothing was done: there is no such key",
-            ),
-            Reply::Integer(_) => {
-                let why = format!("nothing was done: the key has version {version}");
-                let mut response = reply::error(StatusCode::PRECONDITION_FAILED, why);
-                put_version(response.headers_mut(), version);
-                response
-            }
-            Reply::Error(why) if why == OUT_OF_SPACE => reply::disk_full(),
-            Reply::Error(why) => *bad_request(without_code(&why)),
-            _ => reply::wrong_outcome(),
-        },
-        Ok(_) => reply::wrong_outcome(),
-        Err(error) => reply::refused(&error),
+    let failed = |why: &str| Refusal::new(StatusCode::PRECONDITION_FAILED, why);
+    match app.update(key, words, options).await? {
+        (Reply::Ok, version) => {
+            let acked = app.database.view().replicas_of_vote();
+            written(Ok(Outcome::Written { version, acked }))
+        }
+        (Reply::Nil, _) => Err(failed("nothing was done: there is no such key")),
+        (Reply::Integer(_), version) => {
+            let refusal = failed(&format!("nothing was done: the key has version {version}"));
+            Ok(with_version(refusal, version))
+        }
+        (Reply::Error(why), _) => Err(bad_request(without_code(&why))),
+        _ => Err(reply::wrong_outcome()),
     }
 }
 

@@ -12,7 +12,7 @@ use mds_access::{Asked, User};
 use mds_types::database::{DATABASE_COUNT, LIBRARIES, database_of, key_in};
 
 use super::query::Query;
-use super::reply::{self, Refusal};
+use super::reply::Refusal;
 
 /// The keys that one Redis connection sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -64,7 +64,7 @@ impl Keyspace {
         user.check(&select).map_err(|denied| {
             let why = user.refusal(select.command, &denied);
             let why = format!("cannot select database {self}: {why}");
-            Box::new(reply::error(StatusCode::FORBIDDEN, why))
+            Refusal::new(StatusCode::FORBIDDEN, why)
         })
     }
 }

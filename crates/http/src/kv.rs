@@ -12,14 +12,12 @@
 //!
 //! Response headers: `ETag` and `X-MDS-Version` (the version), `X-MDS-Expires-At-Ms`.
 
-use std::sync::Arc;
-
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, RANGE};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use mds_commands::type_name;
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions, Stamp};
@@ -33,7 +31,7 @@ use super::conditions::{self, Wanted};
 use super::keyspace::Keyspace;
 use super::pages::{Reader, Shown};
 use super::query::Query;
-use super::reply::{self, Refusal, bad_request};
+use super::reply::{self, Handled, Refusal, bad_request};
 use super::{App, AskError, Shared, guarded, key, limits};
 
 pub(super) const KEY_PATH: &str = "/v1/kv/";
@@ -49,28 +47,20 @@ pub(super) static TYPE: HeaderName = HeaderName::from_static("x-mds-type");
 /// Names a write, so that its retry is the same write.
 pub(super) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-pub(super) async fn get(State(app): Shared, request: Request) -> Response {
+pub(super) async fn get(State(app): Shared, request: Request) -> Handled {
     let (parts, _) = request.into_parts();
-    let asked = asked(&parts, KEY_PATH, &["db", "r", "w", "timeout_ms"], false);
-    let (key, options, _) = match asked {
-        Ok(asked) => asked,
-        Err(refusal) => return *refusal,
-    };
+    let (key, options, _) = asked(&parts, KEY_PATH, &["db", "r", "w", "timeout_ms"], false)?;
     let mut reader = Reader::new(&app, key, options);
-    let read = match reader.read(None).await {
-        Ok(read) => read,
-        Err(error) => return reply::refused(&error),
-    };
+    let read = reader.read(None).await?;
     let wanted = read.version.map(|it| conditions::judge(&parts.headers, it));
     let mut response = match (read.value, wanted) {
-        (None, _) => reply::error(StatusCode::NOT_FOUND, "no such key"),
-        (Some(_), Some(Wanted::Another)) => reply::error(
-            StatusCode::PRECONDITION_FAILED,
-            "the key's version does not match If-Match",
-        ),
+        (None, _) => Refusal::new(StatusCode::NOT_FOUND, "no such key").into_response(),
+        (Some(_), Some(Wanted::Another)) => {
+            let why = "the key's version does not match If-Match";
+            Refusal::new(StatusCode::PRECONDITION_FAILED, why).into_response()
+        }
         (Some(value), wanted) => {
-            let mut response = found(value, reader);
-            put_expiry(response.headers_mut(), read.expires_at_ms);
+            let mut response = with_expiry(found(value, reader), read.expires_at_ms);
             // It has the head of the full answer, its length included. No body leaves with this
             // status.
             if matches!(wanted, Some(Wanted::NotModified)) {
@@ -83,31 +73,24 @@ pub(super) async fn get(State(app): Shared, request: Request) -> Response {
         let none = HeaderValue::from_static("none");
         response.headers_mut().insert(ACCEPT_RANGES, none);
     }
-    if let Some(version) = read.version {
-        put_version(response.headers_mut(), version);
-    }
-    response
+    Ok(match read.version {
+        Some(version) => with_version(response, version),
+        None => response,
+    })
 }
 
-pub(super) async fn put(State(app): Shared, request: Request) -> Response {
-    match put_asked(&app, request).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn put_asked(app: &Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(super) async fn put(State(app): Shared, request: Request) -> Handled {
     let (parts, body) = request.into_parts();
     let known = ["db", "r", "w", "timeout_ms", "ttl_ms", "expires_at_ms"];
     let (key, options, query) = asked(&parts, KEY_PATH, &known, true)?;
     let expires_at_ms = expiry(&query, &options)?;
     let conditions = guarded::conditions(&parts.headers, &options)?;
     let limit = ("value", app.settings.value_bytes_max);
-    let (value, _permit) = read_body(app, &parts.headers, body, limit).await?;
-    let mut response = match conditions {
+    let (value, _permit) = read_body(&app, &parts.headers, body, limit).await?;
+    let response = match conditions {
         Some(conditions) => {
             let value = Some((value, expires_at_ms));
-            guarded::write(app, key, value, conditions, options).await
+            guarded::write(&app, key, value, conditions, options).await
         }
         None => {
             let op = Op::Put {
@@ -118,34 +101,20 @@ async fn put_asked(app: &Arc<App>, request: Request) -> Result<Response, Refusal
             written(app.ask(op, options).await)
         }
     };
-    if let Some(expires_at_ms) = expires_at_ms {
-        let value = HeaderValue::from(expires_at_ms);
-        response.headers_mut().insert(&EXPIRES_AT_MS, value);
-    }
-    Ok(response)
+    Ok(with_expiry(response, expires_at_ms))
 }
 
-pub(super) async fn delete(State(app): Shared, request: Request) -> Response {
-    match delete_asked(&app, request).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn delete_asked(app: &Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(super) async fn delete(State(app): Shared, request: Request) -> Handled {
     let (parts, _) = request.into_parts();
     let (key, options, _) = asked(&parts, KEY_PATH, &["db", "r", "w", "timeout_ms"], true)?;
-    Ok(match guarded::conditions(&parts.headers, &options)? {
-        Some(conditions) => guarded::write(app, key, None, conditions, options).await,
+    match guarded::conditions(&parts.headers, &options)? {
+        Some(conditions) => guarded::write(&app, key, None, conditions, options).await,
         None => written(app.ask(Op::Delete { key }, options).await),
-    })
+    }
 }
 
-pub(super) async fn no_key() -> Response {
-    reply::error(
-        StatusCode::BAD_REQUEST,
-        "the key is empty: it needs at least 1 byte",
-    )
+pub(super) async fn no_key() -> Refusal {
+    bad_request("the key is empty: it needs at least 1 byte")
 }
 
 fn found(value: Shown, reader: Reader) -> Response {
@@ -157,7 +126,7 @@ fn found(value: Shown, reader: Reader) -> Response {
             response
         }
         Shown::Collection(collection, document) => {
-            let mut response = reply::json(StatusCode::OK, &document);
+            let mut response = reply::ok(&document);
             let name = HeaderValue::from_static(type_name(Some(collection)));
             response.headers_mut().insert(&TYPE, name);
             return response;
@@ -168,43 +137,32 @@ fn found(value: Shown, reader: Reader) -> Response {
     response
 }
 
-fn put_expiry(headers: &mut HeaderMap, expires_at_ms: Option<u64>) {
-    if let Some(expires_at_ms) = expires_at_ms {
-        headers.insert(&EXPIRES_AT_MS, HeaderValue::from(expires_at_ms));
-    }
+fn with_expiry(response: impl IntoResponse, expires_at_ms: Option<u64>) -> Response {
+    let header = expires_at_ms.map(|ms| [(&EXPIRES_AT_MS, ms)]);
+    (header, response).into_response()
 }
 
-pub(super) fn written(outcome: Result<Outcome, AskError>) -> Response {
+pub(super) fn written(outcome: Result<Outcome, AskError>) -> Handled {
     match outcome {
         Ok(Outcome::Written { version, acked }) => {
             let body = WrittenBody {
                 version: version.to_string(),
                 acked,
             };
-            let mut response = reply::json(StatusCode::OK, &body);
-            put_version(response.headers_mut(), version);
-            response
+            Ok(with_version(reply::ok(&body), version))
         }
-        Ok(_) => reply::wrong_outcome(),
-        Err(error) => {
-            let mut response = reply::refused(&error);
-            if let AskError::Request(RequestError::Unknown { stamp, .. }) = error {
-                put_version(response.headers_mut(), stamp.version);
-            }
-            response
+        Ok(_) => Err(reply::wrong_outcome()),
+        Err(error @ AskError::Request(RequestError::Unknown { stamp, .. })) => {
+            Ok(with_version(Refusal::from(error), stamp.version))
         }
+        Err(error) => Err(error.into()),
     }
 }
 
-pub(super) fn put_version(headers: &mut HeaderMap, version: Version) {
+pub(super) fn with_version(response: impl IntoResponse, version: Version) -> Response {
     // Hexadecimal digits, a dash and quotes are always legal in a header.
-    if let (Ok(tag), Ok(plain)) = (
-        HeaderValue::from_str(&format!("\"{version}\"")),
-        HeaderValue::from_str(&version.to_string()),
-    ) {
-        headers.insert(ETAG, tag);
-        headers.insert(&VERSION, plain);
-    }
+    let (tag, plain) = (format!("\"{version}\""), version.to_string());
+    ([(&ETAG, tag), (&VERSION, plain)], response).into_response()
 }
 
 /// The stored key, options and query of a request for one key, which is all behind `path`.
@@ -214,15 +172,15 @@ pub(super) fn asked(
     known: &[&str],
     is_write: bool,
 ) -> Result<(Bytes, RequestOptions, Query), Refusal> {
-    let query = Query::strict(parts.uri.query(), known).map_err(bad_request)?;
+    let query = Query::strict(parts.uri.query(), known)?;
     // Routing has matched the prefix already.
     let text = parts.uri.path().strip_prefix(path).unwrap_or_default();
     let key = key::decode(text)
         .ok_or_else(|| bad_request("the key is not valid percent-encoding: write `%` as `%25`"))?;
-    let keyspace = Keyspace::of(&query).map_err(bad_request)?;
+    let keyspace = Keyspace::of(&query)?;
     let key = checked_key(keyspace.unwrap_or_default().stored(&key))?;
     let mut options = quorums(&query)?;
-    check_own_headers(&parts.headers).map_err(bad_request)?;
+    check_own_headers(&parts.headers)?;
     options.seen = version_header(&parts.headers, &SEEN)?;
     if is_write {
         identify(&parts.headers, &mut options)?;
@@ -241,7 +199,7 @@ pub(super) fn checked_key(key: Bytes) -> Result<Bytes, Refusal> {
             bytes: key.len(),
             limit: KEY_BYTES_MAX,
         };
-        return Err(Box::new(reply::refused(&AskError::Request(error))));
+        return Err(Refusal::from(error));
     }
     Ok(key)
 }
@@ -250,11 +208,9 @@ pub(super) fn checked_key(key: Bytes) -> Result<Bytes, Refusal> {
 pub(super) fn quorums(query: &Query) -> Result<RequestOptions, Refusal> {
     let quorum = |name| query.number(name, 1, REPLICAS_MAX);
     Ok(RequestOptions {
-        read_quorum: quorum("r").map_err(bad_request)?,
-        write_quorum: quorum("w").map_err(bad_request)?,
-        timeout_ms: query
-            .number("timeout_ms", 1, limits::TIMEOUT_MS_MAX)
-            .map_err(bad_request)?,
+        read_quorum: quorum("r")?,
+        write_quorum: quorum("w")?,
+        timeout_ms: query.number("timeout_ms", 1, limits::TIMEOUT_MS_MAX)?,
         ..RequestOptions::default()
     })
 }
@@ -320,10 +276,8 @@ fn check_own_headers(headers: &HeaderMap) -> Result<(), String> {
 
 /// When the value expires, as an absolute time.
 fn expiry(query: &Query, options: &RequestOptions) -> Result<Option<u64>, Refusal> {
-    let ttl_ms = query.number("ttl_ms", 1, u64::MAX).map_err(bad_request)?;
-    let at_ms = query
-        .number("expires_at_ms", 1, u64::MAX)
-        .map_err(bad_request)?;
+    let ttl_ms = query.number("ttl_ms", 1, u64::MAX)?;
+    let at_ms = query.number("expires_at_ms", 1, u64::MAX)?;
     match (ttl_ms, at_ms) {
         (Some(_), Some(_)) => Err(bad_request("give either ttl_ms or expires_at_ms, not both")),
         (Some(_), None) if options.stamp.is_some() => Err(bad_request(
@@ -348,10 +302,7 @@ pub(super) async fn read_body<'a>(
     body: Body,
     (what, limit): (&'static str, usize),
 ) -> Result<(Bytes, SemaphorePermit<'a>), Refusal> {
-    let too_large = |bytes: usize| {
-        let error = RequestError::TooLarge { what, bytes, limit };
-        Box::new(reply::refused(&AskError::Request(error)))
-    };
+    let too_large = |bytes| Refusal::from(RequestError::TooLarge { what, bytes, limit });
     let length = headers
         .get(CONTENT_LENGTH)
         .and_then(|value| value.to_str().ok());
@@ -364,23 +315,21 @@ pub(super) async fn read_body<'a>(
     };
     let kib = u32::try_from(expected.div_ceil(1024)).unwrap_or(u32::MAX);
     let Ok(permit) = app.body_budget.try_acquire_many(kib) else {
-        return Err(Box::new(reply::overloaded(
-            "too many bytes of values are being uploaded",
-        )));
+        return Err(RequestError::Overloaded("too many bytes of values are being uploaded").into());
     };
     // The pieces of the body are joined in a second buffer.
     if !app.settings.memory.admits(2 * length.unwrap_or(0)) {
-        return Err(Box::new(reply::refused(&RequestError::OutOfMemory.into())));
+        return Err(RequestError::OutOfMemory.into());
     }
     match tokio::time::timeout(limits::BODY_READ_TIMEOUT, to_bytes(body, limit)).await {
         Ok(Ok(value)) => Ok((value, permit)),
         // Only a chunked body can still turn out too large.
         Ok(Err(_)) if length.is_none() => Err(too_large(limit.saturating_add(1))),
         Ok(Err(error)) => Err(bad_request(format!("cannot read the {what}: {error}"))),
-        Err(_) => Err(Box::new(reply::error(
+        Err(_) => Err(Refusal::new(
             StatusCode::REQUEST_TIMEOUT,
             format!("the {what} did not arrive in time; nothing was done"),
-        ))),
+        )),
     }
 }
 

@@ -94,14 +94,19 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::middleware::{self, Next};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::{delete, get, post, put};
+use bytes::Bytes;
+use mds_commands::{OUT_OF_SPACE, Reply};
+use mds_exec::Program;
 use mds_node::api::{Op, Outcome, Request as DataRequest, RequestError, RequestOptions};
+use mds_types::Version;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::database::Database;
+use self::reply::{Handled, Refusal};
 
 pub use key::{decode as percent_decode, encode as percent_encode};
 pub use keyspace::Keyspace;
@@ -173,22 +178,31 @@ impl App {
             .unwrap_or(self.settings.request_timeout_ms);
         let turn_wait = match op {
             Op::Put { .. } | Op::Delete { .. } => limits::TURN_WAIT,
-            Op::Get { .. }
-            | Op::Update { .. }
-            | Op::Await { .. }
-            | Op::Scan { .. }
-            | Op::Keys(_)
-            | Op::Count { .. }
-            | Op::Flush { .. }
-            | Op::Size { .. }
-            | Op::StatusPoll(_)
-            | Op::Snapshot(_) => Duration::ZERO,
+            _ => Duration::ZERO,
         };
         let patience = turn_wait + Duration::from_millis(timeout_ms.into()) + limits::ANSWER_GRACE;
         let answer = self.database.request(DataRequest { op, options });
         match tokio::time::timeout(patience, answer).await {
             Ok(answer) => answer.map_err(AskError::Request),
             Err(_) => Err(AskError::NoAnswer),
+        }
+    }
+
+    /// Runs a built-in command on one key: its reply, and the key's version.
+    async fn update(
+        &self,
+        key: Bytes,
+        words: Vec<Bytes>,
+        options: RequestOptions,
+    ) -> Result<(Reply, Version), Refusal> {
+        let (keys, program) = (vec![key], Program::builtin(words));
+        let outcome = self.ask(Op::Update { keys, program }, options).await?;
+        let Outcome::Updated { reply, version } = outcome else {
+            return Err(reply::wrong_outcome());
+        };
+        match reply {
+            Reply::Error(why) if why == OUT_OF_SPACE => Err(RequestError::DiskFull.into()),
+            reply => Ok((reply, version)),
         }
     }
 }
@@ -227,7 +241,7 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/disk", get(diagnostics::disk))
         .route("/set", get(original::set))
         .route("/get", get(original::get))
-        .layer(middleware::from_fn_with_state(Arc::clone(&app), shed));
+        .layer(from_fn_with_state(app.clone(), shed));
     let page = Router::new()
         .route("/", get(page::front))
         .route("/ui/{*path}", get(page::file))
@@ -265,27 +279,21 @@ pub fn router(app: Arc<App>) -> Router {
         .merge(page)
         .fallback(reply::no_such_path)
         .method_not_allowed_fallback(reply::no_such_method)
-        .layer(middleware::from_fn(unsupported::refuse))
-        .layer(middleware::from_fn_with_state(
-            Arc::clone(&app),
-            access::guard,
-        ))
-        .layer(middleware::from_fn_with_state(
-            Arc::clone(&app),
-            site::guard,
-        ))
-        .layer(middleware::from_fn(unread::read))
-        .layer(middleware::from_fn_with_state(Arc::clone(&app), measure))
+        .layer(from_fn(unsupported::refuse))
+        .layer(from_fn_with_state(app.clone(), access::guard))
+        .layer(from_fn_with_state(app.clone(), site::guard))
+        .layer(from_fn(unread::read))
+        .layer(from_fn_with_state(app.clone(), measure))
         .with_state(app)
 }
 
 /// Refuses a data request at once when too many are in progress: waiting would only make it late.
-async fn shed(State(app): Shared, request: Request, next: Next) -> Response {
+async fn shed(State(app): Shared, request: Request, next: Next) -> Handled {
     let Ok(_permit) = app.gate.try_acquire() else {
         app.metrics.shed();
-        return reply::overloaded("too many concurrent HTTP requests");
+        return Err(RequestError::Overloaded("too many concurrent HTTP requests").into());
     };
-    next.run(request).await
+    Ok(next.run(request).await)
 }
 
 /// Counts and times every request.

@@ -8,7 +8,6 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mds_cluster::state::Load;
@@ -22,7 +21,7 @@ use mds_types::{FeatureLevel, RequestId};
 
 use super::access::Asker;
 use super::query::Query;
-use super::reply::{Refusal, bad_request};
+use super::reply::{Handled, Refusal, bad_request};
 use super::{App, AskError, Keyspace, Shared, kv, reply, scan};
 
 /// The batches of one request that run at the same time.
@@ -66,12 +65,12 @@ fn admit(asker: &Asker) -> Result<(), Refusal> {
     let why = "an import needs a user with all commands, keys and channels";
     match asker.user.may_do_everything() {
         true => Ok(()),
-        false => Err(Box::new(reply::error(StatusCode::FORBIDDEN, why))),
+        false => Err(Refusal::new(StatusCode::FORBIDDEN, why)),
     }
 }
 
 fn conflict(why: &str) -> Refusal {
-    Box::new(reply::error(StatusCode::CONFLICT, why))
+    Refusal::new(StatusCode::CONFLICT, why)
 }
 
 /// Waits a moment for this node to learn something, and returns whether it has.
@@ -86,13 +85,13 @@ pub(super) async fn learns(app: &App, is_known: impl Fn(&ClusterView) -> bool) -
 
 /// The parameter `load`, which must name the present load if it is given.
 pub(super) async fn named_in(app: &App, query: &Query) -> Result<Option<u64>, Refusal> {
-    let Some(id) = query.number("load", 0, u64::MAX).map_err(bad_request)? else {
+    let Some(id) = query.number("load", 0, u64::MAX)? else {
         return Ok(None);
     };
     // A node that has just started does not know the load yet.
     if !app.database.condition().is_ready() {
         let why = "not ready: this node does not serve requests now";
-        return Err(Box::new(reply::error(StatusCode::SERVICE_UNAVAILABLE, why)));
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
     }
     match learns(app, |view| view.load.as_ref().is_some_and(|it| it.id == id)).await {
         true => Ok(Some(id)),
@@ -100,37 +99,27 @@ pub(super) async fn named_in(app: &App, query: &Query) -> Result<Option<u64>, Re
     }
 }
 
-pub(super) async fn show(State(app): Shared) -> Response {
-    let state = |partition_count| wire::State {
+pub(super) async fn show(State(app): Shared) -> Handled {
+    Ok(reply::ok(&wire::State {
+        partition_count: scan::partition_count(&app)?,
         load: app.database.view().load.as_ref().map(body_of),
-        partition_count,
         value_bytes_max: app.settings.value_bytes_max,
         has_cuts: app.database.view().level >= FeatureLevel::BACKUPS,
-    };
-    match scan::partition_count(&app) {
-        Ok(count) => reply::json(StatusCode::OK, &state(count)),
-        Err(refusal) => *refusal,
-    }
+    }))
 }
 
 pub(super) async fn change(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     body: Bytes,
-) -> Response {
-    change_asked(&app, &asker, &body)
-        .await
-        .unwrap_or_else(|it| *it)
-}
-
-async fn change_asked(app: &App, asker: &Asker, body: &[u8]) -> Result<Response, Refusal> {
-    admit(asker)?;
-    let change: wire::Change = serde_json::from_slice(body)
+) -> Handled {
+    admit(&asker)?;
+    let change: wire::Change = serde_json::from_slice(&body)
         .map_err(|error| bad_request(format!("the body is not a change of the load: {error}")))?;
     let was = change.was.clone().map(load_of).transpose()?;
     let becomes = change.becomes.clone().map(load_of).transpose()?;
     // Older nodes would neither run its batches, nor report which epochs they have closed.
-    if !learns(app, |view| view.level >= FeatureLevel::LOADS_ACROSS_SLOTS).await {
+    if !learns(&app, |view| view.level >= FeatureLevel::LOADS_ACROSS_SLOTS).await {
         return Err(conflict(
             "an import needs feature level 11: finish the upgrade first",
         ));
@@ -139,13 +128,12 @@ async fn change_asked(app: &App, asker: &Asker, body: &[u8]) -> Result<Response,
         was,
         becomes: becomes.clone(),
     };
-    let changed = app.database.change_ring(RequestId(0), request).await;
-    changed.map_err(|error| Box::new(reply::admin_refused(&error)))?;
-    learns(app, |view| view.load == becomes).await;
+    app.database.change_ring(RequestId(0), request).await?;
+    learns(&app, |view| view.load == becomes).await;
     if let (None, Some(load)) = (&change.was, &becomes) {
-        wait_for_fence(app, load.id).await;
+        wait_for_fence(&app, load.id).await;
     }
-    Ok(reply::json(StatusCode::OK, &change.becomes))
+    Ok(reply::ok(&change.becomes))
 }
 
 /// Waits a while for this node to serve a new load, so that the first requests need no retries.
@@ -171,20 +159,14 @@ pub(super) async fn batches(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     request: Request,
-) -> Response {
-    batches_asked(&app, &asker, request)
-        .await
-        .unwrap_or_else(|it| *it)
-}
-
-async fn batches_asked(app: &App, asker: &Asker, request: Request) -> Result<Response, Refusal> {
-    admit(asker)?;
+) -> Handled {
+    admit(&asker)?;
     let (parts, body) = request.into_parts();
-    let query = Query::strict(parts.uri.query(), &["load"]).map_err(bad_request)?;
-    let id = named_in(app, &query).await?;
+    let query = Query::strict(parts.uri.query(), &["load"])?;
+    let id = named_in(&app, &query).await?;
     let id = id.ok_or_else(|| bad_request("load is missing"))?;
     let limit = ("request body", wire::BODY_BYTES_MAX);
-    let (body, _permit) = kv::read_body(app, &parts.headers, body, limit).await?;
+    let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
     let batches = wire::decode_batches(body).map_err(bad_request)?;
     let view = app.database.view();
     let mut ops = Vec::new();
@@ -193,9 +175,9 @@ async fn batches_asked(app: &App, asker: &Asker, request: Request) -> Result<Res
         let op = op_of(id, database, program).filter(|_| is_closed);
         ops.push(op.ok_or_else(|| bad_request("a batch has keys that do not belong to the load"))?);
     }
-    let outcomes = stream::iter(ops).map(|op| run(app, id, op));
+    let outcomes = stream::iter(ops).map(|op| run(&app, id, op));
     let outcomes: Vec<wire::Outcome> = outcomes.buffered(BATCHES_IN_FLIGHT).collect().await;
-    Ok(reply::json(StatusCode::OK, &outcomes))
+    Ok(reply::ok(&outcomes))
 }
 
 /// `None` if the batch is for another load, or names a key of another keyspace.

@@ -10,19 +10,18 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{
-    DescriptorEncoder, EncodeLabelSet, LabelSetEncoder, MetricEncoder, NoLabelSet,
-};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-use super::{Shared, reply};
+use super::Shared;
+use super::reply::{Handled, Refusal};
 use crate::database::{Database, Reading};
 
 /// The route of a path, as a label: one of these words whatever a client asks for.
@@ -63,24 +62,17 @@ pub(super) fn route_label(path: &str) -> &'static str {
         "/debug/pprof/profile",
         "/v1/simulate",
     ];
-    if path.starts_with("/v1/kv/") {
-        return "/v1/kv";
-    }
-    if path.starts_with("/v1/incr/") {
-        return "/v1/incr";
-    }
-    if path.starts_with("/v1/replicas/") {
-        return "/v1/replicas";
-    }
-    if path.starts_with("/v1/users") {
-        return "/v1/users";
-    }
-    if path.starts_with("/ui/") {
-        return "/ui";
-    }
-    let known = EXACT.iter().find(|&&exact| exact == path);
-    let is_cut = path.starts_with("/v1/cuts");
-    known.map_or(if is_cut { "/v1/cuts" } else { "other" }, |it| it)
+    const PREFIXES: &[&str] = &[
+        "/v1/kv/",
+        "/v1/incr/",
+        "/v1/replicas/",
+        "/v1/users",
+        "/v1/cuts",
+        "/ui/",
+    ];
+    let exact = EXACT.iter().find(|&&exact| exact == path);
+    let known = exact.or_else(|| PREFIXES.iter().find(|&&prefix| path.starts_with(prefix)));
+    known.map_or("other", |route| route.trim_end_matches('/'))
 }
 
 /// A method as a label.
@@ -95,22 +87,11 @@ pub(super) fn method_label(method: &Method) -> &'static str {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct RequestLabels {
     route: &'static str,
     method: &'static str,
-    code: StatusCode,
-}
-
-impl EncodeLabelSet for RequestLabels {
-    fn encode(&self, encoder: &mut LabelSetEncoder) -> Result<(), fmt::Error> {
-        let labels = [
-            ("route", self.route),
-            ("method", self.method),
-            ("code", self.code.as_str()),
-        ];
-        labels.encode(encoder)
-    }
+    code: u16,
 }
 
 /// What the front-end counts, and where `/metrics` comes from.
@@ -159,7 +140,7 @@ impl Metrics {
         let labels = RequestLabels {
             route,
             method,
-            code,
+            code: code.as_u16(),
         };
         self.requests.get_or_create(&labels).inc();
         self.seconds.observe(elapsed.as_secs_f64());
@@ -170,15 +151,15 @@ impl Metrics {
     }
 }
 
-pub(super) async fn metrics(State(app): Shared) -> Response {
+pub(super) async fn metrics(State(app): Shared) -> Handled {
     let mut text = String::new();
     if let Err(error) = encode(&mut text, &app.metrics.registry) {
         tracing::error!(%error, "cannot encode the metrics");
         let message = "cannot encode the metrics";
-        return reply::error(StatusCode::INTERNAL_SERVER_ERROR, message);
+        return Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, message));
     }
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(CONTENT_TYPE, kind)], text).into_response()
+    Ok(([(CONTENT_TYPE, kind)], text).into_response())
 }
 
 /// The node's samples, read anew at each scrape.

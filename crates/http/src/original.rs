@@ -16,7 +16,8 @@ use super::bodies::OriginalBody;
 use super::kv::{IDEMPOTENCY_KEY, SEEN};
 use super::pages::Reader;
 use super::query::Query;
-use super::{App, AskError, Shared, reply};
+use super::reply::Refusal;
+use super::{App, Shared, reply, watch};
 
 pub(super) async fn set(
     State(app): Shared,
@@ -29,19 +30,15 @@ pub(super) async fn set(
     {
         // Passed over, it would be another write than the client counts on.
         let why = format!("/set does not support {name}: use PUT /v1/kv/KEY");
-        return refused(
-            &app,
-            None,
-            &AskError::Request(RequestError::BadRequest(why)),
-        );
+        return refused(&app, None, RequestError::BadRequest(why));
     }
     let (key, query) = match asked(query.as_deref()) {
         Ok(asked) => asked,
-        Err(message) => return refused(&app, None, &AskError::Request(message)),
+        Err(message) => return refused(&app, None, message),
     };
     let Some(value) = query.bytes("value") else {
-        let error = RequestError::BadRequest("value is missing: /set?key=KEY&value=VALUE".into());
-        return refused(&app, Some(&key), &AskError::Request(error));
+        let why = "value is missing: /set?key=KEY&value=VALUE";
+        return refused(&app, Some(&key), RequestError::BadRequest(why.into()));
     };
     let value = Bytes::copy_from_slice(value);
     let op = Op::Put {
@@ -51,26 +48,23 @@ pub(super) async fn set(
     };
     match app.ask(op, RequestOptions::default()).await {
         Ok(_) => answered(&app, &key, &value),
-        Err(error) => refused(&app, Some(&key), &error),
+        Err(error) => refused(&app, Some(&key), error),
     }
 }
 
 pub(super) async fn get(State(app): Shared, RawQuery(query): RawQuery) -> Response {
     let (key, _) = match asked(query.as_deref()) {
         Ok(asked) => asked,
-        Err(message) => return refused(&app, None, &AskError::Request(message)),
+        Err(message) => return refused(&app, None, message),
     };
     let mut reader = Reader::new(&app, key.clone(), RequestOptions::default());
     match reader.read(None).await.map(|read| read.value) {
         Ok(Some(value)) => answered(&app, &key, &value.into_bytes()),
         Ok(None) => {
-            let body = OriginalBody {
-                error: "key not found".to_owned(),
-                ..body(&app, Some(&key))
-            };
-            reply::json(StatusCode::NOT_FOUND, &body)
+            let refusal = Refusal::new(StatusCode::NOT_FOUND, "key not found");
+            refused(&app, Some(&key), refusal)
         }
-        Err(error) => refused(&app, Some(&key), &error),
+        Err(error) => refused(&app, Some(&key), error),
     }
 }
 
@@ -89,15 +83,16 @@ fn answered(app: &Arc<App>, key: &Bytes, value: &[u8]) -> Response {
         value: String::from_utf8_lossy(value).into_owned(),
         ..body(app, Some(key))
     };
-    reply::json(StatusCode::OK, &body)
+    reply::ok(&body)
 }
 
-fn refused(app: &Arc<App>, key: Option<&Bytes>, error: &AskError) -> Response {
+fn refused(app: &Arc<App>, key: Option<&Bytes>, why: impl Into<Refusal>) -> Response {
+    let refusal = why.into();
     let body = OriginalBody {
-        error: error.to_string(),
+        error: refusal.body.error,
         ..body(app, key)
     };
-    reply::json(reply::status_of(error), &body)
+    reply::json(refusal.status, &body)
 }
 
 /// The part that names the key's replicas.
@@ -108,10 +103,7 @@ fn body(app: &Arc<App>, key: Option<&Bytes>) -> OriginalBody {
         return body;
     };
     for &node in placement.replicas_of_key(key) {
-        let name = match view.info(node) {
-            Some(info) if !info.name.is_empty() => info.name.clone(),
-            _ => node.to_string(),
-        };
+        let name = watch::name(&view, node);
         if !view.is_alive(node) {
             body.failed_members.push(name.clone());
         }

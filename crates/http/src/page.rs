@@ -22,6 +22,7 @@ use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, Predicate};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::reply::Refusal;
 use super::{admin, reply};
 
 /// The page runs its own scripts and no others, speaks with this node only, and is part of no other
@@ -52,7 +53,7 @@ pub(super) async fn front(headers: HeaderMap) -> Response {
 pub(super) async fn file(Path(path): Path<String>, uri: Uri, headers: HeaderMap) -> Response {
     match read(&path) {
         Some(_) => answer(&path, &headers),
-        None => reply::no_such_path(uri).await,
+        None => reply::no_such_path(uri).await.into_response(),
     }
 }
 
@@ -85,7 +86,7 @@ fn read(path: &str) -> Option<Cow<'static, [u8]>> {
 fn answer(path: &str, asked: &HeaderMap) -> Response {
     let Some(content) = read(path) else {
         let message = "this build has no web page: see /v1/status";
-        return reply::error(StatusCode::NOT_FOUND, message);
+        return Refusal::new(StatusCode::NOT_FOUND, message).into_response();
     };
     // Weak, since it is the same for the compressed form.
     let tag = format!("W/\"{:032x}\"", xxh3_128(&content));

@@ -35,9 +35,6 @@ const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// The most bytes of a refusal that are read for its message.
-const REFUSAL_BYTES_MAX: usize = 64 * 1024;
-
 const BUSY: &str = "this node is already sending an RDB file: try again later, or on another node";
 
 type Pieces = mpsc::Sender<BytesMut>;
@@ -121,12 +118,12 @@ async fn make(app: &App, options: RdbOptions, data_dir: PathBuf, pieces: &Pieces
         let why = "SYNC needs feature level 11: finish the upgrade, or use `mydatastore export`";
         return Err(Error::Refused(why.to_owned()));
     }
-    let partition_count = explained(scan::partition_count(app)).await?;
+    let partition_count = scan::partition_count(app).map_err(no_snapshot)?;
     let take = SnapshotOp::Take {
         partitions: (0..partition_count).map(PartitionId).collect(),
         whatever_is_left: false,
     };
-    let SnapshotOutcome::Taken(cut) = explained(cuts::ask(app, take).await).await? else {
+    let SnapshotOutcome::Taken(cut) = cuts::ask(app, take).await.map_err(no_snapshot)? else {
         return Err(stopped());
     };
     let (id, body) = (cut.id, cuts::body_of(&cut));
@@ -196,11 +193,11 @@ async fn answer(app: &App, mut asked: mpsc::Receiver<Question>) -> Result<()> {
         match question {
             Question::Page(token, after, to) => {
                 let page = cuts::read(app, SnapshotOp::Page { token, after }).await;
-                drop(to.send(explained(page).await));
+                drop(to.send(page.map_err(no_snapshot)));
             }
             Question::Get(token, keys, to) => {
                 let records = cuts::read_keys(app, &token, &keys).await;
-                drop(to.send(explained(records).await));
+                drop(to.send(records.map_err(no_snapshot)));
             }
         }
     }
@@ -208,15 +205,6 @@ async fn answer(app: &App, mut asked: mpsc::Receiver<Question>) -> Result<()> {
 }
 
 /// Turns the refusal of an HTTP request into its message.
-async fn explained<T>(outcome: std::result::Result<T, Refusal>) -> Result<T> {
-    let body = match outcome {
-        Ok(value) => return Ok(value),
-        Err(refusal) => axum::body::to_bytes(refusal.into_body(), REFUSAL_BYTES_MAX).await,
-    };
-    let body: serde_json::Value =
-        serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-    let why = body["error"]
-        .as_str()
-        .unwrap_or("the cluster cannot be read");
-    Err(Error::Unavailable(format!("no snapshot was made: {why}")))
+fn no_snapshot(refusal: Refusal) -> Error {
+    Error::Unavailable(format!("no snapshot was made: {}", refusal.body.error))
 }

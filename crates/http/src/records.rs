@@ -6,7 +6,7 @@
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mds_node::api::{Op, Outcome, RequestOptions};
@@ -16,7 +16,7 @@ use tokio::sync::SemaphorePermit;
 
 use super::access::Asker;
 use super::query::Query;
-use super::reply::{self, Refusal, bad_request};
+use super::reply::{self, Handled, Refusal, bad_request};
 use super::{App, Shared, kv, limits, load, scan};
 
 /// The reads of one request that run at the same time.
@@ -32,10 +32,10 @@ struct Asked<'a> {
 async fn asked<'a>(app: &'a App, asker: &Asker, request: Request) -> Result<Asked<'a>, Refusal> {
     if !asker.user.may_read_all_databases() {
         let why = "an export needs a user who may read all databases";
-        return Err(Box::new(reply::error(StatusCode::FORBIDDEN, why)));
+        return Err(Refusal::new(StatusCode::FORBIDDEN, why));
     }
     let (parts, body) = request.into_parts();
-    let query = Query::strict(parts.uri.query(), &["load", "partition"]).map_err(bad_request)?;
+    let query = Query::strict(parts.uri.query(), &["load", "partition"])?;
     let options = RequestOptions {
         load: load::named_in(app, &query).await?,
         ..RequestOptions::default()
@@ -55,26 +55,15 @@ pub(super) async fn scan(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     request: Request,
-) -> Response {
-    let page = async {
-        let asked = asked(&app, &asker, request).await?;
-        let partition = asked
-            .query
-            .number("partition", 0, scan::partition_count(&app)? - 1);
-        let partition = partition.map_err(bad_request)?;
-        let op = Op::Scan {
-            partition: PartitionId(partition.ok_or_else(|| bad_request("partition is missing"))?),
-            after: Some(asked.body).filter(|key| !key.is_empty()),
-            limit: limits::PAGE_RECORDS_MAX,
-        };
-        match app.ask(op, asked.options).await {
-            Ok(Outcome::Page { records, next }) => Ok(wire::encode_page(&Page { records, next })),
-            Ok(_) => Err(Box::new(reply::wrong_outcome())),
-            Err(error) => Err(Box::new(reply::refused(&error))),
-        }
-    };
-    page.await
-        .map_or_else(|refusal| *refusal, Vec::into_response)
+) -> Handled {
+    let asked = asked(&app, &asker, request).await?;
+    let last = scan::partition_count(&app)? - 1;
+    let partition = asked.query.number("partition", 0, last)?;
+    let partition = PartitionId(partition.ok_or_else(|| bad_request("partition is missing"))?);
+    let after = Some(asked.body).filter(|key| !key.is_empty());
+    let limit = limits::PAGE_RECORDS_MAX;
+    let (records, next) = scan::page(&app, partition, after, limit, asked.options).await?;
+    Ok(wire::encode_page(&Page { records, next }).into_response())
 }
 
 /// The body is a list of keys. The response ends early if their values are large.
@@ -82,34 +71,29 @@ pub(super) async fn get(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     request: Request,
-) -> Response {
-    let records = async {
-        let asked = asked(&app, &asker, request).await?;
-        let keys = wire::split(asked.body, wire::ITEMS_MAX);
-        let keys = keys.ok_or_else(|| bad_request("the body is not a list of keys"))?;
-        let reads = stream::iter(keys).map(|key| read(&app, key, asked.options.clone()));
-        let (mut reads, mut records, mut bytes) = (reads.buffered(READS_IN_FLIGHT), Vec::new(), 0);
-        while bytes < limits::PAGE_BYTES_MAX
-            && let Some(record) = reads.next().await.transpose()?
-        {
-            bytes += record.as_ref().map_or(0, Record::encoded_len);
-            records.push(record);
-        }
-        Ok(wire::encode_records(&records))
-    };
-    records
-        .await
-        .map_or_else(|refusal: Refusal| *refusal, Vec::into_response)
+) -> Handled {
+    let asked = asked(&app, &asker, request).await?;
+    let keys = wire::split(asked.body, wire::ITEMS_MAX);
+    let keys = keys.ok_or_else(|| bad_request("the body is not a list of keys"))?;
+    let reads = stream::iter(keys).map(|key| read(&app, key, asked.options.clone()));
+    let (mut reads, mut records, mut bytes) = (reads.buffered(READS_IN_FLIGHT), Vec::new(), 0);
+    while bytes < limits::PAGE_BYTES_MAX
+        && let Some(record) = reads.next().await.transpose()?
+    {
+        bytes += record.as_ref().map_or(0, Record::encoded_len);
+        records.push(record);
+    }
+    Ok(wire::encode_records(&records).into_response())
 }
 
 async fn read(app: &App, key: Bytes, options: RequestOptions) -> Result<Option<Record>, Refusal> {
-    match app.ask(Op::Get { key: key.clone() }, options).await {
-        Ok(Outcome::Read {
+    match app.ask(Op::Get { key: key.clone() }, options).await? {
+        Outcome::Read {
             version,
             value,
             expires_at_ms,
             collection,
-        }) => Ok(value.map(|value| Record {
+        } => Ok(value.map(|value| Record {
             key,
             version: version.unwrap_or_default(),
             // A read does not say it.
@@ -120,7 +104,6 @@ async fn read(app: &App, key: Bytes, options: RequestOptions) -> Result<Option<R
                 None => Body::Value(value),
             },
         })),
-        Ok(_) => Err(Box::new(reply::wrong_outcome())),
-        Err(error) => Err(Box::new(reply::refused(&error))),
+        _ => Err(reply::wrong_outcome()),
     }
 }

@@ -9,57 +9,44 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::Response;
 use mds_cluster::force_new_cluster::NamedNode;
 use mds_types::NodeId;
 
 use super::bodies::{NamedNodeBody, ReformAskBody, ReformBody, SurvivorBody};
-use super::reply::{self, Refusal, bad_request};
+use super::reply::{self, Handled, Refusal};
 use super::{Shared, admin};
 use crate::database::{AdminError, Reformed};
 
 /// How long it may take: the nodes that are left have 5 s to answer.
 const REFORM_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn look(State(app): Shared) -> Response {
+pub(super) async fn look(State(app): Shared) -> Handled {
     answer(app.database.reform(None)).await
 }
 
-pub(super) async fn act(State(app): Shared, body: Body) -> Response {
-    match given_up(body).await {
-        Ok(lost) => answer(app.database.reform(Some(lost))).await,
-        Err(refusal) => *refusal,
-    }
+pub(super) async fn act(State(app): Shared, body: Body) -> Handled {
+    let lost = given_up(body).await?;
+    answer(app.database.reform(Some(lost))).await
 }
 
-async fn answer(asked: impl Future<Output = Result<Reformed, AdminError>>) -> Response {
-    match tokio::time::timeout(REFORM_TIMEOUT, asked).await {
-        Ok(Ok(reformed)) => reply::json(StatusCode::OK, &document(&reformed)),
-        Ok(Err(error)) => reply::admin_refused(&error),
-        Err(_) => reply::error(
-            StatusCode::GATEWAY_TIMEOUT,
-            "the request timed out: check /v1/status before you repeat it",
-        ),
-    }
+async fn answer(asked: impl Future<Output = Result<Reformed, AdminError>>) -> Handled {
+    let late = "the request timed out: check /v1/status before you repeat it";
+    let reformed = admin::within(REFORM_TIMEOUT, asked, late).await?;
+    Ok(reply::ok(&document(&reformed)))
 }
 
 async fn given_up(body: Body) -> Result<BTreeSet<NodeId>, Refusal> {
     let bytes = admin::json_body(body).await?;
     let asked: ReformAskBody = serde_json::from_slice(&bytes).map_err(|error| {
-        bad_request(format!(
+        format!(
             "the body must be {{\"lost\": [ids]}}, with the ids that GET /v1/reform lists: {error}"
-        ))
+        )
     })?;
     let id_of = |text: &String| {
         let id = text.parse().ok().filter(|_| text.len() == 16);
-        id.ok_or_else(|| {
-            bad_request(format!(
-                "`{text}` is not a node id: expected 16 hexadecimal digits"
-            ))
-        })
+        id.ok_or_else(|| format!("`{text}` is not a node id: expected 16 hexadecimal digits"))
     };
-    asked.lost.iter().map(id_of).collect()
+    Ok(asked.lost.iter().map(id_of).collect::<Result<_, _>>()?)
 }
 
 fn document((outlook, cluster): &Reformed) -> ReformBody {

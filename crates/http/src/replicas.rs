@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::http::request::Parts;
 use mds_cluster::ClusterView;
 use mds_commands::{bytes_in_pages, type_name};
 use mds_node::api::{Described, Holding, Op, Outcome, StatusPoll};
@@ -17,6 +17,7 @@ use mds_types::{Collection, NodeId, Record};
 use serde::Deserialize;
 
 use super::bodies::{HintsBody, ReplicaBody, ReplicasBody};
+use super::reply::{Handled, Refusal};
 use super::watch::name;
 use super::{App, Shared, collections, key, kv, reply};
 
@@ -25,25 +26,20 @@ pub(super) const PATH: &str = "/v1/replicas/";
 /// Bytes of a value that are shown.
 const VALUE_BYTES_MAX: usize = 4 * 1024;
 
-pub(super) async fn replicas(State(app): Shared, request: Request) -> Response {
-    let (parts, _) = request.into_parts();
-    let (key, options, _) = match kv::asked(&parts, PATH, &["db", "timeout_ms"], false) {
-        Ok(asked) => asked,
-        Err(refusal) => return *refusal,
-    };
+pub(super) async fn replicas(State(app): Shared, parts: Parts) -> Handled {
+    let (key, options, _) = kv::asked(&parts, PATH, &["db", "timeout_ms"], false)?;
     let survey = |survey| app.ask(Op::StatusPoll(survey), options.clone());
     let (found, members) = tokio::join!(
         survey(StatusPoll::Replicas { key: key.clone() }),
         survey(StatusPoll::Members { known: Vec::new() }),
     );
-    let found = match found {
-        Ok(Outcome::Replicas(found)) => found,
-        Ok(_) => return reply::wrong_outcome(),
-        Err(error) => return reply::refused(&error),
+    let Outcome::Replicas(found) = found? else {
+        return Err(reply::wrong_outcome());
     };
     let view = app.database.view();
     let Some(config) = &view.config else {
-        return reply::error(StatusCode::SERVICE_UNAVAILABLE, "there is no cluster yet");
+        let why = "there is no cluster yet";
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
     };
     let members = match members {
         Ok(Outcome::Members(members)) => members,
@@ -66,15 +62,10 @@ pub(super) async fn replicas(State(app): Shared, request: Request) -> Response {
             .map(|(node, holding)| replica(&view, *node, holding))
             .collect(),
     };
-    reply::json(StatusCode::OK, &body)
+    Ok(reply::ok(&body))
 }
 
 fn replica(view: &ClusterView, node: NodeId, holding: &Holding) -> ReplicaBody {
-    let body = ReplicaBody {
-        id: node.to_string(),
-        name: name(view, node),
-        ..ReplicaBody::default()
-    };
     let (state, record) = match holding {
         Holding::Unknown => ("away", None),
         Holding::Nothing => ("absent", None),
@@ -82,8 +73,10 @@ fn replica(view: &ClusterView, node: NodeId, holding: &Holding) -> ReplicaBody {
         Holding::Record(record) => ("value", Some(record)),
     };
     let body = ReplicaBody {
+        id: node.to_string(),
+        name: name(view, node),
         state: state.to_owned(),
-        ..body
+        ..ReplicaBody::default()
     };
     match record {
         Some(record) => with_record(view, body, record),

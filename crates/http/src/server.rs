@@ -23,6 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tower::util::MapRequest;
 
 use super::limits;
+use super::reply::Refusal;
 
 /// Serves until `shutdown` completes, then lets requests in progress finish, for
 /// [`limits::DRAIN_TIMEOUT`] at most.
@@ -159,7 +160,7 @@ async fn connection(
             Router::new().fallback(async || {
                 let why = "this port speaks TLS only: use https://, or give `mydatastore` the CA \
                     certificate with --ca FILE";
-                super::reply::error(StatusCode::UPGRADE_REQUIRED, why)
+                Refusal::new(StatusCode::UPGRADE_REQUIRED, why)
             })
         }
         _ => router,

@@ -6,25 +6,23 @@
 //! that nothing that serves waits for it, and there is one at a time. Nothing is kept: the same
 //! address is the same answer.
 
-use std::convert::Infallible;
-use std::fmt;
 use std::mem::{discriminant, take};
 use std::ops::ControlFlow;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use bytes::Bytes;
-use hyper::body::Frame;
-use tokio::sync::mpsc::{Receiver, Sender, channel};
+use futures_util::{StreamExt as _, stream};
+use mds_node::api::RequestError;
+use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::subscriber::{NoSubscriber, with_default};
 
+use super::reply::{Handled, Refusal};
 use super::{Shared, reply};
 
 /// Performs what an address asks for, and tells each line until it is broken off. An error, in
@@ -32,7 +30,7 @@ use super::{Shared, reply};
 pub type Perform = fn(&str, &mut dyn FnMut(&str) -> ControlFlow<()>) -> Result<(), String>;
 
 /// What performs plays.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub enum Simulator {
     /// This program was built without one.
     #[default]
@@ -50,16 +48,6 @@ impl PartialEq for Simulator {
 }
 
 impl Eq for Simulator {}
-
-impl fmt::Debug for Simulator {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Simulator::Missing => "Missing",
-            Simulator::Off => "Off",
-            Simulator::On(_) => "On",
-        })
-    }
-}
 
 const MISSING: &str = "this program was built without the simulator. Build it with `cargo build \
     --release -p mydatastore`, and start `mydatastore lab`";
@@ -79,37 +67,34 @@ const PIECES_MAX: usize = 4;
 /// One run at a time in this process.
 static RUNS: Semaphore = Semaphore::const_new(1);
 
-/// What comes from a run.
-enum Piece {
-    /// The address makes no sense. Comes first, if at all, and alone.
-    Wrong(String),
-    Lines(Bytes),
-}
+/// What comes from a run: lines, or why the address makes no sense. That comes first, and alone.
+type Piece = Result<Bytes, String>;
 
-pub(super) async fn simulate(State(app): Shared, RawQuery(query): RawQuery) -> Response {
+pub(super) async fn simulate(State(app): Shared, RawQuery(query): RawQuery) -> Handled {
     let perform = match app.settings.simulator {
         Simulator::On(perform) => perform,
-        Simulator::Missing => return reply::error(StatusCode::NOT_FOUND, MISSING),
-        Simulator::Off => return reply::error(StatusCode::NOT_FOUND, OFF),
+        Simulator::Missing => return Err(Refusal::new(StatusCode::NOT_FOUND, MISSING)),
+        Simulator::Off => return Err(Refusal::new(StatusCode::NOT_FOUND, OFF)),
     };
     let Ok(Ok(permit)) = tokio::time::timeout(WAIT, RUNS.acquire()).await else {
-        return reply::overloaded("another simulation is running");
+        return Err(RequestError::Overloaded("another simulation is running").into());
     };
     let (sender, mut pieces) = channel(PIECES_MAX);
     let run = move || run(perform, &query.unwrap_or_default(), &sender, permit);
     let thread = std::thread::Builder::new().name("simulator".to_owned());
     if let Err(error) = thread.spawn(run) {
         let why = format!("cannot start the simulator: {error}");
-        return reply::error(StatusCode::SERVICE_UNAVAILABLE, why);
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
     }
-    let first = match pieces.recv().await {
-        Some(Piece::Wrong(why)) => return *reply::bad_request(why),
-        Some(Piece::Lines(lines)) => Some(lines),
-        None => None,
-    };
-    let kind = HeaderValue::from_static("application/x-ndjson");
-    let body = Body::new(Lines { first, pieces });
-    ([(CONTENT_TYPE, kind)], body).into_response()
+    let first = pieces
+        .recv()
+        .await
+        .transpose()
+        .map_err(reply::bad_request)?;
+    // The answer is written while the run goes on.
+    let rest = stream::poll_fn(move |context| pieces.poll_recv(context));
+    let body = Body::from_stream(stream::iter(first.map(Ok)).chain(rest));
+    Ok(([(CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
 /// Performs it on this thread. The nodes in it are real, and so are their logs, which are not those
@@ -122,7 +107,7 @@ fn run(perform: Perform, address: &str, to: &Sender<Piece>, permit: SemaphorePer
         if piece.len() < PIECE_BYTES {
             return ControlFlow::Continue(());
         }
-        match to.blocking_send(Piece::Lines(take(&mut piece).into())) {
+        match to.blocking_send(Ok(take(&mut piece).into())) {
             Ok(()) => ControlFlow::Continue(()),
             // The client has gone.
             Err(_) => ControlFlow::Break(()),
@@ -130,34 +115,6 @@ fn run(perform: Perform, address: &str, to: &Sender<Piece>, permit: SemaphorePer
     };
     let performed = with_default(NoSubscriber::default(), || perform(address, &mut tell));
     drop(permit);
-    let last = match performed {
-        Ok(()) => Piece::Lines(piece.into()),
-        Err(why) => Piece::Wrong(why),
-    };
     // Nobody has to be there any more.
-    let _ = to.blocking_send(last);
-}
-
-/// An answer that is written while the run goes on.
-struct Lines {
-    first: Option<Bytes>,
-    pieces: Receiver<Piece>,
-}
-
-impl hyper::body::Body for Lines {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(Ok(Frame::data(first))));
-        }
-        self.pieces.poll_recv(context).map(|piece| match piece {
-            Some(Piece::Lines(lines)) => Some(Ok(Frame::data(lines))),
-            Some(Piece::Wrong(_)) | None => None,
-        })
-    }
+    let _ = to.blocking_send(performed.map(|()| piece.into()));
 }

@@ -17,10 +17,11 @@ use axum::http::header::{
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 
+use super::Shared;
 use super::names::Names;
-use super::{Shared, reply};
+use super::reply::Refusal;
 
 static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 static SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
@@ -84,8 +85,8 @@ pub(super) async fn guard(State(app): Shared, request: Request, next: Next) -> R
         Ok(Sender::Browser) => kept_to_itself(next.run(request).await),
         Err(objection) => {
             tracing::debug!(%objection, "refused a browser request");
-            let refusal = reply::error(StatusCode::FORBIDDEN, objection.to_string());
-            kept_to_itself(refusal)
+            let refusal = Refusal::new(StatusCode::FORBIDDEN, objection.to_string());
+            kept_to_itself(refusal.into_response())
         }
     }
 }

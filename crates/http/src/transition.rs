@@ -19,7 +19,7 @@ use mds_cluster::{ClusterView, RequestFate, RingRequest, TransitionView};
 use mds_types::{NodeId, RequestId};
 
 use super::bodies::{BlockerBody, NamedNodeBody, RequestBody, RingChangeBody, TransitionBody};
-use super::reply::{self, Refusal, bad_request};
+use super::reply::{self, Handled, Refusal, bad_request};
 use super::{App, Shared, admin, epochs};
 
 /// How long a request may take to be taken up: the node itself gives up after 30 s.
@@ -27,44 +27,32 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub(super) async fn status(State(app): Shared) -> Response {
     let view = app.database.view();
-    reply::json(StatusCode::OK, &body(&app, &view, &view.transition))
+    reply::ok(&body(&app, &view, &view.transition))
 }
 
-pub(super) async fn ask(State(app): Shared, body: Body) -> Response {
+pub(super) async fn ask(State(app): Shared, body: Body) -> Handled {
     let view = app.database.view();
-    let (change_id, change) = match asked(&view, body).await {
-        Ok(asked) => asked,
-        Err(refusal) => return *refusal,
-    };
+    let (change_id, change) = asked(&view, body).await?;
     let changed = app.database.change_ring(change_id, change);
-    match tokio::time::timeout(ASK_TIMEOUT, changed).await {
-        Ok(Ok(transition)) => {
-            let document = self::body(&app, &app.database.view(), &transition);
-            reply::json(StatusCode::OK, &document)
-        }
-        Ok(Err(error)) => reply::admin_refused(&error),
-        Err(_) => reply::error(
-            StatusCode::GATEWAY_TIMEOUT,
-            "the request timed out: repeat it with the same request id",
-        ),
-    }
+    let late = "the request timed out: repeat it with the same request id";
+    let transition = admin::within(ASK_TIMEOUT, changed, late).await?;
+    let document = self::body(&app, &app.database.view(), &transition);
+    Ok(reply::ok(&document))
 }
 
 async fn asked(view: &ClusterView, body: Body) -> Result<(RequestId, RingRequest), Refusal> {
     let bytes = admin::json_body(body).await?;
     let asked: RingChangeBody = serde_json::from_slice(&bytes)
         .map_err(|error| bad_request(format!("the body is not a valid ring change: {error}")))?;
-    let change = change_of(view, &asked).map_err(bad_request)?;
+    let change = change_of(view, &asked)?;
     let change_id = match (&asked.request, &change) {
-        (Some(text), _) => text.parse().map_err(|_| {
-            bad_request(format!(
-                "request is `{text}`: it must be 1 to 32 hexadecimal digits"
-            ))
-        })?,
+        (Some(text), _) => text
+            .parse()
+            .map_err(|_| format!("request is `{text}`: it must be 1 to 32 hexadecimal digits"))?,
         (None, RingRequest::Abort | RingRequest::Exclude { .. }) => {
             view.transition.request.ok_or_else(|| {
                 let message = "this node knows of no ring change in progress";
-                Box::new(reply::error(StatusCode::CONFLICT, message))
+                Refusal::new(StatusCode::CONFLICT, message)
             })?
         }
         (None, _) => {
@@ -211,10 +199,9 @@ fn node_of(view: &ClusterView, text: &str) -> Result<NodeId, String> {
 }
 
 fn named(view: &ClusterView, node: NodeId) -> NamedNodeBody {
-    let info = view.info(node);
     NamedNodeBody {
         id: node.to_string(),
-        name: info.map(|info| info.name.clone()).unwrap_or_default(),
+        name: admin::known_name(view, node),
     }
 }
 

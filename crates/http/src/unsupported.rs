@@ -8,20 +8,19 @@ use axum::extract::Request;
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
-use axum::response::Response;
 
 use super::kv::KEY_PATH;
-use super::reply;
+use super::reply::{Handled, Refusal};
 use super::site::Effect;
 
 /// Refuses writes with headers that would have to change what they mean.
-pub(super) async fn refuse(request: Request, next: Next) -> Response {
+pub(super) async fn refuse(request: Request, next: Next) -> Handled {
     if Effect::of(request.method(), request.uri()) != Effect::Reads
         && let Some((status, why)) = objection(request.headers(), takes_conditions(&request))
     {
-        return reply::error(status, format!("{why}; nothing was done"));
+        return Err(Refusal::new(status, format!("{why}; nothing was done")));
     }
-    next.run(request).await
+    Ok(next.run(request).await)
 }
 
 /// Whether what the request does may depend on the version that a key has.

@@ -12,6 +12,7 @@ use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_runtime::users_of;
 use serde::{Deserialize, Serialize};
 
+use super::reply::{Handled, Refusal};
 use super::{App, Shared, reply};
 
 /// One user.
@@ -54,56 +55,52 @@ pub(super) async fn list(State(app): Shared) -> Response {
         .iter()
         .map(|user| UserBody::of(user))
         .collect();
-    reply::json(StatusCode::OK, &UsersBody { users })
+    reply::ok(&UsersBody { users })
 }
 
-pub(super) async fn show(State(app): Shared, Path(name): Path<String>) -> Response {
-    match users_of(&app.database.view()).find(name.as_bytes()) {
-        Some(user) => reply::json(StatusCode::OK, &UserBody::of(user)),
-        None => no_such_user(&name),
-    }
+pub(super) async fn show(State(app): Shared, Path(name): Path<String>) -> Handled {
+    shown(&app, &name).ok_or_else(|| no_such_user(&name))
 }
 
-pub(super) async fn set(State(app): Shared, Path(name): Path<String>, body: Bytes) -> Response {
+pub(super) async fn set(State(app): Shared, Path(name): Path<String>, body: Bytes) -> Handled {
     let Ok(words) = serde_json::from_slice::<Vec<String>>(&body) else {
         let why = "the body must be a JSON array of ACL rules, such as [\"on\", \">password\", \
-             \"~*\", \"+@all\"]";
-        return *reply::bad_request(why);
+                   \"~*\", \"+@all\"]";
+        return Err(reply::bad_request(why));
     };
     if name.is_empty() || name.contains(|letter: char| letter.is_whitespace() || letter == '\0') {
-        return *reply::bad_request("a user name must have at least one character and no spaces");
+        let why = "a user name must have at least one character and no spaces";
+        return Err(reply::bad_request(why));
     }
-    let words = words.into_iter().map(Bytes::from).collect();
-    let name = Bytes::from(name);
-    changed(&app, Errand::SetUser { name, words }).await
-}
-
-pub(super) async fn delete(State(app): Shared, Path(name): Path<String>) -> Response {
-    let names = vec![Bytes::from(name)];
-    changed(&app, Errand::DeleteUsers { names }).await
-}
-
-async fn changed(app: &App, errand: Errand) -> Response {
-    let name = match &errand {
-        Errand::SetUser { name, .. } => name.clone(),
-        Errand::DeleteUsers { names } => names.first().cloned().unwrap_or_default(),
-        Errand::LogIn { .. } | Errand::SetBound { .. } | Errand::DrawPassword { .. } => {
-            Bytes::new()
-        }
+    let errand = Errand::SetUser {
+        name: name.clone().into(),
+        words: words.into_iter().map(Bytes::from).collect(),
     };
-    let name = String::from_utf8_lossy(&name).into_owned();
+    changed(&app, &name, errand).await
+}
+
+pub(super) async fn delete(State(app): Shared, Path(name): Path<String>) -> Handled {
+    let names = vec![name.clone().into()];
+    changed(&app, &name, Errand::DeleteUsers { names }).await
+}
+
+async fn changed(app: &App, name: &str, errand: Errand) -> Handled {
+    let deleted = || reply::ok(&serde_json::json!({ "deleted": name }));
     match app.database.run_errand(errand).await {
-        Ok(ErrandDone::Deleted(0)) => no_such_user(&name),
-        Ok(_) => match users_of(&app.database.view()).find(name.as_bytes()) {
-            Some(user) => reply::json(StatusCode::OK, &UserBody::of(user)),
-            None => reply::json(StatusCode::OK, &serde_json::json!({ "deleted": name })),
-        },
-        Err(ErrandError::Refused(why)) => *reply::bad_request(why),
-        Err(error @ ErrandError::WrongPassword) => *reply::bad_request(error.to_string()),
+        Ok(ErrandDone::Deleted(0)) => Err(no_such_user(name)),
+        Ok(_) => Ok(shown(app, name).unwrap_or_else(deleted)),
+        Err(ErrandError::Refused(why)) => Err(reply::bad_request(why)),
+        Err(error @ ErrandError::WrongPassword) => Err(reply::bad_request(error.to_string())),
     }
 }
 
-fn no_such_user(name: &str) -> Response {
+/// `None` if there is no such user.
+fn shown(app: &App, name: &str) -> Option<Response> {
+    let users = users_of(&app.database.view());
+    Some(reply::ok(&UserBody::of(users.find(name.as_bytes())?)))
+}
+
+fn no_such_user(name: &str) -> Refusal {
     let why = format!("there is no user `{}`", name.escape_debug());
-    reply::error(StatusCode::NOT_FOUND, why)
+    Refusal::new(StatusCode::NOT_FOUND, why)
 }

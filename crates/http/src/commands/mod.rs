@@ -19,7 +19,6 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use bytes::BytesMut;
 use mds_node::front::Caller;
 use mds_runtime::{Pipeline, PipelineOutput};
@@ -29,9 +28,9 @@ use tokio::time::{Instant, timeout_at};
 use super::access::Asker;
 use super::keyspace::Keyspace;
 use super::query::Query;
-use super::reply::{Refusal, bad_request};
+use super::reply::{Handled, bad_request};
 use super::server::Peer;
-use super::{App, AskError, Shared, kv, limits, reply};
+use super::{App, Shared, kv, limits, reply};
 
 pub(super) const PATH: &str = "/v1/commands";
 
@@ -42,30 +41,21 @@ pub(super) async fn run(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     request: Request,
-) -> Response {
-    match run_asked(&app, &asker, request).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn run_asked(app: &App, asker: &Asker, request: Request) -> Result<Response, Refusal> {
+) -> Handled {
     let (parts, body) = request.into_parts();
-    let query = Query::strict(parts.uri.query(), &["db", "timeout_ms"]).map_err(bad_request)?;
-    let keyspace = Keyspace::of(&query).map_err(bad_request)?;
-    let keyspace = keyspace.unwrap_or_default();
-    let timeout_ms = query.number("timeout_ms", 1, limits::TIMEOUT_MS_MAX);
-    let timeout_ms = timeout_ms.map_err(bad_request)?;
+    let query = Query::strict(parts.uri.query(), &["db", "timeout_ms"])?;
+    let keyspace = Keyspace::of(&query)?.unwrap_or_default();
+    let timeout_ms = query.number("timeout_ms", 1, limits::TIMEOUT_MS_MAX)?;
     if parts.headers.contains_key(&kv::IDEMPOTENCY_KEY) {
         return Err(bad_request(
             "this route does not support Idempotency-Key: a retry runs the commands again",
         ));
     }
     let limit = ("request body", limits::COMMANDS_BYTES_MAX);
-    let (body, _permit) = kv::read_body(app, &parts.headers, body, limit).await?;
-    let (count, input) = words::encode(&body).map_err(bad_request)?;
+    let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
+    let (count, input) = words::encode(&body)?;
     // The rules may have changed while the body was sent.
-    let user = asker.now(app);
+    let user = asker.now(&app);
     keyspace.admit(user.as_ref().unwrap_or(&asker.user))?;
     let peer = parts.extensions.get::<Peer>();
     let caller = Caller {
@@ -73,11 +63,10 @@ async fn run_asked(app: &App, asker: &Asker, request: Request) -> Result<Respons
         user: asker.user.name.clone(),
         database: keyspace.database(),
     };
-    let output = app.database.run_pipeline(Pipeline { caller, input });
-    let output = output.map_err(|error| Box::new(reply::refused(&AskError::Request(error))))?;
+    let output = app.database.run_pipeline(Pipeline { caller, input })?;
     let mut received = Received::default();
     let timeout_ms = timeout_ms.unwrap_or(limits::COMMANDS_TIMEOUT_MS);
-    let why_missing = received.read(app, output, timeout_ms).await;
+    let why_missing = received.read(&app, output, timeout_ms).await;
     let document = replies::document(&received.output, count, &why_missing);
     Ok(reply::json_text(StatusCode::OK, document))
 }

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use mds_cluster::TransitionView;
 use mds_cluster::state::Blocker;
-use mds_runtime::NodeHandle;
 
 /// What was seen to be waited for, and since when. Bounded by the member list.
 #[derive(Clone, Default)]
@@ -17,7 +16,7 @@ pub(super) struct BlockedSince(Arc<Mutex<BTreeMap<Blocker, u64>>>);
 
 impl BlockedSince {
     /// Notes what a view of the rings waits for.
-    fn note(&self, view: &TransitionView, now_ms: u64) {
+    pub(super) fn note(&self, view: &TransitionView, now_ms: u64) {
         let mut since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         since.retain(|blocker, _| view.blocked_by.contains(blocker));
         for blocker in &view.blocked_by {
@@ -29,16 +28,6 @@ impl BlockedSince {
     pub(super) fn of(&self, blocker: &Blocker) -> Option<u64> {
         let since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         since.get(blocker).copied()
-    }
-
-    /// Follows a node's view for as long as the node runs.
-    pub(super) async fn follow(self, mut handle: NodeHandle) {
-        loop {
-            self.note(&handle.view().transition, mds_runtime::now().wall_ms());
-            if !handle.view_changed().await {
-                return;
-            }
-        }
     }
 }
 

@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mds_node::CLOSED_BEHIND;
-use mds_runtime::NodeHandle;
 use mds_storage::RunInfo;
 use mds_storage::store::{Ledger, PartitionLedger, PartitionState};
 use mds_types::{Epoch, NodeId};
+
+use crate::bodies::PartitionCountsBody;
 
 /// Epochs whose beginning is remembered.
 const TIMES_MAX: usize = 1_024;
@@ -23,7 +24,7 @@ pub struct EpochsReport {
     /// The epoch that was closed last here.
     pub closed: Epoch,
     /// Partitions by whether and how they are here.
-    pub partitions: PartitionCounts,
+    pub partitions: PartitionCountsBody,
     /// The lowest watermark of all held partitions; none if nothing is held.
     pub settled: Option<Epoch>,
     /// The highest one.
@@ -39,19 +40,6 @@ pub struct EpochsReport {
     pub blocked: Vec<(NodeId, u64)>,
     /// The latest epochs, the newest first.
     pub epochs: Vec<EpochCounts>,
-}
-
-/// Partitions by whether and how they are here.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct PartitionCounts {
-    /// Held like any other replica's.
-    pub held: u64,
-    /// Being copied here.
-    pub streaming: u64,
-    /// Being removed.
-    pub wiping: u64,
-    /// Not here.
-    pub absent: u64,
 }
 
 /// One epoch at one replica.
@@ -131,7 +119,7 @@ fn count<'a>(
     epoch: Epoch,
     limit: usize,
 ) -> EpochsReport {
-    let mut partitions = PartitionCounts::default();
+    let mut partitions = PartitionCountsBody::default();
     let (mut settled, mut collected) = (Vec::new(), Vec::new());
     for entry in entries {
         match entry.state {
@@ -179,7 +167,7 @@ struct Seen {
 }
 
 impl EpochTimes {
-    fn note(&self, epoch: Epoch, now_ms: u64) {
+    pub(super) fn note(&self, epoch: Epoch, now_ms: u64) {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some((first, _)) = seen.first else {
             // It may have begun long ago.
@@ -214,16 +202,6 @@ impl EpochTimes {
         match closer <= first {
             true => Some(since_ms),
             false => seen.began_ms.range(closer..).next().map(|(_, at)| *at),
-        }
-    }
-
-    /// Follows a node's view for as long as the node runs.
-    pub(super) async fn follow(self, mut handle: NodeHandle) {
-        loop {
-            self.note(handle.view().epoch, mds_runtime::now().wall_ms());
-            if !handle.view_changed().await {
-                return;
-            }
         }
     }
 }

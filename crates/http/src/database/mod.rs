@@ -27,7 +27,7 @@ use mds_runtime::{Count, Inquiries, Pipeline, PipelineOutput, Recount};
 use mds_types::{ClusterConfig, ClusterId, Epoch, NodeId, PartitionId, RequestId};
 use serde::{Deserialize, Serialize};
 
-pub use epochs::{EpochCounts, EpochsReport, PartitionCounts};
+pub use epochs::{EpochCounts, EpochsReport};
 pub use node::{RESTARTING_FOR_INIT, RunningNode};
 pub use sample::{Reading, Sample};
 

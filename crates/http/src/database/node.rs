@@ -44,10 +44,9 @@ impl RunningNode {
     /// The node behind this handle. Needs a runtime, on which the node is followed as long as it
     /// runs.
     pub fn new(handle: NodeHandle) -> RunningNode {
-        let blocked_since = BlockedSince::default();
-        drop(tokio::spawn(blocked_since.clone().follow(handle.clone())));
-        let epoch_times = EpochTimes::default();
-        drop(tokio::spawn(epoch_times.clone().follow(handle.clone())));
+        let (blocked_since, epoch_times) = (BlockedSince::default(), EpochTimes::default());
+        let following = follow(handle.clone(), blocked_since.clone(), epoch_times.clone());
+        drop(tokio::spawn(following));
         RunningNode {
             handle,
             blocked_since,
@@ -188,13 +187,7 @@ impl Database for RunningNode {
         epoch: Epoch,
     ) -> Answer<'_, Result<EpochSet, AdminError>> {
         let handle = self.handle.clone();
-        Box::pin(async move {
-            let read = move || handle.epoch_set(partition, epoch);
-            match tokio::task::spawn_blocking(read).await {
-                Ok(set) => set.map_err(AdminError::Unavailable),
-                Err(error) => Err(AdminError::Unavailable(error.to_string())),
-            }
-        })
+        Box::pin(read_store(move || handle.epoch_set(partition, epoch)))
     }
 
     fn copying(&self) -> Copying {
@@ -204,12 +197,7 @@ impl Database for RunningNode {
     fn digest(&self) -> Answer<'_, Result<Vec<PartitionDigest>, AdminError>> {
         let handle = self.handle.clone();
         Box::pin(async move {
-            let read = tokio::task::spawn_blocking(move || handle.digests()).await;
-            let digests = match read {
-                Ok(Ok(digests)) => digests,
-                Ok(Err(reason)) => return Err(AdminError::Unavailable(reason)),
-                Err(error) => return Err(AdminError::Unavailable(error.to_string())),
-            };
+            let digests = read_store(move || handle.digests()).await?;
             let digests = digests.into_iter().map(|digest| PartitionDigest {
                 partition: digest.partition,
                 records: digest.records,
@@ -259,6 +247,27 @@ impl Database for RunningNode {
             &self.condition(),
         )
     }
+}
+
+/// Notes when blockers and epochs appear in a node's view, for as long as the node runs.
+async fn follow(mut handle: NodeHandle, blocked_since: BlockedSince, epoch_times: EpochTimes) {
+    loop {
+        let (view, now_ms) = (handle.view(), mds_runtime::now().wall_ms());
+        blocked_since.note(&view.transition, now_ms);
+        epoch_times.note(view.epoch, now_ms);
+        if !handle.view_changed().await {
+            return;
+        }
+    }
+}
+
+/// Runs a read of the store on a thread that may block.
+async fn read_store<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, AdminError> {
+    let read = tokio::task::spawn_blocking(read).await;
+    let read = read.unwrap_or_else(|error| Err(error.to_string()));
+    read.map_err(AdminError::Unavailable)
 }
 
 /// Waits until this node knows of so many nodes, itself included.

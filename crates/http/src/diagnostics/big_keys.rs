@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 
 use axum::extract::State;
 use axum::http::Uri;
-use axum::response::Response;
 use mds_node::inventory::BIG_KEYS_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::count::{CountBody, CountMode, Coverage, Sources};
-use super::{Gathered, KeyBody, MissingBody, Parameters, Question, gather, respond};
+use super::{Gathered, KeyBody, MissingBody, Parameters, Question, gather};
+use crate::reply::{self, Handled};
 use crate::{App, Shared};
 
 /// The biggest keys of the cluster.
@@ -60,13 +60,11 @@ pub(super) async fn report(app: &App, mode: CountMode) -> Report {
     }
 }
 
-pub(crate) async fn big_keys(State(app): Shared, uri: Uri) -> Response {
-    let parameters = Parameters::parse(&uri, &["limit", "db", "count"], BIG_KEYS_MAX);
-    respond(parameters, async move |parameters| {
-        let gathered = gather(&app, Question::BigKeys(parameters.count)).await;
-        merge(gathered, super::partition_count(&app), &parameters)
-    })
-    .await
+pub(crate) async fn big_keys(State(app): Shared, uri: Uri) -> Handled {
+    let parameters = Parameters::parse(&uri, &["limit", "db", "count"], BIG_KEYS_MAX)?;
+    let gathered = gather(&app, Question::BigKeys(parameters.count)).await;
+    let body = merge(gathered, super::partition_count(&app), &parameters);
+    Ok(reply::ok(&body))
 }
 
 fn merge(gathered: Gathered<Report>, partitions: u16, parameters: &Parameters) -> BigKeysBody {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::http::Uri;
-use axum::response::Response;
 use mds_node::activity::{CONNECTIONS_MAX, Clients};
 use serde::{Deserialize, Serialize};
 
-use super::{Gathered, MissingBody, Parameters, Question, gather, respond};
+use super::{Gathered, MissingBody, Parameters, Question, gather};
 use crate::Shared;
+use crate::reply::{self, Handled};
 
 /// Who is connected to the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -106,12 +106,10 @@ impl Report {
     }
 }
 
-pub(crate) async fn clients(State(app): Shared, uri: Uri) -> Response {
-    let parameters = Parameters::parse(&uri, &["limit"], CONNECTIONS_MAX);
-    respond(parameters, async move |parameters| {
-        merge(gather(&app, Question::Clients).await, parameters.limit)
-    })
-    .await
+pub(crate) async fn clients(State(app): Shared, uri: Uri) -> Handled {
+    let parameters = Parameters::parse(&uri, &["limit"], CONNECTIONS_MAX)?;
+    let gathered = gather(&app, Question::Clients).await;
+    Ok(reply::ok(&merge(gathered, parameters.limit)))
 }
 
 fn merge(gathered: Gathered<Report>, limit: usize) -> ClientsBody {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::http::Uri;
-use axum::response::Response;
 use mds_types::database::{DATABASE_COUNT, prefix};
 use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
 
 use super::count::{CountBody, CountMode, Coverage, Sources, TotalsBody};
-use super::{Gathered, MissingBody, Parameters, Question, gather, respond};
+use super::{Gathered, MissingBody, Parameters, Question, gather};
+use crate::reply::{self, Handled};
 use crate::{App, Shared, admin};
 
 /// What the cluster stores.
@@ -121,13 +121,10 @@ pub(super) async fn report(app: &App, mode: CountMode) -> Report {
     }
 }
 
-pub(crate) async fn disk(State(app): Shared, uri: Uri) -> Response {
-    let parameters = Parameters::parse(&uri, &["count"], 0);
-    respond(parameters, async move |parameters| {
-        let gathered = gather(&app, Question::Disk(parameters.count)).await;
-        merge(gathered, super::partition_count(&app))
-    })
-    .await
+pub(crate) async fn disk(State(app): Shared, uri: Uri) -> Handled {
+    let parameters = Parameters::parse(&uri, &["count"], 0)?;
+    let gathered = gather(&app, Question::Disk(parameters.count)).await;
+    Ok(reply::ok(&merge(gathered, super::partition_count(&app))))
 }
 
 fn merge(gathered: Gathered<Report>, partitions: u16) -> DiskBody {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::http::Uri;
-use axum::response::Response;
 use mds_node::activity::HotKeys;
 use serde::{Deserialize, Serialize};
 
-use super::{Gathered, KeyBody, MissingBody, Parameters, Question, gather, respond};
+use super::{Gathered, KeyBody, MissingBody, Parameters, Question, gather};
 use crate::Shared;
+use crate::reply::{self, Handled};
 
 const LIMIT_MAX: usize = 100;
 
@@ -72,12 +72,10 @@ impl Report {
     }
 }
 
-pub(crate) async fn hot_keys(State(app): Shared, uri: Uri) -> Response {
-    let parameters = Parameters::parse(&uri, &["limit", "db"], LIMIT_MAX);
-    respond(parameters, async move |parameters| {
-        merge(gather(&app, Question::HotKeys).await, &parameters)
-    })
-    .await
+pub(crate) async fn hot_keys(State(app): Shared, uri: Uri) -> Handled {
+    let parameters = Parameters::parse(&uri, &["limit", "db"], LIMIT_MAX)?;
+    let gathered = gather(&app, Question::HotKeys).await;
+    Ok(reply::ok(&merge(gathered, &parameters)))
 }
 
 fn merge(gathered: Gathered<Report>, parameters: &Parameters) -> HotKeysBody {

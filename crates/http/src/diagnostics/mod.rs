@@ -20,8 +20,7 @@ mod slow_log;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{StatusCode, Uri};
-use axum::response::Response;
+use axum::http::Uri;
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_node::activity::{Activity, KeyName, Topic};
@@ -43,7 +42,7 @@ pub use self::hot_keys::{HotKeyBody, HotKeysBody};
 pub(crate) use self::slow_log::slow_log;
 pub use self::slow_log::{CommandBody, SlowCommandBody, SlowLogBody};
 use crate::query::Query;
-use crate::{App, Keyspace, key, reply, watch};
+use crate::{App, Keyspace, key, watch};
 
 /// How long the other nodes have to answer. A node waits for its count for less than this.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -215,17 +214,6 @@ impl Parameters {
 
     fn selects(&self, key: &KeyBody) -> bool {
         self.database.is_none_or(|it| it == key.database)
-    }
-}
-
-/// Answers a request with the result, or with what is wrong with its parameters.
-async fn respond<B: Serialize>(
-    parameters: Result<Parameters, String>,
-    result: impl AsyncFnOnce(Parameters) -> B,
-) -> Response {
-    match parameters {
-        Ok(parameters) => reply::json(StatusCode::OK, &result(parameters).await),
-        Err(why) => *reply::bad_request(why),
     }
 }
 

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::http::Uri;
-use axum::response::Response;
 use mds_node::activity::{Latencies, SLOW_COMMANDS_MAX};
 use mds_node::{LATENCY_BUCKETS, LatencyHistogram};
 use serde::{Deserialize, Serialize};
 
-use super::{Gathered, MissingBody, Parameters, Question, gather, respond};
+use super::{Gathered, MissingBody, Parameters, Question, gather};
+use crate::reply::{self, Handled};
 use crate::{Shared, key};
 
 /// What is slow in the cluster.
@@ -120,12 +120,10 @@ impl Times {
     }
 }
 
-pub(crate) async fn slow_log(State(app): Shared, uri: Uri) -> Response {
-    let parameters = Parameters::parse(&uri, &["limit"], SLOW_COMMANDS_MAX);
-    respond(parameters, async move |parameters| {
-        merge(gather(&app, Question::SlowLog).await, parameters.limit)
-    })
-    .await
+pub(crate) async fn slow_log(State(app): Shared, uri: Uri) -> Handled {
+    let parameters = Parameters::parse(&uri, &["limit"], SLOW_COMMANDS_MAX)?;
+    let gathered = gather(&app, Question::SlowLog).await;
+    Ok(reply::ok(&merge(gathered, parameters.limit)))
 }
 
 fn merge(gathered: Gathered<Report>, limit: usize) -> SlowLogBody {

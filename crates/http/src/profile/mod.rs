@@ -8,13 +8,14 @@ pub(crate) mod sampling;
 use std::time::Duration;
 
 use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 
 use self::sampling::ProfileError;
+use super::Shared;
 use super::query::Query;
-use super::{Shared, reply};
+use super::reply::{Handled, Refusal};
 
 pub use sampling::{SECONDS_MAX, keep_samples_in};
 
@@ -22,22 +23,19 @@ pub use sampling::{SECONDS_MAX, keep_samples_in};
 const SECONDS: u32 = 10;
 
 /// Takes a profile, and answers when it has ended.
-pub(super) async fn profile(State(app): Shared, RawQuery(query): RawQuery) -> Response {
+pub(super) async fn profile(State(app): Shared, RawQuery(query): RawQuery) -> Handled {
     if !app.settings.is_profiling_allowed {
         let how = "profiling is off: start the node with `profiling = true` (--profiling true)";
-        return reply::error(StatusCode::FORBIDDEN, how);
+        return Err(Refusal::new(StatusCode::FORBIDDEN, how));
     }
-    let (seconds, is_svg) = match asked(query.as_deref()) {
-        Ok(asked) => asked,
-        Err(reason) => return *reply::bad_request(reason),
-    };
-    let stacks = match sampling::take(Duration::from_secs(seconds.into())).await {
-        Ok(stacks) => stacks,
-        Err(error @ ProfileError::Busy) => {
-            return reply::error(StatusCode::CONFLICT, error.to_string());
+    let (seconds, is_svg) = asked(query.as_deref())?;
+    let stacks = sampling::take(Duration::from_secs(seconds.into())).await;
+    let stacks = stacks.map_err(|error| match error {
+        ProfileError::Busy => Refusal::new(StatusCode::CONFLICT, error.to_string()),
+        ProfileError::Failed(_) => {
+            Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
         }
-        Err(error) => return reply::error(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    };
+    })?;
     let name = &app.settings.info.name;
     let (kind, text) = match is_svg {
         true => {
@@ -47,7 +45,7 @@ pub(super) async fn profile(State(app): Shared, RawQuery(query): RawQuery) -> Re
         }
         false => ("text/plain; charset=utf-8", sampling::collapsed(&stacks)),
     };
-    ([(CONTENT_TYPE, HeaderValue::from_static(kind))], text).into_response()
+    Ok(([(CONTENT_TYPE, kind)], text).into_response())
 }
 
 /// For how many seconds, and whether as a picture.

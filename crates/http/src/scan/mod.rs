@@ -15,7 +15,6 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use bytes::Bytes;
 use mds_access::{Asked, CommandId, Naming, Need, User};
 use mds_commands::type_name;
@@ -31,40 +30,28 @@ use super::bodies::{PageBody, RecordBody};
 use super::keyspace::Keyspace;
 use super::pages::{Reader, Shown};
 use super::query::Query;
-use super::reply::{Refusal, bad_request};
+use super::reply::{Handled, Refusal, bad_request};
 use super::{App, Shared, collections, key, kv, limits, reply};
 
 pub(super) async fn scan(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     RawQuery(query): RawQuery,
-) -> Response {
-    match scan_asked(&app, asker.user, query.as_deref()).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn scan_asked(
-    app: &Arc<App>,
-    user: Arc<User>,
-    query: Option<&str>,
-) -> Result<Response, Refusal> {
+) -> Handled {
     let known = ["partition", "after", "limit", "values", "r", "timeout_ms"];
-    let query = Query::strict(query, &known).map_err(bad_request)?;
-    let page = PageOptions::new(&query, user)?;
-    let partitions = partition_count(app)?;
+    let query = Query::strict(query.as_deref(), &known)?;
+    let page = PageOptions::new(&query, asker.user)?;
+    let partitions = partition_count(&app)?;
     let partition = query
-        .number("partition", 0, partitions - 1)
-        .map_err(bad_request)?
+        .number("partition", 0, partitions - 1)?
         .ok_or_else(|| bad_request("partition is missing; use /v1/list to list all partitions"))?;
     let after = query.bytes("after").map(Bytes::copy_from_slice);
     let (found, mut next) = page
-        .ask(app, PartitionId(partition), after, page.limit)
+        .ask(&app, PartitionId(partition), after, page.limit)
         .await?;
     let (mut records, mut paged_bytes) = (Vec::new(), 0);
     for record in &found {
-        paged_bytes += page.add(app, record, &mut records).await?;
+        paged_bytes += page.add(&app, record, &mut records).await?;
         if paged_bytes >= limits::PAGE_BYTES_MAX {
             next = Some(record.key.clone());
             break;
@@ -74,25 +61,14 @@ async fn scan_asked(
         records,
         next: next.map(|after| key::encode(&after)),
     };
-    Ok(reply::json(StatusCode::OK, &body))
+    Ok(reply::ok(&body))
 }
 
 pub(super) async fn list(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     RawQuery(query): RawQuery,
-) -> Response {
-    match list_asked(&app, asker.user, query.as_deref()).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn list_asked(
-    app: &Arc<App>,
-    user: Arc<User>,
-    query: Option<&str>,
-) -> Result<Response, Refusal> {
+) -> Handled {
     let known = [
         "db",
         "prefix",
@@ -104,10 +80,10 @@ async fn list_asked(
         "r",
         "timeout_ms",
     ];
-    let query = Query::strict(query, &known).map_err(bad_request)?;
-    let page = PageOptions::new(&query, user)?;
-    let filter = Filter::new(&query, page.keyspace).map_err(bad_request)?;
-    let partitions = partition_count(app)?;
+    let query = Query::strict(query.as_deref(), &known)?;
+    let page = PageOptions::new(&query, asker.user)?;
+    let filter = Filter::new(&query, page.keyspace)?;
+    let partitions = partition_count(&app)?;
     let (prefix, wanted) = (&filter.prefix[..], filter.partitions(partitions));
     let mut at = match query.bytes("cursor") {
         None => Cursor::begin(wanted.start, prefix),
@@ -122,7 +98,7 @@ async fn list_asked(
         let left = page.limit - records.len() as u32;
         if left == 0 || bytes >= limits::PAGE_BYTES_MAX || Instant::now() >= deadline {
             let next = Some(at.text());
-            return Ok(reply::json(StatusCode::OK, &PageBody { records, next }));
+            return Ok(reply::ok(&PageBody { records, next }));
         }
         let partition = PartitionId(at.partition);
         // Few records may pass a filter, however small the page is.
@@ -130,7 +106,7 @@ async fn list_asked(
             true => limits::PAGE_RECORDS_MAX,
             false => left,
         };
-        let (found, next) = page.ask(app, partition, at.after.clone(), limit).await?;
+        let (found, next) = page.ask(&app, partition, at.after.clone(), limit).await?;
         let past = found
             .last()
             .is_some_and(|last| *last.key > *prefix && !last.key.starts_with(prefix));
@@ -141,7 +117,7 @@ async fn list_asked(
             && paged_bytes < limits::PAGE_BYTES_MAX
             && let Some(record) = passing.next()
         {
-            let added = page.add(app, record, &mut records).await?;
+            let added = page.add(&app, record, &mut records).await?;
             (bytes, paged_bytes) = (bytes + record.encoded_len() + added, paged_bytes + added);
             last = Some(record.key.clone());
         }
@@ -151,13 +127,8 @@ async fn list_asked(
             _ => at = Cursor::begin(at.partition + 1, prefix),
         }
     }
-    Ok(reply::json(
-        StatusCode::OK,
-        &PageBody {
-            records,
-            next: None,
-        },
-    ))
+    let next = None;
+    Ok(reply::ok(&PageBody { records, next }))
 }
 
 /// What the pages of one request have in common.
@@ -172,15 +143,13 @@ struct PageOptions {
 
 impl PageOptions {
     fn new(query: &Query, user: Arc<User>) -> Result<PageOptions, Refusal> {
-        let limit = query
-            .number("limit", 1, limits::PAGE_RECORDS_MAX)
-            .map_err(bad_request)?;
-        let keyspace = Keyspace::of(query).map_err(bad_request)?;
+        let limit = query.number("limit", 1, limits::PAGE_RECORDS_MAX)?;
+        let keyspace = Keyspace::of(query)?;
         keyspace.unwrap_or_default().admit(&user)?;
         Ok(PageOptions {
             keyspace,
             limit: limit.unwrap_or(limits::PAGE_RECORDS),
-            values: query.flag("values").map_err(bad_request)?,
+            values: query.flag("values")?,
             options: kv::quorums(query)?,
             user,
         })
@@ -203,7 +172,8 @@ impl PageOptions {
         };
         let left_out = |key: &[u8]| database_of(key).filter(is_left_out);
         loop {
-            let (mut records, next) = self.ask_unfiltered(app, partition, after, limit).await?;
+            let options = self.options.clone();
+            let (mut records, next) = page(app, partition, after, limit, options).await?;
             records.retain(|it| left_out(&it.key).is_none() && self.may_list(&it.key));
             let Some(database) = next.as_deref().and_then(left_out) else {
                 return Ok((records, next));
@@ -228,25 +198,6 @@ impl PageOptions {
             || CommandId::named("SCAN").is_some_and(|scan| self.user.check(&asked(scan)).is_ok())
     }
 
-    async fn ask_unfiltered(
-        &self,
-        app: &Arc<App>,
-        partition: PartitionId,
-        after: Option<Bytes>,
-        limit: u32,
-    ) -> Result<(Vec<Record>, Option<Bytes>), Refusal> {
-        let op = Op::Scan {
-            partition,
-            after,
-            limit,
-        };
-        match app.ask(op, self.options.clone()).await {
-            Ok(Outcome::Page { records, next }) => Ok((records, next)),
-            Ok(_) => Err(Box::new(reply::wrong_outcome())),
-            Err(error) => Err(Box::new(reply::refused(&error))),
-        }
-    }
-
     /// Adds a record to a reply, with its value if that is wanted. Returns by how much the value is
     /// longer than the record.
     async fn add(
@@ -258,8 +209,7 @@ impl PageOptions {
         let (mut body, mut bytes) = (self.body(record), 0);
         if self.values {
             let mut reader = Reader::new(app, record.key.clone(), self.options.clone());
-            let read = reader.read(Some(record)).await;
-            let read = read.map_err(|error| Box::new(reply::refused(&error)))?;
+            let read = reader.read(Some(record)).await?;
             // The key is read again if its pages have changed.
             let (Some(version), Some(value)) = (read.version, read.value) else {
                 return Ok(0);
@@ -294,13 +244,32 @@ impl PageOptions {
     }
 }
 
+/// The records of a partition behind a key, and the key at which the next page begins.
+pub(super) async fn page(
+    app: &App,
+    partition: PartitionId,
+    after: Option<Bytes>,
+    limit: u32,
+    options: RequestOptions,
+) -> Result<(Vec<Record>, Option<Bytes>), Refusal> {
+    let op = Op::Scan {
+        partition,
+        after,
+        limit,
+    };
+    match app.ask(op, options).await? {
+        Outcome::Page { records, next } => Ok((records, next)),
+        _ => Err(reply::wrong_outcome()),
+    }
+}
+
 pub(super) fn partition_count(app: &App) -> Result<u16, Refusal> {
     match &app.database.view().config {
         Some(config) => Ok(config.partition_count.max(1)),
-        None => Err(Box::new(reply::error(
+        None => Err(Refusal::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "not ready: the cluster is not initialized yet: run `mydatastore init`",
-        ))),
+        )),
     }
 }
 

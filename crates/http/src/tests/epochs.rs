@@ -3,7 +3,8 @@
 use mds_node::epoch_set::{EpochSet, Found};
 
 use super::*;
-use crate::database::{EpochCounts, EpochsReport, PartitionCounts};
+use crate::bodies::PartitionCountsBody;
+use crate::database::{EpochCounts, EpochsReport};
 
 fn counts(epoch: u64, settled: u64, collected: u64) -> EpochCounts {
     EpochCounts {
@@ -25,9 +26,9 @@ fn epochs_are_counted_and_named_by_their_state() {
     served.database.set_view(view);
     served.database.set_epochs(EpochsReport {
         closed: Epoch(7),
-        partitions: PartitionCounts {
+        partitions: PartitionCountsBody {
             held: 16,
-            ..PartitionCounts::default()
+            ..PartitionCountsBody::default()
         },
         settled: Some(Epoch(5)),
         settled_most: Some(Epoch(6)),

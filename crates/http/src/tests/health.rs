@@ -4,7 +4,8 @@ use mds_node::api::Described;
 use mds_node::{Condition, Copying, Trouble};
 
 use super::*;
-use crate::database::{EpochsReport, PartitionCounts};
+use crate::bodies::PartitionCountsBody;
+use crate::database::EpochsReport;
 
 /// What a healthy node of the release before this route says of itself, shortened.
 fn older_portrait() -> Value {
@@ -28,9 +29,9 @@ fn cluster(second: &Value) -> Served {
     served.database.set_view(view);
     served.database.set_copying(Copying::default());
     served.database.set_epochs(EpochsReport {
-        partitions: PartitionCounts {
+        partitions: PartitionCountsBody {
             held: 16,
-            ..PartitionCounts::default()
+            ..PartitionCountsBody::default()
         },
         ..EpochsReport::default()
     });

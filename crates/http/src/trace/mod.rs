@@ -18,7 +18,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use futures_util::stream;
 use mds_node::api::{Outcome, StatusPoll};
 use mds_types::NodeId;
@@ -27,6 +27,7 @@ use tokio::time::Interval;
 
 use self::events::events;
 use super::access::{Asker, may_trace};
+use super::reply::Handled;
 use super::server::Stopping;
 use super::{App, Shared, watch};
 
@@ -37,11 +38,8 @@ pub(super) async fn trace(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     stopping: Option<Extension<Stopping>>,
-) -> Response {
-    let seat = match app.watch.take_seat() {
-        Ok(seat) => seat,
-        Err(refusal) => return *refusal,
-    };
+) -> Handled {
+    let seat = app.watch.take_seat()?;
     let reader = Reader {
         ticks: app.watch.ticks(),
         app,
@@ -59,7 +57,7 @@ pub(super) async fn trace(
         (CONTENT_TYPE, "application/x-ndjson"),
         (CACHE_CONTROL, "no-store"),
     ];
-    (headers, Body::from_stream(lines)).into_response()
+    Ok((headers, Body::from_stream(lines)).into_response())
 }
 
 /// One who traces.

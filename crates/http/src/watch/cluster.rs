@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mds_cluster::ClusterView;
 use mds_protocol::Placement;
-use mds_types::{NodeId, PartitionId, Ring, RingStage, TopologyVersion};
+use mds_types::{Ring, RingStage, TopologyVersion};
 use serde_json::{Map, Value, json};
 
 use super::document::Document;
@@ -93,15 +93,6 @@ impl Seen {
 fn next_ring(view: &ClusterView, next: &Ring) -> Value {
     let placement = Placement::compute(&next.topology, &next.config);
     let members = &next.topology.members;
-    let index = |node: &NodeId| {
-        members
-            .binary_search_by_key(node, |member| member.node)
-            .ok()
-    };
-    let partitions = (0..next.config.partition_count).map(|partition| {
-        let replicas = placement.replicas(PartitionId(partition)).iter();
-        replicas.filter_map(index).collect::<Vec<usize>>()
-    });
     let named = members
         .iter()
         .map(|member| json!({"id": member.node.to_string(), "name": name(view, member.node)}));
@@ -109,6 +100,6 @@ fn next_ring(view: &ClusterView, next: &Ring) -> Value {
         "version": next.topology.version.0,
         "stage": view.rings.stage.to_string(),
         "members": named.collect::<Vec<_>>(),
-        "partitions": partitions.collect::<Vec<_>>(),
+        "partitions": admin::replica_indices(&placement, &next.topology, &next.config),
     })
 }

@@ -31,7 +31,6 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use axum::http::StatusCode;
 use axum::http::header::{CACHE_CONTROL, HeaderName};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
@@ -39,7 +38,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use mds_access::{Asked, CommandId, User};
 use mds_health::Layout;
-use mds_node::api::{Op, Outcome, Request, RequestOptions, StatusPoll};
+use mds_node::api::{Op, Outcome, Request, RequestError, RequestOptions, StatusPoll};
 use mds_runtime::{Inquiries, now};
 use serde_json::{Map, Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -52,6 +51,7 @@ use self::document::Document;
 use self::survey::Surveyor;
 use self::times::Times;
 use super::access::Asker;
+use super::reply::{Handled, Refusal};
 use super::server::Stopping;
 use super::{App, Shared, diagnostics, limits, reply};
 
@@ -107,13 +107,10 @@ impl Watch {
     }
 
     /// A place among those who may watch at a time; a refusal if none is free.
-    pub(super) fn take_seat(&self) -> Result<OwnedSemaphorePermit, Box<Response>> {
+    pub(super) fn take_seat(&self) -> Result<OwnedSemaphorePermit, Refusal> {
         let seat = Arc::clone(&self.seats).try_acquire_owned();
-        seat.map_err(|_| {
-            Box::new(reply::overloaded(
-                "too many clients are watching the cluster through this node",
-            ))
-        })
+        let why = "too many clients are watching the cluster through this node";
+        seat.map_err(|_| RequestError::Overloaded(why).into())
     }
 
     /// What this node says of itself.
@@ -156,21 +153,15 @@ pub(super) async fn answer(app: Arc<App>, mut inquiries: Inquiries) {
 
 pub(super) async fn health(State(app): Shared) -> Response {
     let round = Surveyor::default().ask(&app).await;
-    let mut response = reply::json(StatusCode::OK, &round.health);
-    let uncached = axum::http::HeaderValue::from_static("no-store");
-    response.headers_mut().insert(CACHE_CONTROL, uncached);
-    response
+    ([(CACHE_CONTROL, "no-store")], reply::ok(&round.health)).into_response()
 }
 
 pub(super) async fn watch(
     State(app): Shared,
     Extension(asker): Extension<Asker>,
     stopping: Option<Extension<Stopping>>,
-) -> Response {
-    let seat = match app.watch.take_seat() {
-        Ok(seat) => seat,
-        Err(refusal) => return *refusal,
-    };
+) -> Handled {
+    let seat = app.watch.take_seat()?;
     let looks = subscribe(&app);
     let reader = Reader {
         may: may(&asker.user),
@@ -191,7 +182,7 @@ pub(super) async fn watch(
         (CACHE_CONTROL, "no-store"),
         (HeaderName::from_static("x-accel-buffering"), "no"),
     ];
-    (headers, events).into_response()
+    Ok((headers, events).into_response())
 }
 
 /// Joins those who watch. The first one has the cluster looked at.

@@ -4,6 +4,7 @@ use mds_cluster::ClusterView;
 use mds_node::{SyncReport, SyncStats};
 
 use super::gauge;
+use crate::admin::known_name;
 use crate::database::{EpochsReport, Sample};
 
 /// What the ledger says, and whom verification waits for.
@@ -37,17 +38,11 @@ pub(super) fn ledger_samples(
     });
     for (node, since_ms) in &report.blocked {
         let waited_ms = now_ms.saturating_sub(*since_ms);
-        let name = view.info(*node).map(|info| info.name.clone());
-        let sample = Sample::gauge(
-            "verification_blocked_seconds",
-            "How long this member has blocked the verification of a closed epoch on this node.",
-            waited_ms as f64 / 1e3,
-        );
-        samples.push(
-            sample
-                .with("node", node.to_string())
-                .with("name", name.unwrap_or_default()),
-        );
+        let help =
+            "How long this member has blocked the verification of a closed epoch on this node.";
+        let sample = Sample::gauge("verification_blocked_seconds", help, waited_ms as f64 / 1e3);
+        let sample = sample.with("node", node.to_string());
+        samples.push(sample.with("name", known_name(view, *node)));
     }
     samples
 }
