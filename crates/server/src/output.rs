@@ -17,29 +17,29 @@ pub struct Failure {
 
 impl Failure {
     /// Not found: 1.
-    pub fn not_found(message: impl Into<String>) -> Failure {
+    pub fn not_found(message: impl fmt::Display) -> Failure {
         Failure::new(1, message)
     }
 
     /// Used wrongly: 2.
-    pub fn usage(message: impl Into<String>) -> Failure {
+    pub fn usage(message: impl fmt::Display) -> Failure {
         Failure::new(2, message)
     }
 
     /// Nothing was done, because something is not there: 3.
-    pub fn unavailable(message: impl Into<String>) -> Failure {
+    pub fn unavailable(message: impl fmt::Display) -> Failure {
         Failure::new(3, message)
     }
 
     /// Nobody knows whether it was done: 4.
-    pub fn unknown(message: impl Into<String>) -> Failure {
+    pub fn unknown(message: impl fmt::Display) -> Failure {
         Failure::new(4, message)
     }
 
-    fn new(code: u8, message: impl Into<String>) -> Failure {
+    fn new(code: u8, message: impl fmt::Display) -> Failure {
         Failure {
             code,
-            message: message.into(),
+            message: message.to_string(),
         }
     }
 
@@ -108,6 +108,18 @@ pub(crate) fn json(document: &impl Serialize) -> Result<(), Failure> {
     print(format!("{text}\n").as_bytes())
 }
 
+/// Prints a result: the document for programs, or the text for people.
+pub(crate) fn json_or_line(
+    is_json: bool,
+    document: &impl Serialize,
+    text: impl fmt::Display,
+) -> Result<(), Failure> {
+    match is_json {
+        true => json(document),
+        false => line(text),
+    }
+}
+
 /// A table with these column heads, as wide as the terminal at most.
 pub(crate) fn table(heads: &[&str]) -> Table {
     let mut table = Table::new();
@@ -122,15 +134,8 @@ pub(crate) fn table(heads: &[&str]) -> Table {
 
 /// Columns of the terminal that standard output is; none if it is no terminal, or does not say.
 pub(crate) fn columns() -> Option<u16> {
-    let mut size = libc::winsize {
-        ws_row: 0,
-        ws_col: 0,
-        ws_xpixel: 0,
-        ws_ypixel: 0,
-    };
-    // SAFETY: TIOCGWINSZ writes one `winsize`, which `size` is; of another kind of file it fails.
-    let result = unsafe { libc::ioctl(libc::STDOUT_FILENO, libc::TIOCGWINSZ, &raw mut size) };
-    (result == 0 && size.ws_col > 0).then_some(size.ws_col)
+    let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
+    (size.ws_col > 0).then_some(size.ws_col)
 }
 
 /// How long ago a moment was, in words. It is given in milliseconds since 1970, by the clock of

@@ -2,7 +2,6 @@
 
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -230,7 +229,7 @@ impl FromStr for ByteRange {
     }
 }
 
-pub(super) fn bench(args: &BenchArgs) -> Result<ExitCode, Failure> {
+pub(super) fn bench(args: &BenchArgs) -> Result<(), Failure> {
     let plan = args.plan()?;
     let named = Named {
         pids: args.pid.clone(),
@@ -240,8 +239,8 @@ pub(super) fn bench(args: &BenchArgs) -> Result<ExitCode, Failure> {
             .map(|text| text.split_whitespace().map(str::to_owned).collect())
             .collect(),
     };
-    let report = mds_bench::run(plan, named, mds_runtime::now().wall_ms())
-        .map_err(|error| Failure::unavailable(error.to_string()))?;
+    let report =
+        mds_bench::run(plan, named, mds_runtime::now().wall_ms()).map_err(Failure::unavailable)?;
     match args.json {
         true => output::json(&report)?,
         false => {
@@ -258,10 +257,10 @@ pub(super) fn bench(args: &BenchArgs) -> Result<ExitCode, Failure> {
     exit_code(&report)
 }
 
-fn exit_code(report: &Report) -> Result<ExitCode, Failure> {
+fn exit_code(report: &Report) -> Result<(), Failure> {
     match report.violations() {
         0 if report.has_failed() => Err(Failure::unavailable("no request succeeded")),
-        0 => Ok(ExitCode::SUCCESS),
+        0 => Ok(()),
         count => Err(Failure::not_found(format!(
             "{count} reads failed verification: see the report"
         ))),

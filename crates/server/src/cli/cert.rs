@@ -6,7 +6,6 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -65,7 +64,7 @@ struct Place {
     days: u16,
 }
 
-pub(super) fn cert(args: &CertArgs) -> Result<ExitCode, Failure> {
+pub(super) fn cert(args: &CertArgs) -> Result<(), Failure> {
     let made = match &args.what {
         What::Authority(place) => authority(place)?,
         What::Node { name, hosts, place } => {
@@ -82,7 +81,7 @@ pub(super) fn cert(args: &CertArgs) -> Result<ExitCode, Failure> {
     for path in made {
         output::line(path.display())?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 impl Place {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
-use ureq::http::Method;
 
 use super::NodeArgs;
-use crate::client::{Call, Client, Tried, try_init};
+use super::members::ask_node;
+use crate::client::{Client, Tried, try_init};
 use crate::config::units;
 use crate::database::PartitionDigest;
 use crate::http::bodies::{ConfigBody, DigestBody, InitBody, MembersBody, RingBody, StatusBody};
@@ -67,7 +67,7 @@ pub(super) struct RingArgs {
     node: NodeArgs,
 }
 
-pub(super) fn init(args: &InitArgs) -> Result<ExitCode, Failure> {
+pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
     let body = InitBody {
         nodes: args.nodes,
         n: args.n,
@@ -101,24 +101,20 @@ pub(super) fn init(args: &InitArgs) -> Result<ExitCode, Failure> {
         Some(Tried::ThereIsOne(failure)) if !args.if_unborn => return Err(failure),
         Some(Tried::ThereIsOne(_)) | None => return nothing_to_do(&client, args.node.json),
     };
-    match args.node.json {
-        true => output::json(&status)?,
-        false => output::line(format!(
-            "cluster {} initialized: {}",
-            status.cluster,
-            agreed(&status)
-        ))?,
-    }
-    Ok(ExitCode::SUCCESS)
+    let text = format!(
+        "cluster {} initialized: {}",
+        status.cluster,
+        agreed(&status)
+    );
+    output::json_or_line(args.node.json, &status, text)
 }
 
 /// The result of `init --if-unborn` where there is a cluster.
-fn nothing_to_do(client: &Client, json: bool) -> Result<ExitCode, Failure> {
+fn nothing_to_do(client: &Client, json: bool) -> Result<(), Failure> {
     match json {
-        true => output::json(&client.get::<StatusBody>("/v1/status")?)?,
-        false => output::line("the cluster is already initialized: nothing to do")?,
+        true => output::json(&client.get::<StatusBody>("/v1/status")?),
+        false => output::line("the cluster is already initialized: nothing to do"),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Whether a node is part of a cluster.
@@ -154,11 +150,10 @@ pub(super) fn agreed(status: &StatusBody) -> String {
     }
 }
 
-pub(super) fn ring(args: &RingArgs) -> Result<ExitCode, Failure> {
+pub(super) fn ring(args: &RingArgs) -> Result<(), Failure> {
     let ring: RingBody = args.node.client()?.get("/v1/ring")?;
     if args.node.json {
-        output::json(&ring)?;
-        return Ok(ExitCode::SUCCESS);
+        return output::json(&ring);
     }
     output::line(format!(
         "ring version {}: {} partitions, {} replicas each",
@@ -198,7 +193,7 @@ pub(super) fn ring(args: &RingArgs) -> Result<ExitCode, Failure> {
         }
         output::line(table)?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn name_of(ring: &RingBody, index: usize) -> &str {
@@ -208,7 +203,7 @@ fn name_of(ring: &RingBody, index: usize) -> &str {
 }
 
 /// What `digest` found.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 struct Comparison {
     /// Partitions whose replicas all hold the same bytes.
     equal: usize,
@@ -277,34 +272,13 @@ fn look(client: &Client) -> Result<Comparison, Failure> {
     let mut silent = BTreeMap::new();
     for ringed in &ring.members {
         let member = members.members.iter().find(|member| member.id == ringed.id);
-        let addr = member
-            .map(|member| member.http.as_str())
-            .unwrap_or_default();
-        match digest_of(client, addr, &ringed.id) {
-            Ok(partitions) => {
-                digests.insert(ringed.id.clone(), partitions);
-            }
-            Err(reason) => {
-                silent.insert(ringed.name.clone(), reason);
-            }
+        let addr = member.map_or("", |member| member.http.as_str());
+        match ask_node::<DigestBody>(client, addr, &ringed.id, "/v1/digest", DIGEST_PATIENCE) {
+            Ok(body) => _ = digests.insert(ringed.id.clone(), body.partitions),
+            Err(reason) => _ = silent.insert(ringed.name.clone(), reason),
         }
     }
     Ok(compare(&ring, &digests, silent))
-}
-
-fn digest_of(client: &Client, addr: &str, id: &str) -> Result<Vec<PartitionDigest>, String> {
-    let call = Call::new(Method::GET, "/v1/digest").timeout(DIGEST_PATIENCE);
-    let reply = client
-        .call_at(addr, &call)
-        .map_err(|error| error.to_string())?;
-    if !reply.status.is_success() {
-        return Err(reply.error().error);
-    }
-    let body: DigestBody = reply.json().map_err(|error| error.to_string())?;
-    match body.node == id {
-        true => Ok(body.partitions),
-        false => Err(format!("{addr} belongs to a different node: {}", body.node)),
-    }
 }
 
 /// Compares, by the ring, what each partition's replicas hold. A partition that a replica does not
@@ -315,12 +289,8 @@ fn compare(
     silent: BTreeMap<String, String>,
 ) -> Comparison {
     let mut comparison = Comparison {
-        equal: 0,
-        uncompared: 0,
-        records: 0,
-        tombstones: 0,
-        different: Vec::new(),
         silent,
+        ..Comparison::default()
     };
     for (partition, replicas) in ring.partitions.iter().enumerate() {
         let held = |index: &usize| {

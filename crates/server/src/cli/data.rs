@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::io::{IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
@@ -175,22 +174,20 @@ pub(super) fn is_in_database_0(client: &Client, key: &OsString) -> bool {
     found.is_ok_and(|found| found.replicas.iter().any(|one| one.state == "value"))
 }
 
-pub(super) fn get(args: &GetArgs) -> Result<ExitCode, Failure> {
+pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
     let parameters = [
         args.keyspace.parameter(),
         ("r", text(args.r)),
         ("timeout_ms", text(args.timeout_ms)),
     ];
-    let call = Call::new(Method::GET, key_path(&args.key, &parameters));
+    let call = Call::get(key_path(&args.key, &parameters));
     let client = args.node.client()?;
     let reply = client.call(&with_patience(call, args.timeout_ms))?;
     let is_absent = reply.status == StatusCode::NOT_FOUND;
     if is_absent && args.keyspace.db.is_none() && is_in_database_0(&client, &args.key) {
         output::note(TRY_DATABASE_0);
     }
-    if !reply.status.is_success() {
-        return Err(reply.failure());
-    }
+    let reply = reply.success()?;
     if args.node.json {
         let record = RecordBody {
             key: percent_encode(&args.key.clone().into_vec()),
@@ -204,27 +201,26 @@ pub(super) fn get(args: &GetArgs) -> Result<ExitCode, Failure> {
             kind: Some(reply.header("x-mds-type").unwrap_or("string").to_owned()),
             ..RecordBody::default()
         };
-        output::json(&record)?;
-        return Ok(ExitCode::SUCCESS);
+        return output::json(&record);
     }
     output::print(&reply.body)?;
     if std::io::stdout().is_terminal() {
         // So that the prompt begins on a line of its own. A pipe gets the value's bytes only.
         output::print(b"\n")?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// `put` by the name of Redis' command, whose users expect database 0.
-pub(super) fn set(args: &PutArgs) -> Result<ExitCode, Failure> {
-    let code = put(args)?;
+pub(super) fn set(args: &PutArgs) -> Result<(), Failure> {
+    put(args)?;
     if args.keyspace.db.is_none() {
         output::note("this is a key of the Cluster port: for the single-Redis port, add --db 0");
     }
-    Ok(code)
+    Ok(())
 }
 
-pub(super) fn put(args: &PutArgs) -> Result<ExitCode, Failure> {
+pub(super) fn put(args: &PutArgs) -> Result<(), Failure> {
     let value = match &args.value {
         Some(value) => value.clone().into_vec(),
         None => match read_value(std::io::stdin().lock())? {
@@ -254,7 +250,7 @@ pub(super) fn put(args: &PutArgs) -> Result<ExitCode, Failure> {
     write(call, &args.write, &args.node)
 }
 
-pub(super) fn del(args: &DelArgs) -> Result<ExitCode, Failure> {
+pub(super) fn del(args: &DelArgs) -> Result<(), Failure> {
     let parameters = [
         ("w", text(args.write.w)),
         ("timeout_ms", text(args.write.timeout_ms)),
@@ -272,51 +268,32 @@ fn only_if_version(call: Call<'_>, version: Option<Version>) -> Call<'_> {
     }
 }
 
-fn write(call: Call<'_>, args: &WriteArgs, node: &NodeArgs) -> Result<ExitCode, Failure> {
+fn write(call: Call<'_>, args: &WriteArgs, node: &NodeArgs) -> Result<(), Failure> {
     let call = match &args.retry_token {
         Some(token) => call.header("idempotency-key", token.clone()),
         None => call,
     };
-    let reply = write_reply(node, &with_patience(call, args.timeout_ms))?;
-    if !reply.status.is_success() {
-        return Err(write_failure(&reply));
-    }
-    let written: WrittenBody = reply.json()?;
-    match node.json {
-        true => output::json(&written)?,
-        false => {
-            output::line(format!(
-                "ok, on {} replicas, version {}",
-                written.acked, written.version
-            ))?;
-        }
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-fn write_reply(node: &NodeArgs, call: &Call<'_>) -> Result<Reply, Failure> {
-    match node.client()?.call(call) {
-        Err(error @ ClientError::NoAnswer { .. }) => Err(Failure::unknown(format!(
-            "{error}\nthe outcome of the write is unknown: read the key, or repeat the write"
-        ))),
-        reply => Ok(reply?),
-    }
+    let written: WrittenBody = write_answer(node, &with_patience(call, args.timeout_ms))?.json()?;
+    let WrittenBody { acked, version } = &written;
+    let text = format!("ok, on {acked} replicas, version {version}");
+    output::json_or_line(node.json, &written, text)
 }
 
 /// The answer to a write that succeeded.
 pub(super) fn write_answer(node: &NodeArgs, call: &Call<'_>) -> Result<Reply, Failure> {
-    let reply = write_reply(node, call)?;
-    match reply.status.is_success() {
-        true => Ok(reply),
-        false => Err(write_failure(&reply)),
+    match node.client()?.call(call) {
+        Ok(reply) if reply.status.is_success() => Ok(reply),
+        Ok(reply) => Err(write_failure(&reply)),
+        Err(error @ ClientError::NoAnswer { .. }) => Err(Failure::unknown(format!(
+            "{error}\nthe outcome of the write is unknown: read the key, or repeat the write"
+        ))),
+        Err(error) => Err(error.into()),
     }
 }
 
 fn write_failure(reply: &Reply) -> Failure {
-    let expires_at_ms = reply.headers.get("x-mds-expires-at-ms");
-    let expires_at_ms = expires_at_ms.and_then(|value| value.to_str().ok());
     let failure = reply.failure();
-    match (failure.code(), expires_at_ms) {
+    match (failure.code(), reply.header("x-mds-expires-at-ms")) {
         (4, Some(at)) => Failure::unknown(format!("{failure} --expires-at-ms {at}")),
         // A gateway time-out of a write without a token is of unknown outcome all the same.
         (3, _) if reply.status.as_u16() == 504 => Failure::unknown(failure.to_string()),
@@ -351,7 +328,7 @@ fn duration_ms(text: &str) -> Option<u64> {
     units::with_units(text).filter(|ms| *ms > 0)
 }
 
-pub(super) fn scan(args: &ScanArgs) -> Result<ExitCode, Failure> {
+pub(super) fn scan(args: &ScanArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
     let prefix = args.prefix.clone().into_vec();
     // As people write it who know Redis. Elsewhere a star is a letter like any other.
@@ -370,26 +347,18 @@ pub(super) fn scan(args: &ScanArgs) -> Result<ExitCode, Failure> {
     let mut table = output::table(&heads);
     let pattern = args.pattern.clone();
     let pattern = pattern.map(|pattern| percent_encode(&pattern.into_vec()));
-    let kind = args
-        .kind
-        .as_ref()
-        .map(|kind| percent_encode(kind.as_bytes()));
+    let encoded = |text: &String| percent_encode(text.as_bytes());
     let mut records = Vec::new();
     while left > 0 {
         let parameters = [
             args.keyspace.parameter(),
             ("prefix", Some(prefix.clone()).filter(|it| !it.is_empty())),
             ("match", pattern.clone()),
-            ("type", kind.clone()),
+            ("type", args.kind.as_ref().map(encoded)),
             ("limit", Some(left.min(1_000).to_string())),
             ("values", Some(args.values.to_string())),
             ("r", text(args.r)),
-            (
-                "cursor",
-                cursor
-                    .as_ref()
-                    .map(|cursor| percent_encode(cursor.as_bytes())),
-            ),
+            ("cursor", cursor.as_ref().map(encoded)),
         ];
         let page: PageBody = client.get(&with_query("/v1/list".to_owned(), &parameters))?;
         left = left.saturating_sub(page.records.len() as u64);
@@ -408,8 +377,7 @@ pub(super) fn scan(args: &ScanArgs) -> Result<ExitCode, Failure> {
     }
     if args.node.json {
         let records: Vec<Listed<'_>> = records.iter().map(Listed::new).collect();
-        output::json(&records)?;
-        return Ok(ExitCode::SUCCESS);
+        return output::json(&records);
     }
     for record in &records {
         let value = record.value.as_deref().map(|value| shortened(shown(value)));
@@ -428,8 +396,7 @@ pub(super) fn scan(args: &ScanArgs) -> Result<ExitCode, Failure> {
         Some(_) => "; raise --limit to see more",
         None => "",
     };
-    output::line(format!("{} records{more}", records.len()))?;
-    Ok(ExitCode::SUCCESS)
+    output::line(format!("{} records{more}", records.len()))
 }
 
 /// A record for programs. Key and value are percent-encoded, as they may be any bytes; what is text

@@ -1,6 +1,5 @@
 //! `database`: the size of each database of the single Redis, and which of them are caches.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
@@ -47,17 +46,13 @@ struct Row {
     bytes: Option<u64>,
 }
 
-pub(super) fn database(args: &DatabaseArgs) -> Result<ExitCode, Failure> {
+pub(super) fn database(args: &DatabaseArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
     let limits = match args.number {
         Some(number) if args.unbounded || args.bytes_max.is_some() => {
-            let wanted = serde_json::json!({ "bytes_max": args.bytes_max }).to_string();
+            let wanted = serde_json::json!({ "bytes_max": args.bytes_max });
             let call = Call::new(Method::PUT, format!("/v1/databases/{number}"));
-            let reply = client.call(&call.body(wanted.as_bytes()))?;
-            if !reply.status.is_success() {
-                return Err(reply.failure());
-            }
-            vec![reply.json()?]
+            vec![client.call(&call.json(&wanted))?.success()?.json()?]
         }
         _ => client.get::<DatabasesBody>("/v1/databases")?.databases,
     };
@@ -76,8 +71,7 @@ pub(super) fn database(args: &DatabaseArgs) -> Result<ExitCode, Failure> {
     });
     let rows: Vec<Row> = rows.collect();
     if args.node.json {
-        output::json(&serde_json::json!({ "databases": rows }))?;
-        return Ok(ExitCode::SUCCESS);
+        return output::json(&serde_json::json!({ "databases": rows }));
     }
     let mut table = output::table(&["database", "keys", "size", "size limit", "evicts"]);
     for Row { limit, keys, bytes } in rows {
@@ -93,6 +87,5 @@ pub(super) fn database(args: &DatabaseArgs) -> Result<ExitCode, Failure> {
             evicts.to_owned(),
         ]);
     }
-    output::line(table)?;
-    Ok(ExitCode::SUCCESS)
+    output::line(table)
 }

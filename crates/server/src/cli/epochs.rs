@@ -4,7 +4,6 @@
 //! counts added up: a partition with three replicas counts three times, because each replica
 //! settles by itself.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
@@ -72,7 +71,7 @@ struct ClusterEpoch {
     index_bytes: u64,
 }
 
-pub(super) fn epochs(args: &EpochsArgs) -> Result<ExitCode, Failure> {
+pub(super) fn epochs(args: &EpochsArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
     let members: MembersBody = client.get("/v1/members")?;
     let path = format!("/v1/epochs?limit={}", args.limit);
@@ -96,8 +95,7 @@ pub(super) fn epochs(args: &EpochsArgs) -> Result<ExitCode, Failure> {
     }
     let waiting = members.members.iter().filter(|one| one.stage == "waiting");
     let without_data: Vec<&str> = waiting.map(|one| one.id.as_str()).collect();
-    check_complete(&whole, &without_data)?;
-    Ok(ExitCode::SUCCESS)
+    check_complete(&whole, &without_data)
 }
 
 /// Fails unless every member that holds data has answered. `without_data` are ids.

@@ -1,11 +1,10 @@
 //! `healthcheck`: is the node of this machine well? For containers without a shell.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use ureq::http::{Method, StatusCode};
+use ureq::http::StatusCode;
 
 use super::settings;
 use crate::client::{Call, Client, Login, LoginArgs, reachable};
@@ -28,7 +27,7 @@ pub(super) struct HealthcheckArgs {
     flags: ConfigFlags,
 }
 
-pub(super) fn healthcheck(args: &HealthcheckArgs) -> Result<ExitCode, Failure> {
+pub(super) fn healthcheck(args: &HealthcheckArgs) -> Result<(), Failure> {
     let config = settings::load(&args.flags)?.config;
     let addr = reachable(config.http_listen).to_string();
     // These routes need no login, and variables that are set for clients must not fail the check.
@@ -40,7 +39,7 @@ pub(super) fn healthcheck(args: &HealthcheckArgs) -> Result<ExitCode, Failure> {
     };
     let client = client.map_err(Failure::usage)?;
     let path = if args.live { "/health" } else { "/ready" };
-    let call = Call::new(Method::GET, path).timeout(PATIENCE);
+    let call = Call::get(path).timeout(PATIENCE);
     let mut reply = client.call(&call)?;
     // The node may have TLS from options of `start`, which a container's check does not see.
     if reply.status == StatusCode::UPGRADE_REQUIRED {
@@ -51,6 +50,5 @@ pub(super) fn healthcheck(args: &HealthcheckArgs) -> Result<ExitCode, Failure> {
     if !reply.status.is_success() {
         return Err(Failure::not_found(said));
     }
-    output::line(said)?;
-    Ok(ExitCode::SUCCESS)
+    output::line(said)
 }

@@ -1,7 +1,6 @@
 //! `incr`.
 
 use std::ffi::OsString;
-use std::process::ExitCode;
 
 use clap::Args;
 use ureq::http::Method;
@@ -36,7 +35,7 @@ pub(super) struct IncrArgs {
     node: NodeArgs,
 }
 
-pub(super) fn incr(args: &IncrArgs) -> Result<ExitCode, Failure> {
+pub(super) fn incr(args: &IncrArgs) -> Result<(), Failure> {
     let parameters = [
         args.keyspace.parameter(),
         ("by", Some(percent_encode(args.by.as_bytes()))),
@@ -55,7 +54,7 @@ pub(super) fn incr(args: &IncrArgs) -> Result<ExitCode, Failure> {
             return Err(ClientError::Strange { addr, reason }.into());
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// The number in an answer, digit for digit: it may have more than a machine's own has.

@@ -2,7 +2,6 @@
 //! come from the same description as `--help`.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
@@ -25,14 +24,13 @@ pub(super) struct ManArgs {
     folder: Option<PathBuf>,
 }
 
-pub(super) fn completion(args: &CompletionArgs) -> Result<ExitCode, Failure> {
+pub(super) fn completion(args: &CompletionArgs) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "mydatastore", &mut script);
-    output::print(&script)?;
-    Ok(ExitCode::SUCCESS)
+    output::print(&script)
 }
 
-pub(super) fn man(args: &ManArgs) -> Result<ExitCode, Failure> {
+pub(super) fn man(args: &ManArgs) -> Result<(), Failure> {
     match &args.folder {
         Some(folder) => {
             std::fs::create_dir_all(folder)?;
@@ -44,7 +42,7 @@ pub(super) fn man(args: &ManArgs) -> Result<ExitCode, Failure> {
             output::print(&page)?;
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use ureq::http::Method;
 
 use crate::client::{Call, Client};
-use crate::http::bodies::{EpochSetBody, EpochsBody};
+use crate::http::bodies::{DigestBody, EpochSetBody, EpochsBody};
 
 /// A document in which a node speaks of itself.
 pub(super) trait OfNode: DeserializeOwned {
@@ -18,6 +17,12 @@ pub(super) trait OfNode: DeserializeOwned {
 impl OfNode for EpochsBody {
     fn id(&self) -> &str {
         &self.id
+    }
+}
+
+impl OfNode for DigestBody {
+    fn id(&self) -> &str {
+        &self.node
     }
 }
 
@@ -52,7 +57,7 @@ pub(super) fn ask_node<T: OfNode>(
     if addr.is_empty() {
         return Err("its address is unknown".to_owned());
     }
-    let call = Call::new(Method::GET, path).timeout(patience);
+    let call = Call::get(path).timeout(patience);
     let reply = client
         .call_at(addr, &call)
         .map_err(|error| error.to_string())?;

@@ -473,19 +473,17 @@ pub fn main() -> ExitCode {
             return ExitCode::from(error.exit_code() as u8);
         }
     };
-    match run(cli.command) {
-        Ok(code) => code,
-        Err(failure) => failure.report(),
-    }
+    run(cli.command).unwrap_or_else(Failure::report)
 }
 
+/// Runs a command. Those that choose their exit code return it, and the others exit with 0.
 fn run(command: Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Start(args) => {
             settings::note_mistyped_variables();
-            crate::start::main(&args, settings::check_effect)
+            return crate::start::main(&args, settings::check_effect);
         }
-        Command::Token(args) => crate::start::token(&args),
+        Command::Token(args) => crate::start::token(&args)?,
         Command::Serve(flags) => {
             let effective = settings::load(&flags)?;
             if environment(PASSWORD_VARIABLE).is_some() {
@@ -494,53 +492,54 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
                      node: use `mydatastore user set --new-password default`"
                 ));
             }
-            crate::serve::main(effective).map_err(|error| Failure::unavailable(error.to_string()))
+            return crate::serve::main(effective).map_err(Failure::unavailable);
         }
-        Command::Init(args) => cluster::init(&args),
-        Command::Healthcheck(args) => healthcheck::healthcheck(&args),
-        Command::Lab(args) => crate::lab::main(&args),
-        Command::Status(args) => status::status(&args),
-        Command::Ring(args) => cluster::ring(&args),
-        Command::Get(args) => data::get(&args),
-        Command::Put(args) => data::put(&args),
-        Command::Set(args) => data::set(&args),
-        Command::Del(args) => data::del(&args),
-        Command::Incr(args) => incr::incr(&args),
-        Command::Scan(args) => data::scan(&args),
-        Command::Redis(args) => redis::redis(&args),
-        Command::Ping(args) => redis::ping(&args),
-        Command::Bench(args) => bench::bench(&args),
-        Command::Config(args) => settings::config(&args),
-        Command::Join(args) => ring::join(&args),
-        Command::Leave(args) => ring::leave(&args),
-        Command::Replace(args) => ring::replace(&args),
-        Command::Remove(args) => ring::remove(&args),
-        Command::Reform(args) => reform::reform(&args),
-        Command::Reweigh(args) => ring::reweigh(&args),
-        Command::Quorums(args) => ring::quorums(&args),
-        Command::Exclude(args) => ring::exclude(&args),
-        Command::Transition(args) => ring::transition(&args),
-        Command::Epochs(args) => epochs::epochs(&args),
-        Command::Verify(args) => verify::verify(&args),
-        Command::Replicas(args) => replicas::replicas(&args),
-        Command::Digest(args) => cluster::digest(&args),
-        Command::Hotkeys(args) => diagnostics::hot_keys(&args),
-        Command::Bigkeys(args) => diagnostics::big_keys(&args),
-        Command::Slowlog(args) => diagnostics::slow_log(&args),
-        Command::Clients(args) => diagnostics::clients(&args),
-        Command::Disk(args) => diagnostics::disk(&args),
-        Command::Profile(args) => profile::profile(&args),
+        Command::Init(args) => cluster::init(&args)?,
+        Command::Healthcheck(args) => healthcheck::healthcheck(&args)?,
+        Command::Lab(args) => crate::lab::main(&args)?,
+        Command::Status(args) => status::status(&args)?,
+        Command::Ring(args) => cluster::ring(&args)?,
+        Command::Get(args) => data::get(&args)?,
+        Command::Put(args) => data::put(&args)?,
+        Command::Set(args) => data::set(&args)?,
+        Command::Del(args) => data::del(&args)?,
+        Command::Incr(args) => incr::incr(&args)?,
+        Command::Scan(args) => data::scan(&args)?,
+        Command::Redis(args) => redis::redis(&args)?,
+        Command::Ping(args) => redis::ping(&args)?,
+        Command::Bench(args) => bench::bench(&args)?,
+        Command::Config(args) => settings::config(&args)?,
+        Command::Join(args) => ring::join(&args)?,
+        Command::Leave(args) => ring::of_nodes("leave", &args)?,
+        Command::Replace(args) => ring::replace(&args)?,
+        Command::Remove(args) => ring::of_the_dead("remove", &args)?,
+        Command::Reform(args) => return reform::reform(&args),
+        Command::Reweigh(args) => ring::reweigh(&args)?,
+        Command::Quorums(args) => ring::quorums(&args)?,
+        Command::Exclude(args) => ring::of_the_dead("exclude", &args)?,
+        Command::Transition(args) => ring::transition(&args)?,
+        Command::Epochs(args) => epochs::epochs(&args)?,
+        Command::Verify(args) => return verify::verify(&args),
+        Command::Replicas(args) => return replicas::replicas(&args),
+        Command::Digest(args) => return cluster::digest(&args),
+        Command::Hotkeys(args) => return diagnostics::hot_keys(&args),
+        Command::Bigkeys(args) => return diagnostics::big_keys(&args),
+        Command::Slowlog(args) => return diagnostics::slow_log(&args),
+        Command::Clients(args) => return diagnostics::clients(&args),
+        Command::Disk(args) => return diagnostics::disk(&args),
+        Command::Profile(args) => profile::profile(&args)?,
         #[cfg(feature = "simulator")]
-        Command::Simulate(args) => simulate::simulate(&args),
-        Command::Database(args) => database::database(&args),
-        Command::Import(args) => transfer::import(&args),
-        Command::Export(args) => transfer::export(&args),
-        Command::Backup(args) => transfer::backup::backup(&args),
-        Command::User(args) => user::user(&args),
-        Command::Cert(args) => cert::cert(&args),
-        Command::Completion(args) => manual::completion(&args),
-        Command::Man(args) => manual::man(&args),
+        Command::Simulate(args) => simulate::simulate(&args)?,
+        Command::Database(args) => database::database(&args)?,
+        Command::Import(args) => return transfer::import(&args),
+        Command::Export(args) => transfer::export(&args)?,
+        Command::Backup(args) => return transfer::backup::backup(&args),
+        Command::User(args) => user::user(&args)?,
+        Command::Cert(args) => cert::cert(&args)?,
+        Command::Completion(args) => manual::completion(&args)?,
+        Command::Man(args) => manual::man(&args)?,
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 #[cfg(test)]

@@ -1,12 +1,10 @@
 //! `profile`: where a node's processor time goes, as a picture.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use mds_http::profile::SECONDS_MAX;
-use ureq::http::Method;
 
 use crate::client::{Call, LoginArgs};
 use crate::config::units;
@@ -44,7 +42,7 @@ pub(super) struct ProfileArgs {
     login: LoginArgs,
 }
 
-pub(super) fn profile(args: &ProfileArgs) -> Result<ExitCode, Failure> {
+pub(super) fn profile(args: &ProfileArgs) -> Result<(), Failure> {
     let format = if args.collapsed { "collapsed" } else { "svg" };
     let path = format!(
         "/debug/pprof/profile?seconds={}&format={format}",
@@ -52,16 +50,12 @@ pub(super) fn profile(args: &ProfileArgs) -> Result<ExitCode, Failure> {
     );
     let patience = Duration::from_secs(args.seconds.into()) + GRACE;
     let client = args.login.connect(&args.node)?;
-    let reply = client.call(&Call::new(Method::GET, &path).timeout(patience))?;
-    if !reply.status.is_success() {
-        return Err(reply.failure());
-    }
+    let reply = client.call(&Call::get(&path).timeout(patience))?;
+    let reply = reply.success()?;
     if args.out.as_os_str() == "-" {
-        output::print(&reply.body)?;
-        return Ok(ExitCode::SUCCESS);
+        return output::print(&reply.body);
     }
     std::fs::write(&args.out, &reply.body)
         .map_err(|error| Failure::usage(format!("cannot write {}: {error}", args.out.display())))?;
-    output::line(args.out.display().to_string())?;
-    Ok(ExitCode::SUCCESS)
+    output::line(args.out.display().to_string())
 }

@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::os::unix::ffi::OsStrExt;
-use std::process::ExitCode;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -43,15 +42,13 @@ struct Response {
     replies: [Value; 1],
 }
 
-pub(super) fn redis(args: &RedisArgs) -> Result<ExitCode, Failure> {
+pub(super) fn redis(args: &RedisArgs) -> Result<(), Failure> {
     let words: Vec<&[u8]> = args.words.iter().map(|word| word.as_bytes()).collect();
-    print(
-        &run(&args.node, args.db, &words, args.timeout_ms)?,
-        &args.node,
-    )
+    let reply = run(&args.node, args.db, &words, args.timeout_ms)?;
+    print(&reply, &args.node)
 }
 
-pub(super) fn ping(node: &NodeArgs) -> Result<ExitCode, Failure> {
+pub(super) fn ping(node: &NodeArgs) -> Result<(), Failure> {
     let reply = run(node, Keyspace::Cluster, &[b"PING"], COMMANDS_TIMEOUT_MS)?;
     print(&reply, node)
 }
@@ -60,9 +57,9 @@ pub(super) fn ping(node: &NodeArgs) -> Result<ExitCode, Failure> {
 fn run(node: &NodeArgs, db: Keyspace, words: &[&[u8]], timeout_ms: u32) -> Result<Value, Failure> {
     let encoded = |word| json!({ "base64": BASE64_STANDARD.encode(word) });
     let words: Vec<Value> = words.iter().map(encoded).collect();
-    let body = json!({ "commands": [words] }).to_string();
+    let body = json!({ "commands": [words] });
     let path = format!("/v1/commands?db={db}&timeout_ms={timeout_ms}");
-    let call = Call::new(Method::POST, path).body(body.as_bytes());
+    let call = Call::new(Method::POST, path).json(&body);
     let answer = write_answer(node, &with_patience(call, Some(timeout_ms)))?;
     let Response { replies: [reply] } = answer.json()?;
     match reply["error"].as_str() {
@@ -79,7 +76,7 @@ fn failure(error: &str) -> Failure {
     }
 }
 
-fn print(reply: &Value, node: &NodeArgs) -> Result<ExitCode, Failure> {
+fn print(reply: &Value, node: &NodeArgs) -> Result<(), Failure> {
     if node.json {
         output::json(reply)?;
     } else if std::io::stdout().is_terminal() {
@@ -87,7 +84,7 @@ fn print(reply: &Value, node: &NodeArgs) -> Result<ExitCode, Failure> {
     } else {
         output::print(&raw(reply))?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// The bytes of a bulk string.

@@ -48,12 +48,8 @@ pub(super) fn reform(args: &ReformArgs) -> Result<ExitCode, Failure> {
     let done = form_anew(&client, &outlook)?;
     let cluster = done.cluster.clone().unwrap_or_default();
     let has_begun = wait_until_led(&client, &cluster);
-    if args.node.json {
-        output::json(&done)?;
-    } else {
-        output::line(format!("the new cluster ID is {cluster}"))?;
-        output::line(after(&done))?;
-    }
+    let text = format!("the new cluster ID is {cluster}\n{}", after(&done));
+    output::json_or_line(args.node.json, &done, text)?;
     match has_begun {
         true => Ok(ExitCode::SUCCESS),
         false => Err(Failure::unavailable(
@@ -67,12 +63,8 @@ fn form_anew(client: &Client, outlook: &ReformBody) -> Result<ReformBody, Failur
     let ask = ReformAskBody {
         lost: outlook.lost.iter().map(|lost| lost.id.clone()).collect(),
     };
-    let body = serde_json::to_vec(&ask).map_err(|error| Failure::usage(error.to_string()))?;
-    let reply = client.call(&Call::new(Method::POST, "/v1/reform").body(&body))?;
-    match reply.status.is_success() {
-        true => Ok(reply.json()?),
-        false => Err(reply.failure()),
-    }
+    let reply = client.call(&Call::new(Method::POST, "/v1/reform").json(&ask))?;
+    Ok(reply.success()?.json()?)
 }
 
 /// The node starts again, so it is away for a moment.

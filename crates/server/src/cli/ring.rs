@@ -5,7 +5,6 @@
 //! `--request` or drawn.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
@@ -129,17 +128,14 @@ fn weight_of(text: &str) -> Result<(String, u32), String> {
     Ok((node.to_owned(), weight))
 }
 
-pub(super) fn join(args: &NodesArgs) -> Result<ExitCode, Failure> {
-    let code = of_nodes("join", args)?;
+pub(super) fn join(args: &NodesArgs) -> Result<(), Failure> {
+    of_nodes("join", args)?;
     super::status::note_too_few_replicas(&args.ask.node.client()?);
-    Ok(code)
+    Ok(())
 }
 
-pub(super) fn leave(args: &NodesArgs) -> Result<ExitCode, Failure> {
-    of_nodes("leave", args)
-}
-
-fn of_nodes(action: &str, args: &NodesArgs) -> Result<ExitCode, Failure> {
+/// `join` and `leave`.
+pub(super) fn of_nodes(action: &str, args: &NodesArgs) -> Result<(), Failure> {
     let body = RingChangeBody {
         nodes: args.nodes.clone(),
         ..asking(action)
@@ -147,15 +143,8 @@ fn of_nodes(action: &str, args: &NodesArgs) -> Result<ExitCode, Failure> {
     run(body, &args.ask)
 }
 
-pub(super) fn remove(args: &DeadArgs) -> Result<ExitCode, Failure> {
-    of_the_dead("remove", args)
-}
-
-pub(super) fn exclude(args: &DeadArgs) -> Result<ExitCode, Failure> {
-    of_the_dead("exclude", args)
-}
-
-fn of_the_dead(action: &str, args: &DeadArgs) -> Result<ExitCode, Failure> {
+/// `remove` and `exclude`.
+pub(super) fn of_the_dead(action: &str, args: &DeadArgs) -> Result<(), Failure> {
     let body = RingChangeBody {
         nodes: vec![args.dead.clone()],
         force: args.force,
@@ -164,7 +153,7 @@ fn of_the_dead(action: &str, args: &DeadArgs) -> Result<ExitCode, Failure> {
     run(body, &args.ask)
 }
 
-pub(super) fn replace(args: &ReplaceArgs) -> Result<ExitCode, Failure> {
+pub(super) fn replace(args: &ReplaceArgs) -> Result<(), Failure> {
     let body = RingChangeBody {
         nodes: vec![args.dead.clone()],
         with: Some(args.with.clone()),
@@ -174,7 +163,7 @@ pub(super) fn replace(args: &ReplaceArgs) -> Result<ExitCode, Failure> {
     run(body, &args.ask)
 }
 
-pub(super) fn reweigh(args: &ReweighArgs) -> Result<ExitCode, Failure> {
+pub(super) fn reweigh(args: &ReweighArgs) -> Result<(), Failure> {
     let weights: BTreeMap<String, u32> = args.weights.iter().cloned().collect();
     let body = RingChangeBody {
         weights,
@@ -183,7 +172,7 @@ pub(super) fn reweigh(args: &ReweighArgs) -> Result<ExitCode, Failure> {
     run(body, &args.ask)
 }
 
-pub(super) fn quorums(args: &QuorumArgs) -> Result<ExitCode, Failure> {
+pub(super) fn quorums(args: &QuorumArgs) -> Result<(), Failure> {
     let body = RingChangeBody {
         n: args.n,
         r: args.r,
@@ -193,7 +182,7 @@ pub(super) fn quorums(args: &QuorumArgs) -> Result<ExitCode, Failure> {
     run(body, &args.ask)
 }
 
-pub(super) fn transition(args: &TransitionArgs) -> Result<ExitCode, Failure> {
+pub(super) fn transition(args: &TransitionArgs) -> Result<(), Failure> {
     let args = match &args.action {
         Some(TransitionAction::Abort(ask)) => return run(asking("abort"), ask),
         Some(TransitionAction::Status(status)) => status,
@@ -208,8 +197,7 @@ pub(super) fn transition(args: &TransitionArgs) -> Result<ExitCode, Failure> {
         return done(&client, now, args.node.json);
     }
     ask_blockers(&client, &mut now);
-    show(&now, args.node.json)?;
-    Ok(ExitCode::SUCCESS)
+    show(&now, args.node.json)
 }
 
 /// A request that asks for nothing yet.
@@ -220,7 +208,7 @@ fn asking(action: &str) -> RingChangeBody {
     }
 }
 
-fn run(mut body: RingChangeBody, args: &AskArgs) -> Result<ExitCode, Failure> {
+fn run(mut body: RingChangeBody, args: &AskArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
     body.request.clone_from(&args.request);
     let is_abort = body.action == "abort";
@@ -242,17 +230,13 @@ fn run(mut body: RingChangeBody, args: &AskArgs) -> Result<ExitCode, Failure> {
              --wait`",
         )?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// The end of `--wait`: the change is over, and the last line says so.
-fn done(client: &Client, ended: TransitionBody, json: bool) -> Result<ExitCode, Failure> {
+fn done(client: &Client, ended: TransitionBody, json: bool) -> Result<(), Failure> {
     let now = acknowledged(client, ended);
-    match json {
-        true => output::json(&now)?,
-        false => output::line(last_words(&now))?,
-    }
-    Ok(ExitCode::SUCCESS)
+    output::json_or_line(json, &now, last_words(&now))
 }
 
 fn last_words(now: &TransitionBody) -> String {

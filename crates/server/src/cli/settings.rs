@@ -1,7 +1,5 @@
 //! `config`, and how any command that needs one gets its node configuration.
 
-use std::process::ExitCode;
-
 use clap::Args;
 
 use super::keyspace::DB_VARIABLE;
@@ -45,8 +43,7 @@ pub(super) struct ConfigArgs {
 pub(super) fn load(flags: &ConfigFlags) -> Result<Effective, Failure> {
     note_mistyped_variables();
     let env = |name: &str| std::env::var(name).ok();
-    let effective =
-        Effective::load(flags, &env).map_err(|error| Failure::usage(error.to_string()))?;
+    let effective = Effective::load(flags, &env).map_err(Failure::usage)?;
     check_effect(&effective, flags)?;
     Ok(effective)
 }
@@ -75,16 +72,14 @@ pub(super) fn check_effect(effective: &Effective, flags: &ConfigFlags) -> Result
     Ok(())
 }
 
-pub(super) fn config(args: &ConfigArgs) -> Result<ExitCode, Failure> {
+pub(super) fn config(args: &ConfigArgs) -> Result<(), Failure> {
     let effective = load(&args.flags)?;
     if args.toml {
-        output::print(effective.to_toml().as_bytes())?;
-        return Ok(ExitCode::SUCCESS);
+        return output::print(effective.to_toml().as_bytes());
     }
     let fields = config_fields(&effective);
     if args.json {
-        output::json(&fields)?;
-        return Ok(ExitCode::SUCCESS);
+        return output::json(&fields);
     }
     let is_wide = output::columns().is_some_and(|columns| columns >= WIDE_COLUMNS);
     let heads = [
@@ -122,5 +117,5 @@ pub(super) fn config(args: &ConfigArgs) -> Result<ExitCode, Failure> {
         "A --flag overrides MYDATASTORE_FIELD, which overrides `field = ...` in the TOML file.\nN, \
          R, W and the number of partitions are cluster-wide: see `mydatastore init --help`.",
     )?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

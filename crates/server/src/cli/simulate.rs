@@ -2,7 +2,6 @@
 
 use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
-use std::process::ExitCode;
 
 use clap::Args;
 
@@ -16,7 +15,7 @@ pub(super) struct SimulateArgs {
     address: String,
 }
 
-pub(super) fn simulate(args: &SimulateArgs) -> Result<ExitCode, Failure> {
+pub(super) fn simulate(args: &SimulateArgs) -> Result<(), Failure> {
     let mut out = BufWriter::new(io::stdout().lock());
     // Whoever has read enough goes, which is no error.
     let mut tell = |line: &str| match writeln!(out, "{line}") {
@@ -25,5 +24,5 @@ pub(super) fn simulate(args: &SimulateArgs) -> Result<ExitCode, Failure> {
     };
     mds_sim::play::tell(&args.address, &mut tell).map_err(Failure::usage)?;
     let _ = out.flush();
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

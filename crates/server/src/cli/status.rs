@@ -1,11 +1,9 @@
 //! `status`: the cluster's health as a node assesses it, and the members as that node knows them.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use mds_health::{Finding, Health, Level, NodeState, RestartAnswer};
 use serde::Serialize;
-use ureq::http::Method;
 
 use super::NodeArgs;
 use super::cluster::agreed;
@@ -34,14 +32,13 @@ pub(super) struct StatusArgs {
     node: NodeArgs,
 }
 
-pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<ExitCode, Failure> {
+pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<(), Failure> {
     let client = args.client()?;
     let status: StatusBody = client.get("/v1/status")?;
     let health = health(&client, &status);
     if args.json {
         let (status, health) = (&status, health.as_ref().ok());
-        output::json(&Document { status, health })?;
-        return Ok(ExitCode::SUCCESS);
+        return output::json(&Document { status, health });
     }
     output::line(match &health {
         Ok(health) => good_or_bad(health.level == Level::Well, &health.summary),
@@ -87,7 +84,7 @@ pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<Exi
     for finding in health.iter().flat_map(|health| &health.findings) {
         output::line(explained(finding))?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Asks for the cluster's health. A node of an older version does not assess it; during an upgrade
@@ -96,7 +93,7 @@ pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<Exi
 /// # Errors
 /// Why no node has told it.
 fn health(client: &Client, status: &StatusBody) -> Result<Health, String> {
-    let call = Call::new(Method::GET, "/v1/health");
+    let call = Call::get("/v1/health");
     let reply = client.call(&call).map_err(|error| error.to_string())?;
     if reply.status.is_success() {
         return reply.json().map_err(|error| error.to_string());

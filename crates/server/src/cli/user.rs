@@ -1,7 +1,6 @@
 //! `user`: who may do what.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use mds_http::users::{UserBody, UsersBody};
@@ -51,19 +50,15 @@ struct SetArgs {
     rules: Vec<String>,
 }
 
-pub(super) fn user(args: &UserArgs) -> Result<ExitCode, Failure> {
+pub(super) fn user(args: &UserArgs) -> Result<(), Failure> {
     match &args.act {
         Act::List(node) => list(node),
         Act::Set(set) => change(set),
         Act::Delete { name, node } => {
             let call = Call::new(Method::DELETE, path(name));
-            let reply = node.client()?.call(&call)?;
-            match reply.status.is_success() {
-                true if node.json => output::json(&serde_json::json!({ "deleted": name }))?,
-                true => output::line(format!("user {name} deleted"))?,
-                false => return Err(reply.failure()),
-            }
-            Ok(ExitCode::SUCCESS)
+            node.client()?.call(&call)?.success()?;
+            let document = serde_json::json!({ "deleted": name });
+            output::json_or_line(node.json, &document, format!("user {name} deleted"))
         }
     }
 }
@@ -72,18 +67,13 @@ fn path(name: &str) -> String {
     format!("/v1/users/{}", percent_encode(name.as_bytes()))
 }
 
-fn list(node: &NodeArgs) -> Result<ExitCode, Failure> {
+fn list(node: &NodeArgs) -> Result<(), Failure> {
     let body: UsersBody = node.client()?.get("/v1/users")?;
-    if node.json {
-        output::json(&body)?;
-        return Ok(ExitCode::SUCCESS);
-    }
     let mut table = output::table(&["user", "enabled", "password", "permissions"]);
     for user in &body.users {
         table.add_row(row(user));
     }
-    output::line(table)?;
-    Ok(ExitCode::SUCCESS)
+    output::json_or_line(node.json, &body, table)
 }
 
 fn row(user: &UserBody) -> [String; 4] {
@@ -103,7 +93,7 @@ fn row(user: &UserBody) -> [String; 4] {
     ]
 }
 
-fn change(args: &SetArgs) -> Result<ExitCode, Failure> {
+fn change(args: &SetArgs) -> Result<(), Failure> {
     // Behind the name everything is a rule, also what was meant as an option.
     let (options, mut rules): (Vec<_>, Vec<_>) = {
         let rules = args.rules.iter().cloned();
@@ -149,30 +139,19 @@ fn change(args: &SetArgs) -> Result<ExitCode, Failure> {
     if is_new && !rules.iter().any(|rule| rule.eq_ignore_ascii_case("off")) {
         rules.insert(0, "on".to_owned());
     }
-    let body = serde_json::to_vec(&rules);
-    let body = body.map_err(|error| Failure::usage(error.to_string()))?;
-    let reply = client.call(&Call::new(Method::PUT, path(&args.name)).body(&body))?;
-    if !reply.status.is_success() {
-        return Err(reply.failure());
-    }
-    let user: UserBody = reply.json()?;
-    if args.node.json || options.iter().any(|option| option == "--json") {
-        output::json(&user)?;
-    } else {
-        let [name, may_log_in, password, rules] = row(&user);
-        output::line(format!(
-            "{name}: enabled: {may_log_in}; password: {password}; permissions: {rules}"
-        ))?;
-    }
-    Ok(ExitCode::SUCCESS)
+    let reply = client.call(&Call::new(Method::PUT, path(&args.name)).json(&rules))?;
+    let user: UserBody = reply.success()?.json()?;
+    let is_json = args.node.json || options.iter().any(|option| option == "--json");
+    let [name, may_log_in, password, rules] = row(&user);
+    let text = format!("{name}: enabled: {may_log_in}; password: {password}; permissions: {rules}");
+    output::json_or_line(is_json, &user, text)
 }
 
 fn is_new(client: &Client, name: &str) -> Result<bool, Failure> {
-    let reply = client.call(&Call::new(Method::GET, path(name)))?;
+    let reply = client.call(&Call::get(path(name)))?;
     match reply.status {
         StatusCode::NOT_FOUND => Ok(true),
-        status if status.is_success() => Ok(false),
-        _ => Err(reply.failure()),
+        _ => reply.success().map(|_| false),
     }
 }
 

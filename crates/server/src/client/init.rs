@@ -32,9 +32,8 @@ pub(crate) enum Tried {
 /// # Errors
 /// What no further try would mend.
 pub(crate) fn try_init(client: &Client, body: &InitBody) -> Result<Tried, Failure> {
-    let body = serde_json::to_vec(body).map_err(|error| Failure::usage(error.to_string()))?;
     let call = Call::new(Method::POST, "/v1/init")
-        .body(&body)
+        .json(body)
         .timeout(INIT_PATIENCE);
     let is_restarting = |reply: &Reply| reply.error().error == RESTARTING_FOR_INIT;
     let mut reply = client.call(&call);

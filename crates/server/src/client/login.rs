@@ -30,7 +30,7 @@ pub(crate) const AUTHORITY_VARIABLE: &str = "MYDATASTORE_CA";
 const DEFAULT_USER: &str = "default";
 
 /// Where Linux distributions keep the public CAs, which verify `rediss://` without `--ca`.
-pub(crate) const SYSTEM_AUTHORITIES: [&str; 3] = [
+const SYSTEM_AUTHORITIES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",
@@ -72,6 +72,13 @@ const HEADING: &str = "Login and TLS, for commands that connect to a node";
 pub(crate) fn environment(name: &str) -> Option<String> {
     let value = std::env::var(name).ok();
     value.filter(|value| !value.is_empty() || name == PASSWORD_VARIABLE)
+}
+
+/// The file with this machine's public CAs, if it has one.
+pub(crate) fn system_authorities() -> Option<&'static str> {
+    SYSTEM_AUTHORITIES
+        .into_iter()
+        .find(|file| std::path::Path::new(file).exists())
 }
 
 /// Who asks, and how.
@@ -136,9 +143,7 @@ impl Login {
             .as_ref()
             .map(|(cert, key)| (cert.as_path(), key.as_path()));
         let config = mds_tls::client_config(authority, own);
-        config
-            .map(Some)
-            .map_err(|error| Failure::usage(error.to_string()))
+        config.map(Some).map_err(Failure::usage)
     }
 
     /// An address without its scheme, which is `plain` or that with an `s`, as in `https://a:1`.
@@ -213,10 +218,7 @@ impl LoginArgs {
         let Some(url) = RedisUrl::first_in(addresses).map_err(Failure::usage)? else {
             return self.choose(&environment);
         };
-        let system = || {
-            let mut files = SYSTEM_AUTHORITIES.iter().map(|file| (*file).to_owned());
-            files.find(|file| std::path::Path::new(file).exists())
-        };
+        let system = || system_authorities().map(str::to_owned);
         self.choose(&|name| match name {
             USER_VARIABLE if url.password.is_some() => url.user.clone(),
             USER_VARIABLE => url.user.clone().or_else(|| environment(name)),
@@ -273,10 +275,7 @@ impl LoginArgs {
             authority,
             own: self.cert.clone().zip(self.cert_key.clone()),
         });
-        let tls = match &ca {
-            Some(authority) => Some(self.tls(authority)?),
-            None => None,
-        };
+        let tls = ca.as_ref().map(|ca| self.tls(ca)).transpose()?;
         Ok(Login {
             authorization,
             tls,
@@ -290,8 +289,7 @@ impl LoginArgs {
         let mut config = builder().root_certs(roots);
         if let (Some(cert), Some(key)) = (&self.cert, &self.cert_key) {
             // It says what is wrong with the files, which the HTTP client does not.
-            mds_tls::client_config(authority, Some((cert, key)))
-                .map_err(|error| Failure::usage(error.to_string()))?;
+            mds_tls::client_config(authority, Some((cert, key))).map_err(Failure::usage)?;
             let wrong = |error| Failure::usage(format!("{}: {error}", key.display()));
             let key = PrivateKey::from_pem(read(key)?.as_bytes()).map_err(wrong)?;
             let chain = certificates(cert)?;

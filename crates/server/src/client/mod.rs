@@ -10,11 +10,14 @@ mod progress;
 mod ring;
 mod url;
 
+use std::borrow::Cow;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use ureq::http::{HeaderMap, Method, Request, StatusCode};
+use ureq::http::{HeaderMap, Method, Request, Response, StatusCode};
+use ureq::{AsSendBody, Body};
 
 use crate::http::bodies::ErrorBody;
 use crate::output::Failure;
@@ -23,8 +26,8 @@ pub(crate) use init::{Tried, init_cluster, try_init};
 #[cfg(feature = "s3")]
 pub(crate) use login::tls_trusting;
 pub(crate) use login::{
-    AUTHORITY_VARIABLE, Login, LoginArgs, PASSWORD_VARIABLE, SYSTEM_AUTHORITIES, USER_VARIABLE,
-    ask, environment, first_line, read as read_text,
+    AUTHORITY_VARIABLE, Login, LoginArgs, PASSWORD_VARIABLE, USER_VARIABLE, ask, environment,
+    first_line, read as read_text, system_authorities,
 };
 pub(crate) use progress::{Waiting, acknowledged, ask_blockers, missing};
 pub(crate) use ring::{change_ring, fate_in};
@@ -116,6 +119,17 @@ impl Reply {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
+    /// This reply, if it reports success.
+    ///
+    /// # Errors
+    /// Its [`failure`](Reply::failure).
+    pub fn success(self) -> Result<Reply, Failure> {
+        match self.status.is_success() {
+            true => Ok(self),
+            false => Err(self.failure()),
+        }
+    }
+
     /// The failure that a status code of 400 and above is.
     pub fn failure(&self) -> Failure {
         let error = self.error();
@@ -143,7 +157,7 @@ pub struct Call<'a> {
     method: Method,
     path: String,
     headers: Vec<(&'a str, String)>,
-    body: Option<&'a [u8]>,
+    body: Option<Cow<'a, [u8]>>,
     timeout: Duration,
 }
 
@@ -159,9 +173,21 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// A `GET` of a path.
+    pub fn get(path: impl Into<String>) -> Call<'a> {
+        Call::new(Method::GET, path)
+    }
+
+    /// With a document as its body.
+    pub(crate) fn json(mut self, document: &impl Serialize) -> Call<'a> {
+        // Only maps with keys that are not text fail, and no request has such a map.
+        self.body = Some(serde_json::to_vec(document).unwrap_or_default().into());
+        self
+    }
+
     /// With a body.
     pub fn body(mut self, body: &'a [u8]) -> Call<'a> {
-        self.body = Some(body);
+        self.body = Some(body.into());
         self
     }
 
@@ -238,11 +264,7 @@ impl Client {
     /// # Errors
     /// A [`Failure`] with the exit code that fits.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        let reply = self.call(&Call::new(Method::GET, path))?;
-        match reply.status.is_success() {
-            true => Ok(reply.json()?),
-            false => Err(reply.failure()),
-        }
+        Ok(self.call(&Call::get(path))?.success()?.json()?)
     }
 
     /// Sends a request to the first node that is there and does not say "nothing done".
@@ -274,39 +296,22 @@ impl Client {
     /// # Errors
     /// [`ClientError`], by whether something may have happened.
     pub fn call_at(&self, addr: &str, call: &Call<'_>) -> Result<Reply, ClientError> {
-        let strange = |reason: String| ClientError::Strange {
-            addr: addr.to_owned(),
-            reason,
-        };
-        let mut builder = Request::builder().method(call.method.clone()).uri(format!(
-            "{}{addr}{}",
-            self.login.scheme(),
-            call.path
-        ));
+        let uri = format!("{}{addr}{}", self.login.scheme(), call.path);
+        let mut builder = Request::builder().method(call.method.clone()).uri(uri);
         if let Some(authorization) = &self.login.authorization {
             builder = builder.header("authorization", authorization);
         }
         for (name, value) in &call.headers {
             builder = builder.header(*name, value);
         }
-        let answered = match call.body {
-            Some(body) => {
-                let request = builder
-                    .body(body)
-                    .map_err(|error| strange(error.to_string()))?;
-                let request = self.agent.configure_request(request);
-                self.agent
-                    .run(request.timeout_global(Some(call.timeout)).build())
-            }
-            None => {
-                let request = builder
-                    .body(())
-                    .map_err(|error| strange(error.to_string()))?;
-                let request = self.agent.configure_request(request);
-                self.agent
-                    .run(request.timeout_global(Some(call.timeout)).build())
-            }
+        let answered = match call.body.as_deref() {
+            Some(body) => builder.body(body).map(|it| self.run(it, call.timeout)),
+            None => builder.body(()).map(|it| self.run(it, call.timeout)),
         };
+        let answered = answered.map_err(|error| ClientError::Strange {
+            addr: addr.to_owned(),
+            reason: error.to_string(),
+        })?;
         let mut answered = answered.map_err(|error| classify(addr, error))?;
         let body = answered
             .body_mut()
@@ -320,6 +325,18 @@ impl Client {
             headers: answered.headers().clone(),
             body,
         })
+    }
+
+    fn run(
+        &self,
+        request: Request<impl AsSendBody>,
+        timeout: Duration,
+    ) -> Result<Response<Body>, ureq::Error> {
+        let request = self
+            .agent
+            .configure_request(request)
+            .timeout_global(Some(timeout));
+        self.agent.run(request.build())
     }
 }
 
@@ -442,7 +459,7 @@ mod tests {
     fn an_unanswered_read_is_asked_of_the_next() {
         let addrs = format!("{},{}", one_answer(b""), one_answer(OK));
         let client = Client::new(&addrs).unwrap();
-        assert!(client.call(&Call::new(Method::GET, "/")).is_ok());
+        assert!(client.call(&Call::get("/")).is_ok());
     }
 
     #[test]

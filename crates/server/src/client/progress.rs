@@ -14,7 +14,6 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use mds_units::{duration_text, size_text};
-use ureq::http::Method;
 
 use super::ring::fate_in;
 use super::{Call, Client};
@@ -66,7 +65,7 @@ fn is_to_ask(blocker: &BlockerBody) -> bool {
 }
 
 fn copying_of(client: &Client, addr: &str) -> Option<CopyingBody> {
-    let call = Call::new(Method::GET, "/v1/transition").timeout(FIGURES_PATIENCE);
+    let call = Call::get("/v1/transition").timeout(FIGURES_PATIENCE);
     // Who does not answer is waited for all the same.
     let reply = client.call_at(addr, &call).ok()?;
     let body: TransitionBody = reply.json().ok()?;

@@ -35,9 +35,8 @@ pub(crate) fn change_ring(
     if body.request.is_none() && !matches!(body.action.as_str(), "abort" | "exclude") {
         body.request = Some(fresh_request()?);
     }
-    let text = serde_json::to_vec(&body).map_err(|error| Failure::usage(error.to_string()))?;
     let call = Call::new(Method::POST, "/v1/transition")
-        .body(&text)
+        .json(&body)
         .timeout(ASK_PATIENCE);
     let again = match &body.request {
         Some(request) => format!("\nto retry this request, add --request {request}"),

@@ -98,7 +98,7 @@ impl RedisUrl {
                 let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
                 let name = name.map_err(|error| Failure::usage(format!("{host}: {error}")))?;
                 let session = rustls::ClientConnection::new(config, name);
-                let session = session.map_err(|error| Failure::usage(error.to_string()))?;
+                let session = session.map_err(Failure::usage)?;
                 ask_info(rustls::StreamOwned::new(session, socket), login)
             }
             None => ask_info(socket, login),

@@ -252,7 +252,7 @@ fn was(state: &State, node: u32) -> &'static str {
 }
 
 fn standing(settings: &Settings, node: u32) -> Result<String, Failure> {
-    let call = Call::new(ureq::http::Method::GET, "/v1/status").timeout(LOOK_TIMEOUT);
+    let call = Call::get("/v1/status").timeout(LOOK_TIMEOUT);
     let reply = start::client(settings, node)?.call(&call);
     let status = reply.and_then(|reply| reply.json::<StatusBody>());
     Ok(match status {

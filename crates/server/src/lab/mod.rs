@@ -22,7 +22,6 @@ mod start;
 mod state;
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
@@ -161,7 +160,7 @@ fn number_of(text: &str) -> Result<u32, String> {
 ///
 /// # Errors
 /// A [`Failure`] that says what to do.
-pub fn main(args: &LabArgs) -> Result<ExitCode, Failure> {
+pub fn main(args: &LabArgs) -> Result<(), Failure> {
     if !cfg!(target_os = "linux") {
         return Err(Failure::unavailable(
             "`mydatastore lab` requires Linux: start nodes with `mydatastore serve`, then run \
@@ -172,31 +171,30 @@ pub fn main(args: &LabArgs) -> Result<ExitCode, Failure> {
     match &args.action {
         None => {
             log_in(dir, &args.login)?;
-            return run::run(dir, &args.settings);
+            run::run(dir, &args.settings)
         }
-        Some(Action::StopNode(node)) => act::stop(dir, node.number)?,
-        Some(Action::KillNode(node)) => act::kill(dir, node.number)?,
-        Some(Action::PauseNode(node)) => act::pause(dir, node.number)?,
-        Some(Action::ResumeNode(node)) => act::resume(dir, node.number)?,
+        Some(Action::StopNode(node)) => act::stop(dir, node.number),
+        Some(Action::KillNode(node)) => act::kill(dir, node.number),
+        Some(Action::PauseNode(node)) => act::pause(dir, node.number),
+        Some(Action::ResumeNode(node)) => act::resume(dir, node.number),
         Some(Action::StartNode { node, ca }) => {
             LoginArgs::anonymous(ca.clone()).choose(&|name| variable(name, false))?;
-            act::start(dir, node.number)?;
+            act::start(dir, node.number)
         }
-        Some(Action::WipeNode(node)) => act::wipe(dir, node.number)?,
+        Some(Action::WipeNode(node)) => act::wipe(dir, node.number),
         Some(Action::AddNode(login)) => {
             login.choose(&environment)?;
-            ring::add(dir)?;
+            ring::add(dir)
         }
         Some(Action::RemoveNode { node, login }) => {
             login.choose(&environment)?;
-            ring::remove(dir, node.number)?;
+            ring::remove(dir, node.number)
         }
         Some(Action::Status(login)) => {
             login.choose(&environment)?;
-            act::status(dir)?;
+            act::status(dir)
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Chooses the login with which the supervisor checks its nodes. A new lab has no users.

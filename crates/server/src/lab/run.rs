@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,7 +9,6 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
-use ureq::http::Method;
 
 use super::SettingArgs;
 use super::act::STOP_PATIENCE;
@@ -23,7 +21,7 @@ use crate::http::bodies::{InitBody, StatusBody};
 use crate::output::{self, Failure};
 
 /// Runs a lab until it is told to stop.
-pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<ExitCode, Failure> {
+pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<(), Failure> {
     let dir = LabDir::create(dir)?;
     let Some(_supervision) = Supervision::take(&dir)? else {
         let by = State::read(&dir)?.and_then(|state| state.supervisor);
@@ -63,8 +61,7 @@ pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<ExitCode, Failure> 
         let ended = supervise(&dir, &settings, &mut signals).await;
         let stopped = stop(&dir);
         ended.and(stopped)
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// What the supervisor listens to.
@@ -191,7 +188,7 @@ fn give_birth(settings: &Settings, nodes: &[u32]) -> Result<(), Failure> {
         return Ok(());
     };
     let client = start::client(settings, first)?;
-    let reply = client.call(&Call::new(Method::GET, "/v1/status"))?;
+    let reply = client.call(&Call::get("/v1/status"))?;
     if !reply.status.is_success() {
         return Err(reply.failure());
     }
@@ -235,7 +232,7 @@ impl Watched {
             // until that is dropped, which takes back the registration first.
             let handle =
                 unsafe { AsyncFd::register_with_interest(process.into_fd(), Interest::READABLE) }
-                    .map_err(|error| Failure::unavailable(error.to_string()))?;
+                    .map_err(Failure::unavailable)?;
             self.pids.insert(node, pid);
             new.push((node, pid));
             self.ends.spawn(async move {

@@ -92,7 +92,7 @@ pub(super) fn wait_healthy(
 ) -> Result<(), Failure> {
     let client = client(settings, node)?;
     wait_until(dir, node, HEALTH_TIMEOUT, cancel, || {
-        let call = Call::new(Method::GET, "/health").timeout(POLL_TIMEOUT);
+        let call = Call::get("/health").timeout(POLL_TIMEOUT);
         match client.call(&call) {
             Ok(reply) if reply.status.is_success() => Ok(()),
             Ok(reply) => Err(reply.error().error),
@@ -138,7 +138,7 @@ pub(super) fn wait_for_votes(
 fn probe(client: &Client, node: u32) -> Result<(), String> {
     let path = format!("/v1/kv/mydatastore:lab:ready:{node}");
     let calls = [
-        Call::new(Method::GET, "/ready"),
+        Call::get("/ready"),
         Call::new(Method::PUT, path.as_str()).body(b"ready"),
         Call::new(Method::DELETE, path.as_str()),
     ];

@@ -69,7 +69,7 @@ pub(crate) fn main(args: &StartArgs, check: Check) -> Result<ExitCode, Failure> 
 fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Failure> {
     let (flags, directives) = args.sources()?;
     let effective = Effective::unchecked(&flags, &|name| std::env::var(name).ok());
-    let mut effective = effective.map_err(|error| Failure::usage(error.to_string()))?;
+    let mut effective = effective.map_err(Failure::usage)?;
     let directives = redis_conf::expand(directives).map_err(Failure::usage)?;
     let translation = translation::translate(&directives, &mut effective);
     let mut translation = translation.map_err(Failure::usage)?;
@@ -142,11 +142,11 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         yields_to_init: is_alone && !request.has_token_option && given(&args.advertise).is_none(),
         task: Box::new(|handle, gate| Box::pin(launch.run(handle, gate))),
     };
-    serve::main_with(effective, Some(startup)).map_err(|it| Failure::unavailable(it.to_string()))
+    serve::main_with(effective, Some(startup)).map_err(Failure::unavailable)
 }
 
 /// Runs `token`.
-pub(crate) fn token(args: &TokenArgs) -> Result<ExitCode, Failure> {
+pub(crate) fn token(args: &TokenArgs) -> Result<(), Failure> {
     let dir = home::data_dir_in(&args.dir);
     let token = match args.new {
         true => Some(Token::new(random_bytes()?)),
@@ -161,8 +161,7 @@ pub(crate) fn token(args: &TokenArgs) -> Result<ExitCode, Failure> {
             args.dir.display()
         ))
     })?;
-    output::line(token.reveal())?;
-    Ok(ExitCode::SUCCESS)
+    output::line(token.reveal())
 }
 
 /// Whether standard output is collected as a log, by systemd or by a container runtime.
@@ -182,7 +181,7 @@ fn request(args: &StartArgs, config: &NodeConfig) -> Result<Request, Failure> {
         (Some(text), _) => Token::all_in(text.replace(',', "\n").as_bytes())
             .map_err(|error| Failure::usage(format!("--token: {error}")))?,
         (None, "") => Vec::new(),
-        (None, path) => serve::read_tokens(path).map_err(|it| Failure::usage(it.to_string()))?,
+        (None, path) => serve::read_tokens(path).map_err(Failure::usage)?,
     };
     let join = given(&args.join).map(probe::peer_addresses).transpose();
     let shares_volume = config.data_dir.text().contains(serve::SLOT);

@@ -62,7 +62,7 @@ enum Refusal {
 /// Returns this machine's address on the route to the first member that answers.
 pub(super) fn reach(members: &[String], tokens: &[Token]) -> Result<IpAddr, Failure> {
     let tls = mds_tls::token::node_tls(tokens, "joining node");
-    let tls = tls.map_err(|error| Failure::unavailable(error.to_string()))?;
+    let tls = tls.map_err(Failure::unavailable)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -36,10 +36,10 @@ pub(super) fn make_way(
         probe::reach(&request.join, &request.tokens)?;
     }
     let is_unused = serve::is_unused(secluded(effective.clone()));
-    if !is_unused.map_err(|error| Failure::unavailable(error.to_string()))? {
+    if !is_unused.map_err(Failure::unavailable)? {
         return Ok(stored);
     }
-    set_aside(effective, node).map_err(|error| Failure::unavailable(error.to_string()))?;
+    set_aside(effective, node).map_err(Failure::unavailable)?;
     Ok(Stored::default())
 }
 

@@ -12,7 +12,7 @@ use clap::Args;
 use mds_http::Keyspace;
 use mds_http::diagnostics::{KeyBody, MissingBody};
 use serde::de::DeserializeOwned;
-use ureq::http::{Method, StatusCode};
+use ureq::http::StatusCode;
 
 pub(super) use self::activity::{clients, hot_keys, slow_log};
 pub(super) use self::storage::{BigKeysArgs, DiskArgs, big_keys, disk, disk_usage};
@@ -54,13 +54,12 @@ impl KeyListArgs {
 }
 
 fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
-    let reply = client.call(&Call::new(Method::GET, path))?;
+    let reply = client.call(&Call::get(path))?;
     match reply.status {
         StatusCode::NOT_FOUND => Err(Failure::unavailable(
             "this node runs an older version, which cannot answer: upgrade it",
         )),
-        status if status.is_success() => Ok(reply.json()?),
-        _ => Err(reply.failure()),
+        _ => Ok(reply.success()?.json()?),
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use mds_http::Keyspace;
@@ -81,7 +80,7 @@ pub(in crate::cli) struct ExportArgs {
     node: NodeArgs,
 }
 
-pub(in crate::cli) fn export(args: &ExportArgs) -> std::result::Result<ExitCode, Failure> {
+pub(in crate::cli) fn export(args: &ExportArgs) -> std::result::Result<(), Failure> {
     let (node, server) = (
         Node::connect(&args.node)?,
         Server::at(&args.target, &args.redis)?,
@@ -114,14 +113,10 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> std::result::Result<ExitCode,
         false => read_live(&node, write)?,
     };
     let name = server.as_ref().map_or(args.target.clone(), Server::name);
-    if args.node.json {
-        let (keys, libraries, changing) = (done.keys, done.libraries, &done.changing);
-        output::json(&json!({
-            "target": name, "keys": keys, "libraries": libraries, "changing": changing,
-            "snapshot_at_ms": at_ms,
-        }))?;
-        return Ok(ExitCode::SUCCESS);
-    }
+    let document = json!({
+        "target": name, "keys": done.keys, "libraries": done.libraries, "changing": done.changing,
+        "snapshot_at_ms": at_ms,
+    });
     let mut text = format!("exported {}", counted(done.keys, "key", "keys"));
     if done.libraries > 0 {
         text += &format!(
@@ -135,8 +130,7 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> std::result::Result<ExitCode,
             .iter()
             .map(|key| format!("\nleft out, because it kept changing: {key}")),
     );
-    output::line(text)?;
-    Ok(ExitCode::SUCCESS)
+    output::json_or_line(args.node.json, &document, text)
 }
 
 /// The keyspaces to export, each with its database in the target. Without a choice, these are the

@@ -143,13 +143,8 @@ pub(super) fn import_path(
     let node = (!args.check)
         .then(|| Node::connect(&args.node))
         .transpose()?;
-    run(
-        args,
-        node.as_ref(),
-        args.rules(None)?,
-        &path.display().to_string(),
-        &files,
-    )
+    let source = path.display().to_string();
+    run(args, node.as_ref(), args.rules(None)?, &source, &files)
 }
 
 pub(super) fn import_snapshot(
@@ -276,22 +271,12 @@ fn run(
             }
             let session = Session::begin(node, &plan)?;
             load(session, rules, files, &plan.fingerprint)?;
-            let (into, seconds) = (
-                summary::keyspaces(plan.keyspaces),
-                started.elapsed().as_secs_f64(),
-            );
-            let heading = if left_out.is_empty() {
-                ""
-            } else {
-                ". Left out:"
-            };
-            format!("imported {content} into {into} in {seconds:.1} s{heading}{left_out}")
+            let into = summary::keyspaces(plan.keyspaces);
+            let (seconds, left_out) = (started.elapsed().as_secs_f64(), summary::left_out(&survey));
+            format!("imported {content} into {into} in {seconds:.1} s{left_out}")
         }
     };
-    match args.node.json {
-        true => output::json(&summary::document(source, &survey))?,
-        false => output::line(text)?,
-    }
+    output::json_or_line(args.node.json, &summary::document(source, &survey), text)?;
     Ok(ExitCode::from(u8::from(missing.is_some())))
 }
 

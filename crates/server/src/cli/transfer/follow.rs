@@ -71,8 +71,37 @@ impl From<Error> for End {
 
 type Never = std::result::Result<std::convert::Infallible, End>;
 
+/// Ends the threads of a master, even one that waits on its socket.
+#[derive(Default)]
+pub(super) struct Stop {
+    is_stopped: AtomicBool,
+    socket: Mutex<Option<TcpStream>>,
+}
+
+impl Stop {
+    pub(super) fn request(&self) {
+        self.is_stopped.store(true, SeqCst);
+        let socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
+        let _ = socket.as_ref().map(|it| it.shutdown(Shutdown::Both));
+    }
+
+    /// Fails once a stop has been requested.
+    pub(super) fn check(&self) -> Result<()> {
+        match self.is_stopped.load(SeqCst) {
+            true => Err(Error::Ended),
+            false => Ok(()),
+        }
+    }
+
+    /// Has a later request close this socket. Fails if there has been one already.
+    pub(super) fn register(&self, socket: TcpStream) -> Result<()> {
+        *self.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(socket);
+        self.check()
+    }
+}
+
 /// What the two threads of a master share.
-struct Follower<'a> {
+struct Follower {
     number: u16,
     address: String,
     slots: Slots,
@@ -85,8 +114,7 @@ struct Follower<'a> {
     /// The offset of the last checkpoint.
     loaded: AtomicU64,
     has_checkpoint: AtomicBool,
-    socket: Mutex<Option<TcpStream>>,
-    is_stopped: &'a AtomicBool,
+    stop: Stop,
 }
 
 pub(super) fn import(args: &ImportArgs, server: &Server) -> std::result::Result<ExitCode, Failure> {
@@ -143,12 +171,9 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> std::result::Result<
 }
 
 pub(super) fn report_end(args: &ImportArgs, name: &str) -> std::result::Result<ExitCode, Failure> {
-    match args.node.json {
-        true => output::json(&json!({ "source": name, "ended": true }))?,
-        false => output::line(format!(
-            "stopped following {name}: the import was finished or aborted"
-        ))?,
-    }
+    let text = format!("stopped following {name}: the import was finished or aborted");
+    let document = json!({ "source": name, "ended": true });
+    output::json_or_line(args.node.json, &document, text)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -162,15 +187,9 @@ fn follow(
         directory.clear()?;
     }
     session.expect_loaders(masters.len() as u16)?;
-    let (is_stopped, mut followers) = (AtomicBool::new(false), Vec::new());
+    let mut followers = Vec::new();
     for (number, master) in (0..).zip(masters) {
-        followers.push(Follower::new(
-            session,
-            number,
-            master,
-            directory,
-            &is_stopped,
-        )?);
+        followers.push(Follower::new(session, number, master, directory)?);
     }
     let (shared, (ended, ends)) = (session.clone(), mpsc::channel());
     let count = masters.len();
@@ -181,7 +200,6 @@ fn follow(
             scope.spawn(move || drop(second.send(follower.load(session, rules, count))));
         }
         let end = watch(session, &followers, &ends);
-        is_stopped.store(true, SeqCst);
         followers.iter().for_each(Follower::interrupt);
         end
     })
@@ -205,11 +223,7 @@ pub(super) fn say_following(source: &str) {
 }
 
 /// Shows the lag, and records when all snapshots are loaded, until a thread or the import ends.
-fn watch(
-    session: &mut Session<'_>,
-    followers: &[Follower<'_>],
-    ends: &mpsc::Receiver<Never>,
-) -> Never {
+fn watch(session: &mut Session<'_>, followers: &[Follower], ends: &mpsc::Receiver<Never>) -> Never {
     let (mut progress, mut is_following) = (Progress::new(), false);
     loop {
         match ends.recv_timeout(TICK) {
@@ -226,7 +240,7 @@ fn watch(
             session.follow(origins.map(|it| it.link.clone()).collect())?;
             say_following(&source);
         }
-        let lag = |it: &Follower<'_>| {
+        let lag = |it: &Follower| {
             Some(
                 it.stream
                     .get()?
@@ -239,14 +253,13 @@ fn watch(
     }
 }
 
-impl<'a> Follower<'a> {
+impl Follower {
     fn new(
         session: &Session<'_>,
         number: u16,
         master: &Master,
         directory: &Directory,
-        is_stopped: &'a AtomicBool,
-    ) -> std::result::Result<Follower<'a>, End> {
+    ) -> std::result::Result<Follower, End> {
         let follower = Follower {
             number,
             address: master.connection.address.clone(),
@@ -257,8 +270,7 @@ impl<'a> Follower<'a> {
             resumed: session.checkpoint(number)?,
             loaded: AtomicU64::new(0),
             has_checkpoint: AtomicBool::new(false),
-            socket: Mutex::default(),
-            is_stopped,
+            stop: Stop::default(),
         };
         fs::create_dir_all(&follower.directory).map_err(in_file(&follower.directory))?;
         if !session.is_resumed {
@@ -295,17 +307,9 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    fn check_running(&self) -> Result<()> {
-        match self.is_stopped.load(SeqCst) {
-            true => Err(Error::Ended),
-            false => Ok(()),
-        }
-    }
-
     /// Ends the calls that its threads are waiting in.
     fn interrupt(&self) {
-        let socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
-        let _ = socket.as_ref().map(|it| it.shutdown(Shutdown::Both));
+        self.stop.request();
         self.stream.get().inspect(|it| it.close());
     }
 
@@ -321,7 +325,7 @@ impl<'a> Follower<'a> {
             let End::Failed(Error::Unavailable(why)) = failure else {
                 return Err(failure);
             };
-            self.check_running()?;
+            self.stop.check()?;
             let has_advanced = self.stream.get().map(Stream::end) != end;
             attempt = if has_advanced { 1 } else { attempt + 1 };
             back_off(attempt, &why)?;
@@ -331,9 +335,8 @@ impl<'a> Follower<'a> {
     /// `id` is that of the stream, which changes when a replica of the source is promoted.
     fn receive_once(&self, server: &Server, id: &mut Option<String>) -> Never {
         let (mut connection, socket) = server.connect(&self.address)?;
-        let handle = socket.try_clone().map_err(Error::from)?;
-        *self.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(handle);
-        self.check_running()?;
+        self.stop
+            .register(socket.try_clone().map_err(Error::from)?)?;
         let resume = id.as_deref().zip(self.stream.get().map(Stream::end));
         match sync(&mut connection, resume)? {
             Synced::Forbidden(why) => return Err(forbidden(&self.address, &why).into()),
@@ -385,7 +388,8 @@ impl<'a> Follower<'a> {
             match self.origin.get().zip(self.stream.get()) {
                 Some(both) => break both,
                 None => self
-                    .check_running()
+                    .stop
+                    .check()
                     .map(|()| std::thread::sleep(CHECKPOINT_IDLE))?,
             }
         };
@@ -402,7 +406,7 @@ impl<'a> Follower<'a> {
         let mut input = BufReader::with_capacity(64 * 1024, stream.reader(offset));
         let (mut saved, mut saved_at) = (None, Instant::now());
         loop {
-            self.check_running()?;
+            self.stop.check()?;
             let is_idle = stream.end() == offset;
             let interval = if is_idle {
                 CHECKPOINT_IDLE
@@ -416,14 +420,8 @@ impl<'a> Follower<'a> {
                 report_obstacles(&importer.survey, &mut reported);
             }
             if is_idle {
-                stream.wait(
-                    offset,
-                    if saved == Some(offset) {
-                        TICK
-                    } else {
-                        CHECKPOINT_IDLE
-                    },
-                );
+                let is_saved = saved == Some(offset);
+                stream.wait(offset, if is_saved { TICK } else { CHECKPOINT_IDLE });
                 continue;
             }
             let at = |error: Error| error.at(format!("the stream of {} at {offset}", self.address));
@@ -434,24 +432,18 @@ impl<'a> Follower<'a> {
     }
 
     fn load_snapshot(&self, rules: Rules, importer: &mut Importer<'_>) -> Result<()> {
-        let (files, is_stopped) = (Files::of([self.snapshot()])?, || {
-            self.is_stopped.load(SeqCst)
-        });
+        let files = Files::of([self.snapshot()])?;
+        let is_stopped = || self.stop.check().is_err();
         let (allowed, mut check) = (rules.skip.clone(), Importer::new(rules, None));
         files.read("checking", &mut check, &is_stopped)?;
         summary::require_allowed(&self.address, &check.survey, &allowed)?;
         files.read("importing", importer, &is_stopped)?;
-        let left_out = summary::obstacles(&check.survey, |_| true);
-        let heading = if left_out.is_empty() {
-            ""
-        } else {
-            ". Left out:"
-        };
-        let content = summary::content(&check.survey);
-        output::note(format!(
-            "the snapshot of {} has {content}{heading}{left_out}",
-            self.address
-        ));
+        let (content, left_out) = (
+            summary::content(&check.survey),
+            summary::left_out(&check.survey),
+        );
+        let address = &self.address;
+        output::note(format!("the snapshot of {address} has {content}{left_out}"));
         Ok(())
     }
 

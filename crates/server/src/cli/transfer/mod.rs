@@ -46,13 +46,18 @@ impl From<Error> for Failure {
 }
 
 pub(super) fn import(args: &ImportArgs) -> Result<ExitCode, Failure> {
-    let source = match &args.step {
-        None => args.source.as_deref().unwrap_or_default(),
-        Some(Step::Status(node)) => return steps::status(node),
+    match &args.step {
+        None => return import_source(args),
+        Some(Step::Status(node)) => steps::status(node)?,
         Some(Step::Verify(args)) => return steps::verify(args),
-        Some(Step::Finish(args)) => return steps::finish(args),
-        Some(Step::Abort(node)) => return steps::abort(node),
-    };
+        Some(Step::Finish(args)) => steps::finish(args)?,
+        Some(Step::Abort(node)) => steps::abort(node)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn import_source(args: &ImportArgs) -> Result<ExitCode, Failure> {
+    let source = args.source.as_deref().unwrap_or_default();
     match Server::at(source, &args.redis)? {
         Some(server) if args.follow && args.scan => rescan::import(args, &server),
         Some(server) if args.follow => follow::import(args, &server),

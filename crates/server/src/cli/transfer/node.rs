@@ -114,13 +114,12 @@ impl Node {
 
 impl Cluster for Node {
     fn state(&self) -> Result<State> {
-        let reply = self.call(&Call::new(Method::GET, "/v1/load"), Error::Refused)?;
+        let reply = self.call(&Call::get("/v1/load"), Error::Refused)?;
         reply.json().map_err(|_| strange("the state of its load"))
     }
 
     fn change(&self, change: &Change) -> Result<()> {
-        let body = json!(change).to_string();
-        let call = Call::new(Method::PUT, "/v1/load").body(body.as_bytes());
+        let call = Call::new(Method::PUT, "/v1/load").json(change);
         self.call(&call, Error::Refused).map(drop)
     }
 

@@ -11,7 +11,7 @@ use mds_transfer::{Error, Result};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use crate::client::{RedisUrl, SYSTEM_AUTHORITIES, first_line};
+use crate::client::{RedisUrl, first_line, system_authorities};
 use crate::output::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,12 +63,7 @@ impl Server {
             .redis_cert
             .as_deref()
             .zip(args.redis_cert_key.as_deref());
-        let system = || {
-            SYSTEM_AUTHORITIES
-                .iter()
-                .map(Path::new)
-                .find(|it| it.exists())
-        };
+        let system = || system_authorities().map(Path::new);
         let tls = match (url.is_tls, args.redis_ca.as_deref().or_else(system)) {
             (true, Some(ca)) => Some(mds_tls::client_config(ca, own)),
             (true, None) => return Err(Failure::usage("rediss:// needs --redis-ca FILE")),
@@ -79,9 +74,7 @@ impl Server {
             }
             (false, _) => None,
         };
-        let tls = tls
-            .transpose()
-            .map_err(|it| Failure::usage(it.to_string()))?;
+        let tls = tls.transpose().map_err(Failure::usage)?;
         Ok(Some(Server { url, tls }))
     }
 

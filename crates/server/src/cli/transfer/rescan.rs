@@ -4,10 +4,9 @@
 //! Each reconnects by itself, and a lost connection leads to a new pass over all keys.
 
 use std::convert::Infallible;
-use std::net::{Shutdown, TcpStream};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use mds_transfer::redis::{Master, Notifications};
@@ -16,7 +15,7 @@ use mds_transfer::{COMMANDS_FORMAT, Cluster, Error, Link, Result, Rules, Session
 
 use super::ImportArgs;
 use super::files::unfinished;
-use super::follow::{TICK, check_current, report_end, report_obstacles, say_following};
+use super::follow::{Stop, TICK, check_current, report_end, report_obstacles, say_following};
 use super::node::{Node, back_off};
 use super::progress::Progress;
 use super::redis::Server;
@@ -33,10 +32,9 @@ struct Follower<'a> {
     server: &'a Server,
     address: String,
     notifications: Notifications,
-    socket: Mutex<Option<TcpStream>>,
     keys: AtomicU64,
     has_all: AtomicBool,
-    is_stopped: AtomicBool,
+    stop: Stop,
 }
 
 pub(super) fn import(args: &ImportArgs, server: &Server) -> std::result::Result<ExitCode, Failure> {
@@ -88,10 +86,9 @@ fn follow(
         server,
         address: master.connection.address.clone(),
         notifications: Notifications::new(session.id(), number),
-        socket: Mutex::default(),
         keys: AtomicU64::new(0),
         has_all: AtomicBool::new(false),
-        is_stopped: AtomicBool::new(false),
+        stop: Stop::default(),
     };
     let followers = Vec::from_iter(masters.iter().enumerate().map(follower));
     let (shared, (ended, ends)) = (&session.clone(), mpsc::channel());
@@ -109,7 +106,7 @@ fn follow(
             });
         }
         let end = watch(session, links, &followers, &ends);
-        followers.iter().for_each(Follower::stop);
+        followers.iter().for_each(|it| it.stop.request());
         end
     })
 }
@@ -139,25 +136,12 @@ fn watch(
 }
 
 impl Follower<'_> {
-    fn check_running(&self) -> Result<()> {
-        match self.is_stopped.load(SeqCst) {
-            true => Err(Error::Ended),
-            false => Ok(()),
-        }
-    }
-
-    fn stop(&self) {
-        self.is_stopped.store(true, SeqCst);
-        let socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
-        let _ = socket.as_ref().map(|it| it.shutdown(Shutdown::Both));
-    }
-
     /// Tries until the master answers again, or the user has waited long enough.
     fn insist<T>(&self, mut connect: impl FnMut() -> Result<T>) -> Result<T> {
         let mut attempt = 0;
         loop {
             attempt += 1;
-            self.check_running()?;
+            self.stop.check()?;
             match connect() {
                 Err(Error::Unavailable(why)) => back_off(attempt, &why)?,
                 outcome => return outcome,
@@ -170,14 +154,13 @@ impl Follower<'_> {
             let mut connection = self.insist(|| {
                 let (mut connection, socket) = self.server.connect(&self.address)?;
                 socket.set_read_timeout(Some(PING_EVERY))?;
-                *self.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(socket);
-                self.check_running()?;
+                self.stop.register(socket)?;
                 self.notifications.subscribe(&mut connection)?;
                 Ok(connection)
             })?;
             match self.notifications.listen(&mut connection) {
                 Error::Unavailable(why) => {
-                    self.check_running()?;
+                    self.stop.check()?;
                     output::note(format!("{why}: reading all keys again"));
                 }
                 error => return Err(error),
@@ -191,7 +174,7 @@ impl Follower<'_> {
             self.keys.store(rescan.keys, SeqCst);
             self.has_all.store(rescan.passes > 0, SeqCst);
             report_obstacles(rescan.survey(), &mut reported);
-            self.check_running()
+            self.stop.check()
         };
         loop {
             match rescan.step(&mut master, &mut watcher) {

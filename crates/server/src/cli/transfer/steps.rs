@@ -21,18 +21,10 @@ fn current(node: &Node) -> Result<Session<'_>, Failure> {
     Session::current(node)?.ok_or_else(|| Failure::not_found(NO_IMPORT))
 }
 
-fn print(args: &NodeArgs, document: &serde_json::Value, text: &str) -> Result<ExitCode, Failure> {
-    match args.json {
-        true => output::json(document)?,
-        false => output::line(text)?,
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-pub(super) fn status(args: &NodeArgs) -> Result<ExitCode, Failure> {
+pub(super) fn status(args: &NodeArgs) -> Result<(), Failure> {
     let node = Node::connect(args)?;
     let Some(session) = Session::current(&node)? else {
-        return print(args, &json!({ "import": null }), NO_IMPORT);
+        return output::json_or_line(args.json, &json!({ "import": null }), NO_IMPORT);
     };
     let note = session.note();
     let again = "If its command is not running, run that again, or `mydatastore import abort`.";
@@ -56,19 +48,26 @@ pub(super) fn status(args: &NodeArgs) -> Result<ExitCode, Failure> {
     let import = json!({ "source": note.source, "stage": note.stage, "closed": closed });
     let (source, closed) = (&note.source, keyspaces(session.keyspaces()));
     let text = format!("The import of {source} {stage}. Closed to clients: {closed}.\n{advice}");
-    print(args, &json!({ "import": import }), &text)
+    output::json_or_line(args.json, &json!({ "import": import }), &text)
 }
 
-pub(super) fn abort(args: &NodeArgs) -> Result<ExitCode, Failure> {
+pub(super) fn abort(args: &NodeArgs) -> Result<(), Failure> {
     let node = Node::connect(args)?;
-    let session = current(&node)?;
-    let (source, closed) = (
-        session.note().source.clone(),
-        keyspaces(session.keyspaces()),
-    );
+    abort_session(current(&node)?, "import", args)
+}
+
+/// Aborts an import or a restore, as `what` says, and reports that.
+pub(super) fn abort_session(
+    session: Session<'_>,
+    what: &str,
+    args: &NodeArgs,
+) -> Result<(), Failure> {
+    let source = session.note().source.clone();
+    let closed = keyspaces(session.keyspaces());
     session.abort()?;
-    let text = format!("aborted the import of {source}, and opened {closed}");
-    print(args, &json!({ "source": source, "aborted": true }), &text)
+    let text = format!("aborted the {what} of {source}, and opened {closed}");
+    let document = json!({ "source": source, "aborted": true });
+    output::json_or_line(args.json, &document, text)
 }
 
 fn paragraph(heading: &str, finding: &Finding) -> String {
@@ -80,10 +79,8 @@ fn paragraph(heading: &str, finding: &Finding) -> String {
 }
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
-    let (node, server) = (
-        Node::connect(&args.node)?,
-        Server::required(&args.source, &args.redis)?,
-    );
+    let node = Node::connect(&args.node)?;
+    let server = Server::required(&args.source, &args.redis)?;
     let (session, mut masters) = (Session::current(&node)?, server.masters()?);
     let (records, mapping) = match &session {
         Some(session) => {
@@ -107,7 +104,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
         paragraph("changing too fast to compare", &report.changing),
         paragraph("left out, because they cannot be held", &report.left_out),
     ];
-    print(&args.node, &json!(report), &text.concat())?;
+    output::json_or_line(args.node.json, &json!(report), text.concat())?;
     Ok(ExitCode::from(
         match (report.different.count, report.changing.count) {
             (0, 0) => 0,
@@ -117,20 +114,15 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     ))
 }
 
-pub(super) fn finish(args: &FinishArgs) -> Result<ExitCode, Failure> {
-    let (node, server) = (
-        Node::connect(&args.node)?,
-        Server::required(&args.source, &args.redis)?,
-    );
+pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
+    let node = Node::connect(&args.node)?;
+    let server = Server::required(&args.source, &args.redis)?;
     let session = current(&node)?;
     let opened = keyspaces(session.keyspaces());
     if session.note().stage == Stage::Loaded {
         session.finish(&[], &mut [])?;
-        return print(
-            &args.node,
-            &json!({ "finished": true }),
-            &format!("opened {opened}"),
-        );
+        let document = json!({ "finished": true });
+        return output::json_or_line(args.node.json, &document, format!("opened {opened}"));
     }
     let options = cutover::Options {
         fences: args.fence,
@@ -151,5 +143,5 @@ pub(super) fn finish(args: &FinishArgs) -> Result<ExitCode, Failure> {
         );
     }
     let document = json!({ "finished": true, "pause_ms": pause_ms, "compared": done.report });
-    print(&args.node, &document, &text)
+    output::json_or_line(args.node.json, &document, &text)
 }

@@ -49,6 +49,14 @@ pub(super) fn obstacles(survey: &Survey, is_chosen: impl Fn(Skip) -> bool) -> St
     text
 }
 
+/// All obstacles under a heading, to follow a sentence. Empty if there are none.
+pub(super) fn left_out(survey: &Survey) -> String {
+    match obstacles(survey, |_| true) {
+        list if list.is_empty() => list,
+        list => format!(". Left out:{list}"),
+    }
+}
+
 /// The option that allows all its obstacles. `None` if `allowed` does.
 pub(super) fn missing_option(survey: &Survey, allowed: &[Skip]) -> Option<String> {
     let is_allowed = survey.obstacles.keys().all(|kind| allowed.contains(kind));

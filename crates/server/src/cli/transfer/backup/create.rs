@@ -1,6 +1,5 @@
 //! `backup create` and `backup prune`, and the cuts of a cluster through a node's HTTP port.
 
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use ureq::http::{Method, StatusCode};
 
 use super::args::{CreateArgs, KeepArgs, PruneArgs};
 use super::terminal::{Terminal, catch_interrupts, check_interrupt};
-use super::{Reads, document, gaps, print, random};
+use super::{Reads, document, gaps, random};
 use crate::cli::transfer::node::{Node, strange};
 use crate::cli::transfer::summary::counted;
 use crate::client::{Call, Reply};
@@ -57,15 +56,14 @@ impl Node {
     /// Tells the cluster of a backup, for `status` and the metrics.
     fn record(&self, manifest: &Manifest, mut location: String) -> Result<()> {
         location.truncate(location.floor_char_boundary(LOCATION_BYTES_MAX));
-        let last = json!(LastBackup {
+        let last = LastBackup {
             name: manifest.id.clone(),
             location,
             at_ms: manifest.taken_at_ms(),
             keys: manifest.key_count(),
             bytes: manifest.bytes(),
-        });
-        let body = last.to_string();
-        let call = Call::new(Method::PUT, "/v1/backup").body(body.as_bytes());
+        };
+        let call = Call::new(Method::PUT, "/v1/backup").json(&last);
         let reply = self.attempt(call, &PAGE_PAUSES_MS)?;
         reply.map(drop).map_err(Error::Unavailable)
     }
@@ -73,13 +71,12 @@ impl Node {
 
 impl Cuts for Node {
     fn source(&self) -> Result<Source> {
-        let reply = self.call(&Call::new(Method::GET, "/v1/cuts"), Error::Refused)?;
+        let reply = self.call(&Call::get("/v1/cuts"), Error::Refused)?;
         reply.json().map_err(|_| strange("a cluster's settings"))
     }
 
     fn take(&self, wanted: &Wanted) -> Result<Cut> {
-        let body = json!(wanted).to_string();
-        let call = Call::new(Method::POST, "/v1/cuts").body(body.as_bytes());
+        let call = Call::new(Method::POST, "/v1/cuts").json(wanted);
         let reply = self.attempt(call, &TAKE_PAUSES_MS)?;
         let reply = reply.map_err(|why| match wanted.whatever_is_left {
             true => Error::Unavailable(why),
@@ -122,7 +119,7 @@ impl KeepArgs {
     }
 }
 
-pub(super) fn create(args: &CreateArgs) -> std::result::Result<ExitCode, Failure> {
+pub(super) fn create(args: &CreateArgs) -> std::result::Result<(), Failure> {
     let (started, location) = (Instant::now(), args.place.open(Reads::Keys)?);
     let (node, repository) = (Node::connect(&args.node)?, location.repository());
     catch_interrupts();
@@ -164,9 +161,9 @@ pub(super) fn create(args: &CreateArgs) -> std::result::Result<ExitCode, Failure
         document["pruned"] = json!(pruned);
         text += &format!("\n{}", summary(pruned, "deleted"));
     }
-    print(args.node.json, &document, &text)?;
+    output::json_or_line(args.node.json, &document, &text)?;
     pruned.transpose()?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn prune_by(repository: &Repository<'_>, retention: &Retention, is_dry: bool) -> Result<Pruned> {
@@ -183,7 +180,7 @@ fn summary(pruned: &Pruned, verb: &str) -> String {
     )
 }
 
-pub(super) fn prune(args: &PruneArgs) -> std::result::Result<ExitCode, Failure> {
+pub(super) fn prune(args: &PruneArgs) -> std::result::Result<(), Failure> {
     let location = args.place.open(Reads::Keys)?;
     let named = args.backup.clone().map(Retention::AllBut);
     let Some(retention) = named.or(args.keep.retention()) else {
@@ -198,6 +195,5 @@ pub(super) fn prune(args: &PruneArgs) -> std::result::Result<ExitCode, Failure> 
         "deleted"
     };
     let ids = String::from_iter(pruned.deleted.iter().map(|id| format!("{id}\n")));
-    print(args.json, &json!(pruned), &(ids + &summary(&pruned, verb)))?;
-    Ok(ExitCode::SUCCESS)
+    output::json_or_line(args.json, &pruned, ids + &summary(&pruned, verb))
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::args::{CatArgs, ListArgs, VerifyArgs};
 use super::terminal::Terminal;
-use super::{LOCATION_VARIABLE, Reads, bytes_of, document, gaps, print};
+use super::{LOCATION_VARIABLE, Reads, bytes_of, document, gaps};
 use crate::cli::diagnostics::database_name;
 use crate::cli::transfer::summary::counted;
 use crate::client::environment;
@@ -106,7 +106,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     };
     let mut document = json!(found);
     document["id"] = id.into();
-    print(args.json, &document, &text)?;
+    output::json_or_line(args.json, &document, &text)?;
     Ok(ExitCode::from(u8::from(!found.faults.is_empty())))
 }
 
@@ -146,7 +146,7 @@ impl Storage for &mut Pipe {
     }
 }
 
-pub(super) fn cat(args: &CatArgs) -> Result<ExitCode, Failure> {
+pub(super) fn cat(args: &CatArgs) -> Result<(), Failure> {
     let (word, variable) = (args.place.location.clone(), environment(LOCATION_VARIABLE));
     let (place, name) = match (&args.key, &args.prefix) {
         (Some(name), _) | (_, Some(name)) => (word, bytes_of(name)),
@@ -171,7 +171,7 @@ pub(super) fn cat(args: &CatArgs) -> Result<ExitCode, Failure> {
     let count = count.and_then(|count| writer.finish().map(|_| count));
     // A reader that went away, such as `head`, is no failure.
     if pipe.is_closed || count? > 0 {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     let (id, searched) = (&manifest.id, keyspace_name(keyspace));
     let mut why = format!("backup {id} has no such key in {searched}");

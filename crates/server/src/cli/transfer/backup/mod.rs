@@ -33,21 +33,22 @@ use self::args::{LocationArgs, Step};
 use self::directory::Directory;
 use crate::cli::diagnostics::database_name;
 use crate::client::read_text;
-use crate::output::{self, Failure};
+use crate::output::Failure;
 
 /// A longer file is no key, and is not read.
 const KEY_FILE_BYTES_MAX: u64 = 1024;
 
 pub(in crate::cli) fn backup(args: &BackupArgs) -> Result<ExitCode, Failure> {
     match &args.step {
-        Step::Create(args) => create::create(args),
-        Step::List(args) => inspect::list(args),
-        Step::Verify(args) => inspect::verify(args),
-        Step::Cat(args) => inspect::cat(args),
-        Step::Prune(args) => create::prune(args),
-        Step::Restore(args) => restore::restore(args),
-        Step::Abort(args) => restore::abort(args),
+        Step::Create(args) => create::create(args)?,
+        Step::List(args) => return inspect::list(args),
+        Step::Verify(args) => return inspect::verify(args),
+        Step::Cat(args) => inspect::cat(args)?,
+        Step::Prune(args) => create::prune(args)?,
+        Step::Restore(args) => restore::restore(args)?,
+        Step::Abort(args) => restore::abort(args)?,
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// What a command reads of a location.
@@ -174,12 +175,5 @@ fn gaps(manifest: &Manifest) -> String {
     match rest.len() {
         0 => shown.join("; "),
         more => format!("{}; and {more} more", shown.join("; ")),
-    }
-}
-
-fn print(is_json: bool, document: &Value, text: &str) -> Result<(), Failure> {
-    match is_json {
-        true => output::json(document),
-        false => output::line(text),
     }
 }

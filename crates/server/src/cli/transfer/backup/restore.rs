@@ -1,6 +1,5 @@
 //! `backup restore` and `backup abort`.
 
-use std::process::ExitCode;
 use std::time::Instant;
 
 use mds_transfer::backup::{Contents, Cuts, Existing, Restore, Restored, Settings};
@@ -10,9 +9,10 @@ use ureq::http::Method;
 
 use super::args::RestoreArgs;
 use super::terminal::Terminal;
-use super::{Reads, by_keyspace, bytes_of, gaps, print, random};
+use super::{Reads, by_keyspace, bytes_of, gaps, random};
 use crate::cli::NodeArgs;
 use crate::cli::transfer::node::Node;
+use crate::cli::transfer::steps;
 use crate::cli::transfer::summary::{counted, keyspaces};
 use crate::client::Call;
 use crate::http::percent_encode;
@@ -22,8 +22,7 @@ const DEFAULT_USER: &str = "default";
 
 impl Node {
     fn put(&self, path: String, body: &Value) -> Result<()> {
-        let body = body.to_string();
-        let call = Call::new(Method::PUT, path).body(body.as_bytes());
+        let call = Call::new(Method::PUT, path).json(body);
         self.call(&call, Error::Refused).map(drop)
     }
 
@@ -102,7 +101,7 @@ fn with_advice(error: Error, node: &Node, id: &str) -> Error {
     }
 }
 
-pub(super) fn restore(args: &RestoreArgs) -> std::result::Result<ExitCode, Failure> {
+pub(super) fn restore(args: &RestoreArgs) -> std::result::Result<(), Failure> {
     let (started, mut options) = (Instant::now(), options(args)?);
     let (location, node) = (args.place.open(Reads::Values)?, Node::connect(&args.node)?);
     let (repository, target) = (location.repository(), node.source()?);
@@ -156,8 +155,7 @@ pub(super) fn restore(args: &RestoreArgs) -> std::result::Result<ExitCode, Failu
         "kept_users": settings.kept_users,
         "database_limits": settings.database_limits,
     });
-    print(args.node.json, &document, &text)?;
-    Ok(ExitCode::SUCCESS)
+    output::json_or_line(args.node.json, &document, &text)
 }
 
 fn remarks(args: &RestoreArgs, restored: &Restored, settings: &Settings) -> String {
@@ -181,19 +179,8 @@ fn remarks(args: &RestoreArgs, restored: &Restored, settings: &Settings) -> Stri
     kept.into_iter().chain(lines).collect()
 }
 
-pub(super) fn abort(args: &NodeArgs) -> std::result::Result<ExitCode, Failure> {
+pub(super) fn abort(args: &NodeArgs) -> std::result::Result<(), Failure> {
     let node = Node::connect(args)?;
     let session = current(&node)?.ok_or_else(|| Failure::not_found("no restore is in progress"))?;
-    let (source, closed) = (
-        session.note().source.clone(),
-        keyspaces(session.keyspaces()),
-    );
-    session.abort()?;
-    let text = format!("aborted the restore of {source}, and opened {closed}");
-    print(
-        args.json,
-        &json!({ "source": source, "aborted": true }),
-        &text,
-    )?;
-    Ok(ExitCode::SUCCESS)
+    steps::abort_session(session, "restore", args)
 }

@@ -2,7 +2,7 @@
 //! client. A request blocks its runtime, which has nothing else to do.
 
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -15,7 +15,7 @@ use object_store::{ClientConfigKey, ClientOptions};
 use ureq::tls::TlsConfig;
 use ureq::{Agent, SendBody};
 
-use crate::client::{SYSTEM_AUTHORITIES, environment, tls_trusting};
+use crate::client::{environment, system_authorities, tls_trusting};
 use crate::output::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,9 +37,8 @@ pub(super) struct Transport {
 impl Transport {
     pub(super) fn new() -> Result<Transport, Failure> {
         let named = environment("AWS_CA_BUNDLE").or(environment("SSL_CERT_FILE"));
-        let mut system = SYSTEM_AUTHORITIES.into_iter().map(Path::new);
         let file = named.map(PathBuf::from);
-        let file = file.or_else(|| system.find(|it| it.exists()).map(Path::to_owned));
+        let file = file.or_else(|| system_authorities().map(PathBuf::from));
         let tls = file.as_ref().map(tls_trusting).transpose()?;
         Ok(Transport { tls })
     }
