@@ -474,15 +474,7 @@ fn advertised(advertise: &str, listen: SocketAddr) -> String {
 }
 
 fn host_name() -> Option<String> {
-    let mut buffer = [0u8; 256];
-    // SAFETY: the buffer is ours, and the length given is one short of its size, so that the last
-    // byte stays zero whatever the call does.
-    let failed =
-        unsafe { libc::gethostname(buffer.as_mut_ptr().cast::<libc::c_char>(), buffer.len() - 1) };
-    if failed != 0 {
-        return None;
-    }
-    let end = buffer.iter().position(|&byte| byte == 0)?;
-    let name = std::str::from_utf8(&buffer[..end]).ok()?;
+    let system = rustix::system::uname();
+    let name = system.nodename().to_str().ok()?;
     (!name.is_empty()).then(|| name.to_owned())
 }

@@ -156,11 +156,7 @@ impl NodeConfig {
                      {which}_advertise to this host's address"
                 ));
             }
-            if !advertise.is_empty() && !is_host_port(advertise) {
-                problems.push(format!(
-                    "{which}_advertise is `{advertise}`: expected `host:port`"
-                ));
-            }
+            problems.extend(not_an_address(&format!("{which}_advertise"), advertise));
             if listen.port() == 0 && advertise.is_empty() {
                 problems.push(format!("{which}_listen has port 0: choose a port"));
             }
@@ -184,12 +180,7 @@ impl NodeConfig {
         if self.single_listen.is_some_and(|addr| addr.port() == 0) {
             problems.push("single_listen has port 0: choose a port".to_owned());
         }
-        let single = &self.single_advertise;
-        if !single.is_empty() && !is_host_port(single) {
-            problems.push(format!(
-                "single_advertise is `{single}`: expected `host:port`"
-            ));
-        }
+        problems.extend(not_an_address("single_advertise", &self.single_advertise));
         for name in &self.http_names {
             if !is_host_name(name) {
                 problems.push(format!(
@@ -198,12 +189,7 @@ impl NodeConfig {
                 ));
             }
         }
-        if !self.moved_from.is_empty() && !is_host_port(&self.moved_from) {
-            problems.push(format!(
-                "moved_from is `{}`: expected `host:port`",
-                self.moved_from
-            ));
-        }
+        problems.extend(not_an_address("moved_from", &self.moved_from));
         for seed in &self.seeds {
             if !is_host_port(seed) {
                 problems.push(format!("seeds contains `{seed}`: expected `host:port`"));
@@ -242,6 +228,12 @@ impl NodeConfig {
             ));
         }
     }
+}
+
+/// The problem of a field that is neither empty nor `host:port`.
+fn not_an_address(field: &str, text: &str) -> Option<String> {
+    let is_wrong = !text.is_empty() && !is_host_port(text);
+    is_wrong.then(|| format!("{field} is `{text}`: expected `host:port`"))
 }
 
 /// Whether a text is a name as DNS has it, without port or scheme.

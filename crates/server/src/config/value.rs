@@ -3,7 +3,6 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use mds_node::api::Events;
 
@@ -222,10 +221,8 @@ macro_rules! word_value {
             }
         }
 
-        impl FromStr for $name {
-            type Err = String;
-
-            fn from_str(text: &str) -> Result<Self, String> {
+        impl ConfigValue for $name {
+            fn parse(text: &str) -> Result<Self, String> {
                 match text {
                     $($word $(| $also)* => Ok($name::$case),)*
                     _ => Err(format!(
@@ -233,12 +230,6 @@ macro_rules! word_value {
                         [$(concat!("`", $word, "`")),*].join(", ")
                     )),
                 }
-            }
-        }
-
-        impl ConfigValue for $name {
-            fn parse(text: &str) -> Result<Self, String> {
-                text.parse()
             }
 
             fn text(&self) -> String {
@@ -345,10 +336,8 @@ impl fmt::Display for FsyncPolicy {
     }
 }
 
-impl FromStr for FsyncPolicy {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
+impl ConfigValue for FsyncPolicy {
+    fn parse(text: &str) -> Result<Self, String> {
         let wrong =
             || format!("`{text}` is not one of `always`, `interval:MS` (MS from 1 to 60000), `os`");
         match text {
@@ -362,12 +351,6 @@ impl FromStr for FsyncPolicy {
                 }
             }
         }
-    }
-}
-
-impl ConfigValue for FsyncPolicy {
-    fn parse(text: &str) -> Result<Self, String> {
-        text.parse()
     }
 
     fn text(&self) -> String {

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::layout::{LabDir, Settings};
+use rustix::process::Signal;
+
+use super::layout::{LabDir, Settings, no_lab};
 use super::process::Process;
 use super::start::{self, Cancel};
 use super::state::{Asked, State, Supervision};
@@ -47,22 +49,15 @@ impl Target {
         })
     }
 
-    /// Notes what was asked, before it is done: the supervisor must not be surprised by it.
-    fn note(&self, asked: Asked) -> Result<(), Failure> {
-        State::change(&self.dir, |state| {
-            if let Some(entry) = state.node_mut(self.node) {
-                entry.asked = asked;
-            }
-        })
-    }
-
-    fn running(&self) -> Result<&Process, Failure> {
-        self.process.as_ref().ok_or_else(|| {
+    fn signal(&self, signal: Signal) -> Result<(), Failure> {
+        let node = self.node;
+        let process = self.process.as_ref().ok_or_else(|| {
             Failure::unavailable(format!(
-                "node {0} is not running: start it with `mydatastore lab start-node {0}`",
-                self.node
+                "node {node} is not running: start it with `mydatastore lab start-node {node}`"
             ))
-        })
+        })?;
+        let sent = process.signal(signal);
+        sent.map_err(|error| Failure::unavailable(format!("cannot signal node {node}: {error}")))
     }
 
     fn kill(&self) -> Result<(), Failure> {
@@ -70,7 +65,7 @@ impl Target {
             return Ok(());
         };
         // One that has ended meanwhile is as dead as was wanted.
-        let _ = process.signal(libc::SIGKILL);
+        let _ = process.signal(Signal::KILL);
         match process.wait(KILL_PATIENCE) {
             true => Ok(()),
             false => Err(Failure::unavailable(format!(
@@ -84,18 +79,13 @@ impl Target {
 
 pub(super) fn existing(dir: &Path) -> Result<(LabDir, State), Failure> {
     let open = LabDir::open(dir)?;
-    match State::read(&open)? {
-        Some(state) => Ok((open, state)),
-        None => Err(Failure::usage(format!(
-            "there is no lab in {}: create one with `mydatastore lab`, or choose another --dir",
-            dir.display()
-        ))),
-    }
+    let state = State::read(&open)?.ok_or_else(|| no_lab(dir))?;
+    Ok((open, state))
 }
 
 pub(super) fn stop(dir: &Path, node: u32) -> Result<(), Failure> {
     let target = Target::find(dir, node)?;
-    target.note(Asked::Stop)?;
+    State::note(&target.dir, node, Asked::Stop)?;
     let Some(process) = target.process else {
         return output::line(format!("node {node} was not running"));
     };
@@ -112,7 +102,7 @@ pub(super) fn stop(dir: &Path, node: u32) -> Result<(), Failure> {
 
 pub(super) fn kill(dir: &Path, node: u32) -> Result<(), Failure> {
     let target = Target::find(dir, node)?;
-    target.note(Asked::Kill)?;
+    State::note(&target.dir, node, Asked::Kill)?;
     if target.process.is_none() {
         return output::line(format!("node {node} was not running"));
     }
@@ -121,22 +111,15 @@ pub(super) fn kill(dir: &Path, node: u32) -> Result<(), Failure> {
 }
 
 pub(super) fn pause(dir: &Path, node: u32) -> Result<(), Failure> {
-    let target = Target::find(dir, node)?;
-    signal(target.running()?, libc::SIGSTOP, node)?;
+    Target::find(dir, node)?.signal(Signal::STOP)?;
     output::line(format!(
         "node {node} paused: resume it with `mydatastore lab resume-node {node}`"
     ))
 }
 
 pub(super) fn resume(dir: &Path, node: u32) -> Result<(), Failure> {
-    let target = Target::find(dir, node)?;
-    signal(target.running()?, libc::SIGCONT, node)?;
+    Target::find(dir, node)?.signal(Signal::CONT)?;
     output::line(format!("node {node} resumed"))
-}
-
-fn signal(process: &Process, signal: i32, node: u32) -> Result<(), Failure> {
-    let sent = process.signal(signal);
-    sent.map_err(|error| Failure::unavailable(format!("cannot signal node {node}: {error}")))
 }
 
 pub(super) fn start(dir: &Path, node: u32) -> Result<(), Failure> {
@@ -156,12 +139,7 @@ pub(super) fn start(dir: &Path, node: u32) -> Result<(), Failure> {
              another"
         )));
     }
-    if !Supervision::is_taken(&target.dir) {
-        return Err(Failure::unavailable(format!(
-            "the lab in {} is not running: resume it with `mydatastore lab`",
-            target.dir.path().display()
-        )));
-    }
+    Supervision::require(&target.dir)?;
     start::spawn(&target.dir, &target.settings, node)?;
     start::wait_healthy(&target.dir, &target.settings, node, &Cancel::new(false))?;
     output::line(format!("node {node} started"))
@@ -169,7 +147,7 @@ pub(super) fn start(dir: &Path, node: u32) -> Result<(), Failure> {
 
 pub(super) fn wipe(dir: &Path, node: u32) -> Result<(), Failure> {
     let target = Target::find(dir, node)?;
-    target.note(Asked::Wipe)?;
+    State::note(&target.dir, node, Asked::Wipe)?;
     target.kill()?;
     let data = target.dir.data(node);
     match std::fs::remove_dir_all(&data) {

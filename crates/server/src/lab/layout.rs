@@ -140,11 +140,8 @@ impl Settings {
             ))),
             _ => Ok(()),
         };
-        differs(
-            "nodes",
-            asked.nodes.map(|nodes| nodes.to_string()),
-            self.nodes.to_string(),
-        )?;
+        let nodes = asked.nodes.map(|nodes| nodes.to_string());
+        differs("nodes", nodes, self.nodes.to_string())?;
         differs("engine", asked.engine.clone(), self.engine.clone())?;
         differs("n", asked.n.map(|n| n.to_string()), self.n.to_string())?;
         differs("r", asked.r.map(|r| r.to_string()), self.r.to_string())?;
@@ -282,6 +279,13 @@ impl Addrs {
     }
 }
 
+pub(super) fn no_lab(dir: &Path) -> Failure {
+    Failure::usage(format!(
+        "there is no lab in {}: create one with `mydatastore lab`, or choose another --dir",
+        dir.display()
+    ))
+}
+
 /// A lab's directory, absolute.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct LabDir(PathBuf);
@@ -300,13 +304,7 @@ impl LabDir {
 
     /// The directory of an existing lab.
     pub(super) fn open(dir: &Path) -> Result<LabDir, Failure> {
-        match dir.canonicalize() {
-            Ok(dir) => Ok(LabDir(dir)),
-            Err(_) => Err(Failure::usage(format!(
-                "there is no lab in {}: create one with `mydatastore lab`, or choose another --dir",
-                dir.display()
-            ))),
-        }
+        dir.canonicalize().map(LabDir).map_err(|_| no_lab(dir))
     }
 
     pub(super) fn path(&self) -> &Path {

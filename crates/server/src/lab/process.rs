@@ -9,6 +9,10 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
+#[cfg(target_os = "linux")]
+use rustix::process::pidfd_send_signal;
+
 /// A process that was running when it was found.
 #[derive(Debug)]
 pub(super) struct Process {
@@ -33,7 +37,7 @@ impl Process {
         // handle would be that of the process that has ended.
         let process = Process {
             pid,
-            fd: open(pid).ok()?,
+            fd: open(pid)?,
         };
         // Empty for a process that has ended and is not yet collected by its parent.
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
@@ -56,28 +60,8 @@ impl Process {
     }
 
     /// Sends a signal.
-    #[cfg(not(target_os = "linux"))]
-    pub(super) fn signal(&self, _signal: i32) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    /// Sends a signal.
-    #[cfg(target_os = "linux")]
-    pub(super) fn signal(&self, signal: i32) -> io::Result<()> {
-        // SAFETY: the descriptor is ours and open; no memory is handed over.
-        let result = unsafe {
-            libc::syscall(
-                libc::SYS_pidfd_send_signal,
-                self.fd.as_raw_fd(),
-                signal,
-                std::ptr::null::<libc::siginfo_t>(),
-                0u32,
-            )
-        };
-        match result {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
+    pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
+        Ok(pidfd_send_signal(&self.fd, signal)?)
     }
 
     /// Waits for the end of the process, so long at most; whether it has ended.
@@ -120,22 +104,20 @@ impl Process {
     }
 }
 
-#[cfg(not(target_os = "linux"))]
-fn open(_pid: i32) -> io::Result<OwnedFd> {
-    Err(io::ErrorKind::Unsupported.into())
+#[cfg(target_os = "linux")]
+fn open(pid: i32) -> Option<OwnedFd> {
+    use rustix::process::{Pid, PidfdFlags, pidfd_open};
+    pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()
 }
 
-#[cfg(target_os = "linux")]
-fn open(pid: i32) -> io::Result<OwnedFd> {
-    use std::os::fd::FromRawFd;
+#[cfg(not(target_os = "linux"))]
+fn open(_pid: i32) -> Option<OwnedFd> {
+    None
+}
 
-    // SAFETY: numbers in, a descriptor or an error out.
-    let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
-    match i32::try_from(fd) {
-        // SAFETY: the system has just given us this descriptor; nobody else owns it.
-        Ok(fd) if fd >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(fd) }),
-        _ => Err(io::Error::last_os_error()),
-    }
+#[cfg(not(target_os = "linux"))]
+fn pidfd_send_signal(_: &OwnedFd, _: Signal) -> rustix::io::Result<()> {
+    Err(rustix::io::Errno::NOSYS)
 }
 
 /// Starts a process in a session of its own, so that neither Ctrl-C nor the end of a terminal or of
@@ -147,25 +129,17 @@ pub(super) fn spawn(mut command: Command, log: &Path) -> io::Result<i32> {
         .stdout(log.try_clone()?)
         .stderr(log);
     // SAFETY: setsid is async-signal-safe and touches no memory of ours.
-    unsafe {
-        command.pre_exec(|| match libc::setsid() {
-            -1 => Err(io::Error::last_os_error()),
-            _ => Ok(()),
-        });
-    }
+    unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
     // The handle that is dropped here neither kills nor waits; `collect` does the latter.
     Ok(command.spawn()?.id() as i32)
 }
 
 /// An exit status in words.
 pub(super) fn in_words(status: Option<ExitStatus>) -> String {
-    match status {
-        Some(status) => match (status.code(), status.signal()) {
-            (Some(code), _) => format!("with exit code {code}"),
-            (None, Some(signal)) => format!("on signal {signal}{}", signal_name(signal)),
-            (None, None) => "with an unknown status".to_owned(),
-        },
-        None => "with an unknown status".to_owned(),
+    match status.map(|status| (status.code(), status.signal())) {
+        Some((Some(code), _)) => format!("with exit code {code}"),
+        Some((None, Some(signal))) => format!("on signal {signal}{}", signal_name(signal)),
+        _ => "with an unknown status".to_owned(),
     }
 }
 
@@ -200,21 +174,21 @@ mod tests {
         let (pid, arguments) = idle("1001");
         let process = Process::find(pid, &arguments).unwrap();
         assert!(!process.wait(Duration::ZERO));
-        process.signal(libc::SIGSTOP).unwrap();
+        process.signal(Signal::STOP).unwrap();
         let deadline = Instant::now() + LONG;
         while !process.is_paused() {
             assert!(Instant::now() < deadline);
             std::thread::yield_now();
         }
-        process.signal(libc::SIGCONT).unwrap();
-        process.signal(libc::SIGKILL).unwrap();
+        process.signal(Signal::CONT).unwrap();
+        process.signal(Signal::KILL).unwrap();
         assert!(process.wait(LONG));
         assert!(
             Process::find(pid, &arguments).is_none(),
             "ended, though not collected"
         );
         assert_eq!(in_words(Process::collect(pid)), "on signal 9 (SIGKILL)");
-        assert!(process.signal(libc::SIGKILL).is_err());
+        assert!(process.signal(Signal::KILL).is_err());
     }
 
     #[test]
@@ -226,7 +200,7 @@ mod tests {
             assert!(Process::find(pid, &arguments).is_none());
         }
         let process = Process::find(pid, &arguments).unwrap();
-        process.signal(libc::SIGKILL).unwrap();
+        process.signal(Signal::KILL).unwrap();
         assert!(process.wait(LONG));
         assert!(Process::collect(pid).is_some());
         assert!(Process::collect(pid).is_none());

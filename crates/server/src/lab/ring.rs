@@ -28,7 +28,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// Starts a further node and lets it join.
 pub(super) fn add(dir: &Path) -> Result<(), Failure> {
     let (dir, _) = act::existing(dir)?;
-    check_supervised(&dir)?;
+    Supervision::require(&dir)?;
     let noted = State::change(&dir, |state| {
         let node = state.settings.nodes + 1;
         if node > NODES_MAX {
@@ -59,12 +59,13 @@ pub(super) fn add(dir: &Path) -> Result<(), Failure> {
     }
     start::wait_healthy(&dir, &settings, node, &Cancel::new(false))?;
     output::progress(format!("node {node} started"));
-    wait_member(&settings, node)?;
+    wait_standing(&settings, node, &["waiting", "active"], MEMBER_PATIENCE)?;
     output::progress(format!(
         "node {node} is a waiting member; adding it to the ring"
     ));
     match settings.ring_mode()? {
-        RingModeKind::Auto => wait_active(&settings, node)?,
+        // The leader takes it onto the ring by itself.
+        RingModeKind::Auto => wait_standing(&settings, node, &["active"], CHANGE_PATIENCE)?,
         RingModeKind::Operator => change(&others(&dir, node)?, "join", node)?,
     }
     output::line(format!("node {node} has joined"))
@@ -73,7 +74,7 @@ pub(super) fn add(dir: &Path) -> Result<(), Failure> {
 /// Lets a node leave and stops it.
 pub(super) fn remove(dir: &Path, node: u32) -> Result<(), Failure> {
     let (dir, state) = act::existing(dir)?;
-    check_supervised(&dir)?;
+    Supervision::require(&dir)?;
     if !state.present().contains(&node) {
         return Err(Failure::usage(format!(
             "there is no node {node} in this lab: `mydatastore lab status` lists them"
@@ -89,23 +90,9 @@ pub(super) fn remove(dir: &Path, node: u32) -> Result<(), Failure> {
     let client = others(&dir, node)?;
     change(&client, "leave", node)?;
     wait_settled(&client)?;
-    State::change(&dir, |state| {
-        if let Some(entry) = state.node_mut(node) {
-            entry.asked = Asked::Leave;
-        }
-    })?;
+    State::note(&dir, node, Asked::Leave)?;
     start::stop_all(vec![(node, process)], STOP_PATIENCE);
     output::line(format!("node {node} has left the ring and was stopped"))
-}
-
-fn check_supervised(dir: &LabDir) -> Result<(), Failure> {
-    match Supervision::is_taken(dir) {
-        true => Ok(()),
-        false => Err(Failure::unavailable(format!(
-            "the lab in {} is not running: resume it with `mydatastore lab`",
-            dir.path().display()
-        ))),
-    }
 }
 
 /// A client of all running nodes but one.
@@ -145,16 +132,7 @@ fn change(client: &Client, action: &str, node: u32) -> Result<(), Failure> {
     output::line(format!("ring version {}: {}", ended.version, ended.stage))
 }
 
-/// Waits until the cluster has taken a node up.
-fn wait_member(settings: &Settings, node: u32) -> Result<(), Failure> {
-    wait_standing(settings, node, &["waiting", "active"], MEMBER_PATIENCE)
-}
-
-/// Waits until a node is on the ring, onto which the leader takes it by itself.
-fn wait_active(settings: &Settings, node: u32) -> Result<(), Failure> {
-    wait_standing(settings, node, &["active"], CHANGE_PATIENCE)
-}
-
+/// Waits until a node has one of these standings in the cluster.
 fn wait_standing(
     settings: &Settings,
     node: u32,

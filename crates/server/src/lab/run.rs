@@ -16,7 +16,7 @@ use super::layout::{LabDir, Settings};
 use super::process::{self, Process};
 use super::start::{self, Cancel};
 use super::state::{Asked, State, Supervision};
-use crate::client::{Call, init_cluster};
+use crate::client::init_cluster;
 use crate::http::bodies::{InitBody, StatusBody};
 use crate::output::{self, Failure};
 
@@ -158,12 +158,8 @@ fn start_all(dir: &LabDir, settings: &Settings, cancel: &Cancel) -> Result<(), F
         match State::read(dir)?.and_then(|state| state.process(dir, node)) {
             Some(process) => {
                 // Left over from a supervisor that was killed. It may be frozen.
-                process.signal(libc::SIGCONT)?;
-                State::change(dir, |state| {
-                    if let Some(entry) = state.node_mut(node) {
-                        entry.asked = Asked::Run;
-                    }
-                })?;
+                process.signal(rustix::process::Signal::CONT)?;
+                State::note(dir, node, Asked::Run)?;
                 output::progress(format!(
                     "node {node} is already running as process {}",
                     process.pid()
@@ -188,11 +184,7 @@ fn give_birth(settings: &Settings, nodes: &[u32]) -> Result<(), Failure> {
         return Ok(());
     };
     let client = start::client(settings, first)?;
-    let reply = client.call(&Call::get("/v1/status"))?;
-    if !reply.status.is_success() {
-        return Err(reply.failure());
-    }
-    let status: StatusBody = reply.json()?;
+    let status: StatusBody = client.get("/v1/status")?;
     if status.standing != "unborn" {
         return Ok(());
     }

@@ -9,6 +9,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use ureq::http::{Method, StatusCode};
 
 use mds_node::memory::LIMIT_BYTES_MIN;
@@ -91,14 +92,8 @@ pub(super) fn wait_healthy(
     cancel: &Cancel,
 ) -> Result<(), Failure> {
     let client = client(settings, node)?;
-    wait_until(dir, node, HEALTH_TIMEOUT, cancel, || {
-        let call = Call::get("/health").timeout(POLL_TIMEOUT);
-        match client.call(&call) {
-            Ok(reply) if reply.status.is_success() => Ok(()),
-            Ok(reply) => Err(reply.error().error),
-            Err(error) => Err(error.to_string()),
-        }
-    })
+    let look = || call_all(&client, [Call::get("/health")]);
+    wait_until(dir, node, HEALTH_TIMEOUT, cancel, look)
 }
 
 /// Waits until a write through a node reaches its quorum.
@@ -231,14 +226,14 @@ pub(super) fn stop_all(running: Vec<(u32, Process)>, patience: Duration) -> Vec<
     for (_, process) in &running {
         // A process that ended by itself meanwhile needs no signal. A frozen one hears only after
         // it was let go on.
-        let _ = process.signal(libc::SIGTERM);
-        let _ = process.signal(libc::SIGCONT);
+        let _ = process.signal(Signal::TERM);
+        let _ = process.signal(Signal::CONT);
     }
     let deadline = Instant::now() + patience;
     let mut killed = Vec::new();
     for (node, process) in &running {
         if !process.wait(deadline.saturating_duration_since(Instant::now())) {
-            let _ = process.signal(libc::SIGKILL);
+            let _ = process.signal(Signal::KILL);
             process.wait(patience);
             killed.push(*node);
         }

@@ -3,9 +3,10 @@
 use std::fs::{File, TryLockError};
 
 use mds_types::format::NEWER;
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::layout::{LabDir, Settings};
+use super::layout::{LabDir, Settings, no_lab};
 use super::process::{self, Process};
 use crate::atomic_file;
 use crate::output::Failure;
@@ -122,16 +123,20 @@ impl State {
         change: impl FnOnce(&mut State) -> T,
     ) -> Result<T, Failure> {
         let _lock = lock(dir)?;
-        let Some(mut state) = State::read(dir)? else {
-            return Err(Failure::usage(format!(
-                "there is no lab in {}: create one with `mydatastore lab`, or choose another --dir",
-                dir.path().display()
-            )));
-        };
+        let mut state = State::read(dir)?.ok_or_else(|| no_lab(dir.path()))?;
         let result = change(&mut state);
         state.write(dir)?;
         state.tell_supervisor();
         Ok(result)
+    }
+
+    /// Notes what is asked of a node, before it is done: the supervisor must not be surprised.
+    pub(super) fn note(dir: &LabDir, node: u32, asked: Asked) -> Result<(), Failure> {
+        State::change(dir, |state| {
+            if let Some(entry) = state.node_mut(node) {
+                entry.asked = asked;
+            }
+        })
     }
 
     /// Writes the state of a lab that this process begins to supervise.
@@ -166,7 +171,7 @@ impl State {
         };
         if let Some(supervisor) = Process::find(pid, &["lab".to_owned()]) {
             // One that ends at this moment needs to be told nothing.
-            let _ = supervisor.signal(libc::SIGUSR1);
+            let _ = supervisor.signal(Signal::USR1);
         }
     }
 }
@@ -206,6 +211,17 @@ impl Supervision {
     /// Whether some process supervises the directory.
     pub(super) fn is_taken(dir: &LabDir) -> bool {
         matches!(Supervision::take(dir), Ok(None))
+    }
+
+    /// Fails unless some process supervises the directory.
+    pub(super) fn require(dir: &LabDir) -> Result<(), Failure> {
+        match Supervision::is_taken(dir) {
+            true => Ok(()),
+            false => Err(Failure::unavailable(format!(
+                "the lab in {} is not running: resume it with `mydatastore lab`",
+                dir.path().display()
+            ))),
+        }
     }
 }
 

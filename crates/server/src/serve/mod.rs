@@ -139,31 +139,18 @@ fn live(mut effective: Effective, mut startup: Option<Startup>) -> Result<Exit, 
     let has_startup = startup.is_some();
     loop {
         match run(effective.clone(), roams, startup.take())? {
-            Ended::Salvage if has_startup => return Ok(Exit::ForSalvage),
-            Ended::Removed | Ended::GoesOver | Ended::Salvage => {}
-            Ended::Stopped => return Ok(Exit::Code(ExitCode::SUCCESS)),
-            Ended::ForInit => return Ok(Exit::ForInit),
+            End::Salvage if has_startup => return Ok(Exit::ForSalvage),
+            End::Removed | End::GoesOver | End::Salvage => {}
+            End::Signal(_) | End::Left => return Ok(Exit::Code(ExitCode::SUCCESS)),
+            End::ForInit => return Ok(Exit::ForInit),
+            End::Failure(reason) => return Err(ServeError(reason)),
         }
     }
 }
 
-/// How a node ended that did not fail.
-enum Ended {
-    /// It was told to stop.
-    Stopped,
-    /// It is off the ring for good, and another is to begin in its directory.
-    Removed,
-    /// Its cluster is formed anew, and the same node is to begin again in that.
-    GoesOver,
-    /// See [`Exit::ForInit`].
-    ForInit,
-    /// The same node is to start again, and to salvage its store.
-    Salvage,
-}
-
 /// Runs a node until it is told to stop, cannot go on, or is to make room for another. Whether its
 /// directory `roams`: see [`mds_runtime::NodeConfig`].
-fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<Ended, ServeError> {
+fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<End, ServeError> {
     let config = &effective.config;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -283,19 +270,15 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let (end, stopping) = ended;
     let stopped = stopping.and_then(Stopping::wait);
     match end {
-        End::Failure(reason) => Err(ServeError(reason)),
+        End::Failure(_) => {}
         End::Removed => {
             // Before all else: should a thread hang, the next start begins anew.
             datadir::note_removal(&data_dir, handle.view().me).map_err(|error| {
                 ServeError::new("cannot record the removal of this node", error)
             })?;
             stopped?;
-            Ok(Ended::Removed)
         }
-        End::GoesOver => {
-            stopped?;
-            Ok(Ended::GoesOver)
-        }
+        End::GoesOver | End::ForInit => stopped?,
         End::Salvage => {
             // A damaged store may fail to close. If a thread hangs, the next start finds the
             // directory locked.
@@ -303,11 +286,6 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
                 tracing::warn!("{error}");
             }
             repair::order_salvage(&data_dir, &handle)?;
-            Ok(Ended::Salvage)
-        }
-        End::ForInit => {
-            stopped?;
-            Ok(Ended::ForInit)
         }
         End::Signal(_) | End::Left => {
             if matches!(end, End::Left) && begins_anew {
@@ -319,9 +297,9 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             }
             stopped?;
             tracing::info!("stopped");
-            Ok(Ended::Stopped)
         }
     }
+    Ok(end)
 }
 
 /// Opens the data directory and starts the node's threads, with the Redis front-end on its data
@@ -333,15 +311,14 @@ fn start(
     tls: Tls,
     may_open: watch::Receiver<bool>,
 ) -> Result<Runtime, ServeError> {
-    let no_entropy = |error| ServeError::new("cannot read /dev/urandom", error);
     let settings = mds_runtime::NodeConfig {
         roams,
         clients_max: clients.resp as usize,
         tls,
         may_open,
-        ..settings::of(config, entropy().map_err(no_entropy)?)
+        ..settings::of(config, u64::from_le_bytes(entropy()?))
     };
-    let seed = entropy().map_err(no_entropy)?;
+    let seed = u64::from_le_bytes(entropy()?);
     let of_clients = ClientSettings {
         clients_max: settings.clients_max,
         ..settings::of_clients(config)
@@ -378,8 +355,9 @@ fn share_open_files(config: &NodeConfig) -> ClientShares {
     shares
 }
 
-fn entropy() -> std::io::Result<u64> {
-    mds_runtime::random_bytes().map(u64::from_le_bytes)
+fn entropy<const N: usize>() -> Result<[u8; N], ServeError> {
+    let bytes = mds_runtime::random_bytes();
+    bytes.map_err(|error| ServeError::new("cannot read /dev/urandom", error))
 }
 
 fn bind_http(config: &NodeConfig) -> Result<TcpListener, ServeError> {
@@ -404,13 +382,13 @@ enum End {
     Signal(&'static str),
     /// It was told to, and has left the ring before.
     Left,
-    /// It is off the ring for good, and another is to begin in its place.
+    /// It is off the ring for good, and another is to begin in its directory.
     Removed,
     /// Its cluster is formed anew from the nodes that are left.
     GoesOver,
     /// Its cluster is unused, and a client asks for a new one.
     ForInit,
-    /// The cluster has granted the repair of its store.
+    /// The cluster has granted the repair of its store: the same node is to start again.
     Salvage,
     /// It cannot go on.
     Failure(String),
@@ -494,9 +472,7 @@ impl Leaving {
         if config.on_stop == OnStop::Stay {
             return Ok(None);
         }
-        let request = mds_runtime::random_bytes().map(u128::from_le_bytes);
-        let request =
-            request.map_err(|error| ServeError::new("cannot read /dev/urandom", error))?;
+        let request = u128::from_le_bytes(entropy()?);
         let timeout = Duration::from_millis(config.leave_timeout_ms);
         Ok(Some(Leaving { request, timeout }))
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mds_cluster::ClusterView;
-use mds_runtime::{NodeHandle, Protection, random_bytes, users_of};
+use mds_runtime::{NodeHandle, Protection, users_of};
 use mds_tls::{Files, Keyring, Mode, Seal, Tls, TlsError, Token, token};
 
 use super::ServeError;
@@ -53,8 +53,7 @@ fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
 /// How the node speaks, as it is configured.
 pub(super) fn open(config: &NodeConfig) -> Result<Tls, ServeError> {
     let keyring = keyring(config).map_err(|error| ServeError::new("cannot set up TLS", error))?;
-    let salt =
-        random_bytes().map_err(|error| ServeError::new("cannot read /dev/urandom", error))?;
+    let salt = super::entropy()?;
     let (mut by_token, mut seal) = (None, None);
     if !config.token_file.is_empty() {
         let tokens = read_tokens(&config.token_file)?;

@@ -192,15 +192,11 @@ impl Listeners {
             let address = SocketAddr::new(if wins { ip } else { set.ip() }, port);
             let by = by.unwrap_or(Origin::Default);
             offer(effective, &listen, &address.to_string(), by)?;
+            let advertised = host_port(&host, port);
             if network.advertise.is_some() && !address.ip().is_loopback() {
-                offer(effective, &advertise, &host_port(&host, port), Origin::Flag)?;
+                offer(effective, &advertise, &advertised, Origin::Flag)?;
             } else if address.ip().is_unspecified() {
-                offer(
-                    effective,
-                    &advertise,
-                    &host_port(&host, port),
-                    Origin::Default,
-                )?;
+                offer(effective, &advertise, &advertised, Origin::Default)?;
             }
         }
         Ok(())
