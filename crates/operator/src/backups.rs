@@ -7,11 +7,11 @@
 //! 2. A complete restore is not repeated, whatever becomes of its Job.
 //! 3. Their pods lack the labels of nodes, so no Service sends clients to them.
 
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::ResourceExt;
-use kube::api::ApiResource;
 use serde_json::{Value, json};
 
-use crate::children::{self, Child, HTTP_PORT};
+use crate::children::{self, Child, HTTP_PORT, kind, without_empty};
 use crate::crd::{BackupAccess, Backups, MyDataStore, RestoreFrom, RestoreState, SecretKey};
 
 /// The nodes that a command tries in order.
@@ -26,16 +26,6 @@ const REFUSED: i32 = 2;
 
 /// The retries of a Job. Kubernetes doubles the pause between them, from 10 s.
 const RETRIES_MAX: u32 = 6;
-
-/// The CronJob's kind.
-pub fn cron_jobs() -> ApiResource {
-    children::resource("batch", "v1", "CronJob", "cronjobs")
-}
-
-/// The Job's kind.
-pub fn jobs() -> ApiResource {
-    children::resource("batch", "v1", "Job", "jobs")
-}
 
 /// The labels of the pods that back up or restore a resource.
 pub fn pod_labels(name: &str) -> Value {
@@ -67,12 +57,8 @@ pub fn cron_job(
     if let Some(zone) = &backups.time_zone {
         body["spec"]["timeZone"] = json!(zone);
     }
-    Ok(children::owned(
-        store,
-        cron_jobs(),
-        cron_job_name(store),
-        body,
-    ))
+    let name = cron_job_name(store);
+    Ok(children::owned(store, kind::<CronJob>(), name, body))
 }
 
 /// The Job. Its name changes with `restore`, because a Job cannot be changed.
@@ -85,7 +71,7 @@ pub fn job(store: &MyDataStore, restore: &RestoreFrom, has_tls: bool) -> Result<
     let body = json!({"spec": job_spec(store, &restore.access, &arguments, has_tls)?});
     let hash = xxhash_rust::xxh3::xxh3_64(json!(restore).to_string().as_bytes());
     let name = format!("{}-restore-{:06x}", store.name_any(), hash >> 40);
-    Ok(children::owned(store, jobs(), name, body))
+    Ok(children::owned(store, kind::<Job>(), name, body))
 }
 
 /// How far a Job is, by its status.
@@ -186,7 +172,6 @@ fn job_spec(
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "securityContext": children::container_security(),
     });
-    let pull_secrets = spec.image_pull_secrets.iter().map(|it| json!({"name": it}));
     let pod = json!({
         "restartPolicy": "Never",
         "serviceAccountName": access.service_account_name.as_ref().unwrap_or(&name),
@@ -195,7 +180,7 @@ fn job_spec(
         "securityContext": children::pod_security(),
         "containers": [without_empty(container)], "volumes": volumes,
         "nodeSelector": spec.node_selector, "tolerations": spec.tolerations,
-        "imagePullSecrets": pull_secrets.collect::<Vec<Value>>(),
+        "imagePullSecrets": children::pull_secrets(spec),
     });
     let refused = json!({"operator": "In", "values": [REFUSED]});
     Ok(json!({
@@ -203,12 +188,4 @@ fn job_spec(
         "podFailurePolicy": {"rules": [{"action": "FailJob", "onExitCodes": refused}]},
         "template": {"metadata": {"labels": pod_labels(&name)}, "spec": without_empty(pod)},
     }))
-}
-
-/// An object without the fields that the resource has not set.
-fn without_empty(mut object: Value) -> Value {
-    if let Some(fields) = object.as_object_mut() {
-        fields.retain(|_, it| !(it.is_null() || *it == json!([]) || *it == json!({})));
-    }
-    object
 }

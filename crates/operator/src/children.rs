@@ -9,15 +9,19 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service as KubeService, ServiceAccount};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::ResourceExt;
-use kube::api::ApiResource;
+use kube::api::{ApiResource, GroupVersionKind};
+use kube::{Resource, ResourceExt};
 use mds_tls::NODE_NAME;
 use serde_json::{Value, json};
 
 use crate::backups;
-use crate::crd::{FailureDomain, MyDataStore, MyDataStoreSpec, Pods, Retention, Service, TlsMode};
+use crate::crd::{FailureDomain, MyDataStore, MyDataStoreSpec, Pods, Service, TlsMode};
 use crate::defaults::{Inherited, MARK};
 use crate::settings;
 use crate::tls::Speech;
@@ -130,18 +134,15 @@ pub enum Invalid {
     TlsInUse,
 }
 
-pub(crate) fn resource(group: &str, version: &str, kind: &str, plural: &str) -> ApiResource {
-    let api_version = match group.is_empty() {
-        true => version.to_owned(),
-        false => format!("{group}/{version}"),
-    };
-    ApiResource {
-        group: group.to_owned(),
-        version: version.to_owned(),
-        api_version,
-        kind: kind.to_owned(),
-        plural: plural.to_owned(),
-    }
+/// The kind of a built-in object.
+pub(crate) fn kind<K: Resource<DynamicType = ()>>() -> ApiResource {
+    ApiResource::erase::<K>(&())
+}
+
+/// The kind of Prometheus' ServiceMonitor.
+fn monitors() -> ApiResource {
+    let kind = GroupVersionKind::gvk("monitoring.coreos.com", "v1", "ServiceMonitor");
+    ApiResource::from_gvk_with_plural(&kind, "servicemonitors")
 }
 
 /// Labels that select the pods of a resource.
@@ -204,16 +205,8 @@ pub fn children(store: &MyDataStore, setting: &Setting<'_>) -> Result<Vec<Child>
     ];
     all.extend(setting.domains.map(|domains| hosts(&name, domains)));
     if let Some(replicas) = setting.replicas {
-        let mut set = stateful_set(store, replicas, &namespace, setting);
-        let container = &mut set.body["spec"]["template"]["spec"]["containers"][0];
-        if let Some(env) = container["env"].as_array_mut() {
-            env.extend(settings);
-            env.extend(store.spec.pods.env.iter().cloned());
-        }
-        if let (Some(port), Some(ports)) = (single, container["ports"].as_array_mut()) {
-            ports.push(json!({"name": "single", "containerPort": port, "protocol": "TCP"}));
-        }
-        all.push(set);
+        let node = container(store, setting, settings, single);
+        all.push(stateful_set(store, replicas, setting, node));
     }
     let own = |it: Child| {
         let mut child = owned(store, it.resource, it.name, it.body);
@@ -364,11 +357,7 @@ fn check(pods: &Pods) -> Result<(), Invalid> {
 fn account(name: &str) -> Child {
     // The nodes ask nothing of Kubernetes.
     let body = json!({"automountServiceAccountToken": false});
-    child(
-        resource("", "v1", "ServiceAccount", "serviceaccounts"),
-        name.to_owned(),
-        body,
-    )
+    child(kind::<ServiceAccount>(), name.to_owned(), body)
 }
 
 /// A file for each host. Pods of earlier versions have their settings from other ConfigMaps, which
@@ -378,7 +367,7 @@ fn hosts(name: &str, domains: &BTreeMap<String, String>) -> Child {
         .iter()
         .map(|(host, domain)| (host.clone(), json!(format!("zone = {}\n", json!(domain)))));
     child(
-        resource("", "v1", "ConfigMap", "configmaps"),
+        kind::<ConfigMap>(),
         format!("{name}-hosts"),
         json!({"data": files.collect::<serde_json::Map<String, Value>>()}),
     )
@@ -393,11 +382,7 @@ fn peers_service(name: &str) -> Child {
         "clusterIP": "None", "publishNotReadyAddresses": true, "selector": selector(name),
         "ports": [port("peer", PEER_PORT), port("http", HTTP_PORT), port("resp", RESP_PORT)],
     }});
-    child(
-        resource("", "v1", "Service", "services"),
-        format!("{name}-peers"),
-        body,
-    )
+    child(kind::<KubeService>(), format!("{name}-peers"), body)
 }
 
 fn client_service(
@@ -419,26 +404,13 @@ fn client_service(
     if service.is_external() && !inherited.keeps_http(service) {
         body["metadata"]["annotations"][MARK.0] = json!(MARK.1);
     }
-    child(
-        resource("", "v1", "Service", "services"),
-        name.to_owned(),
-        body,
-    )
+    child(kind::<KubeService>(), name.to_owned(), body)
 }
 
 fn disruption_budget(name: &str, evictable: u32) -> Child {
     let selector = json!({"matchLabels": selector(name)});
     let body = json!({"spec": {"maxUnavailable": evictable.max(1), "selector": selector}});
-    child(
-        resource(
-            "policy",
-            "v1",
-            "PodDisruptionBudget",
-            "poddisruptionbudgets",
-        ),
-        name.to_owned(),
-        body,
-    )
+    child(kind::<PodDisruptionBudget>(), name.to_owned(), body)
 }
 
 /// Clients may come from where the resource says, peers only from among the nodes.
@@ -478,16 +450,7 @@ fn network_policy(
         "podSelector": {"matchLabels": selector(name)}, "policyTypes": ["Ingress"],
         "ingress": ingress,
     }});
-    child(
-        resource(
-            "networking.k8s.io",
-            "v1",
-            "NetworkPolicy",
-            "networkpolicies",
-        ),
-        name.to_owned(),
-        body,
-    )
+    child(kind::<NetworkPolicy>(), name.to_owned(), body)
 }
 
 fn monitor(name: &str, secret: Option<String>, speech: Speech) -> Child {
@@ -500,68 +463,27 @@ fn monitor(name: &str, secret: Option<String>, speech: Speech) -> Child {
     let mut labels = selector(name);
     labels[METRICS_LABEL] = json!("true");
     let body = json!({"spec": {"selector": {"matchLabels": labels}, "endpoints": [endpoint]}});
-    child(
-        resource(
-            "monitoring.coreos.com",
-            "v1",
-            "ServiceMonitor",
-            "servicemonitors",
-        ),
-        name.to_owned(),
-        body,
-    )
-}
-
-/// The StatefulSet's kind.
-pub fn stateful_sets() -> ApiResource {
-    resource("apps", "v1", "StatefulSet", "statefulsets")
+    child(monitors(), name.to_owned(), body)
 }
 
 /// All kinds of children.
 pub fn kinds() -> Vec<ApiResource> {
-    let core = [
-        ("Service", "services"),
-        ("ConfigMap", "configmaps"),
-        ("ServiceAccount", "serviceaccounts"),
-    ];
-    let core = core.map(|(kind, plural)| resource("", "v1", kind, plural));
-    let others = [
-        stateful_sets(),
-        backups::cron_jobs(),
-        backups::jobs(),
-        resource(
-            "policy",
-            "v1",
-            "PodDisruptionBudget",
-            "poddisruptionbudgets",
-        ),
-        resource(
-            "networking.k8s.io",
-            "v1",
-            "NetworkPolicy",
-            "networkpolicies",
-        ),
-        resource(
-            "monitoring.coreos.com",
-            "v1",
-            "ServiceMonitor",
-            "servicemonitors",
-        ),
-    ];
-    core.into_iter().chain(others).collect()
+    vec![
+        kind::<KubeService>(),
+        kind::<ConfigMap>(),
+        kind::<ServiceAccount>(),
+        kind::<StatefulSet>(),
+        kind::<CronJob>(),
+        kind::<Job>(),
+        kind::<PodDisruptionBudget>(),
+        kind::<NetworkPolicy>(),
+        monitors(),
+    ]
 }
 
-fn stateful_set(
-    store: &MyDataStore,
-    replicas: u32,
-    namespace: &str,
-    setting: &Setting<'_>,
-) -> Child {
+fn stateful_set(store: &MyDataStore, replicas: u32, setting: &Setting<'_>, node: Value) -> Child {
     let (name, spec) = (store.name_any(), &store.spec);
-    let retention = match spec.volume_retention.when_deleted {
-        Retention::Retain => "Retain",
-        Retention::Delete => "Delete",
-    };
+    let retention = spec.volume_retention.when_deleted;
     let size = setting.first_size.unwrap_or(&spec.storage.size);
     let mut claim = json!({
         "metadata": {"name": "data"},
@@ -594,16 +516,16 @@ fn stateful_set(
         "volumeClaimTemplates": [claim],
         "template": {
             "metadata": metadata,
-            "spec": pod(store, &name, namespace, setting),
+            "spec": pod(store, &name, setting, node),
         },
     }});
     if !setting.inherited.pods {
         body["metadata"]["annotations"][MARK.0] = json!(MARK.1);
     }
-    child(stateful_sets(), name, body)
+    child(kind::<StatefulSet>(), name, body)
 }
 
-fn pod(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting<'_>) -> Value {
+fn pod(store: &MyDataStore, name: &str, setting: &Setting<'_>, node: Value) -> Value {
     let (spec, speech) = (&store.spec, setting.speech);
     let spread = match spec.topology_spread.is_empty() {
         false => json!(spec.topology_spread),
@@ -616,29 +538,14 @@ fn pod(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting<'_>) 
     };
     let notice_ms = settings::number(&spec.config, "stop_notice_ms");
     let delay_s = u64::from(setting.inherited.stop_delay_s(spec));
-    let stop_s = STOP_S
-        .0
-        .max(delay_s + notice_ms.unwrap_or(0).div_ceil(1_000) + STOP_S.1)
-        .max(
-            spec.pods
-                .termination_grace_period_seconds
-                .unwrap_or(0)
-                .into(),
-        );
-    let mut body = json!({
-        "serviceAccountName": name,
-        "automountServiceAccountToken": false,
-        "enableServiceLinks": false,
-        "terminationGracePeriodSeconds": stop_s,
-        "securityContext": pod_security(),
-        "topologySpreadConstraints": spread,
-        "containers": [container(store, name, namespace, setting)],
-        "volumes": [],
-    });
-    if let (Some(_), Some(volumes)) = (setting.domains, body["volumes"].as_array_mut()) {
+    let needed_s = delay_s + notice_ms.unwrap_or(0).div_ceil(1_000) + STOP_S.1;
+    let asked_s = spec.pods.termination_grace_period_seconds.unwrap_or(0);
+    let stop_s = STOP_S.0.max(needed_s).max(asked_s.into());
+    let mut volumes = Vec::new();
+    if setting.domains.is_some() {
         volumes.push(json!({"name": "hosts", "configMap": {"name": format!("{name}-hosts")}}));
     }
-    if let (Some(tls), Some(volumes)) = (&spec.tls, body["volumes"].as_array_mut())
+    if let Some(tls) = &spec.tls
         && let Some(secret) = store.tls_secret_name()
         && speech.has_certificate()
     {
@@ -655,43 +562,40 @@ fn pod(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting<'_>) 
         let projected = json!({"defaultMode": 0o440, "sources": sources});
         volumes.push(json!({"name": "tls", "projected": projected}));
     }
-    let further = [
-        ("containers", &spec.pods.sidecars),
-        ("volumes", &spec.pods.volumes),
-    ];
-    for (list, more) in further {
-        if let Some(list) = body[list].as_array_mut() {
-            list.extend(more.iter().cloned());
-        }
+    volumes.extend(spec.pods.volumes.iter().cloned());
+    let containers = Vec::from_iter([&node].into_iter().chain(&spec.pods.sidecars));
+    let mut body = without_empty(json!({
+        "serviceAccountName": name,
+        "automountServiceAccountToken": false,
+        "enableServiceLinks": false,
+        "terminationGracePeriodSeconds": stop_s,
+        "securityContext": pod_security(),
+        "topologySpreadConstraints": spread,
+        "containers": containers,
+        "nodeSelector": spec.node_selector,
+        "tolerations": spec.tolerations,
+        "priorityClassName": spec.priority_class_name,
+        "imagePullSecrets": pull_secrets(spec),
+    }));
+    // These two stay if they are empty: a change of the template restarts all nodes.
+    body["volumes"] = volumes.into();
+    if !spec.affinity.is_null() {
+        body["affinity"] = spec.affinity.clone();
     }
-    let mut set = |field: &str, value: Value, is_set: bool| {
-        if is_set {
-            body[field] = value;
-        }
-    };
-    set(
-        "nodeSelector",
-        json!(spec.node_selector),
-        !spec.node_selector.is_empty(),
-    );
-    set(
-        "tolerations",
-        json!(spec.tolerations),
-        !spec.tolerations.is_empty(),
-    );
-    set("affinity", spec.affinity.clone(), !spec.affinity.is_null());
-    set(
-        "priorityClassName",
-        json!(spec.priority_class_name),
-        spec.priority_class_name.is_some(),
-    );
-    let secrets: Vec<Value> = spec
-        .image_pull_secrets
-        .iter()
-        .map(|one| json!({"name": one}))
-        .collect();
-    set("imagePullSecrets", json!(secrets), !secrets.is_empty());
     body
+}
+
+pub(crate) fn pull_secrets(spec: &MyDataStoreSpec) -> Value {
+    let names = spec.image_pull_secrets.iter();
+    names.map(|name| json!({"name": name})).collect()
+}
+
+/// An object without the fields that the resource has not set.
+pub(crate) fn without_empty(mut object: Value) -> Value {
+    if let Some(fields) = object.as_object_mut() {
+        fields.retain(|_, it| !(it.is_null() || *it == json!([]) || *it == json!({})));
+    }
+    object
 }
 
 /// The value of a setting in the environment of a pod's node.
@@ -752,16 +656,21 @@ fn variable_name(setting: &str) -> String {
     format!("MYDATASTORE_{}", setting.to_uppercase())
 }
 
-fn container(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting<'_>) -> Value {
+/// A variable with the value of a field of the pod.
+pub(crate) fn field(name: &str, path: &str) -> Value {
+    json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}})
+}
+
+/// The node's container, with the `settings` of the resource and the single-Redis port.
+fn container(
+    store: &MyDataStore,
+    setting: &Setting<'_>,
+    settings: Vec<Value>,
+    single: Option<u16>,
+) -> Value {
     let (spec, speech) = (&store.spec, setting.speech);
-    let field = |name: &str, path: &str| {
-        let source = json!({"fieldRef": {"fieldPath": path}});
-        json!({"name": name, "valueFrom": source})
-    };
-    let advertised = |name_of_env: &str, port: u16| {
-        let value = address("$(MYDATASTORE_NAME)", name, namespace, port);
-        json!({"name": name_of_env, "value": value})
-    };
+    let (name, namespace) = (store.name_any(), store.namespace().unwrap_or_default());
+    let own_address = |port| address("$(MYDATASTORE_NAME)", &name, &namespace, port);
     let probe = |path: &str, period_s: u32, failures: u32| {
         let mut probe = json!({
             "httpGet": {"path": path, "port": "http"}, "periodSeconds": period_s,
@@ -773,32 +682,6 @@ fn container(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting
         }
         probe
     };
-    let mut body = json!({
-        "name": NODE_CONTAINER,
-        "image": spec.image,
-        "args": ["serve"],
-        "env": [
-            field("MYDATASTORE_NAME", "metadata.name"),
-            advertised("MYDATASTORE_PEER_ADVERTISE", PEER_PORT),
-            advertised("MYDATASTORE_HTTP_ADVERTISE", HTTP_PORT),
-            advertised("MYDATASTORE_RESP_ADVERTISE", RESP_PORT),
-        ],
-        "ports": [
-            {"name": "resp", "containerPort": RESP_PORT, "protocol": "TCP"},
-            {"name": "http", "containerPort": HTTP_PORT, "protocol": "TCP"},
-            {"name": "peer", "containerPort": PEER_PORT, "protocol": "TCP"},
-            {"name": "gossip", "containerPort": PEER_PORT, "protocol": "UDP"},
-        ],
-        "startupProbe": probe("/health", 1, START_S_MAX),
-        "livenessProbe": probe("/health", 10, 6),
-        "readinessProbe": probe("/ready", 2, 2),
-        // What a node says when it cannot start is in its log.
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-        "securityContext": container_security(),
-        "volumeMounts": [
-            {"name": "data", "mountPath": DATA_DIRECTORY},
-        ],
-    });
     let domain = match (setting.domains, spec.failure_domain) {
         (Some(_), _) => field("HOST", "spec.nodeName"),
         // Kubernetes 1.35 and newer copy the host's zone here; before, it is empty, the same for
@@ -809,25 +692,47 @@ fn container(store: &MyDataStore, name: &str, namespace: &str, setting: &Setting
         ),
         (None, _) => field("MYDATASTORE_ZONE", "spec.nodeName"),
     };
-    if let Some(env) = body["env"].as_array_mut() {
-        env.push(domain);
-        env.extend(base(name, namespace));
-        env.extend(speech_environment(speech));
-    }
+    let mut env = vec![
+        field("MYDATASTORE_NAME", "metadata.name"),
+        variable("peer_advertise", &own_address(PEER_PORT)),
+        variable("http_advertise", &own_address(HTTP_PORT)),
+        variable("resp_advertise", &own_address(RESP_PORT)),
+        domain,
+    ];
+    env.extend(base(&name, &namespace));
+    env.extend(speech_environment(speech));
+    env.extend(settings);
+    env.extend(spec.pods.env.iter().cloned());
+    let mut ports = vec![
+        json!({"name": "resp", "containerPort": RESP_PORT, "protocol": "TCP"}),
+        json!({"name": "http", "containerPort": HTTP_PORT, "protocol": "TCP"}),
+        json!({"name": "peer", "containerPort": PEER_PORT, "protocol": "TCP"}),
+        json!({"name": "gossip", "containerPort": PEER_PORT, "protocol": "UDP"}),
+    ];
+    ports
+        .extend(single.map(|it| json!({"name": "single", "containerPort": it, "protocol": "TCP"})));
+    let mut args = json!(["serve"]);
+    let mut mounts = vec![json!({"name": "data", "mountPath": DATA_DIRECTORY})];
     if setting.domains.is_some() {
-        body["args"] = json!(["serve", "--config", format!("{HOSTS_DIRECTORY}/$(HOST)")]);
-        if let Some(mounts) = body["volumeMounts"].as_array_mut() {
-            mounts.push(json!({"name": "hosts", "mountPath": HOSTS_DIRECTORY, "readOnly": true}));
-        }
+        args = json!(["serve", "--config", format!("{HOSTS_DIRECTORY}/$(HOST)")]);
+        mounts.push(json!({"name": "hosts", "mountPath": HOSTS_DIRECTORY, "readOnly": true}));
     }
+    if speech.has_certificate() {
+        mounts.push(json!({"name": "tls", "mountPath": TLS_DIRECTORY, "readOnly": true}));
+    }
+    let mut body = json!({
+        "name": NODE_CONTAINER, "image": spec.image, "args": args,
+        "env": env, "ports": ports, "volumeMounts": mounts,
+        "startupProbe": probe("/health", 1, START_S_MAX),
+        "livenessProbe": probe("/health", 10, 6),
+        "readinessProbe": probe("/ready", 2, 2),
+        // What a node says when it cannot start is in its log.
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        "securityContext": container_security(),
+    });
     // The image has no shell, so the kubelet does the waiting.
     if let seconds @ 1.. = setting.inherited.stop_delay_s(spec) {
         body["lifecycle"] = json!({"preStop": {"sleep": {"seconds": seconds}}});
-    }
-    if let Some(mounts) = body["volumeMounts"].as_array_mut()
-        && speech.has_certificate()
-    {
-        mounts.push(json!({"name": "tls", "mountPath": TLS_DIRECTORY, "readOnly": true}));
     }
     if !spec.resources.is_null() {
         body["resources"] = spec.resources.clone();

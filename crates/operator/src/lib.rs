@@ -18,6 +18,7 @@ pub mod hosts;
 pub mod lease;
 pub mod manifests;
 mod pods;
+mod problem;
 pub mod reconcile;
 pub mod rounds;
 pub mod run;

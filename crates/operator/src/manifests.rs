@@ -7,6 +7,7 @@ use kube::CustomResourceExt;
 use serde_json::{Value, json};
 
 use crate::chart;
+use crate::children::{container_security, field};
 use crate::crd::MyDataStore;
 
 const NAME: &str = "mds-operator";
@@ -93,20 +94,13 @@ fn objects(namespace: &str, image: &str) -> Vec<Value> {
     let labels = json!({"app.kubernetes.io/name": NAME});
     let role =
         json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": NAME});
-    let env = |name: &str, path: &str| {
-        let source = json!({"fieldRef": {"fieldPath": path}});
-        json!({"name": name, "valueFrom": source})
-    };
     let container = json!({
         "name": "operator", "image": image, "imagePullPolicy": "IfNotPresent", "args": ["run"],
-        "env": [env("POD_NAME", "metadata.name"), env("POD_NAMESPACE", "metadata.namespace")],
+        "env": [field("POD_NAME", "metadata.name"), field("POD_NAMESPACE", "metadata.namespace")],
         "ports": [{"name": "metrics", "containerPort": 8080}],
         "livenessProbe": {"httpGet": {"path": "/health", "port": "metrics"}, "periodSeconds": 10},
         "resources": {"requests": {"cpu": "20m", "memory": "32Mi"}, "limits": {"memory": "128Mi"}},
-        "securityContext": {
-            "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "securityContext": container_security(),
     });
     // The standby has to survive the leader's host. With only one usable host, both run there.
     let spread = json!([{

@@ -20,6 +20,7 @@ use crate::certificates::{self, Entries, NODE_RENEWED};
 use crate::children;
 use crate::crd::{MyDataStore, MyDataStoreSpec, TlsMode};
 use crate::database::{Access, Login};
+use crate::problem::{Problem, reported};
 use crate::tls::Speech;
 use crate::users::User;
 
@@ -82,24 +83,19 @@ struct Reader {
 }
 
 impl Reader {
-    /// The inner error is for the person who named it.
-    async fn read(&self, name: &str) -> Result<Result<Read, String>, kube::Error> {
+    async fn read(&self, name: &str) -> Result<Read, Problem> {
         let found = allowed(self.api.get_opt(name).await, name)?;
-        let found =
-            found.and_then(|found| found.ok_or(format!("the Secret {name} does not exist yet")));
-        Ok(found.map(|secret| Read::new(name, secret)))
+        let secret = found.ok_or_else(|| format!("the Secret {name} does not exist yet"))?;
+        Ok(Read::new(name, secret))
     }
 
     /// The Secret that the operator makes for a cluster, and keeps valid.
-    async fn own(&self, store: &MyDataStore) -> Result<Result<Read, String>, kube::Error> {
+    async fn own(&self, store: &MyDataStore) -> Result<Read, Problem> {
         let name = format!("{}-tls", store.name_any());
         let now = SystemTime::now()
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
-        let found = match allowed(self.api.get_opt(&name).await, &name)? {
-            Ok(found) => found,
-            Err(problem) => return Ok(Err(problem)),
-        };
+        let found = allowed(self.api.get_opt(&name).await, &name)?;
         let made = found
             .as_ref()
             .and_then(|found| found.annotations().get(MADE));
@@ -109,16 +105,14 @@ impl Reader {
             made.is_none_or(|made| is_strict && now < made + NODE_RENEWED)
         });
         if let Some(found) = found.as_ref().filter(|_| is_good || store.spec.paused) {
-            return Ok(Ok(Read::new(&name, found.clone())));
+            return Ok(Read::new(&name, found.clone()));
         }
         if store.spec.paused {
-            return Ok(Err(format!("the Secret {name} does not exist yet")));
+            return Err(format!("the Secret {name} does not exist yet").into());
         }
         let before = found.as_ref().map(|found| Read::new(&name, found.clone()));
-        let entries = match entries(before, store, now) {
-            Ok(entries) => entries,
-            Err(why) => return Ok(Err(format!("cannot create a certificate: {why}"))),
-        };
+        let entries = entries(before, store, now)
+            .map_err(|why| format!("cannot create a certificate: {why}"))?;
         let data = entries
             .iter()
             .map(|(key, value)| (key, BASE64_STANDARD.encode(value)));
@@ -142,7 +136,7 @@ impl Reader {
                 self.api.create(&PostParams::default(), &secret).await
             }
         };
-        Ok(allowed(written, &name)?.map(|secret| Read::new(&name, secret)))
+        Ok(Read::new(&name, allowed(written, &name)?))
     }
 }
 
@@ -167,14 +161,14 @@ fn entries(before: Option<Read>, store: &MyDataStore, now: Duration) -> Result<E
     Ok(entries)
 }
 
-/// The inner error is that the operator may not do this with Secrets.
-fn allowed<T>(done: Result<T, kube::Error>, name: &str) -> Result<Result<T, String>, kube::Error> {
+/// Reports that the operator may not do this with Secrets.
+fn allowed<T>(done: Result<T, kube::Error>, name: &str) -> Result<T, Problem> {
     match done {
-        Err(kube::Error::Api(status)) if status.code == 403 => Ok(Err(format!(
+        Err(kube::Error::Api(status)) if status.code == 403 => Err(Problem::Reported(format!(
             "the operator is not permitted to read or write the Secret {name}: apply the manifests \
              that match its version"
         ))),
-        done => done.map(Ok),
+        done => Ok(done?),
     }
 }
 
@@ -206,15 +200,16 @@ pub async fn read(
     };
     let mut secrets = Secrets::default();
     let mut access = Access::default();
-    match tls(&reader, store, &mut access).await? {
+    match reported("tls", tls(&reader, store, &mut access).await)? {
         Ok(speech) => secrets.speech = speech,
         Err(problem) => secrets.problem = Some(problem),
     }
-    match credentials(&reader, spec, &mut access).await? {
+    let own = credentials(&reader, spec, &mut access).await;
+    match reported("credentialsSecretName", own)? {
         Ok(own) => secrets.users.extend(own),
         Err(problem) => secrets.problem = secrets.problem.or(Some(problem)),
     }
-    match users(&reader, spec, &secrets.users).await? {
+    match reported("users", users(&reader, spec, &secrets.users).await)? {
         Ok(users) => secrets.users.extend(users),
         Err(problem) => secrets.users_problem = Some(problem),
     }
@@ -222,51 +217,34 @@ pub async fn read(
     Ok(secrets)
 }
 
-async fn tls(
-    reader: &Reader,
-    store: &MyDataStore,
-    access: &mut Access,
-) -> Result<Result<Speech, String>, kube::Error> {
+async fn tls(reader: &Reader, store: &MyDataStore, access: &mut Access) -> Result<Speech, Problem> {
     let Some(tls) = &store.spec.tls else {
-        return Ok(Ok(Speech::default()));
+        return Ok(Speech::default());
     };
     let files = match &tls.secret_name {
         Some(name) => reader.read(name).await?,
         None => reader.own(store).await?,
     };
-    let files = match files {
-        Ok(files) => files,
-        Err(problem) => return Ok(Err(format!("tls: {problem}"))),
-    };
     let gossip = match &tls.gossip_secret_name {
-        Some(name) => match reader.read(name).await? {
-            Ok(gossip) => gossip.text("gossip.key"),
-            Err(problem) => return Ok(Err(format!("tls: {problem}"))),
-        },
+        Some(name) => reader.read(name).await?.text("gossip.key"),
         None => files.text("gossip.key"),
     };
-    let checked = || {
-        for key in ["tls.crt", "tls.key"] {
-            files.text(key)?;
+    for key in ["tls.crt", "tls.key"] {
+        files.text(key)?;
+    }
+    access
+        .trust(&files.text("ca.crt")?)
+        .map_err(|why| format!("`ca.crt` in the Secret {}: {why}", files.name))?;
+    // Among nodes all of it is needed; with clients alone the key for gossip is not.
+    let nodes = match gossip {
+        Err(_) if tls.nodes == TlsMode::Disabled => None,
+        keys => {
+            seal::keys_in(keys?.as_bytes()).map_err(|why| format!("`gossip.key`: {why}"))?;
+            Some(tls.nodes)
         }
-        access
-            .trust(&files.text("ca.crt")?)
-            .map_err(|why| format!("`ca.crt` in the Secret {}: {why}", files.name))?;
-        // Among nodes all of it is needed; with clients alone the key for gossip is not.
-        let nodes = match gossip {
-            Ok(keys) => match seal::keys_in(keys.as_bytes()) {
-                Ok(_) => Some(tls.nodes),
-                Err(why) => return Err(format!("`gossip.key`: {why}")),
-            },
-            Err(_) if tls.nodes == TlsMode::Disabled => None,
-            Err(problem) => return Err(problem),
-        };
-        Ok(Speech {
-            clients: tls.clients,
-            nodes,
-        })
     };
-    Ok(checked().map_err(|problem: String| format!("tls: {problem}")))
+    let clients = tls.clients;
+    Ok(Speech { clients, nodes })
 }
 
 /// What the operator needs to do its work, and to make others.
@@ -283,78 +261,54 @@ async fn credentials(
     reader: &Reader,
     spec: &MyDataStoreSpec,
     access: &mut Access,
-) -> Result<Result<Option<User>, String>, kube::Error> {
+) -> Result<Option<User>, Problem> {
     let Some(name) = &spec.credentials_secret_name else {
-        return Ok(Ok(None));
+        return Ok(None);
     };
-    let secret = match reader.read(name).await? {
-        Ok(secret) => secret,
-        Err(problem) => return Ok(Err(format!("credentialsSecretName: {problem}"))),
-    };
-    let mut read = || {
-        let user = secret.line("username")?;
-        if user == "default" || user.contains([':', ' ']) {
-            return Err(format!(
-                "`username` in the Secret {name} must name a dedicated user: not `default`, and \
-                 without colons or spaces"
-            ));
-        }
-        let mut passwords = vec![secret.line("password")?];
-        if secret.data.contains_key("previous-password") {
-            passwords.push(secret.line("previous-password")?);
-        }
-        access.logins = passwords
-            .iter()
-            .map(|password| Login::new(&user, password))
-            .collect();
-        Ok(Some(User::new(
-            &user,
-            true,
-            &passwords,
-            &OWN_RULES,
-            &secret.version,
-        )))
-    };
-    Ok(read().map_err(|problem| format!("credentialsSecretName: {problem}")))
+    let secret = reader.read(name).await?;
+    let user = secret.line("username")?;
+    if user == "default" || user.contains([':', ' ']) {
+        return Err(Problem::Reported(format!(
+            "`username` in the Secret {name} must name a dedicated user: not `default`, and \
+             without colons or spaces"
+        )));
+    }
+    let mut passwords = vec![secret.line("password")?];
+    if secret.data.contains_key("previous-password") {
+        passwords.push(secret.line("previous-password")?);
+    }
+    access.logins = passwords.iter().map(|it| Login::new(&user, it)).collect();
+    let own = User::new(&user, true, &passwords, &OWN_RULES, &secret.version);
+    Ok(Some(own))
 }
 
 async fn users(
     reader: &Reader,
     spec: &MyDataStoreSpec,
     own: &[User],
-) -> Result<Result<Vec<User>, String>, kube::Error> {
+) -> Result<Vec<User>, Problem> {
     let mut users: Vec<User> = Vec::new();
     for user in &spec.users {
         let name = &user.name;
         if own.iter().chain(&users).any(|other| other.name == *name) {
-            return Ok(Err(format!("users: duplicate user name `{name}`")));
+            return Err(format!("duplicate user name `{name}`").into());
         }
         if spec.credentials_secret_name.is_none() {
-            return Ok(Err(
-                "users: set credentialsSecretName, so that the operator cannot lock itself out"
-                    .to_owned(),
-            ));
+            let why = "set credentialsSecretName, so that the operator cannot lock itself out";
+            return Err(why.to_owned().into());
         }
         let (mut passwords, mut version) = (Vec::new(), String::new());
         for password in &user.passwords {
-            let read = reader.read(&password.name).await?;
-            match read.and_then(|secret| Ok((secret.line(&password.key)?, secret.version))) {
-                Ok((password, of)) => {
-                    passwords.push(password);
-                    version += &format!("{of} ");
-                }
-                Err(problem) => return Ok(Err(format!("users: {name}: {problem}"))),
-            }
+            let read = reader.read(&password.name).await;
+            let read = read.and_then(|it| Ok((it.line(&password.key)?, it.version)));
+            let (password, of) = reported(name, read)??;
+            passwords.push(password);
+            version += &format!("{of} ");
         }
-        users.push(User::new(
-            name,
-            user.enabled,
-            &passwords,
-            &user.rules,
-            &version,
-        ));
+        let user = User::new(name, user.enabled, &passwords, &user.rules, &version);
+        users.push(user);
     }
-    Ok(Ok(users))
+    Ok(users)
 }
 
 #[cfg(test)]

@@ -232,33 +232,12 @@ fn similar(name: &str) -> Option<&'static str> {
     let all = SETTINGS.iter().map(|(known, _)| *known);
     let near = all.map(|known| {
         let is_part = known.strip_suffix("_ms").or(known.strip_suffix("_max")) == Some(&name);
-        (
-            if is_part {
-                0
-            } else {
-                distance(known.as_bytes(), name.as_bytes())
-            },
-            known,
-        )
+        let distance = strsim::levenshtein(known, &name);
+        (if is_part { 0 } else { distance }, known)
     });
     near.min()
         .filter(|(distance, _)| *distance <= 3)
         .map(|(_, known)| known)
-}
-
-/// How many letters have to be put in, taken out or exchanged.
-fn distance(one: &[u8], other: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (index, letter) in one.iter().enumerate() {
-        let mut before = row[0];
-        row[0] = index + 1;
-        for (column, its) in other.iter().enumerate() {
-            let exchanged = before + usize::from(letter != its);
-            before = row[column + 1];
-            row[column + 1] = exchanged.min(before + 1).min(row[column] + 1);
-        }
-    }
-    row[other.len()]
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //!
 //! A problem with either is reported in the status, and holds up nothing else.
 
+use k8s_openapi::api::batch::v1::CronJob;
 use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams};
 
 use super::apply::REJECTIONS;
@@ -9,20 +10,19 @@ use super::{Context, Error, MANAGER, Round, SOON, Seen, gone};
 use crate::backups;
 use crate::children::{self, Child, Setting};
 use crate::crd::{MyDataStore, RestoreFrom, RestoreState, RestoreStatus, TlsMode};
-
-/// The inner error is a problem in words.
-type Kept = Result<Result<(), String>, Error>;
+use crate::problem::{Problem, reported};
 
 impl<D> Context<D> {
     /// A restore begins once `round` has found the cluster as the resource describes it, with its
-    /// users. Until the restore is complete, the round is not done.
+    /// users. Until the restore is complete, the round is not done. The inner error is a problem
+    /// in words.
     pub(super) async fn keep_backups(
         &self,
         (store, namespace): (&MyDataStore, &str),
         seen: &mut Seen,
         setting: &Setting<'_>,
         round: &mut Round,
-    ) -> Kept {
+    ) -> Result<Result<(), String>, Error> {
         if store.spec.paused || seen.observed.cluster.is_none() {
             return Ok(Ok(()));
         }
@@ -37,7 +37,7 @@ impl<D> Context<D> {
             Some(_) if is_restored(seen) || round.reason != "Done" => {}
             Some(restore) => {
                 let kept = self.keep_job((store, namespace), restore, has_tls, seen);
-                restored = kept.await?.map_err(|why| format!("restoreFrom: {why}"));
+                restored = reported("restoreFrom", kept.await)?;
                 let running = seen.restore.as_ref();
                 if let Some(running) = running.filter(|it| it.state == RestoreState::Running) {
                     let message = format!("the Job {} is restoring a backup", running.job);
@@ -46,8 +46,7 @@ impl<D> Context<D> {
             }
         }
         let kept = self.keep_cron_job((store, namespace), has_tls, is_restored(seen));
-        let kept = kept.await?.map_err(|why| format!("backups: {why}"));
-        Ok(restored.and(kept))
+        Ok(restored.and(reported("backups", kept.await)?))
     }
 
     async fn keep_job(
@@ -56,32 +55,28 @@ impl<D> Context<D> {
         restore: &RestoreFrom,
         has_tls: bool,
         seen: &mut Seen,
-    ) -> Kept {
-        let job = match backups::job(store, restore, has_tls) {
-            Ok(job) => job,
-            Err(why) => return Ok(Err(why)),
-        };
+    ) -> Result<(), Problem> {
+        let job = backups::job(store, restore, has_tls)?;
         if let Some(earlier) = seen.restore.as_ref().filter(|it| it.job != job.name) {
             let jobs = self.any(namespace, &job.resource);
             gone(jobs.delete(&earlier.job, &DeleteParams::background()).await)?;
         }
         let state = match self.own((store, namespace), &job).await? {
-            Ok(Some(found)) => backups::state_of(&found.data["status"]),
-            Ok(None) => match self.apply(namespace, &job, false).await? {
-                Ok(()) => RestoreState::Running,
-                refused => return Ok(refused),
-            },
-            Err(why) => return Ok(Err(why)),
+            Some(found) => backups::state_of(&found.data["status"]),
+            None => {
+                self.apply(namespace, &job, false).await?;
+                RestoreState::Running
+            }
         };
         let job = job.name;
         let failure = format!(
             "the Job {job} has failed: see `kubectl logs job/{job}`, and delete it to try again"
         );
         seen.restore = Some(RestoreStatus { job, state });
-        Ok(match state {
-            RestoreState::Failed => Err(failure),
+        match state {
+            RestoreState::Failed => Err(failure.into()),
             RestoreState::Running | RestoreState::Complete => Ok(()),
-        })
+        }
     }
 
     async fn keep_cron_job(
@@ -89,10 +84,10 @@ impl<D> Context<D> {
         (store, namespace): (&MyDataStore, &str),
         has_tls: bool,
         is_restored: bool,
-    ) -> Kept {
+    ) -> Result<(), Problem> {
         let Some(wanted) = &store.spec.backups else {
             let name = backups::cron_job_name(store);
-            let api = self.any(namespace, &backups::cron_jobs());
+            let api = self.any(namespace, &children::kind::<CronJob>());
             match api.get_metadata(&name).await {
                 // By the manifests of earlier versions the operator may not ask.
                 Err(kube::Error::Api(status)) if [403, 404].contains(&status.code) => {}
@@ -101,55 +96,47 @@ impl<D> Context<D> {
                 }
                 found => drop(found?),
             }
-            return Ok(Ok(()));
+            return Ok(());
         };
-        let cron_job = match backups::cron_job(store, wanted, has_tls, is_restored) {
-            Ok(cron_job) => cron_job,
-            Err(why) => return Ok(Err(why)),
-        };
-        match self.own((store, namespace), &cron_job).await? {
-            Ok(found) => self.apply(namespace, &cron_job, found.is_some()).await,
-            Err(why) => Ok(Err(why)),
-        }
+        let cron_job = backups::cron_job(store, wanted, has_tls, is_restored)?;
+        let found = self.own((store, namespace), &cron_job).await?;
+        self.apply(namespace, &cron_job, found.is_some()).await
     }
 
-    /// The existing object of a child, if there is one. The inner error is that it belongs to
-    /// something else, or may not be read.
+    /// The existing object of a child, if there is one. Reports one that belongs to something
+    /// else, or may not be read.
     async fn own(
         &self,
         (store, namespace): (&MyDataStore, &str),
         child: &Child,
-    ) -> Result<Result<Option<DynamicObject>, String>, Error> {
+    ) -> Result<Option<DynamicObject>, Problem> {
         let (kind, name) = (&child.resource.kind, &child.name);
-        Ok(
-            match self.any(namespace, &child.resource).get_opt(name).await {
-                Err(kube::Error::Api(status)) if status.code == 403 => Err(format!(
-                    "the operator is not permitted to read a {kind}: apply the manifests that \
-                     match its version"
-                )),
-                Ok(Some(found)) if !children::belongs_to(&found.metadata, store) => Err(format!(
-                    "the {kind} {name} already exists and is not part of this database"
-                )),
-                found => Ok(found?),
-            },
-        )
+        let why = match self.any(namespace, &child.resource).get_opt(name).await {
+            Err(kube::Error::Api(status)) if status.code == 403 => format!(
+                "the operator is not permitted to read a {kind}: apply the manifests that match \
+                 its version"
+            ),
+            Ok(Some(found)) if !children::belongs_to(&found.metadata, store) => {
+                format!("the {kind} {name} already exists and is not part of this database")
+            }
+            found => return Ok(found?),
+        };
+        Err(why.into())
     }
 
     /// Without force unless it exists, so that an object that appears meanwhile is a conflict.
-    async fn apply(&self, namespace: &str, child: &Child, exists: bool) -> Kept {
+    async fn apply(&self, namespace: &str, child: &Child, exists: bool) -> Result<(), Problem> {
         let mut params = PatchParams::apply(MANAGER);
         params.force = exists;
-        let (api, patch) = (
-            self.any(namespace, &child.resource),
-            Patch::Apply(&child.body),
-        );
+        let api = self.any(namespace, &child.resource);
+        let patch = Patch::Apply(&child.body);
         match api.patch(&child.name, &params, &patch).await {
             Err(kube::Error::Api(status)) if REJECTIONS.contains(&status.code) => {
                 let (kind, name) = (&child.resource.kind, &child.name);
                 let why = format!("Kubernetes rejected the {kind} {name}: {}", status.message);
-                Ok(Err(why))
+                Err(why.into())
             }
-            applied => Ok(applied.map(|_| Ok(()))?),
+            applied => Ok(applied.map(drop)?),
         }
     }
 }
