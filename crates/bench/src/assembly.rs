@@ -8,8 +8,8 @@ use hdrhistogram::Histogram;
 use super::plan::{Pace, Plan, Protocol, Until};
 use super::processes::Watched;
 use super::report::{
-    ConnectionsBody, CpuBody, ErrorBody, LatencyBody, OpenBody, PercentilesBody, PlanBody, Report,
-    ResultBody, SecondBody, ServerBody, StallsBody, VerifyBody, ViolationBody,
+    CpuBody, ErrorBody, LatencyBody, OpenBody, PercentilesBody, PlanBody, Report, ResultBody,
+    SecondBody, ServerBody, StallsBody, VerifyBody, ViolationBody,
 };
 use super::tally::{Errors, OfKind, Slice, Stall, Tally};
 use super::value::Damage;
@@ -126,12 +126,7 @@ impl ResultBody {
                 .collect(),
             timeline,
             errors_by_kind: error_bodies(&tally.errors),
-            connections: ConnectionsBody {
-                broken: tally.connections.broken,
-                reconnected: tally.connections.reconnected,
-                failed_tries: tally.connections.failed_tries,
-                given_up: tally.connections.given_up,
-            },
+            connections: tally.connections,
             stalls: StallsBody::new(plan, tally.stall_overall, tally.stall),
             cpu: CpuBody::new(&cpu, ops + all.errors),
             verify: plan.verify.map(|_| VerifyBody {
@@ -166,7 +161,7 @@ impl PercentilesBody {
         if latency.is_empty() {
             return PercentilesBody::default();
         }
-        let at = |percentile| us(latency.value_at_percentile(percentile).min(latency.max()));
+        let at = |percentile| percentile_us(latency, percentile);
         PercentilesBody {
             mean_us: rounded(latency.mean() / 1e3, 1),
             p50_us: at(50.0),
@@ -182,12 +177,7 @@ impl PercentilesBody {
 impl SecondBody {
     /// Of all threads' slices together.
     pub(super) fn new(second: u64, span_s: f64, warmup: bool, slice: &Slice) -> SecondBody {
-        let at = |percentile| {
-            us(slice
-                .latency
-                .value_at_percentile(percentile)
-                .min(slice.latency.max()))
-        };
+        let at = |percentile| percentile_us(&slice.latency, percentile);
         SecondBody {
             second,
             span_s: rounded(span_s, 3),
@@ -318,11 +308,14 @@ fn curve(latency: &Histogram<u64>) -> Vec<(f64, f64)> {
             break;
         }
         let percentile = 100.0 * (1.0 - above);
-        let value = latency.value_at_percentile(percentile).min(latency.max());
-        points.push((rounded(percentile, 6), us(value)));
+        points.push((rounded(percentile, 6), percentile_us(latency, percentile)));
     }
     points.push((100.0, us(latency.max())));
     points
+}
+
+fn percentile_us(latency: &Histogram<u64>, percentile: f64) -> f64 {
+    us(latency.value_at_percentile(percentile).min(latency.max()))
 }
 
 fn us(ns: u64) -> f64 {

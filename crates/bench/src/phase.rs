@@ -105,50 +105,23 @@ impl Phase {
         if out.pending.is_empty() {
             *out.since_ns = now_ns;
         }
+        let claimed = match what {
+            What::Read => None,
+            _ => self.claim(key, out.target),
+        };
+        // A write whose keys are all being written becomes a read.
+        let (what, (key, mark)) = claimed.map_or((What::Read, (key, 0)), |it| (what, it));
         let pending = Pending {
             what,
             key,
             begun_ns: due_ns,
             sent_ns: now_ns,
             whole_ns: due_ns,
-            mark: 0,
+            mark,
         };
         match what {
-            What::Read => self.send_read(pending, out),
-            What::ReadOfRmw => match self.claim(key, out.target) {
-                Ok((key, mark)) => self.send_read(
-                    Pending {
-                        key,
-                        mark,
-                        ..pending
-                    },
-                    out,
-                ),
-                Err(Taken) => self.send_read(
-                    Pending {
-                        what: What::Read,
-                        ..pending
-                    },
-                    out,
-                ),
-            },
-            What::Update | What::Insert | What::WriteOfRmw => match self.claim(key, out.target) {
-                Ok((key, mark)) => self.send_write(
-                    Pending {
-                        key,
-                        mark,
-                        ..pending
-                    },
-                    out,
-                ),
-                Err(Taken) => self.send_read(
-                    Pending {
-                        what: What::Read,
-                        ..pending
-                    },
-                    out,
-                ),
-            },
+            What::Read | What::ReadOfRmw => self.send_read(pending, out),
+            What::Update | What::Insert | What::WriteOfRmw => self.send_write(pending, out),
         }
         true
     }
@@ -173,14 +146,15 @@ impl Phase {
         }
     }
 
-    /// The key to write instead of this one, and the write's sequence.
-    fn claim(&self, key: u64, target: usize) -> Result<(u64, u32), Taken> {
+    /// The key to write instead of this one, and the write's sequence. `None` if every key that
+    /// could be written is being written.
+    fn claim(&self, key: u64, target: usize) -> Option<(u64, u32)> {
         match (&self.ledger, &self.source) {
             // Loading writes each key once, and everything else after it.
-            (None, _) | (_, Source::Load { .. }) => Ok((key, 0)),
+            (None, _) | (_, Source::Load { .. }) => Some((key, 0)),
             (Some(ledger), Source::Mix(_)) => {
-                let (key, stamp) = ledger.claim(key, target).ok_or(Taken)?;
-                Ok((key, stamp.sequence))
+                let (key, stamp) = ledger.claim(key, target)?;
+                Some((key, stamp.sequence))
             }
         }
     }
@@ -231,13 +205,7 @@ impl Phase {
             return Ok(false);
         }
         self.succeeded(&pending, answer, now_ns);
-        let from_ns = (*out.since_ns).max(self.window.measure_from_ns);
-        self.tally.stall.or_longer(Stall {
-            span_ns: now_ns.saturating_sub(from_ns),
-            from_ns: from_ns.saturating_sub(self.window.start_ns),
-            connection: out.number,
-            target: out.target,
-        });
+        self.close_gap(out, now_ns);
         *out.since_ns = now_ns;
         if pending.what == What::ReadOfRmw {
             let write = Pending {
@@ -271,26 +239,20 @@ impl Phase {
         let (Some(ledger), Source::Mix(_)) = (&self.ledger, &self.source) else {
             return;
         };
-        match (pending.what, answer) {
-            (What::Read, Answer::Value(value)) => {
-                let result = ledger.check(pending.key, pending.mark, Some(value));
-                self.tally.checked.count(result);
+        let floor = match pending.what {
+            What::Read => pending.mark,
+            // The key is claimed: the acknowledged sequence is still that of when it was sent.
+            What::ReadOfRmw => ledger.floor(pending.key),
+            What::Update | What::Insert | What::WriteOfRmw => {
+                return ledger.acknowledged(pending.key);
             }
-            (What::Read, _) => {
-                let result = ledger.check(pending.key, pending.mark, None);
-                self.tally.checked.count(result);
-            }
-            (What::ReadOfRmw, answer) => {
-                let value = match answer {
-                    Answer::Value(value) => Some(value),
-                    _ => None,
-                };
-                // The key is claimed: the acknowledged sequence is still that of when it was sent.
-                let result = ledger.check(pending.key, ledger.floor(pending.key), value);
-                self.tally.checked.count(result);
-            }
-            (What::Update | What::Insert | What::WriteOfRmw, _) => ledger.acknowledged(pending.key),
-        }
+        };
+        let value = match answer {
+            Answer::Value(value) => Some(value),
+            _ => None,
+        };
+        let result = ledger.check(pending.key, floor, value);
+        self.tally.checked.count(result);
     }
 
     /// The request failed: it is counted, and by its kind as `count` does.
@@ -318,7 +280,7 @@ impl Phase {
         }
     }
 
-    /// The phase has ended for a connection: a gap that is still open counts up to now.
+    /// A connection has completed a request, or the phase has ended: its gap counts up to now.
     pub(super) fn close_gap(&mut self, out: &Outgoing<'_>, end_ns: u64) {
         let from_ns = (*out.since_ns).max(self.window.measure_from_ns);
         self.tally.stall.or_longer(Stall {
@@ -329,10 +291,6 @@ impl Phase {
         });
     }
 }
-
-/// Every key that could be written is being written.
-#[derive(Debug)]
-struct Taken;
 
 fn kind_of(what: What) -> Kind {
     match what {

@@ -8,6 +8,7 @@
 use serde::Serialize;
 
 use super::processes::Why;
+use super::tally::Connections;
 
 /// The whole document.
 #[derive(Clone, Debug, Serialize)]
@@ -73,7 +74,7 @@ pub(super) struct ResultBody {
     pub(super) latency: Vec<LatencyBody>,
     pub(super) timeline: Vec<SecondBody>,
     pub(super) errors_by_kind: Vec<ErrorBody>,
-    pub(super) connections: ConnectionsBody,
+    pub(super) connections: Connections,
     pub(super) stalls: StallsBody,
     pub(super) cpu: CpuBody,
     pub(super) verify: Option<VerifyBody>,
@@ -137,15 +138,6 @@ pub(super) struct ErrorBody {
     pub(super) kind: String,
     pub(super) count: u64,
     pub(super) examples: Vec<String>,
-}
-
-/// Connections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct ConnectionsBody {
-    pub(super) broken: u64,
-    pub(super) reconnected: u64,
-    pub(super) failed_tries: u64,
-    pub(super) given_up: u64,
 }
 
 /// How long nothing was completed, at most.

@@ -161,7 +161,7 @@ impl OfError {
 }
 
 /// What became of connections.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, serde::Serialize)]
 pub(super) struct Connections {
     /// Connections that ended or timed out.
     pub(super) broken: u64,

@@ -110,21 +110,13 @@ impl Stamp {
             u64::from_le_bytes(bytes)
         };
         let (sequence, was) = (number(24) as u32, (number(24) >> 32) as u32);
-        if number(0) != xxh3_64(&value[8..]) {
-            // A value that was cut or lengthened says so, if its head is whole.
-            return Err(match was as usize == value.len() {
-                true => Damage::Checksum,
-                false => Damage::Length {
-                    is: value.len(),
-                    was,
-                },
-            });
-        }
+        // A value that was cut or lengthened says so, if its head is whole.
         if was as usize != value.len() {
-            return Err(Damage::Length {
-                is: value.len(),
-                was,
-            });
+            let is = value.len();
+            return Err(Damage::Length { is, was });
+        }
+        if number(0) != xxh3_64(&value[8..]) {
+            return Err(Damage::Checksum);
         }
         Ok(Stamp {
             run: number(8),
