@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::body::BodyDataStream;
 use axum::http::{Request, StatusCode};
+use axum::response::Response;
 use futures_util::StreamExt;
 use mds_node::wire::TracedRequest;
 use serde_json::Value;

@@ -174,7 +174,7 @@ mod tests {
 
     use super::*;
 
-    fn run(words: &str, dir: &Path) -> Result<ExitCode, Failure> {
+    fn run(words: &str, dir: &Path) -> Result<(), Failure> {
         #[derive(clap::Parser)]
         struct Line {
             #[command(flatten)]

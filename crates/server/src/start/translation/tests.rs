@@ -21,7 +21,7 @@ fn every_directive_is_used_or_reported() {
         unix_socket_mode: ConfigValue::parse("770").unwrap(),
         resp_idle_timeout_ms: 30_000,
         log_level: "warn".to_owned(),
-        protected_mode: "off".parse().unwrap(),
+        protected_mode: crate::config::ProtectedMode::Off,
         resp_connections_max: 50,
         notify_keyspace_events: ConfigValue::parse("Ex").unwrap(),
         ..NodeConfig::default()
