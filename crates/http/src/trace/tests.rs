@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::body::BodyDataStream;
 use axum::http::{Request, StatusCode};
+use axum::response::Response;
 use futures_util::StreamExt;
 use mds_node::wire::TracedRequest;
 use serde_json::Value;
@@ -11,7 +12,7 @@ use tower::ServiceExt;
 
 use super::*;
 use crate::database::Database;
-use crate::database::fake::FakeDatabase;
+use crate::tests::fake::FakeDatabase;
 use crate::{Settings, router};
 
 async fn call(app: &Arc<App>, method: &str, path: &str, body: &'static str) -> Response {
