@@ -10,6 +10,8 @@ pub const SYNTAX_ERROR: &str = "ERR syntax error";
 /// Redis' error for an argument or a value that is not a 64-bit integer.
 pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 pub(crate) const NOT_A_FLOAT: &str = "ERR value is not a valid float";
+pub(crate) const NOT_NEGATABLE: &str =
+    "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
 pub(crate) const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
 
 /// The arguments of a command. Index 0 is its name.
@@ -24,6 +26,12 @@ pub trait Args {
     /// Whether the argument is this option, ignoring case.
     fn is(&self, index: usize, option: &str) -> bool {
         self.arg(index).eq_ignore_ascii_case(option.as_bytes())
+    }
+
+    /// The value of the option that the argument names, ignoring case.
+    fn choice<T: Copy>(&self, index: usize, options: &[(&str, T)]) -> Option<T> {
+        let named = options.iter().find(|(name, _)| self.is(index, name));
+        named.map(|(_, value)| *value)
     }
 
     /// The argument as an integer.

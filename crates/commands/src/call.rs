@@ -7,11 +7,12 @@ use mds_types::Collection;
 use rustc_hash::FxHashMap;
 
 use super::args::{Args, NOT_POSITIVE, SYNTAX_ERROR};
-use super::fields::{self, Field, Fields};
+use super::fields::{self};
 use super::value::Form;
 use super::{Change, Group, Refusal, Spec, WorkingSet, glob};
-use crate::btree::Tree;
-use crate::{Reply, integer};
+use crate::args::NOT_NEGATABLE;
+use crate::types::keys::check_timeout;
+use crate::{Flags, Reply, integer};
 
 /// The reply of a command, or its error.
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -54,6 +55,20 @@ impl<'a> Call<'a> {
         count.ok_or(NOT_POSITIVE.into())
     }
 
+    /// The argument as an integer above zero.
+    pub(crate) fn positive(&self, index: usize) -> Option<usize> {
+        self.count(index).ok().filter(|count| *count > 0)
+    }
+
+    /// The optional count of `SPOP` and `ZPOPMIN`, which is their last argument.
+    pub(crate) fn optional_count(&self) -> Result<Option<usize>, Refusal> {
+        match self.len() {
+            2 => Ok(None),
+            3 => self.count(2).map(Some),
+            _ => Err(SYNTAX_ERROR.into()),
+        }
+    }
+
     pub(crate) fn see<F: Form>(&mut self, index: usize) -> Result<Option<&F>, Refusal> {
         self.db.see(self.word(index))
     }
@@ -72,23 +87,34 @@ impl<'a> Call<'a> {
         self.db.delete(self.word(index))
     }
 
-    /// How many elements `LMPOP` and its kin take: one, or what stands here behind `COUNT`.
-    pub(crate) fn count_to_pop(&self, at: usize) -> Result<usize, Refusal> {
-        match self.len() - at {
-            0 => Ok(1),
-            left @ 2.. if self.is(at, "COUNT") => {
-                let count = self.count(at + 1).ok().filter(|count| *count > 0);
-                let count = count.ok_or("ERR count should be greater than 0")?;
-                (left == 2).then_some(count).ok_or(SYNTAX_ERROR.into())
+    /// Parses `[timeout] numkeys key ... end [COUNT count]`, as `LMPOP` and its kin take it.
+    /// Returns the keys, the end to pop from, and the count.
+    pub(crate) fn pop_arguments<End: Copy>(
+        &self,
+        ends: &[(&str, End)],
+    ) -> Result<(&'a [Bytes], End, usize), Refusal> {
+        let has_timeout = self.spec.has(Flags::BLOCKING);
+        let (keys, at) = self.counted_keys(1 + usize::from(has_timeout))?;
+        let end = self.choice(at, ends).ok_or(SYNTAX_ERROR)?;
+        let count = match self.rest(at + 1).len() {
+            0 => 1,
+            left @ 2.. if self.is(at + 1, "COUNT") => {
+                let count = self
+                    .positive(at + 2)
+                    .ok_or("ERR count should be greater than 0")?;
+                (left == 2).then_some(count).ok_or(SYNTAX_ERROR)?
             }
-            _ => Err(SYNTAX_ERROR.into()),
+            _ => return Err(SYNTAX_ERROR.into()),
+        };
+        if has_timeout {
+            check_timeout(self, 1)?;
         }
+        Ok((keys, end, count))
     }
 
     /// The keys behind their number, and where the words go on.
     pub(crate) fn counted_keys(&self, at: usize) -> Result<(&'a [Bytes], usize), Refusal> {
-        let count = integer(self.word(at)).and_then(|count| usize::try_from(count).ok());
-        let count = count.filter(|count| *count > 0);
+        let count = self.positive(at);
         let count = count.ok_or("ERR numkeys should be greater than 0")?;
         let keys = self.rest(at + 1).get(..count);
         let keys = keys.ok_or("ERR Number of keys can't be greater than number of args")?;
@@ -175,20 +201,6 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// The fields that are found, and the next cursor.
-    pub(crate) fn of<'f>(&self, fields: &'f Fields) -> (Vec<(&'f Bytes, &'f Bytes)>, u64) {
-        let (mut found, next) = fields.scan(self.cursor, self.count);
-        found.retain(|(name, _)| self.takes(name));
-        (found, next)
-    }
-
-    /// The fields of a tree that are found, and the next cursor.
-    pub(crate) fn of_tree<'f>(&self, tree: &'f Tree<Field>) -> (Vec<&'f Field>, u64) {
-        let (mut found, next) = fields::scan(tree, self.cursor, self.count);
-        found.retain(|field| self.takes(&field.name));
-        (found, next)
-    }
-
     /// Whether this element is asked for.
     pub(crate) fn takes(&self, name: &[u8]) -> bool {
         self.pattern
@@ -221,10 +233,7 @@ impl Draw {
         }
         let number = call.integer(2)?;
         if number == i64::MIN {
-            const MAX: i64 = i64::MAX;
-            return Err(
-                format!("ERR value is out of range, value must between -{MAX} and {MAX}").into(),
-            );
+            return Err(NOT_NEGATABLE.into());
         }
         // Of pairs there can be half as many.
         let is_too_much = call.len() > 3 && number.abs() > i64::MAX / 2;

@@ -117,9 +117,8 @@ impl Default for Fields {
 impl Fields {
     /// Reads what [`Fields::encode`] wrote.
     pub(crate) fn decode(mut opened: Opened, has_values: bool) -> Option<Fields> {
-        if let Some(location) = opened.locations.pop() {
-            let tree = Tree::take_root(location, opened.bytes, opened.reader)?;
-            return Some(Fields::Many(tree));
+        if !opened.locations.is_empty() {
+            return Tree::take_last(opened).map(Fields::Many);
         }
         let mut fields = Fields::default();
         while !opened.bytes.is_empty() {
@@ -188,9 +187,7 @@ impl Fields {
     fn make_tree(&mut self) {
         if let Fields::Few(few, _) = self {
             let fields = few.drain(..).map(|(name, value)| Field { name, value });
-            let mut fields: Vec<Field> = fields.collect();
-            fields.sort_by_cached_key(Entry::sort_key);
-            *self = Fields::Many(Tree::of(fields));
+            *self = Fields::Many(Tree::sorted(fields));
         }
     }
 

@@ -38,10 +38,7 @@ impl WorkingSet {
     pub fn set_marker(&mut self, key: &Bytes, load: u64, position: Option<u128>) {
         let value = position.map(|position| {
             let record = [&load.to_be_bytes()[..], &position.to_be_bytes()].concat();
-            Value {
-                data: Data::Closed(Collection::Page, record.into()),
-                expires_at_ms: None,
-            }
+            Value::lasting(Data::Closed(Collection::Page, record.into()))
         });
         self.replace(key, value);
     }

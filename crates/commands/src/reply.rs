@@ -84,6 +84,17 @@ impl Reply {
         Reply::BigNumber(on_one_line(text))
     }
 
+    /// A bulk string, or nil.
+    pub fn bulk_or_nil(bytes: Option<Bytes>) -> Reply {
+        bytes.map_or(Reply::Nil, Reply::Bulk)
+    }
+
+    /// A map whose keys are constant texts.
+    pub fn fields(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
+        let pair = |(name, value)| (Reply::text(name), value);
+        Reply::Map(fields.into_iter().map(pair).collect())
+    }
+
     /// A bulk string of constant text.
     pub const fn text(text: &'static str) -> Reply {
         Reply::Bulk(Bytes::from_static(text.as_bytes()))

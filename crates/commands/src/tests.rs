@@ -10,7 +10,7 @@ use mds_types::{Body, Collection, FeatureLevel, Hlc, NodeId, Version};
 
 use super::*;
 use crate::Reply;
-use crate::btree::pages_below;
+use crate::btree::tests::pages_below;
 
 pub(crate) const NOW_MS: u64 = 1_700_000_000_000;
 const BYTES_MAX: usize = 1 << 20;

@@ -145,6 +145,14 @@ macro_rules! in_data {
 in_data!(Hash List Set SortedSet Stream);
 
 impl Value {
+    /// A value without an expiry time.
+    pub(crate) fn lasting(data: Data) -> Value {
+        Value {
+            data,
+            expires_at_ms: None,
+        }
+    }
+
     /// The value in a record with this expiry. None for a tombstone.
     pub(crate) fn of(body: Body, expires_at_ms: Option<u64>) -> Option<Value> {
         let expires_at_ms = key_expiry(&body, expires_at_ms);

@@ -31,7 +31,7 @@ mod reader;
 mod reclaim;
 mod seek;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::cell::OnceCell;
 use std::cmp::Ordering;
@@ -347,15 +347,6 @@ fn link_for<E: Entry>(links: &[Link<E>], place: usize, entry: &E) -> Option<(usi
     (index < links.len()).then(|| (index, place.saturating_sub(before)))
 }
 
-/// The numbers of a page's children.
-#[cfg(test)]
-pub(crate) fn pages_below(page: Bytes) -> Vec<u64> {
-    match Node::<crate::fields::Field>::take(page) {
-        Some(Node::Inner(links)) => links.iter().filter_map(|link| link.page).collect(),
-        _ => Vec::new(),
-    }
-}
-
 /// The shortest separator key between two adjacent entries.
 fn between<E: Entry>(last: Option<&E>, first: Option<&E>) -> Bytes {
     let (Some(last), Some(first)) = (last, first) else {
@@ -436,12 +427,35 @@ impl<E: Entry> Tree<E> {
         }
     }
 
+    /// A tree of entries in any order.
+    pub(crate) fn sorted(entries: impl Iterator<Item = E>) -> Tree<E> {
+        let mut entries: Vec<E> = entries.collect();
+        entries.sort_by_cached_key(Entry::sort_key);
+        Tree::of(entries)
+    }
+
     /// Decodes a tree that is stored entirely in its record.
     pub(crate) fn take_whole(bytes: Bytes) -> Option<Tree<E>> {
         Some(Tree {
             root: Node::Leaf(Entries::read(bytes)?),
             pages: Pages::default(),
         })
+    }
+
+    /// Decodes the tree that ends a record: its root if a location is left, or else its entries.
+    pub(crate) fn take_last(mut opened: Opened) -> Option<Tree<E>> {
+        match opened.locations.pop() {
+            Some(location) => Tree::take_root(location, opened.bytes, opened.reader),
+            None => Tree::take_whole(opened.bytes),
+        }
+    }
+
+    /// Writes what [`Tree::take_last`] reads. The tree has been [packed](Tree::pack).
+    pub(crate) fn put_last(&self, out: &mut BytesMut) {
+        match self.location() {
+            Some(_) => self.put_root(out),
+            None => self.put_whole(out),
+        }
     }
 
     /// Decodes the root of a tree that has pages.

@@ -177,3 +177,11 @@ fn many_removals_in_one_round_leave_no_long_buffer_to_scan() {
     let left = (0..20_000).filter(|score| score % 5 != 0).map(entry);
     assert!(kept.tree.iter().cloned().eq(left));
 }
+
+/// The numbers of a page's children.
+pub(crate) fn pages_below(page: Bytes) -> Vec<u64> {
+    match Node::<Field>::take(page) {
+        Some(Node::Inner(links)) => links.iter().filter_map(|link| link.page).collect(),
+        _ => Vec::new(),
+    }
+}

@@ -176,10 +176,7 @@ impl Dumped {
                     Ok([whole]) => whole,
                     Err(parts) => parts.concat().into(),
                 };
-                let value = Value {
-                    data: db.string_data(bytes)?,
-                    expires_at_ms: None,
-                };
+                let value = Value::lasting(db.string_data(bytes)?);
                 db.replace(key, Some(value));
                 return Ok(());
             }

@@ -74,9 +74,12 @@ pub struct Spec {
 /// ```text
 /// "NAME" arity [FLAGS] keys => function, "Summary", other_field_of_spec: value;
 /// ```
+///
+/// Commands that differ only in a parameter share a function. Their rows pass the parameter, as in
+/// `|call| pop(call, Side::Left)`.
 macro_rules! commands {
     ($group:ident: $(
-        $name:literal $arity:literal [$($flag:ident)*] $keys:expr $(=> $run:path)?,
+        $name:literal $arity:literal [$($flag:ident)*] $keys:expr $(=> $run:expr)?,
         $summary:literal $(, $field:ident: $value:expr)*;
     )*) => {{
         use $crate::spec::row::*;

@@ -44,28 +44,35 @@ fn pexpiretime(call: &mut Call<'_>) -> Outcome {
 }
 
 fn expire_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
-    let [nx, xx, gt, lt] = conditions(call)?;
+    let given = conditions(call)?;
     let new_ms = Deadline::new(call.words, 2, unit).unix_ms(call.words, call.db.now_ms())?;
     let Some(value) = call.db.metadata(call.word(1)) else {
         return flag(false);
     };
-    // For `GT` and `LT`, a key without an expiry time expires last.
-    let is_refused = match value.expires_at_ms.map(saturated) {
-        Some(old_ms) => nx || gt && new_ms <= old_ms || lt && new_ms >= old_ms,
-        None => xx || gt,
-    };
+    let is_refused = forbids(given, value.expires_at_ms.map(saturated), new_ms);
     if !is_refused {
         expire_at(call, u64::try_from(new_ms).unwrap_or(0));
     }
     flag(!is_refused)
 }
 
-/// Which of the options `NX`, `XX`, `GT` and `LT` are given.
+/// The options that make a new expiry time depend on the old one.
+pub(super) const CONDITIONS: [&str; 4] = ["NX", "XX", "GT", "LT"];
+
+/// Whether the given [`CONDITIONS`] forbid a change from one expiry time to another. For `GT` and
+/// `LT`, a key or field without an expiry time expires last.
+pub(super) fn forbids<T: Ord>([nx, xx, gt, lt]: [bool; 4], old_ms: Option<T>, new_ms: T) -> bool {
+    match old_ms {
+        Some(old_ms) => nx || gt && new_ms <= old_ms || lt && new_ms >= old_ms,
+        None => xx || gt,
+    }
+}
+
+/// Which of the [`CONDITIONS`] are given.
 fn conditions(call: &Call<'_>) -> Result<[bool; 4], Refusal> {
     let mut given = [false; 4];
     for index in 3..call.len() {
-        let mut options = ["NX", "XX", "GT", "LT"].into_iter();
-        let Some(option) = options.position(|option| call.is(index, option)) else {
+        let Some(option) = CONDITIONS.iter().position(|option| call.is(index, option)) else {
             let option = String::from_utf8_lossy(call.arg(index)).replace(['\r', '\n'], " ");
             return Err(format!("ERR Unsupported option {option}").into());
         };

@@ -236,29 +236,29 @@ fn mget(call: &mut Call<'_>) -> Outcome {
 
 fn set_all(call: &mut Call<'_>) {
     for pair in call.rest(1).chunks_exact(2) {
-        let value = Value {
-            data: Data::String(pair[1].clone()),
-            expires_at_ms: None,
-        };
+        let value = Value::lasting(Data::String(pair[1].clone()));
         call.db.replace(&pair[0], Some(value));
         call.notify(&pair[0], Change::String, "set");
     }
 }
 
-fn mset(call: &mut Call<'_>) -> Outcome {
+/// Checks the arguments of `MSET` and `MSETNX`.
+fn check_pairs(call: &Call<'_>) -> Result<(), Refusal> {
     call.db.check_arguments(call.spec, call.words)?;
-    if call.len().is_multiple_of(2) {
-        return Err(call.wrong_number());
+    match call.len().is_multiple_of(2) {
+        true => Err(call.wrong_number()),
+        false => Ok(()),
     }
+}
+
+fn mset(call: &mut Call<'_>) -> Outcome {
+    check_pairs(call)?;
     set_all(call);
     Ok(Reply::Ok)
 }
 
 fn msetnx(call: &mut Call<'_>) -> Outcome {
-    call.db.check_arguments(call.spec, call.words)?;
-    if call.len().is_multiple_of(2) {
-        return Err(call.wrong_number());
-    }
+    check_pairs(call)?;
     let mut keys = call.rest(1).iter().step_by(2);
     if keys.any(|key| call.db.metadata(key).is_some()) {
         return flag(false);

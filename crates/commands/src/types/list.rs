@@ -6,14 +6,15 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::args::SYNTAX_ERROR;
+use crate::args::{NOT_NEGATABLE, SYNTAX_ERROR};
 use crate::btree::pages::{Opened, PageWriter, paged, whole};
 use crate::btree::{Entry, Profile, Tree};
 use crate::call::{Call, Outcome, count_of, places_between};
 use crate::part::{measure_part, part_bytes, put_part, take_part};
 use crate::spec::{Spec, commands};
+use crate::types::keys::check_timeout;
 use crate::value::{Data, Form, within_data};
-use crate::{Args, Refusal, Reply};
+use crate::{Args, Flags, Refusal, Reply};
 
 /// A decoded list.
 #[derive(Clone, Debug, Default)]
@@ -60,6 +61,8 @@ enum Side {
 }
 
 impl Side {
+    const NAMES: &[(&str, Side)] = &[("LEFT", Side::Left), ("RIGHT", Side::Right)];
+
     fn push_event(self) -> &'static str {
         if self == Side::Left { "lpush" } else { "rpush" }
     }
@@ -72,11 +75,8 @@ impl Side {
 impl Form for List {
     within_data!(List elements);
 
-    fn decode(mut opened: Opened) -> Option<List> {
-        let elements = match opened.locations.pop() {
-            Some(location) => Tree::take_root(location, opened.bytes, opened.reader)?,
-            None => Tree::take_whole(opened.bytes)?,
-        };
+    fn decode(opened: Opened) -> Option<List> {
+        let elements = Tree::take_last(opened)?;
         Some(List { elements })
     }
 
@@ -86,10 +86,7 @@ impl Form for List {
             true => whole(self.elements.bytes()),
             false => paged(self.elements.location().as_slice()),
         };
-        match is_whole {
-            true => self.elements.put_whole(&mut out),
-            false => self.elements.put_root(&mut out),
-        }
+        self.elements.put_last(&mut out);
         out.freeze()
     }
 
@@ -132,20 +129,15 @@ impl List {
     }
 }
 
-fn side(call: &Call<'_>, index: usize) -> Result<Side, Refusal> {
-    if call.is(index, "LEFT") {
-        Ok(Side::Left)
-    } else if call.is(index, "RIGHT") {
-        Ok(Side::Right)
-    } else {
-        Err(SYNTAX_ERROR.into())
+/// `LPUSHX` and `RPUSHX`.
+fn push_if_there(call: &mut Call<'_>, side: Side) -> Outcome {
+    match call.see::<List>(1)? {
+        Some(_) => push(call, side),
+        None => count_of(0),
     }
 }
 
-fn push(call: &mut Call<'_>, side: Side, only_if_there: bool) -> Outcome {
-    if only_if_there && call.see::<List>(1)?.is_none() {
-        return count_of(0);
-    }
+fn push(call: &mut Call<'_>, side: Side) -> Outcome {
     let elements = call.rest(2);
     let list = call.fill::<List>(1)?;
     for element in elements {
@@ -157,19 +149,19 @@ fn push(call: &mut Call<'_>, side: Side, only_if_there: bool) -> Outcome {
 }
 
 fn lpush(call: &mut Call<'_>) -> Outcome {
-    push(call, Side::Left, false)
+    push(call, Side::Left)
 }
 
 fn rpush(call: &mut Call<'_>) -> Outcome {
-    push(call, Side::Right, false)
+    push(call, Side::Right)
 }
 
 fn lpushx(call: &mut Call<'_>) -> Outcome {
-    push(call, Side::Left, true)
+    push_if_there(call, Side::Left)
 }
 
 fn rpushx(call: &mut Call<'_>) -> Outcome {
-    push(call, Side::Right, true)
+    push_if_there(call, Side::Right)
 }
 
 /// Pops elements. None if the list does not exist.
@@ -232,7 +224,7 @@ fn pop_first(
 /// `BLPOP` and `BRPOP` without the waiting, which the front-end does.
 fn pop_now(call: &mut Call<'_>, side: Side) -> Outcome {
     let keys = &call.rest(1)[..call.len() - 2];
-    crate::types::keys::check_timeout(call, call.len() - 1)?;
+    check_timeout(call, call.len() - 1)?;
     let popped = pop_first(call, keys, side, 1)?;
     Ok(popped.map_or(Reply::NilArray, |(key, mut taken)| {
         taken.insert(0, key);
@@ -248,65 +240,43 @@ fn brpop(call: &mut Call<'_>) -> Outcome {
     pop_now(call, Side::Right)
 }
 
-fn pop_several(call: &mut Call<'_>, at: usize) -> Outcome {
-    let (keys, next) = call.counted_keys(at)?;
-    let side = side(call, next)?;
-    let count = call.count_to_pop(next + 1)?;
-    // The blocking variant has a timeout before `numkeys`.
-    if at > 1 {
-        crate::types::keys::check_timeout(call, 1)?;
-    }
+/// `LMPOP` and `BLMPOP`.
+fn lmpop(call: &mut Call<'_>) -> Outcome {
+    let (keys, side, count) = call.pop_arguments(Side::NAMES)?;
     let popped = pop_first(call, keys, side, count)?;
     Ok(popped.map_or(Reply::NilArray, |(key, taken)| {
         Reply::Array(vec![key, Reply::Array(taken)])
     }))
 }
 
-fn lmpop(call: &mut Call<'_>) -> Outcome {
-    pop_several(call, 1)
-}
-
-fn blmpop(call: &mut Call<'_>) -> Outcome {
-    pop_several(call, 2)
-}
-
 fn shift(call: &mut Call<'_>, from: Side, to: Side) -> Outcome {
-    let (source, target) = (call.word(1), call.word(2));
+    if call.spec.has(Flags::BLOCKING) {
+        check_timeout(call, call.len() - 1)?;
+    }
+
     if call.see::<List>(1)?.is_none() {
         return Ok(Reply::Nil);
     }
     // Check the target's type before anything is popped.
     call.see::<List>(2)?;
-    let Some(element) = call
-        .db
-        .edit::<List>(source)?
-        .and_then(|list| list.pop(from))
-    else {
+    let Some(element) = call.edit::<List>(1)?.and_then(|list| list.pop(from)) else {
         return Ok(Reply::Nil);
     };
-    call.db.fill::<List>(target)?.push(to, element.clone());
+    call.fill::<List>(2)?.push(to, element.clone());
     call.changed(2, to.push_event());
     call.changed(1, from.pop_event());
     Ok(Reply::Bulk(element))
 }
 
+/// `RPOPLPUSH` and `BRPOPLPUSH`.
 fn rpoplpush(call: &mut Call<'_>) -> Outcome {
     shift(call, Side::Right, Side::Left)
 }
 
+/// `LMOVE` and `BLMOVE`.
 fn lmove(call: &mut Call<'_>) -> Outcome {
-    let (from, to) = (side(call, 3)?, side(call, 4)?);
-    shift(call, from, to)
-}
-
-fn brpoplpush(call: &mut Call<'_>) -> Outcome {
-    crate::types::keys::check_timeout(call, 3)?;
-    rpoplpush(call)
-}
-
-fn blmove(call: &mut Call<'_>) -> Outcome {
-    let (from, to) = (side(call, 3)?, side(call, 4)?);
-    crate::types::keys::check_timeout(call, 5)?;
+    let side = |index| call.choice(index, Side::NAMES).ok_or(SYNTAX_ERROR);
+    let (from, to) = (side(3)?, side(4)?);
     shift(call, from, to)
 }
 
@@ -425,9 +395,7 @@ fn lpos(call: &mut Call<'_>) -> Outcome {
         if call.is(index, "RANK") {
             rank = call.integer(index + 1)?;
             if rank == i64::MIN {
-                let (least, most) = (-i64::MAX, i64::MAX);
-                let why = format!("value must between {least} and {most}");
-                return Err(format!("ERR value is out of range, {why}").into());
+                return Err(NOT_NEGATABLE.into());
             }
             if rank == 0 {
                 return Err(
@@ -492,14 +460,14 @@ pub(crate) const COMMANDS: &[Spec] = commands! { List:
     "BRPOP" -3 [WRITE BLOCKING] range(1, -2, 1, RW, RW) => brpop,
         "Pops the tail of the first non-empty list, or blocks";
     "LMPOP" -4 [WRITE] counted(1, RW) => lmpop, "Pops elements from the first non-empty list";
-    "BLMPOP" -5 [WRITE BLOCKING] counted(2, RW) => blmpop,
+    "BLMPOP" -5 [WRITE BLOCKING] counted(2, RW) => lmpop,
         "Pops elements from the first non-empty list, or blocks";
     "RPOPLPUSH" 3 [WRITE DENYOOM] two(RW, W) => rpoplpush,
         "Moves the tail of a list to the head of another";
     "LMOVE" 5 [WRITE DENYOOM] two(RW, W) => lmove, "Moves an element between lists";
-    "BRPOPLPUSH" 4 [WRITE DENYOOM BLOCKING] two(RW, W) => brpoplpush,
+    "BRPOPLPUSH" 4 [WRITE DENYOOM BLOCKING] two(RW, W) => rpoplpush,
         "Moves the tail of a list to the head of another, or blocks";
-    "BLMOVE" 6 [WRITE DENYOOM BLOCKING] two(RW, W) => blmove,
+    "BLMOVE" 6 [WRITE DENYOOM BLOCKING] two(RW, W) => lmove,
         "Moves an element between lists, or blocks";
     "LLEN" 2 [READONLY FAST] key(META) => llen, "Counts the elements";
     "LINDEX" 3 [READONLY] key(R) => lindex, "Returns the element at an index";

@@ -91,7 +91,10 @@ fn srem(call: &mut Call<'_>) -> Outcome {
 }
 
 fn sismember(call: &mut Call<'_>) -> Outcome {
-    let member = call.word(2);
+    is_member(call, call.word(2))
+}
+
+fn is_member(call: &mut Call<'_>, member: &[u8]) -> Outcome {
     let set = call.see::<Set>(1)?;
     flag(set.is_some_and(|set| set.members.contains(member)))
 }
@@ -115,17 +118,11 @@ fn smembers(call: &mut Call<'_>) -> Outcome {
 }
 
 fn spop(call: &mut Call<'_>) -> Outcome {
-    if call.len() > 3 {
-        return Err(SYNTAX_ERROR.into());
-    }
-    let count = match call.len() {
-        2 => 1,
-        _ => call.count(2)?,
-    };
+    let count = call.optional_count()?;
     let mut random = call.db.random().split();
     let mut taken = Vec::new();
     if let Some(set) = call.edit::<Set>(1)? {
-        let places = Draw::Different(count).places(set.members.len(), &mut random);
+        let places = Draw::Different(count.unwrap_or(1)).places(set.members.len(), &mut random);
         let drawn = places.iter().filter_map(|place| set.members.at(*place));
         taken = drawn.map(|(member, _)| member.clone()).collect();
         if taken.len() == set.members.len() {
@@ -139,9 +136,9 @@ fn spop(call: &mut Call<'_>) -> Outcome {
     if !taken.is_empty() {
         call.changed(1, "spop");
     }
-    Ok(match call.len() {
-        2 => taken.pop().map_or(Reply::Nil, Reply::Bulk),
-        _ => members(taken),
+    Ok(match count {
+        None => Reply::bulk_or_nil(taken.pop()),
+        Some(_) => members(taken),
     })
 }
 
@@ -170,7 +167,7 @@ fn smove(call: &mut Call<'_>) -> Outcome {
     }
     call.see::<Set>(2)?;
     if call.word(1) == call.word(2) {
-        return sismember_of(call, member);
+        return is_member(call, member);
     }
     let source = call.edit::<Set>(1)?;
     if !source.is_some_and(|set| set.remove(member)) {
@@ -181,11 +178,6 @@ fn smove(call: &mut Call<'_>) -> Outcome {
         call.changed(2, "sadd");
     }
     flag(true)
-}
-
-fn sismember_of(call: &mut Call<'_>, member: &[u8]) -> Outcome {
-    let set = call.see::<Set>(1)?;
-    flag(set.is_some_and(|set| set.members.contains(member)))
 }
 
 /// A set operation.
@@ -297,8 +289,10 @@ fn sintercard(call: &mut Call<'_>) -> Outcome {
 fn sscan(call: &mut Call<'_>) -> Outcome {
     let scan = Scan::parse(call)?;
     let set = call.see::<Set>(1)?;
-    let (found, next) = set.map_or_else(Default::default, |set| scan.of(&set.members));
-    Scan::reply(found.into_iter().map(|(member, _)| member.clone()), next)
+    let page = set.map(|set| set.members.scan(scan.cursor, scan.count));
+    let (found, next) = page.unwrap_or_default();
+    let members = found.into_iter().map(|(member, _)| member);
+    Scan::reply(members.filter(|it| scan.takes(it)).cloned(), next)
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Set:

@@ -204,8 +204,9 @@ fn elements_at(call: &mut Call<'_>, collection: Option<Collection>) -> Result<Ve
     })
 }
 
-fn run(call: &mut Call<'_>, may_store: bool) -> Outcome {
-    let options = Options::parse(call, may_store)?;
+/// `SORT`, and `SORT_RO`, which cannot store.
+fn sort(call: &mut Call<'_>) -> Outcome {
+    let options = Options::parse(call, call.spec.has(Flags::WRITE))?;
     let there = call.db.value(call.word(1));
     let there = there.map(|value| value.data.collection());
     let mut elements = match there {
@@ -234,8 +235,7 @@ fn run(call: &mut Call<'_>, may_store: bool) -> Outcome {
     // The patterns have skipped the strings that exceeded this limit.
     call.db.count_assembled(0)?;
     let Some(target) = options.target else {
-        let replies = replies.into_iter();
-        let replies = replies.map(|value| value.map_or(Reply::Nil, Reply::Bulk));
+        let replies = replies.into_iter().map(Reply::bulk_or_nil);
         return Ok(Reply::Array(replies.collect()));
     };
     let count = replies.len();
@@ -286,19 +286,11 @@ pub fn check_sorted_slots(words: &[Bytes]) -> Result<(), Refusal> {
     .into())
 }
 
-fn sort(call: &mut Call<'_>) -> Outcome {
-    run(call, true)
-}
-
-fn sort_ro(call: &mut Call<'_>) -> Outcome {
-    run(call, false)
-}
-
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
     "SORT" -2 [WRITE DENYOOM KEY_PATTERNS] stored(&SORT) => sort,
         "Sorts a list, set or sorted set, and returns or stores the result",
         categories: &[Acl::SET, Acl::SORTED_SET, Acl::LIST, Acl::DANGEROUS];
-    "SORT_RO" -2 [READONLY MOVABLEKEYS KEY_PATTERNS] key(R) => sort_ro,
+    "SORT_RO" -2 [READONLY MOVABLEKEYS KEY_PATTERNS] key(R) => sort,
         "Sorts a list, set or sorted set",
         categories: &[Acl::SET, Acl::SORTED_SET, Acl::LIST, Acl::DANGEROUS];
 };

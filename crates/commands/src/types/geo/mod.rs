@@ -29,28 +29,20 @@ impl SortedSet {
 
 /// Reads a longitude and a latitude.
 fn place_at(call: &Call<'_>, index: usize) -> Result<Place, Refusal> {
+    let (longitude, latitude) = (call.float(index)?, call.float(index + 1)?);
     let place = Place {
-        longitude: call.float(index)?,
-        latitude: call.float(index + 1)?,
+        longitude,
+        latitude,
     };
-    match place.is_valid() {
-        true => Ok(place),
-        false => {
-            let Place {
-                longitude,
-                latitude,
-            } = place;
-            Err(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}").into())
-        }
-    }
+    let why = || format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}").into();
+    place.is_valid().then_some(place).ok_or_else(why)
 }
 
 /// Meters in a unit.
 fn unit_at(call: &Call<'_>, index: usize) -> Result<f64, Refusal> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
-    let unit = units.iter().find(|(name, _)| call.is(index, name));
-    let unit = unit.ok_or("ERR unsupported unit provided. please use M, KM, FT, MI")?;
-    Ok(unit.1)
+    let why = "ERR unsupported unit provided. please use M, KM, FT, MI";
+    call.choice(index, &units).ok_or(why.into())
 }
 
 /// Formats a distance.

@@ -9,7 +9,7 @@ use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of};
 use crate::spec::{Spec, commands};
 use crate::types::zset::SortedSet;
-use crate::{Args, Change, Refusal, Reply, options};
+use crate::{Args, Change, Flags, Refusal, Reply, options};
 
 /// The argument layout of a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -149,12 +149,7 @@ fn place_of_member(
 }
 
 impl Search {
-    fn parse(
-        call: &mut Call<'_>,
-        kind: Kind,
-        key: &Bytes,
-        is_read: bool,
-    ) -> Result<Search, Refusal> {
+    fn parse(call: &mut Call<'_>, kind: Kind, key: &Bytes) -> Result<Search, Refusal> {
         let mut search = Search::default();
         let syntax = match kind {
             Kind::AroundPlace => {
@@ -177,7 +172,7 @@ impl Search {
             }
         };
         for at in syntax.options(call.words) {
-            search.option(call, kind, key, is_read, at)?;
+            search.option(call, kind, key, at)?;
         }
         search.check(call, kind)?;
         Ok(search)
@@ -189,16 +184,10 @@ impl Search {
         call: &mut Call<'_>,
         kind: Kind,
         key: &Bytes,
-        is_read: bool,
         at: usize,
     ) -> Result<(), Refusal> {
         let more = call.len() - 1 - at;
-        let is_polygon = self.polygon.is_some();
-        let is_other = |center| is_polygon || self.given_by.is_some_and(|it| it != center);
-        let is_box = self
-            .shape
-            .is_some_and(|shape| matches!(shape.extent, Extent::Box(..)));
-        let is_circle = self.shape.is_some() && !is_box;
+        let is_store = call.is(at, "STORE") || call.is(at, "STOREDIST");
         if call.is(at, "WITHDIST") {
             self.with_distance = true;
         } else if call.is(at, "WITHHASH") {
@@ -215,39 +204,38 @@ impl Search {
             self.count = Some(count.ok_or("ERR COUNT must be > 0")?);
         } else if kind == Kind::SearchAndStore && call.is(at, "STOREDIST") {
             self.stores_distances = true;
-        } else if !is_read
-            && !kind.is_search()
-            && more > 0
-            && (call.is(at, "STORE") || call.is(at, "STOREDIST"))
-        {
+        } else if kind.is_search() {
+            self.area_option(call, key, at)?;
+        } else if is_store && more > 0 && call.spec.has(Flags::WRITE) {
             self.target = Some(call.word(at + 1).clone());
             self.stores_distances = call.is(at, "STOREDIST");
-        } else if kind.is_search()
-            && more > 0
-            && call.is(at, "FROMMEMBER")
-            && !is_other(Center::Member)
-        {
+        } else {
+            return Err(SYNTAX_ERROR.into());
+        }
+        Ok(())
+    }
+
+    /// Reads an option of `GEOSEARCH` that gives the center or the shape.
+    fn area_option(&mut self, call: &mut Call<'_>, key: &Bytes, at: usize) -> Result<(), Refusal> {
+        let more = call.len() - 1 - at;
+        let is_polygon = self.polygon.is_some();
+        let is_other = |center| is_polygon || self.given_by.is_some_and(|it| it != center);
+        let is_box = self
+            .shape
+            .is_some_and(|it| matches!(it.extent, Extent::Box(..)));
+        let is_circle = self.shape.is_some() && !is_box;
+        let has_area = self.shape.is_some() || self.given_by.is_some();
+        if more > 0 && call.is(at, "FROMMEMBER") && !is_other(Center::Member) {
             self.center = place_of_member(call, key, call.word(at + 1))?;
             self.given_by = Some(Center::Member);
-        } else if kind.is_search()
-            && more > 1
-            && call.is(at, "FROMLONLAT")
-            && !is_other(Center::Degrees)
-        {
+        } else if more > 1 && call.is(at, "FROMLONLAT") && !is_other(Center::Degrees) {
             self.center = Some(place_at(call, at + 1)?);
             self.given_by = Some(Center::Degrees);
-        } else if kind.is_search() && more > 1 && call.is(at, "BYRADIUS") && !is_box && !is_polygon
-        {
+        } else if more > 1 && call.is(at, "BYRADIUS") && !is_box && !is_polygon {
             self.shape = Some(Shape::radius_at(call, at + 1)?);
-        } else if kind.is_search() && more > 2 && call.is(at, "BYBOX") && !is_circle && !is_polygon
-        {
+        } else if more > 2 && call.is(at, "BYBOX") && !is_circle && !is_polygon {
             self.shape = Some(Shape::box_at(call, at + 1)?);
-        } else if kind.is_search()
-            && more > 1
-            && call.is(at, "BYPOLYGON")
-            && self.shape.is_none()
-            && self.given_by.is_none()
-        {
+        } else if more > 1 && call.is(at, "BYPOLYGON") && !has_area {
             let polygon = Polygon::parse(call, at + 1)?;
             (self.center, self.polygon) = (Some(polygon.center()), Some(polygon));
         } else {
@@ -340,13 +328,13 @@ impl Search {
     }
 }
 
-fn search(call: &mut Call<'_>, kind: Kind, is_read: bool) -> Outcome {
+fn search(call: &mut Call<'_>, kind: Kind) -> Outcome {
     let key = match kind {
         Kind::SearchAndStore => call.word(2),
         _ => call.word(1),
     };
     call.db.see::<SortedSet>(key)?;
-    let search = Search::parse(call, kind, key, is_read)?;
+    let search = Search::parse(call, kind, key)?;
     let unit_m = search.shape.map_or(1.0, |shape| shape.unit_m);
     let set = call.db.see::<SortedSet>(key)?;
     let hits = set.map_or_else(Vec::new, |set| search.hits(set));
@@ -379,27 +367,27 @@ fn by_polygon(words: &[Bytes]) -> Option<&'static str> {
 }
 
 fn georadius(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::AroundPlace, false)
+    search(call, Kind::AroundPlace)
 }
 
 fn georadius_ro(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::AroundPlace, true)
+    search(call, Kind::AroundPlace)
 }
 
 fn georadiusbymember(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::AroundMember, false)
+    search(call, Kind::AroundMember)
 }
 
 fn georadiusbymember_ro(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::AroundMember, true)
+    search(call, Kind::AroundMember)
 }
 
 fn geosearch(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::Search, false)
+    search(call, Kind::Search)
 }
 
 fn geosearchstore(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::SearchAndStore, false)
+    search(call, Kind::SearchAndStore)
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Geo:

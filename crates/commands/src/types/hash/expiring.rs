@@ -160,11 +160,7 @@ impl Expiring {
         }
         let mut index = match std::mem::replace(&mut self.index, Index::Map(HashMap::new())) {
             Index::Tree(index) => index,
-            Index::Map(_) => {
-                let mut fields: Vec<Field> = self.entries.iter().map(indexed).collect();
-                fields.sort_by_cached_key(Entry::sort_key);
-                Tree::of(fields)
-            }
+            Index::Map(_) => Tree::sorted(self.entries.iter().map(indexed)),
         };
         index.pack_in_pages(writer);
         index.put_root_as_part(out);

@@ -10,10 +10,6 @@ use crate::call::{count_of, flag};
 use crate::spec::{Spec, commands};
 use crate::{Args, LongDouble, Reply, integer};
 
-pub(super) fn bulk(bytes: Option<Bytes>) -> Reply {
-    bytes.map_or(Reply::Nil, Reply::Bulk)
-}
-
 fn put_all(call: &mut Call<'_>) -> Result<usize, crate::Refusal> {
     if !call.len().is_multiple_of(2) {
         return Err(call.wrong_number());
@@ -51,13 +47,13 @@ fn hsetnx(call: &mut Call<'_>) -> Outcome {
 fn hget(call: &mut Call<'_>) -> Outcome {
     let field = call.word(2);
     let hash = call.see::<Hash>(1)?;
-    Ok(bulk(hash.and_then(|hash| hash.get(field))))
+    Ok(Reply::bulk_or_nil(hash.and_then(|hash| hash.get(field))))
 }
 
 fn hmget(call: &mut Call<'_>) -> Outcome {
     let fields = call.rest(2);
     let hash = call.see::<Hash>(1)?;
-    let value = |field: &Bytes| bulk(hash.and_then(|hash| hash.get(field)));
+    let value = |field: &Bytes| Reply::bulk_or_nil(hash.and_then(|hash| hash.get(field)));
     Ok(Reply::Array(fields.iter().map(value).collect()))
 }
 

@@ -7,10 +7,9 @@ use bytes::Bytes;
 use mds_types::FeatureLevel;
 
 use super::Hash;
-use super::plain::bulk;
 use crate::call::{Call, Outcome, flag};
 use crate::spec::{Spec, commands};
-use crate::types::expire::{Unit, invalid_time};
+use crate::types::expire::{CONDITIONS, Unit, forbids, invalid_time};
 use crate::{Args, Change, Refusal, Reply, integer};
 
 /// The latest expiry that Redis accepts for a field, in the year 4199.
@@ -39,11 +38,6 @@ fn expiry_at(call: &Call<'_>, index: usize, unit: Unit) -> Result<u64, Refusal> 
         .ok_or_else(|| invalid_time(call.words))
 }
 
-fn positive_count(word: &[u8]) -> Option<usize> {
-    let count = usize::try_from(integer(word)?).ok();
-    count.filter(|count| *count > 0)
-}
-
 /// Parses `FIELDS count field ...`, from `index` to the end of the command.
 fn fields_at<'a>(
     call: &Call<'a>,
@@ -53,7 +47,7 @@ fn fields_at<'a>(
     if !call.is(index, "FIELDS") {
         return Err("ERR Mandatory argument FIELDS is missing or not at the right position".into());
     }
-    let count = positive_count(call.arg(index + 1)).ok_or(not_a_count)?;
+    let count = call.positive(index + 1).ok_or(not_a_count)?;
     let fields = call.rest(index + 2);
     (fields.len() == count)
         .then_some(fields)
@@ -103,20 +97,16 @@ fn finish_expiry(call: &mut Call<'_>, count: usize, at_ms: u64) -> Result<(), Re
 fn expire_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
     call.see::<Hash>(1)?;
     let (at_ms, now_ms) = (expiry_at(call, 2, unit)?, call.db.expired_by_ms());
-    let [nx, xx, gt, lt] = ["NX", "XX", "GT", "LT"].map(|option| call.is(3, option));
+    let given = CONDITIONS.map(|option| call.is(3, option));
     let not_a_count = "ERR Parameter `numFields` should be greater than 0";
-    let fields = fields_at(call, 3 + usize::from(nx || xx || gt || lt), not_a_count)?;
+    let fields = fields_at(call, 3 + usize::from(given.contains(&true)), not_a_count)?;
     let Some(hash) = call.edit::<Hash>(1)? else {
         return integers(fields.iter().map(|_| NO_FIELD));
     };
-    // For `GT` and `LT`, a field without an expiry expires last.
-    let is_refused = |old_ms: Option<u64>| match old_ms {
-        Some(old_ms) => nx || gt && at_ms <= old_ms || lt && at_ms >= old_ms,
-        None => xx || gt,
-    };
+
     let results = fields.iter().map(|field| match hash.expiry_of(field) {
         None => NO_FIELD,
-        Some(old_ms) if is_refused(old_ms) => CONDITION_NOT_MET,
+        Some(old_ms) if forbids(given, old_ms, at_ms) => CONDITION_NOT_MET,
         Some(_) => expire_field(hash, field, at_ms, now_ms),
     });
     let results: Vec<i64> = results.collect();
@@ -212,7 +202,10 @@ fn get_and(
         count += 1;
         Some(value)
     };
-    let values = fields.iter().map(|field| bulk(value(field))).collect();
+    let values = fields
+        .iter()
+        .map(|field| Reply::bulk_or_nil(value(field)))
+        .collect();
     Ok((Reply::Array(values), count))
 }
 
@@ -261,7 +254,7 @@ impl<'a> Options<'a> {
                 if !has_operand {
                     return Err(call.wrong_number());
                 }
-                let count = positive_count(call.arg(index + 1));
+                let count = call.positive(index + 1);
                 let words = count.ok_or("ERR invalid number of fields")?;
                 let words = words.saturating_mul(width);
                 let given = call.rest(index + 2).get(..words);

@@ -52,13 +52,6 @@ impl<const IS_SCATTERED: bool> Entry for Indexed<IS_SCATTERED> {
 }
 
 impl<const IS_SCATTERED: bool> Tree<Indexed<IS_SCATTERED>> {
-    /// An index of entries in any order.
-    pub(super) fn sorted(entries: impl Iterator<Item = Indexed<IS_SCATTERED>>) -> Self {
-        let mut all: Vec<_> = entries.collect();
-        all.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-        Tree::of(all)
-    }
-
     /// The positions of the entries that consist of this prefix and an ID from `first` on.
     pub(super) fn places_of(&self, prefix: &[u8], first: Id) -> Range<usize> {
         let behind_last = [prefix, &Id::MAX.to_bytes(), &[0]].concat();

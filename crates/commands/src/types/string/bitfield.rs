@@ -84,7 +84,8 @@ fn parse(words: &[Bytes]) -> Result<Vec<Operation>, Refusal> {
             return Err(SYNTAX_ERROR.into());
         }
         if operands == 1 {
-            overflow = Overflow::parse(words, index + 1)?;
+            let named = words.choice(index + 1, Overflow::NAMES);
+            overflow = named.ok_or("ERR Invalid OVERFLOW type specified")?;
         } else {
             let kind = Kind::parse(words.arg(index + 1)).ok_or(INVALID_TYPE)?;
             operations.push(Operation {
@@ -121,14 +122,11 @@ fn run(call: &mut Call<'_>, operations: &[Operation]) -> Outcome {
             bytes[index - first] = *byte;
         }
         let before = operation.kind.number(read(&bytes, offset, bits));
+        let fit = |number| operation.kind.fit(number, operation.overflow);
         let after = match operation.action {
             Action::Get => Some(before),
-            Action::Set(number) => operation
-                .kind
-                .fit(operation.kind.operand(number), operation.overflow),
-            Action::Add(change) => operation
-                .kind
-                .fit(before + i128::from(change), operation.overflow),
+            Action::Set(number) => fit(operation.kind.operand(number)),
+            Action::Add(change) => fit(before + i128::from(change)),
         };
         if let Some(after) = after.filter(|after| *after != before) {
             write(&mut bytes, offset, bits, after as u64);
@@ -167,17 +165,11 @@ impl Action {
 }
 
 impl Overflow {
-    fn parse(words: &[Bytes], index: usize) -> Result<Overflow, Refusal> {
-        if words.is(index, "WRAP") {
-            Ok(Overflow::Wrap)
-        } else if words.is(index, "SAT") {
-            Ok(Overflow::Saturate)
-        } else if words.is(index, "FAIL") {
-            Ok(Overflow::Fail)
-        } else {
-            Err("ERR Invalid OVERFLOW type specified".into())
-        }
-    }
+    const NAMES: &[(&str, Overflow)] = &[
+        ("WRAP", Overflow::Wrap),
+        ("SAT", Overflow::Saturate),
+        ("FAIL", Overflow::Fail),
+    ];
 }
 
 impl Kind {

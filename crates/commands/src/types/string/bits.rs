@@ -197,10 +197,7 @@ fn bitop(call: &mut Call<'_>) -> Outcome {
             break;
         }
     }
-    let value = Value {
-        data: Data::Paged(Rc::new(result)),
-        expires_at_ms: None,
-    };
+    let value = Value::lasting(Data::Paged(Rc::new(result)));
     call.db.replace(call.word(2), Some(value));
     call.notify(call.word(2), Change::String, "set");
     count_of(length)

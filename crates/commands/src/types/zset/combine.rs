@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 
-use super::{SortedSet, number_or, shown};
+use super::{SortedSet, shown};
 use crate::Args;
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of};
@@ -33,6 +33,13 @@ enum Aggregate {
 }
 
 impl Aggregate {
+    const NAMES: &[(&str, Aggregate)] = &[
+        ("SUM", Aggregate::Sum),
+        ("MIN", Aggregate::Least),
+        ("MAX", Aggregate::Greatest),
+        ("COUNT", Aggregate::Count),
+    ];
+
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
             Aggregate::Sum | Aggregate::Count => {
@@ -90,21 +97,13 @@ fn combined(
         if call.is(index, "WEIGHTS") && is_weighted && index + count < call.len() {
             for (place, weight) in weights.iter_mut().enumerate() {
                 let why = "ERR weight value is not a float";
-                *weight = number_or(call, index + 1 + place, why)?;
+                *weight = call.float(index + 1 + place).map_err(|_| why)?;
             }
             index += 1 + count;
         } else if call.is(index, "AGGREGATE") && is_weighted && index + 1 < call.len() {
-            aggregate = if call.is(index + 1, "SUM") {
-                Aggregate::Sum
-            } else if call.is(index + 1, "MIN") {
-                Aggregate::Least
-            } else if call.is(index + 1, "MAX") {
-                Aggregate::Greatest
-            } else if call.is(index + 1, "COUNT") {
-                Aggregate::Count
-            } else {
-                return Err(SYNTAX_ERROR.into());
-            };
+            aggregate = call
+                .choice(index + 1, Aggregate::NAMES)
+                .ok_or(SYNTAX_ERROR)?;
             index += 2;
         } else if call.is(index, "WITHSCORES") && !is_stored {
             with_scores = true;

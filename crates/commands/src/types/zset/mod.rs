@@ -19,7 +19,7 @@ use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Opened, PageWriter, paged, whole};
 use crate::btree::{Entry, Spot, Tree, cmp_numbered};
 use crate::call::{Call, Draw, Outcome, Scan, count_of};
-use crate::fields::Field;
+use crate::fields::{self, Field};
 use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::spec::{Spec, commands};
 use crate::types::keys::PACKED_MAX;
@@ -157,28 +157,16 @@ impl Form for SortedSet {
             self.entries.put_whole(&mut out);
             return out.freeze();
         }
-        if !matches!(self.index, Index::Tree(_)) {
-            let fields = self
-                .entries
-                .iter()
-                .map(|(score, member)| field(*score, member));
-            let mut fields: Vec<Field> = fields.collect();
-            fields.sort_by_cached_key(Entry::sort_key);
-            self.index = Index::Tree(Tree::of(fields));
-        }
-        let Index::Tree(index) = &mut self.index else {
-            return Bytes::new();
+        let mut index = match std::mem::take(&mut self.index) {
+            Index::Tree(index) => index,
+            _ => Tree::sorted(self.entries().map(|(score, member)| field(*score, member))),
         };
         index.pack_in_pages(writer);
-        let locations: Vec<_> = self
-            .entries
-            .location()
-            .into_iter()
-            .chain(index.location())
-            .collect();
-        let mut out = paged(&locations);
+        let locations = self.entries.location().into_iter().chain(index.location());
+        let mut out = paged(&locations.collect::<Vec<_>>());
         index.put_root_as_part(&mut out);
         self.entries.put_root(&mut out);
+        self.index = Index::Tree(index);
         out.freeze()
     }
 
@@ -305,6 +293,16 @@ impl SortedSet {
             .collect()
     }
 
+    /// Some members from a cursor on, and the next cursor. Without pages, all come at once.
+    fn scan(&self, cursor: u64, count: usize) -> (Vec<Scored>, u64) {
+        let Index::Tree(index) = &self.index else {
+            return (self.entries().cloned().collect(), 0);
+        };
+        let (found, next) = fields::scan(index, cursor, count);
+        let found = found.into_iter().map(|it| (score_in(it), it.name.clone()));
+        (found.collect(), next)
+    }
+
     /// The number of members and, in a small set, the length of the longest.
     pub(crate) fn extent(&self) -> (usize, usize) {
         let some = self.entries.iter().take(PACKED_MAX + 1);
@@ -339,22 +337,18 @@ struct Conditions {
 impl Conditions {
     /// The options, and where the scores begin.
     fn parse(mut self, call: &Call<'_>) -> (Conditions, usize) {
-        let conditions = &mut self;
         let mut index = 2;
-        while index < call.len() {
-            let option = if call.is(index, "NX") {
-                &mut conditions.only_new
-            } else if call.is(index, "XX") {
-                &mut conditions.only_old
-            } else if call.is(index, "GT") {
-                &mut conditions.greater
-            } else if call.is(index, "LT") {
-                &mut conditions.less
-            } else if call.is(index, "CH") {
-                &mut conditions.counts_changed
-            } else if call.is(index, "INCR") {
-                &mut conditions.increases
-            } else {
+        loop {
+            let mut options = [
+                ("NX", &mut self.only_new),
+                ("XX", &mut self.only_old),
+                ("GT", &mut self.greater),
+                ("LT", &mut self.less),
+                ("CH", &mut self.counts_changed),
+                ("INCR", &mut self.increases),
+            ]
+            .into_iter();
+            let Some((_, option)) = options.find(|(name, _)| call.is(index, name)) else {
                 break;
             };
             *option = true;
@@ -364,18 +358,11 @@ impl Conditions {
     }
 
     fn check(self, words: usize) -> Result<(), &'static str> {
-        let Conditions {
-            only_new,
-            only_old,
-            greater,
-            less,
-            ..
-        } = self;
         if words == 0 || !words.is_multiple_of(2) {
             Err(SYNTAX_ERROR)
-        } else if only_new && only_old {
+        } else if self.only_new && self.only_old {
             Err("ERR XX and NX options at the same time are not compatible")
-        } else if greater && less || only_new && (greater || less) {
+        } else if self.greater && self.less || self.only_new && (self.greater || self.less) {
             Err("ERR GT, LT, and/or NX options at the same time are not compatible")
         } else if self.increases && words > 2 {
             Err("ERR INCR option supports a single increment-element pair")
@@ -396,7 +383,13 @@ impl Conditions {
     }
 }
 
-fn add(call: &mut Call<'_>, conditions: Conditions, at: usize) -> Outcome {
+/// `ZADD`, and `ZINCRBY`, which takes the same options.
+pub(crate) fn zadd(call: &mut Call<'_>) -> Outcome {
+    let implied = Conditions {
+        increases: call.spec.name == "ZINCRBY",
+        ..Conditions::default()
+    };
+    let (conditions, at) = implied.parse(call);
     let words = call.rest(at);
     conditions.check(words.len())?;
     let scores = (at..call.len()).step_by(2).map(|index| call.float(index));
@@ -439,31 +432,13 @@ fn add(call: &mut Call<'_>, conditions: Conditions, at: usize) -> Outcome {
             },
         );
     }
-    match conditions {
-        Conditions {
-            increases: true, ..
-        } => Ok(latest.map_or(Reply::Nil, Reply::double)),
-        Conditions {
-            counts_changed: true,
-            ..
-        } => count_of(added + updated),
-        _ => count_of(added),
+    if conditions.increases {
+        Ok(latest.map_or(Reply::Nil, Reply::double))
+    } else if conditions.counts_changed {
+        count_of(added + updated)
+    } else {
+        count_of(added)
     }
-}
-
-pub(crate) fn zadd(call: &mut Call<'_>) -> Outcome {
-    let (conditions, at) = Conditions::default().parse(call);
-    add(call, conditions, at)
-}
-
-fn zincrby(call: &mut Call<'_>) -> Outcome {
-    let conditions = Conditions {
-        increases: true,
-        ..Conditions::default()
-    };
-    // It takes the options of `ZADD` too.
-    let (conditions, at) = conditions.parse(call);
-    add(call, conditions, at)
 }
 
 fn zrem(call: &mut Call<'_>) -> Outcome {
@@ -502,7 +477,8 @@ fn zcard(call: &mut Call<'_>) -> Outcome {
     count_of(set.map_or(0, |set| set.entries.len()))
 }
 
-fn rank(call: &mut Call<'_>, is_reverse: bool) -> Outcome {
+/// The rank of a member, counted from one end.
+fn rank(call: &mut Call<'_>, from: End) -> Outcome {
     if call.len() > 4 {
         return Err(call.wrong_number());
     }
@@ -514,9 +490,9 @@ fn rank(call: &mut Call<'_>, is_reverse: bool) -> Outcome {
     let found = call.see::<SortedSet>(1)?.and_then(|set| {
         let score = set.score_of(member)?;
         let (place, _) = set.entries.find(&sort_key_of(score, member))?;
-        let rank = match is_reverse {
-            true => set.entries.len() - 1 - place,
-            false => place,
+        let rank = match from {
+            End::Least => place,
+            End::Greatest => set.entries.len() - 1 - place,
         };
         Some((Reply::length(rank), score))
     });
@@ -529,11 +505,11 @@ fn rank(call: &mut Call<'_>, is_reverse: bool) -> Outcome {
 }
 
 fn zrank(call: &mut Call<'_>) -> Outcome {
-    rank(call, false)
+    rank(call, End::Least)
 }
 
 fn zrevrank(call: &mut Call<'_>) -> Outcome {
-    rank(call, true)
+    rank(call, End::Greatest)
 }
 
 /// An end of a sorted set.
@@ -555,43 +531,30 @@ fn take(
     };
     let length = set.entries.len();
     let count = count.min(length);
-    let taken = match end {
-        End::Least => set.take(0..count),
-        End::Greatest => {
-            let mut taken = set.take(length - count..length);
-            taken.reverse();
-            taken
-        }
+    let (places, event) = match end {
+        End::Least => (0..count, "zpopmin"),
+        End::Greatest => (length - count..length, "zpopmax"),
     };
+    let mut taken = set.take(places);
+    if end == End::Greatest {
+        taken.reverse();
+    }
     if !taken.is_empty() {
-        call.changed_key(
-            key,
-            if end == End::Least {
-                "zpopmin"
-            } else {
-                "zpopmax"
-            },
-        );
+        call.changed_key(key, event);
     }
     Ok(Some(taken))
 }
 
 fn pop(call: &mut Call<'_>, end: End) -> Outcome {
-    if call.len() > 3 {
-        return Err(SYNTAX_ERROR.into());
-    }
-    let count = match call.len() {
-        2 => 1,
-        _ => call.count(2)?,
-    };
-    let taken = take(call, call.word(1), end, count)?.unwrap_or_default();
-    Ok(match call.len() {
+    let count = call.optional_count()?;
+    let taken = take(call, call.word(1), end, count.unwrap_or(1))?.unwrap_or_default();
+    Ok(match count {
         // Without a count the reply is flat.
-        2 => {
+        None => {
             let both = taken.into_iter().map(pair);
             Reply::Array(both.flat_map(|(member, score)| [member, score]).collect())
         }
-        _ => Reply::Pairs(taken.into_iter().map(pair).collect()),
+        Some(_) => Reply::Pairs(taken.into_iter().map(pair).collect()),
     })
 }
 
@@ -626,20 +589,9 @@ fn bzpopmax(call: &mut Call<'_>) -> Outcome {
     pop_now(call, End::Greatest)
 }
 
-fn pop_several(call: &mut Call<'_>, at: usize) -> Outcome {
-    let (keys, next) = call.counted_keys(at)?;
-    let end = if call.is(next, "MIN") {
-        End::Least
-    } else if call.is(next, "MAX") {
-        End::Greatest
-    } else {
-        return Err(SYNTAX_ERROR.into());
-    };
-    let count = call.count_to_pop(next + 1)?;
-    // The blocking variant has a timeout before `numkeys`.
-    if at > 1 {
-        crate::types::keys::check_timeout(call, 1)?;
-    }
+/// `ZMPOP` and `BZMPOP`.
+fn zmpop(call: &mut Call<'_>) -> Outcome {
+    let (keys, end, count) = call.pop_arguments(&[("MIN", End::Least), ("MAX", End::Greatest)])?;
     for key in keys {
         if let Some(taken) = take(call, key, end, count)? {
             let pairs = taken.into_iter().map(pair);
@@ -649,14 +601,6 @@ fn pop_several(call: &mut Call<'_>, at: usize) -> Outcome {
         }
     }
     Ok(Reply::NilArray)
-}
-
-fn zmpop(call: &mut Call<'_>) -> Outcome {
-    pop_several(call, 1)
-}
-
-fn bzmpop(call: &mut Call<'_>) -> Outcome {
-    pop_several(call, 2)
 }
 
 fn zrandmember(call: &mut Call<'_>) -> Outcome {
@@ -669,14 +613,10 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
     let mut random = call.db.random().split();
     let set = call.see::<SortedSet>(1)?;
     let places = draw.places(set.map_or(0, |set| set.entries.len()), &mut random);
-    let drawn = places
-        .into_iter()
-        .filter_map(|place| set?.entries.get(place).cloned());
-    let mut drawn = drawn.peekable();
+    let entry_at = |place| set?.entries.get(place).cloned();
+    let mut drawn = places.into_iter().filter_map(entry_at);
     Ok(match words {
-        2 => drawn
-            .next()
-            .map_or(Reply::Nil, |(_, member)| Reply::Bulk(member)),
+        2 => Reply::bulk_or_nil(drawn.next().map(|(_, member)| member)),
         _ => shown(drawn, with_scores),
     })
 }
@@ -699,28 +639,14 @@ fn zscan(call: &mut Call<'_>) -> Outcome {
     let call = &mut Call::new(call.db, call.spec, &words);
     let scan = Scan::parse(call)?;
     let set = call.see::<SortedSet>(1)?;
-    let (found, next) = set.map_or_else(Default::default, |set| scan.of_scored(set));
+    let (found, next) = set.map_or_else(Default::default, |set| set.scan(scan.cursor, scan.count));
+    let found = found.into_iter().filter(|(_, member)| scan.takes(member));
     // Scores are strings here, in RESP 3 too.
-    let both = found.into_iter().flat_map(|(score, member)| {
+    let both = found.flat_map(|(score, member)| {
         let text = has_scores.then(|| Bytes::from(double_text(score)));
         std::iter::once(member).chain(text)
     });
     Scan::reply(both, next)
-}
-
-impl Scan<'_> {
-    /// The members that are found, and the next cursor.
-    fn of_scored(&self, set: &SortedSet) -> (Vec<Scored>, u64) {
-        if let Index::Tree(index) = &set.index {
-            let (fields, next) = self.of_tree(index);
-            let scored = fields
-                .into_iter()
-                .map(|field| (score_in(field), field.name.clone()));
-            return (scored.collect(), next);
-        }
-        let found = set.entries.iter().filter(|(_, member)| self.takes(member));
-        (found.cloned().collect(), 0)
-    }
 }
 
 /// Parses a score bound. A leading `(` makes it exclusive.
@@ -738,15 +664,10 @@ fn bound_of(text: &[u8]) -> Option<(f64, bool)> {
     Some((bound?, is_open))
 }
 
-/// Parses a float, with a specific error message.
-fn number_or(call: &Call<'_>, index: usize, why: &'static str) -> Result<f64, Refusal> {
-    call.float(index).map_err(|_| why.into())
-}
-
 pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
     "ZADD" -4 [WRITE DENYOOM FAST BATCH] key(W) => zadd,
         "Adds members or sets their scores";
-    "ZINCRBY" 4 [WRITE DENYOOM FAST BATCH] key(RW) => zincrby, "Adds to a member's score";
+    "ZINCRBY" 4 [WRITE DENYOOM FAST BATCH] key(RW) => zadd, "Adds to a member's score";
     "ZREM" -3 [WRITE FAST BATCH] key(W) => zrem, "Removes members";
     "ZSCORE" 3 [READONLY FAST] key(R) => zscore, "Returns a member's score";
     "ZMSCORE" -3 [READONLY FAST] key(R) => zmscore, "Returns the scores of members";
@@ -760,7 +681,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
     "BZPOPMAX" -3 [WRITE BLOCKING FAST] range(1, -2, 1, RW, RW) => bzpopmax,
         "Pops the highest member, or blocks";
     "ZMPOP" -4 [WRITE] counted(1, RW) => zmpop, "Pops members from the first non-empty sorted set";
-    "BZMPOP" -5 [WRITE BLOCKING] counted(2, RW) => bzmpop,
+    "BZMPOP" -5 [WRITE BLOCKING] counted(2, RW) => zmpop,
         "Pops members from the first non-empty sorted set, or blocks";
     "ZRANDMEMBER" -2 [READONLY] key(R) => zrandmember, "Returns random members";
     "ZSCAN" -3 [READONLY] key(R) => zscan, "Iterates over the members",

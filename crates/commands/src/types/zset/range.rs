@@ -4,11 +4,11 @@ use std::ops::Range as Places;
 
 use bytes::Bytes;
 
-use super::{SortedSet, bound_of, shown, sort_key_of, sort_key_of_score};
-use crate::Args;
+use super::{End, Scored, SortedSet, bound_of, shown, sort_key_of, sort_key_of_score};
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of, places_between};
 use crate::spec::{Spec, commands};
+use crate::{Args, Flags};
 use crate::{Change, Refusal};
 
 /// A bound of a lexicographic range.
@@ -51,9 +51,7 @@ impl Bytewise {
             Bytewise::Behind(bound) => member < &bound[..],
         }
     }
-}
 
-impl Bytewise {
     /// The number of members before the range that starts here, if all have this score.
     fn count_before(&self, set: &SortedSet, score: f64) -> usize {
         match self {
@@ -160,38 +158,70 @@ impl Part {
     }
 }
 
-/// The offset and the count of `LIMIT`.
-#[derive(Clone, Copy)]
-struct Limit {
-    offset: i64,
-    count: i64,
+/// The options of a command that reads a range.
+#[derive(Default)]
+struct Options {
+    by: Option<By>,
+    /// The end at which the result begins.
+    from: Option<End>,
+    with_scores: bool,
+    /// The offset and the count of `LIMIT`.
+    limit: Option<(i64, i64)>,
 }
 
-impl Limit {
-    /// Redis takes a count of -1 for no limit at all.
-    fn counts(self) -> bool {
-        self.count != -1
+impl Options {
+    /// Reads the options from `index` on. What is set already cannot be given again.
+    fn parse(&mut self, call: &Call<'_>, mut index: usize) -> Result<(), Refusal> {
+        while index < call.len() {
+            if call.is(index, "BYSCORE") && self.by.is_none() {
+                self.by = Some(By::Score);
+            } else if call.is(index, "BYLEX") && self.by.is_none() {
+                self.by = Some(By::Member);
+            } else if call.is(index, "REV") && self.from.is_none() {
+                self.from = Some(End::Greatest);
+            } else if call.is(index, "WITHSCORES") && !call.spec.has(Flags::WRITE) {
+                self.with_scores = true;
+            } else if call.is(index, "LIMIT") && index + 2 < call.len() {
+                self.limit = Some((call.integer(index + 1)?, call.integer(index + 2)?));
+                index += 2;
+            } else {
+                return Err(SYNTAX_ERROR.into());
+            }
+            index += 1;
+        }
+        Ok(())
     }
 }
 
-const NO_LIMIT: Limit = Limit {
-    offset: 0,
-    count: -1,
-};
-
-fn select(
-    call: &mut Call<'_>,
-    key: &Bytes,
-    part: &Part,
-    (is_reverse, limit): (bool, Limit),
-) -> Result<Vec<super::Scored>, Refusal> {
-    let Some(set) = call.db.see::<SortedSet>(key)? else {
+/// The members that a command selects. Its source is at position `key`, followed by the bounds and
+/// by the options, which are added to `options`.
+fn select(call: &mut Call<'_>, key: usize, options: &mut Options) -> Result<Vec<Scored>, Refusal> {
+    options.parse(call, key + 3)?;
+    let (by, is_reverse) = (
+        options.by.unwrap_or(By::Rank),
+        options.from == Some(End::Greatest),
+    );
+    // Redis takes a count of -1 for no limit at all.
+    let (offset, count) = options.limit.unwrap_or((0, -1));
+    if count != -1 && by == By::Rank {
+        return Err(
+            "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
+                    or BYLEX"
+                .into(),
+        );
+    }
+    if options.with_scores && by == By::Member {
+        return Err("ERR syntax error, WITHSCORES not supported in combination with BYLEX".into());
+    }
+    let bounds = match is_reverse && by != By::Rank {
+        true => (key + 2, key + 1),
+        false => (key + 1, key + 2),
+    };
+    let part = Part::parse(call, by, bounds)?;
+    let (Some(set), Ok(offset)) = (call.see::<SortedSet>(key)?, usize::try_from(offset)) else {
         return Ok(Vec::new());
     };
-    let Ok(offset) = usize::try_from(limit.offset) else {
-        return Ok(Vec::new());
-    };
-    let count = usize::try_from(limit.count).unwrap_or(usize::MAX);
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
     let found = set.entries.range(part.places(set, is_reverse));
     let found = found.map(|(_, entry)| entry);
     Ok(match is_reverse {
@@ -200,115 +230,44 @@ fn select(
     })
 }
 
-fn check_options(by: By, is_limited: bool, with_scores: bool) -> Result<(), Refusal> {
-    if is_limited && by == By::Rank {
-        return Err(
-            "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
-                    or BYLEX"
-                .into(),
-        );
-    }
-    if with_scores && by == By::Member {
-        return Err("ERR syntax error, WITHSCORES not supported in combination with BYLEX".into());
-    }
-    Ok(())
+fn show(call: &mut Call<'_>, mut options: Options) -> Outcome {
+    let found = select(call, 1, &mut options)?;
+    Ok(shown(found.into_iter(), options.with_scores))
 }
 
 /// The commands whose name selects the kind of range, such as `ZRANGEBYSCORE`.
-fn named(call: &mut Call<'_>, by: By, is_reverse: bool) -> Outcome {
-    let (mut with_scores, mut limit, mut index) = (false, None, 4);
-    while index < call.len() {
-        if call.is(index, "WITHSCORES") {
-            with_scores = true;
-            index += 1;
-        } else if call.is(index, "LIMIT") && index + 2 < call.len() {
-            let (offset, count) = (call.integer(index + 1)?, call.integer(index + 2)?);
-            limit = Some(Limit { offset, count });
-            index += 3;
-        } else {
-            return Err(SYNTAX_ERROR.into());
-        }
-    }
-    check_options(by, limit.is_some_and(Limit::counts), with_scores)?;
-    let bounds = match is_reverse && by != By::Rank {
-        true => (3, 2),
-        false => (2, 3),
-    };
-    let part = Part::parse(call, by, bounds)?;
-    let found = select(
-        call,
-        call.word(1),
-        &part,
-        (is_reverse, limit.unwrap_or(NO_LIMIT)),
-    )?;
-    Ok(shown(found.into_iter(), with_scores))
+fn named(call: &mut Call<'_>, by: By, from: End) -> Outcome {
+    let mut options = Options::default();
+    (options.by, options.from) = (Some(by), Some(from));
+    show(call, options)
 }
 
 fn zrevrange(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Rank, true)
+    named(call, By::Rank, End::Greatest)
 }
 
 fn zrangebyscore(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Score, false)
+    named(call, By::Score, End::Least)
 }
 
 fn zrevrangebyscore(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Score, true)
+    named(call, By::Score, End::Greatest)
 }
 
 fn zrangebylex(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Member, false)
+    named(call, By::Member, End::Least)
 }
 
 fn zrevrangebylex(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Member, true)
-}
-
-/// `ZRANGE` and `ZRANGESTORE`: the source is at position `key`, and the bounds follow.
-fn range(
-    call: &mut Call<'_>,
-    key: usize,
-    may_show_scores: bool,
-) -> Result<(Vec<super::Scored>, bool), Refusal> {
-    let (mut by, mut is_reverse, mut with_scores) = (None, false, false);
-    let (mut limit, mut index) = (None, key + 3);
-    while index < call.len() {
-        if call.is(index, "BYSCORE") && by.is_none() {
-            by = Some(By::Score);
-        } else if call.is(index, "BYLEX") && by.is_none() {
-            by = Some(By::Member);
-        } else if call.is(index, "REV") && !is_reverse {
-            is_reverse = true;
-        } else if call.is(index, "WITHSCORES") && may_show_scores {
-            with_scores = true;
-        } else if call.is(index, "LIMIT") && index + 2 < call.len() {
-            let (offset, count) = (call.integer(index + 1)?, call.integer(index + 2)?);
-            limit = Some(Limit { offset, count });
-            index += 2;
-        } else {
-            return Err(SYNTAX_ERROR.into());
-        }
-        index += 1;
-    }
-    let by = by.unwrap_or(By::Rank);
-    check_options(by, limit.is_some_and(Limit::counts), with_scores)?;
-    let bounds = match is_reverse && by != By::Rank {
-        true => (key + 2, key + 1),
-        false => (key + 1, key + 2),
-    };
-    let part = Part::parse(call, by, bounds)?;
-    let how = (is_reverse, limit.unwrap_or(NO_LIMIT));
-    let found = select(call, call.word(key), &part, how)?;
-    Ok((found, with_scores))
+    named(call, By::Member, End::Greatest)
 }
 
 fn zrange(call: &mut Call<'_>) -> Outcome {
-    let (found, with_scores) = range(call, 1, true)?;
-    Ok(shown(found.into_iter(), with_scores))
+    show(call, Options::default())
 }
 
 fn zrangestore(call: &mut Call<'_>) -> Outcome {
-    let (found, _) = range(call, 2, false)?;
+    let found = select(call, 2, &mut Options::default())?;
     let count = found.len();
     call.db.put(call.word(1), SortedSet::of(found));
     call.notify_stored(call.word(1), Change::SortedSet, "zrangestore");
