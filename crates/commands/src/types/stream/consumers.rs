@@ -17,7 +17,7 @@ use std::cmp::Ordering;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::btree::pages::{Location, Opened, PageWriter};
+use crate::btree::pages::Opened;
 use crate::btree::{Entry, Tree};
 use crate::part::{
     part_bytes, put_number, put_part, read_number, read_part, take_number, take_part,
@@ -81,35 +81,20 @@ impl Entry for (Bytes, Consumer) {
 }
 
 /// The consumers of one group.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Consumers(Tree<(Bytes, Consumer)>);
+pub(super) type Consumers = Tree<(Bytes, Consumer)>;
 
 impl Consumers {
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// An upper bound of their encoded length.
-    pub(super) fn bytes(&self) -> usize {
-        self.0.bytes()
-    }
-
-    pub(super) fn get(&self, name: &[u8]) -> Option<Consumer> {
-        self.0.find(name).map(|(_, (_, consumer))| consumer)
+    pub(super) fn named(&self, name: &[u8]) -> Option<Consumer> {
+        self.find(name).map(|(_, (_, consumer))| consumer)
     }
 
     pub(super) fn contains(&self, name: &[u8]) -> bool {
-        self.get(name).is_some()
-    }
-
-    /// Adds a consumer or replaces it. Returns whether it is new.
-    pub(super) fn set(&mut self, name: Bytes, consumer: Consumer) -> bool {
-        self.0.put((name, consumer)).is_none()
+        self.named(name).is_some()
     }
 
     /// Creates the consumer if necessary, and sets its seen time and perhaps its active time.
     pub(super) fn see(&mut self, name: &Bytes, now_ms: u64, is_active: bool) {
-        let spot = self.0.seek(name);
+        let spot = self.seek(name);
         let old = spot.entry.as_ref().map(|(_, consumer)| *consumer);
         let active_ms = match is_active {
             true => Some(now_ms),
@@ -117,31 +102,8 @@ impl Consumers {
         };
         if old.is_none_or(|old| (old.seen_ms, old.active_ms) != (now_ms, active_ms)) {
             let seen_ms = now_ms;
-            self.0
-                .put_at(spot, (name.clone(), Consumer { seen_ms, active_ms }));
+            self.put_at(spot, (name.clone(), Consumer { seen_ms, active_ms }));
         }
-    }
-
-    pub(super) fn remove(&mut self, name: &[u8]) {
-        self.0.take_out(name);
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &(Bytes, Consumer)> {
-        self.0.iter()
-    }
-
-    /// Copies all consumers, so that a clone shares no pages with its original.
-    pub(super) fn detach(&mut self) {
-        self.0.detach();
-    }
-
-    pub(super) fn location(&self) -> Option<&Location> {
-        self.0.location()
-    }
-
-    /// Prepares them for storage, in pages if they are many.
-    pub(super) fn pack(&mut self, writer: &mut PageWriter<'_>) {
-        self.0.pack(writer);
     }
 
     /// Writes them, and returns the names that pending entries refer to. `in_use`: the sorted names
@@ -153,12 +115,12 @@ impl Consumers {
     ) -> Vec<Bytes> {
         if self.location().is_none() {
             put_number(out, self.len() as u64);
-            self.0.put_whole(out);
+            self.put_whole(out);
             return self.iter().map(|(name, _)| name.clone()).collect();
         }
         let names = in_use();
         put_number(out, MANY);
-        self.0.put_root_as_part(out);
+        self.put_root_as_part(out);
         put_number(out, names.len() as u64);
         names.iter().for_each(|name| put_part(out, name));
         names
@@ -170,11 +132,11 @@ impl Consumers {
         if count == MANY {
             let tree = Tree::take_root_as_part(opened)?;
             let names = (0..take_number(&mut opened.bytes)?).map(|_| take_part(&mut opened.bytes));
-            return Some((Consumers(tree), names.collect::<Option<_>>()?));
+            return Some((tree, names.collect::<Option<_>>()?));
         }
         let all = (0..count).map(|_| Entry::take(&mut opened.bytes));
         let all: Vec<(Bytes, Consumer)> = all.collect::<Option<_>>()?;
         let names = all.iter().map(|(name, _)| name.clone()).collect();
-        Some((Consumers(Tree::of(all)), names))
+        Some((Tree::of(all), names))
     }
 }

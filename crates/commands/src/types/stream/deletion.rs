@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::entries::id;
+use super::entries::{id, ids};
 use super::{Id, Stream};
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome};
@@ -115,7 +115,7 @@ fn parse<'a>(call: &Call<'a>, mut at: usize) -> Result<(References, &'a [Bytes])
             references = Some(option);
             at += 1;
         } else if call.is(at, "IDS") && at + 1 < call.len() {
-            let count = call.count(at + 1).ok().filter(|count| *count > 0);
+            let count = call.positive(at + 1);
             let count = count.ok_or("ERR Number of IDs must be a positive integer")?;
             let words = call.rest(at + 2).get(..count);
             let why = "ERR The `numids` parameter must match the number of arguments";
@@ -137,8 +137,7 @@ fn delete(call: &mut Call<'_>, group: Option<&Bytes>) -> Outcome {
     let Some(stream) = call.edit::<Stream>(1)?.filter(|_| is_there) else {
         return Ok(Reply::Array(vec![Reply::Integer(NOT_FOUND); words.len()]));
     };
-    let ids = words.iter().map(|word| id(word));
-    let ids = ids.collect::<Result<Vec<Id>, Refusal>>()?;
+    let ids = ids(words)?;
     let (mut is_changed, mut has_deleted) = (false, false);
     let mut result_of = |id| {
         if let Some(group) = group.and_then(|name| stream.groups.get_mut(name)) {

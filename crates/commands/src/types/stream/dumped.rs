@@ -8,19 +8,6 @@ use crate::Refusal;
 use crate::dump::BAD_DATA;
 use crate::rdb::{self, NODE_ENTRIES, Piece, StreamState, Text, form};
 
-impl From<rdb::Id> for Id {
-    fn from(id: rdb::Id) -> Id {
-        let [ms, seq] = id.halves();
-        Id { ms, seq }
-    }
-}
-
-impl From<Id> for rdb::Id {
-    fn from(id: Id) -> rdb::Id {
-        rdb::Id::new(id.ms, id.seq)
-    }
-}
-
 /// Writes the oldest type that loses nothing, and the stream. Returns the format version.
 pub(crate) fn write(stream: &Stream, now_ms: u64, out: &mut Vec<u8>) -> u16 {
     let is_new = stream.has_new_state();
@@ -28,13 +15,12 @@ pub(crate) fn write(stream: &Stream, now_ms: u64, out: &mut Vec<u8>) -> u16 {
         true => (form::STREAM_WITH_RELEASED, rdb::NEW_STREAMS_VERSION),
         false => (form::STREAM_COUNTED, rdb::COMMON_VERSION),
     };
-    let entries = stream.entries.iter();
-    let entries = Vec::from_iter(entries.map(|(id, fields)| (rdb::Id::from(*id), fields)));
+    let entries = Vec::from_iter(stream.entries.iter().map(|(id, fields)| (*id, fields)));
     let nodes = entries.chunks(NODE_ENTRIES);
     out.push(form);
     rdb::put_length(out, nodes.len() as u64);
     nodes.for_each(|node| rdb::put_node(out, node));
-    let (length, first) = (entries.len() as u64, stream.first().into());
+    let (length, first) = (entries.len() as u64, stream.first());
     rdb::put_state(out, &state_of(stream, now_ms), length, first, is_new);
     version
 }
@@ -43,7 +29,7 @@ pub(crate) fn write(stream: &Stream, now_ms: u64, out: &mut Vec<u8>) -> u16 {
 pub(crate) fn write_without_entries(stream: &Stream, now_ms: u64, out: &mut Vec<u8>) {
     // No nodes.
     out.extend([form::STREAM_WITH_RELEASED, 0]);
-    let first = stream.first().into();
+    let first = stream.first();
     rdb::put_state(out, &state_of(stream, now_ms), 0, first, true);
 }
 
@@ -51,7 +37,7 @@ fn state_of(stream: &Stream, now_ms: u64) -> StreamState {
     let producers = stream.producers.as_deref().map(|producers| {
         let mut messages = Vec::new();
         for (producer, iids) in producers.live(now_ms) {
-            let message = |(iid, id): (_, Id)| (Text(producer.clone()), Text(iid), id.into());
+            let message = |(iid, id): (_, Id)| (Text(producer.clone()), Text(iid), id);
             messages.extend(iids.into_iter().map(message));
         }
         rdb::Producers {
@@ -64,8 +50,8 @@ fn state_of(stream: &Stream, now_ms: u64) -> StreamState {
     });
     let groups = stream.groups.iter();
     StreamState {
-        last_id: stream.last.into(),
-        max_deleted_id: stream.greatest_deleted.into(),
+        last_id: stream.last,
+        max_deleted_id: stream.greatest_deleted,
         entries_added: stream.added,
         groups: groups.map(|(name, it)| dumped_group(name, it)).collect(),
         producers,
@@ -83,14 +69,14 @@ fn dumped_group(name: &Bytes, group: &Group) -> rdb::Group {
     let mut released = group.pending.released();
     released.sort_by_key(|pending| pending.delivered_ms);
     let pending = owned.chain(released).map(|it| rdb::Pending {
-        id: it.id.into(),
+        id: it.id,
         delivered_ms: it.shown_ms(),
         consumer: it.consumer.map(Text),
         deliveries: it.deliveries,
     });
     rdb::Group {
         name: Text(name.clone()),
-        last_id: group.last.into(),
+        last_id: group.last,
         entries_read: group.read,
         consumers: consumers.collect(),
         pending: pending.collect(),
@@ -104,9 +90,9 @@ pub(crate) fn restore(pieces: Vec<Piece>, form: u8) -> Result<Stream, Refusal> {
         ..Stream::default()
     };
     for piece in pieces {
-        let newest = stream.entries.last().map(|(id, _)| rdb::Id::from(*id));
+        let newest = stream.entries.last().map(|(id, _)| *id);
         match piece {
-            Piece::Entry(id, fields) if newest < Some(id) => stream.insert(id.into(), fields),
+            Piece::Entry(id, fields) if newest < Some(id) => drop(stream.entries.put((id, fields))),
             Piece::State(state) if newest <= Some(state.last_id) => {
                 restore_state(&mut stream, *state, form)?;
             }
@@ -117,8 +103,8 @@ pub(crate) fn restore(pieces: Vec<Piece>, form: u8) -> Result<Stream, Refusal> {
 }
 
 fn restore_state(stream: &mut Stream, state: StreamState, form: u8) -> Result<(), Refusal> {
-    stream.last = state.last_id.into();
-    stream.greatest_deleted = state.max_deleted_id.into();
+    stream.last = state.last_id;
+    stream.greatest_deleted = state.max_deleted_id;
     stream.added = state.entries_added;
     for dumped in state.groups {
         let name = dumped.name.0.clone();
@@ -142,7 +128,7 @@ fn restore_group(dumped: rdb::Group) -> Result<Group, Refusal> {
         let delivered_ms = it.consumer.as_ref().map_or(released, |_| it.delivered_ms);
         released += u64::from(it.consumer.is_none());
         pending.push(Pending {
-            id: it.id.into(),
+            id: it.id,
             consumer: it.consumer.map(|name| name.0),
             delivered_ms,
             deliveries: it.deliveries,
@@ -150,18 +136,15 @@ fn restore_group(dumped: rdb::Group) -> Result<Group, Refusal> {
     }
     pending.sort_by_key(|it| it.id);
     let mut group = Group {
-        last: dumped.last_id.into(),
+        last: dumped.last_id,
         read: dumped.entries_read,
         pending: PendingList::of(pending),
         ..Group::default()
     };
-    for rdb::Consumer {
-        name,
-        seen_ms,
-        active_ms,
-    } in dumped.consumers
-    {
-        if !group.consumers.set(name.0, Consumer { seen_ms, active_ms }) {
+    for it in dumped.consumers {
+        let (seen_ms, active_ms) = (it.seen_ms, it.active_ms);
+        let consumer = (it.name.0, Consumer { seen_ms, active_ms });
+        if group.consumers.put(consumer).is_some() {
             return Err(BAD_DATA.into());
         }
     }
@@ -179,7 +162,7 @@ fn restore_producers(dumped: rdb::Producers) -> Result<Producers, Refusal> {
     for (Text(producer), Text(iid), id) in dumped.messages {
         let identity = Identity { producer, iid };
         identity.check()?;
-        producers.record(&identity, id.into());
+        producers.record(&identity, id);
     }
     (producers.added, producers.duplicates) = (dumped.added, dumped.duplicates);
     Ok(producers)

@@ -48,24 +48,28 @@ struct Options {
 
 /// Parses a plain ID.
 pub(super) fn id(word: &[u8]) -> Result<Id, Refusal> {
-    Id::parse(word, 0).ok_or(INVALID_ID.into())
+    Id::of_word(word, 0).ok_or(INVALID_ID.into())
+}
+
+/// Parses plain IDs.
+pub(super) fn ids(words: &[Bytes]) -> Result<Vec<Id>, Refusal> {
+    words.iter().map(|word| id(word)).collect()
 }
 
 /// Parses a range bound: an ID, `-`, `+`, or an exclusive ID after `(`.
 pub(super) fn bound(word: &[u8], is_end: bool) -> Result<Id, Refusal> {
     let missing = if is_end { u64::MAX } else { 0 };
-    let parse = |word: &[u8]| Id::parse(word, missing).ok_or(INVALID_ID);
+    let parse = |word: &[u8]| Id::of_word(word, missing).ok_or(INVALID_ID);
     match word {
         b"-" => Ok(Id::ZERO),
         b"+" => Ok(Id::MAX),
-        [b'(', rest @ ..] if !rest.is_empty() => match is_end {
-            true => parse(rest)?
-                .previous()
-                .ok_or("ERR invalid end ID for the interval".into()),
-            false => parse(rest)?
-                .next()
-                .ok_or("ERR invalid start ID for the interval".into()),
-        },
+        [b'(', rest @ ..] if !rest.is_empty() => {
+            let (inside, which) = match is_end {
+                true => (parse(rest)?.previous(), "end"),
+                false => (parse(rest)?.next(), "start"),
+            };
+            inside.ok_or_else(|| format!("ERR invalid {which} ID for the interval").into())
+        }
         word => Ok(parse(word)?),
     }
 }
@@ -214,23 +218,19 @@ impl Stream {
         let next = self.last.next();
         let next = next
             .ok_or("ERR The stream has exhausted the last possible ID, unable to add more items")?;
-        if word == b"*" {
-            let now = Id { ms: now_ms, seq: 0 };
-            return Ok(if now_ms > self.last.ms { now } else { next });
-        }
-        if let Some(ms) = word.strip_suffix(b"-*") {
-            let wanted = id(ms)?;
-            let next = match wanted.ms == self.last.ms {
-                true if next.ms != wanted.ms => return Err(TOO_SMALL.into()),
-                true => next,
-                false => wanted,
-            };
-            return match next > self.last {
-                true => Ok(next),
-                false => Err(TOO_SMALL.into()),
-            };
-        }
-        let wanted = id(word)?;
+        let wanted = match word.strip_suffix(b"-*") {
+            None if word == b"*" => next.max(Id::new(now_ms, 0)),
+            None => id(word)?,
+            Some(ms) => {
+                let wanted = id(ms)?;
+                // Within the last millisecond, the sequence number goes on.
+                let goes_on = wanted.ms() == self.last.ms();
+                if goes_on && next.ms() != wanted.ms() {
+                    return Err(TOO_SMALL.into());
+                }
+                if goes_on { next } else { wanted }
+            }
+        };
         match wanted > self.last {
             true => Ok(wanted),
             false => Err(TOO_SMALL.into()),
@@ -275,7 +275,7 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
             .record(identity, id);
     }
     stream.producers.iter_mut().for_each(|it| it.expire(now_ms));
-    stream.insert(id, fields.to_vec());
+    stream.entries.put((id, fields.to_vec()));
     (stream.last, stream.is_made) = (id, true);
     stream.added += 1;
     let is_trimmed = options.trim.is_some_and(|trim| stream.trim(&trim) > 0);
@@ -302,10 +302,8 @@ fn xlen(call: &mut Call<'_>) -> Outcome {
 
 fn range(call: &mut Call<'_>, is_reversed: bool) -> Outcome {
     let (first, last) = if is_reversed { (3, 2) } else { (2, 3) };
-    let (first, last) = (
-        bound(call.word(first), false)?,
-        bound(call.word(last), true)?,
-    );
+    let first = bound(call.word(first), false)?;
+    let last = bound(call.word(last), true)?;
     let mut count = usize::MAX;
     for at in (4..call.len()).step_by(2) {
         if !call.is(at, "COUNT") || at + 1 == call.len() {
@@ -339,15 +337,11 @@ fn xrevrange(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xdel(call: &mut Call<'_>) -> Outcome {
-    let ids = call.rest(2).iter().map(|word| id(word));
-    let ids = ids.collect::<Result<Vec<Id>, Refusal>>();
-    if call.see::<Stream>(1)?.is_none() {
-        return count_of(0);
-    }
-    let ids = ids?;
+    let words = call.rest(2);
     let Some(stream) = call.edit::<Stream>(1)? else {
         return count_of(0);
     };
+    let ids = ids(words)?;
     let removed = ids.into_iter().filter(|id| stream.delete(*id)).count();
     call.changed_by(removed, "xdel")
 }
@@ -426,6 +420,12 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
         keys: &[],
         ids: &[],
     };
+    let needs_group = |option: &str| match of_group {
+        true => Ok(()),
+        false => Err(format!(
+            "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+        )),
+    };
     for at in XREAD.options(call.words) {
         let more = call.len() - 1 - at;
         if more > 0 && call.is(at, "BLOCK") {
@@ -454,34 +454,16 @@ pub(super) fn reading<'a>(call: &Call<'a>) -> Result<Reading<'a>, Refusal> {
             }
             (reading.keys, reading.ids) = rest.split_at(rest.len() / 2);
         } else if more >= 2 && call.is(at, "GROUP") {
-            if !of_group {
-                return Err(
-                    "ERR The GROUP option is only supported by XREADGROUP. You called \
-                    XREAD instead."
-                        .into(),
-                );
-            }
+            needs_group("GROUP")?;
             reading.group = Some((call.word(at + 1), call.word(at + 2)));
         } else if more > 0 && call.is(at, "CLAIM") {
-            if !of_group {
-                return Err(
-                    "ERR The CLAIM option is only supported by XREADGROUP. You called \
-                    XREAD instead."
-                        .into(),
-                );
-            }
+            needs_group("CLAIM")?;
             let idle_ms = integer(call.word(at + 1));
             let idle_ms = idle_ms.ok_or("ERR min-idle-time is not an integer or out of range")?;
             let why = "ERR min-idle-time must be a positive integer";
             reading.idle_ms = Some(u64::try_from(idle_ms).map_err(|_| why)?);
         } else if call.is(at, "NOACK") {
-            if !of_group {
-                return Err(
-                    "ERR The NOACK option is only supported by XREADGROUP. You called \
-                    XREAD instead."
-                        .into(),
-                );
-            }
+            needs_group("NOACK")?;
             reading.needs_no_ack = true;
         } else {
             return Err(SYNTAX_ERROR.into());

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::entries::{bound, id, new_read_option, read_reply, reading};
+use super::entries::{bound, id, ids, new_read_option, read_reply, reading};
 use super::release::{claim_idle, with_history};
 use super::{Group, Id, Pending, Stream, entry_reply};
 use crate::args::{NOT_AN_INTEGER, SYNTAX_ERROR};
@@ -29,18 +29,28 @@ const NEEDS_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. No
     you may want to use the MKSTREAM option to create an empty stream automatically.";
 
 pub(super) fn no_group(key: &Bytes, group: &Bytes) -> Refusal {
-    format!(
-        "NOGROUP No such key '{}' or consumer group '{}'",
-        String::from_utf8_lossy(key),
-        String::from_utf8_lossy(group)
-    )
-    .into()
+    let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
+    format!("NOGROUP No such key '{key}' or consumer group '{group}'").into()
+}
+
+/// As [`no_group`], in the words of the subcommands, which know that the key exists.
+pub(super) fn no_such_group(key: &Bytes, group: &Bytes) -> Refusal {
+    let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
+    format!("NOGROUP No such consumer group '{group}' for key name '{key}'").into()
+}
+
+/// The group that a command names after its key.
+pub(super) fn named_group<'a>(call: &'a mut Call<'_>) -> Result<&'a Group, Refusal> {
+    let (key, name) = (call.word(1), call.word(2));
+    let stream = call.see::<Stream>(1)?;
+    let group = stream.and_then(|stream| stream.groups.get(name));
+    group.ok_or_else(|| no_group(key, name))
 }
 
 impl Group {
     /// Records a consumer's poll. Returns whether that alone has to be stored.
     fn record_poll(&mut self, name: &Bytes, now_ms: u64) -> bool {
-        let known = self.consumers.get(name);
+        let known = self.consumers.named(name);
         let must_store = known.is_none_or(|it| now_ms.saturating_sub(it.seen_ms) >= SEEN_GRAIN_MS);
         if must_store {
             self.consumers.see(name, now_ms, false);
@@ -95,12 +105,7 @@ fn xgroup(call: &mut Call<'_>) -> Outcome {
             if !matches!(&subcommand[..], "CREATE" | "DESTROY")
                 && !stream.groups.contains_key(name) =>
         {
-            return Err(format!(
-                "NOGROUP No such consumer group '{}' for key name '{}'",
-                String::from_utf8_lossy(name),
-                String::from_utf8_lossy(key)
-            )
-            .into());
+            return Err(no_such_group(key, name));
         }
         _ => {}
     }
@@ -159,7 +164,7 @@ fn xgroup(call: &mut Call<'_>) -> Outcome {
             let Some(group) = group else {
                 return flag(false);
             };
-            group.consumers.remove(&consumer);
+            group.consumers.take_out(&consumer);
             let pending = group.pending.remove_all_of(&consumer);
             (Reply::length(pending), "xgroup-delconsumer")
         }
@@ -253,12 +258,8 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
     for (key, word) in reading.keys.iter().zip(reading.ids) {
         let stream = call.db.see::<Stream>(key)?;
         if !stream.is_some_and(|stream| stream.groups.contains_key(group)) {
-            return Err(format!(
-                "NOGROUP No such key '{}' or consumer group '{}' in XREADGROUP with GROUP option",
-                String::from_utf8_lossy(key),
-                String::from_utf8_lossy(group)
-            )
-            .into());
+            let why = no_group(key, group);
+            return Err(format!("{why} in XREADGROUP with GROUP option").into());
         }
         after.push(match &word[..] {
             b">" => None,
@@ -311,20 +312,12 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xack(call: &mut Call<'_>) -> Outcome {
-    let is_there = |stream: &Stream, name: &Bytes| stream.groups.contains_key(name);
-    let name = call.word(2);
-    if !call
-        .see::<Stream>(1)?
-        .is_some_and(|stream| is_there(stream, name))
-    {
-        return count_of(0);
-    }
-    let ids = call.rest(3).iter().map(|word| id(word));
-    let ids = ids.collect::<Result<Vec<Id>, Refusal>>()?;
+    let (name, words) = (call.word(2), call.rest(3));
     let stream = call.edit::<Stream>(1)?;
     let Some(group) = stream.and_then(|stream| stream.groups.get_mut(name)) else {
         return count_of(0);
     };
+    let ids = ids(words)?;
     let acked = ids.iter().filter(|id| group.pending.remove(**id));
     let acked = acked.count();
     if acked > 0 {
@@ -334,7 +327,6 @@ fn xack(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xpending(call: &mut Call<'_>) -> Outcome {
-    let (key, name) = (call.word(1), call.word(2));
     if call.len() != 3 && !(6..=9).contains(&call.len()) {
         return Err(SYNTAX_ERROR.into());
     }
@@ -349,17 +341,13 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
             at = 5;
         }
         let count = usize::try_from(call.integer(at + 2)?).unwrap_or(0);
-        let (first, last) = (
-            bound(call.word(at), false)?,
-            bound(call.word(at + 1), true)?,
-        );
+        let first = bound(call.word(at), false)?;
+        let last = bound(call.word(at + 1), true)?;
         wanted = Some((first, last, count));
     }
     let consumer = call.rest(at + 3).first();
     let now_ms = call.db.now_ms();
-    let stream = call.see::<Stream>(1)?;
-    let group = stream.and_then(|stream| stream.groups.get(name));
-    let group = group.ok_or_else(|| no_group(key, name))?;
+    let group = named_group(call)?;
     let Some((first, last, count)) = wanted else {
         let Some((first, last)) = group.pending.ends() else {
             return Ok(Reply::Array(vec![
@@ -405,15 +393,7 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
     Ok(Reply::Array(pending.collect()))
 }
 
-/// A copy of the group that a claim changes. [`put_back`] stores it.
-fn group_of(call: &mut Call<'_>) -> Result<Group, Refusal> {
-    let (key, name) = (call.word(1), call.word(2));
-    let stream = call.see::<Stream>(1)?;
-    let group = stream.and_then(|stream| stream.groups.get(name));
-    group.cloned().ok_or_else(|| no_group(key, name))
-}
-
-/// Stores the group that a claim has changed.
+/// Stores the copy of a group that a claim has changed.
 fn put_back(call: &mut Call<'_>, group: Group) -> Result<(), Refusal> {
     let (key, name, consumers) = (call.word(1), call.word(2), group.consumers.len());
     let stream = call.edit::<Stream>(1)?;
@@ -434,6 +414,16 @@ struct Claim {
 }
 
 impl Claim {
+    /// The claim of a command without options.
+    fn of(call: &Call<'_>) -> Claim {
+        Claim {
+            consumer: call.word(3).clone(),
+            delivered_ms: call.db.now_ms(),
+            deliveries: None,
+            is_quiet: false,
+        }
+    }
+
     fn take(&self, mut pending: Pending) -> Pending {
         pending.consumer = Some(self.consumer.clone());
         pending.delivered_ms = self.delivered_ms;
@@ -461,17 +451,12 @@ fn least_idle_ms(call: &Call<'_>, name: &str) -> Result<u64, Refusal> {
 }
 
 fn xclaim(call: &mut Call<'_>) -> Outcome {
-    let mut group = group_of(call)?;
+    let mut group = named_group(call)?.clone();
     let idle_ms = least_idle_ms(call, "XCLAIM")?;
     let words = call.rest(5).iter();
-    let ids: Vec<Id> = words.map_while(|word| Id::parse(word, 0)).collect();
+    let ids: Vec<Id> = words.map_while(|word| Id::of_word(word, 0)).collect();
     let now_ms = call.db.now_ms();
-    let mut claim = Claim {
-        consumer: call.word(3).clone(),
-        delivered_ms: now_ms,
-        deliveries: None,
-        is_quiet: false,
-    };
+    let mut claim = Claim::of(call);
     let (mut is_forced, mut last) = (false, Id::ZERO);
     let mut at = 5 + ids.len();
     let number = |at: usize, name: &str| {
@@ -540,12 +525,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
     let idle_ms = least_idle_ms(call, "XAUTOCLAIM")?;
     let first = bound(call.word(5), false)?;
     let now_ms = call.db.now_ms();
-    let mut claim = Claim {
-        consumer: call.word(3).clone(),
-        delivered_ms: now_ms,
-        deliveries: None,
-        is_quiet: false,
-    };
+    let mut claim = Claim::of(call);
     let mut count = CLAIMED;
     let mut at = 6;
     while at < call.len() {
@@ -561,7 +541,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
             return Err(SYNTAX_ERROR.into());
         }
     }
-    let mut group = group_of(call)?;
+    let mut group = named_group(call)?.clone();
     let must_store = group.record_poll(&claim.consumer, now_ms);
     let looked_at = count.saturating_mul(LOOKED_AT);
     let candidates = group

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::groups::no_such_group;
 use super::{Group, Id, Stream, entry_reply};
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
@@ -9,15 +10,6 @@ use crate::{Args, Reply};
 
 /// The default `COUNT` of `XINFO STREAM FULL`.
 const SHOWN: usize = 10;
-
-fn named(pairs: Vec<(&'static str, Reply)>) -> Reply {
-    let pairs = pairs.into_iter();
-    Reply::Map(
-        pairs
-            .map(|(name, reply)| (Reply::text(name), reply))
-            .collect(),
-    )
-}
 
 fn number(number: u64) -> Reply {
     Reply::Integer(number as i64)
@@ -88,7 +80,7 @@ fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -
                 ])
             });
         let active_ms = consumer.active_ms.map_or(-1, |ms| ms as i64);
-        named(vec![
+        Reply::fields([
             ("name", Reply::Bulk(name.clone())),
             ("seen-time", number(consumer.seen_ms)),
             ("active-time", Reply::Integer(active_ms)),
@@ -112,7 +104,7 @@ fn whole_group(stream: &Stream, (name, group): (&Bytes, &Group), count: usize) -
         ("pending", Reply::Array(pending.collect())),
         ("consumers", Reply::Array(consumers.collect())),
     ]);
-    named(fields)
+    Reply::fields(fields)
 }
 
 fn stream_info(call: &mut Call<'_>) -> Outcome {
@@ -147,13 +139,13 @@ fn stream_info(call: &mut Call<'_>) -> Outcome {
             ]);
         }
     }
-    Ok(named(told))
+    Ok(Reply::fields(told))
 }
 
 fn groups_info(call: &mut Call<'_>) -> Outcome {
     let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
     let groups = stream.groups.iter().map(|(name, group)| {
-        named(vec![
+        Reply::fields([
             ("name", Reply::Bulk(name.clone())),
             ("consumers", Reply::length(group.consumers.len())),
             ("pending", Reply::length(group.pending.len())),
@@ -169,17 +161,12 @@ fn consumers_info(call: &mut Call<'_>) -> Outcome {
     let (key, name) = (call.word(2), call.word(3));
     let now_ms = call.db.now_ms();
     let stream = call.see::<Stream>(2)?.ok_or("ERR no such key")?;
-    let group = stream.groups.get(name).ok_or_else(|| {
-        format!(
-            "NOGROUP No such consumer group '{}' for key name '{}'",
-            String::from_utf8_lossy(name),
-            String::from_utf8_lossy(key)
-        )
-    })?;
+    let group = stream.groups.get(name);
+    let group = group.ok_or_else(|| no_such_group(key, name))?;
     let since = |ms: u64| now_ms.saturating_sub(ms) as i64;
     let consumers = group.consumers.iter().map(|(name, consumer)| {
         let inactive_ms = consumer.active_ms.map_or(-1, since);
-        named(vec![
+        Reply::fields([
             ("name", Reply::Bulk(name.clone())),
             ("pending", Reply::length(group.pending.count_of(Some(name)))),
             ("idle", Reply::Integer(since(consumer.seen_ms))),

@@ -29,7 +29,7 @@ fn xload(call: &mut Call<'_>) -> Outcome {
 }
 
 fn apply(stream: &mut Stream, what: &[u8], arguments: &[Bytes]) -> Option<()> {
-    let id = |word: &Bytes| Id::parse(word, 0);
+    let id = |word: &Bytes| Id::of_word(word, 0);
     let number = |word: &Bytes| digits(str::from_utf8(word).ok()?);
     match (what, arguments) {
         (b"IDS", [last, deleted, added]) => {
@@ -51,11 +51,11 @@ fn apply(stream: &mut Stream, what: &[u8], arguments: &[Bytes]) -> Option<()> {
                 active_ms: number(active_ms),
             };
             let group = stream.groups.get_mut(group)?;
-            group.consumers.set(name.clone(), consumer);
+            group.consumers.put((name.clone(), consumer));
         }
         (b"PENDING", [group, entry, deliveries, consumer, delivered_ms]) => {
             let group = stream.groups.get_mut(group)?;
-            group.consumers.get(consumer)?;
+            group.consumers.named(consumer)?;
             group.pending.put(Pending {
                 id: id(entry)?,
                 consumer: Some(consumer.clone()),

@@ -39,6 +39,7 @@ use crate::btree::{Entry, Profile, Tree, cmp_numbered};
 use crate::part::{
     measure_part, number_at, part_bytes, put_number, put_part, read_number, take_number, take_part,
 };
+use crate::rdb::Id;
 use crate::value::{Data, Form, within_data};
 
 /// The bytes counted for the numbers of an entry, a consumer or a pending entry.
@@ -48,51 +49,30 @@ const NUMBERS_BYTES: usize = 40;
 /// reads it as a valid count.
 const WITH_PRODUCERS: u64 = u64::MAX;
 
-/// The ID of an entry.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) struct Id {
-    ms: u64,
-    seq: u64,
-}
-
 impl Id {
-    const ZERO: Id = Id { ms: 0, seq: 0 };
-    const MAX: Id = Id {
-        ms: u64::MAX,
-        seq: u64::MAX,
-    };
+    const ZERO: Id = Id(0);
+    const MAX: Id = Id(u128::MAX);
 
-    /// Parses an ID. `seq` is the default of its second part.
-    fn parse(word: &[u8], seq: u64) -> Option<Id> {
+    /// Parses an ID as commands take it. `seq` is the default of its second part.
+    fn of_word(word: &[u8], seq: u64) -> Option<Id> {
         let text = std::str::from_utf8(word).ok()?;
         let (ms, seq) = match text.split_once('-') {
             Some((ms, said)) => (ms, digits(said)?),
             None => (text, seq),
         };
-        Some(Id {
-            ms: digits(ms)?,
-            seq,
-        })
+        Some(Id::new(digits(ms)?, seq))
+    }
+
+    fn ms(self) -> u64 {
+        self.halves()[0]
     }
 
     fn next(self) -> Option<Id> {
-        match self.seq.checked_add(1) {
-            Some(seq) => Some(Id { seq, ..self }),
-            None => Some(Id {
-                ms: self.ms.checked_add(1)?,
-                seq: 0,
-            }),
-        }
+        self.0.checked_add(1).map(Id)
     }
 
     fn previous(self) -> Option<Id> {
-        match self.seq.checked_sub(1) {
-            Some(seq) => Some(Id { seq, ..self }),
-            None => Some(Id {
-                ms: self.ms.checked_sub(1)?,
-                seq: u64::MAX,
-            }),
-        }
+        self.0.checked_sub(1).map(Id)
     }
 
     fn sort_key(self) -> Bytes {
@@ -100,41 +80,34 @@ impl Id {
     }
 
     fn of_bytes(bytes: [u8; 16]) -> Id {
-        let both = u128::from_be_bytes(bytes);
-        Id {
-            ms: (both >> 64) as u64,
-            seq: both as u64,
-        }
+        Id(u128::from_be_bytes(bytes))
     }
 
     fn to_bytes(self) -> [u8; 16] {
-        (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
+        self.0.to_be_bytes()
     }
 
     fn cmp_sort_key(self, sort_key: &[u8]) -> Ordering {
-        cmp_numbered(self.ms, &self.seq.to_be_bytes(), sort_key)
+        let [ms, seq] = self.halves();
+        cmp_numbered(ms, &seq.to_be_bytes(), sort_key)
     }
 
     /// Compares the encoded ID at the start of these bytes.
     fn cmp_written(mut bytes: &[u8], sort_key: &[u8]) -> Option<Ordering> {
-        let (ms, seq) = (read_number(&mut bytes)?, read_number(&mut bytes)?);
-        Some(Id { ms, seq }.cmp_sort_key(sort_key))
+        let id = Id::new(read_number(&mut bytes)?, read_number(&mut bytes)?);
+        Some(id.cmp_sort_key(sort_key))
     }
 
     fn reply(self) -> Reply {
-        Reply::Bulk(format!("{}-{}", self.ms, self.seq).into())
+        Reply::string(self.to_string())
     }
 
     fn put(self, out: &mut BytesMut) {
-        put_number(out, self.ms);
-        put_number(out, self.seq);
+        self.halves().into_iter().for_each(|it| put_number(out, it));
     }
 
     fn take(bytes: &mut Bytes) -> Option<Id> {
-        Some(Id {
-            ms: take_number(bytes)?,
-            seq: take_number(bytes)?,
-        })
+        Some(Id::new(take_number(bytes)?, take_number(bytes)?))
     }
 }
 
@@ -249,18 +222,15 @@ impl Form for Stream {
             let name = take_part(&mut opened.bytes)?;
             stream.groups.insert(name, Group::take(&mut opened)?);
         }
-        stream.entries = match opened.locations.pop() {
-            Some(location) => Tree::take_root(location, opened.bytes, opened.reader)?,
-            None => Tree::take_whole(opened.bytes)?,
-        };
+        stream.entries = Tree::take_last(opened)?;
         Some(stream)
     }
 
     fn encode(&mut self, writer: &mut PageWriter<'_>) -> Bytes {
-        let is_whole = self.entries.pack(writer);
+        self.entries.pack(writer);
         self.pack_others(writer);
         let of_groups = self.groups.values().flat_map(Group::locations);
-        let of_producers = self.producers.iter().filter_map(|it| it.location());
+        let of_producers = self.producers.iter().filter_map(|it| it.index.location());
         let others = of_producers.chain(of_groups);
         let mut locations: Vec<_> = others.chain(self.entries.location()).collect();
         locations.reverse();
@@ -280,16 +250,13 @@ impl Form for Stream {
             put_part(&mut out, name);
             group.put(&mut out);
         }
-        match is_whole {
-            true => self.entries.put_whole(&mut out),
-            false => self.entries.put_root(&mut out),
-        }
+        self.entries.put_last(&mut out);
         out.freeze()
     }
 
     fn detach(&mut self) {
         self.entries.detach();
-        self.producers.iter_mut().for_each(|it| it.detach());
+        self.producers.iter_mut().for_each(|it| it.index.detach());
         for group in self.groups.values_mut() {
             group.consumers.detach();
             group.pending.detach();
@@ -343,11 +310,11 @@ impl Stream {
     /// trees.
     fn pack_others(&mut self, writer: &mut PageWriter<'_>) {
         let mut locations = 1 + self.groups.values().flat_map(Group::locations).count();
-        if let Some(producers) = &mut self.producers
-            && (producers.location().is_some() || locations < TREES_MAX)
+        if let Some(Producers { index, .. }) = self.producers.as_deref_mut()
+            && (index.location().is_some() || locations < TREES_MAX)
         {
-            producers.pack(writer);
-            locations += usize::from(producers.location().is_some());
+            index.pack(writer);
+            locations += usize::from(index.location().is_some());
         }
         for Group { pending, .. } in self.groups.values_mut() {
             let own = pending.locations().count();
@@ -376,10 +343,6 @@ impl Stream {
     pub(crate) fn has_new_state(&self) -> bool {
         let mut groups = self.groups.values();
         self.producers.is_some() || groups.any(|group| group.pending.count_of(None) > 0)
-    }
-
-    fn insert(&mut self, id: Id, fields: Vec<Bytes>) {
-        self.entries.put((id, fields));
     }
 
     fn fields_of(&self, id: Id) -> Option<Vec<Bytes>> {
@@ -423,7 +386,7 @@ impl Stream {
         let pair = |pair: &[Bytes]| Some((pair.first()?.clone(), pair.get(1)?.clone()));
         let entries = self.entries.iter().map(|(id, fields)| {
             let fields = fields.chunks(2).filter_map(pair).collect();
-            (format!("{}-{}", id.ms, id.seq), fields)
+            (id.to_string(), fields)
         });
         entries.collect()
     }

@@ -28,7 +28,7 @@ use super::index::Indexed;
 use super::{Id, Stream};
 use crate::args::SYNTAX_ERROR;
 use crate::btree::Tree;
-use crate::btree::pages::{Location, Opened, PageWriter};
+use crate::btree::pages::Opened;
 use crate::call::{Call, Outcome};
 use crate::part::{put_number, put_part, take_number, take_part};
 use crate::spec::{Spec, commands};
@@ -129,7 +129,7 @@ pub(super) struct Producers {
     pub(super) added: u64,
     /// The calls of `XADD` that were recognised as repetitions.
     pub(super) duplicates: u64,
-    index: Tree<Indexed<true>>,
+    pub(super) index: Tree<Indexed<true>>,
 }
 
 impl Default for Producers {
@@ -154,7 +154,7 @@ impl Producers {
     /// The first ID whose IID has not expired.
     fn first_live(&self, now_ms: u64) -> Id {
         let ms = now_ms.saturating_sub(self.duration_s.saturating_mul(1_000)) + 1;
-        Id { ms, seq: 0 }
+        Id::new(ms, 0)
     }
 
     /// The ID that is stored for a message, expired or not.
@@ -235,19 +235,6 @@ impl Producers {
         super::NUMBERS_BYTES + self.index.bytes()
     }
 
-    pub(super) fn detach(&mut self) {
-        self.index.detach();
-    }
-
-    pub(super) fn location(&self) -> Option<&Location> {
-        self.index.location()
-    }
-
-    /// Prepares it for storage, in pages if it is long.
-    pub(super) fn pack(&mut self, writer: &mut PageWriter<'_>) {
-        self.index.pack(writer);
-    }
-
     pub(super) fn put(&self, out: &mut BytesMut) {
         let numbers = [
             self.duration_s,
@@ -256,8 +243,8 @@ impl Producers {
             self.duplicates,
         ];
         numbers.into_iter().for_each(|it| put_number(out, it));
-        out.put_u8(self.location().is_some().into());
-        if self.location().is_some() {
+        out.put_u8(self.index.location().is_some().into());
+        if self.index.location().is_some() {
             return self.index.put_root_as_part(out);
         }
         let mut entries = BytesMut::new();
@@ -284,19 +271,13 @@ fn xcfgset(call: &mut Call<'_>) -> Outcome {
     call.see::<Stream>(1)?.ok_or("ERR no such key")?;
     let (mut duration_s, mut per_producer) = (None, None);
     for at in (2..call.len()).step_by(2) {
-        let (setting, name, most, unit) = if at + 1 == call.len() {
-            return Err(SYNTAX_ERROR.into());
-        } else if call.is(at, "IDMP-DURATION") {
-            (&mut duration_s, "IDMP-DURATION", DURATION_S_MAX, "seconds")
-        } else if call.is(at, "IDMP-MAXSIZE") {
-            (
-                &mut per_producer,
-                "IDMP-MAXSIZE",
-                PER_PRODUCER_MAX,
-                "entries",
-            )
-        } else {
-            return Err(SYNTAX_ERROR.into());
+        let name = call.word(at).to_ascii_uppercase();
+        let name = String::from_utf8_lossy(&name);
+        let has_operand = at + 1 < call.len();
+        let (setting, most, unit) = match &*name {
+            "IDMP-DURATION" if has_operand => (&mut duration_s, DURATION_S_MAX, "seconds"),
+            "IDMP-MAXSIZE" if has_operand => (&mut per_producer, PER_PRODUCER_MAX, "entries"),
+            _ => return Err(SYNTAX_ERROR.into()),
         };
         if setting.is_some() {
             return Err(format!("ERR {name} specified multiple times").into());

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-use super::entries::id;
-use super::groups::no_group;
+use super::entries::{id, ids};
+use super::groups::{named_group, no_group};
 use super::pending::DELIVERIES_MAX;
 use super::{Id, Stream, entry_reply};
 use crate::call::{Call, Outcome, count_of};
@@ -95,19 +95,14 @@ impl Release {
             at += 1;
         }
         let words = words.ok_or("ERR syntax error, expected IDS keyword")?;
-        release.ids = words
-            .iter()
-            .map(|word| id(word))
-            .collect::<Result<_, _>>()?;
+        release.ids = ids(words)?;
         Ok(release)
     }
 }
 
 fn xnack(call: &mut Call<'_>) -> Outcome {
     let (key, name) = (call.word(1), call.word(2));
-    let stream = call.see::<Stream>(1)?;
-    let group = stream.and_then(|stream| stream.groups.get(name));
-    group.ok_or_else(|| no_group(key, name))?;
+    named_group(call)?;
     let count_after: fn(u64) -> u64 = match &call.word(3).to_ascii_uppercase()[..] {
         b"SILENT" => |count| count.saturating_sub(1),
         b"FAIL" => |count| count,
