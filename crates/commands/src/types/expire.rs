@@ -7,40 +7,8 @@ use crate::call::{Call, Outcome, flag};
 use crate::spec::{Spec, commands};
 use crate::{Args, Change, Refusal, Reply, integer};
 
-fn expire(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::InSeconds)
-}
-
-fn pexpire(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::InMilliseconds)
-}
-
-fn expireat(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::AtSecond)
-}
-
-fn pexpireat(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::AtMillisecond)
-}
-
 fn persist(call: &mut Call<'_>) -> Outcome {
     flag(remove_expiry(call))
-}
-
-fn ttl(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::InSeconds)
-}
-
-fn pttl(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::InMilliseconds)
-}
-
-fn expiretime(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::AtSecond)
-}
-
-fn pexpiretime(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::AtMillisecond)
 }
 
 fn expire_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
@@ -208,18 +176,23 @@ pub(super) fn invalid_time(words: &[Bytes]) -> Refusal {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
-    "EXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W) => expire, "Sets the time to live, in seconds";
-    "PEXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W) => pexpire,
+    "EXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W) => |call| expire_in_unit(call, Unit::InSeconds),
+        "Sets the time to live, in seconds";
+    "PEXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W)
+        => |call| expire_in_unit(call, Unit::InMilliseconds),
         "Sets the time to live, in milliseconds";
-    "EXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => expireat,
+    "EXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => |call| expire_in_unit(call, Unit::AtSecond),
         "Sets the expiry as a Unix time in seconds";
-    "PEXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => pexpireat,
+    "PEXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => |call| expire_in_unit(call, Unit::AtMillisecond),
         "Sets the expiry as a Unix time in milliseconds";
     "PERSIST" 2 [WRITE FAST EXPIRY] key(W) => persist, "Removes the expiry";
-    "TTL" 2 [READONLY FAST EXPIRY] key(R) => ttl, "Returns the time to live, in seconds";
-    "PTTL" 2 [READONLY FAST EXPIRY] key(R) => pttl, "Returns the time to live, in milliseconds";
-    "EXPIRETIME" 2 [READONLY FAST EXPIRY] key(R) => expiretime,
+    "TTL" 2 [READONLY FAST EXPIRY] key(R) => |call| expiry_in_unit(call, Unit::InSeconds),
+        "Returns the time to live, in seconds";
+    "PTTL" 2 [READONLY FAST EXPIRY] key(R) => |call| expiry_in_unit(call, Unit::InMilliseconds),
+        "Returns the time to live, in milliseconds";
+    "EXPIRETIME" 2 [READONLY FAST EXPIRY] key(R) => |call| expiry_in_unit(call, Unit::AtSecond),
         "Returns the expiry as a Unix time in seconds";
-    "PEXPIRETIME" 2 [READONLY FAST EXPIRY] key(R) => pexpiretime,
+    "PEXPIRETIME" 2 [READONLY FAST EXPIRY] key(R)
+        => |call| expiry_in_unit(call, Unit::AtMillisecond),
         "Returns the expiry as a Unix time in milliseconds";
 };

@@ -148,22 +148,6 @@ fn push(call: &mut Call<'_>, side: Side) -> Outcome {
     count_of(length)
 }
 
-fn lpush(call: &mut Call<'_>) -> Outcome {
-    push(call, Side::Left)
-}
-
-fn rpush(call: &mut Call<'_>) -> Outcome {
-    push(call, Side::Right)
-}
-
-fn lpushx(call: &mut Call<'_>) -> Outcome {
-    push_if_there(call, Side::Left)
-}
-
-fn rpushx(call: &mut Call<'_>) -> Outcome {
-    push_if_there(call, Side::Right)
-}
-
 /// Pops elements. None if the list does not exist.
 fn take(
     call: &mut Call<'_>,
@@ -198,14 +182,6 @@ fn pop(call: &mut Call<'_>, side: Side) -> Outcome {
         .unwrap_or(Reply::Nil))
 }
 
-fn lpop(call: &mut Call<'_>) -> Outcome {
-    pop(call, Side::Left)
-}
-
-fn rpop(call: &mut Call<'_>) -> Outcome {
-    pop(call, Side::Right)
-}
-
 /// Pops from the first list that exists, and returns its key too.
 fn pop_first(
     call: &mut Call<'_>,
@@ -230,14 +206,6 @@ fn pop_now(call: &mut Call<'_>, side: Side) -> Outcome {
         taken.insert(0, key);
         Reply::Array(taken)
     }))
-}
-
-fn blpop(call: &mut Call<'_>) -> Outcome {
-    pop_now(call, Side::Left)
-}
-
-fn brpop(call: &mut Call<'_>) -> Outcome {
-    pop_now(call, Side::Right)
 }
 
 /// `LMPOP` and `BLMPOP`.
@@ -447,17 +415,21 @@ fn lpos(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { List:
-    "LPUSH" -3 [WRITE DENYOOM FAST BATCH] key(W) => lpush, "Adds elements at the head";
-    "RPUSH" -3 [WRITE DENYOOM FAST BATCH] key(W) => rpush, "Adds elements at the tail";
-    "LPUSHX" -3 [WRITE DENYOOM FAST BATCH] key(W) => lpushx,
+    "LPUSH" -3 [WRITE DENYOOM FAST BATCH] key(W) => |call| push(call, Side::Left),
+        "Adds elements at the head";
+    "RPUSH" -3 [WRITE DENYOOM FAST BATCH] key(W) => |call| push(call, Side::Right),
+        "Adds elements at the tail";
+    "LPUSHX" -3 [WRITE DENYOOM FAST BATCH] key(W) => |call| push_if_there(call, Side::Left),
         "Adds elements at the head of an existing list";
-    "RPUSHX" -3 [WRITE DENYOOM FAST BATCH] key(W) => rpushx,
+    "RPUSHX" -3 [WRITE DENYOOM FAST BATCH] key(W) => |call| push_if_there(call, Side::Right),
         "Adds elements at the tail of an existing list";
-    "LPOP" -2 [WRITE FAST BATCH] key(RW) => lpop, "Pops elements from the head";
-    "RPOP" -2 [WRITE FAST BATCH] key(RW) => rpop, "Pops elements from the tail";
-    "BLPOP" -3 [WRITE BLOCKING] range(1, -2, 1, RW, RW) => blpop,
+    "LPOP" -2 [WRITE FAST BATCH] key(RW) => |call| pop(call, Side::Left),
+        "Pops elements from the head";
+    "RPOP" -2 [WRITE FAST BATCH] key(RW) => |call| pop(call, Side::Right),
+        "Pops elements from the tail";
+    "BLPOP" -3 [WRITE BLOCKING] range(1, -2, 1, RW, RW) => |call| pop_now(call, Side::Left),
         "Pops the head of the first non-empty list, or blocks";
-    "BRPOP" -3 [WRITE BLOCKING] range(1, -2, 1, RW, RW) => brpop,
+    "BRPOP" -3 [WRITE BLOCKING] range(1, -2, 1, RW, RW) => |call| pop_now(call, Side::Right),
         "Pops the tail of the first non-empty list, or blocks";
     "LMPOP" -4 [WRITE] counted(1, RW) => lmpop, "Pops elements from the first non-empty list";
     "BLMPOP" -5 [WRITE BLOCKING] counted(2, RW) => lmpop,

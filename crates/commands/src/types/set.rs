@@ -239,30 +239,6 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outc
     count_of(count)
 }
 
-fn sinter(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Intersection)
-}
-
-fn sunion(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Union)
-}
-
-fn sdiff(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Difference)
-}
-
-fn sinterstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Intersection, "sinterstore")
-}
-
-fn sunionstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Union, "sunionstore")
-}
-
-fn sdiffstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Difference, "sdiffstore")
-}
-
 /// Parses `LIMIT` after counted keys. Zero means no limit.
 pub(crate) fn limit(call: &Call<'_>, next: usize) -> Result<usize, Refusal> {
     let mut limit = usize::MAX;
@@ -305,12 +281,19 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Set:
     "SPOP" -2 [WRITE FAST] key(RW) => spop, "Pops random members";
     "SRANDMEMBER" -2 [READONLY] key(R) => srandmember, "Returns random members";
     "SMOVE" 4 [WRITE FAST] two(RW, W) => smove, "Moves a member between sets";
-    "SINTER" -2 [READONLY] all(R, R) => sinter, "Returns the intersection of sets";
-    "SUNION" -2 [READONLY] all(R, R) => sunion, "Returns the union of sets";
-    "SDIFF" -2 [READONLY] all(R, R) => sdiff, "Returns the difference of sets";
-    "SINTERSTORE" -3 [WRITE DENYOOM] all(W, R) => sinterstore, "Stores the intersection of sets";
-    "SUNIONSTORE" -3 [WRITE DENYOOM] all(W, R) => sunionstore, "Stores the union of sets";
-    "SDIFFSTORE" -3 [WRITE DENYOOM] all(W, R) => sdiffstore, "Stores the difference of sets";
+    "SINTER" -2 [READONLY] all(R, R) => |call| show(call, Operation::Intersection),
+        "Returns the intersection of sets";
+    "SUNION" -2 [READONLY] all(R, R) => |call| show(call, Operation::Union),
+        "Returns the union of sets";
+    "SDIFF" -2 [READONLY] all(R, R) => |call| show(call, Operation::Difference),
+        "Returns the difference of sets";
+    "SINTERSTORE" -3 [WRITE DENYOOM] all(W, R)
+        => |call| store(call, Operation::Intersection, "sinterstore"),
+        "Stores the intersection of sets";
+    "SUNIONSTORE" -3 [WRITE DENYOOM] all(W, R)
+        => |call| store(call, Operation::Union, "sunionstore"), "Stores the union of sets";
+    "SDIFFSTORE" -3 [WRITE DENYOOM] all(W, R)
+        => |call| store(call, Operation::Difference, "sdiffstore"), "Stores the difference of sets";
     "SINTERCARD" -3 [READONLY] counted(1, R) => sintercard, "Counts the intersection of sets";
     "SSCAN" -3 [READONLY] key(R) => sscan, "Iterates over the members";
 };

@@ -366,40 +366,19 @@ fn by_polygon(words: &[Bytes]) -> Option<&'static str> {
     operand.map(|_| "BYPOLYGON")
 }
 
-fn georadius(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::AroundPlace)
-}
-
-fn georadius_ro(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::AroundPlace)
-}
-
-fn georadiusbymember(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::AroundMember)
-}
-
-fn georadiusbymember_ro(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::AroundMember)
-}
-
-fn geosearch(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::Search)
-}
-
-fn geosearchstore(call: &mut Call<'_>) -> Outcome {
-    search(call, Kind::SearchAndStore)
-}
-
 pub(crate) const COMMANDS: &[Spec] = commands! { Geo:
-    "GEORADIUS" -6 [WRITE DENYOOM] stored(&options::GEORADIUS) => georadius,
+    "GEORADIUS" -6 [WRITE DENYOOM] stored(&options::GEORADIUS)
+        => |call| search(call, Kind::AroundPlace),
         "Returns or stores the members near a point";
-    "GEORADIUS_RO" -6 [READONLY] key(R) => georadius_ro, "Returns the members near a point";
-    "GEORADIUSBYMEMBER" -5 [WRITE DENYOOM] stored(&options::GEORADIUSBYMEMBER) => georadiusbymember,
+    "GEORADIUS_RO" -6 [READONLY] key(R) => |call| search(call, Kind::AroundPlace),
+        "Returns the members near a point";
+    "GEORADIUSBYMEMBER" -5 [WRITE DENYOOM] stored(&options::GEORADIUSBYMEMBER)
+        => |call| search(call, Kind::AroundMember),
         "Returns or stores the members near a member";
-    "GEORADIUSBYMEMBER_RO" -5 [READONLY] key(R) => georadiusbymember_ro,
+    "GEORADIUSBYMEMBER_RO" -5 [READONLY] key(R) => |call| search(call, Kind::AroundMember),
         "Returns the members near a member";
-    "GEOSEARCH" -7 [READONLY] key(R) => geosearch,
+    "GEOSEARCH" -7 [READONLY] key(R) => |call| search(call, Kind::Search),
         "Returns the members in a circle, box or polygon", new_option: Some(by_polygon);
-    "GEOSEARCHSTORE" -8 [WRITE DENYOOM] two(W, R) => geosearchstore,
+    "GEOSEARCHSTORE" -8 [WRITE DENYOOM] two(W, R) => |call| search(call, Kind::SearchAndStore),
         "Stores the members in a circle, box or polygon", new_option: Some(by_polygon);
 };

@@ -115,22 +115,6 @@ fn expire_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
     integers(results)
 }
 
-fn hexpire(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::InSeconds)
-}
-
-fn hpexpire(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::InMilliseconds)
-}
-
-fn hexpireat(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::AtSecond)
-}
-
-fn hpexpireat(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::AtMillisecond)
-}
-
 /// The expiry of each field. Unlike `TTL`, Redis rounds it up.
 fn expiry_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
     let (ms_per_unit, origin_ms) = unit.scale(call.db.now_ms());
@@ -145,22 +129,6 @@ fn expiry_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
         }
     };
     integers(fields.iter().map(expiry))
-}
-
-fn httl(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::InSeconds)
-}
-
-fn hpttl(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::InMilliseconds)
-}
-
-fn hexpiretime(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::AtSecond)
-}
-
-fn hpexpiretime(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::AtMillisecond)
 }
 
 /// Removes the expiry of fields, and returns the result for each.
@@ -349,23 +317,25 @@ fn hsetex(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Hash:
-    "HEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W) => hexpire,
+    "HEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W) => |call| expire_in_unit(call, Unit::InSeconds),
         "Sets the time to live of fields, in seconds", level: FeatureLevel::REDIS_7_4;
-    "HPEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W) => hpexpire,
+    "HPEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W)
+        => |call| expire_in_unit(call, Unit::InMilliseconds),
         "Sets the time to live of fields, in milliseconds", level: FeatureLevel::REDIS_7_4;
-    "HEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W) => hexpireat,
+    "HEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W) => |call| expire_in_unit(call, Unit::AtSecond),
         "Sets the expiry of fields as a Unix time in seconds", level: FeatureLevel::REDIS_7_4;
-    "HPEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W) => hpexpireat,
+    "HPEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W)
+        => |call| expire_in_unit(call, Unit::AtMillisecond),
         "Sets the expiry of fields as a Unix time in milliseconds", level: FeatureLevel::REDIS_7_4;
     "HPERSIST" -5 [WRITE FAST BATCH] key(W) => hpersist,
         "Removes the expiry of fields", level: FeatureLevel::REDIS_7_4;
-    "HTTL" -5 [READONLY FAST] key(R) => httl,
+    "HTTL" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::InSeconds),
         "Returns the time to live of fields, in seconds", level: FeatureLevel::REDIS_7_4;
-    "HPTTL" -5 [READONLY FAST] key(R) => hpttl,
+    "HPTTL" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::InMilliseconds),
         "Returns the time to live of fields, in milliseconds", level: FeatureLevel::REDIS_7_4;
-    "HEXPIRETIME" -5 [READONLY FAST] key(R) => hexpiretime,
+    "HEXPIRETIME" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::AtSecond),
         "Returns the expiry of fields as a Unix time in seconds", level: FeatureLevel::REDIS_7_4;
-    "HPEXPIRETIME" -5 [READONLY FAST] key(R) => hpexpiretime,
+    "HPEXPIRETIME" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::AtMillisecond),
         "Returns the expiry of fields as a Unix time in milliseconds",
         level: FeatureLevel::REDIS_7_4;
     "HGETDEL" -5 [WRITE FAST BATCH] key(RW) => hgetdel,

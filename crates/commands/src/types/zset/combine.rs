@@ -183,46 +183,28 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outc
     count_of(count)
 }
 
-fn zunion(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Union)
-}
-
-fn zinter(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Intersection)
-}
-
-fn zdiff(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Difference)
-}
-
-fn zunionstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Union, "zunionstore")
-}
-
-fn zinterstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Intersection, "zinterstore")
-}
-
-fn zdiffstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Difference, "zdiffstore")
-}
-
 fn zintercard(call: &mut Call<'_>) -> Outcome {
     let (result, _) = combined(call, Operation::Count, 1)?;
     count_of(result.entries.len())
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
-    "ZUNION" -3 [READONLY] counted(1, R) => zunion, "Returns the union of sorted sets",
+    "ZUNION" -3 [READONLY] counted(1, R) => |call| show(call, Operation::Union),
+        "Returns the union of sorted sets",
         new_option: Some(aggregate_count);
-    "ZINTER" -3 [READONLY] counted(1, R) => zinter, "Returns the intersection of sorted sets",
+    "ZINTER" -3 [READONLY] counted(1, R) => |call| show(call, Operation::Intersection),
+        "Returns the intersection of sorted sets",
         new_option: Some(aggregate_count);
-    "ZDIFF" -3 [READONLY] counted(1, R) => zdiff, "Returns the difference of sorted sets";
-    "ZUNIONSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zunionstore, "Stores the union of sorted sets",
+    "ZDIFF" -3 [READONLY] counted(1, R) => |call| show(call, Operation::Difference),
+        "Returns the difference of sorted sets";
+    "ZUNIONSTORE" -4 [WRITE DENYOOM] INTO_COUNTED
+        => |call| store(call, Operation::Union, "zunionstore"), "Stores the union of sorted sets",
         new_option: Some(aggregate_count);
-    "ZINTERSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zinterstore,
+    "ZINTERSTORE" -4 [WRITE DENYOOM] INTO_COUNTED
+        => |call| store(call, Operation::Intersection, "zinterstore"),
         "Stores the intersection of sorted sets", new_option: Some(aggregate_count);
-    "ZDIFFSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zdiffstore,
+    "ZDIFFSTORE" -4 [WRITE DENYOOM] INTO_COUNTED
+        => |call| store(call, Operation::Difference, "zdiffstore"),
         "Stores the difference of sorted sets";
     "ZINTERCARD" -3 [READONLY] counted(1, R) => zintercard,
         "Counts the intersection of sorted sets";

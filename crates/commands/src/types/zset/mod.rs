@@ -504,14 +504,6 @@ fn rank(call: &mut Call<'_>, from: End) -> Outcome {
     })
 }
 
-fn zrank(call: &mut Call<'_>) -> Outcome {
-    rank(call, End::Least)
-}
-
-fn zrevrank(call: &mut Call<'_>) -> Outcome {
-    rank(call, End::Greatest)
-}
-
 /// An end of a sorted set.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
@@ -558,14 +550,6 @@ fn pop(call: &mut Call<'_>, end: End) -> Outcome {
     })
 }
 
-fn zpopmin(call: &mut Call<'_>) -> Outcome {
-    pop(call, End::Least)
-}
-
-fn zpopmax(call: &mut Call<'_>) -> Outcome {
-    pop(call, End::Greatest)
-}
-
 fn pop_now(call: &mut Call<'_>, end: End) -> Outcome {
     crate::types::keys::check_timeout(call, call.len() - 1)?;
     for key in &call.rest(1)[..call.len() - 2] {
@@ -579,14 +563,6 @@ fn pop_now(call: &mut Call<'_>, end: End) -> Outcome {
         }
     }
     Ok(Reply::NilArray)
-}
-
-fn bzpopmin(call: &mut Call<'_>) -> Outcome {
-    pop_now(call, End::Least)
-}
-
-fn bzpopmax(call: &mut Call<'_>) -> Outcome {
-    pop_now(call, End::Greatest)
 }
 
 /// `ZMPOP` and `BZMPOP`.
@@ -672,13 +648,16 @@ pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
     "ZSCORE" 3 [READONLY FAST] key(R) => zscore, "Returns a member's score";
     "ZMSCORE" -3 [READONLY FAST] key(R) => zmscore, "Returns the scores of members";
     "ZCARD" 2 [READONLY FAST] key(META) => zcard, "Counts the members";
-    "ZRANK" -3 [READONLY FAST] key(R) => zrank, "Returns a member's rank";
-    "ZREVRANK" -3 [READONLY FAST] key(R) => zrevrank, "Returns a member's rank from the top";
-    "ZPOPMIN" -2 [WRITE FAST] key(RW) => zpopmin, "Pops the lowest members";
-    "ZPOPMAX" -2 [WRITE FAST] key(RW) => zpopmax, "Pops the highest members";
-    "BZPOPMIN" -3 [WRITE BLOCKING FAST] range(1, -2, 1, RW, RW) => bzpopmin,
+    "ZRANK" -3 [READONLY FAST] key(R) => |call| rank(call, End::Least), "Returns a member's rank";
+    "ZREVRANK" -3 [READONLY FAST] key(R) => |call| rank(call, End::Greatest),
+        "Returns a member's rank from the top";
+    "ZPOPMIN" -2 [WRITE FAST] key(RW) => |call| pop(call, End::Least), "Pops the lowest members";
+    "ZPOPMAX" -2 [WRITE FAST] key(RW) => |call| pop(call, End::Greatest),
+        "Pops the highest members";
+    "BZPOPMIN" -3 [WRITE BLOCKING FAST] range(1, -2, 1, RW, RW) => |call| pop_now(call, End::Least),
         "Pops the lowest member, or blocks";
-    "BZPOPMAX" -3 [WRITE BLOCKING FAST] range(1, -2, 1, RW, RW) => bzpopmax,
+    "BZPOPMAX" -3 [WRITE BLOCKING FAST] range(1, -2, 1, RW, RW)
+        => |call| pop_now(call, End::Greatest),
         "Pops the highest member, or blocks";
     "ZMPOP" -4 [WRITE] counted(1, RW) => zmpop, "Pops members from the first non-empty sorted set";
     "BZMPOP" -5 [WRITE BLOCKING] counted(2, RW) => zmpop,

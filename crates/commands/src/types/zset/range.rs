@@ -242,26 +242,6 @@ fn named(call: &mut Call<'_>, by: By, from: End) -> Outcome {
     show(call, options)
 }
 
-fn zrevrange(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Rank, End::Greatest)
-}
-
-fn zrangebyscore(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Score, End::Least)
-}
-
-fn zrevrangebyscore(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Score, End::Greatest)
-}
-
-fn zrangebylex(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Member, End::Least)
-}
-
-fn zrevrangebylex(call: &mut Call<'_>) -> Outcome {
-    named(call, By::Member, End::Greatest)
-}
-
 fn zrange(call: &mut Call<'_>) -> Outcome {
     show(call, Options::default())
 }
@@ -280,14 +260,6 @@ fn count(call: &mut Call<'_>, by: By) -> Outcome {
     count_of(set.map_or(0, |set| part.places(set, false).len()))
 }
 
-fn zcount(call: &mut Call<'_>) -> Outcome {
-    count(call, By::Score)
-}
-
-fn zlexcount(call: &mut Call<'_>) -> Outcome {
-    count(call, By::Member)
-}
-
 fn remove(call: &mut Call<'_>, by: By, event: &'static str) -> Outcome {
     let part = Part::parse(call, by, (2, 3))?;
     let mut removed = 0;
@@ -299,30 +271,26 @@ fn remove(call: &mut Call<'_>, by: By, event: &'static str) -> Outcome {
     call.changed_by(removed, event)
 }
 
-fn zremrangebyrank(call: &mut Call<'_>) -> Outcome {
-    remove(call, By::Rank, "zremrangebyrank")
-}
-
-fn zremrangebyscore(call: &mut Call<'_>) -> Outcome {
-    remove(call, By::Score, "zremrangebyscore")
-}
-
-fn zremrangebylex(call: &mut Call<'_>) -> Outcome {
-    remove(call, By::Member, "zremrangebylex")
-}
-
 pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
     "ZRANGE" -4 [READONLY] key(R) => zrange, "Returns a range by rank, score or name";
     "ZRANGESTORE" -5 [WRITE DENYOOM] two(W, R) => zrangestore, "Stores a range of members";
-    "ZREVRANGE" -4 [READONLY] key(R) => zrevrange, "Returns a range by rank, descending";
-    "ZRANGEBYSCORE" -4 [READONLY] key(R) => zrangebyscore, "Returns a range by score";
-    "ZREVRANGEBYSCORE" -4 [READONLY] key(R) => zrevrangebyscore,
+    "ZREVRANGE" -4 [READONLY] key(R) => |call| named(call, By::Rank, End::Greatest),
+        "Returns a range by rank, descending";
+    "ZRANGEBYSCORE" -4 [READONLY] key(R) => |call| named(call, By::Score, End::Least),
+        "Returns a range by score";
+    "ZREVRANGEBYSCORE" -4 [READONLY] key(R) => |call| named(call, By::Score, End::Greatest),
         "Returns a range by score, descending";
-    "ZRANGEBYLEX" -4 [READONLY] key(R) => zrangebylex, "Returns a range by name";
-    "ZREVRANGEBYLEX" -4 [READONLY] key(R) => zrevrangebylex, "Returns a range by name, descending";
-    "ZCOUNT" 4 [READONLY FAST] key(R) => zcount, "Counts a range by score";
-    "ZLEXCOUNT" 4 [READONLY FAST] key(R) => zlexcount, "Counts a range by name";
-    "ZREMRANGEBYRANK" 4 [WRITE] key(W) => zremrangebyrank, "Removes a range by rank";
-    "ZREMRANGEBYSCORE" 4 [WRITE] key(W) => zremrangebyscore, "Removes a range by score";
-    "ZREMRANGEBYLEX" 4 [WRITE] key(W) => zremrangebylex, "Removes a range by name";
+    "ZRANGEBYLEX" -4 [READONLY] key(R) => |call| named(call, By::Member, End::Least),
+        "Returns a range by name";
+    "ZREVRANGEBYLEX" -4 [READONLY] key(R) => |call| named(call, By::Member, End::Greatest),
+        "Returns a range by name, descending";
+    "ZCOUNT" 4 [READONLY FAST] key(R) => |call| count(call, By::Score), "Counts a range by score";
+    "ZLEXCOUNT" 4 [READONLY FAST] key(R) => |call| count(call, By::Member),
+        "Counts a range by name";
+    "ZREMRANGEBYRANK" 4 [WRITE] key(W) => |call| remove(call, By::Rank, "zremrangebyrank"),
+        "Removes a range by rank";
+    "ZREMRANGEBYSCORE" 4 [WRITE] key(W) => |call| remove(call, By::Score, "zremrangebyscore"),
+        "Removes a range by score";
+    "ZREMRANGEBYLEX" 4 [WRITE] key(W) => |call| remove(call, By::Member, "zremrangebylex"),
+        "Removes a range by name";
 };
