@@ -170,8 +170,29 @@ impl RespFront {
         self.pending.len()
     }
 
-    fn conn_of(&self, id: u64) -> Option<&Conn> {
+    pub(super) fn conn_of(&self, id: u64) -> Option<&Conn> {
         self.conns.get(*self.by_id.get(&id)?)
+    }
+
+    fn conn_mut(&mut self, id: u64) -> Option<&mut Conn> {
+        self.conns.get_mut(*self.by_id.get(&id)?)
+    }
+
+    /// The connection of a request in flight.
+    pub(super) fn asker_of(&self, pending: &Pending) -> Option<Key> {
+        match pending {
+            Pending::Single { conn, .. } => Some(*conn),
+            Pending::PipelineBatch(batch) => Some(batch.conn),
+            Pending::Part { job, .. } => Some(self.jobs.get(*job)?.conn),
+        }
+    }
+
+    /// Has a connection closed at once, whatever has not been written.
+    pub(super) fn cut(&mut self, key: Key) {
+        if let Some(conn) = self.conns.get_mut(key) {
+            conn.is_cut = true;
+        }
+        self.mark_dirty(key);
     }
 
     pub(super) fn mark_dirty(&mut self, key: Key) {
@@ -213,11 +234,7 @@ impl Frontend for RespFront {
     }
 
     fn on_endpoint(&mut self, conn: u64, endpoint: Endpoint) {
-        if let Some(conn) = self
-            .by_id
-            .get(&conn)
-            .and_then(|key| self.conns.get_mut(*key))
-        {
+        if let Some(conn) = self.conn_mut(conn) {
             conn.endpoint = Some(endpoint);
         }
     }
@@ -299,10 +316,10 @@ impl Frontend for RespFront {
         result: Result<Outcome, RequestError>,
         core: &mut dyn Submit,
     ) {
-        let Some(pending) = self.pending.remove(Key::from_u64(tag.id)) else {
+        let Some(pending) = self.pending.remove(Key::from(tag.id)) else {
             return;
         };
-        (self.shared.throttle).on_done(now, Key::from_u64(tag.id), core);
+        (self.shared.throttle).on_done(now, Key::from(tag.id), core);
         if matches!(result, Err(RequestError::Unavailable { .. })) {
             self.on_no_quorum(now, &pending, core);
         }
@@ -393,8 +410,7 @@ impl Frontend for RespFront {
     fn on_certificate(&mut self, conn: u64, name: &str) {
         let user = self.shared.users.find(name.as_bytes());
         let user = user.filter(|user| user.is_on).cloned();
-        let key = self.by_id.get(&conn).copied();
-        if let (Some(user), Some(conn)) = (user, key.and_then(|key| self.conns.get_mut(key))) {
+        if let (Some(user), Some(conn)) = (user, self.conn_mut(conn)) {
             conn.log_in(&user);
         }
     }
@@ -404,7 +420,8 @@ impl Frontend for RespFront {
     }
 
     fn client_of_errand(&self, number: u64) -> Option<u64> {
-        self.errand_client(number)
+        let running = self.errands.get(number.into())?;
+        Some(self.conns.get(running.conn)?.id)
     }
 
     fn on_workers(&mut self, clock: fn() -> u64) {
@@ -493,7 +510,7 @@ impl Frontend for RespFront {
         let next = Vec::with_capacity(self.dirty.len());
         let dirty = std::mem::replace(&mut self.dirty, next);
         for id in &dirty {
-            if let Some(conn) = self.by_id.get(id).and_then(|&key| self.conns.get_mut(key)) {
+            if let Some(conn) = self.conn_mut(*id) {
                 conn.dirty = false;
             }
         }
@@ -509,7 +526,7 @@ impl Frontend for RespFront {
     }
 
     fn on_io_thread(&mut self, conn: u64) {
-        if let Some(conn) = (self.by_id.get(&conn)).and_then(|key| self.conns.get_mut(*key)) {
+        if let Some(conn) = self.conn_mut(conn) {
             conn.output.buffer.defer_more();
         }
     }

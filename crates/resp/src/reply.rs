@@ -16,6 +16,16 @@ pub enum Protocol {
     Resp3,
 }
 
+impl Protocol {
+    /// Its number in `HELLO`.
+    pub(crate) fn number(self) -> i64 {
+        match self {
+            Protocol::Resp2 => 2,
+            Protocol::Resp3 => 3,
+        }
+    }
+}
+
 /// Appends the encoding of a reply.
 pub fn encode(reply: &Reply, protocol: Protocol, out: &mut BytesMut) {
     let resp3 = protocol == Protocol::Resp3;

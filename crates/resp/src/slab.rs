@@ -23,18 +23,8 @@ impl From<Key> for u64 {
 }
 
 impl Key {
-    /// As a number, for tags.
-    pub(super) fn to_u64(self) -> u64 {
-        self.0
-    }
-
     /// The position in its slab, which no other present entry has.
     pub(super) fn index(self) -> usize {
         self.0 as u32 as usize
-    }
-
-    /// From the number in a tag.
-    pub(super) fn from_u64(number: u64) -> Key {
-        Key(number)
     }
 }

@@ -313,7 +313,7 @@ impl Spec {
     }
 
     /// The error reply to a subcommand with invalid options.
-    pub(crate) fn wrong_options(&self, subcommand: &[u8]) -> Refusal {
+    pub fn wrong_options(&self, subcommand: &[u8]) -> Refusal {
         let (subcommand, name) = (String::from_utf8_lossy(subcommand), self.name);
         format!(
             "ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try {name} \

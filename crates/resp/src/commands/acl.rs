@@ -150,10 +150,7 @@ pub(super) fn acl(call: &mut Call<'_>) -> Planned {
             Ok(Action::Errand(errand, AfterErrand::Ok))
         }
         b"CAT" => {
-            if call.len() > 3 {
-                let why = "unknown subcommand or wrong number of arguments";
-                return Err(format!("ERR {why} for '{}'. Try ACL HELP.", shown(call.arg(1))).into());
-            }
+            call.expect_at_most(3)?;
             categories(call)
         }
         b"GENPASS" => {
@@ -231,21 +228,18 @@ fn described(user: &User) -> Reply {
     // Redis has no field for databases, so it is shown only where it matters.
     let names = ["commands", "keys", "channels", "databases"];
     let names = &names[..3 + usize::from(user.has_databases())];
-    let fields = |values: [String; 4]| -> Vec<(Reply, Reply)> {
-        let names = names.iter().map(|name| Reply::text(name));
-        names.zip(values.map(Reply::string)).collect()
-    };
+    let fields = |values: [String; 4]| names.iter().copied().zip(values.map(Reply::string));
     let mut shown = user.permissions_shown().into_iter();
     let root = shown.next().map(fields).into_iter().flatten();
-    let selectors = shown.map(|one| Reply::Map(fields(one)));
+    let selectors = shown.map(|one| Reply::fields(fields(one)));
     let selectors = Reply::Array(selectors.collect());
     let mut all = vec![
-        (Reply::text("flags"), Reply::Set(flags)),
-        (Reply::text("passwords"), Reply::Array(passwords.collect())),
+        ("flags", Reply::Set(flags)),
+        ("passwords", Reply::Array(passwords.collect())),
     ];
     all.extend(root);
-    all.push((Reply::text("selectors"), selectors));
-    Reply::Map(all)
+    all.push(("selectors", selectors));
+    Reply::fields(all)
 }
 
 fn categories(call: &Call<'_>) -> Planned {

@@ -1,6 +1,5 @@
 //! `SUBSCRIBE`, `PUBLISH` and their kin.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use super::{Action, Call, Planned, reply};
 use crate::connection::Conn;
 use crate::pubsub::subscriptions::{SubscriptionKind, Subscriptions};
 use crate::reply::Protocol;
-use mds_commands::{Args, Flags, Refusal, Reply, Spec, glob};
+use mds_commands::{Args, Flags, Handler, Refusal, Reply, Spec, glob};
 
 /// What a client listens to from now on, or does not any more.
 #[derive(Clone, Debug)]
@@ -22,46 +21,32 @@ pub(crate) struct Listening {
     begins: bool,
 }
 
-pub(super) fn subscribe(call: &mut Call<'_>) -> Planned {
-    change(call, SubscriptionKind::Channel, true)
-}
-
-pub(super) fn psubscribe(call: &mut Call<'_>) -> Planned {
-    change(call, SubscriptionKind::Pattern, true)
-}
-
-pub(super) fn ssubscribe(call: &mut Call<'_>) -> Planned {
-    change(call, SubscriptionKind::Sharded, true)
-}
-
-pub(super) fn unsubscribe(call: &mut Call<'_>) -> Planned {
-    change(call, SubscriptionKind::Channel, false)
-}
-
-pub(super) fn punsubscribe(call: &mut Call<'_>) -> Planned {
-    change(call, SubscriptionKind::Pattern, false)
-}
-
-pub(super) fn sunsubscribe(call: &mut Call<'_>) -> Planned {
-    change(call, SubscriptionKind::Sharded, false)
-}
-
-fn change(call: &mut Call<'_>, kind: SubscriptionKind, begins: bool) -> Planned {
+/// `SUBSCRIBE`, `PSUBSCRIBE` and `SSUBSCRIBE`.
+pub(super) fn subscribe(call: &Call<'_>, kind: SubscriptionKind) -> Planned {
     let bytes_max = call.shared.memory.untaken_bytes_max;
     let subscriptions = &call.shared.subscriptions;
-    if begins && subscriptions.bytes_with(call.command.args_from(1)) > bytes_max {
+    if subscriptions.bytes_with(call.command.args_from(1)) > bytes_max {
         return Err(format!(
             "OOM the subscriptions on this node would take more than {bytes_max} bytes \
              (resp_untaken_bytes_max)"
         )
         .into());
     }
+    Ok(listening(call, kind, true))
+}
+
+/// `UNSUBSCRIBE`, `PUNSUBSCRIBE` and `SUNSUBSCRIBE`.
+pub(super) fn unsubscribe(call: &Call<'_>, kind: SubscriptionKind) -> Planned {
+    Ok(listening(call, kind, false))
+}
+
+fn listening(call: &Call<'_>, kind: SubscriptionKind, begins: bool) -> Action {
     let names = call.command.args_from(1).map(Bytes::copy_from_slice);
-    Ok(Action::Listen(Listening {
+    Action::Listen(Listening {
         kind,
         names: names.collect(),
         begins,
-    }))
+    })
 }
 
 /// Carries that out once nothing before it is left to answer: what is published then comes behind
@@ -122,16 +107,8 @@ pub(crate) fn forget_listener(conn: &mut Conn, subscriptions: &mut Subscriptions
     }
 }
 
-pub(super) fn publish(call: &mut Call<'_>) -> Planned {
-    Ok(Action::Publish(message(call, false)?))
-}
-
-pub(super) fn spublish(call: &mut Call<'_>) -> Planned {
-    Ok(Action::Publish(message(call, true)?))
-}
-
-/// What is published, if other nodes can take it in one frame.
-fn message(call: &Call<'_>, is_sharded: bool) -> Result<Publish, Cow<'static, str>> {
+/// `PUBLISH` and `SPUBLISH`. Other nodes have to take the message in one frame.
+pub(super) fn publish(call: &Call<'_>, spec: &Spec) -> Planned {
     let bytes = call.arg(1).len() + call.arg(2).len();
     if bytes > VALUE_BYTES_MAX {
         return Err(format!(
@@ -139,11 +116,11 @@ fn message(call: &Call<'_>, is_sharded: bool) -> Result<Publish, Cow<'static, st
         )
         .into());
     }
-    Ok(Publish {
+    Ok(Action::Publish(Publish {
         channel: call.command.share(1),
         message: call.command.share(2),
-        is_sharded,
-    })
+        is_sharded: spec.handler == Handler::Spublish,
+    }))
 }
 
 /// Whether a client listens and speaks RESP 2: then it could not tell most replies from messages.

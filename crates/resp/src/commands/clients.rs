@@ -10,11 +10,10 @@ use mds_commands::{Args, integer};
 use mds_node::api::Now;
 use mds_node::front::Endpoint;
 
-use super::{Action, Call, Planned, SYNTAX_ERROR, acl, shown};
+use super::{Action, Call, Planned, SYNTAX_ERROR, YES_OR_NO, acl, shown};
 use crate::connection::Conn;
 use crate::pubsub::subscriptions::SubscriptionKind;
 use crate::pubsub::tracking::Mode;
-use crate::reply::Protocol;
 
 /// The letters that Redis and Valkey use in `flags`. Many never apply here.
 const KNOWN_FLAGS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
@@ -165,8 +164,10 @@ impl Which {
                 which.add(Filter::Ids(ids.into_iter().collect()), wanted);
                 continue;
             }
-            if word == b"SKIPME" && (call.is(index + 1, "YES") || call.is(index + 1, "NO")) {
-                skips_me = call.is(index + 1, "YES");
+            if word == b"SKIPME"
+                && let Some(is_yes) = call.choice(index + 1, YES_OR_NO)
+            {
+                skips_me = is_yes;
             } else {
                 which.add(Filter::parse(call, name, index + 1)?, wanted);
             }
@@ -252,21 +253,15 @@ fn flags(conn: &Conn) -> String {
 pub(crate) fn client_line(conn: &Conn, now: Now) -> String {
     let (age, idle) = conn.client.age_and_idle(now);
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    let protocol = match conn.protocol {
-        Protocol::Resp2 => 2,
-        Protocol::Resp3 => 3,
-    };
+    let protocol = conn.protocol.number();
     let listens = |kind| {
         conn.subscribed
             .iter()
             .filter(|(its, _)| *its == kind)
             .count()
     };
-    let queued = conn
-        .transaction
-        .queue
-        .as_ref()
-        .map_or(-1, |queue| queue.len() as i64);
+    let queue = conn.transaction.queue.as_ref();
+    let queued = queue.map_or(-1, |queue| queue.len() as i64);
     let redirect = match &conn.caching.tracking {
         Some(tracking) => i128::from(tracking.redirect.unwrap_or(0)),
         None => -1,
@@ -287,10 +282,7 @@ pub(crate) fn client_line(conn: &Conn, now: Now) -> String {
         listens(SubscriptionKind::Sharded),
         conn.transaction.watched_keys().count(),
         conn.input.bytes.len(),
-        conn.transaction
-            .queue
-            .as_ref()
-            .map_or(0, |queue| queue.bytes()),
+        queue.map_or(0, |queue| queue.bytes()),
         conn.output.untaken_bytes(),
         conn.buffered_bytes(),
         if conn.output.backlog > 0 { "rw" } else { "r" },

@@ -235,9 +235,9 @@ fn shards(call: &mut Call<'_>) -> Planned {
     let shards = shards.into_iter().map(|(nodes, slots)| {
         let nodes = nodes.iter().enumerate();
         let nodes = nodes.map(|(place, &node)| shard_node(call.core, node, place == 0));
-        Reply::Map(vec![
-            (Reply::text("slots"), Reply::Array(slots)),
-            (Reply::text("nodes"), Reply::Array(nodes.collect())),
+        Reply::fields([
+            ("slots", Reply::Array(slots)),
+            ("nodes", Reply::Array(nodes.collect())),
         ])
     });
     reply(Reply::Array(shards.collect()))
@@ -247,14 +247,14 @@ fn shard_node(core: &dyn Submit, node: NodeId, first: bool) -> Reply {
     let (host, port) = address(core.view(), node);
     let role = if first { "master" } else { "replica" };
     let health = if core.serves(node) { "online" } else { "fail" };
-    Reply::Map(vec![
-        (Reply::text("id"), Reply::string(long_id(node))),
-        (Reply::text("port"), Reply::Integer(i64::from(port))),
-        (Reply::text("ip"), Reply::string(host.clone())),
-        (Reply::text("endpoint"), Reply::string(host)),
-        (Reply::text("role"), Reply::text(role)),
-        (Reply::text("replication-offset"), Reply::Integer(0)),
-        (Reply::text("health"), Reply::text(health)),
+    Reply::fields([
+        ("id", Reply::string(long_id(node))),
+        ("port", Reply::Integer(i64::from(port))),
+        ("ip", Reply::string(host.clone())),
+        ("endpoint", Reply::string(host)),
+        ("role", Reply::text(role)),
+        ("replication-offset", Reply::Integer(0)),
+        ("health", Reply::text(health)),
     ])
 }
 

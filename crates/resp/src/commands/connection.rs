@@ -11,7 +11,7 @@ use mds_types::database::DATABASE_COUNT;
 use super::channels::{forget_listener, is_bare_listener};
 use super::{
     Action, Answer, Call, Conn, NO_CLUSTER, NOT_AN_INTEGER, Planned, REDIS_VERSION, SYNTAX_ERROR,
-    acl, clients, ok, reply, tracking,
+    YES_OR_NO, acl, clients, ok, reply, tracking,
 };
 use crate::connection::session::Consistency;
 use crate::connection::slots::Replies;
@@ -35,16 +35,12 @@ pub(super) fn ping(call: &mut Call<'_>) -> Planned {
         }
         1 => reply(Reply::Status("PONG")),
         2 => reply(Reply::Bulk(call.command.share(1))),
-        _ => Err("ERR wrong number of arguments for 'ping' command".into()),
+        _ => Err(call.wrong_number()),
     }
 }
 
 pub(super) fn echo(call: &mut Call<'_>) -> Planned {
     reply(Reply::Bulk(call.command.share(1)))
-}
-
-pub(super) fn quit(_: &mut Call<'_>) -> Planned {
-    Ok(Action::Quit)
 }
 
 pub(super) fn reset(call: &mut Call<'_>) -> Planned {
@@ -141,27 +137,19 @@ pub(super) fn hello(call: &mut Call<'_>) -> Planned {
 
 /// What a client hears of whom it talks to.
 pub(crate) fn greeting(conn: &Conn) -> Reply {
-    let number = match conn.protocol {
-        Protocol::Resp2 => 2,
-        Protocol::Resp3 => 3,
-    };
-    Reply::Map(vec![
-        (Reply::text("server"), Reply::text("redis")),
-        (Reply::text("version"), Reply::text(REDIS_VERSION)),
-        (Reply::text("proto"), Reply::Integer(number)),
-        (Reply::text("id"), Reply::Integer(client_id(conn))),
-        (Reply::text("mode"), Reply::text(mode_of(conn))),
-        (Reply::text("role"), Reply::text("master")),
-        (Reply::text("modules"), Reply::Array(Vec::new())),
+    Reply::fields([
+        ("server", Reply::text("redis")),
+        ("version", Reply::text(REDIS_VERSION)),
+        ("proto", Reply::Integer(conn.protocol.number())),
+        ("id", Reply::Integer(client_id(conn))),
+        ("mode", Reply::text(mode(conn))),
+        ("role", Reply::text("master")),
+        ("modules", Reply::Array(Vec::new())),
     ])
 }
 
 /// What Redis calls a server of this kind.
-pub(super) fn mode(call: &Call<'_>) -> &'static str {
-    mode_of(call.conn)
-}
-
-fn mode_of(conn: &Conn) -> &'static str {
+pub(super) fn mode(conn: &Conn) -> &'static str {
     match conn.space.database() {
         None => "cluster",
         Some(_) => "standalone",
@@ -294,18 +282,14 @@ pub(super) fn consistency(call: &mut Call<'_>) -> Planned {
     let config = call.view.config.as_ref();
     let replicas = config.map_or(mds_types::limits::REPLICAS_MAX, |config| config.replicas);
     let mut consistency = call.conn.session.consistency;
-    let mut index = 1;
-    while index < call.len() {
+    for index in (1..call.len()).step_by(2) {
         if index + 1 >= call.len() {
             return Err(SYNTAX_ERROR.into());
         }
         if call.is(index, "SESSION") {
-            consistency.session = match (call.is(index + 1, "YES"), call.is(index + 1, "NO")) {
-                (true, _) => true,
-                (_, true) => false,
-                _ => return Err("ERR SESSION must be YES or NO".into()),
-            };
-            index += 2;
+            consistency.session = call
+                .choice(index + 1, YES_OR_NO)
+                .ok_or("ERR SESSION must be YES or NO")?;
             continue;
         }
         let number = call.integer(index + 1)?;
@@ -327,7 +311,6 @@ pub(super) fn consistency(call: &mut Call<'_>) -> Planned {
         } else {
             return Err(SYNTAX_ERROR.into());
         }
-        index += 2;
     }
     call.conn.session.consistency = consistency;
     ok()
@@ -342,15 +325,12 @@ fn show_consistency(call: &Call<'_>) -> Planned {
     let write = own
         .write_quorum
         .or(config.map(|config| config.write_quorum));
-    reply(Reply::Map(vec![
-        (Reply::text("r"), number(read.map(i64::from))),
-        (Reply::text("w"), number(write.map(i64::from))),
+    reply(Reply::fields([
+        ("r", number(read.map(i64::from))),
+        ("w", number(write.map(i64::from))),
+        ("timeout_ms", number(own.timeout_ms.map(i64::from))),
         (
-            Reply::text("timeout_ms"),
-            number(own.timeout_ms.map(i64::from)),
-        ),
-        (
-            Reply::text("session"),
+            "session",
             Reply::text(if own.session { "yes" } else { "no" }),
         ),
     ]))

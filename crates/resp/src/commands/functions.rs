@@ -9,17 +9,13 @@ use crate::jobs::{FunctionCall, Job, LibraryTask, OnLibraries};
 
 fn run(call: &Call<'_>, task: LibraryTask) -> Planned {
     let job = OnLibraries::new(task, call.view.replicas_of_vote());
-    Ok(Action::Run(Box::new(Job::Libraries(job))))
+    Ok(Action::run(Job::Libraries(job)))
 }
 
 /// Calls a function; `FCALL_RO` one that never writes.
 pub(super) fn fcall(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let count = call.integer(2);
-    let count = count.map_err(|_| "ERR Bad number of keys provided")?;
-    let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
-    if count > call.len() - 3 {
-        return Err("ERR Number of keys can't be greater than number of args".into());
-    }
+    let count = call.key_count(count.map_err(|_| "ERR Bad number of keys provided")?)?;
     let own = |index| Bytes::copy_from_slice(call.arg(index));
     let keys: Vec<Bytes> = (3..3 + count).map(own).collect();
     keyed::check_slots(call, &keys)?;
@@ -56,7 +52,7 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
     } else if call.is(1, "DELETE") {
         LibraryTask::Delete(call.command.share(2))
     } else if call.is(1, "FLUSH") {
-        check_at_most(call, 3)?;
+        call.expect_at_most(3)?;
         if call.len() == 3 && !call.is(2, "SYNC") && !call.is(2, "ASYNC") {
             return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into());
         }
@@ -64,20 +60,17 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
     } else if call.is(1, "DUMP") {
         LibraryTask::Dump
     } else if call.is(1, "RESTORE") {
-        check_at_most(call, 4)?;
+        call.expect_at_most(4)?;
         let policies = [
             ("APPEND", Policy::Append),
             ("REPLACE", Policy::Replace),
             ("FLUSH", Policy::Flush),
         ];
-        let mut policy = policies.iter().find(|(name, _)| call.is(3, name));
-        if call.len() == 3 {
-            policy = policies.first();
-        }
-        let (_, policy) = policy.ok_or(
+        let implied = (call.len() == 3).then_some(Policy::Append);
+        let policy = implied.or(call.choice(3, &policies)).ok_or(
             "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
         )?;
-        LibraryTask::Restore(call.command.share(2), *policy)
+        LibraryTask::Restore(call.command.share(2), policy)
     } else if call.is(1, "STATS") {
         LibraryTask::Stats
     } else if call.is(1, "KILL") {
@@ -87,17 +80,6 @@ pub(super) fn function(call: &mut Call<'_>) -> Planned {
         return call.other_subcommand();
     };
     run(call, task)
-}
-
-/// Refuses a subcommand with more words than these.
-fn check_at_most(call: &Call<'_>, words: usize) -> Result<(), String> {
-    if call.len() <= words {
-        return Ok(());
-    }
-    let name = super::shown(call.arg(1));
-    Err(format!(
-        "ERR unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP."
-    ))
 }
 
 fn list(call: &Call<'_>) -> Result<LibraryTask, std::borrow::Cow<'static, str>> {

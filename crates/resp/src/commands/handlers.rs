@@ -4,8 +4,11 @@ use mds_commands::{Handler, Spec};
 
 use super::{
     Call, Planned, acl, channels, cluster, config, connection, functions, info, keyed, keyspace,
-    monitoring, object, persistence, replication, scripts, sentinel, server, strings, transactions,
+    monitoring, object, persistence, read, replication, scripts, sentinel, server, strings,
+    transactions,
 };
+use crate::pipeline::action::{Action, Then};
+use crate::pubsub::subscriptions::SubscriptionKind;
 
 /// Plans a command whose arity and permissions have been checked.
 pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
@@ -13,15 +16,14 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         Handler::Keyed => keyed::run(call, spec),
         Handler::Acl => acl::acl(call),
         Handler::Auth => acl::auth(call),
-        Handler::Psubscribe => channels::psubscribe(call),
-        Handler::Publish => channels::publish(call),
+        Handler::Publish | Handler::Spublish => channels::publish(call, spec),
         Handler::PubSub => channels::pubsub(call),
-        Handler::Punsubscribe => channels::punsubscribe(call),
-        Handler::Spublish => channels::spublish(call),
-        Handler::Ssubscribe => channels::ssubscribe(call),
-        Handler::Subscribe => channels::subscribe(call),
-        Handler::Sunsubscribe => channels::sunsubscribe(call),
-        Handler::Unsubscribe => channels::unsubscribe(call),
+        Handler::Subscribe => channels::subscribe(call, SubscriptionKind::Channel),
+        Handler::Psubscribe => channels::subscribe(call, SubscriptionKind::Pattern),
+        Handler::Ssubscribe => channels::subscribe(call, SubscriptionKind::Sharded),
+        Handler::Unsubscribe => channels::unsubscribe(call, SubscriptionKind::Channel),
+        Handler::Punsubscribe => channels::unsubscribe(call, SubscriptionKind::Pattern),
+        Handler::Sunsubscribe => channels::unsubscribe(call, SubscriptionKind::Sharded),
         Handler::Cluster => cluster::cluster(call),
         Handler::Asking => connection::asking(call),
         Handler::Config => config::config(call),
@@ -30,7 +32,7 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         Handler::Echo => connection::echo(call),
         Handler::Hello => connection::hello(call),
         Handler::Ping => connection::ping(call),
-        Handler::Quit => connection::quit(call),
+        Handler::Quit => Ok(Action::Quit),
         Handler::ReadOnly => connection::readonly(call, true),
         Handler::ReadWrite => connection::readonly(call, false),
         Handler::Reset => connection::reset(call),
@@ -46,7 +48,7 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         Handler::Keys => keyspace::keys(call),
         Handler::RandomKey => keyspace::randomkey(call),
         Handler::Scan => keyspace::scan(call),
-        Handler::Type => keyspace::type_of(call),
+        Handler::Type => read(call.command.share(1), Then::Type),
         Handler::CommandLog => monitoring::commandlog(call),
         Handler::Monitor => monitoring::monitor(call),
         Handler::Debug => monitoring::debug(call),

@@ -58,7 +58,7 @@ pub(super) fn info(call: &mut Call<'_>) -> Planned {
         // Keys are counted for whoever asks first, and for others after a while.
         Some(config) if keyspace.is_due(call.now) => {
             let census = Census::new(space, config.partition_count, text, keyspace.clone());
-            Ok(Action::Run(Box::new(Job::Census(Box::new(census)))))
+            Ok(Action::run(Job::Census(Box::new(census))))
         }
         _ => reply(with_keyspace(text, keyspace)),
     }
@@ -80,7 +80,7 @@ fn write_section(text: &mut String, name: &str, fields: &str) {
 fn server(call: &Call<'_>) -> String {
     let started_ns = call.shared.stats.started.unwrap_or(call.now).mono_ns;
     let uptime_s = call.now.mono_ns.saturating_sub(started_ns) / 1_000_000_000;
-    let mode = connection::mode(call);
+    let mode = connection::mode(call.conn);
     let port = call.port();
     format!(
         "redis_version:{REDIS_VERSION}\nmydatastore_version:{}\nredis_git_sha1:00000000\n\
@@ -199,6 +199,7 @@ fn stats(call: &Call<'_>) -> String {
     let [commands, input, output] = shared.stats.rates.map(|rate| rate.per_s());
     let (tracked_keys, tracked_items) = shared.trackers.table.counts();
     let prefixes = shared.stats.client_counts.prefixes;
+    let channels = |kind| shared.subscriptions.names(kind).count();
     let [auth, command, key, channel, database] = shared.refusals.counts;
     format!(
         "total_connections_received:{}\ntotal_commands_processed:{}\n\
@@ -225,15 +226,9 @@ fn stats(call: &Call<'_>) -> String {
         call.core.evicted_keys(),
         stats.hits,
         stats.misses,
-        shared
-            .subscriptions
-            .names(SubscriptionKind::Channel)
-            .count(),
+        channels(SubscriptionKind::Channel),
         shared.subscriptions.pattern_count(),
-        shared
-            .subscriptions
-            .names(SubscriptionKind::Sharded)
-            .count(),
+        channels(SubscriptionKind::Sharded),
         stats.total_errors(),
         stats.output_disconnections,
     )

@@ -48,7 +48,7 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         && let Some(wait) = Wait::of(program.words())
     {
         let blocked = Blocked::new(keys, program, wait, call.view.replicas_of_vote());
-        return Ok(Action::Run(Box::new(Job::Blocked(blocked))));
+        return Ok(Action::run(Job::Blocked(blocked)));
     }
     if !writes {
         return Ok(read(keys, program));
@@ -159,6 +159,6 @@ pub(super) fn read(keys: Vec<Bytes>, program: Program) -> Action {
             access: Access::Read,
             then: Then::Command(Box::new(program)),
         },
-        _ => Action::Run(Box::new(Job::Snapshot(Snapshot::new(keys, program)))),
+        _ => Action::run(Job::Snapshot(Snapshot::new(keys, program))),
     }
 }

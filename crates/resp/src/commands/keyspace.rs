@@ -7,9 +7,7 @@ use mds_commands::{Args, Handler, Spec};
 use mds_types::database::DATABASE_COUNT;
 use mds_types::{FeatureLevel, PartitionId};
 
-use super::{
-    Action, Call, Planned, SYNTAX_ERROR, Then, acl, gather_reads, gather_writes, keyed, read,
-};
+use super::{Action, Call, Planned, SYNTAX_ERROR, acl, gather_reads, gather_writes, keyed};
 use crate::jobs::cursors::Position;
 use crate::jobs::{GatherKind, Job, RandomKey, Scan, Walk, WalkKind};
 
@@ -37,23 +35,19 @@ pub(super) fn exists(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     gather_reads(call, spec, GatherKind::Exists)
 }
 
-pub(super) fn type_of(call: &mut Call<'_>) -> Planned {
-    read(call.command.share(1), Then::Type)
-}
-
-fn run(job: Job) -> Planned {
-    Ok(Action::Run(Box::new(job)))
+/// A walk over these partitions, or over these databases.
+fn walk(kind: WalkKind, first: u32, end: u32) -> Planned {
+    Ok(Action::run(Job::Walk(Walk::new(kind, first, end))))
 }
 
 fn walk_all(call: &Call<'_>, kind: WalkKind) -> Planned {
-    let partitions = u32::from(call.partitions_seen()?);
-    run(Job::Walk(Walk::new(kind, 0, partitions)))
+    walk(kind, 0, call.partitions_seen()?.into())
 }
 
 /// A walk over the one partition that a slot is in.
 pub(super) fn walk_slot(kind: WalkKind, partition: PartitionId) -> Planned {
     let first = u32::from(partition.0);
-    run(Job::Walk(Walk::new(kind, first, first + 1)))
+    walk(kind, first, first + 1)
 }
 
 /// The connection's database, if its sequencer can count and flush it.
@@ -65,7 +59,7 @@ fn counted_database(call: &Call<'_>) -> Option<u32> {
 /// A connection with an R of its own asks one replica, which needs no majority.
 pub(super) fn dbsize(call: &mut Call<'_>) -> Planned {
     match counted_database(call).filter(|_| call.conn.session.consistency.read_quorum.is_none()) {
-        Some(it) => run(Job::Walk(Walk::new(WalkKind::SequencedSize, it, it + 1))),
+        Some(it) => walk(WalkKind::SequencedSize, it, it + 1),
         None => walk_all(call, WalkKind::Size),
     }
 }
@@ -87,23 +81,18 @@ pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
             Handler::FlushAll => (0, DATABASE_COUNT.into()),
             _ => (database, database + 1),
         };
-        return run(Job::Walk(Walk::new(WalkKind::SequencedFlush, first, end)));
+        return walk(WalkKind::SequencedFlush, first, end);
     }
     call.shared.trackers.is_flush_due = true;
     if call.conn.space.database().is_some() && spec.handler == Handler::FlushAll {
-        let partitions = u32::from(call.partition_count()?);
-        let walk = Walk::new(WalkKind::DeleteDatabases, 0, partitions);
-        return run(Job::Walk(walk));
+        return walk(WalkKind::DeleteDatabases, 0, call.partition_count()?.into());
     }
     walk_all(call, WalkKind::Delete)
 }
 
 pub(super) fn randomkey(call: &mut Call<'_>) -> Planned {
-    let partitions = call.partitions_seen()?;
-    run(Job::RandomKey(RandomKey::new(
-        partitions,
-        call.shared.random.draw(),
-    )))
+    let job = RandomKey::new(call.partitions_seen()?, call.shared.random.draw());
+    Ok(Action::run(Job::RandomKey(job)))
 }
 
 pub(super) fn scan(call: &mut Call<'_>) -> Planned {
@@ -115,8 +104,7 @@ pub(super) fn scan(call: &mut Call<'_>) -> Planned {
         .ok_or(INVALID_CURSOR)?;
     let mut count = SCAN_COUNT;
     let (mut pattern, mut type_name) = (None, None);
-    let mut index = 2;
-    while index < call.len() {
+    for index in (2..call.len()).step_by(2) {
         if index + 1 >= call.len() {
             return Err(SYNTAX_ERROR.into());
         }
@@ -129,21 +117,15 @@ pub(super) fn scan(call: &mut Call<'_>) -> Planned {
         } else if call.is(index, "MATCH") {
             pattern = Some(Bytes::copy_from_slice(call.arg(index + 1)));
         } else if call.is(index, "TYPE") {
-            type_name = Some(index + 1);
+            type_name = Some(Bytes::copy_from_slice(call.arg(index + 1)));
         } else {
             return Err(SYNTAX_ERROR.into());
         }
-        index += 2;
     }
 
     let partition_count = call.partitions_seen()?;
     let position = Position::decode(cursor, partition_count).ok_or(INVALID_CURSOR)?;
     let mut scan = Scan::new(position, partition_count, count);
-    if let Some(pattern) = pattern {
-        scan.set_pattern(pattern);
-    }
-    if let Some(index) = type_name {
-        scan.set_type(call.arg(index));
-    }
-    run(Job::Scan(scan))
+    (scan.pattern, scan.type_name) = (pattern, type_name);
+    Ok(Action::run(Job::Scan(scan)))
 }

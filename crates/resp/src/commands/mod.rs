@@ -138,6 +138,19 @@ impl Call<'_> {
         Err(wrong_number(&format!("{name}|{sub}")))
     }
 
+    /// Refuses a subcommand with more words than these, as Redis refuses an unknown one.
+    fn expect_at_most(&self, words: usize) -> Result<(), Cow<'static, str>> {
+        let spec = find_public(self.arg(0)).filter(|_| self.len() > words);
+        spec.map_or(Ok(()), |spec| Err(spec.wrong_options(self.arg(1))))
+    }
+
+    /// The number of keys of `EVAL` or `FCALL`, checked against the words that follow it.
+    fn key_count(&self, given: i64) -> Result<usize, &'static str> {
+        let count = usize::try_from(given).map_err(|_| "ERR Number of keys can't be negative")?;
+        let why = "ERR Number of keys can't be greater than number of args";
+        (count <= self.len() - 3).then_some(count).ok_or(why)
+    }
+
     /// Answers `HELP` from the command's rows, and refuses any other subcommand.
     fn other_subcommand(&self) -> Planned {
         if let Some(spec) = find_public(self.arg(0)).filter(|_| self.is(1, "HELP")) {
@@ -150,6 +163,8 @@ impl Call<'_> {
         Err(absent.unwrap_or_else(unknown).into())
     }
 }
+
+const YES_OR_NO: &[(&str, bool)] = &[("YES", true), ("NO", false)];
 
 const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
 
@@ -167,7 +182,7 @@ fn ok() -> Planned {
 }
 
 fn gather(kind: GatherKind, keys: Vec<Bytes>) -> Planned {
-    Ok(Action::Run(Box::new(Job::Gather(Gather::new(kind, keys)))))
+    Ok(Action::run(Job::Gather(Gather::new(kind, keys))))
 }
 
 /// Reads keys at one moment if they are in one slot, and otherwise each by itself.
@@ -178,7 +193,7 @@ fn gather_reads(call: &Call<'_>, spec: &'static Spec, kind: GatherKind) -> Plann
     }
     let program = Program::command(spec, strings::words_of(call));
     let snapshot = Snapshot::new(each_once(keys), program);
-    Ok(Action::Run(Box::new(Job::Snapshot(snapshot))))
+    Ok(Action::run(Job::Snapshot(snapshot)))
 }
 
 /// Writes keys in one step if they are in one slot, and otherwise each by itself. Keyspace events
@@ -191,13 +206,9 @@ fn gather_writes(call: &Call<'_>, kind: GatherKind, keys: Vec<Bytes>) -> Planned
     };
     let (is_atomic, replicas) = (keyed::are_atomic(call, &keys), call.view.replicas_of_vote());
     let mut gather = Gather::new(kind, keys);
-    if is_voted {
-        gather = gather.by_votes(replicas);
-    }
-    if is_atomic {
-        gather = gather.atomically(replicas);
-    }
-    Ok(Action::Run(Box::new(Job::Gather(gather))))
+    gather.voted = is_voted.then_some(replicas);
+    gather.atomic = is_atomic.then_some(replicas);
+    Ok(Action::run(Job::Gather(gather)))
 }
 
 fn read(key: Bytes, then: Then) -> Planned {

@@ -148,19 +148,16 @@ pub(super) fn memory(call: &mut Call<'_>) -> Planned {
     match call.arg(1).to_ascii_uppercase().as_slice() {
         b"USAGE" => object::object(call),
         b"STATS" => {
-            let clients = (
-                Reply::text("clients.normal"),
-                call.shared.memory.untaken_bytes as u64,
-            );
+            let clients = ("clients.normal", call.shared.memory.untaken_bytes as u64);
             let usage = call.shared.stats.usage().map(|usage| {
                 [
-                    (Reply::text("peak.allocated"), usage.memory_peak_bytes),
-                    (Reply::text("total.allocated"), usage.memory_bytes),
+                    ("peak.allocated", usage.memory_peak_bytes),
+                    ("total.allocated", usage.memory_bytes),
                 ]
             });
             let fields = usage.into_iter().flatten().chain([clients]);
             let fields = fields.map(|(name, bytes)| (name, Reply::Integer(bytes.cast_signed())));
-            reply(Reply::Map(fields.collect()))
+            reply(Reply::fields(fields))
         }
         b"DOCTOR" => reply(Reply::verbatim(Bytes::from_static(
             b"Data is stored on disk. Caches and buffers in memory are limited by \

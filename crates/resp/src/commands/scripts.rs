@@ -10,11 +10,7 @@ use super::{Action, Call, Planned, connection, handlers, keyed, ok, reply};
 use crate::jobs::{Job, ScriptQueries, Walk, WalkKind};
 use crate::pipeline::answer::Answer;
 
-/// The text of the script whose hash is given.
-fn known(call: &mut Call<'_>, hash: &str) -> Result<Bytes, std::borrow::Cow<'static, str>> {
-    let text = call.shared.scripts.find(hash);
-    text.ok_or("NOSCRIPT No matching script. Please use EVAL.".into())
-}
+const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 fn hash_of(word: &[u8]) -> String {
     String::from_utf8_lossy(word).to_ascii_lowercase()
@@ -27,15 +23,10 @@ pub(super) fn script_of(
 ) -> Result<Script, std::borrow::Cow<'static, str>> {
     let hash = (spec.handler == Handler::EvalSha).then(|| hash_of(call.arg(1)));
     let text = match &hash {
-        Some(hash) => known(call, hash)?,
+        Some(hash) => call.shared.scripts.find(hash).ok_or(NO_SCRIPT)?,
         None => call.command.share(1),
     };
-    let count = call.integer(2)?;
-    let given = call.len() - 3;
-    let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
-    if count > given {
-        return Err("ERR Number of keys can't be greater than number of args".into());
-    }
+    let count = call.key_count(call.integer(2)?)?;
     let words = words_of(call);
     let (keys, arguments) = words[3..].split_at(count);
     keyed::check_slots(call, keys)?;
@@ -75,7 +66,7 @@ pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
     if let Some(queries) =
         ScriptQueries::new(&keys, &program, is_cluster, level, replicas, is_traced)
     {
-        return Ok(Action::Run(Box::new(Job::ScriptQueries(queries))));
+        return Ok(Action::run(Job::ScriptQueries(queries)));
     }
     if keys.is_empty() {
         keys = match keyed::run_without_keys(call.now, &program) {
@@ -104,11 +95,8 @@ pub(crate) fn plan_question(call: &mut Call<'_>) -> Result<Reply, Box<Job>> {
                 message: Bytes::new(),
                 is_sharded: spec.handler == Handler::Spublish,
             };
-            let others = call
-                .shared
-                .peers
-                .remote_subscribers(call.conn.space, call.core);
-            let elsewhere: usize = others.map(|remote| remote.receivers(&message)).sum();
+            let peers = &call.shared.peers;
+            let elsewhere = peers.receivers(&message, call.conn.space, call.core);
             let here = call.shared.subscriptions.receivers(&message).len();
             reply(Reply::length(here + elsewhere))
         }

@@ -103,14 +103,14 @@ fn describe(call: &Call<'_>, node: NodeId, name: &str, flags: &'static str) -> O
     let (host, port) = call.shared.failover.address(node, call.core)?;
     let others = others(call).count();
     let number = |number: usize| Reply::string(number.to_string());
-    Some(Reply::Map(vec![
-        (Reply::text("name"), Reply::string(name.to_owned())),
-        (Reply::text("ip"), Reply::string(host)),
-        (Reply::text("port"), Reply::string(port.to_string())),
-        (Reply::text("runid"), Reply::string(long_id(node))),
-        (Reply::text("flags"), Reply::text(flags)),
-        (Reply::text("num-slaves"), number(0)),
-        (Reply::text("num-other-sentinels"), number(others)),
-        (Reply::text("quorum"), number(1)),
+    Some(Reply::fields([
+        ("name", Reply::string(name.to_owned())),
+        ("ip", Reply::string(host)),
+        ("port", Reply::string(port.to_string())),
+        ("runid", Reply::string(long_id(node))),
+        ("flags", Reply::text(flags)),
+        ("num-slaves", number(0)),
+        ("num-other-sentinels", number(others)),
+        ("quorum", number(1)),
     ]))
 }

@@ -9,7 +9,7 @@ use mds_commands::{Args, Flags, Handler, Reply, find_public};
 use mds_exec::Trace;
 
 use super::strings::words_of;
-use super::{Action, Call, Planned, SYNTAX_ERROR, ok, reply, scripts, shown};
+use super::{Action, Call, Planned, SYNTAX_ERROR, YES_OR_NO, ok, reply, scripts, shown};
 use crate::connection::space::Space;
 use crate::pubsub::tracking::{Mode, PREFIXES_MAX, ReadKeys, Tracking};
 
@@ -179,28 +179,22 @@ fn named(space: Space, words: &[Bytes]) -> ReadKeys {
 }
 
 pub(super) fn caching(call: &mut Call<'_>) -> Planned {
+    let choice = call.choice(2, YES_OR_NO);
     let Some(tracking) = &mut call.conn.caching.tracking else {
         return Err(NOT_CHOOSING.into());
     };
-    let is_yes = match call.command.arg(2).to_ascii_uppercase().as_slice() {
-        b"YES" => true,
-        b"NO" => false,
-        _ => return Err(SYNTAX_ERROR.into()),
-    };
+    let is_yes = choice.ok_or(SYNTAX_ERROR)?;
     match (&tracking.mode, is_yes) {
         (Mode::Chosen, true) | (Mode::NotRefused, false) => {}
         (Mode::Prefixes(_), _) => return Err(NOT_CHOOSING.into()),
-        (_, true) => {
-            return Err(
-                "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."
-                    .into(),
-            );
-        }
-        (_, false) => {
-            return Err(
-                "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."
-                    .into(),
-            );
+        _ => {
+            let (word, mode) = if is_yes {
+                ("YES", "OPTIN")
+            } else {
+                ("NO", "OPTOUT")
+            };
+            let why = format!("is only valid when tracking is enabled in {mode} mode.");
+            return Err(format!("ERR CLIENT CACHING {word} {why}").into());
         }
     }
     tracking.next = Some(is_yes);
@@ -243,9 +237,9 @@ pub(super) fn info(call: &mut Call<'_>) -> Planned {
     }
     let flags = flags.into_iter().map(Reply::text).collect();
     let prefixes = prefixes.iter().cloned().map(Reply::Bulk).collect();
-    reply(Reply::Map(vec![
-        (Reply::text("flags"), Reply::Set(flags)),
-        (Reply::text("redirect"), Reply::Integer(redirect(call))),
-        (Reply::text("prefixes"), Reply::Array(prefixes)),
+    reply(Reply::fields([
+        ("flags", Reply::Set(flags)),
+        ("redirect", Reply::Integer(redirect(call))),
+        ("prefixes", Reply::Array(prefixes)),
     ]))
 }

@@ -433,7 +433,7 @@ pub(crate) fn execute(
     if let Some(queries) =
         ScriptQueries::new(&keys, &program, is_cluster, level, replicas, is_traced)
     {
-        return Action::Run(Box::new(Job::ScriptQueries(queries)));
+        return Action::run(Job::ScriptQueries(queries));
     }
     if keys.is_empty() {
         // A script among them may ask for keys that nobody has named.

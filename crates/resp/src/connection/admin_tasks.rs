@@ -22,7 +22,7 @@ use crate::slab::Key;
 /// An errand that is out.
 #[derive(Debug)]
 pub(crate) struct Running {
-    conn: Key,
+    pub(crate) conn: Key,
     slot: u64,
     /// As whom its client wants to log in.
     name: Option<bytes::Bytes>,
@@ -46,13 +46,8 @@ impl RespFront {
             name,
             after,
         };
-        let number = self.errands.insert(running).to_u64();
+        let number = u64::from(self.errands.insert(running));
         self.wanted_errands.push((number, errand));
-    }
-
-    pub(crate) fn errand_client(&self, number: u64) -> Option<u64> {
-        let running = self.errands.get(Key::from_u64(number))?;
-        Some(self.conns.get(running.conn)?.id)
     }
 
     pub(crate) fn end_errand(
@@ -62,7 +57,7 @@ impl RespFront {
         done: Result<ErrandDone, ErrandError>,
         core: &mut dyn Submit,
     ) {
-        let Some(running) = self.errands.remove(Key::from_u64(number)) else {
+        let Some(running) = self.errands.remove(Key::from(number)) else {
             return;
         };
         let Some(conn) = self.conns.get_mut(running.conn) else {
@@ -136,10 +131,7 @@ impl RespFront {
                 Some(user) if may_listen(conn, user) => conn.log_in(user),
                 // It may have made this change itself, and gets the reply first.
                 _ if conn.waits.is_waiting_for_errand => conn.ending = true,
-                _ => {
-                    conn.is_cut = true;
-                    self.mark_dirty(key);
-                }
+                _ => self.cut(key),
             }
         }
     }

@@ -11,6 +11,7 @@ use crate::commands::{Which, client_line};
 use crate::front::RespFront;
 use crate::jobs::Job;
 use crate::pipeline::answer_later;
+use crate::pipeline::hazards::Access;
 use crate::slab::Key;
 
 /// How many connections do what. They are counted for each `INFO`, so that no other command pays.
@@ -112,7 +113,7 @@ impl RespFront {
         {
             self.cancelled_waits.extend(blocked.wait_request());
             running.is_answered = true;
-            conn.hazards.leave_everything();
+            conn.hazards.leave(&[], Access::Everything);
             let slot = running.slot;
             answer_later(conn, &mut self.shared, now, slot, (&[], true), answer);
             self.unblocked.push(key);

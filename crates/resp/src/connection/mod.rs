@@ -51,7 +51,7 @@ const TOO_MUCH_UNREAD: &str = "ERR too many replies are unread: read while you w
     executed";
 
 /// One client connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Conn {
     pub(crate) id: u64,
     pub(crate) peer: String,
@@ -95,27 +95,9 @@ impl Conn {
         Conn {
             id,
             peer,
-            endpoint: None,
             space,
-            protocol: Protocol::default(),
-            client: ClientInfo::default(),
-            auth: Auth::default(),
-            session: Session::default(),
-            routing: Routing::default(),
-            input: Input::default(),
-            waits: Waits::default(),
-            hazards: Hazards::default(),
-            slots: Slots::default(),
             output: Outbound::new(untaken_bytes_max),
-            transaction: TransactionState::default(),
-            subscribed: Subscribed::default(),
-            caching: Caching::default(),
-            is_monitor: false,
-            ending: false,
-            is_cut: false,
-            dirty: false,
-            has_share: false,
-            progress_ns: 0,
+            ..Conn::default()
         }
     }
 

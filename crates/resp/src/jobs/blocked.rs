@@ -12,7 +12,7 @@ use mds_exec::{Program, Transaction};
 use mds_node::api::{Now, Op, Outcome, RequestError, Tag};
 use mds_types::planted;
 
-use super::{failed, unexpected};
+use super::failed;
 use crate::pipeline::answer::Answer;
 
 /// A client looks again after so long, though nobody has said anything: whoever should have may be
@@ -183,10 +183,7 @@ impl Blocked {
                     wanted.push((0, wait));
                 }
             }
-            result => {
-                let error = result.err().unwrap_or_else(unexpected);
-                self.answer = Some(Answer::Reply(failed(&error)));
-            }
+            result => self.answer = Some(Answer::Reply(failed(result))),
         }
     }
 

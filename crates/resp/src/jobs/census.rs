@@ -17,8 +17,8 @@ pub(crate) struct Census {
     begun: Now,
     /// The rest of the answer, until it is given.
     text: Option<String>,
-    /// What was counted before.
-    last: Keyspace,
+    /// What was counted before, and at the end what is known now.
+    pub(super) last: Keyspace,
 }
 
 impl Census {
@@ -52,11 +52,6 @@ impl Census {
         let is_late = u128::from(waited_ns) >= WAIT_MAX.as_nanos();
         let text = self.text.take_if(|_| is_late)?;
         Some(with_keyspace(text, &self.last))
-    }
-
-    /// What is known now, for the answer.
-    pub(crate) fn set_last(&mut self, last: Keyspace) {
-        self.last = last;
     }
 
     pub(super) fn finish(self) -> Reply {

@@ -11,8 +11,8 @@ use mds_exec::{Program, Watched};
 use mds_types::Collection;
 
 use super::read_window::ReadWindow;
-use super::{failed, unexpected};
-use crate::pipeline::answer::Answer;
+use super::unexpected;
+use crate::pipeline::answer::{Answer, error_reply};
 use crate::pipeline::hazards::Access;
 
 /// Requests of one command in flight at a time; the others wait for their turn.
@@ -41,10 +41,12 @@ pub(crate) enum GatherKind {
 #[derive(Debug)]
 pub(crate) struct Gather {
     kind: GatherKind,
-    /// Each write is put to a vote, whose result has so many replicas at least.
-    voted: Option<u8>,
-    /// The write is to be one Paxos round, whose result has so many replicas at least.
-    atomic: Option<u8>,
+    /// Each write is put to a vote, whose result has so many replicas at least. Votes know whether
+    /// a key was there, and tell of what they have done.
+    pub(crate) voted: Option<u8>,
+    /// All keys are in one slot, and are written in one Paxos round, whose result has so many
+    /// replicas at least.
+    pub(crate) atomic: Option<u8>,
     keys: Vec<Bytes>,
     next: u32,
     /// Keys that are begun and not done.
@@ -53,7 +55,8 @@ pub(crate) struct Gather {
     values: Vec<Reply>,
     /// The size of the values.
     pub(super) bytes: usize,
-    watched: Vec<(Bytes, Watched)>,
+    /// What is watched from now on.
+    pub(super) watched: Vec<(Bytes, Watched)>,
     count: i64,
     acked_min: Option<u8>,
     error: Option<(u32, RequestError)>,
@@ -83,18 +86,6 @@ impl Gather {
             error: None,
             whole: None,
         }
-    }
-
-    /// Writes by votes, which know whether a key was there, and tell of what they have done.
-    pub(crate) fn by_votes(mut self, replicas: u8) -> Gather {
-        self.voted = Some(replicas);
-        self
-    }
-
-    /// Writes all keys, which are in one slot, in one Paxos round.
-    pub(crate) fn atomically(mut self, replicas: u8) -> Gather {
-        self.atomic = Some(replicas);
-        self
     }
 
     fn whole_write(&self) -> Op {
@@ -266,19 +257,14 @@ impl Gather {
         }
     }
 
-    /// What is watched from now on.
-    pub(super) fn take_watched(&mut self) -> Vec<(Bytes, Watched)> {
-        std::mem::take(&mut self.watched)
-    }
-
     pub(super) fn finish(self) -> Answer {
         if let Some(answer) = self.whole {
             return answer;
         }
         let writes = self.access() != Access::Read;
         let reply = match (self.error, self.kind) {
-            (Some((_, error)), _) if writes => return Answer::Written(failed(&error), 0),
-            (Some((_, error)), _) => failed(&error),
+            (Some((_, error)), _) if writes => return Answer::Written(error_reply(&error), 0),
+            (Some((_, error)), _) => error_reply(&error),
             (None, GatherKind::Values) => Reply::Array(self.values),
             (None, GatherKind::Exists | GatherKind::Delete) => Reply::Integer(self.count),
             (None, GatherKind::Write(_) | GatherKind::Watch) => Reply::Ok,

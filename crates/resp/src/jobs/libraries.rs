@@ -202,16 +202,13 @@ impl OnLibraries {
                     }
                     reply => Some(reply).filter(is_error),
                 };
-                let said = refused.map_or_else(|| said.clone(), Reply::from);
+                let said = refused.unwrap_or_else(|| said.clone());
                 Some(Answer::Written(said, self.replicas))
             }
             (Step::Call, Ok(Outcome::Updated { reply, .. })) => {
                 Some(Answer::Written(reply, self.replicas))
             }
-            (_, result) => {
-                let error = result.err().unwrap_or_else(unexpected);
-                Some(Answer::Reply(failed(&error)))
-            }
+            (_, result) => Some(Answer::Reply(failed(result))),
         };
     }
 
@@ -267,13 +264,8 @@ impl OnLibraries {
             false => Program::builtin(["SET".into(), key.clone(), changed.dump()]),
         };
         let program = Transaction::new(vec![command], vec![(key.clone(), was)]).into();
-        wanted.push((
-            0,
-            Op::Update {
-                keys: vec![key],
-                program,
-            },
-        ));
+        let keys = vec![key];
+        wanted.push((0, Op::Update { keys, program }));
         self.step = Step::Change(reply);
         Ok(None)
     }
@@ -327,16 +319,12 @@ impl OnLibraries {
         let Task::Queue(_) = self.task else {
             return None;
         };
-        Some(
-            match (
-                std::mem::replace(&mut self.step, Step::Read),
-                self.answer.take(),
-            ) {
-                (Step::Queued(script), _) => Ok(*script),
-                (_, Some(Answer::Reply(error))) => Err(error),
-                _ => Err(failed(&unexpected())),
-            },
-        )
+        let step = std::mem::replace(&mut self.step, Step::Read);
+        Some(match (step, self.answer.take()) {
+            (Step::Queued(script), _) => Ok(*script),
+            (_, Some(Answer::Reply(error))) => Err(error),
+            _ => Err(failed(Err(unexpected()))),
+        })
     }
 
     pub(super) fn finish(self) -> Answer {

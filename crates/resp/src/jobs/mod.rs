@@ -26,8 +26,6 @@ use bytes::Bytes;
 use mds_commands::Reply;
 use mds_node::api::{Now, Op, Outcome, RequestError};
 
-use mds_exec::Watched;
-
 use crate::connection::space::Space;
 use crate::pipeline::answer::{Answer, error_reply};
 use crate::pipeline::hazards::Access;
@@ -68,28 +66,15 @@ pub(super) enum Job {
     Census(Box<Census>),
 }
 
-/// What a job came to.
-pub(super) struct JobReply {
-    /// For the client.
-    pub(super) answer: Answer,
-    /// What the client watches from now on.
-    pub(super) watched: Vec<(Bytes, Watched)>,
-}
-
 impl Job {
-    /// The keys that it touches, and how; none if it may touch any.
-    pub(super) fn keys(&self) -> Option<(&[Bytes], Access)> {
+    /// The keys that it touches, and how.
+    pub(super) fn keys(&self) -> (&[Bytes], Access) {
         match self {
-            Job::Gather(gather) => Some((gather.keys(), gather.access())),
-            Job::Snapshot(snapshot) => Some((snapshot.keys()?, Access::Read)),
+            Job::Gather(gather) => (gather.keys(), gather.access()),
+            Job::Snapshot(snapshot) if let Some(keys) = snapshot.keys() => (keys, Access::Read),
             // It gets in nobody's way.
-            Job::Census(_) => Some((&[], Access::Read)),
-            Job::Blocked(_)
-            | Job::Libraries(_)
-            | Job::ScriptQueries(_)
-            | Job::Walk(_)
-            | Job::Scan(_)
-            | Job::RandomKey(_) => None,
+            Job::Census(_) => (&[], Access::Read),
+            _ => (&[], Access::Everything),
         }
     }
 
@@ -200,39 +185,27 @@ impl Job {
     }
 
     /// The reply, once nothing is in flight.
-    pub(super) fn finish(self) -> JobReply {
+    pub(super) fn finish(self) -> Answer {
         match self {
-            Job::Gather(mut gather) => {
-                let watched = gather.take_watched();
-                JobReply {
-                    watched,
-                    ..reply_only(gather.finish())
-                }
-            }
-            Job::Snapshot(snapshot) => reply_only(snapshot.finish()),
-            Job::Blocked(blocked) => reply_only(blocked.finish()),
-            Job::Libraries(libraries) => reply_only(libraries.finish()),
-            Job::ScriptQueries(queries) => reply_only(queries.finish()),
-            Job::Walk(walk) => reply_only(Answer::Reply(walk.finish())),
-            Job::Scan(scan) => reply_only(Answer::Reply(scan.finish())),
-            Job::RandomKey(random) => reply_only(Answer::Reply(random.finish())),
-            Job::Census(census) => reply_only(Answer::Reply(census.finish())),
+            Job::Gather(gather) => gather.finish(),
+            Job::Snapshot(snapshot) => snapshot.finish(),
+            Job::Blocked(blocked) => blocked.finish(),
+            Job::Libraries(libraries) => libraries.finish(),
+            Job::ScriptQueries(queries) => queries.finish(),
+            Job::Walk(walk) => Answer::Reply(walk.finish()),
+            Job::Scan(scan) => Answer::Reply(scan.finish()),
+            Job::RandomKey(random) => Answer::Reply(random.finish()),
+            Job::Census(census) => Answer::Reply(census.finish()),
         }
     }
 }
 
-fn reply_only(answer: Answer) -> JobReply {
-    JobReply {
-        answer,
-        watched: Vec::new(),
-    }
-}
-
-/// The reply to an answer of the wrong kind. The core never gives one; saying so beats a panic.
+/// The error for an answer of the wrong kind. The core never gives one; saying so beats a panic.
 fn unexpected() -> RequestError {
     RequestError::NotReady("internal error: the response does not match the request".to_owned())
 }
 
-fn failed(error: &RequestError) -> Reply {
-    error_reply(error)
+/// The reply to a request that has failed, or whose answer is of the wrong kind.
+fn failed(result: Result<Outcome, RequestError>) -> Reply {
+    error_reply(&result.err().unwrap_or_else(unexpected))
 }

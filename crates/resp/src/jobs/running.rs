@@ -7,7 +7,7 @@ use mds_commands::Reply;
 use mds_exec::{Question, Trace};
 use mds_node::api::{Now, Op, Submit};
 
-use super::{Job, JobReply, QueryHost};
+use super::{Job, QueryHost};
 use crate::codec::Command;
 use crate::commands::{self, Call};
 use crate::connection::Conn;
@@ -39,6 +39,23 @@ pub(crate) struct RunningJob {
 }
 
 impl RunningJob {
+    /// The job of the command in this slot. `space`: the keys that its client sees.
+    pub(crate) fn new(conn: Key, slot: u64, space: Space, mut job: Job, core: &dyn Submit) -> Self {
+        if let Job::Snapshot(snapshot) = &mut job {
+            snapshot.pages = core.pages().cloned();
+        }
+        RunningJob {
+            conn,
+            slot,
+            in_flight: 0,
+            collected_bytes: 0,
+            is_answered: false,
+            job,
+            space,
+            following: VecDeque::new(),
+        }
+    }
+
     /// Ends its connection in place of the reply to its blocking command.
     pub(crate) fn drop_blocked(&mut self, conn: &mut Conn) {
         self.is_answered = true;
@@ -67,7 +84,7 @@ fn keep_count(now: Now, shared: &mut Shared, job: &mut Job) {
     if let Job::Census(census) = job {
         let keyspace = shared.keyspaces.of(census.space);
         keyspace.end(now, census.walk.counted());
-        census.set_last(keyspace.clone());
+        census.last = keyspace.clone();
     }
 }
 
@@ -166,7 +183,7 @@ impl RespFront {
                 && running.in_flight == 0
                 && wanted.iter().any(is_write)
             {
-                return self.shared.pause.hold_job(key, wanted);
+                return self.shared.pause.jobs.push((key, wanted));
             }
             match conn {
                 _ if conn.is_some() || matches!(running.job, Job::Census(_)) => {
@@ -204,9 +221,8 @@ impl RespFront {
             let Some(mut next) = next else {
                 break;
             };
-            if let (Some(conn), Some((keys, access))) =
-                (self.conns.get_mut(next.conn), next.job.keys())
-            {
+            if let Some(conn) = self.conns.get_mut(next.conn) {
+                let (keys, access) = next.job.keys();
                 conn.hazards.enter(keys, access);
                 next.job.start(now, &mut wanted);
                 key = self.jobs.insert(next);
@@ -224,27 +240,18 @@ impl RespFront {
         mut following: VecDeque<(u64, Box<Job>)>,
         core: &mut dyn Submit,
     ) {
-        let Some((slot, mut job)) = following.pop_front() else {
+        let Some((slot, job)) = following.pop_front() else {
             return;
         };
-        if let Job::Snapshot(snapshot) = &mut *job {
-            snapshot.pages = core.pages().cloned();
-        }
-        if let (Some(conn), Some((keys, access))) = (self.conns.get_mut(conn), job.keys()) {
+        let mut running = RunningJob::new(conn, slot, space, *job, core);
+        running.following = following;
+        if let Some(conn) = self.conns.get_mut(conn) {
+            let (keys, access) = running.job.keys();
             conn.hazards.enter(keys, access);
         }
         let mut wanted = std::mem::take(&mut self.wanted);
-        job.start(now, &mut wanted);
-        let key = self.jobs.insert(RunningJob {
-            conn,
-            slot,
-            in_flight: 0,
-            collected_bytes: 0,
-            is_answered: false,
-            job: *job,
-            space,
-            following,
-        });
+        running.job.start(now, &mut wanted);
+        let key = self.jobs.insert(running);
         self.advance_job(now, key, wanted, core);
     }
 
@@ -283,26 +290,22 @@ impl RespFront {
             return;
         };
         conn.waits.blocked.take_if(|blocked| *blocked == key);
-        let named = running.job.keys().map_or(&[][..], |(keys, _)| keys);
+        let (named, access) = running.job.keys();
         let keys: Vec<Bytes> = named.iter().take(SLOW_KEYS_MAX).cloned().collect();
-        match running.job.keys() {
-            Some((keys, access)) => conn.hazards.leave(keys, access),
-            None => conn.hazards.leave_everything(),
+        conn.hazards.leave(named, access);
+        if let Job::Gather(gather) = &mut running.job {
+            for (key, was) in gather.watched.drain(..) {
+                commands::begin_watch(conn, running.space, key, was);
+            }
         }
         let queued = match &mut running.job {
             Job::Libraries(libraries) => libraries.take_queued(),
             _ => None,
         };
-        let JobReply {
-            mut answer,
-            watched,
-        } = running.job.finish();
-        if let Some(script) = queued {
-            answer = Answer::Reply(commands::enqueue_function(conn, script));
-        }
-        for (key, was) in watched {
-            commands::begin_watch(conn, running.space, key, was);
-        }
+        let answer = match queued {
+            Some(script) => Answer::Reply(commands::enqueue_function(conn, script)),
+            None => running.job.finish(),
+        };
         let shared = &mut self.shared;
         answer_later(conn, shared, now, running.slot, (&keys, waits), answer);
     }

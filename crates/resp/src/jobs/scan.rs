@@ -6,8 +6,8 @@ use mds_node::api::{Op, Outcome, RequestError, StatusPoll};
 use mds_node::listing::{CursorName, Goal, hash_bits, key_hash};
 use mds_types::{PartitionId, Record};
 
+use super::failed;
 use super::walk::{PAGE_RECORDS, WHOLE_PAGE, keys_op};
-use super::{failed, unexpected};
 use crate::jobs::cursors::Position;
 
 /// Pages that one `SCAN` reads at most: in an empty cluster it still returns soon, with a cursor.
@@ -35,9 +35,10 @@ pub(crate) struct Scan {
     stage: Stage,
     /// Where the next page, or the next step of the search, begins.
     after: Option<Bytes>,
-    pattern: Option<Bytes>,
+    /// The pattern that keys have to match.
+    pub(crate) pattern: Option<Bytes>,
     /// The name of the type that keys have to have.
-    type_name: Option<Bytes>,
+    pub(crate) type_name: Option<Bytes>,
     count: usize,
     seen: usize,
     pages: u32,
@@ -64,16 +65,6 @@ impl Scan {
             keys: Vec::new(),
             error: None,
         }
-    }
-
-    /// Only keys that match.
-    pub(crate) fn set_pattern(&mut self, pattern: Bytes) {
-        self.pattern = Some(pattern);
-    }
-
-    /// Only keys of this type.
-    pub(crate) fn set_type(&mut self, name: &[u8]) {
-        self.type_name = Some(Bytes::copy_from_slice(name));
     }
 
     /// The keys that the next page should have.
@@ -121,8 +112,7 @@ impl Scan {
                 }
                 self.after = next;
             }
-            Ok(_) => self.error = Some(failed(&unexpected())),
-            Err(error) => self.error = Some(failed(&error)),
+            result => self.error = Some(failed(result)),
         }
         let enough = self.seen >= self.count || self.pages >= SCAN_PAGES_MAX;
         (self.error.is_none() && !self.is_over() && !enough).then(|| self.next_page())
@@ -198,16 +188,9 @@ impl RandomKey {
     }
 
     pub(super) fn on_done(&mut self, result: Result<Outcome, RequestError>) -> Option<Op> {
-        let (mut records, next) = match result {
-            Ok(Outcome::Page { records, next }) => (records, next),
-            Ok(_) => {
-                self.reply = failed(&unexpected());
-                return None;
-            }
-            Err(error) => {
-                self.reply = failed(&error);
-                return None;
-            }
+        let Ok(Outcome::Page { mut records, next }) = result else {
+            self.reply = failed(result);
+            return None;
         };
         if !records.is_empty() {
             let index = (self.pick % records.len() as u64) as usize;

@@ -13,7 +13,7 @@ use mds_exec::{Answers, Listings, NO_LISTINGS, Needs, Program, Question, Trace};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::FeatureLevel;
 
-use super::{Job, Walk, WalkKind, failed, unexpected};
+use super::{Job, Walk, WalkKind, failed};
 use crate::commands::{check_one_slot, run_without_keys};
 use crate::connection::space::Space;
 use crate::pipeline::answer::Answer;
@@ -145,7 +145,7 @@ impl ScriptQueries {
         }
         let answer = match result {
             Ok(Outcome::Updated { reply, .. }) => Answer::Written(reply, self.replicas),
-            result => Answer::Written(failed(&result.err().unwrap_or_else(unexpected)), 0),
+            result => Answer::Written(failed(result), 0),
         };
         self.on_ran(now, answer, wanted);
     }
@@ -212,7 +212,7 @@ impl ScriptQueries {
                         Ok(keys) => self.answers.listings.add(pattern, keys),
                         Err(error) => return self.answer = Answer::Reply(error),
                     },
-                    (Subject::Question(question), job) => match job.finish().answer {
+                    (Subject::Question(question), job) => match job.finish() {
                         Answer::Reply(reply) => drop(self.answers.replies.insert(question, reply)),
                         other => return self.answer = other,
                     },

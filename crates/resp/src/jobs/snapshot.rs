@@ -19,9 +19,9 @@ use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Version, planted};
 
+use super::failed;
 use super::gather::GATHER_IN_FLIGHT_MAX;
 use super::read_window::ReadWindow;
-use super::{failed, unexpected};
 use crate::limits::memory::out_of_memory;
 use crate::pipeline::action::body_of;
 use crate::pipeline::answer::Answer;
@@ -325,10 +325,7 @@ impl Snapshot {
                     version,
                 });
             }
-            result => {
-                let error = result.err().unwrap_or_else(unexpected);
-                self.fail(failed(&error));
-            }
+            result => self.fail(failed(result)),
         }
         self.want_more(wanted);
     }

@@ -12,7 +12,7 @@ use mds_types::random::SplitMix64;
 use mds_types::slot::slot_of;
 use mds_types::{Census, PartitionId, Record};
 
-use super::{failed, unexpected};
+use super::failed;
 use mds_commands::{Reply, glob};
 
 /// Partitions walked at the same time by one command. Small: a walk gives way to requests.
@@ -195,11 +195,8 @@ impl Walk {
                 let lane = &mut self.lanes[part as usize];
                 lane.deletions = lane.deletions.saturating_sub(1);
             }
-            Ok(_) => {
-                self.error.get_or_insert(failed(&unexpected()));
-            }
-            Err(error) => {
-                self.error.get_or_insert(failed(&error));
+            result => {
+                self.error.get_or_insert(failed(result));
             }
         }
         let lane = &self.lanes[part as usize];
@@ -235,12 +232,8 @@ impl Walk {
                 }
                 WalkKind::Delete | WalkKind::DeleteDatabases => {
                     self.lanes[part as usize].deletions += 1;
-                    wanted.push((
-                        part,
-                        Op::Delete {
-                            key: Bytes::copy_from_slice(&record.key),
-                        },
-                    ));
+                    let key = Bytes::copy_from_slice(&record.key);
+                    wanted.push((part, Op::Delete { key }));
                 }
                 WalkKind::CountInSlot(slot) => {
                     self.count += u64::from(slot_of(&record.key) == *slot);

@@ -91,7 +91,7 @@ fn classify(op: &Op) -> (usize, usize) {
 pub(crate) fn tag_of(pending: Key) -> Tag {
     Tag {
         front: FRONT_RESP,
-        id: pending.to_u64(),
+        id: pending.into(),
     }
 }
 

@@ -27,6 +27,7 @@ use mds_node::wire::{News, Publish};
 use mds_types::NodeId;
 
 use crate::commands::host_and_port;
+use crate::connection::Conn;
 use crate::connection::space::Space;
 use crate::front::{Pending, RespFront};
 use crate::slab::Key;
@@ -222,27 +223,21 @@ impl RespFront {
             return;
         }
         self.shared.failover.is_cut_off = true;
-        let key = match pending {
-            Pending::Single { conn, .. } => Some(*conn),
-            Pending::PipelineBatch(batch) => Some(batch.conn),
-            Pending::Part { job, .. } => self.jobs.get(*job).map(|running| running.conn),
-        };
-        let is_lasting = |key: &Key| {
-            self.conns
-                .get(*key)
-                .is_some_and(|conn| conn.client.age_and_idle(now).0 > 0)
-        };
-        if let Some(key) = key.filter(is_lasting) {
+        let is_lasting = |conn: &Conn| conn.client.age_and_idle(now).0 > 0;
+        if let Some(key) = self.asker_of(pending)
+            && self.conns.get(key).is_some_and(is_lasting)
+        {
             self.cut_if_single(key);
         }
     }
 
     fn cut_if_single(&mut self, key: Key) {
-        if let Some(conn) = self.conns.get_mut(key)
-            && conn.space != Space::Cluster
+        if self
+            .conns
+            .get(key)
+            .is_some_and(|conn| conn.space != Space::Cluster)
         {
-            conn.is_cut = true;
-            self.mark_dirty(key);
+            self.cut(key);
         }
     }
 

@@ -83,6 +83,12 @@ impl Peers {
             .filter_map(move |(node, remote)| counts(*node).then_some(remote))
     }
 
+    /// How many of those listeners hear a message.
+    pub(crate) fn receivers(&self, message: &Publish, space: Space, core: &dyn Submit) -> usize {
+        let others = self.remote_subscribers(space, core);
+        others.map(|remote| remote.receivers(message)).sum()
+    }
+
     /// Takes a node's subscriber counts. `begins`: they replace all its earlier ones.
     fn on_listeners(&mut self, from: NodeId, begins: bool, listeners: Vec<Listeners>) {
         if begins {

@@ -56,6 +56,12 @@ pub(crate) enum Action {
     Errand(Errand, AfterErrand),
 }
 
+impl Action {
+    pub(crate) fn run(job: Job) -> Action {
+        Action::Run(Box::new(job))
+    }
+}
+
 /// What its client hears when an errand is done.
 #[derive(Clone, Debug)]
 pub(crate) enum AfterErrand {

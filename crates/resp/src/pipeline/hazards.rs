@@ -85,10 +85,11 @@ impl Hazards {
     }
 
     pub(crate) fn enter(&mut self, keys: &[Bytes], access: Access) {
-        if access == Access::Everything {
-            return self.enter_everything();
-        }
         self.running += 1;
+        if access == Access::Everything {
+            self.exclusive = true;
+            return;
+        }
         self.writing += usize::from(access != Access::Read);
         self.counting += usize::from(keys.is_empty());
         match access {
@@ -98,10 +99,11 @@ impl Hazards {
     }
 
     pub(crate) fn leave(&mut self, keys: &[Bytes], access: Access) {
-        if access == Access::Everything {
-            return self.leave_everything();
-        }
         self.running -= 1;
+        if access == Access::Everything {
+            self.exclusive = false;
+            return;
+        }
         self.writing -= usize::from(access != Access::Read);
         self.counting -= usize::from(keys.is_empty());
         if let Access::Ordered(_) = access {
@@ -113,15 +115,5 @@ impl Hazards {
         if self.running == 0 {
             self.keys.shrink_to(IDLE_KEYS_MAX);
         }
-    }
-
-    pub(crate) fn enter_everything(&mut self) {
-        self.running += 1;
-        self.exclusive = true;
-    }
-
-    pub(crate) fn leave_everything(&mut self) {
-        self.running -= 1;
-        self.exclusive = false;
     }
 }

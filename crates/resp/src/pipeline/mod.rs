@@ -17,8 +17,6 @@ pub(crate) mod hazards;
 mod order;
 pub(crate) mod pause;
 
-use std::collections::VecDeque;
-
 use bytes::{Bytes, BytesMut};
 use mds_commands::Reply;
 use mds_node::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Submit};
@@ -171,7 +169,7 @@ impl RespFront {
             {
                 conn.input.stalled_command = std::mem::take(&mut self.command);
                 conn.waits.is_held = true;
-                self.shared.pause.hold_connection(key);
+                self.shared.pause.conns.push(key);
                 None
             }
             Ok(true) => {
@@ -219,9 +217,7 @@ impl RespFront {
         let space = conn.space;
         match action {
             Action::Answer(answer) => answer_now(conn, &mut self.shared, now, answer),
-            Action::Quit => {
-                conn.end_with(Reply::Ok);
-            }
+            Action::Quit => conn.end_with(Reply::Ok),
             Action::ClientList(which) => {
                 let list = Reply::verbatim(self.client_list(now, &which).into());
                 self.reply_now(now, key, list);
@@ -310,24 +306,10 @@ impl RespFront {
                 self.reply_now(now, key, Reply::Ok);
             }
             Action::Errand(errand, after) => self.begin_errand(key, errand, after),
-            Action::Run(mut job) => {
-                if let Job::Snapshot(snapshot) = &mut *job {
-                    snapshot.pages = core.pages().cloned();
-                }
-                match job.keys() {
-                    Some((keys, access)) => conn.hazards.enter(keys, access),
-                    None => conn.hazards.enter_everything(),
-                }
-                let running = RunningJob {
-                    conn: key,
-                    slot: conn.reserve_slot(),
-                    in_flight: 0,
-                    collected_bytes: 0,
-                    is_answered: false,
-                    space: conn.space,
-                    job: *job,
-                    following: VecDeque::new(),
-                };
+            Action::Run(job) => {
+                let (keys, access) = job.keys();
+                conn.hazards.enter(keys, access);
+                let running = RunningJob::new(key, conn.reserve_slot(), space, *job, core);
                 let reads_one_key = running.job.only_read().is_some();
                 let is_census = matches!(running.job, Job::Census(_));
                 if is_census {
@@ -441,10 +423,10 @@ fn may_start(conn: &Conn, action: &Action) -> bool {
         | Action::Publish(_)
         | Action::ChooseEvents(_)
         | Action::Errand(..) => conn.hazards.allows_everything(),
-        Action::Run(job) => match job.keys() {
-            Some((keys, access)) => conn.hazards.allows_all(keys, access),
-            None => conn.hazards.allows_everything(),
-        },
+        Action::Run(job) => {
+            let (keys, access) = job.keys();
+            conn.hazards.allows_all(keys, access)
+        }
     }
 }
 

@@ -30,9 +30,9 @@ pub(crate) struct Pause {
     /// Whether reads wait too.
     is_all: bool,
     /// Connections with a command that waits.
-    conns: Vec<Key>,
+    pub(crate) conns: Vec<Key>,
     /// Calls of functions that have turned out to write, with their requests.
-    jobs: Vec<(Key, Vec<(u32, Op)>)>,
+    pub(crate) jobs: Vec<(Key, Vec<(u32, Op)>)>,
 }
 
 impl Pause {
@@ -107,14 +107,6 @@ impl Pause {
                 Some(queue) => spec.handler == Handler::Exec && queue.may_write(),
                 None => may_write(row, command, scripts),
             }
-    }
-
-    pub(crate) fn hold_connection(&mut self, key: Key) {
-        self.conns.push(key);
-    }
-
-    pub(crate) fn hold_job(&mut self, key: Key, wanted: Vec<(u32, Op)>) {
-        self.jobs.push((key, wanted));
     }
 }
 

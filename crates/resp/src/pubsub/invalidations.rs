@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::tracking::{ReadKeys, Stale, list};
 use crate::connection::Conn;
-use crate::front::{Pending, RespFront};
+use crate::front::RespFront;
 use crate::reply::Protocol;
 use crate::slab::Key;
 
@@ -299,19 +299,15 @@ impl RespFront {
 
     /// The connection of a request in flight.
     fn client_of(&self, tag: Tag) -> Option<u64> {
-        let pending = self.pending.get(Key::from_u64(tag.id));
-        let key = match pending.filter(|_| tag.front == FRONT_RESP)? {
-            Pending::Single { conn, .. } => *conn,
-            Pending::PipelineBatch(batch) => batch.conn,
-            Pending::Part { job, .. } => self.jobs.get(*job)?.conn,
-        };
+        let pending = self.pending.get(Key::from(tag.id));
+        let key = self.asker_of(pending.filter(|_| tag.front == FRONT_RESP)?)?;
         Some(self.conns.get(key)?.id)
     }
 
     /// The changed keys that a `BCAST` client has asked for and may read, by prefix.
     fn broadcast(&self, id: u64, changes: &[(&Bytes, Option<u64>)]) -> BTreeMap<usize, Vec<Bytes>> {
         let mut by_prefix: BTreeMap<usize, Vec<Bytes>> = BTreeMap::new();
-        let conn = self.by_id.get(&id).and_then(|key| self.conns.get(*key));
+        let conn = self.conn_of(id);
         let Some((conn, tracking)) = conn.and_then(|it| Some((it, it.caching.tracking.as_ref()?)))
         else {
             return by_prefix;

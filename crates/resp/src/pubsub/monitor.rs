@@ -129,14 +129,7 @@ impl RespFront {
         }
         let lines = std::mem::take(&mut self.shared.monitors.lines);
         for id in self.shared.monitors.ids.clone() {
-            if let Some(&key) = self.by_id.get(&id)
-                && let Some(conn) = self.conns.get_mut(key)
-            {
-                lines
-                    .iter()
-                    .for_each(|line| self.shared.memory.push(conn, line));
-                self.mark_dirty(key);
-            }
+            self.push_to(id, &lines);
         }
     }
 }

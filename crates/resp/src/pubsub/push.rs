@@ -25,14 +25,9 @@ impl RespFront {
         let Some(conn) = self.conns.get(key) else {
             return;
         };
-        let others = self.shared.peers.remote_subscribers(conn.space, core);
-        let elsewhere: usize = others.map(|remote| remote.receivers(&message)).sum();
+        let elsewhere = self.shared.peers.receivers(&message, conn.space, core);
         let receivers = self.shared.subscriptions.receivers(&message);
-        self.reply_now(
-            now,
-            key,
-            Reply::Integer((receivers.len() + elsewhere) as i64),
-        );
+        self.reply_now(now, key, Reply::length(receivers.len() + elsewhere));
         if core.publish(now, message) {
             self.deliver(receivers);
         }
@@ -51,10 +46,7 @@ impl RespFront {
             );
         }
         for key in affected {
-            if let Some(conn) = self.conns.get_mut(key) {
-                conn.is_cut = true;
-            }
-            self.mark_dirty(key);
+            self.cut(key);
         }
     }
 
@@ -73,13 +65,8 @@ impl RespFront {
             ..
         }) = result
         {
-            self.note_found(
-                now,
-                space,
-                key,
-                value.as_ref().map(|_| *expires_at_ms),
-                core,
-            );
+            let found = value.as_ref().map(|_| *expires_at_ms);
+            self.note_found(now, space, key, found, core);
         }
     }
 
@@ -122,12 +109,19 @@ impl RespFront {
 
     fn deliver(&mut self, receivers: Vec<(u64, Reply)>) {
         for (id, said) in receivers {
-            if let Some(&key) = self.by_id.get(&id) {
-                if let Some(conn) = self.conns.get_mut(key) {
-                    self.shared.memory.push(conn, &said);
-                }
-                self.mark_dirty(key);
+            self.push_to(id, std::slice::from_ref(&said));
+        }
+    }
+
+    /// Sends messages to a subscriber or a monitor, if it is still connected.
+    pub(super) fn push_to(&mut self, id: u64, messages: &[Reply]) {
+        if let Some(&key) = self.by_id.get(&id)
+            && let Some(conn) = self.conns.get_mut(key)
+        {
+            for message in messages {
+                self.shared.memory.push(conn, message);
             }
+            self.mark_dirty(key);
         }
     }
 }
