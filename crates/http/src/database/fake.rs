@@ -9,12 +9,7 @@ use std::sync::{Arc, Mutex};
 use bytes::{Bytes, BytesMut};
 use mds_cluster::force_new_cluster::{NamedNode, Outlook, Survivor};
 use mds_cluster::state::{Blocker, Quorums};
-use mds_cluster::{
-    ClusterView, MemberStage, MemberState, MemberView, PeerView, RequestFate, RingRequest,
-    TransitionView,
-};
-use mds_commands::{Found, WorkingSet};
-use mds_exec::Program;
+use mds_cluster::{ClusterView, MemberState, RequestFate, RingRequest, TransitionView};
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, StatusPoll};
 use mds_node::epoch_set::EpochSet;
@@ -24,10 +19,10 @@ use mds_node::{Condition, Copying, CoreStats, SyncReport};
 use mds_protocol::Placement;
 use mds_runtime::{Count, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount, users_of};
 use mds_storage::store::StoreStats;
-use mds_types::slot::partition_of;
+use mds_testkit::database::MemoryDatabase;
 use mds_types::{
-    Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId,
-    PartitionId, Record, RequestId, RingStage, Topology, TopologyMember, TopologyVersion, Version,
+    Body, ClusterId, Epoch, Hlc, MemberInfo, NodeId, PartitionId, RequestId, RingStage,
+    TopologyVersion, Version,
 };
 use tokio::sync::mpsc;
 
@@ -41,8 +36,8 @@ pub(crate) struct FakeDatabase {
 
 struct State {
     view: Arc<ClusterView>,
-    records: BTreeMap<Bytes, Record>,
-    writes: u64,
+    db: MemoryDatabase,
+
     asked: Vec<Request>,
     failures: VecDeque<RequestError>,
     hang: bool,
@@ -76,45 +71,13 @@ fn info(number: u64) -> MemberInfo {
 
 /// Three members, all alive, seen from the first.
 pub(crate) fn three_members() -> ClusterView {
-    let mut view = ClusterView::unborn(NodeId(1), info(1), 1);
-    view.standing = MemberState::Active;
-    view.cluster = ClusterId(7);
-    view.config = Some(ClusterConfig {
-        partition_count: 16,
-        ..ClusterConfig::default()
-    });
-    let members = (1..=3).map(|number| TopologyMember {
-        node: NodeId(number),
-        zone: "default".to_owned(),
-        weight: 100,
-    });
-    view.topology = Arc::new(Topology {
-        version: TopologyVersion(1),
-        members: members.collect(),
-    });
+    let mut view = mds_testkit::database::three_members(ClusterId(7), TopologyVersion(1), info);
+    view.peers.remove(&view.me);
     Arc::make_mut(&mut view.rings).current = mds_types::Ring {
         topology: view.topology.clone(),
         config: view.config.clone().unwrap(),
     };
-    for number in 1..=3u64 {
-        let member = MemberView {
-            incarnation: IncarnationId(number.into()),
-            boot: 1,
-            boot_nonce: number,
-            info: info(number),
-            stage: MemberStage::Active,
-        };
-        view.members.insert(NodeId(number), member);
-        if number > 1 {
-            let peer = PeerView {
-                alive: true,
-                boot: 1,
-                cluster: view.cluster,
-                info: info(number),
-            };
-            view.peers.insert(NodeId(number), peer);
-        }
-    }
+
     view
 }
 
@@ -123,8 +86,8 @@ impl FakeDatabase {
         Arc::new(FakeDatabase {
             state: Mutex::new(State {
                 view: Arc::new(three_members()),
-                records: BTreeMap::new(),
-                writes: 0,
+                db: MemoryDatabase::default(),
+
                 asked: Vec::new(),
                 failures: VecDeque::new(),
                 hang: false,
@@ -201,9 +164,9 @@ impl FakeDatabase {
 
     /// Stores a record of any type.
     pub(crate) fn store(&self, key: &Bytes, body: Body) {
-        let (op, options) = (Op::Get { key: key.clone() }, Default::default());
-        let request = Request { op, options };
-        self.state.lock().unwrap().write(&request, key, body, None);
+        let mut state = self.state.lock().unwrap();
+        let version = state.next_version();
+        state.db.store(key.clone(), version, body, None);
     }
 
     /// Sets the count of this node's records.
@@ -249,100 +212,33 @@ impl FakeDatabase {
 }
 
 impl State {
-    fn partition_count(&self) -> u16 {
-        self.view
-            .config
-            .as_ref()
-            .map_or(1, |config| config.partition_count)
-    }
-
-    fn write(
-        &mut self,
-        request: &Request,
-        key: &Bytes,
-        body: Body,
-        expiry: Option<u64>,
-    ) -> Outcome {
-        self.writes += 1;
-        let stamped = Version {
-            hlc: Hlc::from_physical_us(self.writes),
+    /// The version of the next write. Versions count the writes.
+    fn next_version(&self) -> Version {
+        Version {
+            hlc: Hlc::from_physical_us(self.db.written.len() as u64 + 1),
             node: NodeId(1),
-        };
-        let stamp = request.options.stamp;
-        let version = stamp.map_or(stamped, |stamp| stamp.version);
-        let record = Record {
-            key: key.clone(),
-            version,
-            epoch: Epoch(1),
-            expires_at_ms: expiry,
-            body,
-        };
-        self.records.insert(key.clone(), record);
-        Outcome::Written { version, acked: 2 }
+        }
     }
 
-    fn update(&mut self, request: &Request, key: &Bytes, program: &Program) -> Outcome {
-        let record = self.records.get(key);
-        let version = record.map(|record| record.version);
-        let mut db = WorkingSet::new(0, usize::MAX, 0);
-        db.place(program.words()[1].clone(), record.map(Found::of));
-        let reply = program.run(&mut db);
-        let stored = db.into_results().find_map(|(_, stored)| stored);
-        let written = stored.map(|it| self.write(request, key, it.body, it.expires_at_ms));
-        let version = match written {
-            Some(Outcome::Written { version, .. }) => version,
-            _ => version.unwrap_or_default(),
-        };
-        Outcome::Updated { reply, version }
+    /// Answers a request on records. No record expires.
+    fn execute(&mut self, request: &Request) -> Outcome {
+        let config = self.view.config.as_ref();
+        self.db.partition_count = config.map_or(1, |config| config.partition_count);
+        let stamp = request.options.stamp;
+        let version = stamp.map_or(self.next_version(), |stamp| stamp.version);
+        let mut outcome = self.db.execute(request.op.clone(), version, 0);
+        // A command that writes nothing reports the version that it has found.
+        if let (Op::Update { keys, .. }, Outcome::Updated { version, .. }) =
+            (&request.op, &mut outcome)
+        {
+            let record = self.db.records.get(&keys[0]);
+            *version = record.map(|record| record.version).unwrap_or_default();
+        }
+        outcome
     }
 
     fn answer(&mut self, request: &Request) -> Outcome {
         match &request.op {
-            Op::Get { key } => {
-                let record = self.records.get(key);
-                Outcome::Read {
-                    version: record.map(|record| record.version),
-                    value: record.and_then(|record| record.value().cloned()),
-                    expires_at_ms: record.and_then(|record| record.expires_at_ms),
-                    collection: record.and_then(Record::collection),
-                }
-            }
-            Op::Put {
-                key,
-                value,
-                expires_at_ms,
-            } => self.write(request, key, Body::Value(value.clone()), *expires_at_ms),
-            Op::Delete { key } => self.write(request, key, Body::Tombstone, None),
-            Op::Update { keys, program } => self.update(request, &keys[0], program),
-            Op::Await { seen, .. } => Outcome::Updated {
-                reply: mds_commands::Reply::Ok,
-                version: *seen,
-            },
-            Op::Scan {
-                partition,
-                after,
-                limit,
-            } => {
-                let count = self.partition_count();
-                let mut live: Vec<Record> = self
-                    .records
-                    .values()
-                    .filter(|record| record.value().is_some())
-                    .filter(|record| partition_of(&record.key, count) == *partition)
-                    .filter(|record| after.as_ref().is_none_or(|after| record.key > *after))
-                    .cloned()
-                    .collect();
-                let more = live.len() > *limit as usize;
-                live.truncate(*limit as usize);
-                let next = live
-                    .last()
-                    .filter(|_| more)
-                    .map(|record| record.key.clone());
-                Outcome::Page {
-                    records: live,
-                    next,
-                }
-            }
             // The HTTP API lists records with the lengths of their values.
             Op::Keys(_) | Op::StatusPoll(StatusPoll::Cursor(_)) => Outcome::Page {
                 records: Vec::new(),
@@ -377,19 +273,7 @@ impl State {
                 });
                 Outcome::Requests(told.collect())
             }
-            Op::Flush { .. } | Op::Size { .. } => {
-                panic!("only Redis clients ask for {:?}", request.op)
-            }
-            Op::Count { partition, prefix } => {
-                let count = self.partition_count();
-                let is_meant = |key: &&Bytes| {
-                    partition_of(key, count) == *partition && key.starts_with(prefix)
-                };
-                Outcome::Count(Census {
-                    keys: self.records.keys().filter(is_meant).count() as u64,
-                    ..Census::default()
-                })
-            }
+            _ => self.execute(request),
         }
     }
 }
@@ -571,12 +455,13 @@ impl Database for FakeDatabase {
         Box::pin(async move {
             let state = self.state.lock().unwrap();
             let tombstones = state
+                .db
                 .records
                 .values()
                 .filter(|record| record.value().is_none());
             Ok(vec![PartitionDigest {
                 partition: mds_types::PartitionId(0),
-                records: state.records.len() as u64,
+                records: state.db.records.len() as u64,
                 tombstones: tombstones.count() as u64,
                 digest: format!("{:032x}", 42),
             }])
@@ -624,7 +509,7 @@ impl Database for FakeDatabase {
 
     fn samples(&self) -> Vec<Sample> {
         let mut core = CoreStats::default();
-        core.puts.ok = self.state.lock().unwrap().writes;
+        core.puts.ok = self.state.lock().unwrap().db.written.len() as u64;
         core.disk = Some(mds_storage::space::DiskSpace {
             free_bytes: 60 << 30,
             total_bytes: 100 << 30,

@@ -279,7 +279,7 @@ fn shutdown_waits_for_earlier_commands_and_runs_no_later_one() {
     client.answer_all();
     assert!(client.front.take_shutdown());
     assert_eq!(client.output(), b"+OK\r\n");
-    assert_eq!(client.core.records.len(), 1);
+    assert_eq!(client.core.db.records.len(), 1);
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn reads_that_find_a_paged_string_keep_their_order_and_precede_later_writes() {
     let value = "0123456789".repeat(3_000);
     for mut client in [Client::upgraded(), Client::single()] {
         assert_eq!(client.pipeline(&format!("append k {value}")), ":30000");
-        assert!(client.core.records.len() > 4);
+        assert!(client.core.db.records.len() > 4);
         let pipeline = "getrange k 8191 8193;type k;get k;strlen k;ttl k;hlen x;mget k x;\
             setrange k 0 x;getbit k 1;bitcount k 0 0;set k v;get k";
         let replies = format!(

@@ -3,14 +3,14 @@
 //! It behaves as the real one in what the front-end relies on: a write is stamped when it is
 //! submitted and takes effect, newest stamp first, when it is answered.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::password::sha256_hex;
 use mds_access::{Secret, User, Users};
-use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView, PeerView};
-use mds_commands::{Found, Published, Reply, WorkingSet};
+use mds_cluster::ClusterView;
+use mds_commands::Reply;
 use mds_exec::Program;
 use mds_node::api::{
     Events, Load, Now, Op, Outcome, Request, RequestError, StatusPoll, Submit, Tag,
@@ -19,19 +19,16 @@ use mds_node::front::{Errand, ErrandDone, ErrandError, KeyChange};
 use mds_node::listing::{Goal, KeyListing, hash_bits, key_hash};
 use mds_node::wire::Publish;
 use mds_protocol::Placement;
-use mds_types::database::{client_key, database_of, key_in};
-use mds_types::slot::partition_of;
-use mds_types::{
-    Body, Census, ClusterConfig, ClusterId, Epoch, Hlc, IncarnationId, MemberInfo, NodeId, Record,
-    Topology, TopologyMember, TopologyVersion, Version,
-};
+use mds_testkit::database::{MemoryDatabase, PARTITIONS, three_members};
+use mds_types::database::{client_key, database_of};
+use mds_types::{ClusterId, Epoch, Hlc, MemberInfo, NodeId, Record, TopologyVersion, Version};
 
 pub(super) struct FakeCore {
     /// Nodes that are alive, but do not serve.
     pub(super) unready: Vec<NodeId>,
     pub(super) is_leaving: bool,
     pub(super) view: Arc<ClusterView>,
-    pub(super) records: BTreeMap<Bytes, Record>,
+    pub(super) db: MemoryDatabase,
     pub(super) waiting: VecDeque<(Tag, Request)>,
     /// Every request ever submitted.
     pub(super) log: Vec<Request>,
@@ -40,7 +37,6 @@ pub(super) struct FakeCore {
     pub(super) value_bytes_max: usize,
     pub(super) window: Load,
     stamp: u64,
-    events: Events,
     /// Messages for those that listen at this node.
     pub(super) said: Vec<Publish>,
     /// The keys that have been written since the last report.
@@ -50,8 +46,6 @@ pub(super) struct FakeCore {
     /// Who waits for something to come, and until when.
     pub(super) awaits: Vec<(Tag, Vec<Bytes>, Version, u64)>,
 }
-
-const PARTITIONS: u16 = 16;
 
 impl FakeCore {
     /// What a node does by its control part, and with slower hashes.
@@ -104,8 +98,9 @@ impl FakeCore {
     }
 }
 
-fn member(index: u64) -> (NodeId, MemberInfo) {
-    let info = MemberInfo {
+/// Three nodes, of which this is the first.
+pub(super) fn view() -> ClusterView {
+    let info = |index| MemberInfo {
         name: format!("node-{index}"),
         resp_addr: format!("127.0.0.1:710{index}"),
         http_addr: format!("127.0.0.1:810{index}"),
@@ -113,46 +108,8 @@ fn member(index: u64) -> (NodeId, MemberInfo) {
         weight: 100,
         ..MemberInfo::default()
     };
-    (NodeId(index), info)
-}
-
-/// Three nodes, of which this is the first.
-pub(super) fn view() -> ClusterView {
-    let mut view = ClusterView::unborn(NodeId(1), member(1).1, 1);
-    view.standing = MemberState::Active;
-    view.cluster = ClusterId(1);
-    view.config = Some(ClusterConfig {
-        partition_count: PARTITIONS,
-        ..ClusterConfig::default()
-    });
+    let mut view = three_members(ClusterId(1), TopologyVersion(3), info);
     view.epoch = Epoch(5);
-    let mut topology = Topology {
-        version: TopologyVersion(3),
-        members: Vec::new(),
-    };
-    for (node, info) in (1..=3).map(member) {
-        topology.members.push(TopologyMember {
-            node,
-            zone: info.zone.clone(),
-            weight: info.weight,
-        });
-        let member = MemberView {
-            incarnation: IncarnationId(u128::from(node.0)),
-            boot: 1,
-            boot_nonce: 1,
-            info: info.clone(),
-            stage: MemberStage::Active,
-        };
-        view.members.insert(node, member);
-        let peer = PeerView {
-            alive: true,
-            boot: 1,
-            cluster: ClusterId(1),
-            info,
-        };
-        view.peers.insert(node, peer);
-    }
-    view.topology = Arc::new(topology);
     view
 }
 
@@ -162,14 +119,19 @@ impl FakeCore {
             unready: Vec::new(),
             is_leaving: false,
             view: Arc::new(view()),
-            records: BTreeMap::new(),
+            db: MemoryDatabase {
+                epoch: Epoch(5),
+                acked: 3,
+                value_bytes_max: 1 << 20,
+                ..MemoryDatabase::default()
+            },
             waiting: VecDeque::new(),
             log: Vec::new(),
             failures: VecDeque::new(),
             value_bytes_max: usize::MAX,
             window: Load::MAX,
             stamp: 0,
-            events: Events::NONE,
+
             said: Vec::new(),
             changes: Vec::new(),
             is_reporting: false,
@@ -185,7 +147,7 @@ impl FakeCore {
     ) -> Option<(Tag, Result<Outcome, RequestError>)> {
         let is_over = |(_, keys, seen, until_ns): &(Tag, Vec<Bytes>, Version, u64)| {
             let is_there = |key: &Bytes| {
-                let record = self.records.get(key);
+                let record = self.db.records.get(key);
                 record.is_some_and(|record| record.version > *seen)
             };
             *until_ns <= now.mono_ns || keys.iter().any(is_there)
@@ -214,6 +176,11 @@ impl FakeCore {
             }
             None => self.execute(request.op, version, now),
         };
+        self.said
+            .extend(self.db.published.drain(..).map(mds_node::publish_of));
+        let written = self.db.written.drain(..);
+        self.changes
+            .extend(written.map(|key| KeyChange { key, writer: None }));
         for change in &mut self.changes {
             change.writer = Some(tag);
         }
@@ -241,7 +208,8 @@ impl FakeCore {
             other => panic!("{other:?} is no read command"),
         };
         let live = |key| {
-            self.records
+            self.db
+                .records
                 .get(key)
                 .filter(|it| it.visible_value(now.wall_ms()).is_some())
         };
@@ -258,94 +226,17 @@ impl FakeCore {
     fn execute(&mut self, op: Op, version: Version, now: Now) -> Result<Outcome, RequestError> {
         let now_ms = now.wall_ms();
         match op {
-            Op::Get { key } => {
-                let record = self.records.get(&key);
-                let value = record
-                    .and_then(|record| record.visible_value(now_ms))
-                    .cloned();
-                let expires_at_ms = record.and_then(|record| record.expires_at_ms);
-                Ok(Outcome::Read {
-                    version: record.map(|record| record.version),
-                    expires_at_ms: expires_at_ms.filter(|_| value.is_some()),
-                    collection: record
-                        .filter(|_| value.is_some())
-                        .and_then(Record::collection),
-                    value,
-                })
-            }
             Op::Put { key, .. } if key.is_empty() => Err(RequestError::BadRequest(
                 "key is empty: it must be from 1 to 32768 bytes".into(),
             )),
-            Op::Put {
-                key,
-                value,
-                expires_at_ms,
-            } => {
-                self.tell_of_write(&key, &Body::Value(value.clone()), expires_at_ms);
-                self.merge(key, version, expires_at_ms, Body::Value(value))
-            }
-            Op::Delete { key } => {
-                self.tell_of_write(&key, &Body::Tombstone, None);
-                self.merge(key, version, None, Body::Tombstone)
-            }
-            Op::Update { mut keys, program } => {
+            Op::Update { keys, program } => {
                 // As a node does to which the program is forwarded.
                 let Ok(program) = Program::parse(program.words().clone()) else {
                     return Err(RequestError::BadRequest("no command".into()));
                 };
-                // With all keys that it asks for.
-                let (reply, results) = loop {
-                    let mut db = WorkingSet::new(now_ms, 1 << 20, 1);
-                    db.tell(self.events, database_of(&keys[0]).unwrap_or(0));
-                    for key in &keys {
-                        let found = self.records.get(key).map(Found::of);
-                        db.place_or_bury(client_key(key), found);
-                    }
-                    let reply = program.run(&mut db);
-                    db.settle();
-                    if db.missing().is_empty() {
-                        self.say(db.take_messages());
-                        break (reply, db.into_results().collect::<Vec<_>>());
-                    }
-                    let database = database_of(&keys[0]);
-                    let inner = |key: &Bytes| match database {
-                        Some(database) => key_in(database, key),
-                        None => key.clone(),
-                    };
-                    keys.extend(db.missing().iter().map(inner));
-                };
-                for (key, (_, stored)) in keys.into_iter().zip(results) {
-                    if let Some(stored) = stored {
-                        drop(self.merge(key, version, stored.expires_at_ms, stored.body));
-                    }
-                }
-                Ok(Outcome::Updated { reply, version })
-            }
-            Op::Await { seen, .. } => Ok(Outcome::Updated {
-                reply: Reply::Ok,
-                version: seen,
-            }),
-            Op::Scan {
-                partition,
-                after,
-                limit,
-            } => {
-                let mut page: Vec<Record> = self
-                    .records
-                    .values()
-                    .filter(|record| partition_of(&record.key, PARTITIONS) == partition)
-                    .filter(|record| after.as_ref().is_none_or(|after| record.key > *after))
-                    .take(limit as usize + 1)
-                    .cloned()
-                    .collect();
-                let more = page.len() > limit as usize;
-                page.truncate(limit as usize);
-                let last = page.last().map(|record| record.key.clone());
-                page.retain(|record| record.visible_value(now_ms).is_some());
-                Ok(Outcome::Page {
-                    records: page,
-                    next: last.filter(|_| more),
-                })
+                Ok(self
+                    .db
+                    .execute(Op::Update { keys, program }, version, now_ms))
             }
             Op::Keys(listing) => Ok(self.list(&listing, now_ms)),
             // No node remembers a cursor, as after a restart.
@@ -353,42 +244,31 @@ impl FakeCore {
                 records: Vec::new(),
                 next: None,
             }),
-            Op::Count { partition, prefix } => {
-                let live = self.records.values().filter(|record| {
-                    partition_of(&record.key, PARTITIONS) == partition
-                        && record.key.starts_with(&prefix)
-                        && record.visible_value(now_ms).is_some()
-                });
-                let mut census = Census::default();
-                live.for_each(|record| census.count(now_ms, record.expires_at_ms));
-                Ok(Outcome::Count(census))
-            }
             Op::Flush { database } => {
-                self.records
+                self.db
+                    .records
                     .retain(|key, _| database_of(key) != Some(database));
                 self.is_reporting = false;
                 let reply = Reply::Ok;
                 Ok(Outcome::Updated { reply, version })
             }
             Op::Size { database } => {
-                let all = self.records.values();
+                let all = self.db.records.values();
                 let its = all.filter(|record| database_of(&record.key) == Some(database));
                 let reply = Reply::length(its.filter(|it| it.is_visible_key(now_ms)).count());
                 Ok(Outcome::Updated { reply, version })
             }
-            Op::StatusPoll(_) | Op::Snapshot(_) => panic!("this front-end surveys nothing else"),
+            op => Ok(self.db.execute(op, version, now_ms)),
         }
     }
 
     /// A page reads up to its limit of records, tombstones included. A search reads 50.
     fn list(&self, listing: &KeyListing, now_ms: u64) -> Outcome {
         let is_listed = |record: &&Record| {
-            partition_of(&record.key, PARTITIONS) == listing.partition
-                && database_of(&record.key) == listing.database
-                && record.key.starts_with(&listing.prefix)
-                && listing.after.as_ref().is_none_or(|it| record.key > *it)
+            database_of(&record.key) == listing.database && record.key.starts_with(&listing.prefix)
         };
-        let all: Vec<&Record> = self.records.values().filter(is_listed).collect();
+        let later = self.db.partition(listing.partition, listing.after.clone());
+        let all: Vec<&Record> = later.filter(is_listed).collect();
         let bits = hash_bits(listing.database.map_or(PARTITIONS, |_| 1));
         let (shown, last) = match listing.goal {
             Goal::Page { limit, .. } => {
@@ -408,47 +288,6 @@ impl FakeCore {
             records: shown.map(|record| record.header()).collect(),
             next: last.map(|record| record.key.clone()),
         }
-    }
-
-    fn tell_of_write(&mut self, key: &Bytes, body: &Body, expires_at_ms: Option<u64>) {
-        let database = database_of(key).unwrap_or(0);
-        let expires = expires_at_ms.is_some();
-        let said = self
-            .events
-            .of_write(body, expires, database, &client_key(key));
-        self.say(said);
-    }
-
-    fn say(&mut self, messages: Vec<Published>) {
-        let messages = messages.into_iter().map(|said| Publish {
-            channel: said.channel,
-            message: said.message,
-            is_sharded: said.is_sharded,
-        });
-        self.said.extend(messages);
-    }
-
-    fn merge(
-        &mut self,
-        key: Bytes,
-        version: Version,
-        expires_at_ms: Option<u64>,
-        body: Body,
-    ) -> Result<Outcome, RequestError> {
-        let record = Record {
-            key: key.clone(),
-            version,
-            epoch: Epoch(5),
-            expires_at_ms,
-            body,
-        };
-        let merged = match self.records.remove(&key) {
-            Some(present) => present.merge(record),
-            None => record,
-        };
-        self.records.insert(key.clone(), merged);
-        self.changes.push(KeyChange { key, writer: None });
-        Ok(Outcome::Written { version, acked: 3 })
     }
 }
 
@@ -494,11 +333,11 @@ impl Submit for FakeCore {
     }
 
     fn events(&self) -> Events {
-        self.events
+        self.db.events
     }
 
     fn choose_events(&mut self, _: Now, events: Events) {
-        self.events = events;
+        self.db.events = events;
     }
 
     fn ring(&self) -> Arc<Placement> {

@@ -50,7 +50,7 @@ impl Client {
                 expires_at_ms: None,
                 body: stored.unwrap().body,
             };
-            self.core.records.insert(record.key.clone(), record);
+            self.core.db.records.insert(record.key.clone(), record);
         }
     }
 
@@ -193,7 +193,7 @@ fn exists_and_del_read_few_large_values_at_a_time() {
                 expires_at_ms: None,
                 body: mds_types::Body::Value(value.clone()),
             };
-            client.core.records.insert(record.key.clone(), record);
+            client.core.db.records.insert(record.key.clone(), record);
         }
         for name in names {
             client.send(format!("{name}{keys}\r\n").as_bytes());

@@ -226,7 +226,7 @@ fn a_client_that_does_not_read_is_paused_and_then_ended_with_an_error() {
         untaken_bytes_max: UNTAKEN_MAX,
         ..ClientSettings::default()
     });
-    client.core.records.clear();
+    client.core.db.records.clear();
     let value = vec![b'v'; VALUE_BYTES_MAX];
     client.roundtrip(&encode(&[b"SET", b"k", &value]));
     assert!(!client.front.is_paused(CONN));
@@ -471,7 +471,7 @@ fn small_values_do_not_hold_on_to_the_input() {
     bytes.extend(encode(&[b"ECHO", &padding]));
     client.roundtrip(&bytes);
     client.core.log.clear();
-    let record = client.core.records.remove(b"k".as_slice()).unwrap();
+    let record = client.core.db.records.remove(b"k".as_slice()).unwrap();
     let value = record.value().unwrap().clone();
     drop(record);
     // Key and value lie together in an allocation of their own.

@@ -57,7 +57,7 @@ fn a_read_does_not_pass_an_earlier_write_of_another_key() {
         client.send(b"set a 1\r\nget b\r\n");
         client.answer_one(1);
         // Another client finds that a is absent, and then writes b.
-        let is_a_absent = client.core.records.is_empty();
+        let is_a_absent = client.core.db.records.is_empty();
         client.send_as_other("set b 1");
         client.answer_one(1);
         client.answer_all();

@@ -123,7 +123,7 @@ fn a_transaction_whose_select_is_revoked_is_discarded() {
     client.text("MULTI\r\nSELECT 3\r\nSET k v");
     client.admin("ACL SETUSER u -select");
     assert!(client.text("EXEC").starts_with("-EXECABORT"));
-    assert!(!client.core.records.contains_key(&key_in(3, b"k")));
+    assert!(!client.core.db.records.contains_key(&key_in(3, b"k")));
 }
 
 #[test]

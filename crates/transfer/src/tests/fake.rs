@@ -1,16 +1,14 @@
 //! One copy of all records, with the faults that a cluster can show to a loader.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use mds_commands::{Events, Growth, PageCache, Reply, Sizes};
 use mds_exec::{Allowance, Environment, Execution, LoadBatch, Loaded, Program};
+use mds_testkit::database::MemoryDatabase;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::random::SplitMix64;
-use mds_types::slot::partition_of;
-use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, Record, Version};
+use mds_types::{FeatureLevel, Hlc, NodeId, PartitionId, Record, Version};
 
 use crate::cluster::stored_key;
 use crate::wire::{self, Change, Load, Outcome, State};
@@ -21,12 +19,19 @@ pub(super) const NOW_MS: u64 = 1_800_000_000_000;
 const PARTITIONS: u16 = 4;
 const PAGE_RECORDS: usize = 7;
 
-#[derive(Default)]
 pub(super) struct Fake(Mutex<Inner>);
+
+impl Default for Fake {
+    fn default() -> Fake {
+        let mut inner = Inner::default();
+        inner.db.partition_count = PARTITIONS;
+        Fake(Mutex::new(inner))
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Inner {
-    records: BTreeMap<Bytes, Record>,
+    db: MemoryDatabase,
     pub(super) load: Option<Load>,
     pub(super) libraries: Vec<Bytes>,
     pub(super) rounds: u64,
@@ -61,12 +66,13 @@ impl Fake {
 
     /// All records, tombstones too.
     pub(super) fn snapshot(&self) -> Vec<Record> {
-        self.lock().records.values().cloned().collect()
+        self.lock().db.records.values().cloned().collect()
     }
 
     /// The records that hold anything, pages and markers too.
     pub(super) fn record_count(&self) -> usize {
         self.lock()
+            .db
             .records
             .values()
             .filter(|it| it.value().is_some())
@@ -126,7 +132,7 @@ impl Inner {
         loop {
             keys.sort_unstable();
             keys.dedup();
-            let found: Vec<_> = keys.iter().map(|key| self.records.get(key)).collect();
+            let found: Vec<_> = keys.iter().map(|key| self.db.records.get(key)).collect();
             let mut execution = Execution::new(environment, &keys, &found, (&PageCache::new(0), 0));
             let reply = execution
                 .run(program, Allowance::full(mds_exec::TIME_MAX))
@@ -138,14 +144,8 @@ impl Inner {
                 continue;
             }
             for (key, stored) in effects.writes {
-                let record = Record {
-                    key: key.clone(),
-                    version,
-                    epoch: Epoch(1),
-                    expires_at_ms: stored.expires_at_ms,
-                    body: stored.body,
-                };
-                self.records.insert(key, record);
+                self.db
+                    .store(key.clone(), version, stored.body, stored.expires_at_ms);
             }
             return reply;
         }
@@ -218,15 +218,8 @@ impl Cluster for Fake {
     fn scan(&self, load: Option<u64>, partition: u16, after: Option<Bytes>) -> Result<Page> {
         let inner = self.lock();
         inner.admit(load)?;
-        let range = (
-            after.map_or(Bound::Unbounded, Bound::Excluded),
-            Bound::Unbounded,
-        );
-        let own = inner
-            .records
-            .range(range)
-            .filter(|(key, _)| partition_of(key, PARTITIONS).0 == partition);
-        let mut records: Vec<Record> = own.take(PAGE_RECORDS).map(|(_, it)| it.clone()).collect();
+        let own = inner.db.partition(PartitionId(partition), after);
+        let mut records: Vec<Record> = own.take(PAGE_RECORDS).cloned().collect();
         let next = records.get(PAGE_RECORDS - 1).map(|it| it.key.clone());
         records.retain(|it| it.is_visible_key(if load.is_some() { 0 } else { NOW_MS }));
         Ok(wire::decode_page(wire::encode_page(&Page { records, next }).into()).unwrap())
@@ -241,6 +234,7 @@ impl Cluster for Fake {
         }
         let found = |key| {
             inner
+                .db
                 .records
                 .get(key)
                 .filter(|it| it.value().is_some())
