@@ -60,11 +60,6 @@ pub fn all() -> &'static [Entry] {
     &ALL
 }
 
-/// How many there are.
-pub(crate) fn count() -> usize {
-    ALL.len()
-}
-
 impl CommandId {
     /// The command of this name, in capitals.
     pub fn named(name: &str) -> Option<CommandId> {

@@ -76,19 +76,15 @@ pub(crate) struct Commands {
 }
 
 impl Commands {
-    fn new(is_all: bool) -> Commands {
-        let words = catalog::count().div_ceil(64);
+    /// All commands, or none.
+    pub(crate) fn new(is_all: bool) -> Commands {
+        let words = catalog::all().len().div_ceil(64);
         Commands {
             allowed: vec![if is_all { u64::MAX } else { 0 }; words],
             with_argument: BTreeSet::new(),
             is_all,
             rules: Vec::new(),
         }
-    }
-
-    /// Begins anew with all commands, or none.
-    pub(crate) fn reset(&mut self, is_all: bool) {
-        *self = Commands::new(is_all);
     }
 
     pub(crate) fn set(&mut self, command: CommandId, is_allowed: bool) {

@@ -166,24 +166,19 @@ pub(crate) fn scan_prefix(
     Ok(())
 }
 
-/// Whether a keyspace has no key that is alive at this time.
-pub(crate) fn is_empty(records: &dyn Records, keyspace: Keyspace, now_ms: u64) -> Result<bool> {
-    lacks_prefix(records, (keyspace, &Bytes::new()), now_ms)
-}
-
-/// As [`is_empty`], for the keys that begin with a prefix.
-pub(crate) fn lacks_prefix(
+/// Whether a keyspace has a key that begins with a prefix, and is alive at this time.
+pub(crate) fn has_prefix(
     records: &dyn Records,
     keys: (Keyspace, &Bytes),
     now_ms: u64,
 ) -> Result<bool> {
-    let mut is_empty = true;
+    let mut is_found = false;
     scan_prefix(records, keys, |page| {
-        is_empty = !page.iter().any(|record| record.is_visible_key(now_ms));
-        Ok(match is_empty {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(()),
+        is_found = page.iter().any(|record| record.is_visible_key(now_ms));
+        Ok(match is_found {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
         })
     })?;
-    Ok(is_empty)
+    Ok(is_found)
 }

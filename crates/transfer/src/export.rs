@@ -302,13 +302,8 @@ impl Attempt<'_> {
     fn stream(&mut self, sink: &mut dyn Sink) -> Step<()> {
         // Groups change more often than entries, so they are read first.
         let (dump, mut state) = (self.words("MDS.XSTATE", &[])?, StateOnly::default());
-        let key = Key {
-            database: 0,
-            name: Bytes::new(),
-            kind: Kind::Stream,
-            expires_at_ms: None,
-        };
-        rdb::read_dump(dump.first().map_or(&[], |it| it), key, &mut state)?;
+        let dump = dump.first().map_or(&[][..], |it| it);
+        rdb::read_dump(dump, (0, Bytes::new()), None, &mut state)?;
         self.run(
             "XREVRANGE",
             &["+".into(), "-".into(), "COUNT".into(), word(1)],
@@ -443,5 +438,5 @@ pub fn check_open(closed: &[Keyspace], is_wanted: impl Fn(Keyspace) -> bool) -> 
 /// # Errors
 /// The records cannot be read.
 pub fn has_keys(records: &dyn Records, keyspace: Keyspace, now_ms: u64) -> Result<bool> {
-    crate::cluster::is_empty(records, keyspace, now_ms).map(|is_empty| !is_empty)
+    crate::cluster::has_prefix(records, (keyspace, &Bytes::new()), now_ms)
 }

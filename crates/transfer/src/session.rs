@@ -25,7 +25,7 @@ use mds_types::slot::slots_of;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster::lacks_prefix;
+use crate::cluster::has_prefix;
 use crate::error::refuse;
 use crate::loader::LaneId;
 use crate::value::Text;
@@ -455,7 +455,7 @@ impl<'a> Session<'a> {
 fn check_empty(records: Live<'_>, plan: &Plan) -> Result<()> {
     let prefix = prefix_of(plan.scope.as_ref());
     for keyspace in plan.keyspaces.iter().filter(|_| !plan.replaces) {
-        if lacks_prefix(&records, (*keyspace, &prefix), records.cluster.now_ms())? {
+        if !has_prefix(&records, (*keyspace, &prefix), records.cluster.now_ms())? {
             continue;
         }
         let name = keyspace_name(*keyspace);

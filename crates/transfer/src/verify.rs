@@ -19,7 +19,7 @@ use crate::digest::{Digest, Summary};
 use crate::error::shown;
 use crate::export::{Read, Reader};
 use crate::redis::Master;
-use crate::{Key, Keyspace, Kind, Live, Mapping, Records, Result, Rules, Session, cutover, rdb};
+use crate::{Keyspace, Kind, Live, Mapping, Records, Result, Rules, Session, cutover, rdb};
 
 /// How often a key that differs is looked at.
 const LOOKS: usize = 6;
@@ -256,13 +256,8 @@ impl<'a> Verifier<'a> {
         self.masters[master].dump(keys, now_ms, |name, dump| {
             let mut digest = Digest::new(now_ms);
             if let Some(dump) = dump {
-                let key = Key {
-                    database,
-                    name: name.clone(),
-                    kind: Kind::String,
-                    expires_at_ms: dump.expires_at_ms,
-                };
-                let read = rdb::read_dump(&dump.payload, key, &mut digest);
+                let key = (database, name.clone());
+                let read = rdb::read_dump(&dump.payload, key, dump.expires_at_ms, &mut digest);
                 read.map_err(|error| error.at(format!("the dump of key {}", shown(name))))?;
             }
             seen.push(match digest.has_obstacle {

@@ -191,13 +191,10 @@ impl Libraries {
         let function = |function: &Function| {
             let flags = function.flags.iter().map(|flag| text(flag));
             let description = function.description.as_deref();
-            Reply::Map(vec![
-                (Reply::text("name"), text(&function.name)),
-                (
-                    Reply::text("description"),
-                    description.map_or(Reply::Nil, text),
-                ),
-                (Reply::text("flags"), Reply::Set(flags.collect())),
+            Reply::fields([
+                ("name", text(&function.name)),
+                ("description", description.map_or(Reply::Nil, text)),
+                ("flags", Reply::Set(flags.collect())),
             ])
         };
         let pattern = pattern.map(<[u8]>::to_ascii_lowercase);
@@ -211,15 +208,15 @@ impl Libraries {
         let libraries = asked.map(|(name, library)| {
             let functions = library.functions.iter().map(function);
             let mut entries = vec![
-                (Reply::text("library_name"), text(name)),
-                (Reply::text("engine"), Reply::text("LUA")),
-                (Reply::text("functions"), Reply::Array(functions.collect())),
+                ("library_name", text(name)),
+                ("engine", Reply::text("LUA")),
+                ("functions", Reply::Array(functions.collect())),
             ];
             if with_text {
                 let text = Reply::Bulk(library.text.clone());
-                entries.push((Reply::text("library_code"), text));
+                entries.push(("library_code", text));
             }
-            Reply::Map(entries)
+            Reply::fields(entries)
         });
         Reply::Array(libraries.collect())
     }
@@ -227,19 +224,13 @@ impl Libraries {
     /// What `FUNCTION STATS` answers: none ever runs for so long that it could be seen.
     pub fn stats(&self) -> Reply {
         let functions = self.0.values().map(|library| library.functions.len());
-        let counts = Reply::Map(vec![
-            (Reply::text("libraries_count"), Reply::length(self.0.len())),
-            (
-                Reply::text("functions_count"),
-                Reply::length(functions.sum()),
-            ),
+        let counts = Reply::fields([
+            ("libraries_count", Reply::length(self.0.len())),
+            ("functions_count", Reply::length(functions.sum())),
         ]);
-        Reply::Map(vec![
-            (Reply::text("running_script"), Reply::Nil),
-            (
-                Reply::text("engines"),
-                Reply::Map(vec![(Reply::text("LUA"), counts)]),
-            ),
+        Reply::fields([
+            ("running_script", Reply::Nil),
+            ("engines", Reply::fields([("LUA", counts)])),
         ])
     }
 }

@@ -133,23 +133,20 @@ impl Refusal {
         };
         let age_s = now.mono_ns.saturating_sub(self.last.mono_ns) as f64 / 1e9;
         let ms = |at: Now| Reply::Integer(at.wall_ms().cast_signed());
-        Reply::Map(vec![
-            (Reply::text("count"), Reply::Integer(self.count)),
-            (Reply::text("reason"), Reply::text(reason)),
-            (Reply::text("context"), Reply::text(context)),
-            (Reply::text("object"), Reply::string(self.object.clone())),
-            (Reply::text("username"), Reply::string(self.user.clone())),
+        Reply::fields([
+            ("count", Reply::Integer(self.count)),
+            ("reason", Reply::text(reason)),
+            ("context", Reply::text(context)),
+            ("object", Reply::string(self.object.clone())),
+            ("username", Reply::string(self.user.clone())),
+            ("age-seconds", Reply::string(format!("{age_s:.3}"))),
             (
-                Reply::text("age-seconds"),
-                Reply::string(format!("{age_s:.3}")),
-            ),
-            (
-                Reply::text("client-info"),
+                "client-info",
                 Reply::string(self.client.clone().unwrap_or_default()),
             ),
-            (Reply::text("entry-id"), Reply::Integer(self.id)),
-            (Reply::text("timestamp-created"), ms(self.first)),
-            (Reply::text("timestamp-last-updated"), ms(self.last)),
+            ("entry-id", Reply::Integer(self.id)),
+            ("timestamp-created", ms(self.first)),
+            ("timestamp-last-updated", ms(self.last)),
         ])
     }
 }

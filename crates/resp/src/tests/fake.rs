@@ -1,7 +1,7 @@
 //! A database of one map. Requests wait until the test has them answered, in any order.
 //!
-//! It behaves as the real one in what the front-end relies on: a write is stamped when it is
-//! submitted and takes effect, newest stamp first, when it is answered.
+//! It behaves as the real one in what the front-end relies on: a write is stamped and takes effect
+//! when it is answered.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

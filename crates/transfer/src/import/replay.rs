@@ -16,7 +16,7 @@ use crate::cluster::stored_key;
 use crate::error::{bad_input, refuse, shown};
 use crate::export::{Read, Reader};
 use crate::value::PIECE_BYTES_MAX;
-use crate::{Key, Keyspace, Kind, Obstacle, Records, Result, Sink, Skip, rdb};
+use crate::{Keyspace, Obstacle, Records, Result, Sink, Skip, rdb};
 
 fn number(words: &[Bytes], at: usize) -> Result<u64> {
     match integer(words.arg(at)).and_then(|it| it.try_into().ok()) {
@@ -98,13 +98,9 @@ impl Importer<'_> {
             }
             (b"HSET" | b"HMSET", _) => self.split(words, 2, 2),
             (b"ZADD", _) => {
-                let is_option = |word: &&Bytes| {
-                    let options = ["NX", "XX", "GT", "LT", "CH", "INCR"];
-                    options
-                        .iter()
-                        .any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
-                };
-                let options = words.iter().skip(2).take_while(is_option).count();
+                let options = ["NX", "XX", "GT", "LT", "CH", "INCR"];
+                let is_option = |at: &usize| options.iter().any(|it| words.is(*at, it));
+                let options = (2..words.len()).take_while(is_option).count();
                 self.split(words, 2 + options, 2)
             }
             _ => self.run(words),
@@ -222,13 +218,8 @@ impl Importer<'_> {
     fn restore(&mut self, words: &[Bytes]) -> Result<()> {
         let time = Some(number(words, 2)?).filter(|ms| *ms > 0);
         let is_absolute = option(words, "ABSTTL").is_some();
-        let key = Key {
-            database: self.database,
-            name: words[1].clone(),
-            kind: Kind::String,
-            expires_at_ms: time.filter(|_| is_absolute),
-        };
-        rdb::read_dump(&words[3], key, self)?;
+        let key = (self.database, words[1].clone());
+        rdb::read_dump(&words[3], key, time.filter(|_| is_absolute), self)?;
         match time.filter(|_| !is_absolute) {
             Some(_) => self.run(vec!["PEXPIRE".into(), words[1].clone(), words[2].clone()]),
             None => Ok(()),

@@ -2,6 +2,7 @@
 
 use std::io::BufRead;
 
+use bytes::Bytes;
 use mds_commands::rdb::{
     self, HELD_BYTES_MAX, Input, VALKEY_VERSION, form, module_type_name, read_value,
 };
@@ -40,8 +41,13 @@ pub(crate) fn version_of_dump(dump: &[u8]) -> Result<(u16, &[u8])> {
     }
 }
 
-/// Reads a payload of `DUMP` as the value of a key. `key.kind` is ignored.
-pub(crate) fn read_dump(dump: &[u8], key: Key, sink: &mut dyn Sink) -> Result<()> {
+/// Reads a payload of `DUMP` as the value of the key with this database and name.
+pub(crate) fn read_dump(
+    dump: &[u8],
+    (database, name): (u64, Bytes),
+    expires_at_ms: Option<u64>,
+    sink: &mut dyn Sink,
+) -> Result<()> {
     let (version, mut value) = version_of_dump(dump)?;
     let mut reader = Reader {
         input: Input::of_dump(&mut value, usize::MAX),
@@ -49,7 +55,7 @@ pub(crate) fn read_dump(dump: &[u8], key: Key, sink: &mut dyn Sink) -> Result<()
         version,
     };
     let form = reader.input.byte()?;
-    reader.value(form, key)
+    reader.value(form, (database, name), expires_at_ms)
 }
 
 fn damaged<T>(part: &'static str) -> Result<T> {
@@ -94,15 +100,9 @@ impl Reader<'_> {
                 form => {
                     self.kind_of(form)?;
                     self.input.is_oversized = false;
-                    let key = Key {
-                        database,
-                        name: self.input.string()?,
-                        kind: Kind::String,
-                        expires_at_ms: expires_at_ms.take(),
-                    };
-                    let name = key.name.clone();
-                    let in_key = |error: Error| error.at(format!("key {}", shown(&name)));
-                    self.value(form, key).map_err(in_key)?;
+                    let name = self.input.string()?;
+                    let read = self.value(form, (database, name.clone()), expires_at_ms.take());
+                    read.map_err(|error| error.at(format!("key {}", shown(&name))))?;
                 }
             }
         }
@@ -136,11 +136,11 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads a value of the type `form`. `key.kind` is ignored.
-    fn value(&mut self, form: u8, key: Key) -> Result<()> {
+    /// Reads a value of the type `form`, for the key with this database and name.
+    fn value(&mut self, form: u8, key: (u64, Bytes), expires_at_ms: Option<u64>) -> Result<()> {
         let obstacle = |kind, why| Obstacle {
             kind,
-            key: Some((key.database, key.name.clone())),
+            key: Some(key.clone()),
             why,
         };
         let Some(kind) = self.kind_of(form)? else {
@@ -152,9 +152,12 @@ impl Reader<'_> {
             let why = format!("its value has the module type {}", self.skip_module()?);
             return self.sink.obstacle(obstacle(Skip::Modules, why));
         };
+        let (database, name) = key.clone();
         self.sink.begin(&Key {
+            database,
+            name,
             kind,
-            ..key.clone()
+            expires_at_ms,
         })?;
         read_value(&mut self.input, form, self.version, &mut |piece| {
             self.sink.piece(piece)

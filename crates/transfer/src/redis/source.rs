@@ -66,16 +66,13 @@ pub fn masters(connect: Connect<'_>, address: &str) -> Result<Vec<Master>> {
         return Ok(vec![master(connection, Slots::all(), false)]);
     }
     let mut owners: BTreeMap<String, Slots> = BTreeMap::new();
+    let unknown_form = || format!("{address} answered CLUSTER SLOTS in an unknown form");
     for range in connection.call(&["CLUSTER", "SLOTS"])?.elements() {
         let [Reply::Integer(first), Reply::Integer(last), owner, ..] = range.elements() else {
-            return refuse(format!(
-                "{address} answered CLUSTER SLOTS in an unknown form"
-            ));
+            return refuse(unknown_form());
         };
         let [host, Reply::Integer(port), ..] = owner.elements() else {
-            return refuse(format!(
-                "{address} answered CLUSTER SLOTS in an unknown form"
-            ));
+            return refuse(unknown_form());
         };
         let host = match &*String::from_utf8_lossy(&host.text()) {
             "" => address.rsplit_once(':').unwrap_or_default().0.to_owned(),
