@@ -7,7 +7,6 @@ use mds_types::Collection;
 use rustc_hash::FxHashMap;
 
 use super::args::{Args, NOT_POSITIVE, SYNTAX_ERROR};
-use super::fields::{self};
 use super::value::Form;
 use super::{Change, Group, Refusal, Spec, WorkingSet, glob};
 use crate::args::NOT_NEGATABLE;

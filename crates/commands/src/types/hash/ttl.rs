@@ -10,7 +10,7 @@ use super::Hash;
 use crate::call::{Call, Outcome, flag};
 use crate::spec::{Spec, commands};
 use crate::types::expire::{CONDITIONS, Unit, forbids, invalid_time};
-use crate::{Args, Change, Refusal, Reply, integer};
+use crate::{Args, Change, Refusal, Reply};
 
 /// The latest expiry that Redis accepts for a field, in the year 4199.
 const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;

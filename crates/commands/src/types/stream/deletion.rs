@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::entries::{id, ids};
+use super::entries::ids;
 use super::{Id, Stream};
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome};

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::entries::{id, ids};
+use super::entries::ids;
 use super::groups::{named_group, no_group};
 use super::pending::DELIVERIES_MAX;
 use super::{Id, Stream, entry_reply};
