@@ -9,7 +9,7 @@ use mds_commands::rdb::{
 
 use super::{code, header};
 use crate::error::{bad_input, shown};
-use crate::{Error, Key, Kind, Obstacle, Result, Sink, Skip};
+use crate::{Key, Kind, Obstacle, Result, Sink, Skip};
 
 /// The first version whose files end with a checksum.
 const CHECKSUM_VERSION: u16 = 5;
