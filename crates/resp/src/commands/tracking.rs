@@ -11,7 +11,7 @@ use mds_exec::Trace;
 use super::strings::words_of;
 use super::{Action, Call, Planned, SYNTAX_ERROR, YES_OR_NO, ok, reply, scripts, shown};
 use crate::connection::space::Space;
-use crate::pubsub::tracking::{Mode, PREFIXES_MAX, ReadKeys, Tracking};
+use crate::pubsub::tracking::{Mode, PREFIXES_MAX, ReadKeys};
 
 const BOTH_MODES: &str = "ERR You can't specify both OPTIN mode and OPTOUT mode";
 const NOT_WITH_PREFIXES: &str = "ERR OPTIN and OPTOUT are not compatible with BCAST";
@@ -82,8 +82,8 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
         (_, mode) => mode,
     };
     // Invalidations that are due stay so.
-    let new = || Box::new(Tracking::new(mode.clone()));
-    let tracking = call.conn.caching.tracking.get_or_insert_with(new);
+
+    let tracking = call.conn.caching.tracking.get_or_insert_default();
     (tracking.mode, tracking.next, tracking.is_broken) = (mode, None, false);
     (tracking.is_noloop, tracking.redirect) = (is_noloop, redirect);
     call.shared.trackers.add(call.now, call.conn.id);

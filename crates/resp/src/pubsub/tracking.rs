@@ -21,9 +21,10 @@ pub const PREFIXES_MAX: usize = 1024;
 const DUE_KEYS_MAX: usize = 16 * 1024;
 
 /// Which reads a client keeps.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Mode {
     /// All.
+    #[default]
     All,
     /// Those behind `CLIENT CACHING YES`.
     Chosen,
@@ -87,7 +88,7 @@ struct Due {
 }
 
 /// What a client has asked for.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Tracking {
     pub(crate) mode: Mode,
     pub(crate) is_noloop: bool,
@@ -106,20 +107,6 @@ pub(crate) struct Tracking {
 }
 
 impl Tracking {
-    pub(crate) fn new(mode: Mode) -> Tracking {
-        Tracking {
-            mode,
-            is_noloop: false,
-            redirect: None,
-            is_broken: false,
-            next: None,
-            has_read: false,
-            is_flush_due: false,
-            due: VecDeque::new(),
-            due_keys: 0,
-        }
-    }
-
     /// Whether the keys that the command in hand reads have to be remembered.
     pub(crate) fn tracks_next(&self) -> bool {
         match self.mode {

@@ -5,41 +5,35 @@
 
 use std::collections::BTreeMap;
 
-/// What such a setting takes.
-#[derive(Clone, Copy)]
-enum Takes {
-    Number,
-    YesOrNo,
-}
-
-/// By their names in order, with what a new Redis has chosen.
-const SETTINGS: &[(&str, &str, Takes)] = &[
-    ("activedefrag", "no", Takes::YesOrNo),
-    ("activerehashing", "yes", Takes::YesOrNo),
+/// By their names in order, with what a new Redis has chosen. Each takes a number if that is one,
+/// and otherwise `yes` or `no`.
+const SETTINGS: &[(&str, &str)] = &[
+    ("activedefrag", "no"),
+    ("activerehashing", "yes"),
     // When Redis begins to answer `BUSY` during a script. Here no script blocks the node.
-    ("busy-reply-threshold", "5000", Takes::Number),
-    ("dynamic-hz", "yes", Takes::YesOrNo),
-    ("hash-max-listpack-entries", "512", Takes::Number),
-    ("hash-max-listpack-value", "64", Takes::Number),
-    ("hll-sparse-max-bytes", "3000", Takes::Number),
-    ("hz", "10", Takes::Number),
-    ("lazyfree-lazy-eviction", "no", Takes::YesOrNo),
-    ("lazyfree-lazy-expire", "no", Takes::YesOrNo),
-    ("lazyfree-lazy-server-del", "no", Takes::YesOrNo),
-    ("lazyfree-lazy-user-del", "no", Takes::YesOrNo),
-    ("lazyfree-lazy-user-flush", "no", Takes::YesOrNo),
-    ("list-compress-depth", "0", Takes::Number),
-    ("list-max-listpack-size", "-2", Takes::Number),
-    ("maxmemory-samples", "5", Takes::Number),
-    ("rdbcompression", "yes", Takes::YesOrNo),
-    ("set-max-intset-entries", "512", Takes::Number),
-    ("set-max-listpack-entries", "128", Takes::Number),
-    ("set-max-listpack-value", "64", Takes::Number),
-    ("stop-writes-on-bgsave-error", "yes", Takes::YesOrNo),
-    ("stream-node-max-bytes", "4096", Takes::Number),
-    ("stream-node-max-entries", "100", Takes::Number),
-    ("zset-max-listpack-entries", "128", Takes::Number),
-    ("zset-max-listpack-value", "64", Takes::Number),
+    ("busy-reply-threshold", "5000"),
+    ("dynamic-hz", "yes"),
+    ("hash-max-listpack-entries", "512"),
+    ("hash-max-listpack-value", "64"),
+    ("hll-sparse-max-bytes", "3000"),
+    ("hz", "10"),
+    ("lazyfree-lazy-eviction", "no"),
+    ("lazyfree-lazy-expire", "no"),
+    ("lazyfree-lazy-server-del", "no"),
+    ("lazyfree-lazy-user-del", "no"),
+    ("lazyfree-lazy-user-flush", "no"),
+    ("list-compress-depth", "0"),
+    ("list-max-listpack-size", "-2"),
+    ("maxmemory-samples", "5"),
+    ("rdbcompression", "yes"),
+    ("set-max-intset-entries", "512"),
+    ("set-max-listpack-entries", "128"),
+    ("set-max-listpack-value", "64"),
+    ("stop-writes-on-bgsave-error", "yes"),
+    ("stream-node-max-bytes", "4096"),
+    ("stream-node-max-entries", "100"),
+    ("zset-max-listpack-entries", "128"),
+    ("zset-max-listpack-value", "64"),
 ];
 
 /// The name that a setting had before Redis 7, which may be the same.
@@ -65,7 +59,7 @@ pub(super) struct Choice {
 impl Tuning {
     /// All of them with what is chosen, also by the names that they had before Redis 7.
     pub(super) fn all(&self) -> impl Iterator<Item = (String, String)> {
-        SETTINGS.iter().flat_map(|(name, usual, _)| {
+        SETTINGS.iter().flat_map(|(name, usual)| {
             let value = self.chosen.get(name).map_or(*usual, String::as_str);
             let former = Some(former_name(name)).filter(|former| former != name);
             let names = [Some((*name).to_owned()), former].into_iter().flatten();
@@ -86,16 +80,13 @@ impl Choice {
     pub(super) fn parse(name: &[u8], value: &[u8]) -> Option<Result<Choice, &'static str>> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         let is_named = |known: &str| known == name || former_name(known) == name;
-        let (name, _, takes) = SETTINGS.iter().find(|(known, ..)| is_named(known))?;
+        let (name, usual) = SETTINGS.iter().find(|(known, ..)| is_named(known))?;
         let value = String::from_utf8_lossy(value).to_ascii_lowercase();
-        Some(match takes {
-            Takes::Number if value.parse::<i64>().is_err() => {
-                Err("argument couldn't be parsed into an integer")
-            }
-            Takes::YesOrNo if value != "yes" && value != "no" => {
-                Err("argument must be 'yes' or 'no'")
-            }
-            Takes::Number | Takes::YesOrNo => Ok(Choice { name, value }),
+        let is_number = |text: &str| text.parse::<i64>().is_ok();
+        Some(match is_number(usual) {
+            true if !is_number(&value) => Err("argument couldn't be parsed into an integer"),
+            false if value != "yes" && value != "no" => Err("argument must be 'yes' or 'no'"),
+            _ => Ok(Choice { name, value }),
         })
     }
 }
