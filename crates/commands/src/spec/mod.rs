@@ -74,9 +74,12 @@ pub struct Spec {
 /// ```text
 /// "NAME" arity [FLAGS] keys => function, "Summary", other_field_of_spec: value;
 /// ```
+///
+/// Commands that differ only in a parameter share a function. Their rows pass the parameter, as in
+/// `|call| pop(call, Side::Left)`.
 macro_rules! commands {
     ($group:ident: $(
-        $name:literal $arity:literal [$($flag:ident)*] $keys:expr $(=> $run:path)?,
+        $name:literal $arity:literal [$($flag:ident)*] $keys:expr $(=> $run:expr)?,
         $summary:literal $(, $field:ident: $value:expr)*;
     )*) => {{
         use $crate::spec::row::*;
@@ -310,7 +313,7 @@ impl Spec {
     }
 
     /// The error reply to a subcommand with invalid options.
-    pub(crate) fn wrong_options(&self, subcommand: &[u8]) -> Refusal {
+    pub fn wrong_options(&self, subcommand: &[u8]) -> Refusal {
         let (subcommand, name) = (String::from_utf8_lossy(subcommand), self.name);
         format!(
             "ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try {name} \

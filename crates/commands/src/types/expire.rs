@@ -7,65 +7,40 @@ use crate::call::{Call, Outcome, flag};
 use crate::spec::{Spec, commands};
 use crate::{Args, Change, Refusal, Reply, integer};
 
-fn expire(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::InSeconds)
-}
-
-fn pexpire(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::InMilliseconds)
-}
-
-fn expireat(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::AtSecond)
-}
-
-fn pexpireat(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::AtMillisecond)
-}
-
 fn persist(call: &mut Call<'_>) -> Outcome {
     flag(remove_expiry(call))
 }
 
-fn ttl(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::InSeconds)
-}
-
-fn pttl(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::InMilliseconds)
-}
-
-fn expiretime(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::AtSecond)
-}
-
-fn pexpiretime(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::AtMillisecond)
-}
-
 fn expire_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
-    let [nx, xx, gt, lt] = conditions(call)?;
+    let given = conditions(call)?;
     let new_ms = Deadline::new(call.words, 2, unit).unix_ms(call.words, call.db.now_ms())?;
     let Some(value) = call.db.metadata(call.word(1)) else {
         return flag(false);
     };
-    // For `GT` and `LT`, a key without an expiry time expires last.
-    let is_refused = match value.expires_at_ms.map(saturated) {
-        Some(old_ms) => nx || gt && new_ms <= old_ms || lt && new_ms >= old_ms,
-        None => xx || gt,
-    };
+    let is_refused = forbids(given, value.expires_at_ms.map(saturated), new_ms);
     if !is_refused {
         expire_at(call, u64::try_from(new_ms).unwrap_or(0));
     }
     flag(!is_refused)
 }
 
-/// Which of the options `NX`, `XX`, `GT` and `LT` are given.
+/// The options that make a new expiry time depend on the old one.
+pub(super) const CONDITIONS: [&str; 4] = ["NX", "XX", "GT", "LT"];
+
+/// Whether the given [`CONDITIONS`] forbid a change from one expiry time to another. For `GT` and
+/// `LT`, a key or field without an expiry time expires last.
+pub(super) fn forbids<T: Ord>([nx, xx, gt, lt]: [bool; 4], old_ms: Option<T>, new_ms: T) -> bool {
+    match old_ms {
+        Some(old_ms) => nx || gt && new_ms <= old_ms || lt && new_ms >= old_ms,
+        None => xx || gt,
+    }
+}
+
+/// Which of the [`CONDITIONS`] are given.
 fn conditions(call: &Call<'_>) -> Result<[bool; 4], Refusal> {
     let mut given = [false; 4];
     for index in 3..call.len() {
-        let mut options = ["NX", "XX", "GT", "LT"].into_iter();
-        let Some(option) = options.position(|option| call.is(index, option)) else {
+        let Some(option) = CONDITIONS.iter().position(|option| call.is(index, option)) else {
             let option = String::from_utf8_lossy(call.arg(index)).replace(['\r', '\n'], " ");
             return Err(format!("ERR Unsupported option {option}").into());
         };
@@ -201,18 +176,23 @@ pub(super) fn invalid_time(words: &[Bytes]) -> Refusal {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
-    "EXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W) => expire, "Sets the time to live, in seconds";
-    "PEXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W) => pexpire,
+    "EXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W) => |call| expire_in_unit(call, Unit::InSeconds),
+        "Sets the time to live, in seconds";
+    "PEXPIRE" -3 [WRITE FAST BATCH EXPIRY] key(W)
+        => |call| expire_in_unit(call, Unit::InMilliseconds),
         "Sets the time to live, in milliseconds";
-    "EXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => expireat,
+    "EXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => |call| expire_in_unit(call, Unit::AtSecond),
         "Sets the expiry as a Unix time in seconds";
-    "PEXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => pexpireat,
+    "PEXPIREAT" -3 [WRITE FAST EXPIRY] key(W) => |call| expire_in_unit(call, Unit::AtMillisecond),
         "Sets the expiry as a Unix time in milliseconds";
     "PERSIST" 2 [WRITE FAST EXPIRY] key(W) => persist, "Removes the expiry";
-    "TTL" 2 [READONLY FAST EXPIRY] key(R) => ttl, "Returns the time to live, in seconds";
-    "PTTL" 2 [READONLY FAST EXPIRY] key(R) => pttl, "Returns the time to live, in milliseconds";
-    "EXPIRETIME" 2 [READONLY FAST EXPIRY] key(R) => expiretime,
+    "TTL" 2 [READONLY FAST EXPIRY] key(R) => |call| expiry_in_unit(call, Unit::InSeconds),
+        "Returns the time to live, in seconds";
+    "PTTL" 2 [READONLY FAST EXPIRY] key(R) => |call| expiry_in_unit(call, Unit::InMilliseconds),
+        "Returns the time to live, in milliseconds";
+    "EXPIRETIME" 2 [READONLY FAST EXPIRY] key(R) => |call| expiry_in_unit(call, Unit::AtSecond),
         "Returns the expiry as a Unix time in seconds";
-    "PEXPIRETIME" 2 [READONLY FAST EXPIRY] key(R) => pexpiretime,
+    "PEXPIRETIME" 2 [READONLY FAST EXPIRY] key(R)
+        => |call| expiry_in_unit(call, Unit::AtMillisecond),
         "Returns the expiry as a Unix time in milliseconds";
 };

@@ -91,7 +91,10 @@ fn srem(call: &mut Call<'_>) -> Outcome {
 }
 
 fn sismember(call: &mut Call<'_>) -> Outcome {
-    let member = call.word(2);
+    is_member(call, call.word(2))
+}
+
+fn is_member(call: &mut Call<'_>, member: &[u8]) -> Outcome {
     let set = call.see::<Set>(1)?;
     flag(set.is_some_and(|set| set.members.contains(member)))
 }
@@ -115,17 +118,11 @@ fn smembers(call: &mut Call<'_>) -> Outcome {
 }
 
 fn spop(call: &mut Call<'_>) -> Outcome {
-    if call.len() > 3 {
-        return Err(SYNTAX_ERROR.into());
-    }
-    let count = match call.len() {
-        2 => 1,
-        _ => call.count(2)?,
-    };
+    let count = call.optional_count()?;
     let mut random = call.db.random().split();
     let mut taken = Vec::new();
     if let Some(set) = call.edit::<Set>(1)? {
-        let places = Draw::Different(count).places(set.members.len(), &mut random);
+        let places = Draw::Different(count.unwrap_or(1)).places(set.members.len(), &mut random);
         let drawn = places.iter().filter_map(|place| set.members.at(*place));
         taken = drawn.map(|(member, _)| member.clone()).collect();
         if taken.len() == set.members.len() {
@@ -139,9 +136,9 @@ fn spop(call: &mut Call<'_>) -> Outcome {
     if !taken.is_empty() {
         call.changed(1, "spop");
     }
-    Ok(match call.len() {
-        2 => taken.pop().map_or(Reply::Nil, Reply::Bulk),
-        _ => members(taken),
+    Ok(match count {
+        None => Reply::bulk_or_nil(taken.pop()),
+        Some(_) => members(taken),
     })
 }
 
@@ -170,7 +167,7 @@ fn smove(call: &mut Call<'_>) -> Outcome {
     }
     call.see::<Set>(2)?;
     if call.word(1) == call.word(2) {
-        return sismember_of(call, member);
+        return is_member(call, member);
     }
     let source = call.edit::<Set>(1)?;
     if !source.is_some_and(|set| set.remove(member)) {
@@ -181,11 +178,6 @@ fn smove(call: &mut Call<'_>) -> Outcome {
         call.changed(2, "sadd");
     }
     flag(true)
-}
-
-fn sismember_of(call: &mut Call<'_>, member: &[u8]) -> Outcome {
-    let set = call.see::<Set>(1)?;
-    flag(set.is_some_and(|set| set.members.contains(member)))
 }
 
 /// A set operation.
@@ -247,30 +239,6 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outc
     count_of(count)
 }
 
-fn sinter(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Intersection)
-}
-
-fn sunion(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Union)
-}
-
-fn sdiff(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Difference)
-}
-
-fn sinterstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Intersection, "sinterstore")
-}
-
-fn sunionstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Union, "sunionstore")
-}
-
-fn sdiffstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Difference, "sdiffstore")
-}
-
 /// Parses `LIMIT` after counted keys. Zero means no limit.
 pub(crate) fn limit(call: &Call<'_>, next: usize) -> Result<usize, Refusal> {
     let mut limit = usize::MAX;
@@ -297,8 +265,10 @@ fn sintercard(call: &mut Call<'_>) -> Outcome {
 fn sscan(call: &mut Call<'_>) -> Outcome {
     let scan = Scan::parse(call)?;
     let set = call.see::<Set>(1)?;
-    let (found, next) = set.map_or_else(Default::default, |set| scan.of(&set.members));
-    Scan::reply(found.into_iter().map(|(member, _)| member.clone()), next)
+    let page = set.map(|set| set.members.scan(scan.cursor, scan.count));
+    let (found, next) = page.unwrap_or_default();
+    let members = found.into_iter().map(|(member, _)| member);
+    Scan::reply(members.filter(|it| scan.takes(it)).cloned(), next)
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Set:
@@ -311,12 +281,19 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Set:
     "SPOP" -2 [WRITE FAST] key(RW) => spop, "Pops random members";
     "SRANDMEMBER" -2 [READONLY] key(R) => srandmember, "Returns random members";
     "SMOVE" 4 [WRITE FAST] two(RW, W) => smove, "Moves a member between sets";
-    "SINTER" -2 [READONLY] all(R, R) => sinter, "Returns the intersection of sets";
-    "SUNION" -2 [READONLY] all(R, R) => sunion, "Returns the union of sets";
-    "SDIFF" -2 [READONLY] all(R, R) => sdiff, "Returns the difference of sets";
-    "SINTERSTORE" -3 [WRITE DENYOOM] all(W, R) => sinterstore, "Stores the intersection of sets";
-    "SUNIONSTORE" -3 [WRITE DENYOOM] all(W, R) => sunionstore, "Stores the union of sets";
-    "SDIFFSTORE" -3 [WRITE DENYOOM] all(W, R) => sdiffstore, "Stores the difference of sets";
+    "SINTER" -2 [READONLY] all(R, R) => |call| show(call, Operation::Intersection),
+        "Returns the intersection of sets";
+    "SUNION" -2 [READONLY] all(R, R) => |call| show(call, Operation::Union),
+        "Returns the union of sets";
+    "SDIFF" -2 [READONLY] all(R, R) => |call| show(call, Operation::Difference),
+        "Returns the difference of sets";
+    "SINTERSTORE" -3 [WRITE DENYOOM] all(W, R)
+        => |call| store(call, Operation::Intersection, "sinterstore"),
+        "Stores the intersection of sets";
+    "SUNIONSTORE" -3 [WRITE DENYOOM] all(W, R)
+        => |call| store(call, Operation::Union, "sunionstore"), "Stores the union of sets";
+    "SDIFFSTORE" -3 [WRITE DENYOOM] all(W, R)
+        => |call| store(call, Operation::Difference, "sdiffstore"), "Stores the difference of sets";
     "SINTERCARD" -3 [READONLY] counted(1, R) => sintercard, "Counts the intersection of sets";
     "SSCAN" -3 [READONLY] key(R) => sscan, "Iterates over the members";
 };

@@ -7,11 +7,10 @@ use bytes::Bytes;
 use mds_types::FeatureLevel;
 
 use super::Hash;
-use super::plain::bulk;
 use crate::call::{Call, Outcome, flag};
 use crate::spec::{Spec, commands};
-use crate::types::expire::{Unit, invalid_time};
-use crate::{Args, Change, Refusal, Reply, integer};
+use crate::types::expire::{CONDITIONS, Unit, forbids, invalid_time};
+use crate::{Args, Change, Refusal, Reply};
 
 /// The latest expiry that Redis accepts for a field, in the year 4199.
 const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
@@ -39,11 +38,6 @@ fn expiry_at(call: &Call<'_>, index: usize, unit: Unit) -> Result<u64, Refusal> 
         .ok_or_else(|| invalid_time(call.words))
 }
 
-fn positive_count(word: &[u8]) -> Option<usize> {
-    let count = usize::try_from(integer(word)?).ok();
-    count.filter(|count| *count > 0)
-}
-
 /// Parses `FIELDS count field ...`, from `index` to the end of the command.
 fn fields_at<'a>(
     call: &Call<'a>,
@@ -53,7 +47,7 @@ fn fields_at<'a>(
     if !call.is(index, "FIELDS") {
         return Err("ERR Mandatory argument FIELDS is missing or not at the right position".into());
     }
-    let count = positive_count(call.arg(index + 1)).ok_or(not_a_count)?;
+    let count = call.positive(index + 1).ok_or(not_a_count)?;
     let fields = call.rest(index + 2);
     (fields.len() == count)
         .then_some(fields)
@@ -103,42 +97,22 @@ fn finish_expiry(call: &mut Call<'_>, count: usize, at_ms: u64) -> Result<(), Re
 fn expire_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
     call.see::<Hash>(1)?;
     let (at_ms, now_ms) = (expiry_at(call, 2, unit)?, call.db.expired_by_ms());
-    let [nx, xx, gt, lt] = ["NX", "XX", "GT", "LT"].map(|option| call.is(3, option));
+    let given = CONDITIONS.map(|option| call.is(3, option));
     let not_a_count = "ERR Parameter `numFields` should be greater than 0";
-    let fields = fields_at(call, 3 + usize::from(nx || xx || gt || lt), not_a_count)?;
+    let fields = fields_at(call, 3 + usize::from(given.contains(&true)), not_a_count)?;
     let Some(hash) = call.edit::<Hash>(1)? else {
         return integers(fields.iter().map(|_| NO_FIELD));
     };
-    // For `GT` and `LT`, a field without an expiry expires last.
-    let is_refused = |old_ms: Option<u64>| match old_ms {
-        Some(old_ms) => nx || gt && at_ms <= old_ms || lt && at_ms >= old_ms,
-        None => xx || gt,
-    };
+
     let results = fields.iter().map(|field| match hash.expiry_of(field) {
         None => NO_FIELD,
-        Some(old_ms) if is_refused(old_ms) => CONDITION_NOT_MET,
+        Some(old_ms) if forbids(given, old_ms, at_ms) => CONDITION_NOT_MET,
         Some(_) => expire_field(hash, field, at_ms, now_ms),
     });
     let results: Vec<i64> = results.collect();
     let changed = results.iter().filter(|result| **result >= CHANGED);
     finish_expiry(call, changed.count(), at_ms)?;
     integers(results)
-}
-
-fn hexpire(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::InSeconds)
-}
-
-fn hpexpire(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::InMilliseconds)
-}
-
-fn hexpireat(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::AtSecond)
-}
-
-fn hpexpireat(call: &mut Call<'_>) -> Outcome {
-    expire_in_unit(call, Unit::AtMillisecond)
 }
 
 /// The expiry of each field. Unlike `TTL`, Redis rounds it up.
@@ -155,22 +129,6 @@ fn expiry_in_unit(call: &mut Call<'_>, unit: Unit) -> Outcome {
         }
     };
     integers(fields.iter().map(expiry))
-}
-
-fn httl(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::InSeconds)
-}
-
-fn hpttl(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::InMilliseconds)
-}
-
-fn hexpiretime(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::AtSecond)
-}
-
-fn hpexpiretime(call: &mut Call<'_>) -> Outcome {
-    expiry_in_unit(call, Unit::AtMillisecond)
 }
 
 /// Removes the expiry of fields, and returns the result for each.
@@ -212,7 +170,10 @@ fn get_and(
         count += 1;
         Some(value)
     };
-    let values = fields.iter().map(|field| bulk(value(field))).collect();
+    let values = fields
+        .iter()
+        .map(|field| Reply::bulk_or_nil(value(field)))
+        .collect();
     Ok((Reply::Array(values), count))
 }
 
@@ -261,7 +222,7 @@ impl<'a> Options<'a> {
                 if !has_operand {
                     return Err(call.wrong_number());
                 }
-                let count = positive_count(call.arg(index + 1));
+                let count = call.positive(index + 1);
                 let words = count.ok_or("ERR invalid number of fields")?;
                 let words = words.saturating_mul(width);
                 let given = call.rest(index + 2).get(..words);
@@ -356,23 +317,25 @@ fn hsetex(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Hash:
-    "HEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W) => hexpire,
+    "HEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W) => |call| expire_in_unit(call, Unit::InSeconds),
         "Sets the time to live of fields, in seconds", level: FeatureLevel::REDIS_7_4;
-    "HPEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W) => hpexpire,
+    "HPEXPIRE" -6 [WRITE DENYOOM FAST BATCH] key(W)
+        => |call| expire_in_unit(call, Unit::InMilliseconds),
         "Sets the time to live of fields, in milliseconds", level: FeatureLevel::REDIS_7_4;
-    "HEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W) => hexpireat,
+    "HEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W) => |call| expire_in_unit(call, Unit::AtSecond),
         "Sets the expiry of fields as a Unix time in seconds", level: FeatureLevel::REDIS_7_4;
-    "HPEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W) => hpexpireat,
+    "HPEXPIREAT" -6 [WRITE DENYOOM FAST BATCH] key(W)
+        => |call| expire_in_unit(call, Unit::AtMillisecond),
         "Sets the expiry of fields as a Unix time in milliseconds", level: FeatureLevel::REDIS_7_4;
     "HPERSIST" -5 [WRITE FAST BATCH] key(W) => hpersist,
         "Removes the expiry of fields", level: FeatureLevel::REDIS_7_4;
-    "HTTL" -5 [READONLY FAST] key(R) => httl,
+    "HTTL" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::InSeconds),
         "Returns the time to live of fields, in seconds", level: FeatureLevel::REDIS_7_4;
-    "HPTTL" -5 [READONLY FAST] key(R) => hpttl,
+    "HPTTL" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::InMilliseconds),
         "Returns the time to live of fields, in milliseconds", level: FeatureLevel::REDIS_7_4;
-    "HEXPIRETIME" -5 [READONLY FAST] key(R) => hexpiretime,
+    "HEXPIRETIME" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::AtSecond),
         "Returns the expiry of fields as a Unix time in seconds", level: FeatureLevel::REDIS_7_4;
-    "HPEXPIRETIME" -5 [READONLY FAST] key(R) => hpexpiretime,
+    "HPEXPIRETIME" -5 [READONLY FAST] key(R) => |call| expiry_in_unit(call, Unit::AtMillisecond),
         "Returns the expiry of fields as a Unix time in milliseconds",
         level: FeatureLevel::REDIS_7_4;
     "HGETDEL" -5 [WRITE FAST BATCH] key(RW) => hgetdel,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 
-use super::{SortedSet, number_or, shown};
+use super::{SortedSet, shown};
 use crate::Args;
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of};
@@ -33,6 +33,13 @@ enum Aggregate {
 }
 
 impl Aggregate {
+    const NAMES: &[(&str, Aggregate)] = &[
+        ("SUM", Aggregate::Sum),
+        ("MIN", Aggregate::Least),
+        ("MAX", Aggregate::Greatest),
+        ("COUNT", Aggregate::Count),
+    ];
+
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
             Aggregate::Sum | Aggregate::Count => {
@@ -90,21 +97,13 @@ fn combined(
         if call.is(index, "WEIGHTS") && is_weighted && index + count < call.len() {
             for (place, weight) in weights.iter_mut().enumerate() {
                 let why = "ERR weight value is not a float";
-                *weight = number_or(call, index + 1 + place, why)?;
+                *weight = call.float(index + 1 + place).map_err(|_| why)?;
             }
             index += 1 + count;
         } else if call.is(index, "AGGREGATE") && is_weighted && index + 1 < call.len() {
-            aggregate = if call.is(index + 1, "SUM") {
-                Aggregate::Sum
-            } else if call.is(index + 1, "MIN") {
-                Aggregate::Least
-            } else if call.is(index + 1, "MAX") {
-                Aggregate::Greatest
-            } else if call.is(index + 1, "COUNT") {
-                Aggregate::Count
-            } else {
-                return Err(SYNTAX_ERROR.into());
-            };
+            aggregate = call
+                .choice(index + 1, Aggregate::NAMES)
+                .ok_or(SYNTAX_ERROR)?;
             index += 2;
         } else if call.is(index, "WITHSCORES") && !is_stored {
             with_scores = true;
@@ -184,46 +183,28 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outc
     count_of(count)
 }
 
-fn zunion(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Union)
-}
-
-fn zinter(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Intersection)
-}
-
-fn zdiff(call: &mut Call<'_>) -> Outcome {
-    show(call, Operation::Difference)
-}
-
-fn zunionstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Union, "zunionstore")
-}
-
-fn zinterstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Intersection, "zinterstore")
-}
-
-fn zdiffstore(call: &mut Call<'_>) -> Outcome {
-    store(call, Operation::Difference, "zdiffstore")
-}
-
 fn zintercard(call: &mut Call<'_>) -> Outcome {
     let (result, _) = combined(call, Operation::Count, 1)?;
     count_of(result.entries.len())
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:
-    "ZUNION" -3 [READONLY] counted(1, R) => zunion, "Returns the union of sorted sets",
+    "ZUNION" -3 [READONLY] counted(1, R) => |call| show(call, Operation::Union),
+        "Returns the union of sorted sets",
         new_option: Some(aggregate_count);
-    "ZINTER" -3 [READONLY] counted(1, R) => zinter, "Returns the intersection of sorted sets",
+    "ZINTER" -3 [READONLY] counted(1, R) => |call| show(call, Operation::Intersection),
+        "Returns the intersection of sorted sets",
         new_option: Some(aggregate_count);
-    "ZDIFF" -3 [READONLY] counted(1, R) => zdiff, "Returns the difference of sorted sets";
-    "ZUNIONSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zunionstore, "Stores the union of sorted sets",
+    "ZDIFF" -3 [READONLY] counted(1, R) => |call| show(call, Operation::Difference),
+        "Returns the difference of sorted sets";
+    "ZUNIONSTORE" -4 [WRITE DENYOOM] INTO_COUNTED
+        => |call| store(call, Operation::Union, "zunionstore"), "Stores the union of sorted sets",
         new_option: Some(aggregate_count);
-    "ZINTERSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zinterstore,
+    "ZINTERSTORE" -4 [WRITE DENYOOM] INTO_COUNTED
+        => |call| store(call, Operation::Intersection, "zinterstore"),
         "Stores the intersection of sorted sets", new_option: Some(aggregate_count);
-    "ZDIFFSTORE" -4 [WRITE DENYOOM] INTO_COUNTED => zdiffstore,
+    "ZDIFFSTORE" -4 [WRITE DENYOOM] INTO_COUNTED
+        => |call| store(call, Operation::Difference, "zdiffstore"),
         "Stores the difference of sorted sets";
     "ZINTERCARD" -3 [READONLY] counted(1, R) => zintercard,
         "Counts the intersection of sorted sets";
