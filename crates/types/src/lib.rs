@@ -15,6 +15,7 @@
 //! - [`epochs`]: the floors that tie the order of epochs to that of versions;
 //! - [`features`]: what nodes of mixed versions can count on in each other;
 //! - [`format`](mod@format): what is said of data that a later version has written;
+//! - [`fifo`]: a bounded map that forgets its oldest key first;
 //! - [`random`]: a seeded generator, the numbers of which never change;
 //! - [`limits`]: every bound that more than one crate respects, with its unit;
 //! - [`mutation`]: planted bugs for the simulator, compiled into nothing else.
@@ -23,6 +24,7 @@ pub mod census;
 pub mod database;
 pub mod epochs;
 pub mod features;
+pub mod fifo;
 pub mod format;
 pub mod hlc;
 pub mod ids;
@@ -38,6 +40,7 @@ pub mod topology;
 pub use census::Census;
 pub use epochs::EpochFloors;
 pub use features::FeatureLevel;
+pub use fifo::FifoMap;
 pub use hlc::{Hlc, HlcClock, HlcError};
 pub use ids::{ClusterId, Epoch, IncarnationId, NodeId, PartitionId, RequestId, TopologyVersion};
 pub use lineage::Descent;

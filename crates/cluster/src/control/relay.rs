@@ -23,10 +23,10 @@
 //!
 //! A version without relays drops them, like every message of an unknown kind.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 
-use mds_types::NodeId;
 use mds_types::random::SplitMix64;
+use mds_types::{FifoMap, NodeId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::outbox::Outgoing;
@@ -82,8 +82,8 @@ struct Route {
 #[derive(Default)]
 pub(super) struct Relays {
     routes: BTreeMap<NodeId, Route>,
-    forwarded: VecDeque<u64>,
-    known: BTreeSet<u64>,
+    /// The hashes of the latest forwarded messages.
+    forwarded: FifoMap<u64, (), FORWARDED_MAX>,
 }
 
 impl Relays {
@@ -159,16 +159,11 @@ impl Relays {
     /// Whether a message is seen for the first time. Takes note of it.
     fn is_new(&mut self, envelope: &[u8]) -> bool {
         let hash = xxh3_64(envelope);
-        if !self.known.insert(hash) {
-            return false;
+        let is_new = self.forwarded.get(&hash).is_none();
+        if is_new {
+            self.forwarded.push(hash, ());
         }
-        self.forwarded.push_back(hash);
-        if self.forwarded.len() > FORWARDED_MAX
-            && let Some(oldest) = self.forwarded.pop_front()
-        {
-            self.known.remove(&oldest);
-        }
-        true
+        is_new
     }
 }
 
@@ -259,7 +254,7 @@ mod tests {
         for number in 0..2 * FORWARDED_MAX {
             relays.is_new(&number.to_le_bytes());
         }
-        assert_eq!(relays.forwarded.len(), FORWARDED_MAX);
-        assert_eq!(relays.known.len(), FORWARDED_MAX);
+        assert_eq!(relays.forwarded.keys().len(), FORWARDED_MAX);
+        assert!(relays.is_new(&0usize.to_le_bytes()));
     }
 }

@@ -5,10 +5,8 @@
 //! version, and works through any node. An *idempotency key* is chosen by the client, and works
 //! through the node that remembers it.
 
-use std::collections::{BTreeMap, VecDeque};
-
 use bytes::Bytes;
-use mds_types::{Version, planted};
+use mds_types::{FifoMap, Version, planted};
 
 use super::write::{Stamped, Write};
 use crate::Core;
@@ -20,8 +18,7 @@ const REQUEST_IDS_MAX: usize = 64 * 1024;
 /// The first attempts of writes, by their idempotency keys.
 #[derive(Debug, Default)]
 pub struct RequestIds {
-    writes: BTreeMap<u128, FirstAttempt>,
-    order: VecDeque<u128>,
+    writes: FifoMap<u128, FirstAttempt, REQUEST_IDS_MAX>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -49,17 +46,6 @@ impl RequestIds {
 
     pub(super) fn forget(&mut self, request_id: u128) {
         self.writes.remove(&request_id);
-    }
-
-    fn insert(&mut self, id: u128, write: FirstAttempt) {
-        if self.writes.insert(id, write).is_none() {
-            self.order.push_back(id);
-        }
-        if self.order.len() > REQUEST_IDS_MAX
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.writes.remove(&oldest);
-        }
     }
 }
 
@@ -115,7 +101,7 @@ impl Core {
         };
         stamped.is_new = options.stamp.is_none();
         if let Some(id) = options.request_id {
-            self.request_ids.insert(
+            self.request_ids.writes.push(
                 id,
                 FirstAttempt {
                     stamped,

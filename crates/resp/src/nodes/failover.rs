@@ -17,14 +17,14 @@
 //! 4. Nodes tell each other their addresses, the names in use and the hosts of Cluster clients
 //!    ([`News`]). A client may ask one node, and depend on another.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
 use mds_node::api::{Now, Submit};
 use mds_node::wire::{News, Publish};
-use mds_types::NodeId;
+use mds_types::{FifoMap, NodeId};
 
 use crate::commands::host_and_port;
 use crate::connection::space::Space;
@@ -59,11 +59,11 @@ pub struct SentinelSettings {
 
 /// The latest distinct texts, oldest first.
 #[derive(Debug, Default)]
-struct Latest<const MAX: usize>(VecDeque<String>);
+struct Latest<const MAX: usize>(FifoMap<String, (), MAX>);
 
 impl<const MAX: usize> Latest<MAX> {
     fn contains(&self, text: &str) -> bool {
-        self.0.iter().any(|known| known == text)
+        self.0.get(text).is_some()
     }
 
     /// Returns the texts that are new.
@@ -71,8 +71,7 @@ impl<const MAX: usize> Latest<MAX> {
         let mut added = Vec::new();
         for text in texts {
             if text.len() <= NAME_BYTES_MAX && !self.contains(text) {
-                self.0.drain(..(self.0.len() + 1).saturating_sub(MAX));
-                self.0.push_back(text.clone());
+                self.0.push(text.clone(), ());
                 added.push(text.clone());
             }
         }
@@ -116,7 +115,7 @@ impl Failover {
     /// The configured names, and then the others that are in use.
     pub(crate) fn listed_names(&self) -> impl Iterator<Item = &String> {
         let configured = &self.settings.names;
-        let asked = self.names.0.iter();
+        let asked = self.names.0.keys();
         let asked = asked.filter(|name| !configured.contains(name));
         configured.iter().chain(asked)
     }
@@ -125,8 +124,8 @@ impl Failover {
     pub(crate) fn all_news(&self) -> News {
         News {
             single_addr: self.settings.address.clone(),
-            master_names: self.names.0.iter().cloned().collect(),
-            cluster_hosts: self.cluster_hosts.0.iter().cloned().collect(),
+            master_names: self.names.0.keys().cloned().collect(),
+            cluster_hosts: self.cluster_hosts.0.keys().cloned().collect(),
             ..News::default()
         }
     }
@@ -192,7 +191,7 @@ impl Failover {
             .into_iter()
             .filter_map(|old| address(old).zip(address(master)))
         {
-            messages.extend(self.names.0.iter().map(|name| Publish {
+            messages.extend(self.names.0.keys().map(|name| Publish {
                 channel: Bytes::from_static(SWITCH_CHANNEL.as_bytes()),
                 message: format!("{name} {} {} {} {}", old.0, old.1, new.0, new.1).into(),
                 is_sharded: false,

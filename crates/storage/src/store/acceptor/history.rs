@@ -12,10 +12,10 @@
 //! 3. After a start, the horizon is the greatest version that was ever here. Once the acceptor is
 //!    enabled the WAL records that version. Before that, the caller names a timestamp above it.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes};
-use mds_types::{DecodeError, Descent, Hlc, NodeId, Version, planted};
+use mds_types::{DecodeError, Descent, FifoMap, Hlc, NodeId, Version, planted};
 
 use crate::store::Purpose;
 use crate::table::KeyHashing;
@@ -90,9 +90,7 @@ impl Known {
 /// The history of all keys. See the module documentation.
 #[derive(Debug)]
 pub(in crate::store) struct History {
-    known: HashMap<Bytes, Known, KeyHashing>,
-    /// The keys, in the order in which they came.
-    order: VecDeque<Bytes>,
+    known: FifoMap<Bytes, Known, KEYS_MAX, KeyHashing>,
     /// The horizon of all keys.
     horizon: Version,
     /// The greatest version that was ever here, if that is known.
@@ -109,8 +107,7 @@ impl History {
         is_enabled: bool,
     ) -> History {
         History {
-            known: HashMap::with_hasher(hashing),
-            order: VecDeque::new(),
+            known: FifoMap::with_hasher(hashing),
             horizon: greatest.filter(|_| is_enabled).unwrap_or(EVERYTHING),
             greatest,
             is_enabled: is_enabled && greatest.is_some(),
@@ -207,19 +204,16 @@ impl History {
     }
 
     fn known(&mut self, key: &Bytes) -> &mut Known {
-        if !self.known.contains_key(key) {
-            if self.order.len() >= KEYS_MAX
-                && let Some(oldest) = self.order.pop_front()
-                && let Some(forgotten) = self.known.remove(&oldest)
-            {
-                self.horizon = self.horizon.max(forgotten.greatest());
-            }
-            // The key must not keep its whole input buffer alive.
-            let key = Bytes::copy_from_slice(key);
-            self.order.push_back(key.clone());
-            return self.known.entry(key).or_default();
+        if self.known.get(key).is_some() {
+            return self.known.get_mut(key).expect("it was just found");
         }
-        self.known.entry(key.clone()).or_default()
+        // The key must not keep its whole input buffer alive.
+        let key = Bytes::copy_from_slice(key);
+        let (known, forgotten) = self.known.push(key, Known::default());
+        if let Some(forgotten) = forgotten {
+            self.horizon = self.horizon.max(forgotten.greatest());
+        }
+        known
     }
 }
 
@@ -296,7 +290,7 @@ mod tests {
         }
         assert!(!history.was_repaired(&key(0), version(20)));
         assert!(history.horizon_of(&key(0)) >= version(20));
-        assert_eq!(history.known.len(), KEYS_MAX);
+        assert_eq!(history.known.keys().len(), KEYS_MAX);
     }
 
     #[test]
