@@ -91,7 +91,7 @@ mod tests {
     use bytes::Bytes;
     use mds_types::{Hlc, NodeId};
 
-    use super::super::tests_support::{read, unknown, write};
+    use super::super::tests::histories::{read, unknown, write};
     use super::*;
 
     fn of(client: u64, version: u64, op: Op) -> Op {

@@ -39,7 +39,7 @@ mod purging;
 mod reopen;
 
 #[cfg(test)]
-pub(crate) mod conformance;
+mod tests;
 
 use std::sync::Arc;
 

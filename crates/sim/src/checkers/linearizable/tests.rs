@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::super::independent::is_linearizable;
-use super::super::tests_support::{Shape, disturb, of_registers, read, unknown, write};
+use super::super::tests::histories::{Shape, disturb, of_registers, read, unknown, write};
+use super::super::tests::independent::is_linearizable;
 use super::*;
 use crate::random::Random;
 

@@ -14,8 +14,8 @@
 use bytes::Bytes;
 use mds_types::{Body, ClusterConfig, Epoch, Hlc, HlcClock, NodeId, Record, Version};
 
-use super::linearizable::{EFFORT_DEFAULT, Verdict, check};
-use super::ops_of;
+use crate::checkers::linearizable::{EFFORT_DEFAULT, Verdict, check};
+use crate::checkers::ops_of;
 use crate::history::{Ending, History, Kind, Operation};
 use crate::oracle;
 

@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use tempfile::TempDir;
 
-use super::*;
+use crate::engine::*;
 
 type Model = BTreeMap<Bytes, Bytes>;
 type Run = BTreeMap<Bytes, Option<Bytes>>;

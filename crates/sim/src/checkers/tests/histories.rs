@@ -2,21 +2,21 @@
 
 use bytes::Bytes;
 
-use super::{Op, OpKind, Outcome};
+use crate::checkers::{Op, OpKind, Outcome};
 use crate::random::Random;
 
-pub(super) fn value(number: u64) -> Option<Bytes> {
+pub(crate) fn value(number: u64) -> Option<Bytes> {
     (number > 0).then(|| Bytes::from(format!("v{number}")))
 }
 
-pub(super) fn write(number: usize, time_ns: (u64, u64), value_number: u64) -> Op {
+pub(crate) fn write(number: usize, time_ns: (u64, u64), value_number: u64) -> Op {
     let kind = OpKind::Write {
         value: value(value_number),
     };
     op(number, time_ns, kind)
 }
 
-pub(super) fn read(number: usize, time_ns: (u64, u64), value_number: u64) -> Op {
+pub(crate) fn read(number: usize, time_ns: (u64, u64), value_number: u64) -> Op {
     let kind = OpKind::Read {
         value: value(value_number),
     };
@@ -38,7 +38,7 @@ fn op(number: usize, (invoke_ns, return_ns): (u64, u64), kind: OpKind) -> Op {
 }
 
 /// The operation with an unknown end: nobody heard an answer.
-pub(super) fn unknown(op: Op) -> Op {
+pub(crate) fn unknown(op: Op) -> Op {
     Op {
         return_ns: None,
         outcome: Outcome::Unknown,
@@ -47,20 +47,20 @@ pub(super) fn unknown(op: Op) -> Op {
 }
 
 /// How a random history is drawn.
-pub(super) struct Shape {
-    pub(super) ops: usize,
-    pub(super) keys: u64,
+pub(crate) struct Shape {
+    pub(crate) ops: usize,
+    pub(crate) keys: u64,
     /// Values are `0..values`, 0 being none: few of them make few reads unique.
-    pub(super) values: u64,
+    pub(crate) values: u64,
     /// Questions are asked within so many nanoseconds: few make many ties.
-    pub(super) time_ns: u64,
+    pub(crate) time_ns: u64,
     /// An operation takes this long at most.
-    pub(super) latency_ns_max: u64,
+    pub(crate) latency_ns_max: u64,
 }
 
 /// A history of real registers: each operation takes effect at one moment of its time. One write in
 /// four has an unknown end, and takes effect late or never; one in eight fails.
-pub(super) fn of_registers(random: &mut Random, shape: &Shape) -> Vec<Op> {
+pub(crate) fn of_registers(random: &mut Random, shape: &Shape) -> Vec<Op> {
     let mut moments = Vec::new();
     for number in 0..shape.ops {
         let invoke_ns = random.below(shape.time_ns);
@@ -102,7 +102,7 @@ pub(super) fn of_registers(random: &mut Random, shape: &Shape) -> Vec<Op> {
 }
 
 /// Changes one thing about a history: what a read found, or when an operation took place.
-pub(super) fn disturb(random: &mut Random, shape: &Shape, ops: &mut [Op]) {
+pub(crate) fn disturb(random: &mut Random, shape: &Shape, ops: &mut [Op]) {
     let index = random.index(ops.len());
     let op = &mut ops[index];
     match &mut op.kind {

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Op, OpKind, Outcome};
+use crate::checkers::{Op, OpKind, Outcome};
 
 /// Whether a tiny history is linearizable.
-pub(super) fn is_linearizable(ops: &[Op]) -> bool {
+pub(crate) fn is_linearizable(ops: &[Op]) -> bool {
     let certain: Vec<&Op> = ops.iter().filter(|op| op.outcome == Outcome::Ok).collect();
     let is_open =
         |op: &&Op| op.outcome == Outcome::Unknown && matches!(op.kind, OpKind::Write { .. });

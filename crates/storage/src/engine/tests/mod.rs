@@ -1,0 +1,3 @@
+//! Tests that all engines share.
+
+mod conformance;
