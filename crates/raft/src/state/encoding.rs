@@ -9,8 +9,8 @@ use mds_types::format::NEWER;
 use mds_types::{ClusterConfig, ClusterId, Epoch, FeatureLevel, NodeId, Topology};
 use serde::{Deserialize, Serialize};
 
+use super::ClusterState;
 use super::member::MemberView;
-use super::{Access, ClusterState};
 
 /// Before rings could change.
 const STATE_FORMAT_1: u8 = 1;
@@ -65,35 +65,46 @@ impl ClusterState {
     /// # Errors
     /// Never for a state that `apply` built; the encoder's type says otherwise.
     pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
+        let format = self.oldest_format();
+        let mut bytes = postcard::to_extend(self, vec![format])?;
+        if format >= STATE_FORMAT_3 {
+            bytes = postcard::to_extend(&self.past, bytes)?;
+        }
+        if format >= STATE_FORMAT_4 {
+            bytes = postcard::to_extend(&self.level, bytes)?;
+        }
+        if format >= STATE_FORMAT_5 {
+            bytes = postcard::to_extend(&self.access, bytes)?;
+        }
+        if format >= STATE_FORMAT_6 {
+            bytes = postcard::to_extend(&self.bounds, bytes)?;
+        }
+        match (format, &self.load) {
+            (STATE_FORMAT_7, Some(load)) => postcard::to_extend(load, bytes),
+            (STATE_FORMAT_8, load) => {
+                postcard::to_extend(&(load, &self.last_backup, &self.repairs), bytes)
+            }
+            _ => Ok(bytes),
+        }
+    }
+
+    /// The oldest format that holds all of this state.
+    fn oldest_format(&self) -> u8 {
         if self.last_backup.is_some() || !self.repairs.is_empty() {
-            let bytes = postcard::to_extend(self, vec![STATE_FORMAT_8])?;
-            let behind = (&self.past, self.level, &self.access, &self.bounds);
-            let behind = (behind, &self.load, &self.last_backup, &self.repairs);
-            return postcard::to_extend(&behind, bytes);
+            STATE_FORMAT_8
+        } else if self.load.is_some() {
+            STATE_FORMAT_7
+        } else if !self.bounds.is_empty() {
+            STATE_FORMAT_6
+        } else if !self.access.is_default() {
+            STATE_FORMAT_5
+        } else if self.level > FeatureLevel::default() {
+            STATE_FORMAT_4
+        } else if !self.past.is_empty() {
+            STATE_FORMAT_3
+        } else {
+            STATE_FORMAT_2
         }
-        if let Some(load) = &self.load {
-            let bytes = postcard::to_extend(self, vec![STATE_FORMAT_7])?;
-            let behind = (&self.past, self.level, &self.access, &self.bounds, load);
-            return postcard::to_extend(&behind, bytes);
-        }
-        if !self.bounds.is_empty() {
-            let bytes = postcard::to_extend(self, vec![STATE_FORMAT_6])?;
-            let behind = (&self.past, self.level, &self.access, &self.bounds);
-            return postcard::to_extend(&behind, bytes);
-        }
-        if !self.access.is_default() {
-            let bytes = postcard::to_extend(self, vec![STATE_FORMAT_5])?;
-            return postcard::to_extend(&(&self.past, self.level, &self.access), bytes);
-        }
-        if self.level > FeatureLevel::default() {
-            let bytes = postcard::to_extend(self, vec![STATE_FORMAT_4])?;
-            return postcard::to_extend(&(&self.past, self.level), bytes);
-        }
-        if self.past.is_empty() {
-            return postcard::to_extend(self, vec![STATE_FORMAT_2]);
-        }
-        let bytes = postcard::to_extend(self, vec![STATE_FORMAT_3])?;
-        postcard::to_extend(&self.past, bytes)
     }
 
     /// Reads the binary form, of this format or an earlier one.
@@ -101,73 +112,40 @@ impl ClusterState {
     /// # Errors
     /// If the bytes are damaged or of a later format.
     pub fn decode(bytes: &[u8]) -> Result<ClusterState, StateDecodeError> {
-        match bytes.split_first() {
-            None => Err(StateDecodeError::Damaged("it is empty".to_owned())),
-            Some((&STATE_FORMAT_1, rest)) => whole::<StateFormat1>(rest).map(ClusterState::from),
-            Some((&STATE_FORMAT_2, rest)) => sound(whole(rest)?),
-            Some((&STATE_FORMAT_3, rest)) => {
-                let (state, rest) = first(rest)?;
-                let past = whole(rest)?;
-                sound(ClusterState { past, ..state })
-            }
-            Some((&STATE_FORMAT_4, rest)) => {
-                let (state, rest) = first(rest)?;
-                let (past, level) = whole(rest)?;
-                sound(ClusterState {
-                    past,
-                    level,
-                    ..state
-                })
-            }
-            Some((&STATE_FORMAT_5, rest)) => {
-                let (state, rest) = first(rest)?;
-                let (past, level, access): (_, _, Access) = whole(rest)?;
-                sound(ClusterState {
-                    past,
-                    level,
-                    access,
-                    ..state
-                })
-            }
-            Some((&STATE_FORMAT_6, rest)) => {
-                let (state, rest) = first(rest)?;
-                let (past, level, access, bounds) = whole(rest)?;
-                sound(ClusterState {
-                    past,
-                    level,
-                    access,
-                    bounds,
-                    ..state
-                })
-            }
-            Some((&STATE_FORMAT_7, rest)) => {
-                let (state, rest) = first(rest)?;
-                let (past, level, access, bounds, load) = whole(rest)?;
-                sound(ClusterState {
-                    past,
-                    level,
-                    access,
-                    bounds,
-                    load: Some(load),
-                    ..state
-                })
-            }
-            Some((&STATE_FORMAT_8, rest)) => {
-                let (state, rest) = first(rest)?;
-                let (past, level, access, bounds, load, last_backup, repairs) = whole(rest)?;
-                sound(ClusterState {
-                    past,
-                    level,
-                    access,
-                    bounds,
-                    load,
-                    last_backup,
-                    repairs,
-                    ..state
-                })
-            }
-            Some((&format, _)) => Err(StateDecodeError::UnknownFormat(format)),
+        let damaged = |why: &str| Err(StateDecodeError::Damaged(why.to_owned()));
+        let Some((&format, mut rest)) = bytes.split_first() else {
+            return damaged("it is empty");
+        };
+        let mut state = match format {
+            STATE_FORMAT_1 => ClusterState::from(take::<StateFormat1>(&mut rest)?),
+            STATE_FORMAT_2..=STATE_FORMAT_8 => take(&mut rest)?,
+            _ => return Err(StateDecodeError::UnknownFormat(format)),
+        };
+        if format >= STATE_FORMAT_3 {
+            state.past = take(&mut rest)?;
         }
+        if format >= STATE_FORMAT_4 {
+            state.level = take(&mut rest)?;
+        }
+        if format >= STATE_FORMAT_5 {
+            state.access = take(&mut rest)?;
+        }
+        if format >= STATE_FORMAT_6 {
+            state.bounds = take(&mut rest)?;
+        }
+        if format == STATE_FORMAT_7 {
+            state.load = Some(take(&mut rest)?);
+        }
+        if format == STATE_FORMAT_8 {
+            (state.load, state.last_backup, state.repairs) = take(&mut rest)?;
+        }
+        if !rest.is_empty() {
+            return damaged("trailing bytes");
+        }
+        if !state.floors.is_sound() {
+            return damaged("epoch floors decrease");
+        }
+        Ok(state)
     }
 }
 
@@ -196,26 +174,12 @@ pub mod encoded {
     }
 }
 
-fn sound(state: ClusterState) -> Result<ClusterState, StateDecodeError> {
-    match state.floors.is_sound() {
-        true => Ok(state),
-        false => Err(StateDecodeError::Damaged(
-            "epoch floors decrease".to_owned(),
-        )),
-    }
-}
-
-/// What begins here, and what lies behind it.
-fn first(bytes: &[u8]) -> Result<(ClusterState, &[u8]), StateDecodeError> {
-    postcard::take_from_bytes(bytes).map_err(|error| StateDecodeError::Damaged(error.to_string()))
-}
-
-fn whole<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, StateDecodeError> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        Ok(_) => Err(StateDecodeError::Damaged("trailing bytes".to_owned())),
-        Err(error) => Err(StateDecodeError::Damaged(error.to_string())),
-    }
+/// Takes a value off the front of `bytes`.
+fn take<T: serde::de::DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, StateDecodeError> {
+    let taken = postcard::take_from_bytes(bytes);
+    let (value, rest) = taken.map_err(|error| StateDecodeError::Damaged(error.to_string()))?;
+    *bytes = rest;
+    Ok(value)
 }
 
 impl From<StateFormat1> for ClusterState {
