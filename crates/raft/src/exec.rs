@@ -67,10 +67,8 @@ struct Entry {
     wake: Arc<TaskWaker>,
 }
 
-#[derive(Default)]
-struct ReadyQueue {
-    ids: Mutex<VecDeque<u64>>,
-}
+/// The IDs of the tasks that were woken, in that order.
+type ReadyQueue = Mutex<VecDeque<u64>>;
 
 struct TaskWaker {
     id: u64,
@@ -86,7 +84,7 @@ impl Wake for TaskWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.queued.swap(true, Ordering::AcqRel) {
-            lock(&self.ready.ids).push_back(self.id);
+            lock(&self.ready).push_back(self.id);
         }
     }
 }
@@ -130,8 +128,7 @@ struct Restore(Option<Arc<Exec>>);
 
 impl Drop for Restore {
     fn drop(&mut self) {
-        let before = self.0.take();
-        CURRENT.with(|current| *current.borrow_mut() = before);
+        CURRENT.set(self.0.take());
     }
 }
 
@@ -154,8 +151,7 @@ impl Exec {
 
     /// Runs `f` with this executor as the current one.
     pub fn enter<R>(self: &Arc<Self>, f: impl FnOnce() -> R) -> R {
-        let before = CURRENT.with(|current| current.borrow_mut().replace(self.clone()));
-        let _restore = Restore(before);
+        let _restore = Restore(CURRENT.replace(Some(self.clone())));
         f()
     }
 
@@ -167,7 +163,7 @@ impl Exec {
         self.enter(|| {
             self.fire_timers();
             for _ in 0..TURN_POLLS_MAX {
-                let Some(id) = lock(&self.ready.ids).pop_front() else {
+                let Some(id) = lock(&self.ready).pop_front() else {
                     return;
                 };
                 self.poll_task(id);
@@ -178,14 +174,12 @@ impl Exec {
     /// When the next turn has something to do, if nothing comes from outside: monotonic
     /// nanoseconds.
     pub fn next_deadline(&self) -> Option<u64> {
-        if !lock(&self.ready.ids).is_empty() {
+        if !lock(&self.ready).is_empty() {
             return Some(to_unsigned(self.clock.now_ns()));
         }
         let timers = lock(&self.clock.timers);
-        timers
-            .keys()
-            .next()
-            .map(|(deadline_ns, _)| to_unsigned(*deadline_ns))
+        let (deadline_ns, _) = timers.keys().next()?;
+        Some(to_unsigned(*deadline_ns))
     }
 
     /// Drops every task, in the order they were spawned, and refuses new ones.
@@ -225,15 +219,12 @@ impl Exec {
             ready: self.ready.clone(),
         });
         let waker = Waker::from(wake.clone());
-        let future: Task = Box::pin(future);
-        tasks.live.insert(
-            id,
-            Entry {
-                future: Some(future),
-                waker: waker.clone(),
-                wake,
-            },
-        );
+        let entry = Entry {
+            future: Some(Box::pin(future)),
+            waker: waker.clone(),
+            wake,
+        };
+        tasks.live.insert(id, entry);
         drop(tasks);
         waker.wake();
     }

@@ -183,11 +183,8 @@ impl LogStore {
     pub fn behind(&self, after: u64) -> (Vec<Entry>, Option<LogId>) {
         let log = lock(&self.0);
         let behind = log.entries.range(after.saturating_add(1)..);
-        let last = log.entries.values().next_back().map(|entry| entry.log_id);
-        (
-            behind.map(|(_, entry)| entry.clone()).collect(),
-            last.or(log.purged),
-        )
+        let entries = behind.map(|(_, entry)| entry.clone()).collect();
+        (entries, log.last_id())
     }
 
     /// Durably puts a log in the place of this one that begins behind `last`, with this vote. For a
@@ -221,16 +218,14 @@ fn complete(callbacks: Vec<IOFlushed<TypeConfig>>, result: &io::Result<()>) {
 }
 
 impl Log {
-    fn create(disk: Arc<dyn Disk>, salt_seed: u64) -> io::Result<Log> {
-        let number = 1;
-        let header = FileHeader::new(FileKind::RaftLog, number, salt_seed);
-        let file = install(disk.as_ref(), number, &header.encode())?;
+    /// A log without entries, on the file with this number and salt.
+    fn new(disk: Arc<dyn Disk>, salt_seed: u64, number: u64, salt: u64) -> io::Result<Log> {
         Ok(Log {
+            file: disk.open(&name_of(number))?,
             disk,
             salt_seed,
             number,
-            salt: header.salt,
-            file,
+            salt,
             is_synced: true,
             synced_length: SyncedLength::new(SYNCED_LENGTH),
             entries: BTreeMap::new(),
@@ -242,12 +237,18 @@ impl Log {
         })
     }
 
+    fn create(disk: Arc<dyn Disk>, salt_seed: u64) -> io::Result<Log> {
+        let header = FileHeader::new(FileKind::RaftLog, 1, salt_seed);
+        install(disk.as_ref(), header.id, &header.encode())?;
+        Log::new(disk, salt_seed, header.id, header.salt)
+    }
+
     fn read(disk: Arc<dyn Disk>, salt_seed: u64, number: u64) -> io::Result<Log> {
         let name = name_of(number);
         let bytes = disk.read(&name)?;
         let header = FileHeader::decode(&bytes, FileKind::RaftLog)
             .map_err(|error| invalid(format!("{name}: {error}")))?;
-        let file = disk.open(&name)?;
+        let mut log = Log::new(disk, salt_seed, number, header.salt)?;
         let (frames, end) = scan(&bytes, FILE_HEADER_BYTES, header.salt);
         match end {
             End::Clean => {}
@@ -258,23 +259,8 @@ impl Log {
         }
         let intact = end.intact_bytes(&bytes);
         let length = intact as u64;
-        SyncedLength::check(&*disk, SYNCED_LENGTH, LogPosition { number, length })
+        SyncedLength::check(&*log.disk, SYNCED_LENGTH, LogPosition { number, length })
             .map_err(|what| invalid(damage(&name, intact, &what)))?;
-        let mut log = Log {
-            disk,
-            salt_seed,
-            number,
-            salt: header.salt,
-            file,
-            is_synced: true,
-            synced_length: SyncedLength::new(SYNCED_LENGTH),
-            entries: BTreeMap::new(),
-            vote: None,
-            committed: None,
-            purged: None,
-            unsynced: Vec::new(),
-            failed: None,
-        };
         for frame in frames {
             log.replay(frame.kind, frame.payload)
                 .map_err(|error| match error {
@@ -300,7 +286,7 @@ impl Log {
         match kind {
             ENTRY => {
                 let entry: Entry = read(payload)?;
-                let next = self.last_index().map(|last| last + 1);
+                let next = self.last_id().map(|last| last.index + 1);
                 if next.is_some_and(|next| next != entry.log_id.index) {
                     return Err(Unreplayable::Hole(entry.log_id.index));
                 }
@@ -308,22 +294,11 @@ impl Log {
             }
             VOTE => self.vote = Some(read(payload)?),
             COMMITTED => self.committed = read(payload)?,
-            TRUNCATED => {
-                let last: Option<LogId> = read(payload)?;
-                self.cut_after(last);
-            }
-            PURGED => {
-                let upto: LogId = read(payload)?;
-                self.forget_upto(upto);
-            }
+            TRUNCATED => self.cut_after(read(payload)?),
+            PURGED => self.forget_upto(read(payload)?),
             unknown => return Err(Unreplayable::Unknown(format!("a frame of kind {unknown}"))),
         }
         Ok(())
-    }
-
-    fn last_index(&self) -> Option<u64> {
-        let last = self.entries.keys().next_back().copied();
-        last.or_else(|| self.purged.as_ref().map(|purged| purged.index))
     }
 
     fn cut_after(&mut self, last: Option<LogId>) {
@@ -336,29 +311,30 @@ impl Log {
         self.purged = Some(upto);
     }
 
-    /// Encodes frames for one [`Log::write`].
-    fn encoder(&self) -> FrameEncoder {
-        FrameEncoder::for_append(self.salt, self.is_synced, 0)
+    fn last_id(&self) -> Option<LogId> {
+        let last = self.entries.values().next_back();
+        last.map(|entry| entry.log_id).or(self.purged)
     }
 
-    /// Appends frames; not durable before [`Log::sync`].
-    fn write(&mut self, frames: &FrameEncoder) -> io::Result<()> {
-        if let Some(reason) = &self.failed {
-            return Err(io::Error::other(format!(
-                "the Raft log failed earlier: {reason}"
-            )));
+    fn check_sound(&self) -> io::Result<()> {
+        let failed = |reason| io::Error::other(format!("the Raft log failed earlier: {reason}"));
+        self.failed.as_ref().map(failed).map_or(Ok(()), Err)
+    }
+
+    /// Appends a frame for each value; not durable before [`Log::sync`].
+    fn write<T: Serialize>(&mut self, kind: u8, values: &[T]) -> io::Result<()> {
+        let mut frames = FrameEncoder::for_append(self.salt, self.is_synced, 0);
+        for value in values {
+            push(&mut frames, kind, value)?;
         }
+        self.check_sound()?;
         self.is_synced = false;
         let result = self.file.append(frames.bytes());
         self.remember_failure(result)
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        if let Some(reason) = &self.failed {
-            return Err(io::Error::other(format!(
-                "the Raft log failed earlier: {reason}"
-            )));
-        }
+        self.check_sound()?;
         let result = self.file.sync();
         self.is_synced = result.is_ok();
         self.remember_failure(result)?;
@@ -399,7 +375,8 @@ impl Log {
         let mut bytes = header.encode().to_vec();
         bytes.extend_from_slice(frames.bytes());
         let installed = install(self.disk.as_ref(), number, &bytes);
-        self.file = self.remember_failure(installed)?;
+        let opened = installed.and_then(|()| self.disk.open(&name_of(number)));
+        self.file = self.remember_failure(opened)?;
         let old = std::mem::replace(&mut self.number, number);
         self.salt = header.salt;
         self.is_synced = true;
@@ -424,7 +401,7 @@ fn push<T: Serialize>(frames: &mut FrameEncoder, kind: u8, value: &T) -> io::Res
 }
 
 /// Writes a file whole, durably, under its final name.
-fn install(disk: &dyn Disk, number: u64, bytes: &[u8]) -> io::Result<Box<dyn DiskFile>> {
+fn install(disk: &dyn Disk, number: u64, bytes: &[u8]) -> io::Result<()> {
     let name = name_of(number);
     let temporary = format!("{name}{TEMPORARY_SUFFIX}");
     let mut file = disk.create(&temporary)?;
@@ -432,8 +409,7 @@ fn install(disk: &dyn Disk, number: u64, bytes: &[u8]) -> io::Result<Box<dyn Dis
     file.sync()?;
     drop(file);
     disk.rename(&temporary, &name)?;
-    disk.sync_dir(RAFT_DIR)?;
-    disk.open(&name)
+    disk.sync_dir(RAFT_DIR)
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -458,10 +434,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         let log = lock(&self.0);
-        let last = log.entries.values().next_back().map(|entry| entry.log_id);
         Ok(LogState {
             last_purged_log_id: log.purged,
-            last_log_id: last.or(log.purged),
+            last_log_id: log.last_id(),
         })
     }
 
@@ -472,9 +447,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let (result, callbacks) = {
             let mut log = lock(&self.0);
-            let mut frames = log.encoder();
-            push(&mut frames, VOTE, vote)?;
-            log.write(&frames)?;
+            log.write(VOTE, &[vote])?;
             log.vote = Some(*vote);
             planted!(VoteNotSynced => return Ok(()));
             // Either way the appends before it are durable afterwards as well.
@@ -488,10 +461,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let mut log = lock(&self.0);
-        let mut frames = log.encoder();
-        push(&mut frames, COMMITTED, &committed)?;
         // No sync of its own: it only saves work after a restart, and it follows its entries.
-        log.write(&frames)?;
+        log.write(COMMITTED, &[committed])?;
         log.committed = committed;
         Ok(())
     }
@@ -510,12 +481,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let mut log = lock(&self.0);
-        let mut frames = log.encoder();
         let entries: Vec<Entry> = entries.into_iter().collect();
-        for entry in &entries {
-            push(&mut frames, ENTRY, entry)?;
-        }
-        log.write(&frames)?;
+        log.write(ENTRY, &entries)?;
         log.entries
             .extend(entries.into_iter().map(|entry| (entry.index(), entry)));
         planted!(RaftAckBeforeSync => {
@@ -529,9 +496,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let mut log = lock(&self.0);
-        let mut frames = log.encoder();
-        push(&mut frames, TRUNCATED, &last_log_id)?;
-        log.write(&frames)?;
+        log.write(TRUNCATED, &[last_log_id])?;
         log.cut_after(last_log_id);
         Ok(())
     }
@@ -539,9 +504,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let (result, callbacks) = {
             let mut log = lock(&self.0);
-            let mut frames = log.encoder();
-            push(&mut frames, PURGED, &log_id)?;
-            log.write(&frames)?;
+            log.write(PURGED, &[log_id])?;
             log.forget_upto(log_id);
             (log.rewrite(), std::mem::take(&mut log.unsynced))
         };

@@ -10,7 +10,9 @@
 //! without it: the state alone: its chain is not known, nor is any after it
 //! ```
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use mds_disk::Disk;
@@ -186,19 +188,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok((applied.last, applied.membership.clone()))
     }
 
-    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
     where
         Strm: futures_core::Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>>
             + Unpin
             + OptionalSend,
     {
-        let mut entries = entries;
-        loop {
-            let next =
-                std::future::poll_fn(|context| std::pin::Pin::new(&mut entries).poll_next(context));
-            let Some(item) = next.await else {
-                return Ok(());
-            };
+        while let Some(item) = poll_fn(|context| Pin::new(&mut entries).poll_next(context)).await {
             let (entry, responder) = item?;
             let response = {
                 let mut applied = lock(&self.applied);
@@ -220,6 +216,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 responder.send(response);
             }
         }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Machine {

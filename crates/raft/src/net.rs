@@ -213,21 +213,15 @@ impl RaftNetworkFactory<TypeConfig> for Net {
     type Network = Client;
 
     async fn new_client(&mut self, target: NodeId, _node: &EmptyNode) -> Client {
-        Client {
-            me: self.me,
-            target,
-            questions: self.questions.clone(),
-            post: self.post.clone(),
-        }
+        let net = self.clone();
+        Client { net, target }
     }
 }
 
 /// Asks one other node.
 pub struct Client {
-    me: NodeId,
+    net: Net,
     target: NodeId,
-    questions: Questions,
-    post: Arc<dyn Post>,
 }
 
 impl Client {
@@ -237,19 +231,15 @@ impl Client {
         action: RPCTypes,
         limit: Duration,
     ) -> Result<Reply, RPCError<TypeConfig>> {
-        let mut question = self.questions.begin(self.target);
-        self.post.ask(self.target, question.id, rpc);
+        let mut question = self.net.questions.begin(self.target);
+        self.net.post.ask(self.target, question.id, rpc);
         match Rt::timeout(limit, &mut question.receiver).await {
-            Ok(Ok((RaftReply::Failed(reason), _))) => {
-                Err(RPCError::Unreachable(Unreachable::from_string(reason)))
-            }
+            Ok(Ok((RaftReply::Failed(reason), _))) => Err(unreachable(&reason)),
             Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(_)) => Err(RPCError::Unreachable(Unreachable::from_string(
-                "shutting down",
-            ))),
+            Ok(Err(_)) => Err(unreachable("shutting down")),
             Err(_) => Err(RPCError::Timeout(Timeout {
                 action,
-                id: self.me,
+                id: self.net.me,
                 target: self.target,
                 timeout: limit,
             })),
@@ -257,10 +247,12 @@ impl Client {
     }
 }
 
+fn unreachable(reason: &str) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::from_string(reason))
+}
+
 fn unexpected() -> RPCError<TypeConfig> {
-    RPCError::Unreachable(Unreachable::from_string(
-        "the reply type does not match the request",
-    ))
+    unreachable("the reply type does not match the request")
 }
 
 impl RaftNetworkV2<TypeConfig> for Client {
@@ -273,7 +265,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let (vote, before) = (rpc.vote, rpc.prev_log_id);
         let last = rpc.entries.last().map(|entry| entry.log_id).or(before);
-        let had = self.questions.acknowledged(self.target, &vote);
+        let had = self.net.questions.acknowledged(self.target, &vote);
         let rpc = RaftRpc::Append(rpc);
         let asked = self.ask(rpc, RPCTypes::AppendEntries, option.soft_ttl());
         let (RaftReply::Append(response), start) = asked.await? else {
@@ -281,10 +273,14 @@ impl RaftNetworkV2<TypeConfig> for Client {
         };
         match &response {
             AppendEntriesResponse::Success => {
-                self.questions.note_acknowledged(self.target, &vote, last);
+                self.net
+                    .questions
+                    .note_acknowledged(self.target, &vote, last);
             }
             AppendEntriesResponse::PartialSuccess(upto) => {
-                self.questions.note_acknowledged(self.target, &vote, *upto);
+                self.net
+                    .questions
+                    .note_acknowledged(self.target, &vote, *upto);
             }
             AppendEntriesResponse::Conflict if before <= had => {
                 let index = had.map_or(0, |had| had.index);
@@ -293,9 +289,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
                     "a Raft follower has lost entries that it had acknowledged: its data directory \
                      is a copy"
                 );
-                self.post.log_reverted(self.target, start, index);
+                self.net.post.log_reverted(self.target, start, index);
                 let reason = "its log has lost entries that it had acknowledged";
-                return Err(RPCError::Unreachable(Unreachable::from_string(reason)));
+                return Err(unreachable(reason));
             }
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}
         }
@@ -307,11 +303,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self
-            .ask(RaftRpc::Vote(rpc), RPCTypes::Vote, option.soft_ttl())
-            .await?
-            .0
-        {
+        let asked = self.ask(RaftRpc::Vote(rpc), RPCTypes::Vote, option.soft_ttl());
+        match asked.await?.0 {
             RaftReply::Vote(response) => Ok(response),
             _ => Err(unexpected()),
         }
@@ -322,11 +315,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self
-            .ask(RaftRpc::PreVote(rpc), RPCTypes::Vote, option.soft_ttl())
-            .await?
-            .0
-        {
+        let asked = self.ask(RaftRpc::PreVote(rpc), RPCTypes::Vote, option.soft_ttl());
+        match asked.await?.0 {
             RaftReply::PreVote(response) => Ok(response),
             _ => Err(unexpected()),
         }
@@ -352,7 +342,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
             Select2::Second(reply) => match reply?.0 {
                 RaftReply::Snapshot(response) => {
                     if response.vote == vote {
-                        self.questions.note_acknowledged(self.target, &vote, last);
+                        self.net
+                            .questions
+                            .note_acknowledged(self.target, &vote, last);
                     }
                     Ok(response)
                 }

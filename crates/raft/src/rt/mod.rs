@@ -6,7 +6,6 @@
 
 mod watch;
 
-use std::fmt;
 use std::future::Future;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -224,10 +223,7 @@ impl AsyncRuntime for Rt {
         duration: Duration,
         future: F,
     ) -> Timeout<F> {
-        Timeout {
-            future: Box::pin(future),
-            sleep: Self::sleep(duration),
-        }
+        Self::timeout_at(<Instant as openraft_rt::Instant>::now() + duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
@@ -301,14 +297,6 @@ struct Flag(Mutex<bool>);
 impl Wake for Flag {
     fn wake(self: Arc<Self>) {
         *lock(&self.0) = true;
-    }
-}
-
-impl fmt::Debug for Sleep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sleep")
-            .field("deadline", &self.deadline)
-            .finish_non_exhaustive()
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Poll, Waker};
@@ -56,14 +55,7 @@ pub struct Receiver<T> {
 }
 
 /// A borrow of the watched value. Keep it short: a sender waits for it.
-pub struct Ref<'a, T>(RwLockReadGuard<'a, T>);
-
-impl<T> Deref for Ref<'_, T> {
-    type Target = T;
-    fn deref(&self) -> &T {
-        &self.0
-    }
-}
+type Ref<'a, T> = RwLockReadGuard<'a, T>;
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Self {
@@ -141,7 +133,7 @@ impl<T: OptionalSend + OptionalSync> openraft_rt::WatchSender<Watch, T> for Send
     }
 
     fn borrow_watched(&self) -> Ref<'_, T> {
-        Ref(self.0.read())
+        self.0.read()
     }
 
     fn subscribe(&self) -> Receiver<T> {
@@ -184,13 +176,13 @@ impl<T: OptionalSend + OptionalSync> openraft_rt::WatchReceiver<Watch, T> for Re
     }
 
     fn borrow_watched(&self) -> Ref<'_, T> {
-        Ref(self.shared.read())
+        self.shared.read()
     }
 
     fn borrow_and_update(&mut self) -> Ref<'_, T> {
         let value = self.shared.read();
         self.seen = self.shared.version.load(Ordering::Acquire);
-        Ref(value)
+        value
     }
 }
 
