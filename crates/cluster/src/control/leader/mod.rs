@@ -10,8 +10,7 @@ mod tasks;
 
 use mds_raft::Raft;
 use mds_raft::rt::Rt;
-use mds_raft::state::Command;
-use mds_types::{Epoch, NodeId, RequestId};
+use mds_types::{Epoch, RequestId};
 use openraft::{ChangeMembers, EmptyNode};
 use openraft_rt::AsyncRuntime;
 
@@ -150,46 +149,20 @@ impl Leader {
 }
 
 async fn perform(raft: Raft, task: LeaderTask) {
-    let command = match task {
-        LeaderTask::Bootstrap(plan) => Command::Born {
-            cluster: plan.cluster,
-            config: plan.config,
-            members: plan.members,
-        },
-        LeaderTask::AddMember(member) => Command::AddMember { member },
-        LeaderTask::AdvanceEpoch(to, floor) => Command::AdvanceEpochWithFloor { to, floor },
-        LeaderTask::Step(from, floor) => Command::StepTransition { from, floor },
-        LeaderTask::Begin(request, change) => Command::BeginTransition { request, change },
-        LeaderTask::Abort(request) => Command::AbortTransition { request },
-        LeaderTask::Exclude(request, node) => Command::Exclude {
-            request,
-            node,
-            forced: false,
-        },
-        LeaderTask::RemoveMember(node) => Command::RemoveMember { node },
-        LeaderTask::RaiseLevel(to) => Command::RaiseLevel { to },
-        LeaderTask::GrantRepair(member, at_ms) => Command::GrantRepair { member, at_ms },
+    let change = match task {
+        LeaderTask::Propose(command) => {
+            let text = command.to_string();
+            let outcome = propose(&raft, command).await;
+            return tracing::info!(command = text, %outcome, "Raft proposal");
+        }
         LeaderTask::AddLearners(nodes) => {
-            let nodes = nodes
-                .into_iter()
-                .map(|node| (node, EmptyNode::new()))
-                .collect();
-            return change(raft, ChangeMembers::AddNodes(nodes)).await;
+            let nodes = nodes.into_iter().map(|node| (node, EmptyNode::new()));
+            ChangeMembers::AddNodes(nodes.collect())
         }
-        LeaderTask::Promote(nodes) => return change(raft, ChangeMembers::AddVoterIds(nodes)).await,
-        LeaderTask::SetVoters(nodes) => {
-            return change(raft, ChangeMembers::ReplaceAllVoters(nodes)).await;
-        }
-        LeaderTask::DropLearners(nodes) => {
-            return change(raft, ChangeMembers::RemoveNodes(nodes)).await;
-        }
+        LeaderTask::Promote(nodes) => ChangeMembers::AddVoterIds(nodes),
+        LeaderTask::SetVoters(nodes) => ChangeMembers::ReplaceAllVoters(nodes),
+        LeaderTask::DropLearners(nodes) => ChangeMembers::RemoveNodes(nodes),
     };
-    let text = command.to_string();
-    let outcome = propose(&raft, command).await;
-    tracing::info!(command = text, %outcome, "Raft proposal");
-}
-
-async fn change(raft: Raft, change: ChangeMembers<NodeId, EmptyNode>) {
     let text = change.to_string();
     match Rt::timeout(PROPOSAL_TIMEOUT, raft.change_members(change)).await {
         Ok(Ok(_)) => tracing::info!(change = text, "Raft membership changed"),

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mds_raft::state::{ClusterState, Command, NewMember, RepairStage, Response, RingChange};
-use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, RequestId, RingStage, TopologyVersion};
+use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, RequestId, RingStage};
 
+use self::LeaderTask::Propose;
 use super::liveness::successor;
 use crate::bootstrap_plan::BootstrapPlan;
 use crate::config::RingMode;
@@ -15,10 +16,8 @@ use crate::voters::{choose_voters, voters_wanted};
 /// What the leader does next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum LeaderTask {
-    /// Propose the initial state of the cluster.
-    Bootstrap(Box<BootstrapPlan>),
-    /// Add a node as a waiting member.
-    AddMember(NewMember),
+    /// Propose this command.
+    Propose(Command),
     /// Send Raft's log to these members.
     AddLearners(BTreeSet<NodeId>),
     /// Give these learners a vote.
@@ -27,22 +26,6 @@ pub(super) enum LeaderTask {
     SetVoters(BTreeSet<NodeId>),
     /// Stop sending Raft's log to these former members.
     DropLearners(BTreeSet<NodeId>),
-    /// Raise the epoch, with this floor.
-    AdvanceEpoch(Epoch, Hlc),
-    /// Enter the next stage of the change, with this floor for an epoch that it begins.
-    Step(TopologyVersion, Hlc),
-    /// Begin a change of the ring.
-    Begin(RequestId, RingChange),
-    /// Abort a ring change.
-    Abort(RequestId),
-    /// Stop waiting for a dead member.
-    Exclude(RequestId, NodeId),
-    /// Remove a member that is gone and on no ring.
-    RemoveMember(NodeId),
-    /// Raise the feature level to one that all members support.
-    RaiseLevel(FeatureLevel),
-    /// Let a member repair its store, at this time in milliseconds since 1970.
-    GrantRepair(NodeId, u64),
 }
 
 impl LeaderTask {
@@ -50,10 +33,12 @@ impl LeaderTask {
     pub(super) fn comes_after_ring(&self) -> bool {
         matches!(
             self,
-            LeaderTask::Begin(..)
-                | LeaderTask::Abort(_)
-                | LeaderTask::Exclude(..)
-                | LeaderTask::AddMember(_)
+            Propose(
+                Command::BeginTransition { .. }
+                    | Command::AbortTransition { .. }
+                    | Command::Exclude { .. }
+                    | Command::AddMember { .. }
+            )
         )
     }
 }
@@ -92,19 +77,27 @@ impl Situation<'_> {
     fn is_alive(&self, node: NodeId) -> bool {
         node == self.me || self.peers.get(&node).is_some_and(|peer| peer.alive)
     }
+
+    /// The task that proposes a command, if the state would accept it.
+    fn if_possible(&self, command: Command) -> Option<LeaderTask> {
+        (self.state.clone().apply(&command) == Response::Done).then_some(Propose(command))
+    }
 }
 
 /// The most urgent task, if there is any.
 pub(super) fn next(situation: &Situation<'_>) -> Option<LeaderTask> {
     let state = situation.state;
     if state.cluster.is_none() {
-        return situation
-            .plan
-            .map(|plan| LeaderTask::Bootstrap(Box::new(plan.clone())));
+        let plan = situation.plan?.clone();
+        return Some(Propose(Command::Born {
+            cluster: plan.cluster,
+            config: plan.config,
+            members: plan.members,
+        }));
     }
     if situation.epoch_due || state.transition_wants_epoch() {
-        let next = Epoch(state.epoch.0 + 1);
-        return Some(LeaderTask::AdvanceEpoch(next, situation.floor));
+        let (to, floor) = (Epoch(state.epoch.0 + 1), situation.floor);
+        return Some(Propose(Command::AdvanceEpochWithFloor { to, floor }));
     }
     let unknown_to_raft: BTreeSet<NodeId> = state
         .members
@@ -128,7 +121,8 @@ pub(super) fn next(situation: &Situation<'_>) -> Option<LeaderTask> {
         // If all voters leave, the change waits for a learner that can take over.
         let is_leaving = |node: &NodeId| open.change.leave.contains(node);
         let may_step = !is_last_step || !situation.voters.iter().all(is_leaving);
-        let step = LeaderTask::Step(state.topology.version, situation.floor);
+        let (from, floor) = (state.topology.version, situation.floor);
+        let step = Propose(Command::StepTransition { from, floor });
         return first.or(may_step.then_some(step));
     }
     voting(situation)
@@ -139,20 +133,20 @@ pub(super) fn next(situation: &Situation<'_>) -> Option<LeaderTask> {
         .or_else(|| arrived(situation))
         .or_else(|| {
             let level = situation.known_to_all;
-            (level > state.level).then_some(LeaderTask::RaiseLevel(level))
+            (level > state.level).then_some(Propose(Command::RaiseLevel { to: level }))
         })
 }
 
 /// A member whose damaged store can be repaired now. Its refill will need all other replicas.
 fn repair(situation: &Situation<'_>) -> Option<LeaderTask> {
-    let (state, now_ms) = (situation.state, situation.floor.physical_us() / 1_000);
+    let (state, at_ms) = (situation.state, situation.floor.physical_us() / 1_000);
     let member = state.repairs.in_stage(RepairStage::Reported).find(|node| {
-        let obstacle = state.repairs.obstacle(*node, &state.rings(), now_ms);
+        let obstacle = state.repairs.obstacle(*node, &state.rings(), at_ms);
         situation.is_alive(*node) && obstacle.is_none()
     })?;
     let mut ring = state.topology.members.iter();
     ring.all(|it| situation.is_alive(it.node))
-        .then_some(LeaderTask::GrantRepair(member, now_ms))
+        .then_some(Propose(Command::GrantRepair { member, at_ms }))
 }
 
 /// A node of this cluster that is no member yet.
@@ -168,11 +162,9 @@ fn arrived(situation: &Situation<'_>) -> Option<LeaderTask> {
             && !state.removed.contains(&peer.id.incarnation)
     });
     joiner.map(|(_, peer)| {
-        let info = (*peer.id.info).clone();
-        LeaderTask::AddMember(NewMember {
-            incarnation: peer.id.incarnation,
-            info,
-        })
+        let (incarnation, info) = (peer.id.incarnation, (*peer.id.info).clone());
+        let member = NewMember { incarnation, info };
+        Propose(Command::AddMember { member })
     })
 }
 
@@ -199,7 +191,7 @@ fn departed(situation: &Situation<'_>) -> Option<LeaderTask> {
         (stage == MemberStage::Left && gone(node))
             || (stage == MemberStage::Waiting && situation.long_dead.contains(node))
     });
-    left.map(|(node, _)| LeaderTask::RemoveMember(*node))
+    left.map(|(node, _)| Propose(Command::RemoveMember { node: *node }))
 }
 
 /// Removes from the ring the members that a forced new cluster has given up. Their partitions are
@@ -216,12 +208,7 @@ fn lost(situation: &Situation<'_>) -> Option<LeaderTask> {
         return None;
     }
     let request = situation.request;
-    let begin = Command::BeginTransition {
-        request,
-        change: change.clone(),
-    };
-    let may = state.clone().apply(&begin) == Response::Done;
-    may.then_some(LeaderTask::Begin(request, change))
+    situation.if_possible(Command::BeginTransition { request, change })
 }
 
 /// In auto mode: the ring change that the leader starts or unblocks by itself.
@@ -230,7 +217,6 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
     if !matches!(situation.mode, RingMode::Auto { .. }) || !situation.looks_after_ring {
         return None;
     }
-    let may = |command: &Command| state.clone().apply(command) == Response::Done;
     if let Some(open) = &state.transition {
         // The change needs every member's acknowledgement. A member that has reported ready and
         // then died blocks it too, although it is not listed as a blocker: the others cannot verify
@@ -245,25 +231,26 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
             .collect();
         // A joiner that died before it holds anything is better left out than waited for later.
         let may_abort = open.stage.may_abort();
-        if may_abort && dead.iter().any(|node| open.change.join.contains(node)) {
-            return Some(LeaderTask::Abort(open.request));
-        }
         let request = open.request;
-        let may_exclude = |node: &&NodeId| {
-            may(&Command::Exclude {
+        let abort = Propose(Command::AbortTransition { request });
+        if may_abort && dead.iter().any(|node| open.change.join.contains(node)) {
+            return Some(abort);
+        }
+        let exclude = |&node| {
+            situation.if_possible(Command::Exclude {
                 request,
-                node: **node,
+                node,
                 forced: false,
             })
         };
-        if let Some(node) = dead.iter().find(may_exclude) {
-            return Some(LeaderTask::Exclude(request, *node));
+        if let Some(task) = dead.iter().find_map(exclude) {
+            return Some(task);
         }
         // No further member can be excluded, perhaps only because an excluded one is alive again.
         // Then it is better to start over.
         let is_back = |node: &NodeId| situation.is_alive(*node);
         let is_moot = !dead.is_empty() && open.excluded.iter().any(is_back);
-        return (is_moot && may_abort).then_some(LeaderTask::Abort(request));
+        return (is_moot && may_abort).then_some(abort);
     }
     let join = match situation.joiners_settled {
         true => joiners(situation),
@@ -283,8 +270,8 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
             request: situation.request,
             change: change.clone(),
         };
-        if may(&begin) {
-            return Some(LeaderTask::Begin(situation.request, change));
+        if let Some(task) = situation.if_possible(begin) {
+            return Some(task);
         }
         change.remove_dead.pop_last()?;
     }

@@ -122,7 +122,9 @@ fn a_joiner_becomes_member_then_learner() {
     assert_eq!(decide(&world, false), None);
     assert_eq!(
         decide(&world, true),
-        Some(LeaderTask::AddMember(new_member(9)))
+        Some(Propose(Command::AddMember {
+            member: new_member(9)
+        }))
     );
     let _ = world.state.apply(&Command::AddMember {
         member: new_member(9),
@@ -142,9 +144,13 @@ fn features_are_put_in_force_when_nothing_else_is_to_be_done() {
     world.peers.insert(NodeId(9), peer(9, OURS, true));
     assert_eq!(
         decide(&world, true),
-        Some(LeaderTask::AddMember(new_member(9)))
+        Some(Propose(Command::AddMember {
+            member: new_member(9)
+        }))
     );
-    let raise = LeaderTask::RaiseLevel(FeatureLevel(2));
+    let raise = Propose(Command::RaiseLevel {
+        to: FeatureLevel(2),
+    });
     assert_eq!(decide(&world, false), Some(raise));
     world.state.level = FeatureLevel(2);
     assert_eq!(decide(&world, false), None);
@@ -156,7 +162,10 @@ fn the_epoch_waits_for_nobody_but_birth() {
     world.epoch_due = true;
     assert_eq!(
         decide(&world, true),
-        Some(LeaderTask::AdvanceEpoch(Epoch(2), Hlc(77)))
+        Some(Propose(Command::AdvanceEpochWithFloor {
+            to: Epoch(2),
+            floor: Hlc(77)
+        }))
     );
     world.state = ClusterState::default();
     assert_eq!(decide(&world, true), None);
@@ -211,7 +220,9 @@ fn who_has_left_goes_also_if_this_leader_never_heard_of_it() {
     }
     world.learners = nodes([4]);
     world.peers.remove(&NodeId(4));
-    let removes = |world: &World| decide(world, false) == Some(LeaderTask::RemoveMember(NodeId(4)));
+    let removes = |world: &World| {
+        decide(world, false) == Some(Propose(Command::RemoveMember { node: NodeId(4) }))
+    };
     assert!(!removes(&world), "it may be about to say hello");
     world.unheard = nodes([4]);
     assert!(removes(&world));
@@ -254,7 +265,7 @@ fn a_wiped_node_takes_the_place_of_its_former_self_in_one_change() {
     wait_at(&mut world, 5, "e:1");
     acknowledge(&mut world, 0);
     let begins = |world: &World| match decide(world, false) {
-        Some(LeaderTask::Begin(_, change)) => (change.join, change.remove_dead),
+        Some(Propose(Command::BeginTransition { change, .. })) => (change.join, change.remove_dead),
         other => panic!("{other:?}"),
     };
     let join = nodes([5]);
@@ -318,7 +329,7 @@ fn what_is_more_urgent_does_not_take_the_turn_of_the_ring() {
             liveness.looked(now_ns);
         }
         (
-            matches!(task, LeaderTask::Begin(..)),
+            matches!(task, Propose(Command::BeginTransition { .. })),
             liveness.is_due(now_ns),
         )
     };
@@ -363,7 +374,12 @@ fn a_change_that_leaves_out_who_is_back_makes_way_for_one_that_leaves_out_the_de
     world.long_dead = nodes([3]);
     let alive = peer(4, OURS, true);
     world.peers.insert(NodeId(4), alive);
-    assert_eq!(decide(&world, false), Some(LeaderTask::Abort(RequestId(9))));
+    assert_eq!(
+        decide(&world, false),
+        Some(Propose(Command::AbortTransition {
+            request: RequestId(9)
+        }))
+    );
 }
 
 #[test]
@@ -420,5 +436,10 @@ fn who_was_ready_and_died_blocks_without_being_named() {
     );
     assert_eq!(decide(&world, false), None, "the others verify");
     world.long_dead = nodes([4]);
-    assert_eq!(decide(&world, false), Some(LeaderTask::Abort(RequestId(9))));
+    assert_eq!(
+        decide(&world, false),
+        Some(Propose(Command::AbortTransition {
+            request: RequestId(9)
+        }))
+    );
 }
