@@ -79,10 +79,7 @@ impl BootstrapPlan {
 
 /// Removes the plan durably, when the directory switches to a forced new cluster.
 pub(crate) fn remove_bootstrap_plan(disk: &dyn Disk) -> io::Result<()> {
-    match disk.remove(&format!("{RAFT_DIR}/{PLAN_FILE}")) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => disk.sync_dir(RAFT_DIR),
-    }
+    mds_disk::remove_durably(disk, &format!("{RAFT_DIR}/{PLAN_FILE}"))
 }
 
 /// Planned clusters that can never be initialized, the latest last.

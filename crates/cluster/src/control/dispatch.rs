@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use mds_disk::datadir::KEEP;
 use mds_raft::Sender;
-use mds_raft::state::{ClusterState, Command, REMOVED, start_number_used};
+use mds_raft::state::{Command, REMOVED, start_number_used};
 use mds_types::NodeId;
 
 use super::Control;
@@ -27,23 +27,16 @@ struct Origin {
 impl Origin {
     /// Whether a later start of its node is committed.
     fn is_superseded(self, local: &LocalNode) -> bool {
-        let is_over = |state: &ClusterState| {
-            let member = state.members.get(&self.node);
-            member.is_some_and(|member| {
-                self.boot < member.boot
-                    || (self.boot == member.boot && self.nonce != member.boot_nonce)
+        local
+            .committed_start(self.node)
+            .is_some_and(|(boot, nonce)| {
+                self.boot < boot || (self.boot == boot && self.nonce != nonce)
             })
-        };
-        local.consensus.state(is_over) == Some(true)
     }
 
     /// Whether this is the latest committed start of its node.
     fn is_present(self, local: &LocalNode) -> bool {
-        let is_it = |state: &ClusterState| {
-            let member = state.members.get(&self.node);
-            member.is_some_and(|member| (member.boot, member.boot_nonce) == (self.boot, self.nonce))
-        };
-        local.consensus.state(is_it) == Some(true)
+        local.committed_start(self.node) == Some((self.boot, self.nonce))
     }
 
     /// Whether it may propose this command: its own start, which the state machine checks, or a
@@ -116,20 +109,19 @@ impl Control {
             }
             // Before there is a cluster.
             Body::RequestFounderVote { asked_ns } => {
-                let start = (from, origin.nonce);
-                self.bootstrap.on_vote_request(local, start, addr, asked_ns);
+                let inits = &mut self.bootstrap.inits;
+                inits.on_vote_request(local, (from, origin.nonce), addr, asked_ns);
             }
             Body::FounderVote { asked_ns, vote } => {
                 self.bootstrap.on_vote(local, from, asked_ns, vote)
             }
             Body::ReleaseVote { until_ns } => {
-                self.bootstrap
-                    .on_vote_released(from, origin.nonce, until_ns)
+                let inits = &mut self.bootstrap.inits;
+                inits.on_vote_released(from, origin.nonce, until_ns)
             }
             Body::WhichStart if origin.is_superseded(local) => {
-                local
-                    .outbox
-                    .send_to_start(from, addr, Body::SupersededStart);
+                let outbox = &local.outbox;
+                outbox.send_to_start(from, addr, Body::SupersededStart);
             }
             _ if cluster != local.cluster() || cluster.is_none() => {
                 local.counters.foreign_messages += 1;
@@ -162,9 +154,8 @@ impl Control {
             }
             _ if origin.is_superseded(local) => {
                 local.counters.stale_messages += 1;
-                local
-                    .outbox
-                    .send_to_start(from, addr, Body::SupersededStart);
+                let outbox = &local.outbox;
+                outbox.send_to_start(from, addr, Body::SupersededStart);
             }
             // The start is not superseded, so its invitation or log will arrive.
             Body::WhichStart => {}

@@ -58,10 +58,6 @@ fn invalid(text: impl std::fmt::Display) -> io::Error {
     )
 }
 
-fn vote_of(leader: NodeId, term: u64) -> Vote {
-    Vote::new(term, leader)
-}
-
 impl Plan {
     /// `last` is the last entry of the log that was chosen.
     pub(super) fn new(
@@ -126,7 +122,7 @@ impl Plan {
     fn carry_out(&self, disk: &Arc<dyn Disk>, home: &mut DataDir) -> Result<(), ControlError> {
         let salt_seed = home.identity().incarnation.0 as u64;
         let log = LogStore::open(disk.clone(), salt_seed, OpenMode::MustExist)?;
-        let vote = vote_of(self.leader, self.last.committed_leader_id().term);
+        let vote = Vote::new(self.last.committed_leader_id().term, self.leader);
         log.begin_anew(self.last, vote)?;
         let membership =
             Membership::new_with_defaults(vec![self.voters.clone()], self.left.clone());

@@ -28,7 +28,7 @@ struct WaitingInit {
 }
 
 /// Requests to form a cluster.
-pub(super) struct Inits {
+pub(crate) struct Inits {
     election: Election,
     waiting: Vec<WaitingInit>,
     /// When this start began.
@@ -139,7 +139,7 @@ impl Inits {
     }
 
     /// A candidate asks for this node's vote.
-    pub(super) fn on_vote_request(
+    pub(crate) fn on_vote_request(
         &mut self,
         local: &LocalNode,
         start: (NodeId, u64),
@@ -174,7 +174,7 @@ impl Inits {
     }
 
     /// A candidate releases this node's vote.
-    pub(super) fn on_vote_released(&mut self, from: NodeId, nonce: u64, until_ns: u64) {
+    pub(crate) fn on_vote_released(&mut self, from: NodeId, nonce: u64, until_ns: u64) {
         self.election.on_vote_released(from, nonce, until_ns);
     }
 

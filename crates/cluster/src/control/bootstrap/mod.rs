@@ -43,7 +43,7 @@ const INVITE_EVERY_NS: u64 = 500_000_000;
 
 /// The state of this node's bootstrap.
 pub(super) struct Bootstrap {
-    inits: Inits,
+    pub(super) inits: Inits,
     plan: Option<BootstrapPlan>,
     /// When the plan was adopted, or read at the start.
     planned_ns: u64,
@@ -167,17 +167,6 @@ impl Bootstrap {
         self.inits.answer(local, self.plan.as_ref());
     }
 
-    /// A candidate for founder asks for this node's vote.
-    pub(super) fn on_vote_request(
-        &mut self,
-        local: &LocalNode,
-        start: (NodeId, u64),
-        addr: String,
-        asked_ns: u64,
-    ) {
-        self.inits.on_vote_request(local, start, addr, asked_ns);
-    }
-
     /// A node has replied to this node's request for its vote.
     pub(super) fn on_vote(
         &mut self,
@@ -188,11 +177,6 @@ impl Bootstrap {
     ) {
         let plan = self.inits.on_vote(local, from, asked_ns, vote);
         self.adopt_own_plan(local, plan);
-    }
-
-    /// A candidate releases this node's vote.
-    pub(super) fn on_vote_released(&mut self, from: NodeId, nonce: u64, until_ns: u64) {
-        self.inits.on_vote_released(from, nonce, until_ns);
     }
 
     /// Adopts this node's own plan, if it has made one, and schedules the invitations.
@@ -257,13 +241,10 @@ impl Bootstrap {
     /// Whether a planned member has not joined yet, and still can.
     fn is_missing(&self, local: &LocalNode, node: NodeId) -> bool {
         let peer = local.gossip.peers().get(&node);
-        let has_started = |state: &ClusterState| {
-            let member = state.members.get(&node);
-            member.is_some_and(|member| member.boot > 0)
-        };
+        let start = local.committed_start(node);
         peer.map(|peer| peer.id.cluster) != Some(local.cluster())
             && !self.in_other_clusters.contains(&node)
-            && local.consensus.state(has_started) != Some(true)
+            && start.is_none_or(|(boot, _)| boot == 0)
     }
 
     /// Another node invites this one to its cluster.

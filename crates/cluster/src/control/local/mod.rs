@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use mds_disk::Disk;
 use mds_disk::datadir::{DataDir, note_start};
-use mds_raft::state::{ClusterState, GOES_OVER, NewMember};
+use mds_raft::state::{GOES_OVER, NewMember};
 use mds_raft::{LogStore, Machine, OpenMode};
 use mds_types::random::SplitMix64;
 use mds_types::{ClusterId, NodeId, planted};
@@ -258,10 +258,17 @@ impl LocalNode {
             .map(|(node, _)| *node)
     }
 
+    /// The number and the nonce of a member's latest committed start. `None` if it is no member.
+    pub(crate) fn committed_start(&self, node: NodeId) -> Option<(u64, u64)> {
+        self.consensus.state(|state| {
+            let member = state.members.get(&node)?;
+            Some((member.boot, member.boot_nonce))
+        })?
+    }
+
     /// Whether gossip or Raft knows a node.
     pub(crate) fn knows(&self, node: NodeId) -> bool {
-        let is_member = |state: &ClusterState| state.members.contains_key(&node);
-        self.gossip.peers().contains_key(&node) || self.consensus.state(is_member) == Some(true)
+        self.gossip.peers().contains_key(&node) || self.committed_start(node).is_some()
     }
 
     /// A node's address: from gossip if the node is alive, else from Raft, else from gossip. For a

@@ -41,13 +41,9 @@ impl Announcer {
             self.is_in_doubt = true;
         }
         let (boot, nonce) = (local.start.boot, local.start.nonce);
-        let is_newer = local.consensus.state(|state| {
-            let member = state.members.get(&local.me);
-            member.is_some_and(|member| {
-                member.boot > boot || (member.boot == boot && member.boot_nonce != nonce)
-            })
-        });
-        if is_newer == Some(true) {
+        if let Some((known_boot, known_nonce)) = local.committed_start(local.me)
+            && (known_boot > boot || (known_boot == boot && known_nonce != nonce))
+        {
             local.refuse(start_number_used(boot));
         }
     }
@@ -66,10 +62,7 @@ impl Announcer {
         // Missing log entries reveal a copied directory, before its start number replaces the
         // original's.
         let has_to = if is_joining && local.consensus.is_log_confirmed() {
-            let is_member = local
-                .consensus
-                .state(|state| state.members.contains_key(&local.me));
-            is_member == Some(true)
+            local.committed_start(local.me).is_some()
         } else {
             self.is_in_doubt
         };

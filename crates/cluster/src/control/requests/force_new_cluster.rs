@@ -292,12 +292,10 @@ impl ForceNewCluster {
             let peer = local.gossip.peers().get(node);
             let is_here = local.cluster() == plan.cluster()
                 && peer.is_some_and(|peer| peer.id.cluster == plan.cluster());
-            let start = |state: &ClusterState| {
-                let member = state.members.get(node);
-                member.map(|member| (member.boot, member.boot_nonce))
-            };
-            let now = local.consensus.state(start).flatten();
-            let is_started = local.cluster() == plan.cluster() && now != start(&plan.state);
+            let planned = plan.state.members.get(node);
+            let planned = planned.map(|member| (member.boot, member.boot_nonce));
+            let is_started =
+                local.cluster() == plan.cluster() && local.committed_start(*node) != planned;
             *node == local.me || is_here || is_started
         };
         for node in plan.left.iter().filter(|node| !has_come(node)) {
