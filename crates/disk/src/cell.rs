@@ -28,7 +28,7 @@ use bytes::{Buf, BufMut};
 use mds_types::format::{NEWER, is_rotten};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{Disk, write_whole};
+use crate::{Disk, parent, write_whole};
 
 /// Bytes of a cell's payload, at most, unless it was made for more
 /// ([`DurableCell::with_bytes_max`]); more is refused. Cells are rewritten whole.
@@ -114,7 +114,7 @@ impl DurableCell {
             Err(error) => return Err(self.io(error)),
         };
         let payload = self.decode(&bytes)?.to_vec();
-        disk.sync_dir(self.directory())
+        disk.sync_dir(parent(&self.path))
             .map_err(|error| self.io(error))?;
         Ok(Some(payload))
     }
@@ -137,7 +137,7 @@ impl DurableCell {
     fn replace(&self, disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
         let temporary = format!("{}{TEMPORARY_SUFFIX}", self.path);
         write_whole(disk, &temporary, &self.path, |file| file.append(bytes))?;
-        disk.sync_dir(self.directory())
+        disk.sync_dir(parent(&self.path))
     }
 
     fn decode<'a>(&self, bytes: &'a [u8]) -> Result<&'a [u8], CellError> {
@@ -177,12 +177,6 @@ impl DurableCell {
             return Err(corrupt("wrong length"));
         }
         Ok(payload)
-    }
-
-    fn directory(&self) -> &str {
-        self.path
-            .rsplit_once('/')
-            .map_or("", |(directory, _)| directory)
     }
 
     fn io(&self, source: io::Error) -> CellError {

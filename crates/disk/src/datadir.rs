@@ -292,10 +292,14 @@ impl DataDir {
                 wanted: cluster,
             });
         }
-        let mut joined = self.identity.clone();
-        joined.cluster = cluster;
-        DurableCell::new(IDENTITY).write(&*self.disk, &joined.encode())?;
-        self.identity = joined;
+        self.set_cluster(cluster)
+    }
+
+    fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), DataDirError> {
+        let mut changed = self.identity.clone();
+        changed.cluster = cluster;
+        DurableCell::new(IDENTITY).write(&*self.disk, &changed.encode())?;
+        self.identity = changed;
         Ok(())
     }
 
@@ -305,11 +309,7 @@ impl DataDir {
     /// # Errors
     /// If the disk fails: what the directory belongs to then shows when it is opened again.
     pub fn forsake_unborn(&mut self) -> Result<(), DataDirError> {
-        let mut alone = self.identity.clone();
-        alone.cluster = ClusterId::NONE;
-        DurableCell::new(IDENTITY).write(&*self.disk, &alone.encode())?;
-        self.identity = alone;
-        Ok(())
+        self.set_cluster(ClusterId::NONE)
     }
 
     /// Takes the directory over into the cluster that its own was formed anew as, durably and for
@@ -328,11 +328,7 @@ impl DataDir {
                 wanted: successor,
             });
         }
-        let mut followed = self.identity.clone();
-        followed.cluster = successor;
-        DurableCell::new(IDENTITY).write(&*self.disk, &followed.encode())?;
-        self.identity = followed;
-        Ok(())
+        self.set_cluster(successor)
     }
 
     /// The number of this start of the node: 1, 2, ... It is durable before it is returned, so no
@@ -409,17 +405,11 @@ pub const STARTS_KEPT: usize = 64;
 pub fn note_start(disk: &dyn Disk, number: u64) -> Result<Vec<u64>, DataDirError> {
     let cell = DurableCell::new(STARTS);
     let bytes = cell.read(disk)?.unwrap_or_default();
-    if bytes.len() % 8 != 0 {
-        return Err(DataDirError::Damaged(format!(
-            "{STARTS} is not a list of numbers"
-        )));
-    }
-    let numbers = bytes.chunks_exact(8).map(|chunk| {
-        let mut number = [0; 8];
-        number.copy_from_slice(chunk);
-        u64::from_le_bytes(number)
-    });
-    let earlier: Vec<u64> = numbers.collect();
+    let (numbers, []) = bytes.as_chunks() else {
+        let why = format!("{STARTS} is not a list of numbers");
+        return Err(DataDirError::Damaged(why));
+    };
+    let earlier: Vec<u64> = numbers.iter().copied().map(u64::from_le_bytes).collect();
     let kept = earlier.len().saturating_sub(STARTS_KEPT - 1);
     let now = earlier[kept..].iter().chain([&number]);
     let bytes: Vec<u8> = now.flat_map(|number| number.to_le_bytes()).collect();

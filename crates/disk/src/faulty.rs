@@ -28,9 +28,9 @@ use std::sync::Arc;
 use mds_types::random::SplitMix64;
 use parking_lot::Mutex;
 
-use self::image::{Inode, Names, Node, parent};
+use self::image::{Inode, Names, Node};
 use super::{Disk, DiskFile};
-use crate::Capacity;
+use crate::{Capacity, parent};
 
 /// Counts of operations since the disk was made, failed ones included.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -55,7 +55,7 @@ pub struct FaultyDisk {
     state: Arc<Mutex<State>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     random: SplitMix64,
     names: Names,
@@ -82,20 +82,12 @@ enum Fate {
 impl FaultyDisk {
     /// An empty disk whose faults follow from `seed`.
     pub fn new(seed: u64) -> FaultyDisk {
-        FaultyDisk {
-            state: Arc::new(Mutex::new(State {
-                random: SplitMix64::new(seed),
-                names: Names::default(),
-                counts: OpCounts::default(),
-                generation: 0,
-                ops_left: None,
-                stopped: false,
-                syncs_left: None,
-                appends_left: None,
-                reads_fail: false,
-                capacity_bytes: None,
-            })),
-        }
+        let state = State {
+            random: SplitMix64::new(seed),
+            ..State::default()
+        };
+        let state = Arc::new(Mutex::new(state));
+        FaultyDisk { state }
     }
 
     /// Loss of power, and power again. Planned faults are forgotten, except the capacity.
@@ -224,17 +216,8 @@ impl State {
     fn mutate(&mut self) -> io::Result<Fate> {
         self.check_running()?;
         self.counts.mutations += 1;
-        match &mut self.ops_left {
-            Some(0) => {
-                self.stopped = true;
-                Ok(Fate::Cut)
-            }
-            Some(left) => {
-                *left -= 1;
-                Ok(Fate::Done)
-            }
-            None => Ok(Fate::Done),
-        }
+        self.stopped = comes_due(&mut self.ops_left);
+        Ok(if self.stopped { Fate::Cut } else { Fate::Done })
     }
 
     /// Runs a mutation that happens whole or not at all.

@@ -73,19 +73,6 @@ pub enum FileKind {
     Ledger = 5,
 }
 
-impl FileKind {
-    fn from_byte(byte: u8) -> Option<FileKind> {
-        match byte {
-            1 => Some(FileKind::DataLog),
-            2 => Some(FileKind::EpochRun),
-            3 => Some(FileKind::HintLog),
-            4 => Some(FileKind::RaftLog),
-            5 => Some(FileKind::Ledger),
-            _ => None,
-        }
-    }
-}
-
 /// How a file introduces itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileHeader {
@@ -169,7 +156,7 @@ impl FileHeader {
         if bytes[0..4] != MAGIC || format != FORMAT_1 || !is_sound_with(format) {
             return Err(HeaderError::Damaged);
         }
-        if FileKind::from_byte(bytes[6]) != Some(kind) {
+        if bytes[6] != kind as u8 {
             return Err(HeaderError::WrongKind);
         }
         Ok(FileHeader {

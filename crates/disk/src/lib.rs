@@ -169,8 +169,13 @@ pub fn write_whole(
 pub fn remove_durably(disk: &dyn Disk, path: &str) -> io::Result<()> {
     match disk.remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => disk.sync_dir(path.rsplit_once('/').map_or("", |(dir, _)| dir)),
+        _ => disk.sync_dir(parent(path)),
     }
+}
+
+/// The directory that holds `path`.
+fn parent(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(dir, _)| dir)
 }
 
 /// Whether a read has failed because the stored bytes are lost. A drive reports a bad sector as

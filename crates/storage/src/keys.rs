@@ -80,6 +80,11 @@ pub fn bucket_of(key: &[u8], bucket_count: u16) -> u16 {
     (xxh3_64(key) % u64::from(bucket_count.max(1))) as u16
 }
 
+/// The user's key in an engine key.
+pub(crate) fn user_key(key: &Bytes) -> Bytes {
+    key.slice(ENGINE_KEY_PREFIX_BYTES.min(key.len())..)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

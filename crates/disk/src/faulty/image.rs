@@ -7,6 +7,8 @@ use std::sync::Arc;
 use mds_types::random::SplitMix64;
 use parking_lot::Mutex;
 
+use crate::parent;
+
 /// What a disk writes whole or not at all, bytes.
 const SECTOR_BYTES: usize = 512;
 
@@ -190,11 +192,6 @@ pub(super) struct Names {
     pub(super) live: BTreeMap<String, Node>,
     durable: BTreeMap<String, Node>,
     pending: Vec<NameChange>,
-}
-
-/// The directory that holds `path`.
-pub(super) fn parent(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(dir, _)| dir)
 }
 
 impl Names {

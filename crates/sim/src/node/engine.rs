@@ -14,7 +14,9 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use mds_disk::{Disk, FaultyDisk};
-use mds_storage::engine::{Engine, EngineError, KeyRange, MemoryEngine, RunItem, Snapshot};
+use mds_storage::engine::{
+    Engine, EngineError, KeyRange, MemoryEngine, RunItem, Snapshot, Visitor,
+};
 use mds_storage::store::Flusher;
 
 /// Where the engine's files would be.
@@ -78,12 +80,7 @@ impl Engine for EngineOnDisk {
         self.engine.get(key)
     }
 
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         self.engine.visit(from, to, visitor)
     }
 

@@ -74,7 +74,7 @@ use self::write_behind::WriteBehind;
 use super::directory::{entries, sync_directory, sync_parent};
 use super::kind::EngineOptions;
 use super::reopen::Failure;
-use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot};
+use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot, Visitor};
 use crate::open_files;
 use crate::pace::Pace;
 
@@ -318,12 +318,7 @@ impl Engine for FjallEngine {
         unwound(|| Ok(lookups.get_without_waiting(key))).ok()?
     }
 
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         self.call(|open| snapshot::visit(&open.db.snapshot(), &open.records, (from, to), visitor))
     }
 

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::directory::sync_directory;
-use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot};
+use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot, Visitor};
 
 /// Says that a process has used the directory: whatever it held is gone.
 const USED_MARKER: &str = "MEMORY-ENGINE-WAS-HERE";
@@ -52,6 +52,7 @@ struct Faults {
 }
 
 /// An ordered map in memory. A clone is another open handle on the same content.
+#[derive(Default)]
 pub struct MemoryEngine {
     content: Arc<Content>,
     closed: Arc<AtomicBool>,
@@ -59,27 +60,17 @@ pub struct MemoryEngine {
 
 impl Clone for MemoryEngine {
     fn clone(&self) -> MemoryEngine {
-        MemoryEngine::on(Arc::clone(&self.content))
-    }
-}
-
-impl Default for MemoryEngine {
-    fn default() -> MemoryEngine {
-        MemoryEngine::new()
+        MemoryEngine {
+            content: Arc::clone(&self.content),
+            closed: Arc::default(),
+        }
     }
 }
 
 impl MemoryEngine {
     /// An empty engine that touches no file.
     pub fn new() -> MemoryEngine {
-        MemoryEngine::on(Arc::default())
-    }
-
-    fn on(content: Arc<Content>) -> MemoryEngine {
-        MemoryEngine {
-            content,
-            closed: Arc::default(),
-        }
+        MemoryEngine::default()
     }
 
     /// An engine for a process, empty at first.
@@ -135,14 +126,8 @@ impl MemoryEngine {
     }
 
     fn check_undamaged(&self, key: &[u8]) -> Result<(), EngineError> {
-        match self
-            .content
-            .faults
-            .lock()
-            .damaged
-            .iter()
-            .any(|it| it == key)
-        {
+        let faults = self.content.faults.lock();
+        match faults.damaged.iter().any(|it| it == key) {
             true => Err(EngineError::Corrupt(
                 "injected checksum mismatch".to_owned(),
             )),
@@ -159,7 +144,7 @@ impl MemoryEngine {
         &self,
         map: &BTreeMap<Bytes, Bytes>,
         (from, to): (&[u8], &[u8]),
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
+        visitor: Visitor<'_>,
     ) -> Result<bool, EngineError> {
         self.check_read()?;
         if from >= to {
@@ -245,12 +230,7 @@ struct MemorySnapshot {
 }
 
 impl Snapshot for MemorySnapshot {
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         self.engine.visit_map(&self.map, (from, to), visitor)
     }
 }
@@ -276,16 +256,9 @@ impl Engine for MemoryEngine {
         // anywhere, this engine included.
         let mut items = Vec::new();
         let mut order = RunOrder::default();
-        let mut refused = None;
         for (key, value) in run {
-            if let Err(error) = order.check(&key) {
-                refused = Some(error);
-                break;
-            }
+            order.check(&key)?;
             items.push((key, value));
-        }
-        if let Some(error) = refused {
-            return Err(error);
         }
         if let Some(after) = fails_after {
             items.truncate(after);
@@ -308,12 +281,7 @@ impl Engine for MemoryEngine {
         Ok(self.content.map.read().get(key).cloned())
     }
 
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         self.visit_map(&self.content.map.read(), (from, to), visitor)
     }
 

@@ -69,6 +69,9 @@ pub type RunItem = (Bytes, Option<Bytes>);
 /// The keys `from <= key < to`.
 pub type KeyRange = (Bytes, Bytes);
 
+/// Is shown a key and its value, and returns whether it wants the next pair.
+pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], Bytes) -> bool;
+
 /// Why an engine failed.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
@@ -167,12 +170,7 @@ impl RunOrder {
 /// The content of an engine at one instant. The engine keeps what it needs until it is dropped.
 pub trait Snapshot: Send + Sync {
     /// As [`Engine::visit`].
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError>;
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError>;
 }
 
 /// An ordered map on disk. See the module's contract.
@@ -198,12 +196,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Values are loaded one at a time, and only those that are shown. Closing and, in some
     /// engines, ingesting wait for it: a visitor should stop in time and continue from where it
     /// was. It must not call the engine.
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError>;
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError>;
 
     /// As [`Engine::visit`], for the keys alone. An engine that stores large values apart does not
     /// read them.

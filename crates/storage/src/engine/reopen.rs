@@ -30,7 +30,7 @@ use bytes::Bytes;
 use mds_disk::Shortage;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use super::{Engine, EngineError, KeyRange, RunItem, Snapshot};
+use super::{Engine, EngineError, KeyRange, RunItem, Snapshot, Visitor};
 use crate::pace::Pace;
 
 /// How long a reopening waits for calls that are running, and lets new ones wait behind it, before
@@ -235,12 +235,7 @@ impl Engine for ReopeningEngine {
         self.glance(|engine| engine.get_without_waiting(key))?
     }
 
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         self.call(|engine| engine.visit(from, to, visitor))
     }
 

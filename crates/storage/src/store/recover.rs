@@ -277,18 +277,15 @@ fn replay_newest(
 ) -> Result<(FramedWriter, Table), StoreError> {
     let segment = SegmentBytes::read(disk, id)?;
     let (frames, end) = segment.frames();
+    let at = end.intact_bytes(&segment.bytes);
     let intact = LogPosition {
         number: id,
-        length: end.intact_bytes(&segment.bytes) as u64,
+        length: at as u64,
     };
     if let Err(what) = SyncedLength::check(disk, SYNCED_LENGTH, intact)
         && !planted!(DamagedFrameSkipped)
     {
-        return Err(StoreError::corrupt(
-            segment.path,
-            intact.length as usize,
-            what,
-        ));
+        return Err(StoreError::corrupt(segment.path, at, what));
     }
     let valid = match end {
         End::Clean => segment.bytes.len(),

@@ -33,7 +33,7 @@ use mds_types::{Epoch, PartitionId, Record, TopologyVersion, planted};
 
 use super::{Store, StoreError, StoreOptions};
 use crate::engine::{Engine, EngineError, RunItem};
-use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_range};
+use crate::keys::{Keyspace, engine_range, user_key};
 use crate::ledger::LedgerFile;
 use crate::log::FramedWriter;
 use crate::space::Reserve;
@@ -298,7 +298,6 @@ impl Walk<'_> {
     fn read_page(&mut self, partition: PartitionId) -> Result<Vec<RunItem>, StoreError> {
         let (from, to) = engine_range(partition, Keyspace::Eventual, self.after.take().as_deref());
         let page = self.engine.scan(&from, &to, PAGE_RECORDS, PAGE_BYTES)?;
-        let user_key = |key: &Bytes| key.slice(ENGINE_KEY_PREFIX_BYTES.min(key.len())..);
         for (key, value) in &page.pairs {
             if !Record::decode(value.clone()).is_ok_and(|record| record.key == user_key(key)) {
                 return Err(StoreError::corrupt(

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use mds_types::{Census, PartitionId, Record};
 
 use super::{StoreError, StoreReader};
-use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_range};
+use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_range, user_key};
 use crate::table::Entry;
 
 /// Bytes of records that [`StoreReader::scan`] reads at a time.
@@ -288,10 +288,9 @@ impl StoreReader {
             if end.as_ref().is_some_and(|end| key > end) {
                 break;
             }
-            if entry.gone {
-                continue;
+            if !entry.gone {
+                count(&self.shared.decode(entry)?);
             }
-            count(&self.shared.decode(entry)?);
         }
         Ok((census, end))
     }
@@ -349,9 +348,4 @@ fn range_up_to(
         Some(_) => (from, engine_range(partition, Keyspace::Eventual, last).0),
         None => (from, to),
     }
-}
-
-/// The user's key in an engine key.
-fn user_key(key: &Bytes) -> Bytes {
-    key.slice(ENGINE_KEY_PREFIX_BYTES.min(key.len())..)
 }

@@ -6,11 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use fjall::{Keyspace, Readable};
 use parking_lot::RwLock;
 
-use super::super::{EngineError, Snapshot};
+use super::super::{EngineError, Snapshot, Visitor};
 use super::{Health, Open, call, value_bytes};
 
 /// It does not keep the database open.
@@ -37,12 +36,7 @@ impl FjallSnapshot {
 }
 
 impl Snapshot for FjallSnapshot {
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         let instant = self.instant.as_ref().ok_or_else(EngineError::closed)?;
         call(&self.open, &self.health, |open| {
             visit(instant, &open.records, (from, to), visitor)
@@ -65,7 +59,7 @@ pub(super) fn visit(
     instant: &fjall::Snapshot,
     records: &Keyspace,
     (from, to): (&[u8], &[u8]),
-    visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
+    visitor: Visitor<'_>,
 ) -> Result<bool, EngineError> {
     if from >= to {
         return Ok(false);

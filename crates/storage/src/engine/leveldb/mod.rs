@@ -37,7 +37,7 @@ use self::purge::Purger;
 use super::directory::{sync_directory, sync_parent};
 use super::kind::EngineOptions;
 use super::reopen::Failure;
-use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot};
+use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot, Visitor};
 
 /// Bytes of keys and values from which on a batch is written, each at the price of one sync. A
 /// batch exceeds this by one pair at most.
@@ -170,12 +170,7 @@ impl Engine for LevelDbEngine {
         self.call(|handle| handle.get(key))
     }
 
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         self.call(|handle| visit(handle.iterate(false), (from, to), visitor))
     }
 
@@ -261,12 +256,7 @@ struct LevelDbSnapshot {
 }
 
 impl Snapshot for LevelDbSnapshot {
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         let handle = self.handle.read_recursive();
         let cursor = handle
             .as_ref()
@@ -287,7 +277,7 @@ impl Drop for LevelDbSnapshot {
 fn visit(
     mut cursor: Cursor<'_>,
     (from, to): (&[u8], &[u8]),
-    visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
+    visitor: Visitor<'_>,
 ) -> Result<bool, EngineError> {
     cursor.seek(from);
     let mut wanted = true;
