@@ -305,7 +305,7 @@ async fn send_task(
     let mut backoff = transport::Backoff::default();
     while let Some(first) = messages.recv().await {
         let hello = maker.control_hello(&view.borrow(), node);
-        let mut stream = match transport::connect(addr.clone(), &hello, &tls).await {
+        let mut stream = match transport::connect(&addr, &hello, &tls).await {
             Ok((stream, _)) => stream,
             Err(error) => {
                 backoff.note(node, &error);
@@ -326,11 +326,10 @@ async fn send_task(
                 wire::encode_frame(&message, &mut out);
             }
             let write = stream.write_all(&out);
-            match tokio::time::timeout(transport::PEER_SILENCE_MAX, write).await {
-                Ok(Ok(())) => {}
+            let Ok(Ok(())) = tokio::time::timeout(transport::PEER_SILENCE_MAX, write).await else {
                 // Connecting anew is the better hope.
-                Ok(Err(_)) | Err(_) => break,
-            }
+                break;
+            };
             out.clear();
             // Nothing is ever read here, but the end of the connection shows by reading.
             tokio::select! {
@@ -404,28 +403,19 @@ async fn accept_task(
 
 /// Takes control messages off one connection.
 async fn receive_task(
-    accepted: transport::Accepted,
+    mut accepted: transport::Accepted,
     inbox: mpsc::Sender<Bytes>,
     _place: OwnedSemaphorePermit,
 ) {
-    let transport::Accepted {
-        mut stream,
-        mut input,
-        peer,
-        ..
-    } = accepted;
-    loop {
-        match transport::read_frame(&mut stream, &mut input).await {
-            Ok(Ok(message)) => {
-                if inbox.send(message).await.is_err() {
-                    return;
-                }
+    while let Ok(frame) = transport::read_frame(&mut accepted.stream, &mut accepted.input).await {
+        let message = match frame {
+            Ok(message) => message,
+            Err(error) => {
+                return tracing::warn!(peer = %accepted.peer, %error, "closing a control connection");
             }
-            Ok(Err(error)) => {
-                tracing::warn!(%peer, %error, "closing a control connection");
-                return;
-            }
-            Err(_) => return,
+        };
+        if inbox.send(message).await.is_err() {
+            return;
         }
     }
 }

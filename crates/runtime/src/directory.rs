@@ -20,7 +20,7 @@ use tokio::runtime::Builder;
 use tokio::sync::{oneshot, watch};
 
 use super::data_loop::{AttachedStore, Opening};
-use super::{NodeConfig, NodeError, StoreThread, store_thread};
+use super::{NodeConfig, NodeError, StoreThread, spawn_thread, store_thread};
 use crate::throttle::RequestThreads;
 
 pub(super) struct Opened {
@@ -187,8 +187,7 @@ impl StoreOpener {
                 fatal.send_replace(Some(error.to_string()));
             }
         };
-        let thread = std::thread::Builder::new().name("mds-salvage".to_owned());
-        let spawned = thread.spawn(open).map(Some);
+        let spawned = spawn_thread("mds-salvage", open).map(Some);
         spawned.map_err(|error| NodeError::new("cannot start a thread", error))
     }
 
@@ -217,12 +216,8 @@ impl StoreOpener {
                 fatal.send_replace(Some(error.to_string()));
             }
         };
-        let spawned = std::thread::Builder::new()
-            .name("mds-open".to_owned())
-            .spawn(open);
-        spawned
-            .map(drop)
-            .map_err(|error| NodeError::new("cannot start a thread", error))
+        let spawned = spawn_thread("mds-open", open).map(drop);
+        spawned.map_err(|error| NodeError::new("cannot start a thread", error))
     }
 }
 

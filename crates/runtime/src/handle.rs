@@ -32,6 +32,8 @@ use super::{clock, control_loop};
 /// Nanoseconds.
 const STUCK_AFTER_NS: u64 = 3_000_000_000;
 
+const NOT_OPEN: &str = "this node's store is not open yet";
+
 /// Talks to a running node from any thread.
 #[derive(Clone)]
 pub struct NodeHandle {
@@ -298,10 +300,7 @@ impl NodeHandle {
     /// # Errors
     /// In words, when the store fails or is not open.
     pub fn epoch_set(&self, partition: PartitionId, epoch: Epoch) -> Result<EpochSet, String> {
-        let reader = self
-            .reader
-            .get()
-            .ok_or("this node's store is not open yet")?;
+        let reader = self.reader.get().ok_or(NOT_OPEN)?;
         epoch_set(reader, partition, epoch).map_err(|error| error.to_string())
     }
 
@@ -336,10 +335,7 @@ impl NodeHandle {
             .config
             .as_ref()
             .ok_or("this node is not a member of a cluster yet")?;
-        let reader = self
-            .reader
-            .get()
-            .ok_or("this node's store is not open yet")?;
+        let reader = self.reader.get().ok_or(NOT_OPEN)?;
         let partitions = (0..config.partition_count).map(PartitionId);
         partitions
             .map(|partition| digest(reader, partition).map_err(|error| error.to_string()))

@@ -394,21 +394,27 @@ fn bind_tcp(name: &str, addr: &str) -> Result<TcpListener, NodeError> {
     })
 }
 
+/// Starts a thread with a name.
+fn spawn_thread<T: Send + 'static>(
+    name: &str,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> std::io::Result<JoinHandle<T>> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(run)
+}
+
 /// Runs a loop on a thread of its own, with a current-thread runtime of its own.
 fn spawn_loop<F, R>(name: &str, make: F) -> Result<JoinHandle<std::io::Result<()>>, NodeError>
 where
     F: FnOnce() -> R + Send + 'static,
     R: Future<Output = std::io::Result<()>>,
 {
-    let spawned = std::thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(move || {
-            let runtime = Builder::new_current_thread().enable_all().build()?;
-            let ended = LocalSet::new().block_on(&runtime, make());
-            // A name that is being looked up may take longer than a node has for its end.
-            runtime.shutdown_background();
-            ended
-        });
+    let spawned = spawn_thread(name, move || {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let ended = LocalSet::new().block_on(&runtime, make());
+        // A name that is being looked up may take longer than a node has for its end.
+        runtime.shutdown_background();
+        ended
+    });
     spawned.map_err(|error| NodeError::new("cannot start a thread", error))
 }
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use mds_node::{Condition, Trouble};
 use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
+use tokio::time::Instant;
 
 use super::data_loop::DataLoop;
 use super::unix_socket::SocketFile;
@@ -164,7 +165,7 @@ pub(super) async fn listener_task(
         if may_open.wait_for(|may| *may).await.is_err() {
             std::future::pending::<()>().await;
         }
-        let since = tokio::time::Instant::now();
+        let since = Instant::now();
         loop {
             let condition = shared.core.borrow().condition(clock::machine());
             if lets_in(&condition, since.elapsed()) {
@@ -215,16 +216,13 @@ impl DataLoop {
         self.publish_health(clock::machine(), &self.core.borrow());
         self.schedule_flush();
         let asked = || self.core.borrow().answered();
-        let (until, mut quiet_since) = (
-            tokio::time::Instant::now() + notice,
-            tokio::time::Instant::now(),
-        );
+        let (until, mut quiet_since) = (Instant::now() + notice, Instant::now());
         let mut seen = asked();
-        while tokio::time::Instant::now() < until && quiet_since.elapsed() < QUIET {
+        while Instant::now() < until && quiet_since.elapsed() < QUIET {
             tokio::time::sleep(QUIET_LOOK).await;
             let now = asked();
             if std::mem::replace(&mut seen, now) != now {
-                quiet_since = tokio::time::Instant::now();
+                quiet_since = Instant::now();
             }
         }
         self.close_listeners();

@@ -192,27 +192,20 @@ pub(super) async fn accepted_task(
     mut accepted: mpsc::Receiver<AcceptedPeer>,
 ) {
     while let Some(accepted) = accepted.recv().await {
-        let AcceptedPeer {
-            peer,
-            start,
-            stream,
-            session,
-            input,
-            place,
-        } = accepted;
+        let (peer, start) = (accepted.peer, accepted.start);
         let is_late = is_over(&shared.view.borrow(), peer, start);
         if is_late || !make_way(&shared.links.borrow(), peer, start) {
             tracing::info!(%peer, boot = start.boot,
                 "rejected a connection from a superseded start of a peer");
             continue;
         }
-        match TcpStream::from_std(stream) {
+        match TcpStream::from_std(accepted.stream) {
             Ok(stream) => {
                 let serving = shared.clone();
                 shared.spawn(async move {
-                    let stream = (stream, session);
-                    serve_link(&serving, peer, Some(start), stream, input).await;
-                    drop(place);
+                    let stream = (stream, accepted.session);
+                    serve_link(&serving, peer, Some(start), stream, accepted.input).await;
+                    drop(accepted.place);
                 });
             }
             Err(error) => tracing::warn!(%error, "cannot use an accepted peer connection"),

@@ -90,11 +90,8 @@ impl AnswerQueue {
 
 /// The reading threads. Owned by the data thread.
 pub(super) struct ReadThreads {
-    keys: Lane,
-    scans: Lane,
-    counts: Lane,
-    walks: Lane,
-    pins: Lane,
+    /// For keys, scans, counts, walks and pins.
+    lanes: [Lane; 5],
     waiting: usize,
     answers: Arc<AnswerQueue>,
     is_stopping: Arc<AtomicBool>,
@@ -123,9 +120,8 @@ impl ReadThreads {
             let (questions, asked) = std::sync::mpsc::channel();
             let (reader, answers) = (reader.clone(), answers.clone());
             let is_stopping = is_stopping.clone();
-            let thread = std::thread::Builder::new()
-                .name(name.to_owned())
-                .spawn(move || read_loop(&reader, &asked, &answers, &is_stopping, &*pace))?;
+            let run = move || read_loop(&reader, &asked, &answers, &is_stopping, &*pace);
+            let thread = crate::spawn_thread(name, run)?;
             Ok::<Lane, std::io::Error>(Lane {
                 questions,
                 next: Vec::new(),
@@ -133,11 +129,13 @@ impl ReadThreads {
             })
         };
         Ok(ReadThreads {
-            keys: lane("mds-read", Box::new(Unpaced))?,
-            scans: lane("mds-scan", Box::new(Unpaced))?,
-            counts: lane("mds-count", Box::new(Unpaced))?,
-            walks: lane("mds-walk", Box::new(throttle()))?,
-            pins: lane("mds-backup", Box::new(throttle()))?,
+            lanes: [
+                lane("mds-read", Box::new(Unpaced))?,
+                lane("mds-scan", Box::new(Unpaced))?,
+                lane("mds-count", Box::new(Unpaced))?,
+                lane("mds-walk", Box::new(throttle()))?,
+                lane("mds-backup", Box::new(throttle()))?,
+            ],
             waiting: 0,
             answers,
             is_stopping,
@@ -153,31 +151,25 @@ impl ReadThreads {
             return Err(question);
         }
         self.waiting += 1;
-        match question.1 {
-            ReadQuery::Get { .. } | ReadQuery::Fetch { .. } => self.keys.next.push(question),
-            ReadQuery::Count { .. } | ReadQuery::Garbage(GarbageQuery::Scan { .. }) => {
-                self.counts.next.push(question)
-            }
+        let [keys, scans, counts, walks, pins] = &mut self.lanes;
+        let lane = match question.1 {
+            ReadQuery::Get { .. } | ReadQuery::Fetch { .. } => keys,
+            ReadQuery::Count { .. } | ReadQuery::Garbage(GarbageQuery::Scan { .. }) => counts,
             ReadQuery::Page { .. }
             | ReadQuery::Cache(_)
             | ReadQuery::Keys(_)
-            | ReadQuery::Garbage(GarbageQuery::Orphans { .. }) => self.scans.next.push(question),
-            ReadQuery::Sync(_) => self.walks.next.push(question),
-            ReadQuery::Pin(_) => self.pins.next.push(question),
-        }
+            | ReadQuery::Garbage(GarbageQuery::Orphans { .. }) => scans,
+            ReadQuery::Sync(_) => walks,
+            ReadQuery::Pin(_) => pins,
+        };
+        lane.next.push(question);
         Ok(())
     }
 
     /// Sends what a turn has asked. False: a thread has ended, which it never does by itself.
     pub(super) fn send(&mut self) -> bool {
         let mut is_running = true;
-        for lane in [
-            &mut self.keys,
-            &mut self.scans,
-            &mut self.counts,
-            &mut self.walks,
-            &mut self.pins,
-        ] {
+        for lane in &mut self.lanes {
             if !lane.next.is_empty() {
                 is_running &= lane.questions.send(std::mem::take(&mut lane.next)).is_ok();
             }
@@ -196,12 +188,9 @@ impl ReadThreads {
     pub(super) fn stop(self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.answers.close();
-        for Lane {
-            questions, thread, ..
-        } in [self.keys, self.scans, self.counts, self.walks, self.pins]
-        {
-            drop(questions);
-            if thread.join().is_err() {
+        for lane in self.lanes {
+            drop(lane.questions);
+            if lane.thread.join().is_err() {
                 tracing::error!("a reader thread panicked");
             }
         }

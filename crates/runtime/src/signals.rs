@@ -6,6 +6,7 @@ use std::task::Waker;
 use tokio::sync::Notify;
 
 /// The state of a connection that does not depend on where its socket is.
+#[derive(Default)]
 pub(super) struct Signals {
     is_ended: Cell<bool>,
     /// When the other side last sent or took something, monotonic nanoseconds.
@@ -21,11 +22,8 @@ pub(super) struct Signals {
 impl Signals {
     pub(super) fn new(now_ns: u64) -> Signals {
         Signals {
-            is_ended: Cell::new(false),
             alive_ns: Cell::new(now_ns),
-            subject: Cell::new(None),
-            reader: RefCell::new(None),
-            wake: Notify::new(),
+            ..Signals::default()
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use mds_storage::store::{Flusher, StoreError, StoreReader};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::clock;
+use super::{clock, spawn_thread};
 use crate::throttle::{RequestThreads, Throttle};
 
 /// How long a merge waits for the flusher to make room before it is refused.
@@ -135,32 +135,30 @@ pub(super) fn spawn(
     let throttle = Throttle::new(Duration::ZERO, requests.clone(), is_stopping.clone());
     flusher.set_compaction_pace(Arc::new(throttle));
     let (flush_done, reader) = (done.clone(), io.store().reader());
-    let flush_thread = std::thread::Builder::new()
-        .name("mds-flush".to_owned())
-        .spawn(move || flush_loop(&flusher, &reader, &pokes, &flushed_tx, &flush_done))?;
-    std::thread::Builder::new()
-        .name("mds-store".to_owned())
-        .spawn(move || {
-            requests.join();
-            let (waiting_poke, waiting_done) = (poke.clone(), done.clone());
-            io.set_wait_for_flusher(Box::new(move || {
-                // A flusher that waits for room is not waited for.
-                if waiting_done.short().flush.is_some() {
-                    return false;
-                }
-                poke_flusher(&waiting_poke);
-                flushed.recv_timeout(FLUSH_WAIT_MAX).is_ok()
-            }));
-            let mut io = merge_loop(io, &batches, &done, &poke);
-            // Both ends of the flusher's bell go, and with them the flusher, as soon as it can.
-            is_stopping.store(true, Ordering::Relaxed);
-            io.set_wait_for_flusher(Box::new(|| false));
-            drop(poke);
-            if flush_thread.join().is_err() {
-                tracing::error!("the flush thread panicked");
+    let flush_thread = spawn_thread("mds-flush", move || {
+        flush_loop(&flusher, &reader, &pokes, &flushed_tx, &flush_done)
+    })?;
+    spawn_thread("mds-store", move || {
+        requests.join();
+        let (waiting_poke, waiting_done) = (poke.clone(), done.clone());
+        io.set_wait_for_flusher(Box::new(move || {
+            // A flusher that waits for room is not waited for.
+            if waiting_done.short().flush.is_some() {
+                return false;
             }
-            io.close()
-        })
+            poke_flusher(&waiting_poke);
+            flushed.recv_timeout(FLUSH_WAIT_MAX).is_ok()
+        }));
+        let mut io = merge_loop(io, &batches, &done, &poke);
+        // Both ends of the flusher's bell go, and with them the flusher, as soon as it can.
+        is_stopping.store(true, Ordering::Relaxed);
+        io.set_wait_for_flusher(Box::new(|| false));
+        drop(poke);
+        if flush_thread.join().is_err() {
+            tracing::error!("the flush thread panicked");
+        }
+        io.close()
+    })
 }
 
 fn merge_loop(
@@ -197,11 +195,8 @@ fn merge_loop(
 }
 
 fn poke_flusher(poke: &SyncSender<()>) {
-    match poke.try_send(()) {
-        // Full: it has been poked already and will look again.
-        Ok(()) | Err(TrySendError::Full(())) => {}
-        Err(TrySendError::Disconnected(())) => {}
-    }
+    // Full: it has been poked already and will look again.
+    let _ = poke.try_send(());
 }
 
 fn flush_loop(

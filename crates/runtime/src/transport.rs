@@ -27,20 +27,8 @@ const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum DialError {
-    #[error("its address is not known")]
-    NoAddress,
-    #[error("{addr}: {error}")]
-    Io { addr: String, error: std::io::Error },
-    #[error("{addr} did not finish the handshake in time")]
-    Timeout { addr: String },
-    #[error("{addr} refused the connection: {reason}")]
-    Refused { addr: String, reason: String },
-    #[error("{addr} does not speak the peer protocol: {error}")]
-    Wire { addr: String, error: WireError },
-    #[error("the TLS handshake with {addr} failed: {error}")]
-    Tls { addr: String, error: std::io::Error },
-}
+#[error("{0}")]
+pub(super) struct DialError(String);
 
 /// Waits between tries to reach one peer, and says only new reasons aloud.
 #[derive(Debug, Default)]
@@ -75,59 +63,42 @@ pub(super) async fn dial(
     node: NodeId,
     tls: &Tls,
 ) -> Result<(Stream, BytesMut), DialError> {
-    let addr = view
-        .info(node)
-        .map(|info| info.peer_addr.clone())
-        .ok_or(DialError::NoAddress)?;
-    let hello = maker.hello(view, node, Channel::Data);
-    connect(addr, &hello, tls).await
+    let unknown = || DialError("its address is not known".to_owned());
+    let addr = &view.info(node).ok_or_else(unknown)?.peer_addr;
+    connect(addr, &maker.hello(view, node, Channel::Data), tls).await
 }
 
 /// Opens a connection and shakes hands.
 pub(super) async fn connect(
-    addr: String,
+    addr: &str,
     hello: &Hello,
     tls: &Tls,
 ) -> Result<(Stream, BytesMut), DialError> {
+    let io = |error| format!("{addr}: {error}");
+    let not_a_node = |error| format!("{addr} does not speak the peer protocol: {error}");
     let shake = async {
-        let io = |error| DialError::Io {
-            addr: addr.clone(),
-            error,
-        };
-        let stream = TcpStream::connect(&addr).await.map_err(io)?;
+        let stream = TcpStream::connect(addr).await.map_err(io)?;
         tune(&stream).map_err(io)?;
         let mut stream = match tls.to_nodes() {
-            Some(config) => {
-                let encrypted = mds_tls::connect(stream, config).await;
-                encrypted.map_err(|error| DialError::Tls {
-                    addr: addr.clone(),
-                    error,
-                })?
-            }
+            Some(config) => mds_tls::connect(stream, config)
+                .await
+                .map_err(|error| format!("the TLS handshake with {addr} failed: {error}"))?,
             None => Stream::Plain(stream),
         };
         let mut out = BytesMut::new();
         wire::encode_frame(&hello.encode(), &mut out);
         stream.write_all(&out).await.map_err(io)?;
         let mut input = BytesMut::new();
-        let answer = read_first_frame(&mut stream, &mut input)
-            .await
-            .map_err(io)?
-            .map_err(|error| DialError::Wire {
-                addr: addr.clone(),
-                error,
-            })?;
-        let addr = addr.clone();
-        match Answer::decode(&answer) {
-            Ok(Answer::Welcome) => Ok((stream, input)),
-            Ok(Answer::Refused(reason)) => Err(DialError::Refused { addr, reason }),
-            Err(error) => Err(DialError::Wire { addr, error }),
+        let answer = read_first_frame(&mut stream, &mut input).await;
+        let answer = answer.map_err(io)?.map_err(not_a_node)?;
+        match Answer::decode(&answer).map_err(not_a_node)? {
+            Answer::Welcome => Ok((stream, input)),
+            Answer::Refused(reason) => Err(format!("{addr} refused the connection: {reason}")),
         }
     };
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, shake).await {
-        Ok(result) => result,
-        Err(_) => Err(DialError::Timeout { addr: addr.clone() }),
-    }
+    let late = |_| Err(format!("{addr} did not finish the handshake in time"));
+    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, shake).await;
+    shaken.unwrap_or_else(late).map_err(DialError)
 }
 
 /// A connection that has shaken hands.
@@ -177,27 +148,20 @@ pub(super) async fn accept(
         let mut out = BytesMut::new();
         wire::encode_frame(&Answer::to(&checked).encode(), &mut out);
         stream.write_all(&out).await.ok()?;
-        match checked {
-            Ok((channel, hello)) => Some((channel, hello, stream, input)),
-            Err(reason) => {
-                tracing::info!(%from, %reason, "rejected a peer connection");
-                None
-            }
-        }
+        let rejected = |reason: &_| tracing::info!(%from, %reason, "rejected a peer connection");
+        let (channel, hello) = checked.inspect_err(rejected).ok()?;
+        Some(Accepted {
+            channel,
+            peer: hello.from,
+            start: Start {
+                boot: hello.boot,
+                nonce: hello.nonce,
+            },
+            stream,
+            input,
+        })
     };
-    let (channel, hello, stream, input) = tokio::time::timeout(HANDSHAKE_TIMEOUT, shake)
-        .await
-        .ok()??;
-    Some(Accepted {
-        channel,
-        peer: hello.from,
-        start: Start {
-            boot: hello.boot,
-            nonce: hello.nonce,
-        },
-        stream,
-        input,
-    })
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, shake).await.ok()?
 }
 
 /// Makes the system notice a connection whose other side is gone: with bytes on their way, and

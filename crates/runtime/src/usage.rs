@@ -19,7 +19,7 @@ use mds_storage::store::StoreReader;
 use mds_types::PartitionId;
 use tokio::sync::watch;
 
-use super::clock;
+use super::{clock, spawn_thread};
 use crate::throttle::{RequestThreads, Throttle};
 
 /// The next count is due after this many times the duration of the last one.
@@ -118,8 +118,8 @@ impl UsageMeter {
         });
         if is_begun {
             let (meter, reader) = (self.clone(), reader.clone());
-            let thread = std::thread::Builder::new().name("mds-inventory".to_owned());
-            if let Err(error) = thread.spawn(move || meter.read(&reader, &partitions)) {
+            let read = move || meter.read(&reader, &partitions);
+            if let Err(error) = spawn_thread("mds-inventory", read) {
                 tracing::warn!(%error, "cannot start a thread to count keys");
                 self.count.send_modify(|count| count.running = None);
             }
