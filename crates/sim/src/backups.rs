@@ -56,7 +56,9 @@ pub(crate) struct Backup {
     pub(crate) records: BTreeMap<Bytes, Record>,
 }
 
+#[derive(Default)]
 enum State {
+    #[default]
     Idle,
     Taking,
     Reading {
@@ -68,6 +70,7 @@ enum State {
     Releasing(u64),
 }
 
+#[derive(Default)]
 pub(crate) struct Backups {
     random: Random,
     nodes: usize,
@@ -88,12 +91,7 @@ impl Backups {
             random: random.part("backups", 0),
             nodes,
             partitions,
-            is_working: false,
-            state: State::Idle,
-            attempt: 0,
-            failures: 0,
-            aimed_ns: 0,
-            complete: Vec::new(),
+            ..Backups::default()
         }
     }
 

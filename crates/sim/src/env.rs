@@ -27,6 +27,7 @@ use crate::upgrade::Upgrade;
 pub(crate) type Surveyed = ((usize, u64), Vec<(NodeId, Described)>);
 
 /// The shared part of the world.
+#[derive(Default)]
 pub(crate) struct Env {
     /// Simulated time, nanoseconds since the run began.
     pub(crate) now_ns: u64,
@@ -156,49 +157,14 @@ impl Env {
 
     pub(crate) fn new(random: Random, network: Network, trace: Trace) -> Env {
         Env {
-            now_ns: 0,
-            queue: Queue::default(),
             random,
             network,
-            machines: BTreeMap::new(),
-            counts: Counts::default(),
-            reached: Counts::default(),
             trace,
-            watch: Watch::default(),
-            violations: Vec::new(),
-            sick: BTreeSet::new(),
-            stalls: Stalls::default(),
-            low_disks: BTreeSet::new(),
-            last_death_ns: 0,
-            deployment: None,
-            wrong_clocks: BTreeSet::new(),
-            far_clocks: BTreeSet::new(),
             is_time_agreed: true,
             members_min: usize::MAX,
-            leader_loss: None,
-            lost: BTreeSet::new(),
-            welcome: BTreeSet::new(),
-            is_auto: false,
-            newcomers: BTreeSet::new(),
-            struck_out: BTreeSet::new(),
-            newest_ring: None,
-            failures: Vec::new(),
-            gone: Vec::new(),
-            settled: Vec::new(),
-            compared: BTreeMap::new(),
             scrubs: true,
-            run_files_max: None,
-            acknowledged_at_ns: BTreeMap::new(),
-            votes: false,
-            upgrade: None,
-            votes_from_start: false,
-            replicas_max: 0,
-            lost_record: None,
-            repairs: crate::repairs::Repairs::default(),
-            late_timers: (0, 0),
-            surveyed: None,
-            tape: None,
             client_ns: (20_000, 200_000),
+            ..Env::default()
         }
     }
 

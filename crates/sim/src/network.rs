@@ -111,6 +111,7 @@ impl Conn {
 }
 
 /// The network between the nodes of a run.
+#[derive(Default)]
 pub(crate) struct Network {
     pub(crate) faults: FaultConfig,
     random: Random,
@@ -131,12 +132,7 @@ impl Network {
         Network {
             faults,
             random,
-            cuts: BTreeMap::new(),
-            slow_links: BTreeMap::new(),
-            unread: BTreeMap::new(),
-            slow_disks: BTreeMap::new(),
-            conns: BTreeMap::new(),
-            next_conn: 0,
+            ..Network::default()
         }
     }
 

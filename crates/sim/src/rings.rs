@@ -262,6 +262,7 @@ struct Wish {
 }
 
 /// The administrator.
+#[derive(Default)]
 pub(crate) struct Administrator {
     is_at_work: bool,
     /// The leader does what it can by itself.
@@ -280,11 +281,7 @@ impl Administrator {
         Administrator {
             is_at_work: config.is_looked_after,
             is_auto: config.is_auto(),
-            in_the_way: (TopologyVersion(0), 0),
-            requests: 0,
-            wishes: VecDeque::new(),
-            replacing: BTreeMap::new(),
-            looks: 0,
+            ..Administrator::default()
         }
     }
 

@@ -203,7 +203,7 @@ impl Default for Settings {
 }
 
 /// What a run came to.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Report {
     /// The seed: the run can be had again from it.
     pub seed: u64,
@@ -238,17 +238,7 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     let caught = catch_unwind(AssertUnwindSafe(|| live(seed, settings)));
     let mut report = caught.unwrap_or_else(|_| Report {
         seed,
-        trace_hash: 0,
-        events: 0,
-        endings: BTreeMap::new(),
-        acknowledged: 0,
-        faults: Counts::default(),
-        reached: Counts::default(),
-        sim_ns: 0,
-        scheduled: 0,
-        violations: Vec::new(),
-        lines: Vec::new(),
-        told: Vec::new(),
+        ..Report::default()
     });
     if PANICS.get() > before {
         let detail = "the run panicked: see the message on standard error".to_owned();

@@ -13,9 +13,10 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 const HEAD_BYTES: usize = 8 + 8 + 8;
 
 /// How much is written down.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Detail {
     /// Only the number.
+    #[default]
     Nothing,
     /// Lines about nodes, faults and requests.
     Whole,
@@ -26,6 +27,7 @@ pub enum Detail {
 }
 
 /// The trace of one run.
+#[derive(Default)]
 pub(crate) struct Trace {
     /// Of the last event, seeded by the one of all before it: much cheaper for many small pieces
     /// than one hash over all of them.
@@ -40,11 +42,8 @@ pub(crate) struct Trace {
 impl Trace {
     pub(crate) fn new(detail: Detail) -> Trace {
         Trace {
-            hash: 0,
-            fields: Fields::default(),
             detail,
-            lines: Vec::new(),
-            events: 0,
+            ..Trace::default()
         }
     }
 

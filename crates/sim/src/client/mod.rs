@@ -38,9 +38,10 @@ const STORM_TIMEOUT_MS: u32 = 20;
 const PATIENCE_NS: u64 = 500 * MILLISECOND_NS;
 
 /// What a client does.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 enum Task {
     /// Nothing any more.
+    #[default]
     Rest,
     /// Whatever comes to its mind.
     Work,
@@ -64,6 +65,7 @@ pub enum Workload {
 }
 
 /// A client.
+#[derive(Default)]
 struct Client {
     random: Random,
     task: Task,
@@ -145,14 +147,9 @@ impl Clients {
         let is_shared = workload == Workload::Anybody;
         let client = |index| Client {
             random: random.part("client", index),
-            task: Task::Rest,
             is_session: index % 2 == 0 || !is_shared,
             is_careless: index % 5 == 4 && is_shared,
-            seen: None,
-            current: None,
-            walk: None,
-            next_attempt: 0,
-            successes: 0,
+            ..Client::default()
         };
         Clients {
             // The last one only sweeps.
@@ -289,16 +286,13 @@ impl Clients {
         };
         let is_read = operation.kind == Kind::Get;
         let options = RequestOptions {
-            is_pipelined: false,
-            is_read_command: false,
-            has_ttl: false,
             read_quorum: Some(operation.read_quorum),
             write_quorum: Some(operation.write_quorum),
             timeout_ms: Some(timeout_ms),
             seen: client.seen.filter(|_| client.is_session),
             stamp: attempt.stamp.filter(|_| !is_read),
             request_id: (!is_read && !client.is_careless).then_some(attempt.operation as u128),
-            load: None,
+            ..RequestOptions::default()
         };
         let (node, number, tries) = (attempt.node, attempt.number, attempt.tries);
         env.line(|| {

@@ -131,9 +131,6 @@ impl Clients {
             Kind::Delete => Op::Delete { key },
         };
         let options = RequestOptions {
-            is_pipelined: false,
-            is_read_command: false,
-            has_ttl: false,
             read_quorum: Some(operation.read_quorum),
             write_quorum: Some(operation.write_quorum),
             timeout_ms: Some(timeout_ms as u32),
@@ -142,8 +139,7 @@ impl Clients {
                 _ => None,
             },
             stamp: operation.stamp,
-            request_id: None,
-            load: None,
+            ..RequestOptions::default()
         };
         let floor = promises.floor(&operation.key, operation.read_quorum);
         let node = random.index(NODES);

@@ -60,7 +60,7 @@ const REST_NS: u64 = (client::TIMEOUT_MS_MAX + 100) * MILLISECOND_NS;
 const RUN_NS_MAX: u64 = 30_000 * MILLISECOND_NS;
 
 /// What a run came to.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct CoresReport {
     /// The seed: the run can be had again from it.
     pub seed: u64,
@@ -111,15 +111,11 @@ pub fn run(seed: u64) -> CoresReport {
         world.live();
         world.report(seed)
     }));
+    let detail = "see the panic message on standard error";
     caught.unwrap_or_else(|_| CoresReport {
         seed,
-        events: 0,
-        sim_ns: 0,
-        counts: Counts::default(),
-        broken: vec![(
-            "nothing panics",
-            "see the panic message on standard error".to_owned(),
-        )],
+        broken: vec![("nothing panics", detail.to_owned())],
+        ..CoresReport::default()
     })
 }
 

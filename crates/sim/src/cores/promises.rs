@@ -58,6 +58,7 @@ struct Merged {
 }
 
 /// All that was seen, and what of it must not be.
+#[derive(Default)]
 pub(super) struct Promises {
     nodes: usize,
     merged: BTreeMap<Version, Merged>,
@@ -73,10 +74,7 @@ impl Promises {
     pub(super) fn new(nodes: usize) -> Promises {
         Promises {
             nodes,
-            merged: BTreeMap::new(),
-            stamps: BTreeMap::new(),
-            acknowledged: BTreeMap::new(),
-            broken: Vec::new(),
+            ..Promises::default()
         }
     }
 

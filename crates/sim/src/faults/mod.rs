@@ -120,6 +120,12 @@ impl FaultConfig {
     }
 }
 
+impl Default for FaultConfig {
+    fn default() -> FaultConfig {
+        FaultConfig::none()
+    }
+}
+
 /// A large fault. Nodes are named by their number, from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {

@@ -1,12 +1,10 @@
 //! What clients ask for, and what they hear.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use mds_commands::Reply;
 use mds_node::api::{Op, Outcome, Request, RequestError};
 
 use super::event::{Layer, Told, What, text};
-use super::requests::{Asks, Phase};
+use super::requests::Asks;
 use super::tape::Tape;
 use crate::event::{Asker, ClientEvent};
 
@@ -54,14 +52,7 @@ impl Tape {
             need,
             of: n,
             hands: vec![node],
-            known_at: BTreeSet::new(),
-            phase: Phase::Plain,
-            counted: BTreeSet::new(),
-            record: None,
-            answers: BTreeMap::new(),
-            has_disagreed: false,
-            is_answered: false,
-            is_done: false,
+            ..Asks::default()
         });
         let asker = (from.client, from.attempt);
         self.requests.by_asker.insert(asker, index);

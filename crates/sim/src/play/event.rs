@@ -50,7 +50,7 @@ pub struct Place {
 }
 
 /// A cluster when a play begins.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Default)]
 pub struct Cluster {
     /// The run can be had again from it.
     pub seed: u64,
@@ -82,10 +82,11 @@ pub struct Cluster {
 }
 
 /// Which traffic something belongs to. A play may leave some out.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Default)]
 #[serde(rename_all = "lowercase")]
 pub enum Layer {
     /// Requests, and what mends data in their wake.
+    #[default]
     Data,
     /// Who lives.
     Gossip,
@@ -111,7 +112,7 @@ impl Layer {
 }
 
 /// A message between two nodes, or between a node and the client.
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Default)]
 pub struct Sent {
     /// Names it for [`What::Lost`].
     pub id: u64,

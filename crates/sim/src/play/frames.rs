@@ -51,7 +51,9 @@ struct Frame {
 }
 
 /// What follows when a frame arrives.
+#[derive(Default)]
 enum Meaning {
+    #[default]
     Nothing,
     /// A coordinator hears a replica's answer.
     Count(Op, Count),
@@ -399,24 +401,13 @@ impl Tape {
 }
 
 /// What there is to say of a frame.
+#[derive(Default)]
 struct Said {
     what: &'static str,
     request: Option<u64>,
     key: Option<Bytes>,
     record: Option<Record>,
     meaning: Meaning,
-}
-
-impl Default for Said {
-    fn default() -> Said {
-        Said {
-            what: "",
-            request: None,
-            key: None,
-            record: None,
-            meaning: Meaning::Nothing,
-        }
-    }
 }
 
 fn is_ok(status: i32) -> bool {

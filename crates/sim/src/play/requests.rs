@@ -28,9 +28,10 @@ pub(super) enum Count {
 }
 
 /// What a request is at.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Phase {
     /// It reads, or writes plainly.
+    #[default]
     Plain,
     /// A vote asks for promises.
     Promises,
@@ -39,6 +40,7 @@ pub(super) enum Phase {
 }
 
 /// A client's request.
+#[derive(Default)]
 pub(super) struct Asks {
     pub(super) op: &'static str,
     pub(super) key: Bytes,

@@ -23,7 +23,7 @@ use super::sequence::Sequence;
 use crate::clock::true_wall_us;
 
 /// What is recorded.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Focus {
     /// From when on, nanoseconds of simulated time. Events are counted from here.
     pub from_ns: u64,
@@ -36,6 +36,7 @@ pub struct Focus {
 }
 
 /// The recorder.
+#[derive(Default)]
 pub(crate) struct Tape {
     /// Simulated time, as the world last said.
     pub(super) now_ns: u64,
@@ -73,24 +74,10 @@ impl Tape {
         let keys = focus.keys.iter().flatten();
         let partitions = keys.map(|key| partition_of(key, partition_count)).collect();
         Tape {
-            now_ns: 0,
             focus,
-            database: None,
-            standing: BTreeMap::new(),
-            first_places: BTreeMap::new(),
             partitions,
             partition_count,
-            told: BTreeMap::new(),
-            count: 0,
-            messages: 0,
-            untold: 0,
-            ids: BTreeMap::new(),
-            packets: BTreeMap::new(),
-            streams: Streams::default(),
-            requests: Requests::default(),
-            sequence: Sequence::default(),
-            shown: BTreeMap::new(),
-            placed: None,
+            ..Tape::default()
         }
     }
 
@@ -116,19 +103,15 @@ impl Tape {
         let (n, r, w) = self.quorums();
         let machines = self.ids.values().max().map_or(0, |last| last + 1);
         let mut cluster = Cluster {
-            seed: 0,
             nodes: (1..=machines).map(|node| format!("node-{node}")).collect(),
             n,
             r,
             w,
             partitions: self.partition_count,
-            leader: 0,
-            term: 0,
-            epoch: 0,
-            epoch_interval_ms: 0,
             votes: self.knows_votes(),
             db: self.database,
             keys: std::mem::take(&mut self.first_places),
+            ..Cluster::default()
         };
         for what in &standing {
             match what {
@@ -260,21 +243,12 @@ impl Tape {
         more: impl FnOnce(&mut Sent),
     ) -> Sent {
         let mut sent = Sent {
-            id: 0,
             from,
             to,
             what,
             layer,
             takes: ms(takes_ns),
-            request: None,
-            key: None,
-            record: None,
-            op: None,
-            value: None,
-            outcome: None,
-            term: None,
-            batch: None,
-            again: false,
+            ..Sent::default()
         };
         more(&mut sent);
         self.leaves(sent)

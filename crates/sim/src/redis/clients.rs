@@ -110,6 +110,7 @@ struct Client {
 }
 
 /// All Redis clients of a run.
+#[derive(Default)]
 pub(crate) struct RedisClients {
     random: Random,
     nodes: usize,
@@ -139,16 +140,7 @@ impl RedisClients {
             random: random.part("redis clients", 0),
             nodes,
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
-            groups: Vec::new(),
-            duel: None,
-            has_databases: false,
-            is_wide: false,
-            avoids_cluster_port: false,
-            begins_ns: 0,
-            connections: 0,
-            values: 0,
-            repeats: false,
-            finals: None,
+            ..RedisClients::default()
         }
     }
 
