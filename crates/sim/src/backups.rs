@@ -21,7 +21,7 @@ use mds_types::slot::partition_of;
 use mds_types::{Collection, PartitionId, Record};
 
 use crate::env::Env;
-use crate::event::{Asker, ClientEvent, Event};
+use crate::event::{Asker, ClientEvent};
 use crate::faults::{MILLISECOND_NS, SECOND_NS};
 use crate::history::{History, Page};
 use crate::random::Random;
@@ -116,10 +116,9 @@ impl Backups {
     /// A pause ends like the wait for a reply.
     fn pause(&mut self, least_ns: u64, more_ns: u64, env: &mut Env) {
         self.attempt += 1;
-        let (client, attempt) = (CLIENT, self.attempt);
-        let event = ClientEvent::Timeout { attempt };
+        let attempt = self.attempt;
         let pause_ns = least_ns + self.random.below(more_ns);
-        env.after(pause_ns, Event::Client { client, event });
+        env.client_after(pause_ns, CLIENT, ClientEvent::Timeout { attempt });
     }
 
     pub(crate) fn on_event(&mut self, event: ClientEvent, env: &mut Env) {

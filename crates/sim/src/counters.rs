@@ -62,7 +62,7 @@ struct Question {
 
 /// All of them, and what they heard.
 pub(crate) struct Counters {
-    crowd: Crowd,
+    pub(crate) crowd: Crowd,
     questions: Vec<Question>,
 }
 
@@ -125,20 +125,6 @@ impl Counters {
             crowd: Crowd::new(random, "counter", FIRST, CLIENTS, nodes),
             questions: Vec::new(),
         }
-    }
-
-    /// All begin.
-    pub(crate) fn count(&mut self, env: &mut Env) {
-        self.crowd.begin(env);
-    }
-
-    /// Nobody asks anything new.
-    pub(crate) fn rest(&mut self) {
-        self.crowd.rest();
-    }
-
-    pub(crate) fn are_idle(&self) -> bool {
-        self.crowd.are_idle()
     }
 
     /// How many increments were answered.

@@ -4,7 +4,7 @@
 use mds_node::api::{Op, Outcome, Request, RequestError, RequestOptions};
 
 use crate::env::Env;
-use crate::event::{Asker, ClientEvent, Event};
+use crate::event::{Asker, ClientEvent};
 use crate::faults::MILLISECOND_NS;
 use crate::random::Random;
 
@@ -113,8 +113,7 @@ impl Crowd {
 
     fn think(&mut self, index: usize, env: &mut Env) {
         let delay_ns = self.members[index].random.below(60 * MILLISECOND_NS);
-        let (client, event) = (self.first + index, ClientEvent::Next);
-        env.after(delay_ns, Event::Client { client, event });
+        env.client_after(delay_ns, self.first + index, ClientEvent::Next);
     }
 
     pub(crate) fn on_event(
@@ -155,7 +154,6 @@ impl Crowd {
         let client = self.first + index;
         let from = Asker { client, attempt };
         env.ask_node(delay_ns, node, from, Request { op, options });
-        let event = ClientEvent::Timeout { attempt };
-        env.after(PATIENCE_NS, Event::Client { client, event });
+        env.client_after(PATIENCE_NS, client, ClientEvent::Timeout { attempt });
     }
 }

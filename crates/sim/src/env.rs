@@ -186,6 +186,10 @@ impl Env {
         self.after(delay_ns, Event::Node { node, life, event });
     }
 
+    pub(crate) fn client_after(&mut self, delay_ns: u64, client: usize, event: ClientEvent) {
+        self.after(delay_ns, Event::Client { client, event });
+    }
+
     /// Takes the next event off the queue, if it is due by `until_ns`, and moves the time there.
     pub(crate) fn next(&mut self, until_ns: u64) -> Option<Event> {
         let (at_ns, event) = self.queue.pop(until_ns)?;
@@ -380,7 +384,7 @@ impl Env {
     pub(crate) fn tell_client(&mut self, client: usize, event: ClientEvent) {
         let delay_ns = self.random.between(self.client_ns.0, self.client_ns.1);
         self.note(|tape| tape.answers(client, &event, delay_ns));
-        self.after(delay_ns, Event::Client { client, event });
+        self.client_after(delay_ns, client, event);
     }
 }
 

@@ -1,6 +1,7 @@
 //! What clients did and heard, for the checkers.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use mds_node::api::Op;
 use mds_types::{Record, Version};
 
 use crate::faults::FaultConfig;
@@ -43,6 +44,20 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// The request for it.
+    pub(crate) fn op(&self, key: &Bytes, expires_at_ms: Option<u64>) -> Op {
+        let key = key.clone();
+        match self.clone() {
+            Kind::Get => Op::Get { key },
+            Kind::Put { value } => Op::Put {
+                key,
+                value,
+                expires_at_ms,
+            },
+            Kind::Delete => Op::Delete { key },
+        }
+    }
+
     /// In one word, for people.
     pub(crate) fn name(&self) -> &'static str {
         match self {

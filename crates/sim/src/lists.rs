@@ -97,7 +97,7 @@ enum Heard {
 
 /// All of them, and what they heard.
 pub(crate) struct Lists {
-    crowd: Crowd,
+    pub(crate) crowd: Crowd,
     /// They are sorted sets.
     are_sorted: bool,
     questions: Vec<Question>,
@@ -184,20 +184,6 @@ impl Lists {
             questions: Vec::new(),
             is_looking: false,
         }
-    }
-
-    /// All begin.
-    pub(crate) fn work(&mut self, env: &mut Env) {
-        self.crowd.begin(env);
-    }
-
-    /// Nobody asks anything new.
-    pub(crate) fn rest(&mut self) {
-        self.crowd.rest();
-    }
-
-    pub(crate) fn are_idle(&self) -> bool {
-        self.crowd.are_idle()
     }
 
     /// Has one of them look at what is left, until it is answered.

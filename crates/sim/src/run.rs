@@ -561,8 +561,8 @@ fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingC
     }
     world.clients.work(&mut world.env);
     if world.env.votes {
-        world.counters.count(&mut world.env);
-        world.lists.work(&mut world.env);
+        world.counters.crowd.begin(&mut world.env);
+        world.lists.crowd.begin(&mut world.env);
         start_backups(world, random, settings);
     }
     let until_ns = world.env.now_ns + settings.faults_ns;

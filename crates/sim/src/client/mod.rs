@@ -12,11 +12,11 @@ mod walk;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_node::api::{Op, Outcome, Request, RequestError, RequestOptions, Stamp};
+use mds_node::api::{Outcome, Request, RequestError, RequestOptions, Stamp};
 use mds_types::{ClusterConfig, Record, Version};
 
 use crate::env::Env;
-use crate::event::{Asker, ClientEvent, Event};
+use crate::event::{Asker, ClientEvent};
 use crate::faults::MILLISECOND_NS;
 use crate::history::{Ending, History, Kind, Operation};
 use crate::random::Random;
@@ -176,13 +176,7 @@ impl Clients {
         for (index, client) in self.clients.iter_mut().take(workers).enumerate() {
             client.task = Task::Work;
             let delay_ns = client.random.below(50 * MILLISECOND_NS);
-            env.after(
-                delay_ns,
-                Event::Client {
-                    client: index,
-                    event: ClientEvent::Next,
-                },
-            );
+            env.client_after(delay_ns, index, ClientEvent::Next);
         }
     }
 
@@ -216,13 +210,7 @@ impl Clients {
         let keys = self.keys().zip(replicas.iter().copied()).collect();
         let sweeper = self.clients.len() - 1;
         self.clients[sweeper].task = Task::Sweep { node, keys };
-        env.after(
-            0,
-            Event::Client {
-                client: sweeper,
-                event: ClientEvent::Next,
-            },
-        );
+        env.client_after(0, sweeper, ClientEvent::Next);
     }
 
     /// Whether the last client has not seen everything yet.
@@ -247,7 +235,7 @@ impl Clients {
     }
 
     pub(crate) fn on_event(&mut self, index: usize, event: ClientEvent, env: &mut Env) {
-        let heard = match event {
+        let (number, heard) = match event {
             ClientEvent::Next => return self.begin(index, env),
             ClientEvent::Reply { attempt, result } => (attempt, heard(*result)),
             ClientEvent::Refused { attempt } => (attempt, Heard::Refused),
@@ -255,12 +243,15 @@ impl Clients {
                 (attempt, Heard::Unknown(None))
             }
         };
-        let (number, heard) = heard;
         let client = &self.clients[index];
         let is_of = |attempt: &Attempt| attempt.number == number;
         if client.current.as_ref().is_some_and(is_of) {
             self.on_heard(index, heard, env);
-        } else if client.walk.as_ref().is_some_and(|walk| walk.is_of(number)) {
+        } else if client
+            .walk
+            .as_ref()
+            .is_some_and(|walk| walk.number == number)
+        {
             self.on_walk_heard(index, heard, env);
         }
     }
@@ -274,16 +265,7 @@ impl Clients {
             return;
         };
         let operation = &self.history.operations[attempt.operation];
-        let key = operation.key.clone();
-        let op = match &operation.kind {
-            Kind::Get => Op::Get { key },
-            Kind::Put { value } => Op::Put {
-                key,
-                value: value.clone(),
-                expires_at_ms: operation.expires_at_ms,
-            },
-            Kind::Delete => Op::Delete { key },
-        };
+        let op = operation.kind.op(&operation.key, operation.expires_at_ms);
         let is_read = operation.kind == Kind::Get;
         let options = RequestOptions {
             read_quorum: Some(operation.read_quorum),
@@ -322,9 +304,7 @@ impl Clients {
         };
         env.ask_node(delay_ns, node, from, request);
         let patience_ns = u64::from(timeout_ms) * MILLISECOND_NS + PATIENCE_NS;
-        let event = ClientEvent::Timeout { attempt };
-        let client = index;
-        env.after(patience_ns, Event::Client { client, event });
+        env.client_after(patience_ns, index, ClientEvent::Timeout { attempt });
     }
 
     fn on_heard(&mut self, index: usize, heard: Heard, env: &mut Env) {
@@ -425,15 +405,11 @@ impl Clients {
             let key = String::from_utf8_lossy(&operation.key).into_owned();
             let what = operation.kind.name();
             let how = match &ending {
-                Ending::Read {
-                    version: Some(version),
-                    value: Some(_),
-                } => format!("{version}"),
-                Ending::Read {
-                    version: Some(version),
-                    ..
-                } => format!("deleted {version}"),
-                Ending::Read { version: None, .. } => "absent".to_owned(),
+                Ending::Read { version, value } => match (version, value) {
+                    (Some(version), Some(_)) => format!("{version}"),
+                    (Some(version), None) => format!("deleted {version}"),
+                    (None, _) => "absent".to_owned(),
+                },
                 Ending::Written { version } => format!("written {version}"),
                 other => format!("{other:?}"),
             };
@@ -473,13 +449,7 @@ impl Clients {
             true => client.random.below(MILLISECOND_NS),
             false => client.random.between(MILLISECOND_NS, 60 * MILLISECOND_NS),
         };
-        env.after(
-            think_ns,
-            Event::Client {
-                client: index,
-                event: ClientEvent::Next,
-            },
-        );
+        env.client_after(think_ns, index, ClientEvent::Next);
     }
 
     /// How many writes were acknowledged.

@@ -10,7 +10,7 @@ use mds_types::PartitionId;
 
 use super::{Clients, Heard, Task};
 use crate::env::Env;
-use crate::event::{ClientEvent, Event};
+use crate::event::ClientEvent;
 use crate::history::{Count, Page};
 
 /// Tries at one page, at most. The census does not give up: its time is bounded by the run.
@@ -31,7 +31,7 @@ enum Question {
 /// A walk on its way.
 pub(super) struct Walk {
     /// The attempt that is waited for.
-    number: u64,
+    pub(super) number: u64,
     partition: u16,
     question: Question,
     read_quorum: u8,
@@ -41,21 +41,13 @@ pub(super) struct Walk {
     is_census: bool,
 }
 
-impl Walk {
-    /// Whether this attempt is the one that is waited for.
-    pub(super) fn is_of(&self, number: u64) -> bool {
-        self.number == number
-    }
-}
-
 impl Clients {
     /// Has the last client walk through and count every partition, through one node.
     pub(crate) fn census(&mut self, node: usize, env: &mut Env) {
         let client = self.clients.len() - 1;
         let below = self.partitions;
         self.clients[client].task = Task::Census { node, below };
-        let event = ClientEvent::Next;
-        env.after(0, Event::Client { client, event });
+        env.client_after(0, client, ClientEvent::Next);
     }
 
     /// The next partition of the census.
@@ -119,6 +111,19 @@ impl Clients {
         self.send_walk(index, env);
     }
 
+    /// The next try. All but the census ask another node each time.
+    fn walk_on(&mut self, index: usize, mut walk: Walk, env: &mut Env) {
+        let client = &mut self.clients[index];
+        walk.tries += 1;
+        walk.invoked_ns = env.now_ns;
+        walk.number = client.next_attempt();
+        if !walk.is_census {
+            walk.node = client.random.index(self.nodes);
+        }
+        client.walk = Some(walk);
+        self.send_walk(index, env);
+    }
+
     fn send_walk(&mut self, index: usize, env: &mut Env) {
         let is_storm = env.now_ns < self.storm_until_ns;
         let client = &mut self.clients[index];
@@ -166,7 +171,7 @@ impl Clients {
                     next: next.clone(),
                 });
                 env.reached.count("page read");
-                self.turn_page(index, &walk, next, limit, env);
+                self.turn_page(index, walk, next, limit, env);
             }
             (Heard::Count(count), Question::Count) => {
                 env.line(|| {
@@ -187,15 +192,7 @@ impl Clients {
             }
             (Heard::Refused | Heard::Unknown(_), _) => {
                 if walk.tries < TRIES_MAX || walk.is_census {
-                    walk.tries += 1;
-                    walk.invoked_ns = env.now_ns;
-                    let client = &mut self.clients[index];
-                    walk.number = client.next_attempt();
-                    if !walk.is_census {
-                        walk.node = client.random.index(self.nodes);
-                    }
-                    client.walk = Some(walk);
-                    return self.send_walk(index, env);
+                    return self.walk_on(index, walk, env);
                 }
                 env.reached.count("scan abandoned");
                 self.think(index, env);
@@ -215,28 +212,21 @@ impl Clients {
     fn turn_page(
         &mut self,
         index: usize,
-        walk: &Walk,
+        mut walk: Walk,
         next: Option<Bytes>,
         limit: u32,
         env: &mut Env,
     ) {
-        let question = match next {
-            Some(after) => Question::Page {
-                after: Some(after),
-                limit,
-            },
+        walk.question = match next {
+            after @ Some(_) => Question::Page { after, limit },
             None if walk.is_census => Question::Count,
             None => {
                 env.reached.count("partition scanned");
                 return self.think(index, env);
             }
         };
-        let node = match walk.is_census {
-            true => walk.node,
-            false => self.clients[index].random.index(self.nodes),
-        };
-        let (partition, quorum, is_census) = (walk.partition, walk.read_quorum, walk.is_census);
-        self.walk(index, partition, question, quorum, node, is_census, env);
+        walk.tries = 0;
+        self.walk_on(index, walk, env);
     }
 
     fn say_page(&self, index: usize, walk: &Walk, records: usize, is_more: bool, env: &mut Env) {

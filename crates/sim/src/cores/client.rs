@@ -1,11 +1,12 @@
 //! Who asks the cores: operations at random times, repeated as a careful client repeats them.
 
 use bytes::Bytes;
-use mds_node::api::{Op, Outcome, Request, RequestError, RequestOptions, Stamp};
+use mds_node::api::{Outcome, Request, RequestError, RequestOptions, Stamp};
 
 use super::NODES;
 use super::promises::{Ending, Promises};
 use crate::faults::{Counts, MILLISECOND_NS};
+use crate::history::Kind;
 use crate::random::Random;
 
 /// Operations of a run.
@@ -24,18 +25,11 @@ const TRIES_MAX: u32 = 3;
 const TIMEOUT_MS_MIN: u64 = 10;
 pub(super) const TIMEOUT_MS_MAX: u64 = 200;
 
-/// What an operation does. Every value is another one.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
-    Get,
-    Put(Bytes),
-    Delete,
-}
-
 /// An operation, over all its attempts.
 #[derive(Debug)]
 pub(super) struct Operation {
     pub(super) key: Bytes,
+    /// No two operations put the same value.
     pub(super) kind: Kind,
     pub(super) read_quorum: u8,
     pub(super) write_quorum: u8,
@@ -120,16 +114,7 @@ impl Clients {
         let operation = &mut self.operations[number];
         operation.tries += 1;
         let timeout_ms = random.between(TIMEOUT_MS_MIN, TIMEOUT_MS_MAX);
-        let key = operation.key.clone();
-        let op = match &operation.kind {
-            Kind::Get => Op::Get { key },
-            Kind::Put(value) => Op::Put {
-                key,
-                value: value.clone(),
-                expires_at_ms: None,
-            },
-            Kind::Delete => Op::Delete { key },
-        };
+        let op = operation.kind.op(&operation.key, None);
         let options = RequestOptions {
             read_quorum: Some(operation.read_quorum),
             write_quorum: Some(operation.write_quorum),
@@ -202,7 +187,8 @@ fn draw_operation(random: &mut Random, number: usize) -> Operation {
         4..9 => {
             let mut value = format!("value {number} ").into_bytes();
             value.resize(value.len() + random.below(200) as usize, b'.');
-            Kind::Put(Bytes::from(value))
+            let value = Bytes::from(value);
+            Kind::Put { value }
         }
         _ => Kind::Delete,
     };

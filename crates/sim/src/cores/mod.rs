@@ -269,7 +269,7 @@ impl World {
     fn live(&mut self) {
         let mut until_ns = RUN_NS_MAX;
         let mut is_resting = false;
-        while self.promises.broken().is_empty()
+        while self.promises.broken.is_empty()
             && let Some((at_ns, event)) = self.queue.pop(until_ns)
         {
             self.now_ns = at_ns;
@@ -280,7 +280,7 @@ impl World {
                 until_ns = self.now_ns + REST_NS;
             }
         }
-        if self.promises.broken().is_empty() {
+        if self.promises.broken.is_empty() {
             self.promises.at_the_end(&self.clients);
             for (index, node) in self.nodes.iter().enumerate() {
                 let pending = node.core.stats().pending;
@@ -305,7 +305,7 @@ impl World {
             events: self.events,
             sim_ns: self.now_ns,
             counts,
-            broken: self.promises.into_broken(),
+            broken: self.promises.broken,
         }
     }
 

@@ -13,7 +13,8 @@ use bytes::Bytes;
 use mds_node::api::{Outcome, RequestError, Stamp};
 use mds_types::{Record, Version};
 
-use super::client::{Attempt, Clients, Kind, Operation};
+use super::client::{Attempt, Clients, Operation};
+use crate::history::Kind;
 
 /// The sentence that is not true, and what was seen instead.
 pub(super) type Broken = (&'static str, String);
@@ -67,7 +68,7 @@ pub(super) struct Promises {
     /// The newest version of each key that was acknowledged by exactly so many replicas or more
     /// asked for: by key and W.
     acknowledged: BTreeMap<(Bytes, u8), Version>,
-    broken: Vec<Broken>,
+    pub(super) broken: Vec<Broken>,
 }
 
 impl Promises {
@@ -76,14 +77,6 @@ impl Promises {
             nodes,
             ..Promises::default()
         }
-    }
-
-    pub(super) fn broken(&self) -> &[Broken] {
-        &self.broken
-    }
-
-    pub(super) fn into_broken(self) -> Vec<Broken> {
-        self.broken
     }
 
     pub(super) fn add_broken(&mut self, sentence: &'static str, detail: String) {
@@ -216,7 +209,7 @@ impl Promises {
     fn check_stamp(&mut self, operation: &Operation, version: Version) {
         let before = operation.stamp.map(|stamp| stamp.version);
         let merged = match &operation.kind {
-            Kind::Put(value) => self.stamps.get(value).copied(),
+            Kind::Put { value } => self.stamps.get(value).copied(),
             _ => None,
         };
         for known in [before, merged].into_iter().flatten() {
@@ -235,7 +228,7 @@ impl Promises {
             self.add_broken("every request is answered", detail);
         }
         for operation in &clients.operations {
-            if let Kind::Put(value) = &operation.kind
+            if let Kind::Put { value } = &operation.kind
                 && operation.is_undone()
                 && let Some(version) = self.stamps.get(value)
             {
@@ -279,7 +272,8 @@ mod tests {
     }
 
     fn put(value: &'static str) -> Operation {
-        operation(Kind::Put(Bytes::from_static(value.as_bytes())))
+        let value = Bytes::from_static(value.as_bytes());
+        operation(Kind::Put { value })
     }
 
     fn attempt(floor: Option<Version>) -> Attempt {
@@ -308,7 +302,7 @@ mod tests {
     }
 
     fn sentences(promises: &Promises) -> Vec<&'static str> {
-        promises.broken().iter().map(|broken| broken.0).collect()
+        promises.broken.iter().map(|broken| broken.0).collect()
     }
 
     /// Two stores hold "v" as version 5, and a client knows.
@@ -326,7 +320,7 @@ mod tests {
         for (acked, is_right) in [(1, false), (2, true), (3, false)] {
             let mut promises = after_a_write();
             promises.on_answer(&mut attempt(None), &put("v"), &written(5, acked), 0);
-            assert_eq!(promises.broken().is_empty(), is_right, "{acked}");
+            assert_eq!(promises.broken.is_empty(), is_right, "{acked}");
         }
     }
 
@@ -374,7 +368,7 @@ mod tests {
         ] {
             let mut promises = after_a_write();
             promises.on_answer(&mut attempt(floor), &get, &answer, 0);
-            assert_eq!(promises.broken().len(), broken, "{answer:?}");
+            assert_eq!(promises.broken.len(), broken, "{answer:?}");
         }
     }
 

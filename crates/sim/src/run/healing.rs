@@ -83,11 +83,11 @@ pub(super) fn heal(world: &mut World) {
     bounded(world, RING_NS_MAX, RING_ENDS, World::is_ring_at_rest);
     say_what_the_ring_waits_for(world);
     world.clients.rest();
-    world.counters.rest();
-    world.lists.rest();
+    world.counters.crowd.rest();
+    world.lists.crowd.rest();
     world.backups.rest();
     bounded(world, PROGRESS_NS_MAX, "every request ends", |world| {
-        world.clients.are_idle() && world.counters.are_idle() && world.lists.are_idle()
+        world.clients.are_idle() && world.counters.crowd.are_idle() && world.lists.crowd.are_idle()
     });
     for backup in std::mem::take(&mut world.backups.complete) {
         backup.add_to(&mut world.clients.history, &mut world.env);
