@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use mds_disk::FaultyDisk;
 
 use crate::deployment::DISK_BYTES;
-use crate::event::{Event, Undo};
+use crate::env::Env;
+use crate::event::{Event, Part, Undo};
 use crate::faults::{Action, MILLISECOND_NS};
 use crate::network::Side;
 use crate::node::{Machine, Origin};
@@ -96,7 +97,12 @@ impl World {
                 down_ns,
             } => self.damage(node, draw, down_ns),
             Action::Ring(act) => self.act_on_ring(act),
-            Action::Move { node, down_ns } => self.move_node(node, down_ns),
+            Action::Move { node, down_ns } => {
+                self.stop(node, "address changed", down_ns, |machine, env| {
+                    machine.kill(env);
+                    machine.change_address(env);
+                });
+            }
             Action::StartClone { node, for_ns } => self.start_clone(node, for_ns),
             Action::ResetStreams { one, other } => self.reset_streams(one, other),
             Action::Pause { node, for_ns } => self.pause(node, for_ns),
@@ -119,7 +125,7 @@ impl World {
                 for_ns,
             } => {
                 self.env.counts.count("disk full");
-                let disk = self.machines[node].disk();
+                let disk = &self.machines[node].disk;
                 disk.set_capacity(Some(disk.used_bytes() + room_bytes));
                 self.is_sick(node, "its disk is nearly full");
                 self.env.after(for_ns, Event::Undo(Undo::DiskFull(node)));
@@ -152,7 +158,7 @@ impl World {
                 self.env.counts.count("disk low");
                 self.env
                     .line(|| format!("node {} has {free_bytes} bytes free", node + 1));
-                let disk = self.machines[node].disk();
+                let disk = &self.machines[node].disk;
                 disk.set_capacity(Some(disk.used_bytes() + free_bytes));
                 self.env.low_disks.insert(node);
                 self.env.after(for_ns, Event::Undo(Undo::DiskFull(node)));
@@ -195,7 +201,7 @@ impl World {
             }
             Action::Wipe { node, down_ns } => {
                 let machine = &mut self.machines[node];
-                if machine.origin == Origin::Itself && !machine.is_bare() {
+                if machine.origin == Origin::Itself && !machine.is_bare {
                     self.env.counts.count("directory wiped");
                     machine.lose_power(&mut self.env);
                     machine.wipe(&mut self.env);
@@ -230,8 +236,8 @@ impl World {
     fn fail_reads(&mut self, node: usize, name: &'static str, of_engine: usize, for_ns: u64) {
         self.env.counts.count(name);
         let machine = &self.machines[node];
-        machine.disk().fail_reads(true);
-        machine.engine().fail_next_reads(of_engine);
+        machine.disk.fail_reads(true);
+        machine.engine.fail_next_reads(of_engine);
         self.is_sick(node, "its disk cannot be read");
         self.env.after(for_ns, Event::Undo(Undo::ReadError(node)));
     }
@@ -239,7 +245,7 @@ impl World {
     /// A disk has room again. A node with a reserve can notice that only if its disk has a size.
     fn free_disk(&mut self, node: usize) {
         let bytes = self.env.deployment.as_ref().map(|_| DISK_BYTES);
-        self.machines[node].disk().set_capacity(bytes);
+        self.machines[node].disk.set_capacity(bytes);
         self.env.low_disks.remove(&node);
     }
 
@@ -268,7 +274,7 @@ impl World {
         };
         let me = process.view().me;
         let own = start_of(node, me);
-        let mut there = (0..self.machines.len()).filter(|at| !self.machines[*at].is_bare());
+        let mut there = (0..self.machines.len()).filter(|at| !self.machines[*at].is_bare);
         own.is_some() && there.all(|at| start_of(at, me) == own)
     }
 
@@ -325,7 +331,7 @@ impl World {
         node: usize,
         name: &'static str,
         down_ns: u64,
-        how: impl Fn(&mut Machine, &mut crate::env::Env),
+        how: impl Fn(&mut Machine, &mut Env),
     ) {
         let machine = &mut self.machines[node];
         if machine.process.is_some() {
@@ -338,7 +344,7 @@ impl World {
     fn plan_on_disk(&mut self, node: usize, down_ns: u64, plan: impl Fn(&FaultyDisk)) {
         let machine = &mut self.machines[node];
         machine.down_ns = down_ns;
-        plan(machine.disk());
+        plan(&machine.disk);
     }
 
     /// Plans a failure of the disk of a running node. A start forgets it, so it is of no use to a
@@ -357,23 +363,12 @@ impl World {
         }
     }
 
-    /// The node goes down and comes back under another address.
-    fn move_node(&mut self, node: usize, down_ns: u64) {
-        let machine = &mut self.machines[node];
-        if machine.process.is_some() {
-            self.env.counts.count("address changed");
-            machine.kill(&mut self.env);
-            machine.change_address(&mut self.env);
-            machine.start_after(down_ns, &mut self.env);
-        }
-    }
-
     /// A copy of an earlier start comes up beside the original, which the others know to be later.
     fn start_clone(&mut self, node: usize, for_ns: u64) {
         let spare = self.machines.spare();
         // As with a copy in the original's place: who has forgotten what it acknowledged must not
         // be able to take the only trace of that along.
-        if !self.machines[spare].is_bare()
+        if !self.machines[spare].is_bare
             || self.machines[node].origin != Origin::Itself
             || !self.all_know_last_start(node)
         {
@@ -392,7 +387,7 @@ impl World {
 
     fn remove_clone(&mut self) {
         let spare = self.machines.spare();
-        if self.machines[spare].is_bare() {
+        if self.machines[spare].is_bare {
             return;
         }
         // A copy of a directory in which there was nothing yet has become a node of its own.
@@ -418,10 +413,8 @@ impl World {
             .line(|| format!("reset between nodes {} and {}", one + 1, other + 1));
         for conn in self.env.network.conns_between(one, other) {
             self.env.counts.count("stream reset");
-            self.env
-                .send_part(conn, Side::Dialler, crate::event::Part::Reset);
-            self.env
-                .send_part(conn, Side::Acceptor, crate::event::Part::Reset);
+            self.env.send_part(conn, Side::Dialler, Part::Reset);
+            self.env.send_part(conn, Side::Acceptor, Part::Reset);
         }
     }
 
@@ -468,9 +461,9 @@ impl World {
         for node in 0..self.machines.len() {
             self.free_disk(node);
             let machine = &mut self.machines[node];
-            machine.disk().fail_after_ops(u64::MAX);
-            machine.disk().fail_sync_in(u64::MAX);
-            machine.disk().fail_append_in(u64::MAX);
+            machine.disk.fail_after_ops(u64::MAX);
+            machine.disk.fail_sync_in(u64::MAX);
+            machine.disk.fail_append_in(u64::MAX);
             machine.read_again();
             machine.change_clock(|clock| clock.put_right());
             machine.down_ns = DOWN_NS;

@@ -281,61 +281,27 @@ impl Env {
         self.note(|tape| tape.disk_is(node, by_ns));
     }
 
-    pub(crate) fn send_datagram(&mut self, from: usize, to: &str, bytes: Bytes) {
-        let faults = &self.network.faults;
-        let rates = (faults.datagram_drop_ppm, faults.datagram_duplicate_ppm);
+    /// Sends a datagram if `traffic` is gossip, and else a control message.
+    pub(crate) fn send_packet(&mut self, traffic: Traffic, from: usize, to: &str, bytes: Bytes) {
         let Some(&to) = self.machines.get(to) else {
             return;
         };
-        let arrivals = self
-            .network
-            .fate(Traffic::Gossip, (from, to), rates, &mut self.counts);
+        let is_gossip = traffic == Traffic::Gossip;
+        let arrivals = self.network.fate(traffic, (from, to), &mut self.counts);
         let usual_ns = self.network.usual_ns();
         self.note(|tape| {
-            tape.packet(
-                (from, to),
-                DecodedMessage::in_datagram(&bytes),
-                &arrivals,
-                usual_ns,
-            );
+            let heard = match is_gossip {
+                true => DecodedMessage::in_datagram(&bytes),
+                false => DecodedMessage::in_message(&bytes),
+            };
+            tape.packet((from, to), heard, &arrivals, usual_ns);
         });
         for delay_ns in arrivals {
-            self.after(
-                delay_ns,
-                Event::Datagram {
-                    to,
-                    bytes: bytes.clone(),
-                },
-            );
-        }
-    }
-
-    pub(crate) fn send_message(&mut self, from: usize, to: &str, bytes: Bytes) {
-        let faults = &self.network.faults;
-        let rates = (faults.message_drop_ppm, faults.message_duplicate_ppm);
-        let Some(&to) = self.machines.get(to) else {
-            return;
-        };
-        let arrivals = self
-            .network
-            .fate(Traffic::Control, (from, to), rates, &mut self.counts);
-        let usual_ns = self.network.usual_ns();
-        self.note(|tape| {
-            tape.packet(
-                (from, to),
-                DecodedMessage::in_message(&bytes),
-                &arrivals,
-                usual_ns,
-            );
-        });
-        for delay_ns in arrivals {
-            self.after(
-                delay_ns,
-                Event::Message {
-                    to,
-                    bytes: bytes.clone(),
-                },
-            );
+            let bytes = bytes.clone();
+            match is_gossip {
+                true => self.after(delay_ns, Event::Datagram { to, bytes }),
+                false => self.after(delay_ns, Event::Message { to, bytes }),
+            }
         }
     }
 

@@ -214,6 +214,10 @@ impl Event {
 impl NodeEvent {
     fn note(&self, at_ns: u64, node: u64, trace: &mut Trace) {
         let mut bytes = Vec::new();
+        let mut numbered = |kind, number: u64| {
+            bytes.extend_from_slice(&number.to_le_bytes());
+            kind
+        };
         let kind = match self {
             NodeEvent::DataTimer => "data timer",
             NodeEvent::EndTurn => "end of turn",
@@ -233,18 +237,9 @@ impl NodeEvent {
                 }
                 "view"
             }
-            NodeEvent::Dial(peer) => {
-                bytes.extend_from_slice(&peer.0.to_le_bytes());
-                "dial"
-            }
-            NodeEvent::DialTimeout(conn) => {
-                bytes.extend_from_slice(&conn.0.to_le_bytes());
-                "dial timeout"
-            }
-            NodeEvent::Writable(conn) => {
-                bytes.extend_from_slice(&conn.0.to_le_bytes());
-                "writable"
-            }
+            NodeEvent::Dial(peer) => numbered("dial", peer.0),
+            NodeEvent::DialTimeout(conn) => numbered("dial timeout", conn.0),
+            NodeEvent::Writable(conn) => numbered("writable", conn.0),
             NodeEvent::OpenStore(count) => {
                 bytes.extend_from_slice(&count.to_le_bytes());
                 "open store"
@@ -267,14 +262,8 @@ impl NodeEvent {
                 bytes.extend_from_slice(&done.hints_stored.to_le_bytes());
                 "store done"
             }
-            NodeEvent::StoreIdle { seq } => {
-                bytes.extend_from_slice(&seq.to_le_bytes());
-                "store idle"
-            }
-            NodeEvent::Walk(question) => {
-                bytes.extend_from_slice(&question.0.id.to_le_bytes());
-                "walk"
-            }
+            NodeEvent::StoreIdle { seq } => numbered("store idle", *seq),
+            NodeEvent::Walk(question) => numbered("walk", question.0.id),
             NodeEvent::Job(job) if job.database().is_none() => "long run",
             NodeEvent::Job(_) => "sequenced run",
             NodeEvent::Flush => "flush",

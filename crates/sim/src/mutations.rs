@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 
 use mds_types::mutation::{Mutation, is_on, switch};
 
-use crate::faults::{Action, LongFault, SECOND_NS, Schedule, Traffic};
+use crate::faults::{Action, LongFault, SECOND_NS, Schedule, Traffic, around};
 use crate::rings::RingConfig;
 use crate::run::{Settings, run};
 
@@ -158,13 +158,10 @@ fn slow_clocks_out_of_sight() -> Schedule {
     let episode = |number: usize| {
         let node = number % 3;
         let at_ns = number as u64 * SLOW_CLOCK_EVERY_NS;
-        let others = (0..5).filter(move |other| *other != node);
         let cut = Action::Cut {
             name: "node cut off",
             traffic: Traffic::Everything,
-            pairs: others
-                .flat_map(|other| [(node, other), (other, node)])
-                .collect(),
+            pairs: around(node, 5),
             for_ns: 11 * SECOND_NS,
         };
         let jump = Action::ClockJump {

@@ -48,10 +48,6 @@ impl Side {
             Side::Acceptor => Side::Dialler,
         }
     }
-
-    fn index(self) -> usize {
-        self as usize
-    }
 }
 
 /// Who stands at an end: a certain start of a node, or nobody any more.
@@ -85,16 +81,16 @@ pub(crate) struct Conn {
 
 impl Conn {
     pub(crate) fn end(&self, side: Side) -> &End {
-        &self.ends[side.index()]
+        &self.ends[side as usize]
     }
 
     pub(crate) fn end_mut(&mut self, side: Side) -> &mut End {
-        &mut self.ends[side.index()]
+        &mut self.ends[side as usize]
     }
 
     /// What flows towards `side`.
     pub(crate) fn flow_to(&mut self, side: Side) -> &mut Flow {
-        &mut self.flows[side.index()]
+        &mut self.flows[side as usize]
     }
 
     /// The pause before what waits is sent again; longer each time.
@@ -144,12 +140,7 @@ impl Network {
 
     pub(crate) fn mend(&mut self, traffic: Traffic, pairs: &[(usize, usize)]) {
         for &pair in pairs {
-            if let Some(count) = self.cuts.get_mut(&(traffic, pair)) {
-                *count -= 1;
-                if *count == 0 {
-                    self.cuts.remove(&(traffic, pair));
-                }
-            }
+            count_down(&mut self.cuts, (traffic, pair));
         }
     }
 
@@ -169,12 +160,7 @@ impl Network {
     }
 
     pub(crate) fn read_again(&mut self, pair: (usize, usize)) {
-        if let Some(count) = self.unread.get_mut(&pair) {
-            *count -= 1;
-            if *count == 0 {
-                self.unread.remove(&pair);
-            }
-        }
+        count_down(&mut self.unread, pair);
     }
 
     pub(crate) fn is_read(&self, pair: (usize, usize)) -> bool {
@@ -241,9 +227,13 @@ impl Network {
         &mut self,
         traffic: Traffic,
         pair: (usize, usize),
-        (drop_ppm, duplicate_ppm): (u32, u32),
         counts: &mut Counts,
     ) -> Vec<u64> {
+        let faults = &self.faults;
+        let (drop_ppm, duplicate_ppm) = match traffic {
+            Traffic::Gossip => (faults.datagram_drop_ppm, faults.datagram_duplicate_ppm),
+            _ => (faults.message_drop_ppm, faults.message_duplicate_ppm),
+        };
         if self.is_cut(traffic, pair) {
             counts.count("packet truncated");
             return Vec::new();
@@ -375,5 +365,12 @@ impl Network {
         }
         let (from_us, to_us) = (faults.sync_us_min, faults.sync_us_max);
         slower_ns + self.random.between(from_us * 1_000, to_us * 1_000)
+    }
+}
+
+/// One of the actions that are counted under a key has ended. The key goes with the last.
+fn count_down<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
+    if let Some(count @ 2..) = counts.remove(&key) {
+        counts.insert(key, count - 1);
     }
 }

@@ -41,8 +41,7 @@ impl World {
     /// legitimately: its disk, or the reading of it.
     fn holds_or_may_not(&self, node: NodeId, told: &Told, partition: PartitionId) -> bool {
         let mut machines = self.machines.iter().enumerate();
-        let Some((at, machine)) = machines.find(|(_, machine)| machine.node_id() == Some(node))
-        else {
+        let Some((at, machine)) = machines.find(|(_, machine)| machine.id == Some(node)) else {
             // Its directory is gone for good.
             return true;
         };
@@ -81,7 +80,7 @@ impl World {
         let placed = self.env.watch.rings.newest()?;
         let members = placed.rings.current.topology.members.iter();
         let closed = members.map(|member| {
-            let of = |machine: &&crate::node::Machine| machine.node_id() == Some(member.node);
+            let of = |machine: &&crate::node::Machine| machine.id == Some(member.node);
             let machine = self.machines.iter().find(of)?;
             let process = machine.process.as_ref()?;
             let is_sound = machine.origin == Origin::Itself;

@@ -149,9 +149,7 @@ impl World {
         let (replicas, _) = placed.replicas(partition, RingUse::CURRENT).next()?;
         let (me, latest) = (repairs.node?, *repairs.epochs.get(&repairs.node?)?);
         // A copy for a ring change may end after that change was aborted.
-        replicas
-            .contains(&self.machines[me].node_id()?)
-            .then_some(())?;
+        replicas.contains(&self.machines[me].id?).then_some(())?;
         for (other, process) in self.replicas_of(me) {
             let ledger = process.ledger();
             let ledger = ledger.filter(|it| it.partition(partition).state == PartitionState::Held);
@@ -180,7 +178,7 @@ impl World {
             Some(RepairStep::Discard(_)) | None => return,
         }
         env.line(|| format!("node {} restarts to salvage its store", node + 1));
-        if machine.disk().is_stopped() {
+        if machine.disk.is_stopped() {
             machine.lose_power(env);
         }
         machine.start_after(RESTART_NS, env);
@@ -211,7 +209,7 @@ impl World {
                 let detail = format!("node {}: {repairs:?}", node + 1);
                 return self.env.violated(REPAIRED, detail);
             }
-            self.run(self.env.now_ns + SECOND_NS / 2, |_| false);
+            self.run_for(SECOND_NS / 2);
         }
         if self.env.repairs.is_salvaged {
             self.env.reached.count("store repaired");
@@ -222,7 +220,7 @@ impl World {
         let machine = &self.machines[node];
         let Some(process) = &machine.process else {
             // It has left the cluster.
-            return machine.is_bare();
+            return machine.is_bare;
         };
         // This read finds damage that no client has met, as the next scrub would.
         let is_sound = process.all_records().is_ok() && !process.has_met_damage();

@@ -429,8 +429,7 @@ fn birth(world: &mut World, random: &Random, is_hard: bool) -> bool {
     // answered.
     while world.env.now_ns < BIRTH_NS_MAX && world.env.violations.is_empty() {
         world.env.after(0, Event::Init { node: founder });
-        let until_ns = world.env.now_ns + INIT_AGAIN_NS;
-        world.run(until_ns, |_| false);
+        world.run_for(INIT_AGAIN_NS);
         let is_formed = |process: &Process| process.view().config.is_some();
         if world.processes().any(is_formed) {
             break;
@@ -458,7 +457,7 @@ pub(crate) fn is_complete(world: &World) -> bool {
         let member = newest.members.get(&process.node_id());
         member.is_some_and(|member| member.stage == MemberStage::Active)
     };
-    let there = world.machines.iter().filter(|machine| !machine.is_bare());
+    let there = world.machines.iter().filter(|machine| !machine.is_bare);
     let holders: Vec<NodeId> = there
         .clone()
         .filter(|machine| !lost.contains(&machine.node))

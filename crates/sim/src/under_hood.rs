@@ -64,7 +64,7 @@ pub(crate) fn lose_and_find(world: &mut World) {
         return world.env.violated(FOUND, detail);
     }
     // The store has it; the node hears of that a little later.
-    world.run(world.env.now_ns + SECOND_NS, |_| false);
+    world.run_for(SECOND_NS);
     let stats = world.machines[node].process.as_ref().map(Process::scrubbed);
     let is_below = stats.is_some_and(|stats| stats.rebuilt > 0);
     world.env.reached.count(match is_below {
@@ -86,7 +86,7 @@ fn lose(world: &mut World) -> Option<Loss> {
         if machine.origin != Origin::Itself || machine.process.is_none() {
             continue;
         }
-        let engine = machine.engine().clone();
+        let engine = machine.engine.clone();
         let Ok(page) = engine.scan(&[], &[0xff; 64], usize::MAX, usize::MAX) else {
             continue;
         };

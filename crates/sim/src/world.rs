@@ -6,7 +6,7 @@
 
 use mds_cluster::AdminRequest;
 use mds_types::slot::partition_of;
-use mds_types::{ClusterConfig, NodeId, Record, Version};
+use mds_types::{ClusterConfig, Record, Version};
 
 use crate::backups::{self, Backups};
 use crate::client::{Clients, Workload};
@@ -211,7 +211,8 @@ impl World {
     /// What a replica has collected must have been dead, and older than what all others hold.
     fn look_at_gone(&mut self) {
         for (node, key) in std::mem::take(&mut self.env.gone) {
-            let ring = self.ring_of(node, &key);
+            let process = self.machines[node].process.as_ref();
+            let ring = process.map(|it| it.holders(&key)).unwrap_or_default();
             let settled = self.settled_of(node, &key);
             let others: Vec<(usize, Version)> = self
                 .replicas_of(node)
@@ -260,14 +261,6 @@ impl World {
                 self.env.violated(broken.0, broken.1);
             }
         }
-    }
-
-    /// The replicas of a key, as a running node knows the ring.
-    fn ring_of(&self, node: usize, key: &[u8]) -> Vec<NodeId> {
-        let process = self.machines[node].process.as_ref();
-        process
-            .map(|process| process.holders(key))
-            .unwrap_or_default()
     }
 
     /// The running nodes beside one, those on copies of directories left out.
@@ -368,18 +361,13 @@ impl World {
     // ---- streams ------------------------------------------------------------------------------
 
     fn on_stream(&mut self, id: ConnId, to: Side, part: Part) {
+        // Handshakes are the business of the kernel and of whoever accepts.
+        let gets_through = self.gets_through(id, to, matches!(part, Part::Bytes(_)));
         let Some(conn) = self.env.network.conn(id) else {
             return;
         };
-        let (from_node, to_node) = (conn.end(to.other()).node, conn.end(to).node);
         let is_queueing = !conn.flow_to(to).waiting.is_empty();
-        // Handshakes are the business of the kernel and of whoever accepts.
-        let is_data = matches!(part, Part::Bytes(_));
-        let is_read = !is_data || self.env.network.is_read((from_node, to_node));
-        if is_queueing || !is_read || !self.gets_through(from_node, to_node) {
-            let Some(conn) = self.env.network.conn(id) else {
-                return;
-            };
+        if is_queueing || !gets_through {
             let bytes = part.bytes();
             conn.flow_to(to).waiting.push_back(part);
             if !is_queueing {
@@ -388,29 +376,20 @@ impl World {
             }
             return self.env.note(|tape| tape.stalled((id, to), bytes));
         }
-        if let Some(conn) = self.env.network.conn(id) {
-            conn.has_got_through(to);
-        }
+        conn.has_got_through(to);
         self.deliver(id, to, part);
     }
 
     fn on_resend(&mut self, id: ConnId, to: Side) {
+        let gets_through = self.gets_through(id, to, true);
         let Some(conn) = self.env.network.conn(id) else {
             return;
         };
-        let (from_node, to_node) = (conn.end(to.other()).node, conn.end(to).node);
-        let is_read = self.env.network.is_read((from_node, to_node));
-        if !is_read || !self.gets_through(from_node, to_node) {
-            let Some(conn) = self.env.network.conn(id) else {
-                return;
-            };
+        if !gets_through {
             let resend_ns = conn.next_resend_ns(to);
             return self.env.after(resend_ns, Event::Resend { conn: id, to });
         }
         self.env.counts.count("stream retransmitted");
-        let Some(conn) = self.env.network.conn(id) else {
-            return;
-        };
         conn.has_got_through(to);
         // At once: what is still under way was sent later and must not overtake it.
         for part in std::mem::take(&mut conn.flow_to(to).waiting) {
@@ -418,9 +397,15 @@ impl World {
         }
     }
 
-    fn gets_through(&self, from: usize, to: usize) -> bool {
-        let is_cut = self.env.network.is_cut(Traffic::Data, (from, to));
-        self.machines[to].power == Power::On && !is_cut
+    /// Whether something reaches this side of a connection now.
+    fn gets_through(&mut self, id: ConnId, to: Side, needs_reader: bool) -> bool {
+        let network = &mut self.env.network;
+        let Some(conn) = network.conn(id) else {
+            return false;
+        };
+        let pair = (conn.end(to.other()).node, conn.end(to).node);
+        let is_read = !needs_reader || network.is_read(pair);
+        is_read && self.machines[pair.1].power == Power::On && !network.is_cut(Traffic::Data, pair)
     }
 
     fn deliver(&mut self, id: ConnId, to: Side, part: Part) {
@@ -469,14 +454,14 @@ impl World {
     pub(crate) fn start(&mut self, node: usize) {
         let is_spare = node == self.machines.spare();
         let machine = &mut self.machines[node];
-        if machine.process.is_some() || machine.is_bare() {
+        if machine.process.is_some() || machine.is_bare {
             return;
         }
         if !self.env.is_disk_faulty(node) {
             self.env.sick.remove(&node);
         }
         let started = machine.start(&mut self.env);
-        if machine.disk().is_stopped() {
+        if machine.disk.is_stopped() {
             self.env.counts.count("power lost while starting");
             return self.look_at_power(node);
         }
@@ -512,7 +497,7 @@ impl World {
     /// If the disk has come to its planned end, so has the machine's power.
     fn look_at_power(&mut self, node: usize) {
         let machine = &mut self.machines[node];
-        if machine.disk().is_stopped() {
+        if machine.disk.is_stopped() {
             self.env.counts.count("power lost during a disk write");
             machine.lose_power(&mut self.env);
             machine.start_after(machine.down_ns, &mut self.env);

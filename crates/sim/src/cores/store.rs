@@ -154,14 +154,7 @@ impl MapStore {
                 })
             }
             // Nobody asks.
-            ReadQuery::Page { .. }
-            | ReadQuery::Cache(_)
-            | ReadQuery::Keys(_)
-            | ReadQuery::Count { .. }
-            | ReadQuery::Sync(_)
-            | ReadQuery::Fetch { .. }
-            | ReadQuery::Garbage(_)
-            | ReadQuery::Pin(_) => None,
+            _ => None,
         }
     }
 }

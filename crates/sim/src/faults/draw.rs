@@ -109,7 +109,7 @@ fn cut(name: &'static str, traffic: Traffic, pairs: Vec<(usize, usize)>, for_ns:
 }
 
 /// All links of a node, both ways.
-fn around(node: usize, nodes: usize) -> Vec<(usize, usize)> {
+pub(crate) fn around(node: usize, nodes: usize) -> Vec<(usize, usize)> {
     let others = (0..nodes).filter(|&other| other != node);
     others
         .flat_map(|other| [(node, other), (other, node)])

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use crate::random::Random;
 use crate::rings::RingAct;
 
+pub(crate) use draw::around;
 pub use draw::draw_schedule;
 pub use long::LongFault;
 

@@ -14,7 +14,7 @@ use mds_types::{NodeId, TopologyVersion};
 use super::{Origin, Process};
 use crate::env::Env;
 use crate::event::{Event, NodeEvent};
-use crate::faults::Action;
+use crate::faults::{Action, Traffic};
 use crate::stalls::Work;
 
 /// Something for the control part.
@@ -28,7 +28,7 @@ pub(crate) enum ControlInput {
 
 /// The control thread's state.
 pub(super) struct ControlLane {
-    control: Control,
+    pub(super) control: Control,
     /// As it was last shown to the other threads.
     shown: Arc<ClusterView>,
     inbox: VecDeque<ControlInput>,
@@ -54,14 +54,6 @@ impl ControlLane {
 
     pub(super) fn view(&self) -> Arc<ClusterView> {
         self.shown.clone()
-    }
-
-    pub(super) fn boot_nonce(&self) -> u64 {
-        self.control.boot_nonce()
-    }
-
-    pub(super) fn kill(self) {
-        self.control.kill();
     }
 }
 
@@ -125,10 +117,10 @@ impl Process {
         }
         let has_sent = !outputs.messages.is_empty();
         for (to, bytes) in outputs.datagrams {
-            env.send_datagram(self.node, &to, bytes);
+            env.send_packet(Traffic::Gossip, self.node, &to, bytes);
         }
         for (_, to, bytes) in outputs.messages {
-            env.send_message(self.node, &to, bytes);
+            env.send_packet(Traffic::Control, self.node, &to, bytes);
         }
         for (_, result) in outputs.admin {
             env.line(|| {
@@ -328,13 +320,8 @@ fn count_ring(view: &Arc<ClusterView>, env: &mut Env) {
             }
         }
     }
-    let gone: Vec<NodeId> = before
-        .topology
-        .members
-        .iter()
-        .map(|member| member.node)
-        .collect();
-    for node in gone.into_iter().filter(|node| !is_on(view, *node)) {
+    let were_on = before.topology.members.iter().map(|member| member.node);
+    for node in were_on.filter(|node| !is_on(view, *node)) {
         let name = match env.lost.contains(&node) {
             true if env.is_auto => "node replaced automatically",
             true => "node replaced",

@@ -100,15 +100,7 @@ impl Process {
                 r: options.read_quorum,
                 w: options.write_quorum,
             }),
-            Op::Update { .. }
-            | Op::Await { .. }
-            | Op::Scan { .. }
-            | Op::Keys(_)
-            | Op::Count { .. }
-            | Op::Flush { .. }
-            | Op::Size { .. }
-            | Op::StatusPoll(_)
-            | Op::Snapshot(_) => None,
+            _ => None,
         };
         if matches!(op, Op::Snapshot(op) if matches!(**op, SnapshotOp::Take { .. })) {
             super::cuts::delay_timers(self.node, env);
@@ -256,7 +248,7 @@ impl Process {
         };
         let maker = HelloMaker {
             incarnation: self.incarnation,
-            boot_nonce: self.control.boot_nonce(),
+            boot_nonce: self.control.control.boot_nonce(),
         };
         let hello = maker.hello(view, peer, Channel::Data);
         let conn = env.network.dial((self.node, self.life), machine);
@@ -339,10 +331,8 @@ impl Process {
             Side::Dialler => Direction::Dialled,
             Side::Acceptor => Direction::Accepted,
         };
-        let link = self
-            .data
-            .core
-            .on_link_open(self.clock.at(env.now_ns), peer, direction);
+        let now = self.clock.at(env.now_ns);
+        let link = self.data.core.on_link_open(now, peer, direction);
         self.data.links.insert(link, (conn, side));
         self.data.inputs.insert(conn, (link, BytesMut::new()));
         self.schedule_end_of_turn(env);
@@ -355,11 +345,9 @@ impl Process {
         };
         input.extend_from_slice(bytes);
         if env.trace.has(Detail::Messages) {
-            let from = env
-                .network
-                .conn(conn)
-                .map(|conn| conn.end(side.other()).node);
-            say_messages(from.unwrap_or_default(), self.node, input, env);
+            let ends = env.network.conn(conn);
+            let from = ends.map_or(0, |ends| ends.end(side.other()).node);
+            say_messages(from, self.node, input, env);
         }
         let now = self.clock.at(env.now_ns);
         let accepted_from = self.data.view.rings.accepted_from;

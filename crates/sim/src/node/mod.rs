@@ -33,7 +33,7 @@ use mds_types::{FeatureLevel, IncarnationId, MemberInfo, NodeId, PartitionId};
 
 use crate::clock::Clock;
 use crate::env::Env;
-use crate::event::{ClientEvent, Event, NodeEvent, Part};
+use crate::event::{Asker, ClientEvent, Event, NodeEvent, Part};
 use crate::faults::MILLISECOND_NS;
 use crate::oracle::queues_are_bounded;
 use crate::random::Random;
@@ -90,20 +90,20 @@ pub(crate) struct Machine {
     copy: Option<(FaultyDisk, MemoryEngine, u64)>,
     rot: Option<Rot>,
     clock: Clock,
-    disk: FaultyDisk,
-    engine: MemoryEngine,
+    pub(crate) disk: FaultyDisk,
+    pub(crate) engine: MemoryEngine,
     random: Random,
     /// What its first directory is called, if that is not drawn.
     first_name: Option<IncarnationId>,
     epoch_interval_ms: u64,
     ring_mode: RingMode,
     peers: Vec<String>,
-    /// Who the node on its directory is.
+    /// Who the node on its directory is, once it was started.
     pub(crate) id: Option<NodeId>,
     /// How often its peer address has changed.
     moves: u32,
     /// It is the spare one, and no node's directory lies there.
-    is_bare: bool,
+    pub(crate) is_bare: bool,
 }
 
 /// A running node.
@@ -162,15 +162,6 @@ impl Machine {
         }
     }
 
-    pub(crate) fn disk(&self) -> &FaultyDisk {
-        &self.disk
-    }
-
-    /// Whether there is nothing to start here.
-    pub(crate) fn is_bare(&self) -> bool {
-        self.is_bare
-    }
-
     /// A machine that was not there is set up. False if something has been there already.
     pub(crate) fn unpack(&mut self) -> bool {
         let is_new = self.is_bare && self.life == 0;
@@ -202,15 +193,6 @@ impl Machine {
     /// This start of the node, if it runs.
     pub(crate) fn running(&mut self, life: u64) -> Option<&mut Process> {
         self.process.as_mut().filter(|process| process.life == life)
-    }
-
-    /// Who the node on its directory is, once it was started.
-    pub(crate) fn node_id(&self) -> Option<NodeId> {
-        self.id
-    }
-
-    pub(crate) fn engine(&self) -> &MemoryEngine {
-        &self.engine
     }
 
     /// Reads work again.
@@ -395,13 +377,8 @@ impl Machine {
             env.network.leave(conn, side);
         }
         process.front.reset_all(env);
-        for asker in process.data.askers() {
-            env.tell_client(
-                asker.client,
-                ClientEvent::Broken {
-                    attempt: asker.attempt,
-                },
-            );
+        for Asker { client, attempt } in process.data.askers() {
+            env.tell_client(client, ClientEvent::Broken { attempt });
         }
         process.die(env);
         self.disk.process_crash();
@@ -495,7 +472,7 @@ impl Process {
     fn die(self, env: &mut Env) {
         env.last_death_ns = env.now_ns;
         self.tally(env);
-        self.control.kill();
+        self.control.control.kill();
     }
 
     /// Counts what this start of the node came to do.

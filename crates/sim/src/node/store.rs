@@ -242,16 +242,11 @@ impl Process {
         }
         let written = mds_disk::datadir::write_partition_count(&self.disk, partitions);
         let opened = written.map_err(|error| error.to_string()).and_then(|()| {
-            let name = (self.node, self.life);
-            let options = options(
-                (self.incarnation, self.control.view().cluster),
-                partitions,
-                env,
-            );
+            let identity = (self.incarnation, self.control.view().cluster);
             StoreLane::open(
                 (&self.disk, &self.engine),
-                (self.incarnation, options),
-                name,
+                (self.incarnation, options(identity, partitions, env)),
+                self.name(),
                 self.origin != Origin::Copy,
                 env,
             )
@@ -544,30 +539,25 @@ impl Process {
         if self.disk.is_stopped() {
             return;
         }
-        match flushed {
-            Ok(Flushed::Some) => {
-                lane.is_flush_due = true;
-                let delay_ns = env.some_ns(MILLISECOND_NS, 10 * MILLISECOND_NS);
-                env.node_after(delay_ns, name, NodeEvent::Flush);
-            }
+        let (least_ms, most_ms) = match flushed {
+            Ok(Flushed::Some) => (1, 10),
             Ok(Flushed::All(dropped)) => {
-                env.reached.add("collected index dropped", dropped as u64);
+                return env.reached.add("collected index dropped", dropped as u64);
             }
             // As the real thread: what waits stays in the log, and it tries again.
-            Err(error) if error.shortage().is_some() => {
-                lane.is_flush_due = true;
-                let delay_ns = env.some_ns(200 * MILLISECOND_NS, 1_000 * MILLISECOND_NS);
-                env.node_after(delay_ns, name, NodeEvent::Flush);
-            }
+            Err(error) if error.shortage().is_some() => (200, 1_000),
             Err(error) => {
                 let failed = Some(format!("flushing failed: {error}"));
                 let done = StoreDone {
                     failed,
                     ..StoreDone::default()
                 };
-                env.node_after(0, name, NodeEvent::StoreDone(Box::new(done)));
+                return env.node_after(0, name, NodeEvent::StoreDone(Box::new(done)));
             }
-        }
+        };
+        lane.is_flush_due = true;
+        let delay_ns = env.some_ns(least_ms * MILLISECOND_NS, most_ms * MILLISECOND_NS);
+        env.node_after(delay_ns, name, NodeEvent::Flush);
     }
 
     pub(super) fn on_store_done(&mut self, done: StoreDone, env: &mut Env) {

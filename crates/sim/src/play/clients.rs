@@ -27,14 +27,7 @@ impl Tape {
                 (Some(key), _) => ("update", key, None),
                 (None, _) => return,
             },
-            Op::Await { .. }
-            | Op::Scan { .. }
-            | Op::Keys(_)
-            | Op::Count { .. }
-            | Op::Flush { .. }
-            | Op::Size { .. }
-            | Op::StatusPoll(_)
-            | Op::Snapshot(_) => return,
+            _ => return,
         };
         if !self.follows(key) {
             return;

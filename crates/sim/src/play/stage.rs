@@ -177,16 +177,14 @@ impl Stage {
                 let key = Bytes::from(format!("nothing {round}"));
                 self.ask(play, node, &Wish::Get, &key);
             }
-            let until_ns = self.world.env.now_ns + 60 * MILLISECOND_NS;
-            self.world.run(until_ns, |_| false);
+            self.world.run_for(60 * MILLISECOND_NS);
         }
         if play.database.is_some() {
             // The database gets its sequencer, and every node learns which that is.
             for node in 0..play.nodes {
                 self.ask(play, node, &Wish::Delete, &Bytes::from("nothing"));
             }
-            let until_ns = self.world.env.now_ns + FIRST_TAKEOVER_NS;
-            self.world.run(until_ns, |_| false);
+            self.world.run_for(FIRST_TAKEOVER_NS);
         }
         // It is quiet then for the longest time.
         let epoch = |world: &World| world.processes().map(|it| it.view().epoch.0).max();
@@ -196,8 +194,7 @@ impl Stage {
             processes.all(|process| Some(process.view().epoch.0) > before)
         };
         self.world.run(BIRTH_NS_MAX, is_next);
-        let until_ns = self.world.env.now_ns + REST_NS;
-        self.world.run(until_ns, |_| false);
+        self.world.run_for(REST_NS);
     }
 
     fn go_on(
@@ -321,8 +318,7 @@ impl Stage {
         let env = &mut self.world.env;
         let delay_ns = env.some_ns(CLIENT_NS.0, CLIENT_NS.1);
         env.ask_node(delay_ns, node, from, Request { op, options });
-        let event = ClientEvent::Timeout { attempt: 1 };
-        env.after(PATIENCE_NS, WorldEvent::Client { client, event });
+        env.client_after(PATIENCE_NS, client, ClientEvent::Timeout { attempt: 1 });
     }
 }
 

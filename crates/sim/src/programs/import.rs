@@ -26,7 +26,7 @@ use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{PartitionId, Record, RequestId};
 
 use super::Link;
-use crate::faults::{Action, MILLISECOND_NS, SECOND_NS, Traffic};
+use crate::faults::{Action, MILLISECOND_NS, SECOND_NS, Traffic, around};
 use crate::node::ControlInput;
 use crate::random::Random;
 use crate::world::{PARTITION_COUNT, World};
@@ -87,11 +87,10 @@ pub(crate) fn start(world: &mut World, random: &Random, keyspace: Keyspace) {
 /// Cuts a node off from Raft while its data connections stay up.
 fn keep_a_node_ignorant(link: &Link) {
     let node = link.below(link.nodes as u64) as usize;
-    let others = (0..link.nodes).filter(|other| *other != node);
     let cut = Action::Cut {
         name: "Raft cut as an import begins",
         traffic: Traffic::Control,
-        pairs: others.flat_map(|it| [(node, it), (it, node)]).collect(),
+        pairs: around(node, link.nodes),
         for_ns: SECOND_NS + link.below(2 * SECOND_NS),
     };
     if link.is_working() {

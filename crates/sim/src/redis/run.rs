@@ -73,7 +73,7 @@ fn draw_duel(world: &World, random: &mut Random) -> Option<Duel> {
     };
     let replicas = world.processes().next()?.holders(&key);
     let place = |node: &usize| {
-        let id = world.machines[*node].node_id();
+        let id = world.machines[*node].id;
         let place = replicas.iter().position(|replica| Some(*replica) == id);
         place.unwrap_or(usize::MAX)
     };

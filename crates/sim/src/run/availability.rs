@@ -17,7 +17,7 @@ const SILENCE_NS_MAX: u64 = 5 * SECOND_NS;
 pub(super) fn run_and_check(world: &mut World, lasts_ns: u64) {
     let begun_ns = world.env.now_ns;
     while world.env.now_ns < begun_ns + lasts_ns {
-        world.run(world.env.now_ns + SECOND_NS, |_| false);
+        world.run_for(SECOND_NS);
         if !world.env.violations.is_empty() {
             return;
         }

@@ -115,7 +115,7 @@ pub(super) fn heal(world: &mut World) {
     }
     settle(world);
     // Resets and resends that the faults left on the way may still break a stream.
-    world.run(world.env.now_ns + SETTLE_NS, |_| false);
+    world.run_for(SETTLE_NS);
     bounded(world, PROGRESS_NS_MAX, NODES_MEET, is_complete);
     // Who was refused meanwhile, and begins anew with an empty directory, joins by itself in auto
     // mode.
@@ -207,7 +207,7 @@ fn collect(world: &mut World) {
         if world.env.now_ns >= until_ns {
             return world.env.violated(oracle::COLLECTED_IN_TIME, left);
         }
-        world.run(world.env.now_ns + SECOND_NS, |_| false);
+        world.run_for(SECOND_NS);
     }
 }
 
@@ -227,7 +227,7 @@ fn give_up(world: &mut World) {
             let invariant = "a former replica removes the partition's data";
             return world.env.violated(invariant, detail);
         }
-        world.run(world.env.now_ns + SECOND_NS, |_| false);
+        world.run_for(SECOND_NS);
     }
 }
 
@@ -254,7 +254,7 @@ fn sweep(world: &mut World) {
             world.env.violated(HEALTHY_ANSWERS, detail);
         }
         // Repairs go on behind the replies.
-        world.run(world.env.now_ns + SECOND_NS, |_| false);
+        world.run_for(SECOND_NS);
         if !world.env.violations.is_empty() {
             return;
         }
@@ -286,7 +286,7 @@ fn sweep(world: &mut World) {
             return world.env.violated("replicas converge", found);
         }
         if difference.is_some() {
-            world.run(world.env.now_ns + SECOND_NS, |_| false);
+            world.run_for(SECOND_NS);
         }
     }
 }
@@ -309,7 +309,7 @@ fn census(world: &mut World) {
 
 /// Machines that are there.
 fn there(world: &World) -> Vec<usize> {
-    let machines = world.machines.iter().filter(|machine| !machine.is_bare());
+    let machines = world.machines.iter().filter(|machine| !machine.is_bare);
     machines.map(|machine| machine.node).collect()
 }
 
@@ -435,7 +435,7 @@ fn replicas(world: &mut World) -> Option<Vec<Vec<Record>>> {
     let lost = world.lost_disks();
     let machines = world.machines.iter().enumerate();
     let read: Result<Vec<_>, String> = machines
-        .filter(|(_, machine)| machine.is_bare() || machine.process.is_some())
+        .filter(|(_, machine)| machine.is_bare || machine.process.is_some())
         .map(|(node, machine)| match &machine.process {
             Some(process) if !lost.contains(&node) => process.all_records(),
             _ => Ok(Vec::new()),

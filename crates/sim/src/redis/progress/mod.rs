@@ -160,7 +160,7 @@ fn await_service(world: &mut World) {
     let invariant = "every client of a healthy cluster is served";
     bounded(world, RECOVERY_NS_MAX, invariant, |world| {
         let mut unserved = world.probes.unserved_since(since_ns);
-        unserved.all(|node| world.machines[node].is_bare())
+        unserved.all(|node| world.machines[node].is_bare)
     });
 }
 
