@@ -234,14 +234,8 @@ pub struct Coverage {
 impl Coverage {
     /// Adds a run.
     pub fn add(&mut self, report: &Report) {
-        for (all, one) in [
-            (&mut self.faults, &report.faults),
-            (&mut self.reached, &report.reached),
-        ] {
-            for (name, times) in &one.0 {
-                all.add(name, *times);
-            }
-        }
+        self.faults.add_all(&report.faults);
+        self.reached.add_all(&report.reached);
     }
 
     /// What should have been reached and never was, by runs of these settings.

@@ -210,7 +210,19 @@ impl ClusterArgs {
 }
 
 fn main() -> ExitCode {
-    match Args::parse().command {
+    match run_command(Args::parse().command) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            println!("{error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Returns whether all went well.
+fn run_command(command: Command) -> Result<bool, Box<dyn Error>> {
+    Ok(match command {
         Command::Run {
             seeds,
             start,
@@ -225,14 +237,7 @@ fn main() -> ExitCode {
             start,
             bug,
             record,
-        } => {
-            let caught = run_mutations(start..start + seeds, &bug, record);
-            exit_code(
-                caught
-                    .inspect_err(|error| println!("{error}"))
-                    .unwrap_or(false),
-            )
-        }
+        } => run_mutations(start..start + seeds, &bug, record)?,
         Command::Replay {
             seed,
             messages,
@@ -243,12 +248,9 @@ fn main() -> ExitCode {
             page,
             cluster,
         } => {
-            match bug.as_deref().map(planted).transpose() {
-                Ok(bug) => switch(bug),
-                Err(error) => {
-                    println!("{error}");
-                    return ExitCode::FAILURE;
-                }
+            if let Some(name) = &bug {
+                require_planted()?;
+                switch(Some(named(name)?));
             }
             if let Some(filter) = logs {
                 let filter = EnvFilter::new(filter);
@@ -277,19 +279,16 @@ fn main() -> ExitCode {
             println!();
             print_summary(&report);
             print_failure(&report, Some((&cluster, bug.as_deref())));
-            if let Err(error) = write(&page, &report.told) {
-                println!("{error}");
-                return ExitCode::FAILURE;
-            }
-            exit_code(report.violations.is_empty())
+            write(&page, &report.told)?;
+            report.violations.is_empty()
         }
         Command::Trace { seed } => {
             let report = run(seed, &Settings::default());
             println!("{:016x}", report.trace_hash);
             print_failure(&report, Some((&ClusterArgs::default(), None)));
-            exit_code(report.violations.is_empty())
+            report.violations.is_empty()
         }
-    }
+    })
 }
 
 fn shrunk(seed: u64, settings: &Settings) -> Report {
@@ -335,7 +334,7 @@ fn settings(cluster: &ClusterArgs) -> Settings {
     }
 }
 
-fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, cluster: &ClusterArgs) -> ExitCode {
+fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, cluster: &ClusterArgs) -> bool {
     let settings = &settings(cluster);
     let watch = Stopwatch::start();
     let mut failed = 0;
@@ -354,13 +353,17 @@ fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, cluster: &Cluste
     print_speed(sim_s, &watch);
     print_counts("faults", &coverage.faults.0);
     print_counts("reached", &coverage.reached.0);
-    let missing = coverage.missing(settings);
-    let is_covered = missing.is_empty() || seeds < SEEDS_MIN;
+    conclude(seeds, failed, &coverage.missing(settings), SEEDS_MIN)
+}
+
+/// Prints the result of a batch. It is good if no seed has failed and, from `seeds_min` seeds on,
+/// nothing is `missing`.
+fn conclude(seeds: u64, failed: u64, missing: &[&str], seeds_min: u64) -> bool {
     if !missing.is_empty() {
         println!("never reached: {}", missing.join(", "));
     }
     println!("{seeds} seeds, {failed} failed");
-    exit_code(failed == 0 && is_covered)
+    failed == 0 && (missing.is_empty() || seeds < seeds_min)
 }
 
 /// Prints what a batch cost. A cluster-hour is an hour of one cluster, whatever its size.
@@ -376,7 +379,7 @@ fn print_speed(sim_s: f64, watch: &Stopwatch) {
     );
 }
 
-fn run_cores(start: u64, seeds: u64, jobs: Option<NonZeroUsize>) -> ExitCode {
+fn run_cores(start: u64, seeds: u64, jobs: Option<NonZeroUsize>) -> bool {
     let watch = Stopwatch::start();
     let mut failed = 0;
     let mut counts = Counts::default();
@@ -384,9 +387,7 @@ fn run_cores(start: u64, seeds: u64, jobs: Option<NonZeroUsize>) -> ExitCode {
     let jobs = jobs.unwrap_or_else(machine_cores);
     for_each_seed(start..start + seeds, jobs, cores::run, |report| {
         events += report.events;
-        for (name, times) in &report.counts.0 {
-            counts.add(name, *times);
-        }
+        counts.add_all(&report.counts);
         if let Some((sentence, detail)) = report.broken.first() {
             failed += 1;
             println!("seed {}: violated: {sentence}: {detail}", report.seed);
@@ -400,20 +401,13 @@ fn run_cores(start: u64, seeds: u64, jobs: Option<NonZeroUsize>) -> ExitCode {
         events as f64 / seeds.max(1) as f64
     );
     print_counts("reached", &counts.0);
-    let missing: Vec<&str> = cores::REACHED
-        .into_iter()
-        .filter(|name| !counts.0.contains_key(name))
-        .collect();
-    if !missing.is_empty() {
-        println!("never reached: {}", missing.join(", "));
-    }
-    let is_covered = missing.is_empty() || seeds < cores::SEEDS_MIN;
-    println!("{seeds} seeds, {failed} failed");
-    exit_code(failed == 0 && is_covered)
+    let mut missing = cores::REACHED.to_vec();
+    missing.retain(|name| !counts.0.contains_key(name));
+    conclude(seeds, failed, &missing, cores::SEEDS_MIN)
 }
 
 /// The same configuration and the same seeds at all times, so that figures can be compared.
-fn run_speed(seeds: u64) -> ExitCode {
+fn run_speed(seeds: u64) -> bool {
     let mut failed = 0;
     for with_faults in [false, true] {
         let drawn = match with_faults {
@@ -447,13 +441,7 @@ fn run_speed(seeds: u64) -> ExitCode {
         );
         print_speed(sim_s, &watch);
     }
-    exit_code(failed == 0)
-}
-
-/// The planted bug of this name, if this build has planted bugs.
-fn planted(name: &str) -> Result<Mutation, String> {
-    require_planted()?;
-    named(name)
+    failed == 0
 }
 
 fn require_planted() -> Result<(), String> {
@@ -542,14 +530,6 @@ fn print_summary(report: &Report) {
     print_counts("reached", &report.reached.0);
     if report.violations.is_empty() {
         println!("all invariants held");
-    }
-}
-
-fn exit_code(is_good: bool) -> ExitCode {
-    if is_good {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
     }
 }
 

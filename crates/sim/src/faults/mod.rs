@@ -410,6 +410,13 @@ impl Counts {
         *self.0.entry(name).or_default() += times;
     }
 
+    /// Adds the counts of another run.
+    pub fn add_all(&mut self, other: &Counts) {
+        for (name, times) in &other.0 {
+            self.add(name, *times);
+        }
+    }
+
     pub(crate) fn count(&mut self, name: &'static str) {
         self.add(name, 1);
     }

@@ -4,7 +4,6 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::Args;
 use mds_sim::faults::MILLISECOND_NS;
@@ -61,13 +60,13 @@ pub(crate) fn write(args: &PageArgs, told: &[Event]) -> Result<(), String> {
     written.map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
-/// Performs the play of an address and prints what happened.
-pub(crate) fn perform(address: &str) -> ExitCode {
+/// Performs the play of an address and prints what happened. False if that has failed.
+pub(crate) fn perform(address: &str) -> bool {
     let play = match Play::parse(address) {
         Ok(play) => play,
         Err(error) => {
             eprintln!("{error}");
-            return ExitCode::FAILURE;
+            return false;
         }
     };
     let mut out = BufWriter::new(io::stdout().lock());
@@ -80,8 +79,5 @@ pub(crate) fn perform(address: &str) -> ExitCode {
             Err(_) => ControlFlow::Break(()),
         }
     });
-    match written.and_then(|()| out.flush()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(_) => ExitCode::FAILURE,
-    }
+    written.and_then(|()| out.flush()).is_ok()
 }
