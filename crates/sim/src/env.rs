@@ -27,6 +27,7 @@ use crate::upgrade::Upgrade;
 pub(crate) type Surveyed = ((usize, u64), Vec<(NodeId, Described)>);
 
 /// The shared part of the world.
+#[derive(Default)]
 pub(crate) struct Env {
     /// Simulated time, nanoseconds since the run began.
     pub(crate) now_ns: u64,
@@ -156,49 +157,14 @@ impl Env {
 
     pub(crate) fn new(random: Random, network: Network, trace: Trace) -> Env {
         Env {
-            now_ns: 0,
-            queue: Queue::default(),
             random,
             network,
-            machines: BTreeMap::new(),
-            counts: Counts::default(),
-            reached: Counts::default(),
             trace,
-            watch: Watch::default(),
-            violations: Vec::new(),
-            sick: BTreeSet::new(),
-            stalls: Stalls::default(),
-            low_disks: BTreeSet::new(),
-            last_death_ns: 0,
-            deployment: None,
-            wrong_clocks: BTreeSet::new(),
-            far_clocks: BTreeSet::new(),
             is_time_agreed: true,
             members_min: usize::MAX,
-            leader_loss: None,
-            lost: BTreeSet::new(),
-            welcome: BTreeSet::new(),
-            is_auto: false,
-            newcomers: BTreeSet::new(),
-            struck_out: BTreeSet::new(),
-            newest_ring: None,
-            failures: Vec::new(),
-            gone: Vec::new(),
-            settled: Vec::new(),
-            compared: BTreeMap::new(),
             scrubs: true,
-            run_files_max: None,
-            acknowledged_at_ns: BTreeMap::new(),
-            votes: false,
-            upgrade: None,
-            votes_from_start: false,
-            replicas_max: 0,
-            lost_record: None,
-            repairs: crate::repairs::Repairs::default(),
-            late_timers: (0, 0),
-            surveyed: None,
-            tape: None,
             client_ns: (20_000, 200_000),
+            ..Env::default()
         }
     }
 
@@ -218,6 +184,10 @@ impl Env {
         event: NodeEvent,
     ) {
         self.after(delay_ns, Event::Node { node, life, event });
+    }
+
+    pub(crate) fn client_after(&mut self, delay_ns: u64, client: usize, event: ClientEvent) {
+        self.after(delay_ns, Event::Client { client, event });
     }
 
     /// Takes the next event off the queue, if it is due by `until_ns`, and moves the time there.
@@ -311,61 +281,27 @@ impl Env {
         self.note(|tape| tape.disk_is(node, by_ns));
     }
 
-    pub(crate) fn send_datagram(&mut self, from: usize, to: &str, bytes: Bytes) {
-        let faults = &self.network.faults;
-        let rates = (faults.datagram_drop_ppm, faults.datagram_duplicate_ppm);
+    /// Sends a datagram if `traffic` is gossip, and else a control message.
+    pub(crate) fn send_packet(&mut self, traffic: Traffic, from: usize, to: &str, bytes: Bytes) {
         let Some(&to) = self.machines.get(to) else {
             return;
         };
-        let arrivals = self
-            .network
-            .fate(Traffic::Gossip, (from, to), rates, &mut self.counts);
+        let is_gossip = traffic == Traffic::Gossip;
+        let arrivals = self.network.fate(traffic, (from, to), &mut self.counts);
         let usual_ns = self.network.usual_ns();
         self.note(|tape| {
-            tape.packet(
-                (from, to),
-                DecodedMessage::in_datagram(&bytes),
-                &arrivals,
-                usual_ns,
-            );
+            let heard = match is_gossip {
+                true => DecodedMessage::in_datagram(&bytes),
+                false => DecodedMessage::in_message(&bytes),
+            };
+            tape.packet((from, to), heard, &arrivals, usual_ns);
         });
         for delay_ns in arrivals {
-            self.after(
-                delay_ns,
-                Event::Datagram {
-                    to,
-                    bytes: bytes.clone(),
-                },
-            );
-        }
-    }
-
-    pub(crate) fn send_message(&mut self, from: usize, to: &str, bytes: Bytes) {
-        let faults = &self.network.faults;
-        let rates = (faults.message_drop_ppm, faults.message_duplicate_ppm);
-        let Some(&to) = self.machines.get(to) else {
-            return;
-        };
-        let arrivals = self
-            .network
-            .fate(Traffic::Control, (from, to), rates, &mut self.counts);
-        let usual_ns = self.network.usual_ns();
-        self.note(|tape| {
-            tape.packet(
-                (from, to),
-                DecodedMessage::in_message(&bytes),
-                &arrivals,
-                usual_ns,
-            );
-        });
-        for delay_ns in arrivals {
-            self.after(
-                delay_ns,
-                Event::Message {
-                    to,
-                    bytes: bytes.clone(),
-                },
-            );
+            let bytes = bytes.clone();
+            match is_gossip {
+                true => self.after(delay_ns, Event::Datagram { to, bytes }),
+                false => self.after(delay_ns, Event::Message { to, bytes }),
+            }
         }
     }
 
@@ -414,7 +350,7 @@ impl Env {
     pub(crate) fn tell_client(&mut self, client: usize, event: ClientEvent) {
         let delay_ns = self.random.between(self.client_ns.0, self.client_ns.1);
         self.note(|tape| tape.answers(client, &event, delay_ns));
-        self.after(delay_ns, Event::Client { client, event });
+        self.client_after(delay_ns, client, event);
     }
 }
 

@@ -203,7 +203,7 @@ impl Default for Settings {
 }
 
 /// What a run came to.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Report {
     /// The seed: the run can be had again from it.
     pub seed: u64,
@@ -238,17 +238,7 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     let caught = catch_unwind(AssertUnwindSafe(|| live(seed, settings)));
     let mut report = caught.unwrap_or_else(|_| Report {
         seed,
-        trace_hash: 0,
-        events: 0,
-        endings: BTreeMap::new(),
-        acknowledged: 0,
-        faults: Counts::default(),
-        reached: Counts::default(),
-        sim_ns: 0,
-        scheduled: 0,
-        violations: Vec::new(),
-        lines: Vec::new(),
-        told: Vec::new(),
+        ..Report::default()
     });
     if PANICS.get() > before {
         let detail = "the run panicked: see the message on standard error".to_owned();
@@ -439,8 +429,7 @@ fn birth(world: &mut World, random: &Random, is_hard: bool) -> bool {
     // answered.
     while world.env.now_ns < BIRTH_NS_MAX && world.env.violations.is_empty() {
         world.env.after(0, Event::Init { node: founder });
-        let until_ns = world.env.now_ns + INIT_AGAIN_NS;
-        world.run(until_ns, |_| false);
+        world.run_for(INIT_AGAIN_NS);
         let is_formed = |process: &Process| process.view().config.is_some();
         if world.processes().any(is_formed) {
             break;
@@ -468,7 +457,7 @@ pub(crate) fn is_complete(world: &World) -> bool {
         let member = newest.members.get(&process.node_id());
         member.is_some_and(|member| member.stage == MemberStage::Active)
     };
-    let there = world.machines.iter().filter(|machine| !machine.is_bare());
+    let there = world.machines.iter().filter(|machine| !machine.is_bare);
     let holders: Vec<NodeId> = there
         .clone()
         .filter(|machine| !lost.contains(&machine.node))
@@ -571,8 +560,8 @@ fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingC
     }
     world.clients.work(&mut world.env);
     if world.env.votes {
-        world.counters.count(&mut world.env);
-        world.lists.work(&mut world.env);
+        world.counters.crowd.begin(&mut world.env);
+        world.lists.crowd.begin(&mut world.env);
         start_backups(world, random, settings);
     }
     let until_ns = world.env.now_ns + settings.faults_ns;

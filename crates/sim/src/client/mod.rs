@@ -12,11 +12,11 @@ mod walk;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_node::api::{Op, Outcome, Request, RequestError, RequestOptions, Stamp};
+use mds_node::api::{Outcome, Request, RequestError, RequestOptions, Stamp};
 use mds_types::{ClusterConfig, Record, Version};
 
 use crate::env::Env;
-use crate::event::{Asker, ClientEvent, Event};
+use crate::event::{Asker, ClientEvent};
 use crate::faults::MILLISECOND_NS;
 use crate::history::{Ending, History, Kind, Operation};
 use crate::random::Random;
@@ -38,9 +38,10 @@ const STORM_TIMEOUT_MS: u32 = 20;
 const PATIENCE_NS: u64 = 500 * MILLISECOND_NS;
 
 /// What a client does.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 enum Task {
     /// Nothing any more.
+    #[default]
     Rest,
     /// Whatever comes to its mind.
     Work,
@@ -64,6 +65,7 @@ pub enum Workload {
 }
 
 /// A client.
+#[derive(Default)]
 struct Client {
     random: Random,
     task: Task,
@@ -145,14 +147,9 @@ impl Clients {
         let is_shared = workload == Workload::Anybody;
         let client = |index| Client {
             random: random.part("client", index),
-            task: Task::Rest,
             is_session: index % 2 == 0 || !is_shared,
             is_careless: index % 5 == 4 && is_shared,
-            seen: None,
-            current: None,
-            walk: None,
-            next_attempt: 0,
-            successes: 0,
+            ..Client::default()
         };
         Clients {
             // The last one only sweeps.
@@ -179,13 +176,7 @@ impl Clients {
         for (index, client) in self.clients.iter_mut().take(workers).enumerate() {
             client.task = Task::Work;
             let delay_ns = client.random.below(50 * MILLISECOND_NS);
-            env.after(
-                delay_ns,
-                Event::Client {
-                    client: index,
-                    event: ClientEvent::Next,
-                },
-            );
+            env.client_after(delay_ns, index, ClientEvent::Next);
         }
     }
 
@@ -219,13 +210,7 @@ impl Clients {
         let keys = self.keys().zip(replicas.iter().copied()).collect();
         let sweeper = self.clients.len() - 1;
         self.clients[sweeper].task = Task::Sweep { node, keys };
-        env.after(
-            0,
-            Event::Client {
-                client: sweeper,
-                event: ClientEvent::Next,
-            },
-        );
+        env.client_after(0, sweeper, ClientEvent::Next);
     }
 
     /// Whether the last client has not seen everything yet.
@@ -250,7 +235,7 @@ impl Clients {
     }
 
     pub(crate) fn on_event(&mut self, index: usize, event: ClientEvent, env: &mut Env) {
-        let heard = match event {
+        let (number, heard) = match event {
             ClientEvent::Next => return self.begin(index, env),
             ClientEvent::Reply { attempt, result } => (attempt, heard(*result)),
             ClientEvent::Refused { attempt } => (attempt, Heard::Refused),
@@ -258,12 +243,15 @@ impl Clients {
                 (attempt, Heard::Unknown(None))
             }
         };
-        let (number, heard) = heard;
         let client = &self.clients[index];
         let is_of = |attempt: &Attempt| attempt.number == number;
         if client.current.as_ref().is_some_and(is_of) {
             self.on_heard(index, heard, env);
-        } else if client.walk.as_ref().is_some_and(|walk| walk.is_of(number)) {
+        } else if client
+            .walk
+            .as_ref()
+            .is_some_and(|walk| walk.number == number)
+        {
             self.on_walk_heard(index, heard, env);
         }
     }
@@ -277,28 +265,16 @@ impl Clients {
             return;
         };
         let operation = &self.history.operations[attempt.operation];
-        let key = operation.key.clone();
-        let op = match &operation.kind {
-            Kind::Get => Op::Get { key },
-            Kind::Put { value } => Op::Put {
-                key,
-                value: value.clone(),
-                expires_at_ms: operation.expires_at_ms,
-            },
-            Kind::Delete => Op::Delete { key },
-        };
+        let op = operation.kind.op(&operation.key, operation.expires_at_ms);
         let is_read = operation.kind == Kind::Get;
         let options = RequestOptions {
-            is_pipelined: false,
-            is_read_command: false,
-            has_ttl: false,
             read_quorum: Some(operation.read_quorum),
             write_quorum: Some(operation.write_quorum),
             timeout_ms: Some(timeout_ms),
             seen: client.seen.filter(|_| client.is_session),
             stamp: attempt.stamp.filter(|_| !is_read),
             request_id: (!is_read && !client.is_careless).then_some(attempt.operation as u128),
-            load: None,
+            ..RequestOptions::default()
         };
         let (node, number, tries) = (attempt.node, attempt.number, attempt.tries);
         env.line(|| {
@@ -328,9 +304,7 @@ impl Clients {
         };
         env.ask_node(delay_ns, node, from, request);
         let patience_ns = u64::from(timeout_ms) * MILLISECOND_NS + PATIENCE_NS;
-        let event = ClientEvent::Timeout { attempt };
-        let client = index;
-        env.after(patience_ns, Event::Client { client, event });
+        env.client_after(patience_ns, index, ClientEvent::Timeout { attempt });
     }
 
     fn on_heard(&mut self, index: usize, heard: Heard, env: &mut Env) {
@@ -431,15 +405,11 @@ impl Clients {
             let key = String::from_utf8_lossy(&operation.key).into_owned();
             let what = operation.kind.name();
             let how = match &ending {
-                Ending::Read {
-                    version: Some(version),
-                    value: Some(_),
-                } => format!("{version}"),
-                Ending::Read {
-                    version: Some(version),
-                    ..
-                } => format!("deleted {version}"),
-                Ending::Read { version: None, .. } => "absent".to_owned(),
+                Ending::Read { version, value } => match (version, value) {
+                    (Some(version), Some(_)) => format!("{version}"),
+                    (Some(version), None) => format!("deleted {version}"),
+                    (None, _) => "absent".to_owned(),
+                },
                 Ending::Written { version } => format!("written {version}"),
                 other => format!("{other:?}"),
             };
@@ -479,13 +449,7 @@ impl Clients {
             true => client.random.below(MILLISECOND_NS),
             false => client.random.between(MILLISECOND_NS, 60 * MILLISECOND_NS),
         };
-        env.after(
-            think_ns,
-            Event::Client {
-                client: index,
-                event: ClientEvent::Next,
-            },
-        );
+        env.client_after(think_ns, index, ClientEvent::Next);
     }
 
     /// How many writes were acknowledged.

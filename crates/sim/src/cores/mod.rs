@@ -60,7 +60,7 @@ const REST_NS: u64 = (client::TIMEOUT_MS_MAX + 100) * MILLISECOND_NS;
 const RUN_NS_MAX: u64 = 30_000 * MILLISECOND_NS;
 
 /// What a run came to.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct CoresReport {
     /// The seed: the run can be had again from it.
     pub seed: u64,
@@ -111,15 +111,11 @@ pub fn run(seed: u64) -> CoresReport {
         world.live();
         world.report(seed)
     }));
+    let detail = "see the panic message on standard error";
     caught.unwrap_or_else(|_| CoresReport {
         seed,
-        events: 0,
-        sim_ns: 0,
-        counts: Counts::default(),
-        broken: vec![(
-            "nothing panics",
-            "see the panic message on standard error".to_owned(),
-        )],
+        broken: vec![("nothing panics", detail.to_owned())],
+        ..CoresReport::default()
     })
 }
 
@@ -273,7 +269,7 @@ impl World {
     fn live(&mut self) {
         let mut until_ns = RUN_NS_MAX;
         let mut is_resting = false;
-        while self.promises.broken().is_empty()
+        while self.promises.broken.is_empty()
             && let Some((at_ns, event)) = self.queue.pop(until_ns)
         {
             self.now_ns = at_ns;
@@ -284,7 +280,7 @@ impl World {
                 until_ns = self.now_ns + REST_NS;
             }
         }
-        if self.promises.broken().is_empty() {
+        if self.promises.broken.is_empty() {
             self.promises.at_the_end(&self.clients);
             for (index, node) in self.nodes.iter().enumerate() {
                 let pending = node.core.stats().pending;
@@ -309,7 +305,7 @@ impl World {
             events: self.events,
             sim_ns: self.now_ns,
             counts,
-            broken: self.promises.into_broken(),
+            broken: self.promises.broken,
         }
     }
 

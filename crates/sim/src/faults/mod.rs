@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use crate::random::Random;
 use crate::rings::RingAct;
 
+pub(crate) use draw::around;
 pub use draw::draw_schedule;
 pub use long::LongFault;
 
@@ -117,6 +118,12 @@ impl FaultConfig {
             slow_sync_ms_max: 1 + random.below(300),
             ..FaultConfig::none()
         }
+    }
+}
+
+impl Default for FaultConfig {
+    fn default() -> FaultConfig {
+        FaultConfig::none()
     }
 }
 
@@ -401,6 +408,13 @@ impl Counts {
     /// Adds to the count of a name.
     pub fn add(&mut self, name: &'static str, times: u64) {
         *self.0.entry(name).or_default() += times;
+    }
+
+    /// Adds the counts of another run.
+    pub fn add_all(&mut self, other: &Counts) {
+        for (name, times) in &other.0 {
+            self.add(name, *times);
+        }
     }
 
     pub(crate) fn count(&mut self, name: &'static str) {

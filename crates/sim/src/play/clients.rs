@@ -1,12 +1,10 @@
 //! What clients ask for, and what they hear.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use mds_commands::Reply;
 use mds_node::api::{Op, Outcome, Request, RequestError};
 
 use super::event::{Layer, Told, What, text};
-use super::requests::{Asks, Phase};
+use super::requests::Asks;
 use super::tape::Tape;
 use crate::event::{Asker, ClientEvent};
 
@@ -29,14 +27,7 @@ impl Tape {
                 (Some(key), _) => ("update", key, None),
                 (None, _) => return,
             },
-            Op::Await { .. }
-            | Op::Scan { .. }
-            | Op::Keys(_)
-            | Op::Count { .. }
-            | Op::Flush { .. }
-            | Op::Size { .. }
-            | Op::StatusPoll(_)
-            | Op::Snapshot(_) => return,
+            _ => return,
         };
         if !self.follows(key) {
             return;
@@ -54,14 +45,7 @@ impl Tape {
             need,
             of: n,
             hands: vec![node],
-            known_at: BTreeSet::new(),
-            phase: Phase::Plain,
-            counted: BTreeSet::new(),
-            record: None,
-            answers: BTreeMap::new(),
-            has_disagreed: false,
-            is_answered: false,
-            is_done: false,
+            ..Asks::default()
         });
         let asker = (from.client, from.attempt);
         self.requests.by_asker.insert(asker, index);

@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use tempfile::TempDir;
 
-use super::*;
+use crate::engine::*;
 
 type Model = BTreeMap<Bytes, Bytes>;
 type Run = BTreeMap<Bytes, Option<Bytes>>;
@@ -725,12 +725,7 @@ impl Engine for Cramped {
         self.engine.get(key)
     }
 
-    fn visit(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visitor: &mut dyn FnMut(&[u8], Bytes) -> bool,
-    ) -> Result<bool, EngineError> {
+    fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         self.engine.visit(from, to, visitor)
     }
 
