@@ -152,7 +152,7 @@ impl Clients {
 
     /// What a try at a page or a count came to.
     pub(super) fn on_walk_heard(&mut self, index: usize, heard: Heard, env: &mut Env) {
-        let Some(mut walk) = self.clients[index].walk.take() else {
+        let Some(walk) = self.clients[index].walk.take() else {
             return;
         };
         match (heard, walk.question.clone()) {
