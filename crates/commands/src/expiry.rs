@@ -42,15 +42,16 @@ impl Expiry {
 
 impl WorkingSet {
     /// If `hexpired` events are on, purges expired fields from the keys that were placed, so that
-    /// the event precedes those of later commands. Returns whether it did. Long hashes are left to
-    /// garbage collection: a round that deletes or repairs one must not depend on its pages.
-    pub fn purge_for_events(&mut self) -> bool {
+    /// the event precedes those of later commands. Long hashes are left to garbage collection: a
+    /// round that deletes or repairs one must not depend on its pages.
+    pub fn purge_for_events(&mut self) {
         if !self.teller.tells(Change::Hash) {
-            return false;
+            return;
         }
         let keys: Vec<Bytes> = self.keys().cloned().collect();
-        let purge = |key| self.purge_fields(key, self.now_ms(), false);
-        keys.iter().map(purge).sum::<usize>() > 0
+        for key in &keys {
+            self.purge_fields(key, self.now_ms(), false);
+        }
     }
 
     /// Purges a batch of the fields that have expired by `by_ms`, and returns their number.

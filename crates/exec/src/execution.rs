@@ -65,7 +65,6 @@ pub struct Execution<'a> {
     db: WorkingSet,
     keys: &'a [Bytes],
     database: Option<u8>,
-    is_blind: bool,
     has_run_long: bool,
 }
 
@@ -76,8 +75,6 @@ pub struct Effects {
     pub writes: Vec<(Bytes, Stored)>,
     /// Keyspace events and the messages of scripts, to be published once the writes are durable.
     pub messages: Vec<Published>,
-    /// No program has read the previous values.
-    pub is_blind: bool,
     /// Keys and pages that programs have used, and that were not among the inputs.
     pub missing: Vec<Bytes>,
     /// The missing pages whose content is needed.
@@ -109,12 +106,11 @@ impl<'a> Execution<'a> {
         if records.iter().flatten().any(|it| is_in_pages(&it.body)) {
             db.lend_from(pages_max, pages);
         }
-        let has_purged = db.purge_for_events();
+        db.purge_for_events();
         Execution {
             db,
             keys,
             database,
-            is_blind: !has_purged,
             has_run_long: false,
         }
     }
@@ -134,7 +130,6 @@ impl<'a> Execution<'a> {
             db,
             keys: &[],
             database: Some(database),
-            is_blind: false,
             has_run_long: false,
         }
     }
@@ -162,7 +157,6 @@ impl<'a> Execution<'a> {
         let before = allowance;
         let reply = program.run_within(&mut self.db, &mut allowance)?;
         self.has_run_long |= allowance.has_used_much_of(before);
-        self.is_blind = self.is_blind && program.is_blind();
         Some(reply)
     }
 
@@ -193,7 +187,6 @@ impl<'a> Execution<'a> {
         };
         Effects {
             messages: db.take_messages(),
-            is_blind: self.is_blind,
             missing: db.missing().iter().map(stored_key).collect(),
             pages_wanted: db.pages_wanted().iter().map(stored_key).collect(),
             pages_lent: db.pages_lent(),
@@ -247,7 +240,7 @@ mod tests {
             expires_at_ms: None,
         };
         assert_eq!(effects.writes, [(key_in(3, b"k"), stored)]);
-        assert!(effects.missing.is_empty() && !effects.is_blind);
+        assert!(effects.missing.is_empty());
     }
 
     #[test]
@@ -255,11 +248,5 @@ mod tests {
         let (_, effects) = execute(&["MGET k other"]);
         assert_eq!(effects.missing, [key_in(3, b"other")]);
         assert_eq!(effects.writes, []);
-    }
-
-    #[test]
-    fn it_is_blind_only_if_all_programs_are() {
-        assert!(execute(&["SET k v", "SETEX k 9 w"]).1.is_blind);
-        assert!(!execute(&["SET k v XX", "SET k w"]).1.is_blind);
     }
 }

@@ -146,11 +146,6 @@ impl Program {
         }
     }
 
-    /// Whether its effect and its reply are independent of what is stored, as for a plain `SET`.
-    pub fn is_blind(&self) -> bool {
-        self.spec().is_some_and(|spec| spec.is_blind(&self.words))
-    }
-
     /// Whether its client relies on the versions of its keys. No other program may then change them
     /// under the same version.
     pub fn is_versioned(&self) -> bool {

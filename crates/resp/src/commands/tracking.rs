@@ -82,7 +82,6 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Planned {
         (_, mode) => mode,
     };
     // Invalidations that are due stay so.
-
     let tracking = call.conn.caching.tracking.get_or_insert_default();
     (tracking.mode, tracking.next, tracking.is_broken) = (mode, None, false);
     (tracking.is_noloop, tracking.redirect) = (is_noloop, redirect);

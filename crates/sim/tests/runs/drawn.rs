@@ -129,3 +129,10 @@ fn a_read_error_loses_no_write_of_a_committed_batch() {
         &["cluster of one node", "read error"],
     );
 }
+
+/// A script read a `SET` that only one replica held. Another round adopted the script's result, and
+/// overwrote that key without naming its base. The `SET` then seemed lost, and was applied again.
+#[test]
+fn a_write_that_an_adopted_script_has_read_is_not_repeated() {
+    check(Trial::RandomFaults, &[329_682], &[]);
+}

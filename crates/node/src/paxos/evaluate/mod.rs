@@ -87,7 +87,8 @@ pub(super) struct Change {
     pub(super) key: usize,
     pub(super) body: Body,
     pub(super) expires_at_ms: Option<u64>,
-    /// The version that it was computed from. `None` if it only overwrites.
+    /// The version of the base record, if the key has one. An overwrite names it too: the base may
+    /// be part of an adopted transaction, whose inputs have then taken effect.
     pub(super) base: Option<Version>,
 }
 
@@ -253,9 +254,7 @@ impl Ran {
                     body,
                     expires_at_ms,
                 } = stored;
-                let base = found[key]
-                    .map(|found| found.version)
-                    .filter(|_| !self.effects.is_blind);
+                let base = found[key].map(|found| found.version);
                 let is_left_out = planted!(EmptiedStays) && body == Body::Tombstone
                     || planted!(PagesLeftOut) && is_page(&keys[key]);
                 (!is_left_out).then_some(Change {
