@@ -411,7 +411,8 @@ async fn receive_task(
         let message = match frame {
             Ok(message) => message,
             Err(error) => {
-                return tracing::warn!(peer = %accepted.peer, %error, "closing a control connection");
+                let peer = &accepted.peer;
+                return tracing::warn!(%peer, %error, "closing a control connection");
             }
         };
         if inbox.send(message).await.is_err() {

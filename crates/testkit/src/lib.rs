@@ -7,8 +7,6 @@
 
 pub mod allocations;
 pub mod client;
-#[cfg(feature = "database")]
-pub mod database;
 pub mod faulty_disk;
 pub mod one_key;
 pub mod released;

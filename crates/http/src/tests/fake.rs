@@ -19,7 +19,7 @@ use mds_node::{Condition, Copying, CoreStats, SyncReport};
 use mds_protocol::Placement;
 use mds_runtime::{Count, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount, users_of};
 use mds_storage::store::StoreStats;
-use mds_testkit::database::MemoryDatabase;
+use mds_testdb::MemoryDatabase;
 use mds_types::{
     Body, ClusterId, Epoch, Hlc, MemberInfo, NodeId, PartitionId, RequestId, RingStage,
     TopologyVersion, Version,
@@ -73,7 +73,7 @@ fn info(number: u64) -> MemberInfo {
 
 /// Three members, all alive, seen from the first.
 pub(crate) fn three_members() -> ClusterView {
-    let mut view = mds_testkit::database::three_members(ClusterId(7), TopologyVersion(1), info);
+    let mut view = mds_testdb::three_members(ClusterId(7), TopologyVersion(1), info);
     view.peers.remove(&view.me);
     Arc::make_mut(&mut view.rings).current = mds_types::Ring {
         topology: view.topology.clone(),

@@ -19,7 +19,7 @@ use mds_node::front::{Errand, ErrandDone, ErrandError, KeyChange};
 use mds_node::listing::{Goal, KeyListing, hash_bits, key_hash};
 use mds_node::wire::Publish;
 use mds_protocol::Placement;
-use mds_testkit::database::{MemoryDatabase, PARTITIONS, three_members};
+use mds_testdb::{MemoryDatabase, PARTITIONS, three_members};
 use mds_types::database::{client_key, database_of};
 use mds_types::{ClusterId, Epoch, Hlc, MemberInfo, NodeId, Record, TopologyVersion, Version};
 

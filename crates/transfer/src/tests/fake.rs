@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
 use mds_commands::{Events, Growth, PageCache, Reply, Sizes};
 use mds_exec::{Allowance, Environment, Execution, LoadBatch, Loaded, Program};
-use mds_testkit::database::MemoryDatabase;
+use mds_testdb::MemoryDatabase;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::random::SplitMix64;
 use mds_types::{FeatureLevel, Hlc, NodeId, PartitionId, Record, Version};
