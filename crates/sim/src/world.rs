@@ -361,7 +361,7 @@ impl World {
     // ---- streams ------------------------------------------------------------------------------
 
     fn on_stream(&mut self, id: ConnId, to: Side, part: Part) {
-        // Handshakes are the business of the kernel and of whoever accepts.
+        // The kernel and the accepting side handle the TCP handshake.
         let gets_through = self.gets_through(id, to, matches!(part, Part::Bytes(_)));
         let Some(conn) = self.env.network.conn(id) else {
             return;
