@@ -77,8 +77,7 @@ impl Round {
 }
 
 impl Proposer {
-    /// LargeWrites an evaluation into records with this version, and proposes them if they can be
-    /// stored.
+    /// Turns an evaluation into records with this version, and proposes them if they can be stored.
     pub(super) fn propose(
         &mut self,
         cx: &mut Context<'_>,

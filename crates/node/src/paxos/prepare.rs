@@ -11,7 +11,7 @@ use mds_protocol::quorum::{Outcome as Quorum, PrepareQuorum};
 use mds_types::{Epoch, NodeId, Version, planted};
 
 use super::decide::Decision;
-use super::evaluate::Ran;
+use super::evaluate::{Change, Evaluation, Ran};
 use super::round::{Phase, Round};
 use super::submission::{bytes_of, refusal_by_load};
 use super::{Context, Proposer};
@@ -169,6 +169,9 @@ impl Proposer {
                     }
                     quorum.promise(index, held);
                 }
+                if preparing.had_intent {
+                    PrepareQuorum::find_hidden(&mut preparing.quorums);
+                }
             }
             Ok(_) => preparing.fail(index),
             Err(rejection) if !rejection.intent_keys.is_empty() => {
@@ -243,7 +246,11 @@ impl Proposer {
         if is_waiting && cx.now.mono_ns < preparing.wait_until_ns && !is_agreed {
             return self.table.wakeups.insert(preparing.wait_until_ns, round.id);
         }
-        let decision = round.decide(cx, &self.evaluator, preparing, is_waiting, ran);
+        let mut decision = round.decide(cx, &self.evaluator, preparing, is_waiting, ran);
+        if let Decision::Accept(Evaluation { changes, .. }) = &mut decision {
+            let is_hiding = |it: &&mut Change| preparing.quorums[it.key].hides_adopted();
+            (changes.iter_mut().filter(is_hiding)).for_each(|it| it.base = Some(ballot));
+        }
         if let Decision::Reply(..) | Decision::Accept(_) = &decision {
             self.remember_found(round, preparing);
         }

@@ -20,6 +20,10 @@
 //!
 //! A result on several keys is lost only if it is lost on all of them: a plain write can hide it at
 //! one key while the proposer adopts it at another ([`PrepareQuorum::resolve_multi_key`]).
+//! The writes that such a result has read take effect with it, although the found record does not
+//! descend from them. So they never count as lost ([`PrepareQuorum::find_hidden`]).
+
+use std::collections::BTreeSet;
 
 use mds_types::{Descent, Epoch, Record, Version, planted};
 
@@ -70,6 +74,8 @@ pub struct PrepareQuorum {
     tally: Tally,
     promised: Vec<(usize, Promised)>,
     adopts_newest: bool,
+    /// See [`PrepareQuorum::find_hidden`].
+    hidden: Option<Version>,
     /// The time by which values have expired.
     now_ms: u64,
 }
@@ -82,6 +88,7 @@ impl PrepareQuorum {
             tally: Tally::over(needs, of),
             promised: Vec::new(),
             adopts_newest: false,
+            hidden: None,
             now_ms: 0,
         }
     }
@@ -105,6 +112,27 @@ impl PrepareQuorum {
     /// An acceptor had a write intent: the newest record counts, however few acceptors hold it.
     pub fn adopt_newest(&mut self) {
         self.adopts_newest = true;
+    }
+
+    /// Finds the keys at which a newer write hides a result that the round adopts at another key.
+    /// `all` are the quorums of all keys of a round that has met a write intent.
+    pub fn find_hidden(all: &mut [PrepareQuorum]) {
+        // The holders of a result on a majority know by themselves what it may have read.
+        let undecided = all.iter().filter(|it| !it.is_on_majority());
+        let adopted = undecided.filter_map(|it| Some(it.found()?.version));
+        let adopted: BTreeSet<Version> = adopted.collect();
+        for quorum in all {
+            let found = quorum.found().map(|it| it.version);
+            let held = quorum.answers().filter_map(|it| Some(it.record?.version));
+            let hidden = held.filter(|it| Some(*it) < found && adopted.contains(it));
+            quorum.hidden = hidden.max();
+        }
+    }
+
+    /// Whether the found record hides an adopted result. A result of this round must then name
+    /// itself as its base, which tells the acceptors that its ancestors are unknown.
+    pub fn hides_adopted(&self) -> bool {
+        self.hidden.is_some()
     }
 
     /// The replica refused, could not be reached, or did not answer in time.
@@ -314,7 +342,8 @@ impl PrepareQuorum {
         // Under a write intent, the found record may have been computed from one that only a
         // minority had. Its holders have then had that one too, or are not certain.
         let is_later = found > Some(attempt.version);
-        if is_later && never.without(self.holders()) == never {
+        let may_be_read = self.hidden > Some(attempt.version);
+        if may_be_read || is_later && never.without(self.holders()) == never {
             return Resolution::Unknown;
         }
         match self

@@ -200,3 +200,29 @@ fn a_result_on_several_keys_is_dead_only_if_it_is_dead_on_all() {
         Resolution::Lost
     );
 }
+
+/// Only replica 0 had the `SET` at 15, and the script at 20 that has read it and written two keys.
+#[test]
+fn a_write_that_a_hidden_result_has_read_is_not_lost() {
+    let set = InDoubt {
+        version: version(15),
+        epoch: Epoch(1),
+        never: ReplicaSet::from_iter([1, 2]),
+    };
+    let resolve_beside = |other: [u64; 3]| {
+        let hiding = [
+            (0, Some(20), Some(15)),
+            (1, Some(12), None),
+            (2, Some(30), None),
+        ];
+        let other = [0, 1, 2].map(|at| (at, Some(other[at]), None));
+        let mut all = [vote(&hiding), vote(&other)];
+        all.iter_mut().for_each(PrepareQuorum::adopt_newest);
+        PrepareQuorum::find_hidden(&mut all);
+        assert!(!all[1].hides_adopted());
+        (all[0].hides_adopted(), all[0].resolve(&set))
+    };
+    assert_eq!(resolve_beside([20, 12, 12]), (true, Resolution::Unknown));
+    // The script is not adopted at its other key either.
+    assert_eq!(resolve_beside([20, 12, 31]), (false, Resolution::Lost));
+}
