@@ -1,7 +1,7 @@
 //! LRU eviction in databases with a size limit (Redis' `maxmemory`).
 //!
 //! Every replica of such a database follows its own store with a [`cache`]: the size, and the keys
-//! to evict next. Replicas also share their [`reads`]. So any of them can take over at once as the
+//! to evict next. Replicas also share their [`reads`]. So any of them can take over as the
 //! *evictor*, which deletes keys while the database is above its limit. These are ordinary
 //! deletions, so the replicas agree and epochs can be verified.
 //!
@@ -51,6 +51,10 @@ const CONTACT_NS: u64 = 3_000_000_000;
 /// [`CONTACT_NS`] for the only member, which cannot have missed a change. After a restart,
 /// this is the time in which clients show it their hot keys.
 const CONTACT_ALONE_NS: u64 = 1_000_000_000;
+
+/// The pause of a replica that takes over. While links come back, several may believe that they are
+/// the first, and each would evict the whole excess.
+const TAKEOVER_NS: u64 = 1_000_000_000;
 
 /// The pause after a round has failed.
 const RETRY_NS: u64 = 500_000_000;
@@ -220,10 +224,14 @@ impl Evictor {
             (self.dropped, has_changed) = (it.cache.into_pool(), true);
         }
         for number in cx.view.bounds.keys().copied().filter(is_wanted) {
+            let is_mine = cx.first_replica(cx.partition_of(&prefix(number))) == Some(cx.view.me);
             let it = self.databases.entry(number).or_insert_with(|| {
                 has_changed = true;
-                Database::new(number, self.last_id + 1)
+                Database::new(number, self.last_id + 1, is_mine)
             });
+            if !std::mem::replace(&mut it.is_mine, is_mine) && is_mine {
+                self.paused_until_ns = self.paused_until_ns.max(cx.now.mono_ns + TAKEOVER_NS);
+            }
             let acceptor = cx.sequencers.acceptor(number);
             if let Some(pool) = it.cache.flush(acceptor.flushed()) {
                 (self.dropped, it.read_id) = (pool, None);
@@ -232,7 +240,6 @@ impl Evictor {
             let has_gap = entry_of(number).is_some_and(|it| !acceptor.is_complete(it.settled));
             it.cache
                 .set_gap(acceptor.last().header().keys.filter(|_| has_gap));
-            it.is_mine = cx.first_replica(cx.partition_of(&prefix(number))) == Some(cx.view.me);
         }
         let budget = cx.config.memory.budget();
         if has_changed {
@@ -417,10 +424,10 @@ impl Evictor {
 }
 
 impl Database {
-    fn new(number: u8, watch_id: u64) -> Database {
+    fn new(number: u8, watch_id: u64, is_mine: bool) -> Database {
         Database {
             cache: Cache::new(number),
-            is_mine: false,
+            is_mine,
             watch_id: Some(watch_id),
             read_id: None,
             rounds: BTreeMap::new(),

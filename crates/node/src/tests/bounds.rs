@@ -88,6 +88,8 @@ fn the_next_replica_keeps_the_bound_when_the_first_one_is_dead() {
     write(&mut trio, second, CACHE, 0..8);
     trio.kill(first);
     write(&mut trio, second, CACHE, 8..30);
+    assert_eq!(left(&mut trio, second, CACHE).len(), 30, "it waits");
+    trio.pass_ms(1_000);
     assert_eq!(left(&mut trio, second, CACHE), Vec::from_iter(20..30));
 }
 
@@ -201,6 +203,7 @@ fn the_next_evictor_knows_the_reads_that_only_the_sequencer_has_seen() {
     stream(&mut trio, first, 0..1_000);
     run_on(&mut trio, first, "MGET", 0..50);
     trio.kill(first);
+    trio.pass_ms(1_200);
     stream(&mut trio, third, 1_000..1_500);
     assert_eq!(count_left(&mut trio, third, 0..1_500), 1_000);
     assert_eq!(count_left(&mut trio, third, 0..50), 50);
