@@ -257,7 +257,8 @@ impl Node {
     pub fn stats(&self) -> CoreStats {
         let Node { core, layers } = self;
         CoreStats {
-            pending: (layers.operations(core) + core.sync.in_flight()) as u64,
+            pending: layers.operations(core) as u64,
+            pending_repairs: core.sync.in_flight() as u64,
             bounded_bytes: layers.keyspace.eviction.bytes(),
             sequenced_databases: layers.sequencers.leading() as u64,
             sequencer_gaps: layers.sequencers.gaps() as u64,

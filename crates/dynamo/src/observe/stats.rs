@@ -109,6 +109,8 @@ pub struct CoreStats {
     pub scans: Outcomes,
     /// Operations in flight as coordinator.
     pub pending: u64,
+    /// Requests of anti-entropy in flight. They do not count towards the limit on operations.
+    pub pending_repairs: u64,
     /// Bytes of records among them.
     pub pending_bytes: u64,
     /// Records this node was asked to store, as a replica.

@@ -283,7 +283,8 @@ impl World {
         if self.promises.broken.is_empty() {
             self.promises.at_the_end(&self.clients);
             for (index, node) in self.nodes.iter().enumerate() {
-                let pending = node.core.stats().pending;
+                let stats = node.core.stats();
+                let pending = stats.pending + stats.pending_repairs;
                 if pending > 0 {
                     let detail = format!("node {} still has {pending} in flight", index + 1);
                     self.promises.add_broken("every operation ends", detail);

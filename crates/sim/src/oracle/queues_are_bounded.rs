@@ -75,6 +75,7 @@ pub(crate) fn check(node: usize, stats: &CoreStats) -> Option<Broken> {
     let link_bytes_max = 2 * LINK_BACKLOG_BYTES_MAX as u64;
     let gauges = [
         ("operations", stats.pending, pending_max),
+        ("repair requests", stats.pending_repairs, pending_max),
         (
             "bytes of writes",
             stats.pending_bytes,
