@@ -142,7 +142,7 @@ impl Watch {
 
     /// A record that a replica shows after something was asked of it, by its ledger of then. What
     /// it has shown all the time, and what the others have collected since it was left out, is no
-    /// return: it has not caught up yet.
+    /// return: it has not caught up yet. Nor is a late write on a node that is no longer a replica.
     pub(crate) fn visible_by(
         &mut self,
         node: usize,
@@ -151,10 +151,10 @@ impl Watch {
     ) -> Option<Broken> {
         let is_known = self.versions.of(node, &record.key) == Some(record.version);
         let broken = self.visible(node, record)?;
-        let is_still_there = is_known
-            && broken.0 == collected_stays_gone::INVARIANT
-            && self.is_behind_since_left_out(node, &record.key, ledger);
-        (!is_still_there).then_some(broken)
+        let is_left_over = broken.0 == collected_stays_gone::INVARIANT
+            && (!self.is_replica(node, &record.key, ledger)
+                || is_known && self.is_behind_since_left_out(node, &record.key, ledger));
+        (!is_left_over).then_some(broken)
     }
 
     /// Whether a machine's node is a replica of a key by the latest agreed rings, with what its
