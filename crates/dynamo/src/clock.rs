@@ -12,7 +12,8 @@
 //!    notices at the first request after the clock has jumped, and recovers at the first one after
 //!    the clock was corrected.
 //! 2. After a start, a node issues no timestamp before it has compared its clock with those of the
-//!    peers that it can reach and that report theirs.
+//!    peers that it can reach and that report theirs. If it reaches none, it trusts its own clock
+//!    only until one connects.
 //! 3. No record is accepted, by any path, whose timestamp is further ahead of this time than the
 //!    skew bound, unless the node follows that timestamp.
 //! 4. Within a second, a node *follows* future timestamps that other members have stored: it issues
@@ -193,11 +194,12 @@ impl Timekeeping {
             let why = Trouble::ClockWrong(wrong).to_string();
             return Err(RequestError::NotReady(why));
         }
-        self.is_compared = self.is_compared
-            || self.clocks.knows_most()
-            || !links.awaits_first_pong()
-            || planted!(WrongClockBelieved);
-        Ok(self.is_compared)
+        if self.is_compared || planted!(WrongClockBelieved) {
+            return Ok(true);
+        }
+        let is_answered = self.clocks.knows_most() || !links.awaits_first_pong();
+        self.is_compared = is_answered && self.clocks.knows_any();
+        Ok(is_answered)
     }
 
     /// Checks that the time can decide what has expired for a request that began at `started`.

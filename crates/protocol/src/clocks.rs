@@ -155,6 +155,11 @@ impl Clocks {
         self.peers = peers;
     }
 
+    /// Whether the clock of any other member is known.
+    pub fn knows_any(&self) -> bool {
+        !self.heard.is_empty()
+    }
+
     /// Whether the clocks of more than half of the other members are known.
     pub fn knows_most(&self) -> bool {
         2 * self.heard.len() > self.peers

@@ -60,6 +60,8 @@ pub(crate) struct Env {
     /// Never were so many far off that the right ones were no majority: what the members agree on
     /// is the true time.
     pub(crate) is_time_agreed: bool,
+    /// N was 1 at some time.
+    pub(crate) had_single_replicas: bool,
     /// The fewest members that a ring had.
     members_min: usize,
     /// The next leader that has sent entries which it has not synced loses its power, for so long,

@@ -324,7 +324,10 @@ impl Core {
     }
 
     pub(crate) fn on_pong(&mut self, now: Now, from: NodeId, pong: &Pong) {
-        self.links.answered(from);
+        // An unsolicited pong says nothing about the peer's clock.
+        if pong.id != 0 {
+            self.links.answered(from);
+        }
         self.readiness.heard_epoch(from, Epoch(pong.epoch));
         let reported = self.readiness.peers.entry(from).or_default();
         reported.is_ready = !pong.is_unfit;

@@ -78,6 +78,20 @@ fn a_node_that_starts_with_a_wrong_clock_stamps_nothing() {
     }
 }
 
+#[test]
+fn a_node_that_was_asked_while_it_was_alone_still_compares_its_clock() {
+    let mut trio = Trio::new();
+    trio.kill(3);
+    trio.ahead_us.insert(id(3), HOUR_US);
+    trio.restart(3);
+    let core = &mut trio.node(3).core.core;
+    assert_eq!(core.time.may_stamp(&core.links), Ok(true), "it is alone");
+    trio.revive(3);
+    let tag = trio.submit(3, put("k", "wrong"), RequestOptions::default());
+    assert_not_ready(trio.answer(tag).unwrap());
+    assert_eq!(trio.stored("k"), [None, None, None]);
+}
+
 /// A cluster in which `k` expires in a minute.
 fn with_expiring_key() -> Trio {
     let mut trio = Trio::new();

@@ -280,6 +280,7 @@ fn note_members(before: &ClusterView, view: &ClusterView, env: &mut Env) {
 fn count_ring(view: &Arc<ClusterView>, env: &mut Env) {
     let rings = view.rings.next.iter().chain([&view.rings.current]);
     let replicas = rings.map(|ring| ring.config.replicas).max().unwrap_or(0);
+    env.had_single_replicas |= replicas == 1;
     env.replicas_max = env.replicas_max.max(replicas);
     if !view.topology.members.is_empty() {
         env.ring_has(view.topology.members.len());

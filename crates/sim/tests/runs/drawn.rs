@@ -136,3 +136,19 @@ fn a_read_error_loses_no_write_of_a_committed_batch() {
 fn a_write_that_an_adopted_script_has_read_is_not_repeated() {
     check(Trial::RandomFaults, &[329_682], &[]);
 }
+
+/// A node started with a clock far ahead, and issued timestamps before its peers had answered.
+#[test]
+fn a_node_that_starts_alone_with_a_wrong_clock_delays_no_collection() {
+    check(Trial::RandomFaults, &[305_669], &["all stores emptied"]);
+}
+
+/// After a partition, three replicas each evicted the whole excess.
+#[test]
+fn only_one_replica_evicts_after_a_partition() {
+    check(
+        Trial::RandomFaults,
+        &[315_446],
+        &["cache filled and evicted"],
+    );
+}

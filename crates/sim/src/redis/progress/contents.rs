@@ -137,8 +137,10 @@ pub(super) fn check_listings(world: &mut World) {
 }
 
 pub(super) fn flush_and_await_empty_stores(world: &mut World) {
-    // Timestamps of a time that most clocks had wrong are collected only when it has come.
-    if !world.env.is_time_agreed {
+    // Future timestamps are collected only when their time has come. They are issued if most clocks
+    // are wrong, or by a sole replica that serves while it reaches no other clock.
+    let env = &world.env;
+    if !env.is_time_agreed || env.had_single_replicas && !env.far_clocks.is_empty() {
         return;
     }
     for keyspace in [None, Some(0)] {
