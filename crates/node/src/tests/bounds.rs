@@ -87,9 +87,9 @@ fn the_next_replica_keeps_the_bound_when_the_first_one_is_dead() {
     agree(&mut trio, Some(BOUND_BYTES), Some(second));
     write(&mut trio, second, CACHE, 0..8);
     trio.kill(first);
-    write(&mut trio, second, CACHE, 8..30);
-    assert_eq!(left(&mut trio, second, CACHE).len(), 30, "it waits");
-    trio.pass_ms(1_000);
+    write(&mut trio, second, CACHE, 8..15);
+    assert_eq!(left(&mut trio, second, CACHE).len(), 15, "it waits");
+    write(&mut trio, second, CACHE, 15..30);
     assert_eq!(left(&mut trio, second, CACHE), Vec::from_iter(20..30));
 }
 
