@@ -184,6 +184,11 @@ impl Timekeeping {
         self.lead.map_or(0, |lead| lead.time_us(now))
     }
 
+    /// Whether another member has reported its clock lately.
+    pub fn knows_other_clocks(&self) -> bool {
+        self.clocks.knows_any()
+    }
+
     /// Whether this node may issue timestamps. False until it has compared its clock.
     ///
     /// # Errors

@@ -160,6 +160,13 @@ impl Context<'_> {
         &mut self,
         above: Hlc,
     ) -> Result<Option<(Version, Epoch)>, RequestError> {
+        // A node that has been alone since its start may have a wrong clock. Its ballot could not
+        // succeed, but the other members would later follow its timestamp.
+        let of = self.rings.config().replicas;
+        if of > 1 && !self.time.knows_other_clocks() && self.links.usable().next().is_none() {
+            let (needed, got) = (of / 2 + 1, 1);
+            return Err(RequestError::Unavailable { needed, got, of });
+        }
         let (now, mark) = (self.now, &mut self.store.batch.mark);
         let drawn = self
             .time

@@ -160,18 +160,14 @@ impl Term {
             let why = "no replica could become the sequencer of the database in time";
             return self.fail(RequestError::Overloaded(why));
         }
-        // A node that is alone cannot check its clock, and its own replica would keep the ballot.
-        self.acceptors = cx.acceptors(&prefix(cx.database));
-        let needs = cx.rings.sequence_needs(&self.acceptors);
-        if let Some(short) = needs.unmet_by(cx.usable(&self.acceptors)) {
-            return self.fail(unavailable(short));
-        }
         let (ballot, epoch) = match cx.new_ballot(self.head.top.max(local.seen.hlc)) {
             Ok(Some(drawn)) => drawn,
             Ok(None) => return *at_ns = now_ns + CLOCK_WAIT_NS,
             Err(error) => return self.fail(error),
         };
         (self.ballot, self.ring) = (ballot, cx.rings.version());
+        self.acceptors = cx.acceptors(&prefix(cx.database));
+        let quorum = (&self.acceptors, cx.rings.sequence_needs(&self.acceptors));
         let request = self.request(cx, Step::Prepare);
         let promises = Promises {
             epoch,
@@ -179,7 +175,7 @@ impl Term {
             leftovers: Leftovers::default(),
             until_ns: None,
         };
-        let round = Round::start(cx, (&self.acceptors, needs), request, ReplicaSet::EMPTY);
+        let round = Round::start(cx, quorum, request, ReplicaSet::EMPTY);
         self.phase = Phase::Preparing(round, promises);
     }
 

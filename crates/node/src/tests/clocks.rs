@@ -84,8 +84,10 @@ fn a_node_that_was_asked_while_it_was_alone_still_compares_its_clock() {
     trio.kill(3);
     trio.ahead_us.insert(id(3), HOUR_US);
     trio.restart(3);
-    let core = &mut trio.node(3).core.core;
-    assert_eq!(core.time.may_stamp(&core.links), Ok(true), "it is alone");
+    trio.learn_of(3, mds_types::FeatureLevel::KNOWN);
+    let refused = trio.command(3, "INCR n");
+    assert!(matches!(refused, Err(RequestError::Unavailable { .. })));
+    assert_eq!(trio.node(3).core.core.clock.last(), Hlc(0));
     trio.revive(3);
     let tag = trio.submit(3, put("k", "wrong"), RequestOptions::default());
     assert_not_ready(trio.answer(tag).unwrap());
