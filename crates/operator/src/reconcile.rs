@@ -154,16 +154,18 @@ struct Seen {
 }
 
 impl<D> Context<D> {
-    fn api<K>(&self, namespace: &str) -> Api<K>
+    /// The objects of one kind in the namespace of `store`.
+    fn api<K>(&self, store: &MyDataStore) -> Api<K>
     where
         K: Resource<Scope = k8s_openapi::NamespaceResourceScope>,
         K::DynamicType: Default,
     {
-        Api::namespaced(self.client.clone(), namespace)
+        Api::namespaced(self.client.clone(), &store.namespace().unwrap_or_default())
     }
 
-    fn any(&self, namespace: &str, resource: &ApiResource) -> Api<DynamicObject> {
-        Api::namespaced_with(self.client.clone(), namespace, resource)
+    fn any(&self, store: &MyDataStore, resource: &ApiResource) -> Api<DynamicObject> {
+        let namespace = store.namespace().unwrap_or_default();
+        Api::namespaced_with(self.client.clone(), &namespace, resource)
     }
 }
 
@@ -175,23 +177,23 @@ impl<D: Database> Context<D> {
     pub async fn round(&self, store: &MyDataStore) -> Result<Round, Error> {
         let namespace = store.namespace().ok_or(Error::NoNamespace)?;
         if store.meta().deletion_timestamp.is_some() {
-            return self.delete(store, &namespace).await;
+            return self.delete(store).await;
         }
         if !store.finalizers().iter().any(|one| one == FINALIZER) {
             let mut finalizers = store.finalizers().to_vec();
             finalizers.push(FINALIZER.to_owned());
-            self.set_finalizers(store, &namespace, &finalizers).await?;
+            self.set_finalizers(store, &finalizers).await?;
         }
         let secrets = secrets::read(self.client.clone(), &namespace, store).await?;
-        let mut seen = self.look(store, &namespace, &secrets.access).await?;
-        let mut warnings = self.withdraw(&namespace, &seen).await;
+        let mut seen = self.look(store, &secrets.access).await?;
+        let mut warnings = self.withdraw(store, &seen).await;
         warnings.extend(seen.observed.oom_kills().map(|message| Warning {
             reason: status::OOM_KILLED,
             message: message.to_owned(),
         }));
         let store = &mut store.clone();
         let first_size = seen.stateful_set.as_ref().and_then(volumes::first_size);
-        let service: Option<Service> = self.api(&namespace).get_opt(&store.name_any()).await?;
+        let service: Option<Service> = self.api(store).get_opt(&store.name_any()).await?;
         let speeches: Vec<Speech> = seen.pods.values().map(children::speech_of).collect();
         let hosts = self.hosts.read(&self.client).await?;
         let cluster = seen.observed.cluster.as_ref();
@@ -205,21 +207,15 @@ impl<D: Database> Context<D> {
             inherited: Inherited::of(seen.stateful_set.as_ref(), service.as_ref()),
             operator_namespace: &self.namespace,
             domains: domains.as_ref(),
-            evictable: hosts
-                .iter()
-                .zip(&domains)
-                .next()
-                .map_or(1, |(hosts, domains)| {
-                    hosts::evictable(hosts, domains, &seen.observed)
-                }),
+            evictable: match (&hosts, &domains) {
+                (Some(hosts), Some(domains)) => hosts::evictable(hosts, domains, &seen.observed),
+                _ => 1,
+            },
         };
         let applied = match problem(store, &secrets, &seen, &setting) {
             _ if store.spec.paused => Ok(false),
             Some(refusal) => Err(refusal),
-            None => {
-                self.apply_children(store, &namespace, &seen, &setting)
-                    .await?
-            }
+            None => self.apply_children(store, &seen, &setting).await?,
         };
         let decision = applied.map(|template_pending| match template_pending {
             true => Decision::Wait(
@@ -233,15 +229,15 @@ impl<D: Database> Context<D> {
             ..decision.as_ref().map_or_else(Round::clone, round_of)
         };
         let Ok(decision) = decision else {
-            self.tell(store, &namespace, &seen, &round).await?;
+            self.tell(store, &seen, &round).await?;
             return Ok(round);
         };
-        let grown = self.grow_volumes(store, &namespace, &seen).await?;
+        let grown = self.grow_volumes(store, &seen).await?;
         let kept = self.keep_users(store, &secrets, &mut seen).await;
         for problem in grown.err().into_iter().chain(kept.err()) {
             round.add_problem(problem);
         }
-        let kept = self.keep_backups((store, &namespace), &mut seen, &setting, &mut round);
+        let kept = self.keep_backups(store, &mut seen, &setting, &mut round);
         if let Err(problem) = kept.await? {
             round.add_problem(problem);
         }
@@ -250,30 +246,22 @@ impl<D: Database> Context<D> {
             // A refusal stays in the status while its action is tried again.
             let mut told = store.status.iter();
             if !told.any(|status| status.message.starts_with(&refused)) {
-                self.tell(store, &namespace, &seen, &round).await?;
+                self.tell(store, &seen, &round).await?;
             }
-            if let Err(refusal) = self.act(store, &namespace, &seen, &setting, action).await? {
+            if let Err(refusal) = self.act(store, &seen, &setting, action).await? {
                 (round.message, round.failed) = (refused + &refusal, true);
             }
         }
-        self.tell(store, &namespace, &seen, &round).await?;
+        self.tell(store, &seen, &round).await?;
         Ok(round)
     }
 
-    async fn look(
-        &self,
-        store: &MyDataStore,
-        namespace: &str,
-        access: &Arc<Access>,
-    ) -> Result<Seen, Error> {
+    async fn look(&self, store: &MyDataStore, access: &Arc<Access>) -> Result<Seen, Error> {
         let name = store.name_any();
         let own = ListParams::default().labels(&children::selector_text(&name));
-        let stateful_set: Option<StatefulSet> = self.api(namespace).get_opt(&name).await?;
-        let pods = self.api::<KubePod>(namespace).list(&own).await?;
-        let volumes = self
-            .api::<PersistentVolumeClaim>(namespace)
-            .list(&own)
-            .await?;
+        let stateful_set: Option<StatefulSet> = self.api(store).get_opt(&name).await?;
+        let pods = self.api::<KubePod>(store).list(&own).await?;
+        let volumes = self.api::<PersistentVolumeClaim>(store).list(&own).await?;
 
         let of_pods = pods.items.iter().map(|pod| &pod.metadata);
         let of_volumes = volumes.items.iter().map(|volume| &volume.metadata);
@@ -349,12 +337,10 @@ impl<D: Database> Context<D> {
             let name_of_pod = volume.name_any().strip_prefix("data-")?.to_owned();
             ordinal(&name, &name_of_pod)
         });
+        let before = store.status.clone().unwrap_or_default();
         let observed = Observed {
             wanted: wanted(store),
-            was_born: store
-                .status
-                .as_ref()
-                .is_some_and(|status| status.cluster_id.is_some()),
+            was_born: before.cluster_id.is_some(),
             replicas: stateful_set.as_ref().map(|set| {
                 set.spec
                     .as_ref()
@@ -378,8 +364,8 @@ impl<D: Database> Context<D> {
             stateful_set,
             pods,
             too_small,
-            users: store.status.clone().unwrap_or_default().users,
-            restore: store.status.as_ref().and_then(|it| it.restore.clone()),
+            users: before.users,
+            restore: before.restore,
             uids,
         })
     }
@@ -388,7 +374,6 @@ impl<D: Database> Context<D> {
     async fn act(
         &self,
         store: &MyDataStore,
-        namespace: &str,
         seen: &Seen,
         setting: &Setting<'_>,
         action: &Action,
@@ -400,16 +385,16 @@ impl<D: Database> Context<D> {
                     replicas: Some(*replicas),
                     ..*setting
                 };
-                let applied = self.apply_children(store, namespace, seen, &setting);
+                let applied = self.apply_children(store, seen, &setting);
                 return Ok(applied.await?.map(drop).map_err(|refusal| refusal.message));
             }
             Action::RestartPod(ordinal) => {
-                let pods = self.api::<KubePod>(namespace);
+                let pods = self.api::<KubePod>(store);
                 let pod = format!("{name}-{ordinal}");
                 gone(pods.delete(&pod, &only(seen.uids.get(&pod))).await)?;
             }
             Action::DeleteVolume(ordinal) => {
-                let volumes = self.api::<PersistentVolumeClaim>(namespace);
+                let volumes = self.api::<PersistentVolumeClaim>(store);
                 let volume = format!("data-{name}-{ordinal}");
                 gone(volumes.delete(&volume, &only(seen.uids.get(&volume))).await)?;
             }
@@ -473,7 +458,6 @@ impl<D: Database> Context<D> {
     async fn grow_volumes(
         &self,
         store: &MyDataStore,
-        namespace: &str,
         seen: &Seen,
     ) -> Result<Result<(), String>, Error> {
         if store.spec.paused {
@@ -483,7 +467,7 @@ impl<D: Database> Context<D> {
             Ok(too_small) => too_small,
             Err(why) => return Ok(Err(why.clone())),
         };
-        let api = self.api::<PersistentVolumeClaim>(namespace);
+        let api = self.api::<PersistentVolumeClaim>(store);
         for volume in too_small {
             let requests = json!({"requests": {"storage": store.spec.storage.size}});
             let larger = Patch::Merge(json!({"spec": {"resources": requests}}));
@@ -551,14 +535,13 @@ impl<D: Database> Context<D> {
     async fn set_finalizers(
         &self,
         store: &MyDataStore,
-        namespace: &str,
         finalizers: &[String],
     ) -> Result<(), Error> {
         // The version makes sure that nobody else's finalizer is lost.
         let body = json!({"metadata": {
             "finalizers": finalizers, "resourceVersion": store.resource_version(),
         }});
-        let api = self.api::<MyDataStore>(namespace);
+        let api = self.api::<MyDataStore>(store);
         api.patch(
             &store.name_any(),
             &PatchParams::default(),
@@ -582,10 +565,10 @@ impl<D: Database> Context<D> {
 
     /// Has the children belong to nobody, so that they stay when the resource goes. A resource of
     /// the same name takes them over.
-    async fn set_free(&self, store: &MyDataStore, namespace: &str) -> Result<(), Error> {
+    async fn set_free(&self, store: &MyDataStore) -> Result<(), Error> {
         let own = ListParams::default().labels(&children::selector_text(&store.name_any()));
         for kind in children::kinds() {
-            let api = self.any(namespace, &kind);
+            let api = self.any(store, &kind);
             let found = match api.list(&own).await {
                 // There are no ServiceMonitors everywhere.
                 Err(kube::Error::Api(status)) if status.code == 404 => continue,
@@ -613,16 +596,16 @@ impl<D: Database> Context<D> {
 
     /// The resource is being deleted: its children go by ownership; its volumes stay unless told
     /// otherwise. If it only goes with the operator, the database stays.
-    async fn delete(&self, store: &MyDataStore, namespace: &str) -> Result<Round, Error> {
+    async fn delete(&self, store: &MyDataStore) -> Result<Round, Error> {
         let name = store.name_any();
         let is_uninstalled = self.is_uninstalled().await?;
         if is_uninstalled {
-            self.set_free(store, namespace).await?;
+            self.set_free(store).await?;
         }
         let stays = store.spec.volume_retention.when_deleted == Retention::Retain;
         if !stays && !is_uninstalled {
             let own = ListParams::default().labels(&children::selector_text(&name));
-            let volumes = self.api::<PersistentVolumeClaim>(namespace);
+            let volumes = self.api::<PersistentVolumeClaim>(store);
             for volume in volumes.list(&own).await? {
                 let this = only(volume.metadata.uid.as_ref());
                 gone(volumes.delete(&volume.name_any(), &this).await)?;
@@ -631,7 +614,7 @@ impl<D: Database> Context<D> {
         if store.finalizers().iter().any(|one| one == FINALIZER) {
             let mut finalizers = store.finalizers().to_vec();
             finalizers.retain(|one| one != FINALIZER);
-            self.set_finalizers(store, namespace, &finalizers).await?;
+            self.set_finalizers(store, &finalizers).await?;
         }
         let message = match (is_uninstalled, stays) {
             (true, _) => "the operator was uninstalled; the database keeps running",
@@ -649,7 +632,7 @@ impl<D: Database> Context<D> {
     pub async fn is_at_rest(&self, store: &MyDataStore) -> Result<bool, Error> {
         let namespace = store.namespace().ok_or(Error::NoNamespace)?;
         let secrets = secrets::read(self.client.clone(), &namespace, store).await?;
-        let seen = self.look(store, &namespace, &secrets.access).await?;
+        let seen = self.look(store, &secrets.access).await?;
         Ok(decide::decide(&seen.observed) == Decision::Done)
     }
 }

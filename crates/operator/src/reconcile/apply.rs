@@ -20,7 +20,6 @@ impl<D> Context<D> {
     pub(super) async fn apply_children(
         &self,
         store: &MyDataStore,
-        namespace: &str,
         seen: &Seen,
         setting: &Setting<'_>,
     ) -> Result<Result<bool, Round>, Error> {
@@ -31,7 +30,7 @@ impl<D> Context<D> {
         };
         let mut checked = Vec::new();
         for child in all {
-            let api = self.any(namespace, &child.resource);
+            let api = self.any(store, &child.resource);
             let params = PatchParams::apply(MANAGER);
             let params = match api.get_metadata(&child.name).await {
                 // Without force, so that an object that appears meanwhile is a conflict.

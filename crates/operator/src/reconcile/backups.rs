@@ -18,7 +18,7 @@ impl<D> Context<D> {
     /// in words.
     pub(super) async fn keep_backups(
         &self,
-        (store, namespace): (&MyDataStore, &str),
+        store: &MyDataStore,
         seen: &mut Seen,
         setting: &Setting<'_>,
         round: &mut Round,
@@ -36,7 +36,7 @@ impl<D> Context<D> {
             None => seen.restore = None,
             Some(_) if is_restored(seen) || round.reason != "Done" => {}
             Some(restore) => {
-                let kept = self.keep_job((store, namespace), restore, has_tls, seen);
+                let kept = self.keep_job(store, restore, has_tls, seen);
                 restored = reported("restoreFrom", kept.await)?;
                 let running = seen.restore.as_ref();
                 if let Some(running) = running.filter(|it| it.state == RestoreState::Running) {
@@ -45,26 +45,26 @@ impl<D> Context<D> {
                 }
             }
         }
-        let kept = self.keep_cron_job((store, namespace), has_tls, is_restored(seen));
+        let kept = self.keep_cron_job(store, has_tls, is_restored(seen));
         Ok(restored.and(reported("backups", kept.await)?))
     }
 
     async fn keep_job(
         &self,
-        (store, namespace): (&MyDataStore, &str),
+        store: &MyDataStore,
         restore: &RestoreFrom,
         has_tls: bool,
         seen: &mut Seen,
     ) -> Result<(), Problem> {
         let job = backups::job(store, restore, has_tls)?;
         if let Some(earlier) = seen.restore.as_ref().filter(|it| it.job != job.name) {
-            let jobs = self.any(namespace, &job.resource);
+            let jobs = self.any(store, &job.resource);
             gone(jobs.delete(&earlier.job, &DeleteParams::background()).await)?;
         }
-        let state = match self.own((store, namespace), &job).await? {
+        let state = match self.own(store, &job).await? {
             Some(found) => backups::state_of(&found.data["status"]),
             None => {
-                self.apply(namespace, &job, false).await?;
+                self.apply(store, &job, false).await?;
                 RestoreState::Running
             }
         };
@@ -81,13 +81,13 @@ impl<D> Context<D> {
 
     async fn keep_cron_job(
         &self,
-        (store, namespace): (&MyDataStore, &str),
+        store: &MyDataStore,
         has_tls: bool,
         is_restored: bool,
     ) -> Result<(), Problem> {
         let Some(wanted) = &store.spec.backups else {
             let name = backups::cron_job_name(store);
-            let api = self.any(namespace, &children::kind::<CronJob>());
+            let api = self.any(store, &children::kind::<CronJob>());
             match api.get_metadata(&name).await {
                 // By the manifests of earlier versions the operator may not ask.
                 Err(kube::Error::Api(status)) if [403, 404].contains(&status.code) => {}
@@ -99,19 +99,19 @@ impl<D> Context<D> {
             return Ok(());
         };
         let cron_job = backups::cron_job(store, wanted, has_tls, is_restored)?;
-        let found = self.own((store, namespace), &cron_job).await?;
-        self.apply(namespace, &cron_job, found.is_some()).await
+        let found = self.own(store, &cron_job).await?;
+        self.apply(store, &cron_job, found.is_some()).await
     }
 
     /// The existing object of a child, if there is one. Reports one that belongs to something
     /// else, or may not be read.
     async fn own(
         &self,
-        (store, namespace): (&MyDataStore, &str),
+        store: &MyDataStore,
         child: &Child,
     ) -> Result<Option<DynamicObject>, Problem> {
         let (kind, name) = (&child.resource.kind, &child.name);
-        let why = match self.any(namespace, &child.resource).get_opt(name).await {
+        let why = match self.any(store, &child.resource).get_opt(name).await {
             Err(kube::Error::Api(status)) if status.code == 403 => format!(
                 "the operator is not permitted to read a {kind}: apply the manifests that match \
                  its version"
@@ -125,10 +125,10 @@ impl<D> Context<D> {
     }
 
     /// Without force unless it exists, so that an object that appears meanwhile is a conflict.
-    async fn apply(&self, namespace: &str, child: &Child, exists: bool) -> Result<(), Problem> {
+    async fn apply(&self, store: &MyDataStore, child: &Child, exists: bool) -> Result<(), Problem> {
         let mut params = PatchParams::apply(MANAGER);
         params.force = exists;
-        let api = self.any(namespace, &child.resource);
+        let api = self.any(store, &child.resource);
         let patch = Patch::Apply(&child.body);
         match api.patch(&child.name, &params, &patch).await {
             Err(kube::Error::Api(status)) if REJECTIONS.contains(&status.code) => {

@@ -15,7 +15,6 @@ impl<D> Context<D> {
     pub(super) async fn tell(
         &self,
         store: &mut MyDataStore,
-        namespace: &str,
         seen: &Seen,
         round: &Round,
     ) -> Result<(), Error> {
@@ -29,7 +28,7 @@ impl<D> Context<D> {
             "metadata": {"name": store.name_any()}, "status": status,
         });
         let params = PatchParams::apply(MANAGER).force();
-        let api = self.api::<MyDataStore>(namespace);
+        let api = self.api::<MyDataStore>(store);
         api.patch_status(&store.name_any(), &params, &Patch::Apply(&body))
             .await?;
         store.status = Some(status);
@@ -39,14 +38,14 @@ impl<D> Context<D> {
     /// Reports a round that ended early, so that an outdated `Ready` does not stay. Does nothing if
     /// the round has written a status itself.
     pub(crate) async fn tell_error(&self, store: &MyDataStore, round: &Round) {
-        let Some(namespace) = store.namespace() else {
+        if store.namespace().is_none() {
             return;
-        };
+        }
         let patch = Patch::Merge(json!({
             "metadata": {"resourceVersion": store.resource_version()},
             "status": {"message": round.message, "conditions": status::unknown(store, round)},
         }));
-        let (api, params) = (self.api::<MyDataStore>(&namespace), PatchParams::default());
+        let (api, params) = (self.api::<MyDataStore>(store), PatchParams::default());
         if let Err(error) = api.patch_status(&store.name_any(), &params, &patch).await {
             tracing::debug!(%error, "cannot report an error in the status");
         }
@@ -79,7 +78,7 @@ impl<D> Context<D> {
         let Ok(event) = serde_json::from_value::<Event>(body) else {
             return;
         };
-        let api = self.api::<Event>(&namespace);
+        let api = self.api::<Event>(store);
         if let Err(error) = api.create(&PostParams::default(), &event).await {
             tracing::warn!(%error, "cannot create an event");
         }

@@ -12,13 +12,14 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use super::{Context, Seen, Warning};
+use crate::crd::MyDataStore;
 use crate::decide;
 
 const REASON: &str = "NodeDown";
 
 impl<D> Context<D> {
     /// Withdraws the pods that [`decide::to_withdraw`] names. A failure does not end the round.
-    pub(super) async fn withdraw(&self, namespace: &str, seen: &Seen) -> Vec<Warning> {
+    pub(super) async fn withdraw(&self, store: &MyDataStore, seen: &Seen) -> Vec<Warning> {
         let mut warnings = Vec::new();
         let ordinals = decide::to_withdraw(&seen.observed);
         for pod in ordinals.iter().filter_map(|it| seen.pods.get(it)) {
@@ -36,7 +37,7 @@ impl<D> Context<D> {
                 "metadata": {"resourceVersion": pod.resource_version()},
                 "status": {"conditions": conditions},
             }));
-            let (api, params) = (self.api::<KubePod>(namespace), PatchParams::default());
+            let (api, params) = (self.api::<KubePod>(store), PatchParams::default());
             let message = match api.patch_status(&name, &params, &patch).await {
                 Ok(_) => format!("{name} is down, and was removed from the Service"),
                 Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => continue,
