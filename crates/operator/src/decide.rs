@@ -124,7 +124,7 @@ pub fn decide(seen: &Observed) -> Decision {
         .or_else(|| eye.drop_pods())
         .or_else(|| eye.drop_volume())
         .or_else(|| eye.upgrade())
-        .or_else(|| eye.not_ready())
+        .or_else(|| eye.disturbed().map(Decision::Wait))
         .unwrap_or(Decision::Done)
 }
 
@@ -224,19 +224,25 @@ impl Eye<'_> {
         self.seen.ordinal(&member.name)
     }
 
-    fn name_of(&self, id: &str) -> String {
-        let member = self.cluster.members.get(id);
-        member.map_or_else(|| id.to_owned(), |member| member.name.clone())
-    }
-
     fn names_of(&self, ids: &[String]) -> String {
-        let names: Vec<String> = ids.iter().map(|id| self.name_of(id)).collect();
+        let names: Vec<String> = ids.iter().map(|id| self.cluster.name_of(id)).collect();
         names.join(", ")
     }
 
     /// The node that runs in this pod.
     fn node(&self, ordinal: u32) -> Option<&Node> {
         self.seen.pods.get(&ordinal)?.node.as_ref()
+    }
+
+    /// The node that now runs in the pod of a member.
+    fn node_of(&self, member: &Member) -> Option<&Node> {
+        self.node(self.ordinal(member)?)
+    }
+
+    /// The ordinals of the members that are on the ring.
+    fn ring_ordinals(&self) -> impl Iterator<Item = u32> {
+        let on_ring = self.cluster.on_ring();
+        on_ring.filter_map(|(_, member)| self.ordinal(member))
     }
 
     /// The member that runs in this pod.
@@ -250,8 +256,7 @@ impl Eye<'_> {
         let Some(member) = self.cluster.members.get(id) else {
             return false;
         };
-        let node = self.ordinal(member).and_then(|ordinal| self.node(ordinal));
-        !member.alive && node.is_some_and(|node| node.id != id)
+        !member.alive && self.node_of(member).is_some_and(|node| node.id != id)
     }
 
     /// A sentence that says that these members are in this state, with the known causes.
@@ -266,19 +271,18 @@ impl Eye<'_> {
         Some(format!("{first} is {state}{trouble}"))
     }
 
-    fn on_ring(&self) -> impl Iterator<Item = (&String, &Member)> {
-        let members = self.cluster.members.iter();
-        members.filter(|(_, member)| member.stage.is_on_ring())
-    }
-
     fn is_stable(&self) -> bool {
         self.cluster.stage == "stable"
     }
 
     /// Why the ring should not be changed on purpose now, and no node be restarted.
     fn disturbed(&self) -> Option<String> {
-        let dead = self.on_ring().map(|(_, it)| it).filter(|it| !it.alive);
-        let unready = self.on_ring().filter(|(id, member)| {
+        let dead = self
+            .cluster
+            .on_ring()
+            .map(|(_, it)| it)
+            .filter(|it| !it.alive);
+        let unready = self.cluster.on_ring().filter(|(id, member)| {
             let pod = self.seen.pod(&member.name).filter(|pod| pod.serves());
             pod.and_then(|pod| pod.node.as_ref())
                 .is_none_or(|node| node.id != **id)
@@ -287,19 +291,21 @@ impl Eye<'_> {
         if let Some(reason) = self.are(dead, "down").or_else(unready) {
             return Some(reason);
         }
-        let nodes = self.on_ring().filter_map(|(_, member)| {
-            let node = self.ordinal(member).and_then(|ordinal| self.node(ordinal));
-            node.map(|node| (member, node))
-        });
-        for (member, node) in nodes {
-            if let Some(other) = node.verification_blocked_by.first() {
-                return Some(format!(
-                    "{} cannot verify closed epochs without {other}",
-                    member.name
-                ));
-            }
+        self.cluster.on_ring().find_map(|(_, member)| {
+            let other = self.node_of(member)?.verification_blocked_by.first()?;
+            let name = &member.name;
+            Some(format!(
+                "{name} cannot verify closed epochs without {other}"
+            ))
+        })
+    }
+
+    /// Asks for a change of the ring, unless the ring is disturbed: then `what` is postponed.
+    fn unless_disturbed(&self, what: &str, change: Change, why: String) -> Decision {
+        match self.disturbed() {
+            Some(reason) => Decision::Wait(format!("{what} is postponed: {reason}")),
+            None => act(Action::Ring(change), why),
         }
-        None
     }
 
     /// Why the node in this pod should not be restarted now.
@@ -317,10 +323,7 @@ impl Eye<'_> {
 
     /// Whoever is on the ring has a pod, whatever else was asked for.
     fn pods_of_the_ring(&self) -> Option<Decision> {
-        let highest = self
-            .on_ring()
-            .filter_map(|(_, member)| self.ordinal(member))
-            .max()?;
+        let highest = self.ring_ordinals().max()?;
         (self.replicas <= highest).then(|| {
             act(
                 Action::SetReplicas(highest + 1),
@@ -352,14 +355,9 @@ impl Eye<'_> {
     }
 
     fn others_serve(&self, ordinal: u32) -> bool {
-        let mut others = self
-            .on_ring()
-            .filter(|(_, member)| self.ordinal(member) != Some(ordinal));
-        others.all(|(_, member)| {
-            let pod = self
-                .ordinal(member)
-                .and_then(|ordinal| self.seen.pods.get(&ordinal));
-            member.alive && pod.is_some_and(|pod| pod.ready && !pod.terminating)
+        self.cluster.on_ring().all(|(_, member)| {
+            let serves = self.seen.pod(&member.name).is_some_and(Pod::serves);
+            self.ordinal(member) == Some(ordinal) || member.alive && serves
         })
     }
 
@@ -371,7 +369,7 @@ impl Eye<'_> {
         let is_waited_for = |id: &&String| !cluster.excluded.contains(id) && self.is_lost(id);
         let lost = cluster.members.keys().find(is_waited_for);
         if let Some(id) = lost {
-            let name = self.name_of(id);
+            let name = self.cluster.name_of(id);
             // Calling off helps only if somebody has to take its place first, on the ring.
             let is_on_ring = cluster.members[id].stage.is_on_ring();
             let may_abort =
@@ -405,7 +403,7 @@ impl Eye<'_> {
 
     /// A member on the ring whose directory is gone: whoever runs in its pod takes its place.
     fn lost_member(&self) -> Option<Decision> {
-        let (id, member) = self.on_ring().find(|(id, _)| self.is_lost(id))?;
+        let (id, member) = self.cluster.on_ring().find(|(id, _)| self.is_lost(id))?;
         let name = &member.name;
         let successor = self
             .ordinal(member)
@@ -490,7 +488,7 @@ impl Eye<'_> {
                     joiners.push(id.clone());
                 }
                 // A member that is just down keeps its place.
-                _ if self.has_place(ordinal) => {}
+                _ if self.ring_ordinals().any(|it| it == ordinal) => {}
                 _ => missing.push(ordinal),
             }
         }
@@ -503,29 +501,18 @@ impl Eye<'_> {
                 names(self.seen, missing.into_iter())
             )));
         }
-        if let Some(reason) = self.disturbed() {
-            return Some(Decision::Wait(format!("joining is postponed: {reason}")));
-        }
         let why = format!("adding {} to the ring", self.names_of(&joiners));
-        Some(act(Action::Ring(Change::Join(joiners)), why))
+        Some(self.unless_disturbed("joining", Change::Join(joiners), why))
     }
 
     /// The first pod, of those that are wanted, whose node has left the ring while fewer were
     /// wanted; if nobody on the ring is above it.
     fn has_left_for_good(&self, size: u32) -> Option<u32> {
-        let on_ring = self
-            .on_ring()
-            .filter_map(|(_, member)| self.ordinal(member));
-        let first_free = on_ring.max().map_or(0, |highest| highest + 1);
+        let first_free = self.ring_ordinals().max().map_or(0, |highest| highest + 1);
         (first_free..size).find(|ordinal| {
             self.member_in(*ordinal)
                 .is_some_and(|(_, member)| member.stage == Stage::Left)
         })
-    }
-
-    fn has_place(&self, ordinal: u32) -> bool {
-        self.on_ring()
-            .any(|(_, member)| self.ordinal(member) == Some(ordinal))
     }
 
     fn change_quorums(&self) -> Option<Decision> {
@@ -533,16 +520,9 @@ impl Eye<'_> {
         if self.cluster.quorums == wanted {
             return None;
         }
-        if let Some(reason) = self.disturbed() {
-            return Some(Decision::Wait(format!(
-                "the quorum change is postponed: {reason}"
-            )));
-        }
         let Quorums { n, r, w } = wanted;
-        Some(act(
-            Action::Ring(Change::Quorums(wanted)),
-            format!("changing the quorums to n={n}, r={r}, w={w}"),
-        ))
+        let why = format!("changing the quorums to n={n}, r={r}, w={w}");
+        Some(self.unless_disturbed("the quorum change", Change::Quorums(wanted), why))
     }
 
     /// All that are too many leave together, as one change.
@@ -550,8 +530,10 @@ impl Eye<'_> {
         let size = self.seen.wanted.size;
         let is_excess =
             |member: &Member| self.ordinal(member).is_none_or(|ordinal| ordinal >= size);
-        let (leave, stay): (Vec<_>, Vec<_>) =
-            self.on_ring().partition(|(_, member)| is_excess(member));
+        let (leave, stay): (Vec<_>, Vec<_>) = self
+            .cluster
+            .on_ring()
+            .partition(|(_, member)| is_excess(member));
         if leave.is_empty() {
             return None;
         }
@@ -562,14 +544,9 @@ impl Eye<'_> {
                 stay.len()
             )));
         }
-        if let Some(reason) = self.disturbed() {
-            return Some(Decision::Wait(format!(
-                "scaling down is postponed: {reason}"
-            )));
-        }
         let ids: Vec<String> = leave.iter().map(|(id, _)| (*id).clone()).collect();
         let why = format!("removing {} from the ring", self.names_of(&ids));
-        Some(act(Action::Ring(Change::Leave(ids)), why))
+        Some(self.unless_disturbed("scaling down", Change::Leave(ids), why))
     }
 
     /// Nobody on the ring is above `size` when this is reached.
@@ -629,9 +606,5 @@ impl Eye<'_> {
                 self.seen.name
             ),
         ))
-    }
-
-    fn not_ready(&self) -> Option<Decision> {
-        self.disturbed().map(Decision::Wait)
     }
 }

@@ -20,7 +20,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::crd::{FailureDomain, MyDataStoreSpec};
-use crate::decide::{Cluster, Member, Observed, Pod};
+use crate::decide::{Cluster, Observed, Pod};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -149,13 +149,8 @@ fn meaning(spec: &MyDataStoreSpec, hosts: &[Host], cluster: Option<&Cluster>) ->
     }
 }
 
-fn on_ring(cluster: &Cluster) -> impl Iterator<Item = &Member> {
-    let members = cluster.members.values();
-    members.filter(|member| member.stage.is_on_ring())
-}
-
 fn domains_of_ring(cluster: &Cluster) -> impl Iterator<Item = &str> {
-    on_ring(cluster).map(|member| member.zone.as_str())
+    cluster.on_ring().map(|(_, member)| member.zone.as_str())
 }
 
 /// The failure domain of each host, by its name.
@@ -189,8 +184,8 @@ pub fn evictable(hosts: &[Host], domains: &BTreeMap<String, String>, seen: &Obse
         return 1;
     };
     let is_spread = there.len() >= cluster.quorums.n as usize && cluster.stage == "stable";
-    let (inside, outside): (Vec<_>, Vec<_>) =
-        on_ring(cluster).partition(|member| member.zone == **emptied);
+    let on_ring = cluster.on_ring().map(|(_, member)| member);
+    let (inside, outside): (Vec<_>, Vec<_>) = on_ring.partition(|member| member.zone == **emptied);
     let others_serve = outside
         .iter()
         .all(|member| member.alive && seen.pod(&member.name).is_some_and(Pod::serves));

@@ -82,20 +82,13 @@ pub(crate) fn status_of(
         });
         members.collect::<Vec<MemberStatus>>()
     });
-    let on_ring = cluster.map_or(before.ring_members, |cluster| {
-        let members = cluster.members.values();
-        members.filter(|member| member.stage.is_on_ring()).count() as u32
-    });
+    let on_ring = cluster.map_or(before.ring_members, |it| it.on_ring().count() as u32);
     let nodes = || observed.pods.values().filter_map(|pod| pod.node.as_ref());
     let mut blocked_by: BTreeSet<String> = nodes()
         .flat_map(|node| node.verification_blocked_by.iter().cloned())
         .collect();
     if let Some(cluster) = cluster {
-        let name = |id: &String| {
-            let member = cluster.members.get(id);
-            member.map_or(id.clone(), |member| member.name.clone())
-        };
-        blocked_by.extend(cluster.blocked_by.iter().map(name));
+        blocked_by.extend(cluster.blocked_by.iter().map(|id| cluster.name_of(id)));
     }
     MyDataStoreStatus {
         observed_generation: store.meta().generation.unwrap_or(0),

@@ -27,21 +27,15 @@ pub(super) fn of(seen: &Observed, cluster: &Cluster) -> Health {
 /// A cautious substitute, from gossip and from what each node says of itself.
 fn estimate(seen: &Observed, cluster: &Cluster) -> Health {
     let Quorums { n, r, w } = cluster.quorums;
-    let on_ring = || {
-        cluster
-            .members
-            .iter()
-            .filter(|(_, it)| it.stage.is_on_ring())
-    };
-    let down = on_ring().filter(|(_, member)| !member.alive);
-    let domains: BTreeSet<&str> = on_ring().map(|(_, it)| it.zone.as_str()).collect();
+    let down = cluster.on_ring().filter(|(_, member)| !member.alive);
+    let domains: BTreeSet<&str> = cluster.on_ring().map(|(_, it)| it.zone.as_str()).collect();
     let hit: BTreeSet<&str> = down.clone().map(|(_, it)| it.zone.as_str()).collect();
     let down: Vec<&str> = down.map(|(_, member)| member.name.as_str()).collect();
     // With N failure domains or more, no key has two replicas in one of them.
     let is_spread = domains.len() as u32 >= n && cluster.stage == "stable";
     let replicas_lost = if is_spread { hit.len() } else { down.len() };
     let borne = n.saturating_sub(r.max(w));
-    let behind = on_ring().find_map(|(id, member)| {
+    let behind = cluster.on_ring().find_map(|(id, member)| {
         let mut nodes = seen.pods.values().filter_map(|pod| pod.node.as_ref());
         let (node, name) = (nodes.find(|node| node.id == *id)?, &member.name);
         match (node.hints, node.lag_epochs) {

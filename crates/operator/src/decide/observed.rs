@@ -153,6 +153,18 @@ pub struct Cluster {
     pub health: Option<Health>,
 }
 
+impl Cluster {
+    /// The members that are on the ring, with their ids.
+    pub fn on_ring(&self) -> impl Iterator<Item = (&String, &Member)> + Clone {
+        self.members.iter().filter(|(_, it)| it.stage.is_on_ring())
+    }
+
+    /// The name of a member, or the id if there is no such member.
+    pub fn name_of(&self, id: &str) -> String {
+        self.members.get(id).map_or(id, |it| &it.name).to_owned()
+    }
+}
+
 /// One member.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Member {

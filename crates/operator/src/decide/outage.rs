@@ -16,8 +16,8 @@ use super::{Observed, Pod, health};
 
 /// Nodes of the ring that do not serve, and pods that cannot run, by name.
 fn down(seen: &Observed) -> BTreeSet<String> {
-    let members = seen.cluster.iter().flat_map(|it| it.members.values());
-    let on_ring = members.filter(|member| member.stage.is_on_ring());
+    let on_ring = seen.cluster.iter().flat_map(|it| it.on_ring());
+    let on_ring = on_ring.map(|(_, member)| member);
     let silent = on_ring.filter(|it| !it.alive || !seen.pod(&it.name).is_some_and(Pod::serves));
     let stuck = seen.pods.iter().filter(|(_, pod)| pod.is_stuck);
     let stuck = stuck.map(|(ordinal, _)| format!("{}-{ordinal}", seen.name));
@@ -42,9 +42,7 @@ pub fn to_withdraw(seen: &Observed) -> Vec<u32> {
     let Some(cluster) = seen.cluster.as_ref().filter(|_| !seen.wanted.paused) else {
         return Vec::new();
     };
-    let members = cluster.members.values();
-    let on_ring = members.clone().filter(|it| it.stage.is_on_ring());
-    let (alive, dead): (Vec<_>, Vec<_>) = on_ring.partition(|it| it.alive);
+    let (alive, dead): (Vec<_>, Vec<_>) = cluster.on_ring().partition(|(_, it)| it.alive);
     // One failure domain can hold half of the nodes.
     let is_credible = alive.len() > dead.len()
         || alive.len() == dead.len() && health::of(seen, cluster).unavailable.is_none();
@@ -57,7 +55,7 @@ pub fn to_withdraw(seen: &Observed) -> Vec<u32> {
     }
     let is_dead = |ordinal: u32| {
         // After the loss of a volume, two members have the pod's name.
-        let of_pod = members.clone();
+        let of_pod = cluster.members.values();
         let mut of_pod = of_pod.filter(|it| seen.ordinal(&it.name) == Some(ordinal));
         of_pod.clone().next().is_some() && of_pod.all(|it| !it.alive)
     };
