@@ -130,7 +130,7 @@ pub struct MyDataStoreSpec {
 
     /// The single-Redis port, 6379 by default. It behaves like a standalone Redis and answers
     /// Sentinel commands. Applications connect to `redis://NAME.NAMESPACE.svc:6379`.
-    #[serde(default, skip_serializing_if = "SingleRedis::is_plain")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub single_redis: SingleRedis,
 
     /// Any text, usually the current time. Changing it causes a rolling restart, and `Ready` is
@@ -215,7 +215,7 @@ pub struct MyDataStoreSpec {
     pub users: Vec<User>,
 
     /// Which pods may connect to the nodes. The peer port is only open to other nodes.
-    #[serde(default, skip_serializing_if = "Network::is_open")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub network: Network,
 
     /// If true, the operator makes no changes but still updates the status.
@@ -254,11 +254,11 @@ pub struct MyDataStoreSpec {
     pub priority_class_name: Option<String>,
 
     /// Additional pod settings. A change causes a rolling restart.
-    #[serde(default, skip_serializing_if = "Pods::are_plain")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub pods: Pods,
 
     /// The Service that clients connect to.
-    #[serde(default, skip_serializing_if = "Service::is_plain")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub service: Service,
 
     /// Scheduled backups, which the CronJob `NAME-backup` takes.
@@ -368,12 +368,6 @@ pub struct SingleRedis {
     pub port: Option<u16>,
 }
 
-impl SingleRedis {
-    fn is_plain(&self) -> bool {
-        *self == SingleRedis::default()
-    }
-}
-
 /// Additional pod settings.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -409,12 +403,6 @@ pub struct Pods {
     pub stop_delay_seconds: Option<u32>,
 }
 
-impl Pods {
-    fn are_plain(&self) -> bool {
-        *self == Pods::default()
-    }
-}
-
 /// The Service that clients connect to.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -436,10 +424,6 @@ impl Service {
     /// Whether it can be reached from outside the Kubernetes cluster.
     pub fn is_external(&self) -> bool {
         self.type_.is_some_and(|it| it != ServiceType::ClusterIP)
-    }
-
-    fn is_plain(&self) -> bool {
-        *self == Service::default()
     }
 }
 
@@ -571,12 +555,6 @@ pub struct Network {
     pub http_from: Option<Vec<Value>>,
 }
 
-impl Network {
-    fn is_open(&self) -> bool {
-        *self == Network::default()
-    }
-}
-
 /// Whether an unused volume is retained.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum Retention {
@@ -602,56 +580,43 @@ pub struct VolumeRetention {
 
 /// The state that the operator last observed, and its current action.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(default, rename_all = "camelCase")]
 pub struct MyDataStoreStatus {
     /// The generation of the resource that this status describes.
-    #[serde(default)]
     pub observed_generation: i64,
     /// Number of pods.
-    #[serde(default)]
     pub replicas: u32,
     /// Number of ready pods.
-    #[serde(default)]
     pub ready_replicas: u32,
     /// Number of nodes on the ring.
-    #[serde(default)]
     pub ring_members: u32,
     /// Label selector of the pods, for autoscalers.
-    #[serde(default)]
     pub selector: String,
     /// The cluster ID, set after initialization. While it is set, the operator does not initialize
     /// another cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
     /// Version of the ring.
-    #[serde(default)]
     pub topology_version: u64,
     /// The stage of the ring change in progress, or `stable`.
-    #[serde(default)]
     pub stage: String,
     /// The current epoch.
-    #[serde(default)]
     pub epoch: u64,
     /// Number of closed epochs that some node has not verified.
-    #[serde(default)]
     pub watermark_lag_epochs: u64,
     /// Nodes that block a ring change or anti-entropy.
-    #[serde(default)]
     pub blocked_by: Vec<String>,
     /// The operator's current action, or the reason why it is waiting.
-    #[serde(default)]
     pub message: String,
     /// The members of the cluster.
-    #[serde(default)]
     pub members: Vec<MemberStatus>,
     /// The users that the operator manages.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<UserStatus>,
     /// The restore of `restoreFrom`, once it has begun.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreStatus>,
     /// `Ready`, `Available`, `Progressing`, `Degraded`.
-    #[serde(default)]
     pub conditions: Vec<Condition>,
 }
 
@@ -697,6 +662,10 @@ pub struct Condition {
     pub observed_generation: i64,
     /// When `status` last changed, in RFC 3339 format.
     pub last_transition_time: String,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 fn three() -> u32 {
