@@ -7,8 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mds_tls::authority::{Authority, Signed, Term};
+use kube::ResourceExt;
+use mds_tls::authority::{Authority, Term};
 use mds_tls::{NODE_NAME, seal};
+
+use crate::crd::MyDataStore;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const AUTHORITY_HOLDS: Duration = DAY.saturating_mul(3_650);
@@ -17,7 +20,7 @@ const NODE_HOLDS: Duration = DAY.saturating_mul(365);
 pub(crate) const NODE_RENEWED: Duration = DAY.saturating_mul(240);
 
 /// Entries of a Secret.
-pub(crate) type Entries = BTreeMap<String, Vec<u8>>;
+pub(crate) type Entries = BTreeMap<&'static str, String>;
 
 /// Everything that a new cluster needs. `now` counts from 1970.
 ///
@@ -34,11 +37,11 @@ pub(crate) fn authority(now: Duration) -> Result<Entries, String> {
     random
         .fill(&mut gossip)
         .map_err(|_| "the system's random number generator failed")?;
-    Ok(entries(
-        ["ca.crt", "ca.key"],
-        own,
-        Some(("gossip.key", seal::key_line(gossip))),
-    ))
+    Ok(Entries::from([
+        ("ca.crt", own.certificate),
+        ("ca.key", own.key),
+        ("gossip.key", seal::key_line(gossip)),
+    ]))
 }
 
 /// A certificate for the nodes of a cluster, by the certificate and key of its authority.
@@ -47,15 +50,15 @@ pub(crate) fn authority(now: Duration) -> Result<Entries, String> {
 /// If that is none.
 pub(crate) fn node(
     (authority, authority_key): (&str, &str),
-    name: &str,
-    namespace: &str,
+    store: &MyDataStore,
     now: Duration,
 ) -> Result<Entries, String> {
+    let (name, namespace) = (store.name_any(), store.namespace().unwrap_or_default());
     let service = format!("{name}.{namespace}.svc");
     let nodes = format!("*.{name}-peers.{namespace}.svc");
     let names = vec![
         "localhost".to_owned(),
-        name.to_owned(),
+        name.clone(),
         format!("{name}.{namespace}"),
         format!("{service}.cluster.local"),
         format!("{nodes}.cluster.local"),
@@ -69,16 +72,6 @@ pub(crate) fn node(
     let signed = Authority::open(authority, authority_key)
         .and_then(|authority| authority.node(NODE_NAME, names, term))
         .map_err(|error| error.to_string())?;
-    Ok(entries(["tls.crt", "tls.key"], signed, None))
-}
-
-fn entries(
-    [certificate, key]: [&str; 2],
-    signed: Signed,
-    other: Option<(&str, String)>,
-) -> Entries {
-    let own = [(certificate, signed.certificate), (key, signed.key)];
-    let all = own.into_iter().chain(other);
-    all.map(|(name, text)| (name.to_owned(), text.into_bytes()))
-        .collect()
+    let entries = [("tls.crt", signed.certificate), ("tls.key", signed.key)];
+    Ok(entries.into())
 }

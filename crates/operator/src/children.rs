@@ -276,18 +276,15 @@ fn base(name: &str, namespace: &str) -> Vec<Value> {
     });
     let seeds: Vec<String> = seeds.collect();
     let listen = |port: u16| format!("0.0.0.0:{port}");
-    [
+    vec![
         // Where the images have always put it: an older version left this to them.
-        ("data_dir", DATA_DIRECTORY.to_owned()),
-        ("ring_mode", "operator".to_owned()),
-        ("seeds", seeds.join(",")),
-        ("resp_listen", listen(RESP_PORT)),
-        ("http_listen", listen(HTTP_PORT)),
-        ("peer_listen", listen(PEER_PORT)),
+        variable("data_dir", DATA_DIRECTORY),
+        variable("ring_mode", "operator"),
+        variable("seeds", &seeds.join(",")),
+        variable("resp_listen", &listen(RESP_PORT)),
+        variable("http_listen", &listen(HTTP_PORT)),
+        variable("peer_listen", &listen(PEER_PORT)),
     ]
-    .iter()
-    .map(|(name, value)| variable(name, value))
-    .collect()
 }
 
 /// The settings that a resource chooses, once they are found to be right.
@@ -303,16 +300,14 @@ fn settings(spec: &MyDataStoreSpec) -> Result<Vec<Value>, Invalid> {
     if !problems.is_empty() {
         return Err(Invalid::Config(problems.join("; ")));
     }
-    let own = [
-        ("fsync", spec.fsync.clone()),
-        ("epoch_interval_ms", epoch_interval_ms.to_string()),
+    let mut variables = vec![
+        variable("fsync", &spec.fsync),
+        variable("epoch_interval_ms", &epoch_interval_ms.to_string()),
     ];
-    let own = own.iter().map(|(name, value)| variable(name, value));
-    let chosen = spec
-        .config
-        .iter()
-        .map(|(name, value)| variable(name, &settings::plain(name, value)));
-    Ok(own.chain(chosen).collect())
+    for (name, value) in &spec.config {
+        variables.push(variable(name, &settings::plain(name, value)));
+    }
+    Ok(variables)
 }
 
 /// Whether what pods have besides leaves alone what is the node's.
@@ -631,20 +626,17 @@ fn speech_environment(speech: Speech) -> Vec<Value> {
     let mut settings = Vec::new();
     if speech.has_certificate() {
         settings.extend([
-            ("TLS_CERT_FILE", file("tls.crt")),
-            ("TLS_KEY_FILE", file("tls.key")),
-            ("TLS_CA_FILE", file("ca.crt")),
-            ("TLS_CLIENTS", word(speech.clients).to_owned()),
+            variable("tls_cert_file", &file("tls.crt")),
+            variable("tls_key_file", &file("tls.key")),
+            variable("tls_ca_file", &file("ca.crt")),
+            variable("tls_clients", word(speech.clients)),
         ]);
     }
     if let Some(nodes) = speech.nodes {
-        settings.push(("GOSSIP_KEY_FILE", file("gossip.key")));
-        settings.push(("TLS_NODES", word(nodes).to_owned()));
+        settings.push(variable("gossip_key_file", &file("gossip.key")));
+        settings.push(variable("tls_nodes", word(nodes)));
     }
-    let settings = settings.into_iter();
     settings
-        .map(|(name, value)| variable(name, &value))
-        .collect()
 }
 
 /// A setting as a variable.

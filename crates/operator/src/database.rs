@@ -130,7 +130,7 @@ pub struct Report {
 pub struct Status {
     node: MemberBody,
     cluster: String,
-    config: Option<ConfigBody>,
+    config: Option<Quorums>,
     epoch: u64,
     raft: RaftBody,
     members: Vec<MemberBody>,
@@ -145,14 +145,6 @@ struct MemberBody {
     stage: String,
     alive: bool,
     zone: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct ConfigBody {
-    n: u32,
-    r: u32,
-    w: u32,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -218,7 +210,7 @@ impl Report {
 
     /// The cluster, as this node knows it; None before it is born.
     pub fn cluster(&self) -> Option<Cluster> {
-        let config = self.status.config.as_ref().filter(|_| self.is_born())?;
+        let quorums = self.status.config.filter(|_| self.is_born())?;
         let members = self.status.members.iter().filter_map(|member| {
             let stage = Stage::of(&member.stage)?;
             let one = Member {
@@ -241,11 +233,7 @@ impl Report {
         };
         Some(Cluster {
             id: self.status.cluster.clone(),
-            quorums: Quorums {
-                n: config.n,
-                r: config.r,
-                w: config.w,
-            },
+            quorums,
             version: self.transition.version,
             stage: self.transition.stage.clone(),
             change: self.transition.change.clone(),

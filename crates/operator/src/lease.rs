@@ -58,13 +58,9 @@ impl Lease {
         let mut seen: (Option<String>, Instant) = (None, Instant::now());
         loop {
             match self.read().await {
-                Ok(None) => {
-                    let began = Instant::now();
-                    if self.write(None, &self.identity).await.is_ok() {
-                        return began + GIVES_UP;
-                    }
-                }
-                Ok(Some((version, holder))) => {
+                Ok(found) => {
+                    // A lease that does not exist has no version and no holder.
+                    let (version, holder) = found.unwrap_or_default();
                     if seen.0 != version {
                         seen = (version.clone(), Instant::now());
                     }

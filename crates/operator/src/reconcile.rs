@@ -687,7 +687,6 @@ fn wanted(store: &MyDataStore) -> Wanted {
             r: spec.read_quorum(),
             w: spec.write_quorum(),
         },
-        partition_count: spec.partition_count,
         paused: spec.paused,
         delete_scaled_volumes: spec.volume_retention.when_scaled == Retention::Delete,
     }

@@ -55,6 +55,17 @@ struct Read {
 }
 
 impl Read {
+    fn new(name: &str, secret: Secret) -> Read {
+        let metadata = secret.metadata;
+        let part = |part: Option<String>| part.unwrap_or_default();
+        let data = secret.data.unwrap_or_default().into_iter();
+        Read {
+            name: name.to_owned(),
+            version: format!("{}/{}", part(metadata.uid), part(metadata.resource_version)),
+            data: data.map(|(key, bytes)| (key, bytes.0)).collect(),
+        }
+    }
+
     fn text(&self, key: &str) -> Result<String, String> {
         let name = &self.name;
         let bytes = self.data.get(key).filter(|bytes| !bytes.is_empty());
@@ -78,13 +89,11 @@ impl Read {
 }
 
 /// The Secrets of one namespace.
-struct Reader {
-    api: Api<Secret>,
-}
+struct Reader(Api<Secret>);
 
 impl Reader {
     async fn read(&self, name: &str) -> Result<Read, Problem> {
-        let found = allowed(self.api.get_opt(name).await, name)?;
+        let found = allowed(self.0.get_opt(name).await, name)?;
         let secret = found.ok_or_else(|| format!("the Secret {name} does not exist yet"))?;
         Ok(Read::new(name, secret))
     }
@@ -92,15 +101,11 @@ impl Reader {
     /// The Secret that the operator makes for a cluster, and keeps valid.
     async fn own(&self, store: &MyDataStore) -> Result<Read, Problem> {
         let name = format!("{}-tls", store.name_any());
-        let now = SystemTime::now()
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default();
-        let found = allowed(self.api.get_opt(&name).await, &name)?;
-        let made = found
-            .as_ref()
-            .and_then(|found| found.annotations().get(MADE));
-        let made = made.and_then(|made| Some(Duration::from_secs(made.parse().ok()?)));
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let found = allowed(self.0.get_opt(&name).await, &name)?;
         let is_good = found.as_ref().is_some_and(|found| {
+            let made = found.annotations().get(MADE);
+            let made = made.and_then(|made| Some(Duration::from_secs(made.parse().ok()?)));
             let is_strict = found.annotations().contains_key(KEY_IDENTIFIER);
             made.is_none_or(|made| is_strict && now < made + NODE_RENEWED)
         });
@@ -128,12 +133,12 @@ impl Reader {
             Some(found) => {
                 body["metadata"]["resourceVersion"] = json!(found.resource_version());
                 let params = PatchParams::default();
-                self.api.patch(&name, &params, &Patch::Merge(&body)).await
+                self.0.patch(&name, &params, &Patch::Merge(&body)).await
             }
             None => {
                 body["metadata"]["labels"] = children::selector(&store.name_any());
                 let secret = serde_json::from_value(body).map_err(kube::Error::SerdeError)?;
-                self.api.create(&PostParams::default(), &secret).await
+                self.0.create(&PostParams::default(), &secret).await
             }
         };
         Ok(Read::new(&name, allowed(written, &name)?))
@@ -148,16 +153,10 @@ fn entries(before: Option<Read>, store: &MyDataStore, now: Duration) -> Result<E
     };
     let text = |name: &str| match &before {
         Some(before) => before.text(name),
-        None => Ok(String::from_utf8_lossy(&entries[name]).into_owned()),
+        None => Ok(entries[name].clone()),
     };
     let (authority, key) = (text("ca.crt")?, text("ca.key")?);
-    let namespace = store.namespace().unwrap_or_default();
-    entries.extend(certificates::node(
-        (&authority, &key),
-        &store.name_any(),
-        &namespace,
-        now,
-    )?);
+    entries.extend(certificates::node((&authority, &key), store, now)?);
     Ok(entries)
 }
 
@@ -172,19 +171,6 @@ fn allowed<T>(done: Result<T, kube::Error>, name: &str) -> Result<T, Problem> {
     }
 }
 
-impl Read {
-    fn new(name: &str, secret: Secret) -> Read {
-        let metadata = secret.metadata;
-        let part = |part: Option<String>| part.unwrap_or_default();
-        let data = secret.data.unwrap_or_default().into_iter();
-        Read {
-            name: name.to_owned(),
-            version: format!("{}/{}", part(metadata.uid), part(metadata.resource_version)),
-            data: data.map(|(key, bytes)| (key, bytes.0)).collect(),
-        }
-    }
-}
-
 /// Reads all Secrets that a resource names; none if it names none.
 ///
 /// # Errors
@@ -195,9 +181,7 @@ pub async fn read(
     store: &MyDataStore,
 ) -> Result<Secrets, kube::Error> {
     let spec = &store.spec;
-    let reader = Reader {
-        api: Api::namespaced(client, namespace),
-    };
+    let reader = Reader(Api::namespaced(client, namespace));
     let mut secrets = Secrets::default();
     let mut access = Access::default();
     match reported("tls", tls(&reader, store, &mut access).await)? {

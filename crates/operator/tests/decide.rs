@@ -80,7 +80,6 @@ impl World {
             wanted: Wanted {
                 size: 3,
                 quorums: Quorums { n: 3, r: 2, w: 2 },
-                partition_count: 64,
                 paused: false,
                 delete_scaled_volumes: true,
             },

@@ -13,8 +13,6 @@ pub struct Wanted {
     pub size: u32,
     /// N, R and W.
     pub quorums: Quorums,
-    /// Partitions, at birth.
-    pub partition_count: u32,
     /// Change nothing.
     pub paused: bool,
     /// Volumes of nodes that have left are deleted.
@@ -22,7 +20,8 @@ pub struct Wanted {
 }
 
 /// N, R and W.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Deserialize)]
+#[serde(default)]
 pub struct Quorums {
     /// Replicas of each key.
     pub n: u32,
