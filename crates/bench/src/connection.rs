@@ -14,6 +14,7 @@ use polling::{Event, PollMode, Poller};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::channel::{Channel, Encryption};
+use super::plan::Plan;
 use super::wire::{Answer, Strange, Wire};
 
 /// Bytes that are read at a time, at least.
@@ -110,24 +111,16 @@ impl Drop for Registered {
 pub(super) struct Connection {
     /// The connection's number among this thread's.
     token: usize,
-    /// The connection's number among all.
-    pub(super) number: usize,
-    /// The number of its target.
-    pub(super) target: usize,
     addr: SocketAddr,
     encryption: Option<Encryption>,
-    pub(super) wire: Wire,
     socket: Option<Registered>,
     pub(super) state: State,
     input: Vec<u8>,
     /// The part of the input that was read and not yet understood.
     input_start: usize,
     input_end: usize,
-    pub(super) output: Vec<u8>,
+    pub(super) out: Outgoing,
     written: usize,
-    pub(super) pending: VecDeque<Pending>,
-    /// Since when it has owed an answer, or been broken, without completing anything.
-    pub(super) since_ns: u64,
     /// Tries to connect, one after the other, that failed.
     pub(super) tries: u32,
     /// It waits for a request, open loop only.
@@ -135,30 +128,24 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(
-        token: usize,
-        number: usize,
-        target: (usize, SocketAddr),
-        encryption: Option<Encryption>,
-        wire: Wire,
-        pipeline: usize,
-    ) -> Connection {
+    pub(super) fn new(plan: &Plan, token: usize, target: usize) -> Connection {
         Connection {
             token,
-            number,
-            target: target.0,
-            addr: target.1,
-            encryption,
-            wire,
+            addr: plan.targets[target].addr,
+            encryption: plan.encryption(target),
             socket: None,
             state: State::Down { retry_ns: 0 },
             input: vec![0; READ_BYTES],
             input_start: 0,
             input_end: 0,
-            output: Vec::with_capacity(READ_BYTES),
+            out: Outgoing {
+                target,
+                wire: plan.wire(target),
+                output: Vec::with_capacity(READ_BYTES),
+                pending: VecDeque::with_capacity(plan.load_pipeline()),
+                since_ns: 0,
+            },
             written: 0,
-            pending: VecDeque::with_capacity(pipeline),
-            since_ns: 0,
             tries: 0,
             is_queued: false,
         }
@@ -194,7 +181,7 @@ impl Connection {
         if let Some(error) = socket.channel.socket().take_error()? {
             return Err(error);
         }
-        let left = self.wire.greet(&mut self.output);
+        let left = self.out.wire.greet(&mut self.out.output);
         self.state = match left {
             0 => State::Up,
             left => State::Greeting { left, until_ns },
@@ -207,7 +194,7 @@ impl Connection {
         match self.state {
             State::Connecting { until_ns } | State::Greeting { until_ns, .. } => now_ns > until_ns,
             State::Up => {
-                let oldest = self.pending.front();
+                let oldest = self.out.pending.front();
                 oldest.is_some_and(|oldest| now_ns.saturating_sub(oldest.sent_ns) > timeout_ns)
             }
             State::Down { .. } | State::GivenUp => false,
@@ -219,7 +206,7 @@ impl Connection {
         self.socket = None;
         self.input_start = 0;
         self.input_end = 0;
-        self.output.clear();
+        self.out.output.clear();
         self.written = 0;
     }
 
@@ -235,20 +222,14 @@ impl Connection {
                 self.input.resize(doubled, 0);
             }
         }
-        let Connection {
-            socket,
-            input,
-            input_end,
-            ..
-        } = self;
-        let socket = socket.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        let socket = self.socket.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         let channel = &mut socket.channel;
-        let room = &mut input[*input_end..];
+        let room = &mut self.input[self.input_end..];
         let room_bytes = room.len();
         match channel.read(room) {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(count) => {
-                *input_end += count;
+                self.input_end += count;
                 Ok(count == room_bytes)
             }
             Err(error) if is_later(&error) => Ok(false),
@@ -260,30 +241,11 @@ impl Connection {
     /// [`take`](Connection::take) has to be told.
     ///
     /// It borrows only the input, so that requests can be written meanwhile.
-    pub(super) fn parts(&mut self) -> (Result<Option<(usize, Answer<'_>)>, Strange>, Outgoing<'_>) {
+    pub(super) fn parts(
+        &mut self,
+    ) -> (Result<Option<(usize, Answer<'_>)>, Strange>, &mut Outgoing) {
         let input = &self.input[self.input_start..self.input_end];
-        let answer = self.wire.answer(input);
-        let outgoing = Outgoing {
-            wire: &mut self.wire,
-            output: &mut self.output,
-            pending: &mut self.pending,
-            since_ns: &mut self.since_ns,
-            number: self.number,
-            target: self.target,
-        };
-        (answer, outgoing)
-    }
-
-    /// The half that requests go out by.
-    pub(super) fn outgoing(&mut self) -> Outgoing<'_> {
-        Outgoing {
-            wire: &mut self.wire,
-            output: &mut self.output,
-            pending: &mut self.pending,
-            since_ns: &mut self.since_ns,
-            number: self.number,
-            target: self.target,
-        }
+        (self.out.wire.answer(input), &mut self.out)
     }
 
     /// Takes an answer off the input.
@@ -297,13 +259,8 @@ impl Connection {
 
     /// Writes what there is to write, as far as there is room.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        let Connection {
-            socket,
-            output,
-            written,
-            ..
-        } = self;
-        let socket = socket.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        let (output, written) = (&mut self.out.output, &mut self.written);
+        let socket = self.socket.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         let channel = &mut socket.channel;
         while *written < output.len() {
             match channel.write(&output[*written..]) {
@@ -329,13 +286,14 @@ impl Connection {
 
 /// The half of a connection that requests go out by.
 #[derive(Debug)]
-pub(super) struct Outgoing<'a> {
-    pub(super) wire: &'a mut Wire,
-    pub(super) output: &'a mut Vec<u8>,
-    pub(super) pending: &'a mut VecDeque<Pending>,
-    pub(super) since_ns: &'a mut u64,
-    pub(super) number: usize,
+pub(super) struct Outgoing {
+    /// The number of its target.
     pub(super) target: usize,
+    pub(super) wire: Wire,
+    pub(super) output: Vec<u8>,
+    pub(super) pending: VecDeque<Pending>,
+    /// Since when it has owed an answer, or been broken, without completing anything.
+    pub(super) since_ns: u64,
 }
 
 fn is_later(error: &io::Error) -> bool {

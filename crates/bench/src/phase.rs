@@ -37,6 +37,18 @@ pub(super) struct Window {
     pub(super) operations: u64,
 }
 
+impl Window {
+    /// The part of a pause that counts: the part after the warm-up.
+    pub(super) fn stall(&self, from_ns: u64, to_ns: u64) -> Stall {
+        let from_ns = from_ns.max(self.measure_from_ns);
+        Stall {
+            span_ns: to_ns.saturating_sub(from_ns),
+            from_ns: from_ns.saturating_sub(self.start_ns),
+            ..Stall::default()
+        }
+    }
+}
+
 /// A phase of one thread.
 #[derive(Debug)]
 pub(super) struct Phase {
@@ -85,7 +97,7 @@ impl Phase {
     }
 
     /// Begins the next operation on a connection; false if there is none any more.
-    pub(super) fn begin(&mut self, out: &mut Outgoing<'_>, due_ns: u64, now_ns: u64) -> bool {
+    pub(super) fn begin(&mut self, out: &mut Outgoing, due_ns: u64, now_ns: u64) -> bool {
         let is_measured = due_ns >= self.window.measure_from_ns;
         if !self.is_sending || (is_measured && self.window.operations == 0) {
             self.is_sending = false;
@@ -103,7 +115,7 @@ impl Phase {
             }
         }
         if out.pending.is_empty() {
-            *out.since_ns = now_ns;
+            out.since_ns = now_ns;
         }
         let claimed = match what {
             What::Read => None,
@@ -159,9 +171,9 @@ impl Phase {
         }
     }
 
-    fn send_read(&mut self, pending: Pending, out: &mut Outgoing<'_>) {
+    fn send_read(&mut self, pending: Pending, out: &mut Outgoing) {
         self.key_form.write(pending.key, &mut self.key);
-        out.wire.get(&self.key, out.output);
+        out.wire.get(&self.key, &mut out.output);
         let mark = match (&self.ledger, pending.what) {
             (Some(ledger), What::Read) => ledger.floor(pending.key),
             _ => pending.mark,
@@ -169,7 +181,7 @@ impl Phase {
         out.pending.push_back(Pending { mark, ..pending });
     }
 
-    fn send_write(&mut self, pending: Pending, out: &mut Outgoing<'_>) {
+    fn send_write(&mut self, pending: Pending, out: &mut Outgoing) {
         let bytes = self.values.draw_bytes();
         let is_load = matches!(self.source, Source::Load { .. });
         // What is loaded may be verified by another run.
@@ -180,9 +192,9 @@ impl Phase {
             sequence: pending.mark,
         });
         self.key_form.write(pending.key, &mut self.key);
-        out.wire.set(&self.key, bytes, out.output);
-        self.values.append(bytes, stamp, out.output);
-        out.wire.end_of_set(out.output);
+        out.wire.set(&self.key, bytes, &mut out.output);
+        self.values.append(bytes, stamp, &mut out.output);
+        out.wire.end_of_set(&mut out.output);
         out.pending.push_back(pending);
     }
 
@@ -193,7 +205,7 @@ impl Phase {
     pub(super) fn complete(
         &mut self,
         answer: Answer<'_>,
-        out: &mut Outgoing<'_>,
+        out: &mut Outgoing,
         now_ns: u64,
     ) -> Result<bool, Strange> {
         let pending = out
@@ -206,7 +218,7 @@ impl Phase {
         }
         self.succeeded(&pending, answer, now_ns);
         self.close_gap(out, now_ns);
-        *out.since_ns = now_ns;
+        out.since_ns = now_ns;
         if pending.what == What::ReadOfRmw {
             let write = Pending {
                 what: What::WriteOfRmw,
@@ -274,20 +286,17 @@ impl Phase {
     }
 
     /// The connection is gone, and with it all answers that were awaited.
-    pub(super) fn lost(&mut self, out: &mut Outgoing<'_>, kind: &str, text: &str) {
+    pub(super) fn lost(&mut self, out: &mut Outgoing, kind: &str, text: &str) {
         while let Some(pending) = out.pending.pop_front() {
             self.failed(&pending, |tally| tally.errors.count(kind, text.as_bytes()));
         }
     }
 
     /// A connection has completed a request, or the phase has ended: its gap counts up to now.
-    pub(super) fn close_gap(&mut self, out: &Outgoing<'_>, end_ns: u64) {
-        let from_ns = (*out.since_ns).max(self.window.measure_from_ns);
+    pub(super) fn close_gap(&mut self, out: &Outgoing, end_ns: u64) {
         self.tally.stall.or_longer(Stall {
-            span_ns: end_ns.saturating_sub(from_ns),
-            from_ns: from_ns.saturating_sub(self.window.start_ns),
-            connection: out.number,
             target: out.target,
+            ..self.window.stall(out.since_ns, end_ns)
         });
     }
 }

@@ -353,15 +353,7 @@ impl Thread {
         let connections = of_thread.enumerate().map(|(token, number)| {
             // Each thread has connections to all targets, if it has enough.
             let target = number / plan.threads % plan.targets.len();
-            let addr = plan.targets[target].addr;
-            Connection::new(
-                token,
-                number,
-                (target, addr),
-                plan.encryption(target),
-                plan.wire(target),
-                plan.load_pipeline(),
-            )
+            Connection::new(plan, token, target)
         });
         let connections = connections.collect();
         let worker = Worker::new(self.shared.clone(), manners(plan.pipeline), connections);

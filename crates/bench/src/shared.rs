@@ -51,21 +51,12 @@ impl Shared {
     /// Something is completed now: how long nothing was, in the measured window.
     pub(super) fn completed(&self, window: &Window, now_ns: u64) -> Stall {
         let before_ns = self.completed_ns.fetch_max(now_ns, Ordering::Relaxed);
-        between(window, before_ns, now_ns)
+        window.stall(before_ns, now_ns)
     }
 
     /// How long nothing has been completed, in the measured window, up to now.
     pub(super) fn pause(&self, window: &Window, now_ns: u64) -> Stall {
-        between(window, self.completed_ns.load(Ordering::Relaxed), now_ns)
-    }
-}
-
-fn between(window: &Window, before_ns: u64, now_ns: u64) -> Stall {
-    let before_ns = before_ns.max(window.measure_from_ns);
-    Stall {
-        span_ns: now_ns.saturating_sub(before_ns),
-        from_ns: before_ns.saturating_sub(window.start_ns),
-        ..Stall::default()
+        window.stall(self.completed_ns.load(Ordering::Relaxed), now_ns)
     }
 }
 

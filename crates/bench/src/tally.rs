@@ -78,8 +78,6 @@ pub(super) struct Stall {
     pub(super) span_ns: u64,
     /// When it began, after the start of the run.
     pub(super) from_ns: u64,
-    /// Which connection.
-    pub(super) connection: usize,
     /// To which target.
     pub(super) target: usize,
 }

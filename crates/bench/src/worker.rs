@@ -87,7 +87,7 @@ impl Worker {
         let now_ns = self.shared.clock.now_ns();
         for connection in &mut self.connections {
             let opened = connection.open(&self.poller, now_ns);
-            opened.map_err(|error| (connection.target, error.to_string()))?;
+            opened.map_err(|error| (connection.out.target, error.to_string()))?;
         }
         let mut events = Events::new();
         while self
@@ -99,7 +99,7 @@ impl Worker {
             self.wait(&mut events, LOOK_NS).map_err(failed)?;
             for event in events.iter() {
                 let connection = &mut self.connections[event.key];
-                greet(connection, event).map_err(|why| (connection.target, why))?;
+                greet(connection, event).map_err(|why| (connection.out.target, why))?;
             }
             let now_ns = self.shared.clock.now_ns();
             if let Some(slow) = self
@@ -107,7 +107,7 @@ impl Worker {
                 .iter()
                 .find(|one| one.is_overdue(now_ns, u64::MAX))
             {
-                return Err((slow.target, "the connection timed out".to_owned()));
+                return Err((slow.out.target, "the connection timed out".to_owned()));
             }
             if self.shared.stop.load(Ordering::Relaxed) {
                 return Err((0, "interrupted".to_owned()));
@@ -181,7 +181,7 @@ impl Worker {
         self.free.clear();
         for token in 0..self.connections.len() {
             let connection = &mut self.connections[token];
-            connection.since_ns = now_ns;
+            connection.out.since_ns = now_ns;
             connection.is_queued = false;
             if connection.state == State::Up {
                 self.is_up(phase, token, now_ns);
@@ -193,17 +193,17 @@ impl Worker {
         let is_open = phase.schedule.is_some();
         let last_ns = self.shared.clock.now_ns();
         for connection in &mut self.connections {
-            let owes = !connection.pending.is_empty();
+            let owes = !connection.out.pending.is_empty();
             let is_up = connection.state == State::Up;
             if owes || !is_up {
-                phase.close_gap(&connection.outgoing(), ended_ns);
+                phase.close_gap(&connection.out, ended_ns);
             }
             if owes {
                 // Whatever it answers later belongs to no phase.
                 connection.close();
                 connection.state = State::Down { retry_ns: 0 };
                 phase.lost(
-                    &mut connection.outgoing(),
+                    &mut connection.out,
                     "NO-ANSWER",
                     "no reply before the run ended",
                 );
@@ -226,7 +226,7 @@ impl Worker {
     fn is_drained(&self) -> bool {
         self.connections
             .iter()
-            .all(|connection| connection.pending.is_empty())
+            .all(|connection| connection.out.pending.is_empty())
     }
 
     fn tell_seconds(&mut self, phase: &mut Phase, now_ns: u64, tell: &mut impl FnMut(u64, Slice)) {
@@ -330,12 +330,12 @@ impl Worker {
             let now_ns = self.shared.clock.now_ns();
             let mut has_completed = false;
             loop {
-                let (answer, mut outgoing) = connection.parts();
+                let (answer, outgoing) = connection.parts();
                 let answer = answer.map_err(|strange| ("STRANGE", strange.0.to_owned()))?;
                 let Some((bytes, answer)) = answer else {
                     break;
                 };
-                let completed = phase.complete(answer, &mut outgoing, now_ns);
+                let completed = phase.complete(answer, outgoing, now_ns);
                 has_completed |= completed.map_err(|strange| ("STRANGE", strange.0.to_owned()))?;
                 connection.take(bytes);
             }
@@ -343,12 +343,12 @@ impl Worker {
                 let pause = self.shared.completed(&phase.window, now_ns);
                 phase.tally.stall_overall.or_longer(pause);
             }
-            if phase.schedule.is_none() && connection.pending.is_empty() {
+            if phase.schedule.is_none() && connection.out.pending.is_empty() {
                 fill(phase, connection, self.manners.pipeline, now_ns);
             }
         }
         connection.flush().map_err(disconnected)?;
-        if phase.schedule.is_some() && connection.pending.len() < self.manners.pipeline {
+        if phase.schedule.is_some() && connection.out.pending.len() < self.manners.pipeline {
             self.queue(token);
         }
         Ok(())
@@ -384,13 +384,13 @@ impl Worker {
                 continue;
             }
             let due_ns = schedule.take();
-            if !phase.begin(&mut connection.outgoing(), due_ns, now_ns) {
+            if !phase.begin(&mut connection.out, due_ns, now_ns) {
                 break;
             }
             if self.dirty.last() != Some(&token) {
                 self.dirty.push(token);
             }
-            if connection.pending.len() < self.manners.pipeline {
+            if connection.out.pending.len() < self.manners.pipeline {
                 connection.is_queued = true;
                 self.free.push_back(token);
             }
@@ -409,14 +409,14 @@ impl Worker {
         match connection.state {
             State::Up => {
                 phase.tally.connections.broken += 1;
-                if connection.pending.is_empty() {
-                    connection.since_ns = now_ns;
+                if connection.out.pending.is_empty() {
+                    connection.out.since_ns = now_ns;
                 }
             }
             _ => phase.tally.connections.failed_tries += 1,
         }
         connection.close();
-        phase.lost(&mut connection.outgoing(), kind, why);
+        phase.lost(&mut connection.out, kind, why);
         connection.tries += 1;
         connection.state = match connection.tries > self.manners.reconnects {
             true => {
@@ -436,8 +436,8 @@ impl Worker {
 
 /// Sends as many requests as a closed loop has on its way.
 fn fill(phase: &mut Phase, connection: &mut Connection, pipeline: usize, now_ns: u64) {
-    let mut outgoing = connection.outgoing();
-    while outgoing.pending.len() < pipeline && phase.begin(&mut outgoing, now_ns, now_ns) {}
+    let outgoing = &mut connection.out;
+    while outgoing.pending.len() < pipeline && phase.begin(outgoing, now_ns, now_ns) {}
 }
 
 /// Brings a connection that is being made a step further.
