@@ -182,11 +182,6 @@ impl KeyForm {
         })
     }
 
-    /// Bytes of each key.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     /// Writes a key's bytes over `key`, whose length is kept at [`bytes`](KeyForm::bytes).
     pub(super) fn write(&self, number: u64, key: &mut Vec<u8>) {
         key.clear();

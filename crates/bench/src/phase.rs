@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::connection::{Outgoing, Pending, What};
 use super::keys::KeyForm;
+use super::plan::Plan;
 use super::schedule::Schedule;
 use super::tally::{OfKind, Slice, Stall, Tally};
 use super::value::{STAMP_BYTES, Stamp, Values};
@@ -53,11 +54,14 @@ impl Window {
 #[derive(Debug)]
 pub(super) struct Phase {
     pub(super) window: Window,
+    /// Requests on their way on one connection, at most.
+    pub(super) pipeline: usize,
     source: Source,
     /// Open loop only.
     pub(super) schedule: Option<Schedule>,
     values: Values,
-    ledger: Option<Arc<Ledger>>,
+    /// None while keys are loaded: that writes each key once, and everything else comes after it.
+    pub(super) ledger: Option<Arc<Ledger>>,
     run: u64,
     key_form: KeyForm,
     key: Vec<u8>,
@@ -67,33 +71,38 @@ pub(super) struct Phase {
     pub(super) is_sending: bool,
 }
 
-/// What a phase needs from its plan.
-#[derive(Debug)]
-pub(super) struct Parts {
-    pub(super) window: Window,
-    pub(super) source: Source,
-    pub(super) schedule: Option<Schedule>,
-    pub(super) values: Values,
-    pub(super) ledger: Option<Arc<Ledger>>,
-    pub(super) run: u64,
-    pub(super) key_form: KeyForm,
-}
-
 impl Phase {
-    pub(super) fn new(parts: Parts) -> Phase {
+    /// A closed loop without verification.
+    pub(super) fn new(
+        plan: &Plan,
+        thread: usize,
+        key_form: KeyForm,
+        window: Window,
+        source: Source,
+    ) -> Phase {
+        let (bytes_min, bytes_max) = plan.value_bytes;
         Phase {
-            window: parts.window,
-            source: parts.source,
-            schedule: parts.schedule,
-            values: parts.values,
-            ledger: parts.ledger,
-            run: parts.run,
-            key: Vec::with_capacity(parts.key_form.bytes()),
-            key_form: parts.key_form,
+            window,
+            pipeline: match source {
+                Source::Load { .. } => plan.load_pipeline(),
+                Source::Mix(_) => plan.pipeline,
+            },
+            source,
+            schedule: None,
+            values: Values::new(bytes_min, bytes_max, plan.seed, thread),
+            ledger: None,
+            run: plan.run,
+            key_form,
+            key: Vec::with_capacity(plan.key_bytes),
             tally: Tally::new(),
             slice: Slice::new(),
             is_sending: true,
         }
+    }
+
+    /// Fills a connection's pipeline, closed loop only.
+    pub(super) fn fill(&mut self, out: &mut Outgoing, now_ns: u64) {
+        while out.pending.len() < self.pipeline && self.begin(out, now_ns, now_ns) {}
     }
 
     /// Begins the next operation on a connection; false if there is none any more.
@@ -161,14 +170,11 @@ impl Phase {
     /// The key to write instead of this one, and the write's sequence. `None` if every key that
     /// could be written is being written.
     fn claim(&self, key: u64, target: usize) -> Option<(u64, u32)> {
-        match (&self.ledger, &self.source) {
-            // Loading writes each key once, and everything else after it.
-            (None, _) | (_, Source::Load { .. }) => Some((key, 0)),
-            (Some(ledger), Source::Mix(_)) => {
-                let (key, stamp) = ledger.claim(key, target)?;
-                Some((key, stamp.sequence))
-            }
-        }
+        let Some(ledger) = &self.ledger else {
+            return Some((key, 0));
+        };
+        let (key, stamp) = ledger.claim(key, target)?;
+        Some((key, stamp.sequence))
     }
 
     fn send_read(&mut self, pending: Pending, out: &mut Outgoing) {
@@ -248,7 +254,7 @@ impl Phase {
             let OfKind { latency, .. } = self.tally.of_mut(Kind::ReadModifyWrite);
             latency.saturating_record(whole_ns);
         }
-        let (Some(ledger), Source::Mix(_)) = (&self.ledger, &self.source) else {
+        let Some(ledger) = &self.ledger else {
             return;
         };
         let floor = match pending.what {
@@ -270,7 +276,7 @@ impl Phase {
     /// The request failed: it is counted, and by its kind as `count` does.
     fn failed(&mut self, pending: &Pending, count: impl FnOnce(&mut Tally)) {
         self.slice.errors += 1;
-        if let (Some(ledger), Source::Mix(_)) = (&self.ledger, &self.source)
+        if let Some(ledger) = &self.ledger
             && pending.what != What::Read
         {
             ledger.not_acknowledged(pending.key);

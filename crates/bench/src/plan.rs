@@ -10,10 +10,10 @@ use rustls::pki_types::ServerName;
 
 use super::channel::Encryption;
 use super::keys::{Distribution, KeyForm};
-use super::phase::{Parts, Phase, Source, Window};
+use super::phase::{Phase, Source, Window};
 use super::random::Random;
 use super::schedule::{Arrivals, Schedule};
-use super::value::{STAMP_BYTES, Values};
+use super::value::STAMP_BYTES;
 use super::verify::Ledger;
 use super::wire::{Http, Resp, Wire};
 use super::workload::{Mix, Operations};
@@ -271,7 +271,7 @@ impl Plan {
             step: self.threads as u64,
             end: self.keys,
         };
-        self.phase(thread, key_form, window, source, None, None)
+        Phase::new(self, thread, key_form, window, source)
     }
 
     /// The measured phase of a thread, after its warm-up.
@@ -303,43 +303,14 @@ impl Plan {
             lane,
             self.in_flight(),
         );
-        let schedule = match self.pace {
-            Pace::Closed => None,
-            Pace::Open { rate, arrivals } => {
-                // A stream of its own: what is done does not depend on when.
-                let random = Random::new(self.seed, 2 << 32 | thread as u64);
-                Some(Schedule::new(arrivals, rate, start_ns, lane, random))
-            }
-        };
-        self.phase(
-            thread,
-            key_form,
-            window,
-            Source::Mix(operations),
-            schedule,
-            ledger,
-        )
-    }
-
-    fn phase(
-        &self,
-        thread: usize,
-        key_form: KeyForm,
-        window: Window,
-        source: Source,
-        schedule: Option<Schedule>,
-        ledger: Option<Arc<Ledger>>,
-    ) -> Phase {
-        let (bytes_min, bytes_max) = self.value_bytes;
-        Phase::new(Parts {
-            window,
-            source,
-            schedule,
-            values: Values::new(bytes_min, bytes_max, self.seed, thread),
-            ledger,
-            run: self.run,
-            key_form,
-        })
+        let mut phase = Phase::new(self, thread, key_form, window, Source::Mix(operations));
+        phase.ledger = ledger;
+        if let Pace::Open { rate, arrivals } = self.pace {
+            // A stream of its own: what is done does not depend on when.
+            let random = Random::new(self.seed, 2 << 32 | thread as u64);
+            phase.schedule = Some(Schedule::new(arrivals, rate, start_ns, lane, random));
+        }
+        phase
     }
 }
 

@@ -23,7 +23,7 @@ use super::report::{LoadBody, Report, ResultBody, SecondBody};
 use super::shared::Shared;
 use super::tally::{Slice, Tally};
 use super::verify::Ledger;
-use super::worker::{Manners, SECOND_NS, Worker};
+use super::worker::{SECOND_NS, Worker};
 
 /// What threads said and was not heard yet, at most: each says something once a second.
 const SAID_MAX: usize = 4_096;
@@ -344,11 +344,6 @@ impl Thread {
 
     fn serve(&self, orders: &std::sync::mpsc::Receiver<Order>) -> Result<(), String> {
         let plan = &self.plan;
-        let manners = |pipeline| Manners {
-            pipeline,
-            timeout: plan.timeout,
-            reconnects: plan.reconnects,
-        };
         let of_thread = (0..plan.connections).filter(|number| number % plan.threads == self.number);
         let connections = of_thread.enumerate().map(|(token, number)| {
             // Each thread has connections to all targets, if it has enough.
@@ -356,7 +351,7 @@ impl Thread {
             Connection::new(plan, token, target)
         });
         let connections = connections.collect();
-        let worker = Worker::new(self.shared.clone(), manners(plan.pipeline), connections);
+        let worker = Worker::new(self.shared.clone(), plan.clone(), connections);
         let mut worker = worker.map_err(|error| format!("cannot poll the sockets: {error}"))?;
         if plan.loads {
             self.wait_until_served()?;
@@ -367,20 +362,12 @@ impl Thread {
         let _ = self.say.blocking_send(Said::Ready);
         while let Ok(order) = orders.recv() {
             let key_form = plan.key_form()?;
-            let (mut phase, pipeline) = match order {
-                Order::Load { start_ns } => (
-                    plan.load_phase(self.number, key_form, start_ns),
-                    plan.load_pipeline(),
-                ),
+            let mut phase = match order {
+                Order::Load { start_ns } => plan.load_phase(self.number, key_form, start_ns),
                 Order::Measure { start_ns } => {
-                    let ledger = self.ledger.clone();
-                    (
-                        plan.measured_phase(self.number, key_form, ledger, start_ns),
-                        plan.pipeline,
-                    )
+                    plan.measured_phase(self.number, key_form, self.ledger.clone(), start_ns)
                 }
             };
-            worker.behave(manners(pipeline));
             let mut tell = |second, slice| {
                 let _ = self.say.blocking_send(Said::Second(second, slice));
             };

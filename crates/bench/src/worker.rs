@@ -19,6 +19,7 @@ use polling::{Event, Events, Poller};
 
 use super::connection::{Connection, State};
 use super::phase::Phase;
+use super::plan::Plan;
 use super::shared::Shared;
 use super::tally::Slice;
 use super::wire::Answer;
@@ -34,22 +35,11 @@ const LOOK_NS: u64 = 20_000_000;
 /// A second of the timeline, nanoseconds.
 pub(super) const SECOND_NS: u64 = 1_000_000_000;
 
-/// How a thread treats its connections.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Manners {
-    /// Requests on their way on one connection, at most.
-    pub(super) pipeline: usize,
-    /// An answer that takes longer is not awaited.
-    pub(super) timeout: Duration,
-    /// Tries to make a broken connection again, one after the other.
-    pub(super) reconnects: u32,
-}
-
 /// A thread of the load generator.
 #[derive(Debug)]
 pub(super) struct Worker {
     shared: Arc<Shared>,
-    manners: Manners,
+    plan: Arc<Plan>,
     /// Its timeouts are finer than a millisecond, which an open loop needs to keep its pace.
     poller: Arc<Poller>,
     connections: Vec<Connection>,
@@ -64,12 +54,12 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn new(
         shared: Arc<Shared>,
-        manners: Manners,
+        plan: Arc<Plan>,
         connections: Vec<Connection>,
     ) -> io::Result<Worker> {
         Ok(Worker {
             shared,
-            manners,
+            plan,
             poller: Arc::new(Poller::new()?),
             free: VecDeque::with_capacity(connections.len()),
             dirty: Vec::with_capacity(connections.len()),
@@ -116,11 +106,6 @@ impl Worker {
         Ok(())
     }
 
-    /// Treats its connections in another way from now on.
-    pub(super) fn behave(&mut self, manners: Manners) {
-        self.manners = manners;
-    }
-
     /// Carries out a phase, from the start of its window on. `tell` hears of each second, when it
     /// is over.
     pub(super) fn run(
@@ -145,7 +130,7 @@ impl Worker {
             }
             if !phase.is_sending {
                 let since_ns = *ended_sending_ns.get_or_insert(now_ns);
-                if self.is_drained() || now_ns - since_ns > self.manners.timeout.as_nanos() as u64 {
+                if self.is_drained() || now_ns - since_ns > self.plan.timeout.as_nanos() as u64 {
                     break;
                 }
             }
@@ -253,11 +238,11 @@ impl Worker {
 
     /// Time-outs and reconnects.
     fn look_after(&mut self, phase: &mut Phase, now_ns: u64) {
-        let timeout_ns = self.manners.timeout.as_nanos() as u64;
+        let timeout_ns = self.plan.timeout.as_nanos() as u64;
         for token in 0..self.connections.len() {
             let connection = &mut self.connections[token];
             if connection.is_overdue(now_ns, timeout_ns) {
-                let why = format!("no reply within {} ms", self.manners.timeout.as_millis());
+                let why = format!("no reply within {} ms", self.plan.timeout.as_millis());
                 self.broke(phase, token, "NO-ANSWER", &why);
                 continue;
             }
@@ -307,7 +292,7 @@ impl Worker {
             self.queue(token);
             return;
         }
-        self.fill(phase, token, now_ns);
+        phase.fill(&mut self.connections[token].out, now_ns);
         if let Err(error) = self.connections[token].flush() {
             self.broke(phase, token, "DISCONNECTED", &error.to_string());
         }
@@ -344,23 +329,14 @@ impl Worker {
                 phase.tally.stall_overall.or_longer(pause);
             }
             if phase.schedule.is_none() && connection.out.pending.is_empty() {
-                fill(phase, connection, self.manners.pipeline, now_ns);
+                phase.fill(&mut connection.out, now_ns);
             }
         }
         connection.flush().map_err(disconnected)?;
-        if phase.schedule.is_some() && connection.out.pending.len() < self.manners.pipeline {
+        if phase.schedule.is_some() && connection.out.pending.len() < phase.pipeline {
             self.queue(token);
         }
         Ok(())
-    }
-
-    fn fill(&mut self, phase: &mut Phase, token: usize, now_ns: u64) {
-        fill(
-            phase,
-            &mut self.connections[token],
-            self.manners.pipeline,
-            now_ns,
-        );
     }
 
     fn queue(&mut self, token: usize) {
@@ -390,9 +366,8 @@ impl Worker {
             if self.dirty.last() != Some(&token) {
                 self.dirty.push(token);
             }
-            if connection.out.pending.len() < self.manners.pipeline {
-                connection.is_queued = true;
-                self.free.push_back(token);
+            if connection.out.pending.len() < phase.pipeline {
+                self.queue(token);
             }
         }
         while let Some(token) = self.dirty.pop() {
@@ -418,7 +393,7 @@ impl Worker {
         connection.close();
         phase.lost(&mut connection.out, kind, why);
         connection.tries += 1;
-        connection.state = match connection.tries > self.manners.reconnects {
+        connection.state = match connection.tries > self.plan.reconnects {
             true => {
                 phase.tally.connections.given_up += 1;
                 State::GivenUp
@@ -432,12 +407,6 @@ impl Worker {
             }
         };
     }
-}
-
-/// Sends as many requests as a closed loop has on its way.
-fn fill(phase: &mut Phase, connection: &mut Connection, pipeline: usize, now_ns: u64) {
-    let outgoing = &mut connection.out;
-    while outgoing.pending.len() < pipeline && phase.begin(outgoing, now_ns, now_ns) {}
 }
 
 /// Brings a connection that is being made a step further.
