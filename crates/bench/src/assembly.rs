@@ -176,11 +176,11 @@ impl PercentilesBody {
 
 impl SecondBody {
     /// Of all threads' slices together.
-    pub(super) fn new(second: u64, span_s: f64, warmup: bool, slice: &Slice) -> SecondBody {
+    pub(super) fn new(second: u64, warmup: bool, slice: &Slice) -> SecondBody {
         let at = |percentile| percentile_us(&slice.latency, percentile);
         SecondBody {
             second,
-            span_s: rounded(span_s, 3),
+            span_s: 1.0,
             warmup,
             ops: slice.latency.len(),
             errors: slice.errors,

@@ -239,7 +239,7 @@ mod system {
 }
 
 /// What this process itself has used.
-pub(super) fn own_us() -> (u64, u64) {
+pub(super) fn own_us() -> u64 {
     // SAFETY: zeroes are a valid `rusage`, which the call fills.
     let usage = unsafe {
         let mut usage: libc::rusage = std::mem::zeroed();
@@ -247,7 +247,7 @@ pub(super) fn own_us() -> (u64, u64) {
         usage
     };
     let us = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
-    (us(usage.ru_utime), us(usage.ru_stime))
+    us(usage.ru_utime) + us(usage.ru_stime)
 }
 
 /// A server that is watched.
@@ -454,8 +454,7 @@ mod tests {
     fn a_listening_process_is_watched() {
         let own = used(std::process::id()).unwrap();
         assert!(own.started > 0);
-        let (user, system) = own_us();
-        assert!(user + system > 0);
+        assert!(own_us() > 0);
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         // This process never counts itself.
         let watch = Watch::begin(vec![listener.local_addr().unwrap()], Named::default());

@@ -31,16 +31,6 @@ impl Progress {
         self.show(&format!("waiting: {why}"));
     }
 
-    /// So many keys of so many are there after so long.
-    pub(super) fn loading(&mut self, loaded: u64, keys: u64, elapsed_ns: u64) {
-        self.show(&loading(loaded, keys, elapsed_ns));
-    }
-
-    /// A second is over.
-    pub(super) fn measuring(&mut self, second: &SecondBody) {
-        self.show(&measuring(second));
-    }
-
     /// Takes the line away.
     pub(super) fn clear(&mut self) {
         if self.is_shown {
@@ -49,7 +39,8 @@ impl Progress {
         }
     }
 
-    fn show(&mut self, text: &str) {
+    /// Replaces the line.
+    pub(super) fn show(&mut self, text: &str) {
         if self.is_live {
             self.is_shown = true;
             // A terminal that is gone leaves nobody to tell.
@@ -59,14 +50,16 @@ impl Progress {
     }
 }
 
-fn loading(loaded: u64, keys: u64, elapsed_ns: u64) -> String {
+/// So many keys of so many are there after so long.
+pub(super) fn loading(loaded: u64, keys: u64, elapsed_ns: u64) -> String {
     let rate = loaded as f64 / (elapsed_ns.max(1) as f64 / 1e9);
     let left_s = (keys.saturating_sub(loaded)) as f64 / rate.max(1.0);
     let percent = 100 * loaded / keys.max(1);
     format!("loading: {percent:>3} % of {keys} keys, {rate:.0}/s, {left_s:.0} s left")
 }
 
-fn measuring(second: &SecondBody) -> String {
+/// A second is over.
+pub(super) fn measuring(second: &SecondBody) -> String {
     let SecondBody { ops, errors, .. } = second;
     let (p50_ms, p99_ms, max_ms) = (
         second.p50_us / 1e3,

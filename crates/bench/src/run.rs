@@ -17,7 +17,7 @@ use super::assembly::Cpu;
 use super::connection::Connection;
 use super::plan::{Plan, Until};
 use super::processes::{Named, Watch, own_us};
-use super::progress::Progress;
+use super::progress::{Progress, loading, measuring};
 use super::readiness;
 use super::report::{LoadBody, Report, ResultBody, SecondBody};
 use super::shared::Shared;
@@ -60,15 +60,9 @@ enum Said {
 #[error("{0}")]
 pub struct BenchError(String);
 
-impl BenchError {
-    fn new(words: impl Into<String>) -> BenchError {
-        BenchError(words.into())
-    }
-}
-
 impl From<io::Error> for BenchError {
     fn from(error: io::Error) -> BenchError {
-        BenchError::new(error.to_string())
+        BenchError(error.to_string())
     }
 }
 
@@ -157,7 +151,7 @@ impl Run {
             match self.hear().await? {
                 Some(Said::Ready) => ready += 1,
                 Some(Said::Waits(text)) => self.progress.waiting(&text),
-                _ => return Err(BenchError::new("interrupted")),
+                _ => return Err(BenchError("interrupted".to_owned())),
             }
         }
         self.progress.clear();
@@ -167,19 +161,23 @@ impl Run {
     async fn load(&mut self) -> Result<LoadBody, BenchError> {
         let start_ns = self.order(|start_ns| Order::Load { start_ns });
         let keys = self.plan.keys;
-        let mut loaded = 0;
-        let tally = self.until_done(|run, said| {
-            if let Said::Second(_, slice) = said {
-                loaded += slice.latency.len();
-                run.progress
-                    .loading(loaded, keys, run.shared.clock.now_ns() - start_ns);
+        let (mut loaded, mut done) = (0, Vec::new());
+        while done.len() < self.plan.threads {
+            match self.hear().await? {
+                Some(Said::Second(_, slice)) => {
+                    loaded += slice.latency.len();
+                    let elapsed_ns = self.shared.now_ns() - start_ns;
+                    self.progress.show(&loading(loaded, keys, elapsed_ns));
+                }
+                Some(Said::Done(tally)) => done.push(*tally),
+                Some(Said::Waits(_) | Said::Ready | Said::Failed(_)) | None => {}
             }
-        });
-        let tally = tally.await?;
+        }
+        let tally = merged(done);
         let all = tally.all();
         if let Some((kind, of)) = tally.errors.iter().next() {
             let example = of.examples.first().map_or("", |example| example.as_str());
-            return Err(BenchError::new(format!(
+            return Err(BenchError(format!(
                 "{} of {keys} keys could not be loaded, including {} with the error {kind}: \
                  {example}",
                 all.errors, of.count
@@ -190,7 +188,7 @@ impl Run {
                 "interrupted after loading {} of {keys} keys",
                 all.latency.len()
             );
-            return Err(BenchError::new(said));
+            return Err(BenchError(said));
         }
         if let Some(ledger) = &self.ledger {
             ledger.loaded();
@@ -213,7 +211,7 @@ impl Run {
         // The warm-up's use does not count.
         let shared = self.shared.clone();
         let restart = async {
-            let wait_ns = measure_from_ns.saturating_sub(shared.clock.now_ns());
+            let wait_ns = measure_from_ns.saturating_sub(shared.now_ns());
             tokio::time::sleep(Duration::from_nanos(wait_ns)).await;
         };
         let mut own_before_us = 0;
@@ -225,7 +223,7 @@ impl Run {
                 () = &mut restart, if !is_restarted => {
                     is_restarted = true;
                     watch.restart();
-                    own_before_us = sum(own_us());
+                    own_before_us = own_us();
                     continue;
                 }
                 said = self.hear() => said?,
@@ -234,7 +232,7 @@ impl Run {
                 Some(Said::Second(second, slice)) => {
                     if let Some(whole) = timeline.add(second, &slice) {
                         watch.look();
-                        self.progress.measuring(&whole);
+                        self.progress.show(&measuring(&whole));
                     }
                 }
                 Some(Said::Done(tally)) => done.push(*tally),
@@ -242,7 +240,7 @@ impl Run {
             }
         }
         let generator_us = match is_restarted {
-            true => sum(own_us()) - own_before_us,
+            true => own_us() - own_before_us,
             false => 0,
         };
         let tally = merged(done);
@@ -266,7 +264,7 @@ impl Run {
 
     /// Tells all threads to begin together; when that is.
     fn order(&self, order: impl Fn(u64) -> Order) -> u64 {
-        let start_ns = self.shared.clock.now_ns() + RUN_UP_NS;
+        let start_ns = self.shared.now_ns() + RUN_UP_NS;
         self.shared.begin(start_ns);
         for thread in &self.orders {
             // One that has gone has said why.
@@ -275,30 +273,13 @@ impl Run {
         start_ns
     }
 
-    async fn until_done(
-        &mut self,
-        mut on_said: impl FnMut(&mut Run, &Said),
-    ) -> Result<Tally, BenchError> {
-        let mut done = Vec::new();
-        while done.len() < self.plan.threads {
-            let Some(said) = self.hear().await? else {
-                continue;
-            };
-            on_said(self, &said);
-            if let Said::Done(tally) = said {
-                done.push(*tally);
-            }
-        }
-        Ok(merged(done))
-    }
-
     /// The next thing that a thread says; `None` after the first signal.
     async fn hear(&mut self) -> Result<Option<Said>, BenchError> {
         tokio::select! {
             said = self.said.recv() => match said {
-                Some(Said::Failed(why)) => Err(BenchError::new(why)),
+                Some(Said::Failed(why)) => Err(BenchError(why)),
                 Some(said) => Ok(Some(said)),
-                None => Err(BenchError::new("the worker threads stopped unexpectedly")),
+                None => Err(BenchError("the worker threads stopped unexpectedly".to_owned())),
             },
             _ = self.interrupt.recv() => Ok(self.end_early()),
             _ = self.terminate.recv() => Ok(self.end_early()),
@@ -312,10 +293,6 @@ impl Run {
         }
         None
     }
-}
-
-fn sum((user_us, system_us): (u64, u64)) -> u64 {
-    user_us + system_us
 }
 
 fn merged(tallies: Vec<Tally>) -> Tally {
@@ -377,9 +354,7 @@ impl Thread {
         }
         Ok(())
     }
-}
 
-impl Thread {
     /// Waits for all targets. Some refuse even the greeting until they serve.
     fn wait_until_served(&self) -> Result<(), String> {
         let mut key = Vec::new();
@@ -447,14 +422,10 @@ impl Timeline {
             return None;
         }
         let (slice, _) = self.slices.remove(&second)?;
-        let body = self.body(second, 1.0, &slice);
+        let is_warmup = self.start_ns + second * SECOND_NS < self.measure_from_ns;
+        let body = SecondBody::new(second, is_warmup, &slice);
         self.whole.push(body);
         Some(body)
-    }
-
-    fn body(&self, second: u64, span_s: f64, slice: &Slice) -> SecondBody {
-        let is_warmup = self.start_ns + second * SECOND_NS < self.measure_from_ns;
-        SecondBody::new(second, span_s, is_warmup, slice)
     }
 
     /// All seconds of a run that ended then.

@@ -26,8 +26,6 @@ pub(super) struct Schedule {
     /// Mean distance, nanoseconds.
     gap_ns: f64,
     start_ns: u64,
-    /// Requests taken so far.
-    taken: u64,
     /// When the next is due, after the start, nanoseconds: kept as a fraction, so that nothing
     /// drifts.
     next_ns: f64,
@@ -50,7 +48,6 @@ impl Schedule {
             arrivals,
             gap_ns,
             start_ns,
-            taken: 0,
             next_ns: 0.0,
             random,
         };
@@ -69,7 +66,6 @@ impl Schedule {
     /// Takes the next request: when it was due.
     pub(super) fn take(&mut self) -> u64 {
         let due_ns = self.next_due_ns();
-        self.taken += 1;
         self.next_ns += match self.arrivals {
             Arrivals::Even => self.gap_ns,
             Arrivals::Poisson => self.random_gap_ns(),
@@ -79,11 +75,12 @@ impl Schedule {
 
     /// How many requests are due by a moment and not taken; the schedule is used up.
     pub(super) fn due_and_not_taken(mut self, now_ns: u64) -> u64 {
-        let before = self.taken;
+        let mut count = 0;
         while self.next_due_ns() < now_ns {
             self.take();
+            count += 1;
         }
-        self.taken - before
+        count
     }
 
     fn random_gap_ns(&mut self) -> f64 {

@@ -10,24 +10,10 @@ use std::time::Instant;
 use super::phase::Window;
 use super::tally::Stall;
 
-/// The clock of a run: nanoseconds since it was made.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Clock(Instant);
-
-impl Clock {
-    pub(super) fn new() -> Clock {
-        Clock(Instant::now())
-    }
-
-    pub(super) fn now_ns(self) -> u64 {
-        self.0.elapsed().as_nanos() as u64
-    }
-}
-
 /// What all threads share.
 #[derive(Debug)]
 pub(super) struct Shared {
-    pub(super) clock: Clock,
+    began: Instant,
     /// End early.
     pub(super) stop: AtomicBool,
     /// When anything was last completed, by whichever thread.
@@ -37,10 +23,15 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new() -> Shared {
         Shared {
-            clock: Clock::new(),
+            began: Instant::now(),
             stop: AtomicBool::new(false),
             completed_ns: AtomicU64::new(0),
         }
+    }
+
+    /// The clock of the run: nanoseconds since it began.
+    pub(super) fn now_ns(&self) -> u64 {
+        self.began.elapsed().as_nanos() as u64
     }
 
     /// Whatever was completed before this moment does not count.

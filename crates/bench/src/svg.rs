@@ -127,19 +127,12 @@ fn curves(svg: &mut String, result: &ResultBody) {
     let nines_max = nines.fold(1.0, f64::max).ceil() + 0.25;
     let x = |nines: f64| LEFT + PLOT_WIDTH * (nines / nines_max).min(1.0);
     for us in axis.decades() {
-        grid(svg, (LEFT, axis.y(us)), (LEFT + PLOT_WIDTH, axis.y(us)));
-        text(svg, LEFT - 8.0, axis.y(us) + 4.0, "soft end", &span(us));
+        y_tick(svg, axis.y(us), &span(us));
     }
     for nine in 0..=nines_max as u32 {
         let at = x(f64::from(nine));
         grid(svg, (at, top), (at, top + height));
-        text(
-            svg,
-            at,
-            top + height + 18.0,
-            "soft middle",
-            &percentile_label(nine),
-        );
+        x_label(svg, at, top + height, &percentile_label(nine));
     }
     text(svg, LEFT, top - 10.0, "soft", "latency by percentile");
     for (index, one) in shown.iter().enumerate() {
@@ -237,18 +230,7 @@ fn timeline(svg: &mut String, result: &ResultBody) {
         top + height
     );
     for share in [0.0, 0.5, 1.0] {
-        grid(
-            svg,
-            (LEFT, y(rate_max * share)),
-            (LEFT + PLOT_WIDTH, y(rate_max * share)),
-        );
-        text(
-            svg,
-            LEFT - 8.0,
-            y(rate_max * share) + 4.0,
-            "soft end",
-            &count(rate_max * share),
-        );
+        y_tick(svg, y(rate_max * share), &count(rate_max * share));
     }
     for us in axis.decades() {
         text(
@@ -285,13 +267,7 @@ fn timeline(svg: &mut String, result: &ResultBody) {
     );
     for share in 0..=4 {
         let s = end_s * f64::from(share) / 4.0;
-        text(
-            svg,
-            x(s),
-            top + height + 18.0,
-            "soft middle",
-            &format!("{} s", plain(s)),
-        );
+        x_label(svg, x(s), top + height, &format!("{} s", plain(s)));
     }
 }
 
@@ -372,6 +348,17 @@ fn grid(svg: &mut String, from: (f64, f64), to: (f64, f64)) {
         "<line x1=\"{:.1}\" y1=\"{:.1}\" x2=\"{:.1}\" y2=\"{:.1}\" class=\"grid\"/>",
         from.0, from.1, to.0, to.1
     );
+}
+
+/// A grid line across a plot, with its label on the left.
+fn y_tick(svg: &mut String, y: f64, label: &str) {
+    grid(svg, (LEFT, y), (LEFT + PLOT_WIDTH, y));
+    text(svg, LEFT - 8.0, y + 4.0, "soft end", label);
+}
+
+/// A label below a plot that ends at `bottom`.
+fn x_label(svg: &mut String, x: f64, bottom: f64, label: &str) {
+    text(svg, x, bottom + 18.0, "soft middle", label);
 }
 
 fn polyline(svg: &mut String, points: impl Iterator<Item = (f64, f64)>, colour: &str) {

@@ -49,6 +49,23 @@ pub(super) struct OfKind {
     pub(super) misses: u64,
 }
 
+impl OfKind {
+    fn new() -> OfKind {
+        OfKind {
+            latency: latencies(DIGITS),
+            errors: 0,
+            misses: 0,
+        }
+    }
+
+    fn add(&mut self, other: &OfKind) {
+        // All have the same bounds.
+        let _ = self.latency.add(&other.latency);
+        self.errors += other.errors;
+        self.misses += other.misses;
+    }
+}
+
 /// One second of the timeline, of one thread.
 #[derive(Clone, Debug)]
 pub(super) struct Slice {
@@ -213,13 +230,8 @@ pub(super) struct Tally {
 
 impl Tally {
     pub(super) fn new() -> Tally {
-        let of_kind = || OfKind {
-            latency: latencies(DIGITS),
-            errors: 0,
-            misses: 0,
-        };
         Tally {
-            kinds: [of_kind(), of_kind(), of_kind(), of_kind()],
+            kinds: Kind::ALL.map(|_| OfKind::new()),
             errors: Errors::default(),
             send_delay: latencies(DIGITS),
             unsent: 0,
@@ -241,17 +253,9 @@ impl Tally {
 
     /// Requests of all kinds together. A read-modify-write is its read and its update.
     pub(super) fn all(&self) -> OfKind {
-        let mut all = OfKind {
-            latency: latencies(DIGITS),
-            errors: 0,
-            misses: 0,
-        };
+        let mut all = OfKind::new();
         for kind in [Kind::Read, Kind::Update, Kind::Insert] {
-            let of = self.of(kind);
-            // All have the same bounds.
-            let _ = all.latency.add(&of.latency);
-            all.errors += of.errors;
-            all.misses += of.misses;
+            all.add(self.of(kind));
         }
         all
     }
@@ -259,9 +263,7 @@ impl Tally {
     /// Adds another thread's.
     pub(super) fn add(&mut self, other: Tally) {
         for (mine, of) in self.kinds.iter_mut().zip(&other.kinds) {
-            let _ = mine.latency.add(&of.latency);
-            mine.errors += of.errors;
-            mine.misses += of.misses;
+            mine.add(of);
         }
         let _ = self.send_delay.add(&other.send_delay);
         self.errors.add(other.errors);

@@ -74,7 +74,7 @@ impl Worker {
     /// # Errors
     /// The first failure: which target, and why.
     pub(super) fn connect(&mut self) -> Result<(), (usize, String)> {
-        let now_ns = self.shared.clock.now_ns();
+        let now_ns = self.shared.now_ns();
         for connection in &mut self.connections {
             let opened = connection.open(&self.poller, now_ns);
             opened.map_err(|error| (connection.out.target, error.to_string()))?;
@@ -91,7 +91,7 @@ impl Worker {
                 let connection = &mut self.connections[event.key];
                 greet(connection, event).map_err(|why| (connection.out.target, why))?;
             }
-            let now_ns = self.shared.clock.now_ns();
+            let now_ns = self.shared.now_ns();
             if let Some(slow) = self
                 .connections
                 .iter()
@@ -114,16 +114,13 @@ impl Worker {
         tell: &mut impl FnMut(u64, Slice),
     ) -> io::Result<()> {
         // What is begun before the window would not count.
-        let early_ns = phase
-            .window
-            .start_ns
-            .saturating_sub(self.shared.clock.now_ns());
+        let early_ns = phase.window.start_ns.saturating_sub(self.shared.now_ns());
         std::thread::sleep(Duration::from_nanos(early_ns));
         self.begin_phase(phase);
         let mut ended_sending_ns = None;
         let mut events = Events::new();
         loop {
-            let now_ns = self.shared.clock.now_ns();
+            let now_ns = self.shared.now_ns();
             let stopped = self.shared.stop.load(Ordering::Relaxed);
             if now_ns >= phase.window.end_ns || stopped {
                 phase.is_sending = false;
@@ -142,13 +139,13 @@ impl Worker {
             if phase.schedule.is_some() {
                 self.send_due(phase, now_ns);
             }
-            let timeout_ns = self.until_next(phase, self.shared.clock.now_ns());
+            let timeout_ns = self.until_next(phase, self.shared.now_ns());
             self.wait(&mut events, timeout_ns)?;
             for event in events.iter() {
                 self.on_event(phase, event);
             }
         }
-        let ended_ns = ended_sending_ns.unwrap_or_else(|| self.shared.clock.now_ns());
+        let ended_ns = ended_sending_ns.unwrap_or_else(|| self.shared.now_ns());
         self.end_phase(phase, ended_ns, tell);
         Ok(())
     }
@@ -161,7 +158,7 @@ impl Worker {
     }
 
     fn begin_phase(&mut self, phase: &mut Phase) {
-        let now_ns = self.shared.clock.now_ns();
+        let now_ns = self.shared.now_ns();
         self.second = 0;
         self.free.clear();
         for token in 0..self.connections.len() {
@@ -176,7 +173,7 @@ impl Worker {
 
     fn end_phase(&mut self, phase: &mut Phase, ended_ns: u64, tell: &mut impl FnMut(u64, Slice)) {
         let is_open = phase.schedule.is_some();
-        let last_ns = self.shared.clock.now_ns();
+        let last_ns = self.shared.now_ns();
         for connection in &mut self.connections {
             let owes = !connection.out.pending.is_empty();
             let is_up = connection.state == State::Up;
@@ -277,7 +274,7 @@ impl Worker {
                 Ok(()) if connection.state == State::Up => {
                     connection.tries = 0;
                     phase.tally.connections.reconnected += 1;
-                    let now_ns = self.shared.clock.now_ns();
+                    let now_ns = self.shared.now_ns();
                     self.is_up(phase, event.key, now_ns);
                 }
                 Ok(()) => {}
@@ -312,7 +309,7 @@ impl Worker {
         let mut is_more = event.readable;
         while is_more {
             is_more = connection.read().map_err(disconnected)?;
-            let now_ns = self.shared.clock.now_ns();
+            let now_ns = self.shared.now_ns();
             let mut has_completed = false;
             loop {
                 let (answer, outgoing) = connection.parts();
@@ -379,7 +376,7 @@ impl Worker {
 
     /// A connection is of no use any more.
     fn broke(&mut self, phase: &mut Phase, token: usize, kind: &str, why: &str) {
-        let now_ns = self.shared.clock.now_ns();
+        let now_ns = self.shared.now_ns();
         let connection = &mut self.connections[token];
         match connection.state {
             State::Up => {

@@ -30,12 +30,9 @@ impl Resp {
     ) -> Resp {
         let mut words = vec!["MDS.CONSISTENCY".to_owned()];
         for (name, quorum) in [("R", r), ("W", w)] {
-            words.extend(
-                quorum
-                    .map(|quorum| [name.to_owned(), quorum.to_string()])
-                    .into_iter()
-                    .flatten(),
-            );
+            if let Some(quorum) = quorum {
+                words.extend([name.to_owned(), quorum.to_string()]);
+            }
         }
         if r.is_some() {
             // So many replicas, and not more because of what the connection has seen.
