@@ -14,8 +14,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody as _};
-use axum::extract::{Request, State};
+use axum::extract::rejection::ExtensionRejection;
+use axum::extract::{Extension, FromRequestParts, Request, State};
 use axum::http::header::{AUTHORIZATION, HeaderValue};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::middleware::Next;
 use base64::Engine as _;
@@ -53,6 +55,15 @@ impl Asker {
         let now = users_of(&view).find(self.user.name.as_bytes())?.clone();
         let is_let_in = now.is_on && (now.is_without_password || !self.user.is_without_password);
         is_let_in.then_some(now)
+    }
+}
+
+/// A handler behind [`guard`] takes it as an argument.
+impl<S: Send + Sync> FromRequestParts<S> for Asker {
+    type Rejection = ExtensionRejection;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Asker, Self::Rejection> {
+        Ok(Extension::from_request_parts(parts, state).await?.0)
     }
 }
 

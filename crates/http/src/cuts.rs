@@ -3,7 +3,6 @@
 //! The bodies are those of [`mds_transfer::cut`]. A backup has all keys and the hashes of all
 //! passwords, so it needs the permission `mds.backup` and read access to all databases.
 
-use axum::Extension;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -68,7 +67,7 @@ pub(super) async fn ask(app: &App, op: SnapshotOp) -> Result<SnapshotOutcome, Re
     }
 }
 
-pub(super) async fn source(State(app): Shared, Extension(asker): Extension<Asker>) -> Handled {
+pub(super) async fn source(State(app): Shared, asker: Asker) -> Handled {
     admit(&asker)?;
     let partition_count = scan::partition_count(&app)?;
     let view = app.database.view();
@@ -102,11 +101,7 @@ fn bytes_estimate(app: &App, view: &ClusterView) -> u64 {
     stored.sum::<u64>() * view.topology.members.len() as u64 / u64::from(replicas.max(1))
 }
 
-pub(super) async fn take(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    request: Request,
-) -> Handled {
+pub(super) async fn take(State(app): Shared, asker: Asker, request: Request) -> Handled {
     admit(&asker)?;
     let (parts, body) = request.into_parts();
     // A list of all 16,384 partitions is longer than other JSON bodies.
@@ -174,11 +169,7 @@ pub(super) async fn read(app: &App, op: SnapshotOp) -> Result<Page, Refusal> {
 }
 
 /// The body is the key after which the page begins, or empty.
-pub(super) async fn page(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    request: Request,
-) -> Handled {
+pub(super) async fn page(State(app): Shared, asker: Asker, request: Request) -> Handled {
     let limit = ("key", KEY_BYTES_MAX);
     let (token, (after, _permit)) = reading(&app, &asker, request, limit).await?;
     let after = Some(after).filter(|key| !key.is_empty());
@@ -187,11 +178,7 @@ pub(super) async fn page(
 }
 
 /// The bodies are those of `POST /v1/records/get`.
-pub(super) async fn get(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    request: Request,
-) -> Handled {
+pub(super) async fn get(State(app): Shared, asker: Asker, request: Request) -> Handled {
     let limit = ("request body", wire::ITEMS_MAX * (KEY_BYTES_MAX + 4));
     let (token, (body, _permit)) = reading(&app, &asker, request, limit).await?;
     let keys = wire::split(body, wire::ITEMS_MAX);

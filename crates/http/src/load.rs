@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -108,11 +107,7 @@ pub(super) async fn show(State(app): Shared) -> Handled {
     }))
 }
 
-pub(super) async fn change(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    body: Bytes,
-) -> Handled {
+pub(super) async fn change(State(app): Shared, asker: Asker, body: Bytes) -> Handled {
     admit(&asker)?;
     let change: wire::Change = serde_json::from_slice(&body)
         .map_err(|error| bad_request(format!("the body is not a change of the load: {error}")))?;
@@ -155,11 +150,7 @@ async fn wait_for_fence(app: &App, id: u64) {
     let _ = tokio::time::timeout(FENCE_WAIT, served).await;
 }
 
-pub(super) async fn batches(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    request: Request,
-) -> Handled {
+pub(super) async fn batches(State(app): Shared, asker: Asker, request: Request) -> Handled {
     admit(&asker)?;
     let (parts, body) = request.into_parts();
     let query = Query::strict(parts.uri.query(), &["load"])?;

@@ -3,7 +3,6 @@
 //! The bodies are those of [`mds_transfer::wire`]. With the parameter `load` they read the
 //! keyspaces of that load too.
 
-use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
@@ -51,11 +50,7 @@ async fn asked<'a>(app: &'a App, asker: &Asker, request: Request) -> Result<Aske
 }
 
 /// The body is the key after which the page begins, or empty.
-pub(super) async fn scan(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    request: Request,
-) -> Handled {
+pub(super) async fn scan(State(app): Shared, asker: Asker, request: Request) -> Handled {
     let asked = asked(&app, &asker, request).await?;
     let last = scan::partition_count(&app)? - 1;
     let partition = asked.query.number("partition", 0, last)?;
@@ -67,11 +62,7 @@ pub(super) async fn scan(
 }
 
 /// The body is a list of keys. The response ends early if their values are large.
-pub(super) async fn get(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    request: Request,
-) -> Handled {
+pub(super) async fn get(State(app): Shared, asker: Asker, request: Request) -> Handled {
     let asked = asked(&app, &asker, request).await?;
     let keys = wire::split(asked.body, wire::ITEMS_MAX);
     let keys = keys.ok_or_else(|| bad_request("the body is not a list of keys"))?;

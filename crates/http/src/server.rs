@@ -4,12 +4,14 @@
 //! kernel's queue. Every wait for a client has an end ([`super::limits`]), so a slow or silent
 //! client holds its connection only for a while.
 
-use std::future::Future;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use axum::http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -105,14 +107,26 @@ pub(crate) struct Peer {
 }
 
 /// Tells an answer that has no end by itself when the listener is about to stop.
+/// Without a listener, that never happens.
 #[derive(Clone, Debug)]
-pub(crate) struct Stopping(watch::Receiver<bool>);
+pub(crate) struct Stopping(Option<watch::Receiver<bool>>);
 
 impl Stopping {
     /// Waits for that.
     pub(crate) async fn begun(&mut self) {
-        // An error means that the listener is gone: that is a stop too.
-        drop(self.0.wait_for(|stop| *stop).await);
+        match &mut self.0 {
+            // An error means that the listener is gone: that is a stop too.
+            Some(stopping) => drop(stopping.wait_for(|stop| *stop).await),
+            None => std::future::pending().await,
+        }
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Stopping {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Stopping, Infallible> {
+        Ok(parts.extensions.get().cloned().unwrap_or(Stopping(None)))
     }
 }
 
@@ -169,7 +183,7 @@ async fn connection(
         addr: peer,
         subject: stream.subject().map(Arc::from),
     };
-    let endless = Stopping(stopping.clone());
+    let endless = Stopping(Some(stopping.clone()));
     let router = MapRequest::new(router, move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(who.clone());
         request.extensions_mut().insert(endless.clone());

@@ -16,7 +16,6 @@ mod words;
 
 use std::time::Duration;
 
-use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use bytes::BytesMut;
@@ -37,11 +36,7 @@ pub(super) const PATH: &str = "/v1/commands";
 /// Bytes of memory that a byte of output takes, as RESP and as JSON together.
 const OUTPUT_COST: usize = 3;
 
-pub(super) async fn run(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    request: Request,
-) -> Handled {
+pub(super) async fn run(State(app): Shared, asker: Asker, request: Request) -> Handled {
     let (parts, body) = request.into_parts();
     let query = Query::strict(parts.uri.query(), &["db", "timeout_ms"])?;
     let keyspace = Keyspace::of(&query)?.unwrap_or_default();

@@ -12,7 +12,6 @@ mod filter;
 
 use std::sync::Arc;
 
-use axum::Extension;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -33,11 +32,7 @@ use super::query::Query;
 use super::reply::{Handled, Refusal, bad_request};
 use super::{App, Shared, collections, key, kv, limits, reply};
 
-pub(super) async fn scan(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    RawQuery(query): RawQuery,
-) -> Handled {
+pub(super) async fn scan(State(app): Shared, asker: Asker, RawQuery(query): RawQuery) -> Handled {
     let known = ["partition", "after", "limit", "values", "r", "timeout_ms"];
     let query = Query::strict(query.as_deref(), &known)?;
     let page = PageOptions::new(&query, asker.user)?;
@@ -64,11 +59,7 @@ pub(super) async fn scan(
     Ok(reply::ok(&body))
 }
 
-pub(super) async fn list(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    RawQuery(query): RawQuery,
-) -> Handled {
+pub(super) async fn list(State(app): Shared, asker: Asker, RawQuery(query): RawQuery) -> Handled {
     let known = [
         "db",
         "prefix",

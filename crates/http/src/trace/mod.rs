@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -34,11 +33,7 @@ use super::{App, Shared, watch};
 /// Requests of one second that are told, of all coordinators together.
 const REQUESTS_MAX: usize = 5;
 
-pub(super) async fn trace(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    stopping: Option<Extension<Stopping>>,
-) -> Handled {
+pub(super) async fn trace(State(app): Shared, asker: Asker, stopping: Stopping) -> Handled {
     let seat = app.watch.take_seat()?;
     let reader = Reader {
         ticks: app.watch.ticks(),
@@ -46,7 +41,7 @@ pub(super) async fn trace(
         asker,
         heard: BTreeMap::new(),
         is_first: true,
-        stopping: stopping.map(|Extension(stopping)| stopping),
+        stopping,
         _seat: seat,
     };
     let lines = stream::unfold(reader, |mut reader| async move {
@@ -69,7 +64,7 @@ struct Reader {
     heard: BTreeMap<NodeId, u64>,
     /// What was noted for others before this one came is not told.
     is_first: bool,
-    stopping: Option<Stopping>,
+    stopping: Stopping,
     _seat: OwnedSemaphorePermit,
 }
 
@@ -79,7 +74,7 @@ impl Reader {
     async fn next(&mut self) -> Option<String> {
         tokio::select! {
             biased;
-            () = watch::begun(&mut self.stopping) => return None,
+            () = self.stopping.begun() => return None,
             _ = self.ticks.tick() => {}
         }
         self.asker.now(&self.app).filter(|user| may_trace(user))?;

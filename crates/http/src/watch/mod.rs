@@ -29,7 +29,6 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::Extension;
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, HeaderName};
 use axum::response::sse::{Event, KeepAlive, Sse};
@@ -156,11 +155,7 @@ pub(super) async fn health(State(app): Shared) -> Response {
     ([(CACHE_CONTROL, "no-store")], reply::ok(&round.health)).into_response()
 }
 
-pub(super) async fn watch(
-    State(app): Shared,
-    Extension(asker): Extension<Asker>,
-    stopping: Option<Extension<Stopping>>,
-) -> Handled {
+pub(super) async fn watch(State(app): Shared, asker: Asker, stopping: Stopping) -> Handled {
     let seat = app.watch.take_seat()?;
     let looks = subscribe(&app);
     let reader = Reader {
@@ -168,7 +163,7 @@ pub(super) async fn watch(
         asker,
         looks,
         last: None,
-        stopping: stopping.map(|Extension(stopping)| stopping),
+        stopping,
         app,
         _seat: seat,
     };
@@ -235,7 +230,7 @@ struct Reader {
     looks: watch::Receiver<Option<Arc<Look>>>,
     /// The number of the look that it has heard of last.
     last: Option<u64>,
-    stopping: Option<Stopping>,
+    stopping: Stopping,
     _seat: OwnedSemaphorePermit,
 }
 
@@ -245,7 +240,7 @@ impl Reader {
         loop {
             tokio::select! {
                 biased;
-                () = begun(&mut self.stopping) => return None,
+                () = self.stopping.begun() => return None,
                 changed = self.looks.changed() => changed.ok()?,
             }
             let Some(look) = self.looks.borrow_and_update().clone() else {
@@ -281,14 +276,6 @@ impl Reader {
         };
         self.may = may;
         Some(Event::default().event(name).data(text.ok()?))
-    }
-}
-
-/// Waits until the node begins to stop, if anybody says so.
-pub(super) async fn begun(stopping: &mut Option<Stopping>) {
-    match stopping {
-        Some(stopping) => stopping.begun().await,
-        None => std::future::pending().await,
     }
 }
 
