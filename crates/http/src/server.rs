@@ -29,17 +29,9 @@ use super::reply::Refusal;
 
 /// Serves until `shutdown` completes, then lets requests in progress finish, for
 /// [`limits::DRAIN_TIMEOUT`] at most.
+///
+/// Clients may speak TLS, or have to, as `tls` says.
 pub async fn serve(
-    listener: TcpListener,
-    router: Router,
-    connections_max: u32,
-    shutdown: impl Future<Output = ()>,
-) {
-    serve_with(listener, router, connections_max, Tls::default(), shutdown).await;
-}
-
-/// Serves clients that may speak TLS, or have to, as [`serve`] serves others.
-pub async fn serve_with(
     listener: TcpListener,
     router: Router,
     connections_max: u32,

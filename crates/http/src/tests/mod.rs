@@ -76,7 +76,8 @@ impl Served {
             runtime.block_on(async {
                 let listener = tokio::net::TcpListener::from_std(listener).unwrap();
                 let shutdown = async { drop(stopped.await) };
-                server::serve(listener, router, CONNECTIONS_MAX, shutdown).await;
+                let tls = mds_tls::Tls::default();
+                server::serve(listener, router, CONNECTIONS_MAX, tls, shutdown).await;
             });
         });
         let agent = ureq::Agent::config_builder()

@@ -232,7 +232,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             if !is_held {
                 supervisor::ready();
             }
-            http::server::serve_with(listener, router, connections_max, tls, until).await;
+            http::server::serve(listener, router, connections_max, tls, until).await;
         });
         let startup = async {
             if let Some(startup) = startup {
