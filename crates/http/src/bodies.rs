@@ -107,7 +107,6 @@ pub struct StatusBody {
     /// Raft, as this node sees it.
     pub raft: RaftBody,
     /// The last successful backup, if there has been one.
-    #[serde(default)]
     pub last_backup: Option<mds_transfer::cut::LastBackup>,
     /// All members, and other nodes that live by gossip; before the cluster is born, all that
     /// gossip knows.
@@ -143,7 +142,6 @@ pub struct RaftBody {
     pub applied: u64,
     /// Digest of all entries up to that one, 32 hexadecimal digits: two nodes that have applied as
     /// many and show another have parted. None where it is not known. Nodes before it did not say.
-    #[serde(default)]
     pub chain: Option<String>,
     /// Node ids of the voters.
     pub voters: Vec<String>,
@@ -301,7 +299,6 @@ pub struct TransitionBody {
     /// `stable`: no change is under way.
     pub stage: String,
     /// The request that the change under way answers.
-    #[serde(default)]
     pub request: Option<String>,
     /// What it does, in words; empty if there is none.
     #[serde(default)]
@@ -317,7 +314,6 @@ pub struct TransitionBody {
     pub requests: Vec<RequestBody>,
     /// How far the *answering* node is with the partitions that it has to get. Null from nodes that
     /// do not say.
-    #[serde(default)]
     pub copying: Option<CopyingBody>,
 }
 
@@ -343,7 +339,6 @@ pub struct BlockerBody {
     /// Whether gossip holds it for alive.
     pub alive: bool,
     /// Since when, as far as the answering node has seen: milliseconds since 1970.
-    #[serde(default)]
     pub since_ms: Option<u64>,
     /// `host:port` for HTTP clients: there it tells how far it is.
     #[serde(default)]

@@ -32,7 +32,11 @@ pub(super) fn judge(headers: &HeaderMap, version: Version) -> Wanted {
 }
 
 /// Whether a list of tags, or `*`, has one that is the same. None without the header.
-fn names(headers: &HeaderMap, name: &HeaderName, is_same: impl Fn(&str) -> bool) -> Option<bool> {
+pub(super) fn names(
+    headers: &HeaderMap,
+    name: &HeaderName,
+    is_same: impl Fn(&str) -> bool,
+) -> Option<bool> {
     headers.contains_key(name).then(|| {
         // No tag of ours has a comma in it.
         let lists = headers.get_all(name).iter();

@@ -43,16 +43,16 @@ pub(super) async fn add(State(app): Shared, request: Request) -> Handled {
             String::from_utf8_lossy(by)
         )));
     }
-    match app.update(key, words.into(), options).await?.0 {
-        Reply::Integer(number) => Ok(reply::json_number("value", &number.to_string())),
-        Reply::Bulk(number) => Ok(reply::json_number(
-            "value",
-            &String::from_utf8_lossy(&number),
-        )),
+    let digits = match app.update(key, words.into(), options).await?.0 {
+        Reply::Integer(number) => number.to_string(),
+        Reply::Bulk(number) => String::from_utf8_lossy(&number).into_owned(),
         Reply::Error(why) => {
             let why = format!("nothing was done: {}", without_code(&why));
-            Err(Refusal::new(StatusCode::CONFLICT, why))
+            return Err(Refusal::new(StatusCode::CONFLICT, why));
         }
-        _ => Err(reply::wrong_outcome()),
-    }
+        _ => return Err(reply::wrong_outcome()),
+    };
+    // The digits go out as they are: a JSON number of the library would round them.
+    let text = format!("{{\"value\":{digits}}}\n");
+    Ok(reply::json_text(StatusCode::OK, text.into()))
 }

@@ -10,9 +10,10 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use mds_commands::Reply;
 use mds_node::api::{Outcome, RequestOptions};
+use mds_types::Version;
 use mds_types::database::client_key;
 
-use super::kv::{version_token, with_version, written};
+use super::kv::{exact_token, with_version, written};
 use super::reply::{Handled, Refusal, bad_request};
 use super::{App, reply};
 
@@ -51,7 +52,7 @@ pub(super) fn conditions(
 
 fn tag_word(name: &HeaderName, tag: &str) -> Result<Bytes, String> {
     let is_quoted = tag.len() > 2 && tag.starts_with('"') && tag.ends_with('"');
-    match version_token(tag).filter(|_| is_quoted) {
+    match exact_token::<Version>(tag).filter(|_| is_quoted) {
         Some(version) => Ok(version.to_string().into()),
         None if tag == "*" => Ok("*".into()),
         None => Err(format!(

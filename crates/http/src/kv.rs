@@ -12,6 +12,8 @@
 //!
 //! Response headers: `ETag` and `X-MDS-Version` (the version), `X-MDS-Expires-At-Ms`.
 
+use std::str::FromStr;
+
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, RANGE};
@@ -20,7 +22,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use mds_commands::type_name;
-use mds_node::api::{Op, Outcome, RequestError, RequestOptions, Stamp};
+use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
 use mds_types::Version;
 use mds_types::limits::{KEY_BYTES_MAX, REPLICAS_MAX};
 use tokio::sync::SemaphorePermit;
@@ -219,7 +221,7 @@ fn version_header(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Versi
     let Some(value) = headers.get(name) else {
         return Ok(None);
     };
-    let version = value.to_str().ok().and_then(version_token);
+    let version = value.to_str().ok().and_then(exact_token);
     match version {
         Some(version) => Ok(Some(version)),
         None => Err(bad_request(format!(
@@ -228,18 +230,12 @@ fn version_header(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Versi
     }
 }
 
-/// A version in exactly the form that was given out, bare or in an ETag's quotes.
-pub(super) fn version_token(text: &str) -> Option<Version> {
+/// A version or a retry token, with or without quotes, and only in the form that this server
+/// writes.
+pub(super) fn exact_token<T: FromStr + ToString>(text: &str) -> Option<T> {
     let text = text.trim_matches('"');
-    let version: Version = text.parse().ok()?;
-    (version.to_string() == text).then_some(version)
-}
-
-/// A retry token as this node would write it.
-fn retry_token(text: &str) -> Option<Stamp> {
-    let text = text.trim_matches('"');
-    let stamp: Stamp = text.parse().ok()?;
-    (stamp.to_string() == text).then_some(stamp)
+    let token: T = text.parse().ok()?;
+    (token.to_string() == text).then_some(token)
 }
 
 /// Makes a retry the same write.
@@ -250,7 +246,7 @@ fn identify(headers: &HeaderMap, options: &mut RequestOptions) -> Result<(), Ref
     if value.is_empty() {
         return Err(bad_request("Idempotency-Key is empty"));
     }
-    match value.to_str().ok().and_then(retry_token) {
+    match value.to_str().ok().and_then(exact_token) {
         Some(stamp) => options.stamp = Some(stamp),
         None => options.request_id = Some(xxh3_128(value.as_bytes())),
     }
@@ -340,9 +336,12 @@ mod tests {
     #[test]
     fn only_a_version_as_given_out_is_a_token() {
         let token = "0000000000001000-00000000000000ff";
-        let version = version_token(token).unwrap();
+        let version = exact_token::<Version>(token).unwrap();
         assert_eq!(version.to_string(), token);
-        assert_eq!(version_token(&format!("\"{token}\"")), Some(version));
+        assert_eq!(
+            exact_token::<Version>(&format!("\"{token}\"")),
+            Some(version)
+        );
         for text in [
             "1000-ff",
             "",
@@ -350,8 +349,8 @@ mod tests {
             "+000000000001000-00000000000000ff",
             "order-42",
         ] {
-            assert_eq!(version_token(text), None, "{text}");
+            assert_eq!(exact_token::<Version>(text), None, "{text}");
         }
-        assert_eq!(version_token(&token.to_uppercase()), None);
+        assert_eq!(exact_token::<Version>(&token.to_uppercase()), None);
     }
 }

@@ -95,7 +95,6 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
-use axum::response::Response;
 use axum::routing::{delete, get, post, put};
 use bytes::Bytes;
 use mds_commands::{OUT_OF_SPACE, Reply};
@@ -103,7 +102,6 @@ use mds_exec::Program;
 use mds_node::api::{Op, Outcome, Request as DataRequest, RequestError, RequestOptions};
 use mds_types::Version;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 use self::database::Database;
 use self::reply::{Handled, Refusal};
@@ -283,26 +281,15 @@ pub fn router(app: Arc<App>) -> Router {
         .layer(from_fn_with_state(app.clone(), access::guard))
         .layer(from_fn_with_state(app.clone(), site::guard))
         .layer(from_fn(unread::read))
-        .layer(from_fn_with_state(app.clone(), measure))
+        .layer(from_fn_with_state(app.clone(), metrics::measure))
         .with_state(app)
 }
 
 /// Refuses a data request at once when too many are in progress: waiting would only make it late.
 async fn shed(State(app): Shared, request: Request, next: Next) -> Handled {
     let Ok(_permit) = app.gate.try_acquire() else {
-        app.metrics.shed();
+        app.metrics.shed.inc();
         return Err(RequestError::Overloaded("too many concurrent HTTP requests").into());
     };
     Ok(next.run(request).await)
-}
-
-/// Counts and times every request.
-async fn measure(State(app): Shared, request: Request, next: Next) -> Response {
-    let route = metrics::route_label(request.uri().path());
-    let method = metrics::method_label(request.method());
-    let start = Instant::now();
-    let response = next.run(request).await;
-    app.metrics
-        .record(route, method, response.status(), start.elapsed());
-    response
 }

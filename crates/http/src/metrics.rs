@@ -5,12 +5,12 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
-use axum::response::IntoResponse;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncoder, NoLabelSet};
@@ -19,13 +19,14 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use tokio::time::Instant;
 
 use super::Shared;
 use super::reply::{Handled, Refusal};
 use crate::database::{Database, Reading};
 
 /// The route of a path, as a label: one of these words whatever a client asks for.
-pub(super) fn route_label(path: &str) -> &'static str {
+fn route_label(path: &str) -> &'static str {
     const EXACT: &[&str] = &[
         "/v1/commands",
         "/v1/scan",
@@ -76,7 +77,7 @@ pub(super) fn route_label(path: &str) -> &'static str {
 }
 
 /// A method as a label.
-pub(super) fn method_label(method: &Method) -> &'static str {
+fn method_label(method: &Method) -> &'static str {
     match *method {
         Method::GET => "GET",
         Method::HEAD => "HEAD",
@@ -99,7 +100,7 @@ pub(super) struct Metrics {
     registry: Registry,
     requests: Family<RequestLabels, Counter>,
     seconds: Histogram,
-    shed: Counter,
+    pub(super) shed: Counter,
 }
 
 impl Metrics {
@@ -129,26 +130,22 @@ impl Metrics {
             shed,
         }
     }
+}
 
-    pub(super) fn record(
-        &self,
-        route: &'static str,
-        method: &'static str,
-        code: StatusCode,
-        elapsed: Duration,
-    ) {
-        let labels = RequestLabels {
-            route,
-            method,
-            code: code.as_u16(),
-        };
-        self.requests.get_or_create(&labels).inc();
-        self.seconds.observe(elapsed.as_secs_f64());
-    }
-
-    pub(super) fn shed(&self) {
-        self.shed.inc();
-    }
+/// Counts and times every request.
+pub(super) async fn measure(State(app): Shared, request: Request, next: Next) -> Response {
+    let route = route_label(request.uri().path());
+    let method = method_label(request.method());
+    let start = Instant::now();
+    let response = next.run(request).await;
+    let labels = RequestLabels {
+        route,
+        method,
+        code: response.status().as_u16(),
+    };
+    app.metrics.seconds.observe(start.elapsed().as_secs_f64());
+    app.metrics.requests.get_or_create(&labels).inc();
+    response
 }
 
 pub(super) async fn metrics(State(app): Shared) -> Handled {

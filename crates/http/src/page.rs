@@ -23,7 +23,7 @@ use tower_http::compression::predicate::{DefaultPredicate, Predicate};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::reply::Refusal;
-use super::{admin, reply};
+use super::{admin, conditions, reply};
 
 /// The page runs its own scripts and no others, speaks with this node only, and is part of no other
 /// page. So what a key or a value says can never become a script.
@@ -90,7 +90,8 @@ fn answer(path: &str, asked: &HeaderMap) -> Response {
     };
     // Weak, since it is the same for the compressed form.
     let tag = format!("W/\"{:032x}\"", xxh3_128(&content));
-    let mut response = match is_known(asked, &tag) {
+    let is_known = conditions::names(asked, &IF_NONE_MATCH, |one| one == tag) == Some(true);
+    let mut response = match is_known {
         true => StatusCode::NOT_MODIFIED.into_response(),
         false => content.into_response(),
     };
@@ -124,13 +125,4 @@ fn answer(path: &str, asked: &HeaderMap) -> Response {
         headers.insert(name, HeaderValue::from_static(value));
     }
     response
-}
-
-/// Whether the client has this very content.
-fn is_known(asked: &HeaderMap, tag: &str) -> bool {
-    let known = asked.get_all(IF_NONE_MATCH).iter();
-    let known = known.filter_map(|value| value.to_str().ok());
-    known
-        .flat_map(|value| value.split(','))
-        .any(|known| known.trim() == tag || known.trim() == "*")
 }

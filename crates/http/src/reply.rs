@@ -122,12 +122,6 @@ pub(super) fn json(status: StatusCode, document: &impl Serialize) -> Response {
     json_text(status, text)
 }
 
-/// A document with one number, digit for digit: it may have more than a machine's own has.
-pub(super) fn json_number(name: &'static str, digits: &str) -> Response {
-    let text = format!("{{\"{name}\":{digits}}}\n");
-    json_text(StatusCode::OK, text.into())
-}
-
 /// A document that is encoded already.
 pub(super) fn json_text(status: StatusCode, text: Vec<u8>) -> Response {
     let json = HeaderValue::from_static("application/json");

@@ -297,19 +297,20 @@ async fn until_serving(handle: NodeHandle) {
 /// What the refusal of the control part means to a client.
 impl From<mds_cluster::AdminError> for AdminError {
     fn from(error: mds_cluster::AdminError) -> AdminError {
+        use mds_cluster::AdminError as Cause;
         let words = error.to_string();
         match error {
-            mds_cluster::AdminError::AlreadyFormed(_)
-            | mds_cluster::AdminError::ClusterInReach { .. }
-            | mds_cluster::AdminError::NoCluster
-            | mds_cluster::AdminError::Refused(_) => AdminError::Conflict(words),
-            mds_cluster::AdminError::Invalid(_) => AdminError::BadRequest(words),
-            mds_cluster::AdminError::TooFewNodes { .. }
-            | mds_cluster::AdminError::StillForming(_)
-            | mds_cluster::AdminError::Stopped(_)
-            | mds_cluster::AdminError::NotYet(_)
-            | mds_cluster::AdminError::Busy => AdminError::Unavailable(words),
-            mds_cluster::AdminError::NoLeader => AdminError::Uncertain(words),
+            Cause::AlreadyFormed(_)
+            | Cause::ClusterInReach { .. }
+            | Cause::NoCluster
+            | Cause::Refused(_) => AdminError::Conflict(words),
+            Cause::Invalid(_) => AdminError::BadRequest(words),
+            Cause::TooFewNodes { .. }
+            | Cause::StillForming(_)
+            | Cause::Stopped(_)
+            | Cause::NotYet(_)
+            | Cause::Busy => AdminError::Unavailable(words),
+            Cause::NoLeader => AdminError::Uncertain(words),
         }
     }
 }

@@ -14,8 +14,9 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+use tokio::sync::Semaphore;
 
 /// Samples for each second of processor time. Odd, so as not to fall into step with what happens
 /// every 10 ms.
@@ -24,8 +25,8 @@ pub(crate) const SAMPLES_HZ: i32 = 99;
 /// The longest profile, seconds.
 pub const SECONDS_MAX: u32 = 60;
 
-/// Set while one is being taken. The signal and its timer are the process', so this is too.
-static IS_TAKEN: AtomicBool = AtomicBool::new(false);
+/// Held while one is being taken. The signal and its timer are the process', so this is too.
+static TURN: Semaphore = Semaphore::const_new(1);
 
 /// Why there is no profile.
 #[derive(Debug, thiserror::Error)]
@@ -52,26 +53,12 @@ pub fn keep_samples_in(directory: &Path) {
 /// How often each stack was seen: function names from the thread's name inwards.
 pub(crate) type Stacks = BTreeMap<Vec<String>, u64>;
 
-struct Turn;
-
-impl Turn {
-    fn take() -> Option<Turn> {
-        (!IS_TAKEN.swap(true, Ordering::AcqRel)).then_some(Turn)
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        IS_TAKEN.store(false, Ordering::Release);
-    }
-}
-
 /// Takes a profile of the whole process for so long.
 ///
 /// # Errors
 /// [`ProfileError`].
 pub(crate) async fn take(time: Duration) -> Result<Stacks, ProfileError> {
-    let turn = Turn::take().ok_or(ProfileError::Busy)?;
+    let turn = TURN.try_acquire().map_err(|_| ProfileError::Busy)?;
     let builder = pprof::ProfilerGuardBuilder::default().frequency(SAMPLES_HZ);
     // What the kernel maps into a process has no tables to unwind it by.
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
