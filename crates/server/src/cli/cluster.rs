@@ -8,7 +8,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::NodeArgs;
-use super::members::ask_node;
+use super::members::ask_each;
 use crate::client::{Client, Tried, try_init};
 use crate::config::units;
 use crate::database::PartitionDigest;
@@ -268,17 +268,12 @@ pub(super) fn digest(args: &NodeArgs) -> Result<ExitCode, Failure> {
 fn look(client: &Client) -> Result<Comparison, Failure> {
     let ring: RingBody = client.get("/v1/ring")?;
     let members: MembersBody = client.get("/v1/members")?;
-    let mut digests = BTreeMap::new();
-    let mut silent = BTreeMap::new();
-    for ringed in &ring.members {
-        let member = members.members.iter().find(|member| member.id == ringed.id);
-        let addr = member.map_or("", |member| member.http.as_str());
-        match ask_node::<DigestBody>(client, addr, &ringed.id, "/v1/digest", DIGEST_PATIENCE) {
-            Ok(body) => _ = digests.insert(ringed.id.clone(), body.partitions),
-            Err(reason) => _ = silent.insert(ringed.name.clone(), reason),
-        }
-    }
-    Ok(compare(&ring, &digests, silent))
+    let asked = ring.members.iter().map(|one| (&one.id, &one.name));
+    let (answers, silent) =
+        ask_each::<DigestBody>(client, &members, asked, "/v1/digest", DIGEST_PATIENCE);
+    let digests = answers.into_iter().map(|body| (body.node, body.partitions));
+    let silent = silent.into_iter().map(|one| (one.name, one.reason));
+    Ok(compare(&ring, &digests.collect(), silent.collect()))
 }
 
 /// Compares, by the ring, what each partition's replicas hold. A partition that a replica does not

@@ -11,7 +11,7 @@ use mds_units::{duration_text, size_text};
 use serde::Serialize;
 
 use super::NodeArgs;
-use super::members::{Silent, ask_node};
+use super::members::{Silent, ask_each};
 use crate::http::bodies::{AwaitedBody, EpochBody, EpochsBody, MembersBody};
 use crate::output::{self, Failure, good_or_bad};
 
@@ -75,18 +75,10 @@ pub(super) fn epochs(args: &EpochsArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
     let members: MembersBody = client.get("/v1/members")?;
     let path = format!("/v1/epochs?limit={}", args.limit);
-    let (mut nodes, mut silent) = (Vec::new(), Vec::new());
     let is_member = |stage: &str| !matches!(stage, "unknown" | "left");
-    for member in members.members.iter().filter(|one| is_member(&one.stage)) {
-        match ask_node::<EpochsBody>(&client, &member.http, &member.id, &path, PATIENCE) {
-            Ok(body) => nodes.push(body),
-            Err(reason) => silent.push(Silent {
-                id: member.id.clone(),
-                name: member.name.clone(),
-                reason,
-            }),
-        }
-    }
+    let asked = members.members.iter().filter(|one| is_member(&one.stage));
+    let asked = asked.map(|one| (&one.id, &one.name));
+    let (mut nodes, silent) = ask_each::<EpochsBody>(&client, &members, asked, &path, PATIENCE);
     nodes.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
     let whole = added_up(nodes, silent);
     match args.node.json {

@@ -2,34 +2,18 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::client::{Call, Client};
-use crate::http::bodies::{DigestBody, EpochSetBody, EpochsBody};
+use crate::http::bodies::MembersBody;
 
-/// A document in which a node speaks of itself.
-pub(super) trait OfNode: DeserializeOwned {
-    /// The node's id.
-    fn id(&self) -> &str;
-}
-
-impl OfNode for EpochsBody {
-    fn id(&self) -> &str {
-        &self.id
-    }
-}
-
-impl OfNode for DigestBody {
-    fn id(&self) -> &str {
-        &self.node
-    }
-}
-
-impl OfNode for EpochSetBody {
-    fn id(&self) -> &str {
-        &self.id
-    }
+/// What all documents have in which a node speaks of itself.
+#[derive(Deserialize)]
+struct OfNode {
+    /// The node's id. A digest calls it `node`.
+    #[serde(alias = "node")]
+    id: String,
 }
 
 /// A node that could not be asked.
@@ -43,11 +27,35 @@ pub(super) struct Silent {
     pub(super) reason: String,
 }
 
+/// Asks each of `nodes`, given as id and name, for a document about itself.
+pub(super) fn ask_each<'a, T: DeserializeOwned>(
+    client: &Client,
+    members: &MembersBody,
+    nodes: impl Iterator<Item = (&'a String, &'a String)>,
+    path: &str,
+    patience: Duration,
+) -> (Vec<T>, Vec<Silent>) {
+    let (mut answers, mut silent) = (Vec::new(), Vec::new());
+    for (id, name) in nodes {
+        let member = members.members.iter().find(|member| member.id == *id);
+        let addr = member.map_or("", |member| member.http.as_str());
+        match ask_node(client, addr, id, path, patience) {
+            Ok(body) => answers.push(body),
+            Err(reason) => silent.push(Silent {
+                id: id.clone(),
+                name: name.clone(),
+                reason,
+            }),
+        }
+    }
+    (answers, silent)
+}
+
 /// Asks one node for a document about itself; `id` is the node that is meant.
 ///
 /// # Errors
 /// In words: it does not answer, refuses, or is another node.
-pub(super) fn ask_node<T: OfNode>(
+fn ask_node<T: DeserializeOwned>(
     client: &Client,
     addr: &str,
     id: &str,
@@ -65,8 +73,9 @@ pub(super) fn ask_node<T: OfNode>(
         return Err(reply.error().error);
     }
     let body: T = reply.json().map_err(|error| error.to_string())?;
-    match body.id() == id {
+    let OfNode { id: found } = reply.json().map_err(|error| error.to_string())?;
+    match found == id {
         true => Ok(body),
-        false => Err(format!("{addr} belongs to a different node: {}", body.id())),
+        false => Err(format!("{addr} belongs to a different node: {found}")),
     }
 }

@@ -30,7 +30,7 @@ use serde::Serialize;
 
 use super::NodeArgs;
 use super::keyspace::KeyspaceArgs;
-use super::members::{Silent, ask_node};
+use super::members::{Silent, ask_each};
 use crate::client::Client;
 use crate::http::bodies::{EpochSetBody, MembersBody, RingBody};
 use crate::output::{self, Failure, good_or_bad};
@@ -135,19 +135,9 @@ fn look(
     let path = format!("/v1/verify?partition={partition}&epoch={epoch}");
     let indices = ring.partitions.get(usize::from(partition));
     let ringed = indices.into_iter().flatten();
-    let (mut replicas, mut silent) = (Vec::new(), Vec::new());
-    for one in ringed.filter_map(|&index| ring.members.get(index)) {
-        let member = members.members.iter().find(|member| member.id == one.id);
-        let addr = member.map_or("", |member| member.http.as_str());
-        match ask_node::<EpochSetBody>(client, addr, &one.id, &path, PATIENCE) {
-            Ok(body) => replicas.push(body),
-            Err(reason) => silent.push(Silent {
-                id: one.id.clone(),
-                name: one.name.clone(),
-                reason,
-            }),
-        }
-    }
+    let asked = ringed.filter_map(|&index| ring.members.get(index));
+    let asked = asked.map(|one| (&one.id, &one.name));
+    let (replicas, silent) = ask_each(client, members, asked, &path, PATIENCE);
     compare(partition, epoch, replicas, silent)
 }
 
