@@ -120,6 +120,18 @@ pub(crate) fn json_or_line(
     }
 }
 
+/// Prints a document as JSON, or lets `show` print it for people.
+pub(crate) fn json_or_show<T: Serialize>(
+    is_json: bool,
+    document: &T,
+    show: fn(&T) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    match is_json {
+        true => json(document),
+        false => show(document),
+    }
+}
+
 /// A table with these column heads, as wide as the terminal at most.
 pub(crate) fn table(heads: &[&str]) -> Table {
     let mut table = Table::new();

@@ -256,10 +256,7 @@ pub(super) fn digest(args: &NodeArgs) -> Result<ExitCode, Failure> {
         std::thread::sleep(LOOK_PAUSE);
         comparison = look(&client)?.since(&comparison);
     }
-    match args.json {
-        true => output::json(&comparison)?,
-        false => print_comparison(&comparison)?,
-    }
+    output::json_or_show(args.json, &comparison, print_comparison)?;
     let same = comparison.different.is_empty() && comparison.silent.is_empty();
     Ok(ExitCode::from(u8::from(!same)))
 }

@@ -81,10 +81,7 @@ pub(super) fn epochs(args: &EpochsArgs) -> Result<(), Failure> {
     let (mut nodes, silent) = ask_each::<EpochsBody>(&client, &members, asked, &path, PATIENCE);
     nodes.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
     let whole = added_up(nodes, silent);
-    match args.node.json {
-        true => output::json(&whole)?,
-        false => show(&whole)?,
-    }
+    output::json_or_show(args.node.json, &whole, show)?;
     let waiting = members.members.iter().filter(|one| one.stage == "waiting");
     let without_data: Vec<&str> = waiting.map(|one| one.id.as_str()).collect();
     check_complete(&whole, &without_data)

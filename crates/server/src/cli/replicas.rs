@@ -29,10 +29,7 @@ pub(super) fn replicas(args: &ReplicasArgs) -> Result<ExitCode, Failure> {
     let path = key_path_under("/v1/replicas/", &args.key, &[args.keyspace.parameter()]);
     let client = args.node.client()?;
     let found: ReplicasBody = client.get(&path)?;
-    match args.node.json {
-        true => output::json(&found)?,
-        false => show(&found)?,
-    }
+    output::json_or_show(args.node.json, &found, show)?;
     let is_absent = found.replicas.iter().all(|one| one.state == "absent");
     if is_absent && args.keyspace.db.is_none() && is_in_database_0(&client, &args.key) {
         output::note(TRY_DATABASE_0);

@@ -101,10 +101,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
         || look(&client, &ring, &members, partition, args.epoch),
         |found| !is_on_the_move(found),
     );
-    match args.node.json {
-        true => output::json(&found)?,
-        false => show(&found)?,
-    }
+    output::json_or_show(args.node.json, &found, show)?;
     Ok(match found.verdict {
         Verdict::Equal | Verdict::Settled => ExitCode::SUCCESS,
         Verdict::Different => ExitCode::from(1),

@@ -45,7 +45,9 @@ pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<(), Failure> {
         .build()?;
     runtime.block_on(async {
         // Before the number of this process becomes known: a signal must not end it.
-        let mut signals = Signals::new()?;
+        let mut stop_signals = StopSignals::new()?;
+        // Another terminal changed the state.
+        let mut changed = signal(SignalKind::user_defined1())?;
         state.begin(&dir)?;
         let verb = if resumed { "resuming" } else { "starting" };
         output::progress(format!(
@@ -58,17 +60,10 @@ pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<(), Failure> {
             settings.w,
             settings.fsync
         ));
-        let ended = supervise(&dir, &settings, &mut signals).await;
+        let ended = supervise(&dir, &settings, &mut stop_signals, &mut changed).await;
         let stopped = stop(&dir);
         ended.and(stopped)
     })
-}
-
-/// What the supervisor listens to.
-struct Signals {
-    stop: StopSignals,
-    /// Another terminal changed the state.
-    changed: Signal,
 }
 
 /// What means: stop all.
@@ -78,20 +73,15 @@ struct StopSignals {
     hangup: Signal,
 }
 
-impl Signals {
-    fn new() -> Result<Signals, Failure> {
-        Ok(Signals {
-            stop: StopSignals {
-                interrupt: signal(SignalKind::interrupt())?,
-                terminate: signal(SignalKind::terminate())?,
-                hangup: signal(SignalKind::hangup())?,
-            },
-            changed: signal(SignalKind::user_defined1())?,
+impl StopSignals {
+    fn new() -> Result<StopSignals, Failure> {
+        Ok(StopSignals {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            hangup: signal(SignalKind::hangup())?,
         })
     }
-}
 
-impl StopSignals {
     /// The wish to end.
     async fn any(&mut self) {
         tokio::select! {
@@ -105,7 +95,8 @@ impl StopSignals {
 async fn supervise(
     dir: &LabDir,
     settings: &Settings,
-    signals: &mut Signals,
+    stop_signals: &mut StopSignals,
+    changed: &mut Signal,
 ) -> Result<(), Failure> {
     let cancel = Arc::new(Cancel::new(false));
     let mut starting = {
@@ -114,7 +105,7 @@ async fn supervise(
     };
     let started = tokio::select! {
         started = &mut starting => started,
-        () = signals.stop.any() => {
+        () = stop_signals.any() => {
             cancel.store(true, Ordering::Relaxed);
             starting.await
         }
@@ -131,8 +122,8 @@ async fn supervise(
     watched.look(dir)?;
     loop {
         tokio::select! {
-            () = signals.stop.any() => return Ok(()),
-            _ = signals.changed.recv() => {
+            () = stop_signals.any() => return Ok(()),
+            _ = changed.recv() => {
                 for (node, pid) in watched.look(dir)? {
                     output::progress(format!("node {node} was started as process {pid}"));
                 }

@@ -2,32 +2,16 @@
 
 use std::process::ExitCode;
 
-use mds_http::diagnostics::{ClientsBody, HotKeysBody, MissingBody, SlowLogBody};
-use serde::Serialize;
+use mds_http::diagnostics::{ClientsBody, HotKeysBody, SlowLogBody};
 
-use super::{KeyListArgs, ListArgs, database_name, exit_code, get, key_name, print_table, shown};
-use crate::cli::NodeArgs;
+use super::{KeyListArgs, ListArgs, database_name, get, key_name, print_table, shown};
 use crate::output::{self, Failure};
-
-/// Prints a result as JSON or for people. Every node that is missing makes it incomplete.
-fn print<B: Serialize>(
-    args: &NodeArgs,
-    body: &B,
-    missing: &[MissingBody],
-    for_people: fn(&B) -> Result<(), Failure>,
-) -> Result<ExitCode, Failure> {
-    match args.json {
-        true => output::json(body)?,
-        false => for_people(body)?,
-    }
-    super::note_missing(missing);
-    Ok(exit_code(missing.is_empty()))
-}
 
 pub(in crate::cli) fn hot_keys(args: &KeyListArgs) -> Result<ExitCode, Failure> {
     let node = &args.list.node;
     let body: HotKeysBody = get(&node.client()?, &format!("/v1/hotkeys?{}", args.query()))?;
-    print(node, &body, &body.missing, print_hot_keys)
+    output::json_or_show(node.json, &body, print_hot_keys)?;
+    Ok(super::report_missing(&body.missing))
 }
 
 fn print_hot_keys(body: &HotKeysBody) -> Result<(), Failure> {
@@ -55,7 +39,8 @@ fn print_hot_keys(body: &HotKeysBody) -> Result<(), Failure> {
 pub(in crate::cli) fn slow_log(args: &ListArgs) -> Result<ExitCode, Failure> {
     let path = format!("/v1/slowlog?limit={}", args.limit);
     let body: SlowLogBody = get(&args.node.client()?, &path)?;
-    print(&args.node, &body, &body.missing, print_slow_log)
+    output::json_or_show(args.node.json, &body, print_slow_log)?;
+    Ok(super::report_missing(&body.missing))
 }
 
 fn print_slow_log(body: &SlowLogBody) -> Result<(), Failure> {
@@ -102,7 +87,8 @@ fn print_slow_log(body: &SlowLogBody) -> Result<(), Failure> {
 pub(in crate::cli) fn clients(args: &ListArgs) -> Result<ExitCode, Failure> {
     let path = format!("/v1/clients?limit={}", args.limit);
     let body: ClientsBody = get(&args.node.client()?, &path)?;
-    print(&args.node, &body, &body.missing, print_clients)
+    output::json_or_show(args.node.json, &body, print_clients)?;
+    Ok(super::report_missing(&body.missing))
 }
 
 fn print_clients(body: &ClientsBody) -> Result<(), Failure> {

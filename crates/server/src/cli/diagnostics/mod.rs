@@ -70,6 +70,12 @@ fn note_missing(missing: &[MissingBody]) {
     }
 }
 
+/// Notes the nodes that are missing from a result, and returns the exit code that follows.
+fn report_missing(missing: &[MissingBody]) -> ExitCode {
+    note_missing(missing);
+    exit_code(missing.is_empty())
+}
+
 fn exit_code(is_complete: bool) -> ExitCode {
     ExitCode::from(if is_complete { 0 } else { 3 })
 }

@@ -145,10 +145,7 @@ pub(in crate::cli) fn disk_usage(client: &Client, patience: Duration) -> Result<
 pub(in crate::cli) fn disk(args: &DiskArgs) -> Result<ExitCode, Failure> {
     let (client, patience) = (args.node.client()?, args.wait.patience());
     let body = counted(&client, "/v1/disk?", patience, |it: &DiskBody| &it.count)?;
-    match args.node.json {
-        true => output::json(&body)?,
-        false => print_disk(&body)?,
-    }
+    output::json_or_show(args.node.json, &body, print_disk)?;
     let is_covered = note_coverage(&body.count, &body.missing);
     Ok(exit_code(is_covered && body.missing.is_empty()))
 }
