@@ -56,7 +56,7 @@ impl From<crate::Error> for Stop {
     }
 }
 
-type Step<T> = std::result::Result<T, Stop>;
+type Step<T> = Result<T, Stop>;
 
 pub(crate) struct Reader<'a> {
     records: &'a dyn Records,

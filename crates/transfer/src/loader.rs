@@ -298,17 +298,8 @@ impl<'a> Loader<'a> {
         Ok(None)
     }
 
-    /// Deletes the chosen keys of a keyspace, expired ones too, as a part of the source's present
+    /// Deletes the chosen keys with a prefix, expired ones too, as a part of the source's present
     /// command. A resumed loader finds other keys, so all the deletions have one position.
-    pub(crate) fn clear(
-        &mut self,
-        keyspace: Keyspace,
-        chooses: impl Fn(&[u8]) -> bool,
-    ) -> Result<()> {
-        self.clear_prefix((keyspace, &Bytes::new()), chooses)
-    }
-
-    /// As [`Loader::clear`], among the keys that begin with a prefix.
     pub(crate) fn clear_prefix(
         &mut self,
         (keyspace, prefix): (Keyspace, &Bytes),

@@ -192,7 +192,8 @@ impl Importer<'_> {
             database.is_none_or(|database| rules.mapping.keyspace_of(database) == Some(*keyspace))
         };
         let mut keyspaces = loader.keyspaces.clone().into_iter().filter(is_meant);
-        keyspaces.try_for_each(|keyspace| loader.clear(keyspace, |key| rules.slots.hold(key)))
+        let is_own = |key: &[u8]| rules.slots.hold(key);
+        keyspaces.try_for_each(|keyspace| loader.clear_prefix((keyspace, &Bytes::new()), is_own))
     }
 
     fn function(&mut self, words: &[Bytes]) -> Result<()> {

@@ -80,7 +80,7 @@ pub(in crate::cli) struct ExportArgs {
     node: NodeArgs,
 }
 
-pub(in crate::cli) fn export(args: &ExportArgs) -> std::result::Result<(), Failure> {
+pub(in crate::cli) fn export(args: &ExportArgs) -> Result<(), Failure> {
     let (node, server) = (
         Node::connect(&args.node)?,
         Server::at(&args.target, &args.redis)?,

@@ -130,10 +130,7 @@ impl Files {
     }
 }
 
-pub(super) fn import_path(
-    args: &ImportArgs,
-    path: &Path,
-) -> std::result::Result<ExitCode, Failure> {
+pub(super) fn import_path(args: &ImportArgs, path: &Path) -> Result<ExitCode, Failure> {
     let files = Files::at(path)?;
     if !path.is_dir() && files.0.iter().all(|(_, length)| *length == 0) {
         return Err(Error::Input("the file is empty".into())
@@ -147,10 +144,7 @@ pub(super) fn import_path(
     run(args, node.as_ref(), args.rules(None)?, &source, &files)
 }
 
-pub(super) fn import_snapshot(
-    args: &ImportArgs,
-    server: &Server,
-) -> std::result::Result<ExitCode, Failure> {
+pub(super) fn import_snapshot(args: &ImportArgs, server: &Server) -> Result<ExitCode, Failure> {
     let node = (!args.check)
         .then(|| Node::connect(&args.node))
         .transpose()?;
@@ -241,7 +235,7 @@ fn run(
     mut rules: Rules,
     source: &str,
     files: &Files,
-) -> std::result::Result<ExitCode, Failure> {
+) -> Result<ExitCode, Failure> {
     let started = Instant::now();
     if let Some(node) = node {
         rules.value_bytes_max = node.state()?.value_bytes_max;

@@ -69,7 +69,7 @@ impl From<Error> for End {
     }
 }
 
-type Never = std::result::Result<std::convert::Infallible, End>;
+type Never = Result<std::convert::Infallible, End>;
 
 /// Ends the threads of a master, even one that waits on its socket.
 #[derive(Default)]
@@ -117,7 +117,7 @@ struct Follower {
     stop: Stop,
 }
 
-pub(super) fn import(args: &ImportArgs, server: &Server) -> std::result::Result<ExitCode, Failure> {
+pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Failure> {
     let (node, name) = (Node::connect(&args.node)?, server.name());
     let mut rules = args.rules(Some(server))?;
     rules.value_bytes_max = node.state()?.value_bytes_max;
@@ -170,7 +170,7 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> std::result::Result<
     report_end(args, &name)
 }
 
-pub(super) fn report_end(args: &ImportArgs, name: &str) -> std::result::Result<ExitCode, Failure> {
+pub(super) fn report_end(args: &ImportArgs, name: &str) -> Result<ExitCode, Failure> {
     let text = format!("stopped following {name}: the import was finished or aborted");
     let document = json!({ "source": name, "ended": true });
     output::json_or_line(args.node.json, &document, text)?;
@@ -259,7 +259,7 @@ impl Follower {
         number: u16,
         master: &Master,
         directory: &Directory,
-    ) -> std::result::Result<Follower, End> {
+    ) -> Result<Follower, End> {
         let follower = Follower {
             number,
             address: master.connection.address.clone(),

@@ -55,7 +55,7 @@ fn load_parameter(load: Option<u64>) -> String {
 }
 
 impl Node {
-    pub(super) fn connect(args: &NodeArgs) -> std::result::Result<Node, Failure> {
+    pub(super) fn connect(args: &NodeArgs) -> Result<Node, Failure> {
         Ok(Node {
             client: args.client()?,
             has_answered: AtomicBool::new(false),
@@ -73,7 +73,7 @@ impl Node {
 
     /// Sends a request once. An error says why it failed in a way that a retry may cure: without a
     /// response, with a timeout, or with a server error.
-    pub(super) fn send(&self, call: &Call<'_>) -> std::result::Result<Reply, String> {
+    pub(super) fn send(&self, call: &Call<'_>) -> Result<Reply, String> {
         let reply = self.client.call(call).map_err(|error| error.to_string())?;
         match reply.status {
             StatusCode::REQUEST_TIMEOUT => Err(reply.error().error),

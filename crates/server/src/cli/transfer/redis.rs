@@ -45,7 +45,7 @@ pub(super) struct Server {
 
 impl Server {
     /// `None` if the text is not a Redis URL.
-    pub(super) fn at(text: &str, args: &RedisArgs) -> std::result::Result<Option<Server>, Failure> {
+    pub(super) fn at(text: &str, args: &RedisArgs) -> Result<Option<Server>, Failure> {
         let Some(mut url) = RedisUrl::parse(text).map_err(Failure::usage)? else {
             return Ok(None);
         };
@@ -79,7 +79,7 @@ impl Server {
     }
 
     /// As [`Server::at`], for a text that must be a URL.
-    pub(super) fn required(text: &str, args: &RedisArgs) -> std::result::Result<Server, Failure> {
+    pub(super) fn required(text: &str, args: &RedisArgs) -> Result<Server, Failure> {
         let why = "give the server as a URL, such as redis://host:6379";
         Server::at(text, args)?.ok_or_else(|| Failure::usage(why))
     }

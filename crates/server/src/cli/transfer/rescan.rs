@@ -37,7 +37,7 @@ struct Follower<'a> {
     stop: Stop,
 }
 
-pub(super) fn import(args: &ImportArgs, server: &Server) -> std::result::Result<ExitCode, Failure> {
+pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Failure> {
     let (node, name) = (Node::connect(&args.node)?, server.name());
     let mut rules = args.rules(Some(server))?;
     rules.value_bytes_max = node.state()?.value_bytes_max;

@@ -36,7 +36,7 @@ impl Node {
         &self,
         call: Call<'_>,
         pauses_ms: &[u64],
-    ) -> Result<std::result::Result<Reply, String>> {
+    ) -> Result<Result<Reply, String>> {
         let (call, mut pauses_ms) = (call.timeout(CUT_TIMEOUT), pauses_ms.iter());
         loop {
             let why = match self.send(&call) {
@@ -119,7 +119,7 @@ impl KeepArgs {
     }
 }
 
-pub(super) fn create(args: &CreateArgs) -> std::result::Result<(), Failure> {
+pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
     let (started, location) = (Instant::now(), args.place.open(Reads::Keys)?);
     let (node, repository) = (Node::connect(&args.node)?, location.repository());
     catch_interrupts();
@@ -180,7 +180,7 @@ fn summary(pruned: &Pruned, verb: &str) -> String {
     )
 }
 
-pub(super) fn prune(args: &PruneArgs) -> std::result::Result<(), Failure> {
+pub(super) fn prune(args: &PruneArgs) -> Result<(), Failure> {
     let location = args.place.open(Reads::Keys)?;
     let named = args.backup.clone().map(Retention::AllBut);
     let Some(retention) = named.or(args.keep.retention()) else {

@@ -48,7 +48,7 @@ impl Node {
     }
 }
 
-fn options(args: &RestoreArgs) -> std::result::Result<Restore, Failure> {
+fn options(args: &RestoreArgs) -> Result<Restore, Failure> {
     if args.into.is_some() && args.keyspaces.len() > 1 {
         let why = "--into takes the keys of one database: name only one with --db";
         return Err(Failure::usage(why));
@@ -101,7 +101,7 @@ fn with_advice(error: Error, node: &Node, id: &str) -> Error {
     }
 }
 
-pub(super) fn restore(args: &RestoreArgs) -> std::result::Result<(), Failure> {
+pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let (started, mut options) = (Instant::now(), options(args)?);
     let (location, node) = (args.place.open(Reads::Values)?, Node::connect(&args.node)?);
     let (repository, target) = (location.repository(), node.source()?);
@@ -179,7 +179,7 @@ fn remarks(args: &RestoreArgs, restored: &Restored, settings: &Settings) -> Stri
     kept.into_iter().chain(lines).collect()
 }
 
-pub(super) fn abort(args: &NodeArgs) -> std::result::Result<(), Failure> {
+pub(super) fn abort(args: &NodeArgs) -> Result<(), Failure> {
     let node = Node::connect(args)?;
     let session = current(&node)?.ok_or_else(|| Failure::not_found("no restore is in progress"))?;
     steps::abort_session(session, "restore", args)

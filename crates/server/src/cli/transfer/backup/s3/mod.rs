@@ -49,7 +49,7 @@ pub(super) struct Bucket {
 }
 
 /// Says why a configuration must not be used.
-fn check(builder: &AmazonS3Builder, asks_metadata: bool) -> std::result::Result<(), &'static str> {
+fn check(builder: &AmazonS3Builder, asks_metadata: bool) -> Result<(), &'static str> {
     let has = |key| builder.get_config_value(&key).is_some();
     let has_key = has(AmazonS3ConfigKey::AccessKeyId) || has(AmazonS3ConfigKey::SecretAccessKey);
     let has_role = has(AmazonS3ConfigKey::WebIdentityTokenFile) && has(AmazonS3ConfigKey::RoleArn);
@@ -108,7 +108,7 @@ fn configured(variables: impl Iterator<Item = (String, String)>) -> Result<Amazo
 
 impl Bucket {
     /// `path` is what follows `s3://`.
-    pub(super) fn at(path: &str, asks_metadata: bool) -> std::result::Result<Bucket, Failure> {
+    pub(super) fn at(path: &str, asks_metadata: bool) -> Result<Bucket, Failure> {
         let (name, folder) = path.split_once('/').unwrap_or((path, ""));
         let is_valid = |it: u8| it.is_ascii_alphanumeric() || b".-_".contains(&it);
         let (Ok(folder), true) = (
