@@ -280,7 +280,7 @@ mod tests {
         let form = KeyForm::new("key:", 16, 1_000_000).unwrap();
         assert_eq!(form.text(42), "key:000000000042");
         assert_eq!(form.text(0), "key:000000000000");
-        assert_eq!(form.bytes(), 16);
+        assert_eq!(form.bytes, 16);
         let long = KeyForm::new("k", 40, u64::MAX).unwrap();
         assert_eq!(
             long.text(u64::MAX),

@@ -200,6 +200,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::decide::Member;
     use crate::decide::{Quorums, Stage};
 
     fn hosts(zones: &[&str]) -> Vec<Host> {
