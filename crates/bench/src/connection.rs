@@ -15,7 +15,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::channel::{Channel, Encryption};
 use super::plan::Plan;
-use super::wire::{Answer, Strange, Wire};
+use super::wire::{Parsed, Wire};
 
 /// Bytes that are read at a time, at least.
 const READ_BYTES: usize = 16 * 1024;
@@ -241,9 +241,7 @@ impl Connection {
     /// [`take`](Connection::take) has to be told.
     ///
     /// It borrows only the input, so that requests can be written meanwhile.
-    pub(super) fn parts(
-        &mut self,
-    ) -> (Result<Option<(usize, Answer<'_>)>, Strange>, &mut Outgoing) {
+    pub(super) fn parts(&mut self) -> (Parsed<'_>, &mut Outgoing) {
         let input = &self.input[self.input_start..self.input_end];
         (self.out.wire.answer(input), &mut self.out)
     }

@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 
 use crate::plan::Login;
 
-use super::{Answer, Kind, Strange, decimal, put_decimal};
+use super::{Answer, Kind, Parsed, Strange, decimal, put_decimal};
 
 /// The head of an answer is at most so long, bytes.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -65,7 +65,7 @@ impl Http {
 
 /// The next answer, as [`super::wire::Wire::answer`] says. The body of a write's 200 comes as a
 /// value.
-pub(super) fn answer(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, Strange> {
+pub(super) fn answer(input: &[u8]) -> Parsed<'_> {
     let window = &input[..input.len().min(HEAD_BYTES_MAX)];
     let Some(head_end) = window.windows(4).position(|four| four == b"\r\n\r\n") else {
         return match input.len() > HEAD_BYTES_MAX {

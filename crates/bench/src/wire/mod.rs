@@ -40,6 +40,9 @@ pub(super) enum Kind<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Strange(pub(super) &'static str);
 
+/// The next answer and its length in bytes; none if it is not complete yet.
+pub(super) type Parsed<'a> = Result<Option<(usize, Answer<'a>)>, Strange>;
+
 /// One of the protocols.
 #[derive(Clone, Debug)]
 pub(super) enum Wire {
@@ -88,10 +91,7 @@ impl Wire {
     ///
     /// # Errors
     /// When it is no answer.
-    pub(super) fn answer<'a>(
-        &mut self,
-        input: &'a [u8],
-    ) -> Result<Option<(usize, Answer<'a>)>, Strange> {
+    pub(super) fn answer<'a>(&mut self, input: &'a [u8]) -> Parsed<'a> {
         match self {
             Wire::Resp(_) => resp::answer(input),
             Wire::Http(_) => http::answer(input),

@@ -6,7 +6,7 @@
 
 use crate::plan::Login;
 
-use super::{Answer, Kind, Strange, decimal, put_decimal};
+use super::{Answer, Kind, Parsed, Strange, decimal, put_decimal};
 
 /// A line of an answer is at most so long, bytes.
 const LINE_BYTES_MAX: usize = 64 * 1024;
@@ -85,7 +85,7 @@ fn command(words: &[String]) -> Vec<u8> {
 }
 
 /// The next answer, as [`super::wire::Wire::answer`] says.
-pub(super) fn answer(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, Strange> {
+pub(super) fn answer(input: &[u8]) -> Parsed<'_> {
     // What most answers are.
     if input.starts_with(b"+OK\r\n") {
         return Ok(Some((5, Answer::Done)));
