@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::connection::{Outgoing, Pending, What};
 use super::keys::KeyForm;
+use super::plan::Plan;
 use super::schedule::Schedule;
 use super::tally::{OfKind, Slice, Stall, Tally};
 use super::value::{STAMP_BYTES, Stamp, Values};
@@ -37,15 +38,30 @@ pub(super) struct Window {
     pub(super) operations: u64,
 }
 
+impl Window {
+    /// The part of a pause that counts: the part after the warm-up.
+    pub(super) fn stall(&self, from_ns: u64, to_ns: u64) -> Stall {
+        let from_ns = from_ns.max(self.measure_from_ns);
+        Stall {
+            span_ns: to_ns.saturating_sub(from_ns),
+            from_ns: from_ns.saturating_sub(self.start_ns),
+            ..Stall::default()
+        }
+    }
+}
+
 /// A phase of one thread.
 #[derive(Debug)]
 pub(super) struct Phase {
     pub(super) window: Window,
+    /// Requests on their way on one connection, at most.
+    pub(super) pipeline: usize,
     source: Source,
     /// Open loop only.
     pub(super) schedule: Option<Schedule>,
     values: Values,
-    ledger: Option<Arc<Ledger>>,
+    /// None while keys are loaded: that writes each key once, and everything else comes after it.
+    pub(super) ledger: Option<Arc<Ledger>>,
     run: u64,
     key_form: KeyForm,
     key: Vec<u8>,
@@ -55,37 +71,42 @@ pub(super) struct Phase {
     pub(super) is_sending: bool,
 }
 
-/// What a phase needs from its plan.
-#[derive(Debug)]
-pub(super) struct Parts {
-    pub(super) window: Window,
-    pub(super) source: Source,
-    pub(super) schedule: Option<Schedule>,
-    pub(super) values: Values,
-    pub(super) ledger: Option<Arc<Ledger>>,
-    pub(super) run: u64,
-    pub(super) key_form: KeyForm,
-}
-
 impl Phase {
-    pub(super) fn new(parts: Parts) -> Phase {
+    /// A closed loop without verification.
+    pub(super) fn new(
+        plan: &Plan,
+        thread: usize,
+        key_form: KeyForm,
+        window: Window,
+        source: Source,
+    ) -> Phase {
+        let (bytes_min, bytes_max) = plan.value_bytes;
         Phase {
-            window: parts.window,
-            source: parts.source,
-            schedule: parts.schedule,
-            values: parts.values,
-            ledger: parts.ledger,
-            run: parts.run,
-            key: Vec::with_capacity(parts.key_form.bytes()),
-            key_form: parts.key_form,
+            window,
+            pipeline: match source {
+                Source::Load { .. } => plan.load_pipeline(),
+                Source::Mix(_) => plan.pipeline,
+            },
+            source,
+            schedule: None,
+            values: Values::new(bytes_min, bytes_max, plan.seed, thread),
+            ledger: None,
+            run: plan.run,
+            key_form,
+            key: Vec::with_capacity(plan.key_bytes),
             tally: Tally::new(),
             slice: Slice::new(),
             is_sending: true,
         }
     }
 
+    /// Fills a connection's pipeline, closed loop only.
+    pub(super) fn fill(&mut self, out: &mut Outgoing, now_ns: u64) {
+        while out.pending.len() < self.pipeline && self.begin(out, now_ns, now_ns) {}
+    }
+
     /// Begins the next operation on a connection; false if there is none any more.
-    pub(super) fn begin(&mut self, out: &mut Outgoing<'_>, due_ns: u64, now_ns: u64) -> bool {
+    pub(super) fn begin(&mut self, out: &mut Outgoing, due_ns: u64, now_ns: u64) -> bool {
         let is_measured = due_ns >= self.window.measure_from_ns;
         if !self.is_sending || (is_measured && self.window.operations == 0) {
             self.is_sending = false;
@@ -103,7 +124,7 @@ impl Phase {
             }
         }
         if out.pending.is_empty() {
-            *out.since_ns = now_ns;
+            out.since_ns = now_ns;
         }
         let claimed = match what {
             What::Read => None,
@@ -149,19 +170,16 @@ impl Phase {
     /// The key to write instead of this one, and the write's sequence. `None` if every key that
     /// could be written is being written.
     fn claim(&self, key: u64, target: usize) -> Option<(u64, u32)> {
-        match (&self.ledger, &self.source) {
-            // Loading writes each key once, and everything else after it.
-            (None, _) | (_, Source::Load { .. }) => Some((key, 0)),
-            (Some(ledger), Source::Mix(_)) => {
-                let (key, stamp) = ledger.claim(key, target)?;
-                Some((key, stamp.sequence))
-            }
-        }
+        let Some(ledger) = &self.ledger else {
+            return Some((key, 0));
+        };
+        let (key, stamp) = ledger.claim(key, target)?;
+        Some((key, stamp.sequence))
     }
 
-    fn send_read(&mut self, pending: Pending, out: &mut Outgoing<'_>) {
+    fn send_read(&mut self, pending: Pending, out: &mut Outgoing) {
         self.key_form.write(pending.key, &mut self.key);
-        out.wire.get(&self.key, out.output);
+        out.wire.get(&self.key, &mut out.output);
         let mark = match (&self.ledger, pending.what) {
             (Some(ledger), What::Read) => ledger.floor(pending.key),
             _ => pending.mark,
@@ -169,7 +187,7 @@ impl Phase {
         out.pending.push_back(Pending { mark, ..pending });
     }
 
-    fn send_write(&mut self, pending: Pending, out: &mut Outgoing<'_>) {
+    fn send_write(&mut self, pending: Pending, out: &mut Outgoing) {
         let bytes = self.values.draw_bytes();
         let is_load = matches!(self.source, Source::Load { .. });
         // What is loaded may be verified by another run.
@@ -180,9 +198,9 @@ impl Phase {
             sequence: pending.mark,
         });
         self.key_form.write(pending.key, &mut self.key);
-        out.wire.set(&self.key, bytes, out.output);
-        self.values.append(bytes, stamp, out.output);
-        out.wire.end_of_set(out.output);
+        out.wire.set(&self.key, bytes, &mut out.output);
+        self.values.append(bytes, stamp, &mut out.output);
+        out.wire.end_of_set(&mut out.output);
         out.pending.push_back(pending);
     }
 
@@ -193,7 +211,7 @@ impl Phase {
     pub(super) fn complete(
         &mut self,
         answer: Answer<'_>,
-        out: &mut Outgoing<'_>,
+        out: &mut Outgoing,
         now_ns: u64,
     ) -> Result<bool, Strange> {
         let pending = out
@@ -206,7 +224,7 @@ impl Phase {
         }
         self.succeeded(&pending, answer, now_ns);
         self.close_gap(out, now_ns);
-        *out.since_ns = now_ns;
+        out.since_ns = now_ns;
         if pending.what == What::ReadOfRmw {
             let write = Pending {
                 what: What::WriteOfRmw,
@@ -236,7 +254,7 @@ impl Phase {
             let OfKind { latency, .. } = self.tally.of_mut(Kind::ReadModifyWrite);
             latency.saturating_record(whole_ns);
         }
-        let (Some(ledger), Source::Mix(_)) = (&self.ledger, &self.source) else {
+        let Some(ledger) = &self.ledger else {
             return;
         };
         let floor = match pending.what {
@@ -258,7 +276,7 @@ impl Phase {
     /// The request failed: it is counted, and by its kind as `count` does.
     fn failed(&mut self, pending: &Pending, count: impl FnOnce(&mut Tally)) {
         self.slice.errors += 1;
-        if let (Some(ledger), Source::Mix(_)) = (&self.ledger, &self.source)
+        if let Some(ledger) = &self.ledger
             && pending.what != What::Read
         {
             ledger.not_acknowledged(pending.key);
@@ -274,20 +292,17 @@ impl Phase {
     }
 
     /// The connection is gone, and with it all answers that were awaited.
-    pub(super) fn lost(&mut self, out: &mut Outgoing<'_>, kind: &str, text: &str) {
+    pub(super) fn lost(&mut self, out: &mut Outgoing, kind: &str, text: &str) {
         while let Some(pending) = out.pending.pop_front() {
             self.failed(&pending, |tally| tally.errors.count(kind, text.as_bytes()));
         }
     }
 
     /// A connection has completed a request, or the phase has ended: its gap counts up to now.
-    pub(super) fn close_gap(&mut self, out: &Outgoing<'_>, end_ns: u64) {
-        let from_ns = (*out.since_ns).max(self.window.measure_from_ns);
+    pub(super) fn close_gap(&mut self, out: &Outgoing, end_ns: u64) {
         self.tally.stall.or_longer(Stall {
-            span_ns: end_ns.saturating_sub(from_ns),
-            from_ns: from_ns.saturating_sub(self.window.start_ns),
-            connection: out.number,
             target: out.target,
+            ..self.window.stall(out.since_ns, end_ns)
         });
     }
 }

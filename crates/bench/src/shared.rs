@@ -10,24 +10,10 @@ use std::time::Instant;
 use super::phase::Window;
 use super::tally::Stall;
 
-/// The clock of a run: nanoseconds since it was made.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Clock(Instant);
-
-impl Clock {
-    pub(super) fn new() -> Clock {
-        Clock(Instant::now())
-    }
-
-    pub(super) fn now_ns(self) -> u64 {
-        self.0.elapsed().as_nanos() as u64
-    }
-}
-
 /// What all threads share.
 #[derive(Debug)]
 pub(super) struct Shared {
-    pub(super) clock: Clock,
+    began: Instant,
     /// End early.
     pub(super) stop: AtomicBool,
     /// When anything was last completed, by whichever thread.
@@ -37,10 +23,15 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new() -> Shared {
         Shared {
-            clock: Clock::new(),
+            began: Instant::now(),
             stop: AtomicBool::new(false),
             completed_ns: AtomicU64::new(0),
         }
+    }
+
+    /// The clock of the run: nanoseconds since it began.
+    pub(super) fn now_ns(&self) -> u64 {
+        self.began.elapsed().as_nanos() as u64
     }
 
     /// Whatever was completed before this moment does not count.
@@ -51,21 +42,12 @@ impl Shared {
     /// Something is completed now: how long nothing was, in the measured window.
     pub(super) fn completed(&self, window: &Window, now_ns: u64) -> Stall {
         let before_ns = self.completed_ns.fetch_max(now_ns, Ordering::Relaxed);
-        between(window, before_ns, now_ns)
+        window.stall(before_ns, now_ns)
     }
 
     /// How long nothing has been completed, in the measured window, up to now.
     pub(super) fn pause(&self, window: &Window, now_ns: u64) -> Stall {
-        between(window, self.completed_ns.load(Ordering::Relaxed), now_ns)
-    }
-}
-
-fn between(window: &Window, before_ns: u64, now_ns: u64) -> Stall {
-    let before_ns = before_ns.max(window.measure_from_ns);
-    Stall {
-        span_ns: now_ns.saturating_sub(before_ns),
-        from_ns: before_ns.saturating_sub(window.start_ns),
-        ..Stall::default()
+        window.stall(self.completed_ns.load(Ordering::Relaxed), now_ns)
     }
 }
 

@@ -19,6 +19,7 @@ use polling::{Event, Events, Poller};
 
 use super::connection::{Connection, State};
 use super::phase::Phase;
+use super::plan::Plan;
 use super::shared::Shared;
 use super::tally::Slice;
 use super::wire::Answer;
@@ -34,22 +35,11 @@ const LOOK_NS: u64 = 20_000_000;
 /// A second of the timeline, nanoseconds.
 pub(super) const SECOND_NS: u64 = 1_000_000_000;
 
-/// How a thread treats its connections.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Manners {
-    /// Requests on their way on one connection, at most.
-    pub(super) pipeline: usize,
-    /// An answer that takes longer is not awaited.
-    pub(super) timeout: Duration,
-    /// Tries to make a broken connection again, one after the other.
-    pub(super) reconnects: u32,
-}
-
 /// A thread of the load generator.
 #[derive(Debug)]
 pub(super) struct Worker {
     shared: Arc<Shared>,
-    manners: Manners,
+    plan: Arc<Plan>,
     /// Its timeouts are finer than a millisecond, which an open loop needs to keep its pace.
     poller: Arc<Poller>,
     connections: Vec<Connection>,
@@ -64,12 +54,12 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn new(
         shared: Arc<Shared>,
-        manners: Manners,
+        plan: Arc<Plan>,
         connections: Vec<Connection>,
     ) -> io::Result<Worker> {
         Ok(Worker {
             shared,
-            manners,
+            plan,
             poller: Arc::new(Poller::new()?),
             free: VecDeque::with_capacity(connections.len()),
             dirty: Vec::with_capacity(connections.len()),
@@ -84,10 +74,10 @@ impl Worker {
     /// # Errors
     /// The first failure: which target, and why.
     pub(super) fn connect(&mut self) -> Result<(), (usize, String)> {
-        let now_ns = self.shared.clock.now_ns();
+        let now_ns = self.shared.now_ns();
         for connection in &mut self.connections {
             let opened = connection.open(&self.poller, now_ns);
-            opened.map_err(|error| (connection.target, error.to_string()))?;
+            opened.map_err(|error| (connection.out.target, error.to_string()))?;
         }
         let mut events = Events::new();
         while self
@@ -99,26 +89,21 @@ impl Worker {
             self.wait(&mut events, LOOK_NS).map_err(failed)?;
             for event in events.iter() {
                 let connection = &mut self.connections[event.key];
-                greet(connection, event).map_err(|why| (connection.target, why))?;
+                greet(connection, event).map_err(|why| (connection.out.target, why))?;
             }
-            let now_ns = self.shared.clock.now_ns();
+            let now_ns = self.shared.now_ns();
             if let Some(slow) = self
                 .connections
                 .iter()
                 .find(|one| one.is_overdue(now_ns, u64::MAX))
             {
-                return Err((slow.target, "the connection timed out".to_owned()));
+                return Err((slow.out.target, "the connection timed out".to_owned()));
             }
             if self.shared.stop.load(Ordering::Relaxed) {
                 return Err((0, "interrupted".to_owned()));
             }
         }
         Ok(())
-    }
-
-    /// Treats its connections in another way from now on.
-    pub(super) fn behave(&mut self, manners: Manners) {
-        self.manners = manners;
     }
 
     /// Carries out a phase, from the start of its window on. `tell` hears of each second, when it
@@ -129,23 +114,20 @@ impl Worker {
         tell: &mut impl FnMut(u64, Slice),
     ) -> io::Result<()> {
         // What is begun before the window would not count.
-        let early_ns = phase
-            .window
-            .start_ns
-            .saturating_sub(self.shared.clock.now_ns());
+        let early_ns = phase.window.start_ns.saturating_sub(self.shared.now_ns());
         std::thread::sleep(Duration::from_nanos(early_ns));
         self.begin_phase(phase);
         let mut ended_sending_ns = None;
         let mut events = Events::new();
         loop {
-            let now_ns = self.shared.clock.now_ns();
+            let now_ns = self.shared.now_ns();
             let stopped = self.shared.stop.load(Ordering::Relaxed);
             if now_ns >= phase.window.end_ns || stopped {
                 phase.is_sending = false;
             }
             if !phase.is_sending {
                 let since_ns = *ended_sending_ns.get_or_insert(now_ns);
-                if self.is_drained() || now_ns - since_ns > self.manners.timeout.as_nanos() as u64 {
+                if self.is_drained() || now_ns - since_ns > self.plan.timeout.as_nanos() as u64 {
                     break;
                 }
             }
@@ -157,13 +139,13 @@ impl Worker {
             if phase.schedule.is_some() {
                 self.send_due(phase, now_ns);
             }
-            let timeout_ns = self.until_next(phase, self.shared.clock.now_ns());
+            let timeout_ns = self.until_next(phase, self.shared.now_ns());
             self.wait(&mut events, timeout_ns)?;
             for event in events.iter() {
                 self.on_event(phase, event);
             }
         }
-        let ended_ns = ended_sending_ns.unwrap_or_else(|| self.shared.clock.now_ns());
+        let ended_ns = ended_sending_ns.unwrap_or_else(|| self.shared.now_ns());
         self.end_phase(phase, ended_ns, tell);
         Ok(())
     }
@@ -176,12 +158,12 @@ impl Worker {
     }
 
     fn begin_phase(&mut self, phase: &mut Phase) {
-        let now_ns = self.shared.clock.now_ns();
+        let now_ns = self.shared.now_ns();
         self.second = 0;
         self.free.clear();
         for token in 0..self.connections.len() {
             let connection = &mut self.connections[token];
-            connection.since_ns = now_ns;
+            connection.out.since_ns = now_ns;
             connection.is_queued = false;
             if connection.state == State::Up {
                 self.is_up(phase, token, now_ns);
@@ -191,19 +173,19 @@ impl Worker {
 
     fn end_phase(&mut self, phase: &mut Phase, ended_ns: u64, tell: &mut impl FnMut(u64, Slice)) {
         let is_open = phase.schedule.is_some();
-        let last_ns = self.shared.clock.now_ns();
+        let last_ns = self.shared.now_ns();
         for connection in &mut self.connections {
-            let owes = !connection.pending.is_empty();
+            let owes = !connection.out.pending.is_empty();
             let is_up = connection.state == State::Up;
             if owes || !is_up {
-                phase.close_gap(&connection.outgoing(), ended_ns);
+                phase.close_gap(&connection.out, ended_ns);
             }
             if owes {
                 // Whatever it answers later belongs to no phase.
                 connection.close();
                 connection.state = State::Down { retry_ns: 0 };
                 phase.lost(
-                    &mut connection.outgoing(),
+                    &mut connection.out,
                     "NO-ANSWER",
                     "no reply before the run ended",
                 );
@@ -226,7 +208,7 @@ impl Worker {
     fn is_drained(&self) -> bool {
         self.connections
             .iter()
-            .all(|connection| connection.pending.is_empty())
+            .all(|connection| connection.out.pending.is_empty())
     }
 
     fn tell_seconds(&mut self, phase: &mut Phase, now_ns: u64, tell: &mut impl FnMut(u64, Slice)) {
@@ -253,11 +235,11 @@ impl Worker {
 
     /// Time-outs and reconnects.
     fn look_after(&mut self, phase: &mut Phase, now_ns: u64) {
-        let timeout_ns = self.manners.timeout.as_nanos() as u64;
+        let timeout_ns = self.plan.timeout.as_nanos() as u64;
         for token in 0..self.connections.len() {
             let connection = &mut self.connections[token];
             if connection.is_overdue(now_ns, timeout_ns) {
-                let why = format!("no reply within {} ms", self.manners.timeout.as_millis());
+                let why = format!("no reply within {} ms", self.plan.timeout.as_millis());
                 self.broke(phase, token, "NO-ANSWER", &why);
                 continue;
             }
@@ -292,7 +274,7 @@ impl Worker {
                 Ok(()) if connection.state == State::Up => {
                     connection.tries = 0;
                     phase.tally.connections.reconnected += 1;
-                    let now_ns = self.shared.clock.now_ns();
+                    let now_ns = self.shared.now_ns();
                     self.is_up(phase, event.key, now_ns);
                 }
                 Ok(()) => {}
@@ -307,7 +289,7 @@ impl Worker {
             self.queue(token);
             return;
         }
-        self.fill(phase, token, now_ns);
+        phase.fill(&mut self.connections[token].out, now_ns);
         if let Err(error) = self.connections[token].flush() {
             self.broke(phase, token, "DISCONNECTED", &error.to_string());
         }
@@ -327,15 +309,15 @@ impl Worker {
         let mut is_more = event.readable;
         while is_more {
             is_more = connection.read().map_err(disconnected)?;
-            let now_ns = self.shared.clock.now_ns();
+            let now_ns = self.shared.now_ns();
             let mut has_completed = false;
             loop {
-                let (answer, mut outgoing) = connection.parts();
+                let (answer, outgoing) = connection.parts();
                 let answer = answer.map_err(|strange| ("STRANGE", strange.0.to_owned()))?;
                 let Some((bytes, answer)) = answer else {
                     break;
                 };
-                let completed = phase.complete(answer, &mut outgoing, now_ns);
+                let completed = phase.complete(answer, outgoing, now_ns);
                 has_completed |= completed.map_err(|strange| ("STRANGE", strange.0.to_owned()))?;
                 connection.take(bytes);
             }
@@ -343,24 +325,15 @@ impl Worker {
                 let pause = self.shared.completed(&phase.window, now_ns);
                 phase.tally.stall_overall.or_longer(pause);
             }
-            if phase.schedule.is_none() && connection.pending.is_empty() {
-                fill(phase, connection, self.manners.pipeline, now_ns);
+            if phase.schedule.is_none() && connection.out.pending.is_empty() {
+                phase.fill(&mut connection.out, now_ns);
             }
         }
         connection.flush().map_err(disconnected)?;
-        if phase.schedule.is_some() && connection.pending.len() < self.manners.pipeline {
+        if phase.schedule.is_some() && connection.out.pending.len() < phase.pipeline {
             self.queue(token);
         }
         Ok(())
-    }
-
-    fn fill(&mut self, phase: &mut Phase, token: usize, now_ns: u64) {
-        fill(
-            phase,
-            &mut self.connections[token],
-            self.manners.pipeline,
-            now_ns,
-        );
     }
 
     fn queue(&mut self, token: usize) {
@@ -384,15 +357,14 @@ impl Worker {
                 continue;
             }
             let due_ns = schedule.take();
-            if !phase.begin(&mut connection.outgoing(), due_ns, now_ns) {
+            if !phase.begin(&mut connection.out, due_ns, now_ns) {
                 break;
             }
             if self.dirty.last() != Some(&token) {
                 self.dirty.push(token);
             }
-            if connection.pending.len() < self.manners.pipeline {
-                connection.is_queued = true;
-                self.free.push_back(token);
+            if connection.out.pending.len() < phase.pipeline {
+                self.queue(token);
             }
         }
         while let Some(token) = self.dirty.pop() {
@@ -404,21 +376,21 @@ impl Worker {
 
     /// A connection is of no use any more.
     fn broke(&mut self, phase: &mut Phase, token: usize, kind: &str, why: &str) {
-        let now_ns = self.shared.clock.now_ns();
+        let now_ns = self.shared.now_ns();
         let connection = &mut self.connections[token];
         match connection.state {
             State::Up => {
                 phase.tally.connections.broken += 1;
-                if connection.pending.is_empty() {
-                    connection.since_ns = now_ns;
+                if connection.out.pending.is_empty() {
+                    connection.out.since_ns = now_ns;
                 }
             }
             _ => phase.tally.connections.failed_tries += 1,
         }
         connection.close();
-        phase.lost(&mut connection.outgoing(), kind, why);
+        phase.lost(&mut connection.out, kind, why);
         connection.tries += 1;
-        connection.state = match connection.tries > self.manners.reconnects {
+        connection.state = match connection.tries > self.plan.reconnects {
             true => {
                 phase.tally.connections.given_up += 1;
                 State::GivenUp
@@ -432,12 +404,6 @@ impl Worker {
             }
         };
     }
-}
-
-/// Sends as many requests as a closed loop has on its way.
-fn fill(phase: &mut Phase, connection: &mut Connection, pipeline: usize, now_ns: u64) {
-    let mut outgoing = connection.outgoing();
-    while outgoing.pending.len() < pipeline && phase.begin(&mut outgoing, now_ns, now_ns) {}
 }
 
 /// Brings a connection that is being made a step further.

@@ -6,7 +6,7 @@
 
 use crate::plan::Login;
 
-use super::{Answer, Kind, Strange, decimal, put_decimal};
+use super::{Answer, Kind, Parsed, Strange, decimal, put_decimal};
 
 /// A line of an answer is at most so long, bytes.
 const LINE_BYTES_MAX: usize = 64 * 1024;
@@ -30,12 +30,9 @@ impl Resp {
     ) -> Resp {
         let mut words = vec!["MDS.CONSISTENCY".to_owned()];
         for (name, quorum) in [("R", r), ("W", w)] {
-            words.extend(
-                quorum
-                    .map(|quorum| [name.to_owned(), quorum.to_string()])
-                    .into_iter()
-                    .flatten(),
-            );
+            if let Some(quorum) = quorum {
+                words.extend([name.to_owned(), quorum.to_string()]);
+            }
         }
         if r.is_some() {
             // So many replicas, and not more because of what the connection has seen.
@@ -88,7 +85,7 @@ fn command(words: &[String]) -> Vec<u8> {
 }
 
 /// The next answer, as [`super::wire::Wire::answer`] says.
-pub(super) fn answer(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, Strange> {
+pub(super) fn answer(input: &[u8]) -> Parsed<'_> {
     // What most answers are.
     if input.starts_with(b"+OK\r\n") {
         return Ok(Some((5, Answer::Done)));

@@ -13,8 +13,6 @@ pub struct Wanted {
     pub size: u32,
     /// N, R and W.
     pub quorums: Quorums,
-    /// Partitions, at birth.
-    pub partition_count: u32,
     /// Change nothing.
     pub paused: bool,
     /// Volumes of nodes that have left are deleted.
@@ -22,7 +20,8 @@ pub struct Wanted {
 }
 
 /// N, R and W.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Deserialize)]
+#[serde(default)]
 pub struct Quorums {
     /// Replicas of each key.
     pub n: u32,
@@ -151,6 +150,18 @@ pub struct Cluster {
     pub members: BTreeMap<String, Member>,
     /// Its health, if some node has assessed it.
     pub health: Option<Health>,
+}
+
+impl Cluster {
+    /// The members that are on the ring, with their ids.
+    pub fn on_ring(&self) -> impl Iterator<Item = (&String, &Member)> + Clone {
+        self.members.iter().filter(|(_, it)| it.stage.is_on_ring())
+    }
+
+    /// The name of a member, or the id if there is no such member.
+    pub fn name_of(&self, id: &str) -> String {
+        self.members.get(id).map_or(id, |it| &it.name).to_owned()
+    }
 }
 
 /// One member.
