@@ -182,7 +182,7 @@ impl KeyForm {
         })
     }
 
-    /// Writes a key's bytes over `key`, whose length is kept at [`bytes`](KeyForm::bytes).
+    /// Writes a key's bytes over `key`. All keys have the same length.
     pub(super) fn write(&self, number: u64, key: &mut Vec<u8>) {
         key.clear();
         key.extend_from_slice(&self.prefix);
