@@ -9,7 +9,7 @@
 //!    port, once. Later connections stay open, and get errors that name the cause. A graceful stop
 //!    closes nothing early, because the node still serves. While a node that is cut off still
 //!    counts as serving, it closes a connection instead of answering `QUORUM`, which terminates
-//!    some queue workers.
+//!    some queue workers. The only member closes nothing: its clients have no other node.
 //! 2. When a member stops serving, every node that knows most members to serve publishes
 //!    `+switch-master` to its own subscribers, for each master name in use ([`SWITCH_AFTER`]).
 //! 3. A name is in use once a client has asked any node about it. Without Sentinel clients, nothing
@@ -254,7 +254,7 @@ impl RespFront {
                 self.deliver_message(&message);
             }
         }
-        if has_stopped && !core.is_leaving() {
+        if has_stopped && !core.is_leaving() && core.view().members.len() > 1 {
             // A node that is cut off cannot know which messages it misses.
             self.close_subscribers();
             for key in self.by_id.values().copied().collect::<Vec<_>>() {

@@ -108,6 +108,16 @@ fn a_node_that_stops_serving_closes_its_single_port_connections_once() {
 }
 
 #[test]
+fn the_only_member_keeps_its_connections() {
+    let mut client = single();
+    let view = Arc::make_mut(&mut client.core.view);
+    view.members.retain(|node, _| *node == view.me);
+    client.core.unready = ALL.to_vec();
+    pass(&mut client, 250);
+    assert!(!client.front.must_close_now(CONN));
+}
+
+#[test]
 fn the_first_refusal_at_a_node_that_is_cut_off_sends_a_client_elsewhere() {
     for (down, age_ms, is_closed) in [(1.., 1_000, true), (1.., 0, false), (2.., 1_000, false)] {
         let mut client = single();
