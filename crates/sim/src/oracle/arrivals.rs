@@ -76,13 +76,13 @@ pub(crate) fn before(
     merges.chain(joints).collect()
 }
 
-/// The group has first merged these records of committed batches. A hint for one of them finds it
-/// there.
+/// The group has first merged these records of committed batches. A hint for one of their keys
+/// finds that record there.
 pub(crate) fn after_batches(arrivals: &mut [Arrival], merged: &[Record]) {
     for arrival in arrivals {
-        let is_it = |it: &Record| it.key == arrival.key && it.version == arrival.version;
-        if let Some(before) = arrival.before.as_mut().filter(|_| merged.iter().any(is_it)) {
-            *before = Some(arrival.version).max(*before);
+        if let Some(before) = &mut arrival.before {
+            let of_key = merged.iter().filter(|it| it.key == arrival.key);
+            *before = of_key.map(|it| it.version).max().max(*before);
         }
     }
 }

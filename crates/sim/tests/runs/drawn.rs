@@ -152,3 +152,15 @@ fn only_one_replica_evicts_after_a_partition() {
         &["cache filled and evicted"],
     );
 }
+
+/// A late hint arrived together with a batch that had a newer record, which the oracle missed.
+#[test]
+fn a_hint_that_a_batch_has_superseded_does_not_count_as_merged() {
+    check(Trial::RandomFaults, &[407_080], &["hint delivered"]);
+}
+
+/// It closed its connections when its clock's upper bound could not be synced.
+#[test]
+fn a_single_node_with_a_full_disk_keeps_its_clients() {
+    check(Trial::OneSickNode, &[410_229], &["disk full"]);
+}
