@@ -111,7 +111,7 @@ pub struct CoreStats {
     pub pending: u64,
     /// Requests of anti-entropy in flight. They do not count towards the limit on operations.
     pub pending_repairs: u64,
-    /// Bytes of records among them.
+    /// Bytes of records among the operations in flight.
     pub pending_bytes: u64,
     /// Records this node was asked to store, as a replica.
     pub replica_puts: u64,
