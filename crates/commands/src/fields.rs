@@ -75,6 +75,10 @@ impl Entry for Field {
         Some(cmp_numbered(xxh3_64(name), name, sort_key))
     }
 
+    fn head_written(mut bytes: &[u8]) -> Option<u32> {
+        Some((xxh3_64(read_part(&mut bytes)?) >> 32) as u32)
+    }
+
     fn cmp_sort_key(&self, sort_key: &[u8]) -> Ordering {
         cmp_numbered(xxh3_64(&self.name), &self.name, sort_key)
     }
@@ -223,7 +227,7 @@ impl Fields {
         self.get(name).is_some()
     }
 
-    /// Whether the name is new.
+    /// Whether the name is new. A tree does not change if the name has this value already.
     pub(crate) fn set(&mut self, name: Bytes, value: Bytes) -> bool {
         let field = Field { name, value };
         match self {
@@ -237,7 +241,11 @@ impl Fields {
                 *old = value;
                 false
             }
-            Fields::Many(tree) => tree.put(field).is_none(),
+            Fields::Many(tree) => {
+                let spot = tree.seek(&field.sort_key());
+                let is_same = (spot.entry.as_ref()).is_some_and(|old| old.value == field.value);
+                !is_same && tree.put_at(spot, field).is_none()
+            }
         }
     }
 

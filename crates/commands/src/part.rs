@@ -1,19 +1,20 @@
 //! How the elements of a collection lie behind each other in a record: each with its length before
 //! it, seven bits of that in a byte, the lowest first; the highest bit says that more follow.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 /// Bytes that an element of this length takes, at most.
 pub(crate) fn part_bytes(length: usize) -> usize {
     length + 5
 }
 
+#[inline]
 pub(crate) fn put_number(out: &mut BytesMut, mut number: u64) {
     while number >= 0x80 {
-        out.put_u8(number as u8 | 0x80);
+        out.extend_from_slice(&[number as u8 | 0x80]);
         number >>= 7;
     }
-    out.put_u8(number as u8);
+    out.extend_from_slice(&[number as u8]);
 }
 
 pub(crate) fn take_number(bytes: &mut Bytes) -> Option<u64> {
@@ -68,9 +69,10 @@ pub(crate) fn read_part<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     bytes.split_off(..length)
 }
 
+#[inline]
 pub(crate) fn put_part(out: &mut BytesMut, part: &[u8]) {
     put_number(out, part.len() as u64);
-    out.put_slice(part);
+    out.extend_from_slice(part);
 }
 
 /// The next element, which shares the record's memory.

@@ -6,7 +6,6 @@ use std::ops::Range;
 use bytes::Bytes;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Collection};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::value::{Data, Form};
 use crate::btree::pages::{FEW, Opened, PageName, PageReader, Sizes, is_in_pages};
@@ -51,7 +50,7 @@ fn with_pages<T>(
     read: impl FnOnce(Opened) -> Option<T>,
 ) -> Result<Option<T>, Vec<Bytes>> {
     let (reader, pages) = (PageReader::default(), pages.clone());
-    let lender = move |name: &PageName| pages.get(&name[..]).map(|it| (xxh3_64(it), it.clone()));
+    let lender = move |name: &PageName| pages.get(&name[..]).cloned();
     reader.set_lender(Box::new(lender), usize::MAX);
     let result = Opened::new(bytes.clone(), reader.clone()).and_then(read);
     match reader.is_short() {

@@ -21,7 +21,6 @@ use indexmap::IndexMap;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, FeatureLevel, Record, Version};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::args::Args;
 use super::call::Call;
@@ -278,18 +277,14 @@ impl WorkingSet {
     /// Lets commands read up to `pages_max` pages that were not placed. Any source will do, because
     /// the link to a page contains its hash.
     pub fn lend(&mut self, pages_max: usize, page: impl Fn(&Bytes) -> Option<Bytes> + 'static) {
-        let lender = move |name: &PageName| {
-            let page = page(&Bytes::copy_from_slice(name))?;
-            Some((xxh3_64(&page), page))
-        };
+        let lender = move |name: &PageName| page(&Bytes::copy_from_slice(name));
         self.reader.set_lender(Box::new(lender), pages_max);
     }
 
-    /// As [`WorkingSet::lend`], from a cache, which knows the hashes already.
+    /// As [`WorkingSet::lend`], from a cache. Beside a lender or a source, the cache is asked
+    /// first, and gets the pages that commands search or write.
     pub fn lend_from(&mut self, pages_max: usize, cache: &PageCache) {
-        let cache = cache.clone();
-        let lender = move |name: &PageName| cache.get(name);
-        self.reader.set_lender(Box::new(lender), pages_max);
+        self.reader.set_cache(cache, pages_max);
     }
 
     /// Takes all keys that were not placed from a source, and up to `pages_max` pages.
@@ -360,7 +355,7 @@ impl WorkingSet {
             // Pages know the name of their collection.
             if let Data::Closed(collection, bytes) = &value.data
                 && *collection != Collection::Page
-                && Opened::new(bytes.clone(), PageReader::default())
+                && Opened::new(bytes.clone(), self.reader.clone())
                     .is_some_and(|opened| opened.has_moved_to(key))
             {
                 value.data.open(&self.reader, self.now_ms);
@@ -515,7 +510,10 @@ impl WorkingSet {
     /// All keys, each with its new state if it has changed.
     pub fn into_results(mut self) -> impl Iterator<Item = (Bytes, Option<Stored>)> {
         self.settle();
-        self.cells.into_iter().map(|(key, cell)| {
+        self.cells.into_iter().map(move |(key, cell)| {
+            if cell.is_changed && cell.value.is_none() && is_page(&key) {
+                self.reader.forget(&key);
+            }
             let tombstone = Stored {
                 body: Body::Tombstone,
                 expires_at_ms: None,

@@ -2,7 +2,7 @@
 //!
 //! **Invariants**
 //!
-//! 1. An execution has no side effects. It can be repeated or discarded.
+//! 1. An execution changes nothing but the cache of pages. It can be repeated or discarded.
 //! 2. Its inputs and outputs name keys as they are stored, with the prefix of their database.
 //!    Programs see the keys as their clients name them.
 //! 3. Its writes and replies are valid only if no key is [missing](Effects::missing) and no page is
@@ -79,7 +79,7 @@ pub struct Effects {
     pub missing: Vec<Bytes>,
     /// The missing pages whose content is needed.
     pub pages_wanted: Vec<Bytes>,
-    /// The number of pages that were read from the cache.
+    /// The number of pages that count towards the limit of the execution.
     pub pages_lent: usize,
     /// A page does not match the link to it.
     pub is_torn: bool,
@@ -116,7 +116,7 @@ impl<'a> Execution<'a> {
     }
 
     /// Takes the keys of a database from a source when programs use them, and up to `pages_max`
-    /// pages. The cache only tells how much memory is free.
+    /// pages. A search through pages that the cache has indexed counts none of them.
     pub fn with_source(
         environment: Environment,
         database: u8,
@@ -125,6 +125,7 @@ impl<'a> Execution<'a> {
     ) -> Execution<'a> {
         let mut db = environment.working_set(Some(database), pages);
         db.set_source(source, pages_max);
+        db.lend_from(pages_max, pages);
         db.set_assembled_bytes_max(ASSEMBLED_BYTES_MAX);
         Execution {
             db,

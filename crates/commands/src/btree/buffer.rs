@@ -15,23 +15,48 @@
 //! 1. The child of a link is its page with the buffered changes applied in order.
 //! 2. A position counts from the child's first entry at the time of the change.
 
+use std::cell::OnceCell;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Entry;
+use super::entries::USUAL_BYTES;
 use crate::part::{put_number, read_number};
 
 /// The typical bytes that one Paxos round adds to a buffer.
 const ADDED_BYTES: usize = 256;
 
-/// A change of the entry at a position.
-#[derive(Clone, Debug)]
-pub(super) enum Change<E> {
-    /// Inserts this entry before it.
-    Insert(E),
-    /// Removes it.
-    Remove { bytes: usize },
-    /// Replaces it with this entry.
-    Replace { bytes: usize, entry: E },
+/// The kind of a [`Change`], and by how much it shifts the later entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    Insert = 1,
+    Remove = -1,
+    Replace = 0,
+}
+
+/// A change at a position: of the entry there, or an insertion before it.
+pub(super) struct Change<'a, E> {
+    pub(super) kind: Kind,
+    /// The [`Entry::bytes`] of the old entry and of the new one; zero if there is none.
+    pub(super) removed_bytes: usize,
+    pub(super) added_bytes: usize,
+    pub(super) entry: NewEntry<'a, E>,
+}
+
+/// The entry that a change adds. It moves from buffer to buffer without being decoded.
+pub(super) enum NewEntry<'a, E> {
+    Decoded(&'a E),
+    /// Empty for a removal.
+    Written(&'a [u8]),
+}
+
+/// What a search needs of a change.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Step {
+    pub(super) place: usize,
+    /// The offset of its entry.
+    pub(super) start: u32,
+    pub(super) kind: Kind,
 }
 
 /// The buffered changes of one link.
@@ -40,40 +65,61 @@ pub(super) struct Buffer {
     stored: Bytes,
     added: BytesMut,
     added_changes: usize,
+    /// All changes, once the buffer has been searched.
+    steps: OnceCell<Vec<Step>>,
 }
 
-impl<E: Entry> Change<E> {
-    fn put(&self, place: usize, out: &mut BytesMut) {
-        let mut head = |kind: u64| put_number(out, (place as u64) << 2 | kind);
-        match self {
-            Change::Insert(entry) => {
-                head(0);
-                entry.put(out);
-            }
-            Change::Remove { bytes } => {
-                head(1);
-                put_number(out, *bytes as u64);
-            }
-            Change::Replace { bytes, entry } => {
-                head(2);
-                put_number(out, *bytes as u64);
-                entry.put(out);
-            }
+impl<'a, E: Entry> Change<'a, E> {
+    /// Adds an entry, in place of the old one if there is one.
+    pub(super) fn put(old: Option<&E>, entry: &'a E) -> Change<'a, E> {
+        Change {
+            kind: old.map_or(Kind::Insert, |_| Kind::Replace),
+            removed_bytes: old.map_or(0, E::bytes),
+            added_bytes: entry.bytes(),
+            entry: NewEntry::Decoded(entry),
         }
     }
 
-    /// Decodes a change that was skimmed from these bytes.
-    fn decode(skimmed: &Skimmed<'_>, written: &Bytes) -> Option<Change<E>> {
-        let entry = || E::take(&mut written.slice_ref(skimmed.entry));
-        let bytes = skimmed.removed_bytes;
-        Some(match skimmed.kind {
-            Kind::Insert => Change::Insert(entry()?),
-            Kind::Remove => Change::Remove { bytes },
-            Kind::Replace => Change::Replace {
-                bytes,
-                entry: entry()?,
-            },
-        })
+    pub(super) fn remove(old: &E) -> Change<'a, E> {
+        Change {
+            kind: Kind::Remove,
+            removed_bytes: old.bytes(),
+            added_bytes: 0,
+            entry: NewEntry::Written(&[]),
+        }
+    }
+
+    /// Reads a change with its position and the length of its entry. None at damaged bytes.
+    #[inline(always)]
+    fn read(buffer: &mut &'a [u8]) -> Option<(usize, Change<'a, E>, usize)> {
+        let head = read_number(buffer)?;
+        let kind = *[Kind::Insert, Kind::Remove, Kind::Replace].get(head as usize & 3)?;
+        let removed_bytes = match kind {
+            Kind::Insert => 0,
+            Kind::Remove | Kind::Replace => usize::try_from(read_number(buffer)?).ok()?,
+        };
+        let (length, added_bytes) = match kind {
+            Kind::Insert | Kind::Replace => E::measure(buffer)?,
+            Kind::Remove => (0, 0),
+        };
+        let change = Change {
+            kind,
+            removed_bytes,
+            added_bytes,
+            entry: NewEntry::Written(buffer.split_off(..length)?),
+        };
+        Some((usize::try_from(head >> 2).ok()?, change, length))
+    }
+}
+
+impl<E: Entry> NewEntry<'_, E> {
+    pub(super) fn is_before(&self, sort_key: &[u8]) -> bool {
+        match self {
+            NewEntry::Decoded(entry) => entry.cmp_sort_key(sort_key).is_lt(),
+            NewEntry::Written(entry) => {
+                E::cmp_written(entry, sort_key).is_some_and(|it| it.is_lt())
+            }
+        }
     }
 }
 
@@ -82,11 +128,28 @@ impl Buffer {
         self.stored.len() + self.added.len()
     }
 
-    pub(super) fn push<E: Entry>(&mut self, place: usize, change: &Change<E>) {
-        if self.added.is_empty() {
-            self.added.reserve(ADDED_BYTES);
+    pub(super) fn push<E: Entry>(&mut self, place: usize, change: &Change<'_, E>) {
+        let (out, kind) = (&mut self.added, change.kind);
+        if out.is_empty() {
+            *out = BytesMut::with_capacity(ADDED_BYTES);
         }
-        change.put(place, &mut self.added);
+        let code = match kind {
+            Kind::Insert => 0,
+            Kind::Remove => 1,
+            Kind::Replace => 2,
+        };
+        put_number(out, (place as u64) << 2 | code);
+        if kind != Kind::Insert {
+            put_number(out, change.removed_bytes as u64);
+        }
+        if let Some(steps) = self.steps.get_mut() {
+            let start = (self.stored.len() + out.len()) as u32;
+            steps.push(Step { place, start, kind });
+        }
+        match change.entry {
+            NewEntry::Decoded(entry) => entry.put(out),
+            NewEntry::Written(entry) => out.extend_from_slice(entry),
+        }
         self.added_changes += 1;
     }
 
@@ -101,21 +164,19 @@ impl Buffer {
     }
 
     /// Applies the changes in order. Stops at damaged bytes.
-    pub(super) fn replay<E: Entry>(&self, mut make: impl FnMut(usize, &Change<E>)) {
-        for written in [&self.stored, &Bytes::copy_from_slice(&self.added)] {
-            for skimmed in skim::<E>(written) {
-                let Some(change) = Change::decode(&skimmed, written) else {
-                    return;
-                };
-                make(skimmed.place, &change);
+    pub(super) fn replay<E: Entry>(&self, mut make: impl FnMut(usize, &Change<'_, E>)) {
+        for mut rest in [&self.stored[..], &self.added] {
+            while let Some((place, change, _)) = Change::read(&mut rest) {
+                make(place, &change);
             }
         }
     }
 
     /// The bytes of the entries that the changes remove or replace.
     pub(super) fn removed_bytes<E: Entry>(&self) -> usize {
-        let all = self.parts().into_iter().flat_map(skim::<E>);
-        all.fold(0, |sum, one| sum.saturating_add(one.removed_bytes))
+        let mut sum = 0_usize;
+        self.replay::<E>(|_, change| sum = sum.saturating_add(change.removed_bytes));
+        sum
     }
 
     pub(super) fn put(&self, out: &mut BytesMut) {
@@ -132,46 +193,29 @@ impl Buffer {
         }
     }
 
-    /// The encoded changes, oldest first.
-    pub(super) fn parts(&self) -> [&[u8]; 2] {
-        [&self.stored, &self.added]
+    /// The changes, oldest first.
+    pub(super) fn steps<E: Entry>(&self) -> &[Step] {
+        self.steps.get_or_init(|| {
+            let mut steps = Vec::with_capacity(self.bytes() / USUAL_BYTES);
+            add_steps::<E>(&self.stored, self.stored.len(), &mut steps);
+            add_steps::<E>(&self.added, self.bytes(), &mut steps);
+            steps
+        })
+    }
+
+    /// The bytes that begin at the offset of one of its steps.
+    pub(super) fn bytes_from(&self, start: usize) -> &[u8] {
+        match start.checked_sub(self.stored.len()) {
+            Some(start) => &self.added[start..],
+            None => &self.stored[start..],
+        }
     }
 }
 
-/// The kind of a [`Change`], and by how much it shifts the later entries.
-#[derive(Clone, Copy)]
-pub(super) enum Kind {
-    Insert = 1,
-    Remove = -1,
-    Replace = 0,
-}
-
-/// A change whose entry was not decoded.
-pub(super) struct Skimmed<'a> {
-    pub(super) place: usize,
-    pub(super) kind: Kind,
-    removed_bytes: usize,
-    pub(super) entry: &'a [u8],
-}
-
-/// Iterates over encoded changes. Stops at damaged bytes.
-pub(super) fn skim<E: Entry>(mut buffer: &[u8]) -> impl Iterator<Item = Skimmed<'_>> {
-    std::iter::from_fn(move || {
-        let head = read_number(&mut buffer)?;
-        let kind = *[Kind::Insert, Kind::Remove, Kind::Replace].get(head as usize & 3)?;
-        let removed_bytes = match kind {
-            Kind::Insert => 0,
-            Kind::Remove | Kind::Replace => usize::try_from(read_number(&mut buffer)?).ok()?,
-        };
-        let length = match kind {
-            Kind::Insert | Kind::Replace => E::measure(buffer)?.0,
-            Kind::Remove => 0,
-        };
-        Some(Skimmed {
-            place: usize::try_from(head >> 2).ok()?,
-            kind,
-            removed_bytes,
-            entry: buffer.split_off(..length)?,
-        })
-    })
+/// Appends the steps of encoded changes that end at this offset. Stops at damaged bytes.
+pub(super) fn add_steps<E: Entry>(mut buffer: &[u8], end: usize, steps: &mut Vec<Step>) {
+    while let Some((place, Change { kind, .. }, length)) = Change::<E>::read(&mut buffer) {
+        let start = (end - buffer.len() - length) as u32;
+        steps.push(Step { place, start, kind });
+    }
 }

@@ -6,10 +6,12 @@
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::rc::Rc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Entry;
+use super::buffer::{Change, Kind, NewEntry};
 
 /// The typical size of an entry.
 pub(super) const USUAL_BYTES: usize = 16;
@@ -19,24 +21,27 @@ pub(super) const USUAL_BYTES: usize = 16;
 pub(super) struct Entries<E> {
     /// The page that they were read from.
     page: Bytes,
+    /// The encoded entries that came from buffers. Their offsets go on after those of the page.
+    added: Vec<u8>,
     slots: VecDeque<Slot<E>>,
     bytes: usize,
 }
 
 #[derive(Clone, Debug)]
 struct Slot<E> {
-    /// Its range in the page; empty if it was not read from the page.
+    /// The offsets of its encoded form; equal if it has none.
     start: u32,
     end: u32,
     /// Its [`Entry::bytes`].
     bytes: u32,
-    entry: OnceCell<Box<E>>,
+    entry: OnceCell<Rc<E>>,
 }
 
 impl<E> Default for Entries<E> {
     fn default() -> Entries<E> {
         Entries {
             page: Bytes::new(),
+            added: Vec::new(),
             slots: VecDeque::new(),
             bytes: 0,
         }
@@ -49,16 +54,12 @@ impl<E: Entry> Slot<E> {
             start: 0,
             end: 0,
             bytes: entry.bytes() as u32,
-            entry: OnceCell::from(Box::new(entry)),
+            entry: OnceCell::from(Rc::new(entry)),
         }
     }
 
-    fn entry(&self, page: &Bytes) -> Option<&E> {
-        if self.entry.get().is_none() {
-            let mut bytes = page.slice(self.start as usize..self.end as usize);
-            let _ = self.entry.set(Box::new(E::take(&mut bytes)?));
-        }
-        self.entry.get().map(|entry| &**entry)
+    fn range(&self) -> Range<usize> {
+        self.start as usize..self.end as usize
     }
 }
 
@@ -67,6 +68,7 @@ impl<E: Entry> FromIterator<E> for Entries<E> {
         let slots: VecDeque<Slot<E>> = entries.into_iter().map(Slot::of).collect();
         Entries {
             page: Bytes::new(),
+            added: Vec::new(),
             bytes: slots.iter().map(|slot| slot.bytes as usize).sum(),
             slots,
         }
@@ -94,19 +96,50 @@ impl<E: Entry> Entries<E> {
         if slots.len() < slots.capacity() / 4 {
             slots.shrink_to_fit();
         }
-        Some(Entries { page, slots, bytes })
+        Some(Entries {
+            page,
+            added: Vec::new(),
+            slots,
+            bytes,
+        })
+    }
+
+    /// The bytes at offsets that lie either all in the page or all after it.
+    fn written(&self, range: Range<usize>) -> &[u8] {
+        match range.start.checked_sub(self.page.len()) {
+            Some(start) => &self.added[start..start + range.len()],
+            None => &self.page[range],
+        }
+    }
+
+    fn entry<'a>(&self, slot: &'a Slot<E>) -> Option<&'a E> {
+        if slot.entry.get().is_none() {
+            let mut bytes = match slot.end as usize <= self.page.len() {
+                true => self.page.slice(slot.range()),
+                false => Bytes::copy_from_slice(self.written(slot.range())),
+            };
+            let _ = slot.entry.set(Rc::new(E::take(&mut bytes)?));
+        }
+        slot.entry.get().map(|entry| &**entry)
+    }
+
+    /// Copies an encoded entry, and returns its offsets.
+    fn add_written(&mut self, entry: &[u8]) -> (u32, u32) {
+        let start = self.page.len() + self.added.len();
+        self.added.extend_from_slice(entry);
+        (start as u32, (start + entry.len()) as u32)
     }
 
     pub(super) fn put(&self, out: &mut BytesMut) {
         // Entries that are adjacent in the page are copied in one piece.
         let mut run = 0..0;
         for slot in &self.slots {
-            let place = slot.start as usize..slot.end as usize;
-            if place.start == run.end && !place.is_empty() {
+            let place = slot.range();
+            if place.start == run.end && run.end != self.page.len() && !place.is_empty() {
                 run.end = place.end;
                 continue;
             }
-            out.put_slice(&self.page[run]);
+            out.put_slice(self.written(run));
             run = place;
             if run.is_empty()
                 && let Some(entry) = slot.entry.get()
@@ -114,7 +147,7 @@ impl<E: Entry> Entries<E> {
                 entry.put(out);
             }
         }
-        out.put_slice(&self.page[run]);
+        out.put_slice(self.written(run));
     }
 
     pub(super) fn len(&self) -> usize {
@@ -132,7 +165,7 @@ impl<E: Entry> Entries<E> {
     }
 
     pub(super) fn get(&self, place: usize) -> Option<&E> {
-        self.slots.get(place)?.entry(&self.page)
+        self.entry(self.slots.get(place)?)
     }
 
     pub(super) fn first(&self) -> Option<&E> {
@@ -145,29 +178,37 @@ impl<E: Entry> Entries<E> {
 
     /// The number of entries before a sort key.
     pub(super) fn count_before(&self, sort_key: &[u8]) -> usize {
-        let is_before = |slot: &Slot<E>| {
-            let entry = slot.entry(&self.page);
-            entry.is_some_and(|entry| entry.cmp_sort_key(sort_key).is_lt())
+        let is_before = |slot: &Slot<E>| match slot.entry.get() {
+            Some(entry) => NewEntry::Decoded(&**entry).is_before(sort_key),
+            None => NewEntry::<E>::Written(self.written(slot.range())).is_before(sort_key),
         };
         self.slots.partition_point(is_before)
     }
 
-    pub(super) fn insert(&mut self, place: usize, entry: E) {
-        let slot = Slot::of(entry);
-        self.bytes += slot.bytes as usize;
-        self.slots.insert(place.min(self.slots.len()), slot);
-    }
-
-    pub(super) fn remove(&mut self, place: usize) {
-        let removed = self.slots.remove(place);
-        self.bytes -= removed.map_or(0, |slot| slot.bytes as usize);
-    }
-
-    pub(super) fn replace(&mut self, place: usize, entry: E) {
-        if let Some(old) = self.slots.get_mut(place) {
-            let new = Slot::of(entry);
-            self.bytes = self.bytes + new.bytes as usize - old.bytes as usize;
-            *old = new;
+    pub(super) fn change(&mut self, place: usize, change: &Change<'_, E>) {
+        if change.kind == Kind::Remove {
+            let removed = self.slots.remove(place);
+            self.bytes -= removed.map_or(0, |slot| slot.bytes as usize);
+            return;
+        }
+        let slot = match change.entry {
+            NewEntry::Decoded(entry) => Slot::of(entry.clone()),
+            NewEntry::Written(entry) => {
+                let (start, end) = self.add_written(entry);
+                Slot {
+                    start,
+                    end,
+                    bytes: change.added_bytes as u32,
+                    entry: OnceCell::new(),
+                }
+            }
+        };
+        if change.kind == Kind::Insert {
+            self.bytes += slot.bytes as usize;
+            self.slots.insert(place.min(self.slots.len()), slot);
+        } else if let Some(old) = self.slots.get_mut(place) {
+            self.bytes = self.bytes + slot.bytes as usize - old.bytes as usize;
+            *old = slot;
         }
     }
 
@@ -179,24 +220,31 @@ impl<E: Entry> Entries<E> {
 
     /// Keeps the first `length` entries and returns the rest.
     pub(super) fn split_off(&mut self, length: usize) -> Entries<E> {
-        let slots = self.slots.split_off(length);
+        let mut slots = self.slots.split_off(length);
         if self.slots.capacity() > 2 * length {
             self.slots.shrink_to_fit();
         }
         let bytes = slots.iter().map(|slot| slot.bytes as usize).sum();
         self.bytes -= bytes;
-        Entries {
+        let mut others = Entries {
             page: self.page.clone(),
-            slots,
             bytes,
+            ..Entries::default()
+        };
+        for slot in slots
+            .iter_mut()
+            .filter(|it| it.end as usize > self.page.len())
+        {
+            (slot.start, slot.end) = others.add_written(self.written(slot.range()));
         }
+        Entries { slots, ..others }
     }
 
     /// Appends the entries of another leaf.
     pub(super) fn append(&mut self, others: &Entries<E>) {
         for slot in &others.slots {
-            if let Some(entry) = slot.entry(&others.page) {
-                self.insert(self.len(), entry.clone());
+            if let Some(entry) = others.entry(slot) {
+                self.change(self.len(), &Change::put(None, entry));
             }
         }
     }
@@ -225,18 +273,23 @@ mod tests {
             prop_assert_eq!(written(&entries), page);
             for (what, place, part) in changes {
                 let place = place % (model.len() + 1);
+                let (part, mut encoded) = (Bytes::from(part), BytesMut::new());
+                Entry::put(&part, &mut encoded);
+                let mut put = Change::put(model.get(place).filter(|_| what == 2), &part);
+                if part.len() % 3 > 0 {
+                    put.entry = NewEntry::Written(&encoded);
+                }
                 match what {
                     0 => {
-                        model.insert(place, part.clone().into());
-                        entries.insert(place, part.into());
+                        model.insert(place, part.clone());
+                        entries.change(place, &put);
                     }
                     1 if place < model.len() => {
-                        model.remove(place);
-                        entries.remove(place);
+                        entries.change(place, &Change::remove(&model.remove(place)));
                     }
                     2 if place < model.len() => {
-                        model[place] = part.clone().into();
-                        entries.replace(place, part.into());
+                        model[place] = part.clone();
+                        entries.change(place, &put);
                     }
                     3 => {
                         let others = entries.split_off(place);

@@ -12,7 +12,8 @@
 //!
 //! Changes are kept in a [`buffer`] with the link to their page, so most of them write only the
 //! collection's own record. [`seek`] searches through buffers, [`cut`] removes ranges, [`pack`]
-//! decides what is flushed to pages, and [`reclaim`] frees the space of removed entries.
+//! decides what is flushed to pages, and [`reclaim`] frees the space of removed entries. The
+//! [`cache`] keeps pages between executions, each with an [`index`] for searches.
 //!
 //! **Invariants**
 //!
@@ -22,8 +23,10 @@
 //! 3. Pages respect their size limits only after [`Tree::pack`].
 
 mod buffer;
+mod cache;
 mod cut;
 mod entries;
+mod index;
 mod orphans;
 mod pack;
 pub(crate) mod pages;
@@ -36,13 +39,14 @@ pub(crate) mod tests;
 use std::cell::OnceCell;
 use std::cmp::Ordering;
 use std::ops::Range;
+use std::rc::Rc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use buffer::{Buffer, Change};
+use buffer::{Buffer, Change, Kind, NewEntry};
 use entries::Entries;
+use index::Written;
 pub(crate) use seek::Spot;
-use seek::Written;
 
 use crate::btree::pages::{Dropped, Location, Opened, PageReader};
 use crate::part::{put_number, put_part, take_part};
@@ -61,6 +65,9 @@ const INNER_LINKS_MAX: usize = 256;
 /// The typical size of a link without its `from`.
 const LINK_BYTES: usize = 20;
 
+/// The typical number of links in an inner node.
+const USUAL_LINKS: usize = 12;
+
 /// How a kind of collection is typically used, which decides when it gets pages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Profile {
@@ -72,7 +79,7 @@ pub(crate) enum Profile {
 }
 
 /// An element of a tree.
-pub(crate) trait Entry: Clone + std::fmt::Debug {
+pub(crate) trait Entry: Clone + std::fmt::Debug + 'static {
     /// Whether changes are spread over the whole tree, instead of occurring mostly at its ends.
     const IS_SCATTERED: bool;
 
@@ -96,7 +103,12 @@ pub(crate) trait Entry: Clone + std::fmt::Debug {
     /// Compares the sort key of the encoded entry at the start of these bytes.
     fn cmp_written(bytes: &[u8], sort_key: &[u8]) -> Option<Ordering>;
 
-    /// Compares its mark.
+    /// The first four bytes of that sort key, for all entries of a type or for none.
+    fn head_written(_bytes: &[u8]) -> Option<u32> {
+        None
+    }
+
+    /// Compares its sort key.
     fn cmp_sort_key(&self, sort_key: &[u8]) -> Ordering {
         self.sort_key()[..].cmp(sort_key)
     }
@@ -156,7 +168,8 @@ struct Link<E> {
     /// The child's page must be written: it does not exist, or the buffer lacks some of its
     /// changes.
     is_changed: bool,
-    node: OnceCell<Box<Node<E>>>,
+    /// A savepoint shares it until it changes.
+    node: OnceCell<Rc<Node<E>>>,
 }
 
 impl<E> Default for Node<E> {
@@ -182,7 +195,7 @@ impl<E: Entry> Node<E> {
             INNER_BUFFERED => true,
             _ => return None,
         };
-        let (mut links, mut rest) = (Vec::new(), &bytes[..]);
+        let (mut links, mut rest) = (Vec::with_capacity(USUAL_LINKS), &bytes[..]);
         while !rest.is_empty() {
             let link = Written::read(&mut rest, has_buffer)?;
             links.push(Link {
@@ -251,20 +264,14 @@ impl<E: Entry> Node<E> {
         1 + self.own_bytes() + buffer
     }
 
-    fn change(&mut self, place: usize, change: &Change<E>) {
+    fn change(&mut self, place: usize, change: &Change<'_, E>) {
         let links = match self {
-            Node::Leaf(leaf) => {
-                return match change {
-                    Change::Insert(entry) => leaf.insert(place, entry.clone()),
-                    Change::Remove { .. } => leaf.remove(place),
-                    Change::Replace { entry, .. } => leaf.replace(place, entry.clone()),
-                };
-            }
+            Node::Leaf(leaf) => return leaf.change(place, change),
             Node::Inner(links) => links,
         };
-        let way = match change {
-            Change::Insert(entry) => link_for(links, place, entry),
-            Change::Remove { .. } | Change::Replace { .. } => link_to(links, place),
+        let way = match change.kind {
+            Kind::Insert => link_for(links, place, &change.entry),
+            Kind::Remove | Kind::Replace => link_to(links, place),
         };
         let Some((index, place)) = way else { return };
         links[index].change(place, change);
@@ -307,7 +314,7 @@ impl<E: Entry> Node<E> {
     /// Splits a child in two.
     fn split_child(&mut self, index: usize) {
         let Node::Inner(links) = self else { return };
-        let Some(child) = links[index].node.get_mut() else {
+        let Some(child) = links[index].decoded_mut() else {
             return;
         };
         let link = child.split_off(child.width() / 2);
@@ -333,13 +340,17 @@ fn link_to<E>(links: &[Link<E>], place: usize) -> Option<(usize, usize)> {
 }
 
 /// The link that receives an entry inserted at a position, and that position within the child.
-fn link_for<E: Entry>(links: &[Link<E>], place: usize, entry: &E) -> Option<(usize, usize)> {
+fn link_for<E: Entry>(
+    links: &[Link<E>],
+    place: usize,
+    entry: &NewEntry<'_, E>,
+) -> Option<(usize, usize)> {
     let (mut before, mut index) = (0, 0);
     while index + 1 < links.len() {
         let end = before + links[index].entries;
         let next = &links[index + 1].from;
         // At the boundary of two children, the sort key decides.
-        if place < end || place == end && (next.is_empty() || entry.cmp_sort_key(next).is_lt()) {
+        if place < end || place == end && (next.is_empty() || entry.is_before(next)) {
             break;
         }
         (before, index) = (end, index + 1);
@@ -374,7 +385,7 @@ impl<E: Entry> Link<E> {
             hash: 0,
             buffer: Buffer::default(),
             is_changed: true,
-            node: OnceCell::from(Box::new(node)),
+            node: OnceCell::from(Rc::new(node)),
         }
     }
 
@@ -388,24 +399,29 @@ impl<E: Entry> Link<E> {
             let mut node = page.and_then(Node::take).unwrap_or_default();
             self.buffer
                 .replay(|place, change| node.change(place, change));
-            Box::new(node)
+            Rc::new(node)
         })
     }
 
-    fn change(&mut self, place: usize, change: &Change<E>) {
-        let (gone, come) = match change {
-            Change::Insert(entry) => ((0, 0), (1, entry.bytes())),
-            Change::Remove { bytes } => ((1, *bytes), (0, 0)),
-            Change::Replace { bytes, entry } => ((1, *bytes), (1, entry.bytes())),
-        };
-        self.entries = self.entries.saturating_add(come.0).saturating_sub(gone.0);
-        self.bytes = self.bytes.saturating_add(come.1).saturating_sub(gone.1);
+    fn change(&mut self, place: usize, change: &Change<'_, E>) {
+        self.entries = self.entries.saturating_add_signed(change.kind as isize);
+        self.bytes =
+            (self.bytes.saturating_add(change.added_bytes)).saturating_sub(change.removed_bytes);
         if !self.is_changed {
             self.buffer.push(place, change);
         }
-        if let Some(node) = self.node.get_mut() {
+        if let Some(node) = self.decoded_mut() {
             node.change(place, change);
         }
+    }
+
+    /// The child, if it is decoded.
+    fn decoded_mut(&mut self) -> Option<&mut Node<E>> {
+        self.node.get_mut().map(Rc::make_mut)
+    }
+
+    fn take_decoded(&mut self) -> Option<Node<E>> {
+        self.node.take().map(Rc::unwrap_or_clone)
     }
 
     /// The child, whose page is marked to be written.
@@ -414,7 +430,7 @@ impl<E: Entry> Link<E> {
         self.is_changed = true;
         self.buffer.clear();
         // `self.node` has just initialized the cell.
-        self.node.get_mut().expect("a node that was read")
+        self.decoded_mut().expect("a node that was read")
     }
 }
 
@@ -475,7 +491,10 @@ impl<E: Entry> Tree<E> {
     }
 
     pub(crate) fn put_whole(&self, out: &mut BytesMut) {
-        self.iter().for_each(|entry| entry.put(out));
+        match &self.root {
+            Node::Leaf(leaf) => leaf.put(out),
+            Node::Inner(_) => self.iter().for_each(|entry| entry.put(out)),
+        }
     }
 
     pub(crate) fn put_root(&self, out: &mut BytesMut) {
@@ -563,7 +582,7 @@ impl<E: Entry> Tree<E> {
 
     /// Inserts an entry at a position.
     pub(crate) fn insert(&mut self, place: usize, entry: E) {
-        self.change(place, &Change::Insert(entry));
+        self.change(place, &Change::put(None, &entry));
     }
 
     /// Inserts an entry in sort order. Returns the entry with the same sort key that it replaces.
@@ -579,43 +598,32 @@ impl<E: Entry> Tree<E> {
 
     /// As [`Tree::put`], with the result of [`Tree::seek`].
     pub(crate) fn put_at(&mut self, spot: Spot<E>, entry: E) -> Option<E> {
-        let change = match spot.entry.as_ref().map(E::bytes) {
-            Some(bytes) => Change::Replace { bytes, entry },
-            None => Change::Insert(entry),
-        };
-        self.change(spot.place, &change);
+        self.change(spot.place, &Change::put(spot.entry.as_ref(), &entry));
         spot.entry
     }
 
     /// Removes and returns the entry with this sort key.
     pub(crate) fn take_out(&mut self, sort_key: &[u8]) -> Option<E> {
         let (place, entry) = self.find(sort_key)?;
-        let bytes = entry.bytes();
-        self.change(place, &Change::Remove { bytes });
+        self.change(place, &Change::remove(&entry));
         Some(entry)
     }
 
     pub(crate) fn remove(&mut self, place: usize) -> Option<E> {
         let entry = self.get(place)?.clone();
-        let bytes = entry.bytes();
-        self.change(place, &Change::Remove { bytes });
+        self.change(place, &Change::remove(&entry));
         Some(entry)
     }
 
     /// Replaces the entry at a position with one that has the same sort key.
     pub(crate) fn replace(&mut self, place: usize, entry: E) -> Option<E> {
         let old = self.get(place)?.clone();
-        let bytes = old.bytes();
-        self.change(place, &Change::Replace { bytes, entry });
+        self.change(place, &Change::put(Some(&old), &entry));
         Some(old)
     }
 
-    fn change(&mut self, place: usize, change: &Change<E>) {
-        self.pages.shrunk_bytes += match change {
-            Change::Insert(_) => 0,
-            Change::Remove { bytes } => *bytes,
-            Change::Replace { bytes, entry } => bytes.saturating_sub(entry.bytes()),
-        };
+    fn change(&mut self, place: usize, change: &Change<'_, E>) {
+        self.pages.shrunk_bytes += change.removed_bytes.saturating_sub(change.added_bytes);
         self.root.change(place, change);
         if self.root.is_too_wide() {
             let link = Link::of(Bytes::new(), std::mem::take(&mut self.root));

@@ -117,7 +117,7 @@ impl<E: Entry> Tree<E> {
             && matches!(link.node(&self.pages), Node::Inner(_))
         {
             self.pages.free(link);
-            match link.node.take().map(|node| *node) {
+            match link.take_decoded() {
                 Some(Node::Inner(below)) => links = below,
                 _ => break,
             }
@@ -125,12 +125,17 @@ impl<E: Entry> Tree<E> {
                 .settle(&mut links, writer, root_buffer, (true, true));
         }
         loop {
-            let root = Link::of(Bytes::new(), Node::Inner(links));
+            let root = Node::Inner(links);
+            if root.own_bytes() <= shape.bytes_max(&root) {
+                self.root = root;
+                break;
+            }
+            let root = Link::of(Bytes::new(), root);
             let mut parts = Vec::new();
             root.divide(shape, (true, true), &mut parts);
             if parts.len() == 1 {
-                let root = parts.pop().and_then(|mut root| root.node.take());
-                self.root = root.map_or_else(Node::default, |root| *root);
+                let root = parts.pop().and_then(|mut root| root.take_decoded());
+                self.root = root.unwrap_or_default();
                 break;
             }
             self.pages.store(&mut parts, writer);
@@ -160,7 +165,7 @@ impl Pages {
         for (index, link) in links.iter_mut().enumerate() {
             let edges = (is_first && index == 0, is_last && index + 1 == count);
             if link.is_changed
-                && let Some(Node::Inner(below)) = link.node.get_mut().map(|node| &mut **node)
+                && let Some(Node::Inner(below)) = link.decoded_mut()
             {
                 self.flush_removals(below, writer, edges.0 || edges.1);
                 self.settle(below, writer, (shape, shape.buffer), edges);
@@ -193,8 +198,8 @@ impl Pages {
     /// page write costs the same.
     fn flush<E: Entry>(&self, links: &mut [Link<E>], marks: Watermarks) {
         let mut bytes: usize = links.iter().map(|link| link.buffer.bytes()).sum();
-        let mut longest: Vec<usize> = (0..links.len()).collect();
         if bytes > marks.high_bytes {
+            let mut longest: Vec<usize> = (0..links.len()).collect();
             longest.sort_by_key(|index| std::cmp::Reverse(links[*index].buffer.bytes()));
             for index in longest {
                 let late_bytes = links[index].buffer.bytes();
@@ -228,7 +233,17 @@ impl Pages {
             let mut page = BytesMut::with_capacity(node.page_bytes());
             node.put(&mut page);
             let number = *link.page.get_or_insert_with(|| location.new_page());
-            link.hash = writer.write(location, number, page.freeze());
+            // Caches count a page by its length, so it must not have much spare capacity.
+            let page = match page.capacity() - page.len() > page.len() / 32 {
+                true => Bytes::copy_from_slice(&page),
+                false => page.freeze(),
+            };
+            link.hash = writer.write(location, number, page.clone());
+            // Most leaves of a queue are not read again soon.
+            if E::IS_SCATTERED || matches!(**node, Node::Inner(_)) {
+                self.reader
+                    .keep::<E>(location.name_of(number), link.hash, page);
+            }
             link.is_changed = false;
         }
     }
@@ -262,7 +277,7 @@ impl<E: Entry> Link<E> {
         next.node(pages);
         self.entries += next.entries;
         self.bytes += next.bytes;
-        match (self.node_mut(pages), next.node.take().map(|node| *node)) {
+        match (self.node_mut(pages), next.take_decoded()) {
             (Node::Leaf(leaf), Some(Node::Leaf(other))) => leaf.append(&other),
             (Node::Inner(links), Some(Node::Inner(mut other))) => {
                 // As the first link, it also covered the entries before its own `from`.
@@ -282,12 +297,11 @@ impl<E: Entry> Link<E> {
         if !self.is_changed || self.node.get().is_none_or(|node| fits(node)) {
             return parts.push(self);
         }
-        let Some(node) = self.node.take() else {
+        let Some(mut node) = self.take_decoded() else {
             return parts.push(self);
         };
         let (from, page, at) = (self.from, self.page, parts.len());
         let page_bytes_max = shape.bytes_max(&node);
-        let mut node = *node;
         let lengths = match &node {
             Node::Leaf(entries) => lengths_of(entries.sizes(), 1, page_bytes_max, edges),
             Node::Inner(links) => {

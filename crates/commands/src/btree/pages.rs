@@ -30,9 +30,9 @@ use mds_types::{Body, Collection, FeatureLevel, Hlc, NodeId, Version, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Profile;
+pub use super::cache::PageCache;
 pub(crate) use super::orphans::Dropped;
 pub use super::orphans::OrphanList;
-pub use super::reader::PageCache;
 pub(crate) use super::reader::PageReader;
 use crate::{FieldTimes, WorkingSet};
 
@@ -320,7 +320,7 @@ pub(crate) fn whole(bytes_max: usize) -> BytesMut {
 
 /// Starts the record of a collection with these trees.
 pub(crate) fn paged(locations: &[&Location]) -> BytesMut {
-    let mut out = BytesMut::new();
+    let mut out = BytesMut::with_capacity(2 + locations.len() * size_of::<Location>());
     out.put_u8(PAGED);
     out.put_u8(locations.len() as u8);
     locations.iter().for_each(|location| location.put(&mut out));

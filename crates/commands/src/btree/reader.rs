@@ -1,7 +1,13 @@
 //! The sources from which commands read pages.
 //!
-//! **Invariant**: a page is used only if it has the hash in its link. So it may come from anywhere,
-//! and caches need no invalidation.
+//! **Invariants**
+//!
+//! 1. A page is used only if it has the hash in its link. So it may come from anywhere, and caches
+//!    need no invalidation.
+//! 2. The cache decides only which pages are missing and how many are lent. If none is missing,
+//!    replies and writes are the same with any cache.
+//! 3. Every page that is decoded or indexed counts as lent, unless it was placed. So the limit on
+//!    lent pages bounds the work of a command, however much is cached.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -10,101 +16,101 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_types::planted;
-use parking_lot::Mutex;
-use quick_cache::Weighter;
-use quick_cache::unsync::Cache;
-use rustc_hash::{FxBuildHasher, FxHashMap};
-use xxhash_rust::xxh3::xxh3_64;
+use rustc_hash::FxHashMap;
 
-use super::pages::{PageName, Sizes};
-use crate::headroom::{FreeMemory, Headroom};
+use super::Entry;
+use super::cache::{Page, PageCache};
+use super::index::Index;
+use super::pages::PageName;
+use crate::headroom::Headroom;
 
 /// Read-ahead: a scan requests this many pages at once, plus twice the number it has.
 const AHEAD: usize = 4;
 
-/// The approximate overhead of a cached page.
-const ENTRY_BYTES: usize = 160;
-
-/// Recently written or read pages, shared by all threads.
-#[derive(Clone)]
-pub struct PageCache {
-    pages: Arc<Mutex<Cached>>,
-    free: Option<FreeMemory>,
-}
-
-/// The hasher has no seed, so eviction is deterministic. Clients cannot choose page names.
-type Cached = Cache<PageName, (u64, Bytes), ByLength, FxBuildHasher>;
-
-#[derive(Clone)]
-struct ByLength;
-
-impl Weighter<PageName, (u64, Bytes)> for ByLength {
-    fn weight(&self, _: &PageName, (_, page): &(u64, Bytes)) -> u64 {
-        (ENTRY_BYTES + page.len()) as u64
-    }
-}
-
-impl PageCache {
-    /// A cache of this capacity.
-    pub fn new(bytes_max: usize) -> PageCache {
-        let pages = bytes_max / Sizes::default().page_bytes_max;
-        let (hasher, lifecycle) = Default::default();
-        let cache = Cache::with(pages, bytes_max as u64, ByLength, hasher, lifecycle);
-        PageCache {
-            pages: Arc::new(Mutex::new(cache)),
-            free: None,
-        }
-    }
-
-    /// Limits the memory of the commands that run with this cache.
-    pub fn with_free_memory(mut self, free: FreeMemory) -> PageCache {
-        self.free = Some(free);
-        self
-    }
-
-    /// Stores a copy of a page, or removes a deleted page.
-    pub fn put(&self, name: &[u8], page: Option<&Bytes>) {
-        let Ok(name) = PageName::try_from(name) else {
-            return;
-        };
-        match page.map(|page| (xxh3_64(page), Bytes::copy_from_slice(page))) {
-            Some(page) => self.pages.lock().insert(name, page),
-            None => drop(self.pages.lock().remove(&name)),
-        }
-    }
-
-    pub(crate) fn get(&self, name: &PageName) -> Option<(u64, Bytes)> {
-        self.pages.lock().get(name).cloned()
-    }
-}
-
-impl std::fmt::Debug for PageCache {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} pages", self.pages.lock().len())
-    }
-}
+/// A reader does not add longer pages to the cache. They hold a single element.
+const KEPT_PAGE_BYTES_MAX: usize = 64 * 1024;
 
 /// The pages that commands can read, and the names of those that were missing.
 #[derive(Clone, Default)]
 pub(crate) struct PageReader(Rc<RefCell<Pages>>);
 
-/// A fallback source of pages with their hashes, such as the cache.
-type Lender = Box<dyn Fn(&PageName) -> Option<(u64, Bytes)>>;
+/// A source of the pages that are neither placed nor cached.
+type Lender = Box<dyn Fn(&PageName) -> Option<Bytes>>;
 
 #[derive(Default)]
 struct Pages {
+    cache: Option<PageCache>,
     lender: Option<Lender>,
-    /// The number of pages taken from the fallback, and its limit.
+    /// The number of pages taken from these two, and its limit.
     lent: usize,
     lent_max: usize,
     there: HashMap<Bytes, Option<Bytes>>,
-    /// The pages that were read, with their hashes.
-    opened: FxHashMap<PageName, (u64, Bytes)>,
-    /// The pages that were neither loaded nor in the fallback.
+    /// The pages that were read.
+    opened: FxHashMap<PageName, Arc<Page>>,
+    /// The pages that were neither placed nor lent.
     missing: BTreeSet<Bytes>,
     /// A page did not have the hash in its parent's link.
     is_torn: bool,
     headroom: Headroom,
+}
+
+fn has_hash(page: &Page, hash: u64) -> bool {
+    page.hash == hash || planted!(PageBelieved)
+}
+
+impl Pages {
+    /// The cache, if it stands before a lender. The reader then fills it; otherwise its owner does.
+    fn filled_cache(&self) -> Option<&PageCache> {
+        self.lender.as_ref().and(self.cache.as_ref())
+    }
+
+    fn open(&mut self, name: PageName, hash: u64) -> Option<Arc<Page>> {
+        let is_it = |page: &Arc<Page>| has_hash(page, hash);
+        if let Some(page) = self.opened.get(&name).filter(|page| is_it(page)) {
+            return Some(page.clone());
+        }
+        let page = match self.there.get(&name[..]) {
+            _ if self.headroom.is_exhausted => None,
+            Some(page) => {
+                let page = page.clone().map(Page::of).filter(is_it);
+                self.is_torn |= page.is_none();
+                Some(page?)
+            }
+            None if self.lent >= self.lent_max => None,
+            None => {
+                let cached = self.cache.as_ref().and_then(|cache| cache.get(&name));
+                let lend = || self.lender.as_ref()?(&name).map(Page::of).filter(is_it);
+                let lent = cached.filter(is_it).or_else(lend);
+                self.lent += usize::from(lent.is_some());
+                lent
+            }
+        };
+        let Some(page) = page else {
+            self.missing.insert(Bytes::copy_from_slice(&name));
+            return None;
+        };
+        self.headroom.spend(page.bytes.len());
+        self.opened.insert(name, page.clone());
+        Some(page)
+    }
+
+    /// Gives a page its index, here and in the cache. None if the page is damaged.
+    fn index<E: Entry>(&mut self, name: PageName, page: &Page) -> Option<Arc<Page>> {
+        let (hash, index) = (page.hash, Some(Index::of::<E>(&page.bytes)?));
+        let cached = self.cache.as_ref().and_then(|cache| cache.get(&name));
+        let is_kept = self.filled_cache().is_some() && page.bytes.len() <= KEPT_PAGE_BYTES_MAX;
+        let (bytes, cache) = match cached.filter(|cached| cached.hash == hash) {
+            Some(cached) => (cached.bytes.clone(), &self.cache),
+            None if is_kept => (Bytes::copy_from_slice(&page.bytes), &self.cache),
+            None => (page.bytes.clone(), &None),
+        };
+        let page = Arc::new(Page { hash, bytes, index });
+        if let Some(cache) = cache {
+            cache.insert(name, page.clone());
+        }
+        self.opened.insert(name, page.clone());
+        Some(page)
+    }
 }
 
 impl PageReader {
@@ -115,6 +121,11 @@ impl PageReader {
     pub(crate) fn set_lender(&self, lender: Lender, pages_max: usize) {
         let pages = &mut *self.0.borrow_mut();
         (pages.lender, pages.lent_max) = (Some(lender), pages_max);
+    }
+
+    pub(crate) fn set_cache(&self, cache: &PageCache, pages_max: usize) {
+        let pages = &mut *self.0.borrow_mut();
+        (pages.cache, pages.lent_max) = (Some(cache.clone()), pages_max);
     }
 
     pub(crate) fn limit_memory(&self, cache: &PageCache) {
@@ -144,42 +155,52 @@ impl PageReader {
 
     /// The page with this name and hash. A page that is not available is recorded as missing.
     pub(crate) fn read(&self, name: PageName, hash: u64) -> Option<Bytes> {
+        Some(self.0.borrow_mut().open(name, hash)?.bytes.clone())
+    }
+
+    /// As [`PageReader::read`], with an index. A page that has one in the cache before a lender
+    /// does not count as lent.
+    pub(super) fn read_indexed<E: Entry>(&self, name: PageName, hash: u64) -> Option<Arc<Page>> {
         let pages = &mut *self.0.borrow_mut();
-        let is_it = |(its, _): &(u64, Bytes)| *its == hash || planted!(PageBelieved);
-        if let Some((_, page)) = pages.opened.get(&name).filter(|page| is_it(page)) {
-            return Some(page.clone());
+        let is_indexed = |page: &Page| page.index.as_ref().is_some_and(Index::is_of::<E>);
+        if !pages.headroom.is_exhausted
+            && let Some(page) = pages.filled_cache().and_then(|cache| cache.get(&name))
+            && has_hash(&page, hash)
+            && is_indexed(&page)
+        {
+            return Some(page);
         }
-        let page = match pages.there.get(&name[..]) {
-            _ if pages.headroom.is_exhausted => {
-                pages.missing.insert(Bytes::copy_from_slice(&name));
-                None
-            }
-            Some(page) => {
-                let page = page.clone().map(|page| (xxh3_64(&page), page));
-                let page = page.filter(is_it);
-                pages.is_torn |= page.is_none();
-                page
-            }
-            None => {
-                let lender = pages.lender.as_ref();
-                let lender = lender.filter(|_| pages.lent < pages.lent_max);
-                let lent = lender.and_then(|lend| lend(&name)).filter(is_it);
-                match lent {
-                    Some(_) => pages.lent += 1,
-                    None => drop(pages.missing.insert(Bytes::copy_from_slice(&name))),
-                }
-                lent
-            }
-        }?;
-        pages.headroom.spend(page.1.len());
-        pages.opened.insert(name, page.clone());
-        Some(page.1)
+        let page = pages.open(name, hash)?;
+        match is_indexed(&page) {
+            true => Some(page),
+            false => pages.index::<E>(name, &page),
+        }
+    }
+
+    /// Caches a page that is being written, with an index if it is likely to be searched.
+    pub(super) fn keep<E: Entry>(&self, name: PageName, hash: u64, bytes: Bytes) {
+        let pages = self.0.borrow();
+        // With missing pages the execution is repeated, and needs the old content again.
+        if let Some(cache) = pages.filled_cache()
+            && pages.missing.is_empty()
+            && bytes.len() <= KEPT_PAGE_BYTES_MAX
+        {
+            let index = E::IS_SCATTERED.then(|| Index::of::<E>(&bytes)).flatten();
+            cache.insert(name, Arc::new(Page { hash, bytes, index }));
+        }
+    }
+
+    /// Removes a page that is being deleted from the cache.
+    pub(crate) fn forget(&self, name: &[u8]) {
+        if let Some(cache) = self.0.borrow().filled_cache() {
+            cache.put(name, None);
+        }
     }
 
     /// The length of a page that was read; zero for any other.
     pub(crate) fn length_of(&self, name: &PageName) -> usize {
         let pages = self.0.borrow();
-        pages.opened.get(name).map_or(0, |(_, page)| page.len())
+        pages.opened.get(name).map_or(0, |page| page.bytes.len())
     }
 
     /// Whether so many pages are missing that a scan should stop and wait for them.

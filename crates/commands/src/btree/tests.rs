@@ -50,7 +50,7 @@ impl<E: Entry> Kept<E> {
             (BytesMut::new(), PageReader::default(), self.pages.clone());
         self.tree.put_root(&mut root);
         self.written_bytes += root.len();
-        reader.set_lender(Box::new(move |name| pages.get(name)), usize::MAX);
+        reader.set_cache(&pages, usize::MAX);
         let location = self.tree.location().unwrap().clone();
         self.tree = Tree::take_root(location, root.freeze(), reader).unwrap();
     }

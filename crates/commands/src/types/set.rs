@@ -48,8 +48,7 @@ impl Set {
     }
 
     fn add(&mut self, member: Bytes) -> bool {
-        // An existing member must not cause a write.
-        !self.members.contains(&member) && self.members.set(member, Bytes::new())
+        self.members.set(member, Bytes::new())
     }
 
     fn remove(&mut self, member: &[u8]) -> bool {

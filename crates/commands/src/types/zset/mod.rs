@@ -109,6 +109,10 @@ impl Entry for Scored {
         Some(cmp_numbered(score, read_part(&mut bytes)?, sort_key))
     }
 
+    fn head_written(mut bytes: &[u8]) -> Option<u32> {
+        Some((sort_key_of_score(bytes.try_get_f64_le().ok()?) >> 32) as u32)
+    }
+
     fn cmp_sort_key(&self, sort_key: &[u8]) -> Ordering {
         cmp_numbered(sort_key_of_score(self.0), &self.1, sort_key)
     }

@@ -1,0 +1,101 @@
+//! The pages that a node keeps in memory between executions, with their [indexes](super::index).
+//!
+//! **Invariants**
+//!
+//! 1. A [`Page`] never changes, and its hash and its index follow from its bytes. Readers compare
+//!    the hash with their link, so an outdated page, or one from a discarded execution, is a miss.
+//! 2. Pages and indexes together stay within the capacity. No page is part of a larger buffer.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+use rustc_hash::FxBuildHasher;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::index::Index;
+use super::pages::{PageName, Sizes};
+use crate::headroom::FreeMemory;
+
+/// The approximate overhead of a cached page.
+const ENTRY_BYTES: usize = 144 + size_of::<Page>();
+
+/// The content of a page.
+pub(crate) struct Page {
+    pub(super) hash: u64,
+    pub(super) bytes: Bytes,
+    /// None until the page is searched.
+    pub(super) index: Option<Index>,
+}
+
+impl Page {
+    pub(crate) fn of(bytes: Bytes) -> Arc<Page> {
+        let (hash, index) = (xxh3_64(&bytes), None);
+        Arc::new(Page { hash, bytes, index })
+    }
+}
+
+/// Recently written or read pages, shared by all threads.
+#[derive(Clone)]
+pub struct PageCache {
+    pages: Arc<Mutex<Cached>>,
+    pub(super) free: Option<FreeMemory>,
+}
+
+/// The hasher has no seed, so eviction is deterministic. Clients cannot choose page names.
+type Cached = Cache<PageName, Arc<Page>, ByMemory, FxBuildHasher>;
+
+#[derive(Clone)]
+struct ByMemory;
+
+impl Weighter<PageName, Arc<Page>> for ByMemory {
+    fn weight(&self, _: &PageName, page: &Arc<Page>) -> u64 {
+        (ENTRY_BYTES + page.bytes.len() + page.index.as_ref().map_or(0, Index::bytes)) as u64
+    }
+}
+
+impl PageCache {
+    /// A cache of this capacity.
+    pub fn new(bytes_max: usize) -> PageCache {
+        let pages = bytes_max / Sizes::default().page_bytes_max;
+        let (hasher, lifecycle) = Default::default();
+        let cache = Cache::with(pages, bytes_max as u64, ByMemory, hasher, lifecycle);
+        PageCache {
+            pages: Arc::new(Mutex::new(cache)),
+            free: None,
+        }
+    }
+
+    /// Limits the memory of the commands that run with this cache.
+    pub fn with_free_memory(mut self, free: FreeMemory) -> PageCache {
+        self.free = Some(free);
+        self
+    }
+
+    /// Stores a copy of a page, or removes a deleted page.
+    pub fn put(&self, name: &[u8], page: Option<&Bytes>) {
+        let Ok(name) = PageName::try_from(name) else {
+            return;
+        };
+        match page {
+            Some(page) => self.insert(name, Page::of(Bytes::copy_from_slice(page))),
+            None => drop(self.pages.lock().remove(&name)),
+        }
+    }
+
+    pub(super) fn insert(&self, name: PageName, page: Arc<Page>) {
+        self.pages.lock().insert(name, page);
+    }
+
+    pub(super) fn get(&self, name: &PageName) -> Option<Arc<Page>> {
+        self.pages.lock().get(name).cloned()
+    }
+}
+
+impl std::fmt::Debug for PageCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} pages", self.pages.lock().len())
+    }
+}
