@@ -41,15 +41,14 @@ impl Expiry {
 }
 
 impl WorkingSet {
-    /// If `hexpired` events are on, purges expired fields from the keys that were placed, so that
+    /// If `hexpired` events are on, purges expired fields from the newly placed keys, so that
     /// the event precedes those of later commands. Long hashes are left to garbage collection: a
     /// round that deletes or repairs one must not depend on its pages.
     pub fn purge_for_events(&mut self) {
         if !self.teller.tells(Change::Hash) {
             return;
         }
-        let keys: Vec<Bytes> = self.keys().cloned().collect();
-        for key in &keys {
+        for key in &self.take_new_keys() {
             self.purge_fields(key, self.now_ms(), false);
         }
     }

@@ -6,12 +6,15 @@
 use std::cmp::Ordering;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::btree::pages::{Location, Opened, PageWriter, paged, whole};
 use crate::btree::{Entry, Profile, Tree, cmp_numbered};
+use crate::integer;
+use crate::types::keys::NUMBERS_MAX;
 
 /// Bits of a name's hash that are no part of a cursor: some clients keep it as a floating-point
 /// number.
@@ -105,16 +108,22 @@ pub(crate) fn scan(tree: &Tree<Field>, cursor: u64, count: usize) -> (Vec<&Field
     (found, 0)
 }
 
+/// Whether Redis would keep these as a set of integers, which is not in the order of a hash table.
+fn is_intset(few: &IndexMap<Bytes, Bytes, RandomState>) -> bool {
+    let is_number = |(name, value): (&Bytes, &Bytes)| value.is_empty() && integer(name).is_some();
+    few.len() <= NUMBERS_MAX && few.iter().all(is_number)
+}
+
 /// See the module's chapter.
 #[derive(Clone, Debug)]
 pub(crate) enum Fields {
-    Few(IndexMap<Bytes, Bytes>, usize),
+    Few(IndexMap<Bytes, Bytes, RandomState>, usize),
     Many(Tree<Field>),
 }
 
 impl Default for Fields {
     fn default() -> Fields {
-        Fields::Few(IndexMap::new(), 0)
+        Fields::Few(IndexMap::default(), 0)
     }
 }
 
@@ -124,7 +133,11 @@ impl Fields {
         if !opened.locations.is_empty() {
             return Tree::take_last(opened).map(Fields::Many);
         }
-        let mut fields = Fields::default();
+        let mut rest = &opened.bytes[..];
+        let parts = std::iter::from_fn(|| read_part(&mut rest)).count();
+        let capacity = (parts / (1 + usize::from(has_values)) + 1).min(SHIFTED_MAX);
+        let few = IndexMap::with_capacity_and_hasher(capacity, RandomState::default());
+        let mut fields = Fields::Few(few, 0);
         while !opened.bytes.is_empty() {
             let name = take_part(&mut opened.bytes)?;
             let value = match has_values {
@@ -165,6 +178,7 @@ impl Fields {
     fn pack(&mut self, writer: &mut PageWriter<'_>) {
         if let Fields::Few(few, bytes) = self
             && !writer.is_whole(Field::PROFILE, (few.len(), *bytes), false)
+            && !(is_intset(few) && writer.is_whole(Profile::Usual, (few.len(), *bytes), false))
         {
             self.make_tree();
         }
@@ -227,24 +241,25 @@ impl Fields {
         self.get(name).is_some()
     }
 
-    /// Whether the name is new. A tree does not change if the name has this value already.
+    /// Whether the name is new.
     pub(crate) fn set(&mut self, name: Bytes, value: Bytes) -> bool {
         let field = Field { name, value };
         match self {
             Fields::Few(few, bytes) => {
                 *bytes += field.bytes();
-                let Field { name, value } = field;
-                let Some(old) = few.get_mut(&name) else {
-                    return few.insert(name, value).is_none();
+                let name_bytes = part_bytes(field.name.len());
+                let Some(old) = few.insert(field.name, field.value) else {
+                    return true;
                 };
-                *bytes -= part_bytes(name.len()) + part_bytes(old.len());
-                *old = value;
+                *bytes -= name_bytes + part_bytes(old.len());
                 false
             }
             Fields::Many(tree) => {
                 let spot = tree.seek(&field.sort_key());
                 let is_same = (spot.entry.as_ref()).is_some_and(|old| old.value == field.value);
-                !is_same && tree.put_at(spot, field).is_none()
+                // `HSET` writes the record all the same, for `WATCH`. `SADD` does not.
+                let is_skipped = is_same && (field.value.is_empty() || !tree.awaits_flush());
+                !is_skipped && tree.put_at(spot, field).is_none()
             }
         }
     }

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::random::SplitMix64;
@@ -31,7 +32,7 @@ use super::value::{Data, Form, Value};
 use super::{Group, Refusal, Spec, WRONG_TYPE, table};
 use crate::Reply;
 use crate::btree::pages::{
-    Opened, PageCache, PageName, PageReader, PageWriter, Sizes, is_page, paged_record,
+    PageCache, PageName, PageReader, PageWriter, Sizes, has_moved_to, is_page, paged_record,
 };
 use crate::types::string::paged::PagedString;
 
@@ -129,7 +130,11 @@ pub struct Published {
 /// The keys that commands run on.
 #[derive(Debug)]
 pub struct WorkingSet {
-    cells: IndexMap<Bytes, Cell>,
+    cells: IndexMap<Bytes, Cell, RandomState>,
+    /// The cell that was used last. A command looks its key up several times.
+    latest: usize,
+    /// The cells that [`WorkingSet::take_new_keys`] has covered.
+    cells_taken: usize,
     source: Option<Rc<dyn Source>>,
     missing: Vec<Bytes>,
     /// The keys that existed when they were placed.
@@ -179,7 +184,9 @@ impl WorkingSet {
     /// `seed` the seed of commands such as `SPOP`.
     pub fn new(now_ms: u64, bytes_max: usize, seed: u64) -> WorkingSet {
         WorkingSet {
-            cells: IndexMap::new(),
+            cells: IndexMap::default(),
+            latest: 0,
+            cells_taken: 0,
             source: None,
             missing: Vec::new(),
             keys_found: 0,
@@ -271,7 +278,7 @@ impl WorkingSet {
             is_changed: false,
             is_purged: false,
         };
-        self.cells.insert(key, cell);
+        self.latest = self.cells.insert_full(key, cell).0;
     }
 
     /// Lets commands read up to `pages_max` pages that were not placed. Any source will do, because
@@ -355,8 +362,7 @@ impl WorkingSet {
             // Pages know the name of their collection.
             if let Data::Closed(collection, bytes) = &value.data
                 && *collection != Collection::Page
-                && Opened::new(bytes.clone(), self.reader.clone())
-                    .is_some_and(|opened| opened.has_moved_to(key))
+                && has_moved_to(bytes, key)
             {
                 value.data.open(&self.reader, self.now_ms);
             }
@@ -446,6 +452,13 @@ impl WorkingSet {
     /// The keys that were placed or used, without pages.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.cells.keys().filter(|key| !is_page(key))
+    }
+
+    /// Those of its [keys](WorkingSet::keys) that were added since the last call.
+    pub(crate) fn take_new_keys(&mut self) -> Vec<Bytes> {
+        let from = std::mem::replace(&mut self.cells_taken, self.cells.len());
+        let keys = self.cells[from..].keys().filter(|key| !is_page(key));
+        keys.cloned().collect()
     }
 
     /// The number of keys that commands have created, less those that they have deleted.
@@ -805,7 +818,7 @@ impl WorkingSet {
         }
         let index = self.index_of(key);
         self.edited.push(index);
-        let value = &mut self.cell(key).value;
+        let value = &mut self.cell_at(index).value;
         Ok(value.as_mut().and_then(|value| F::of_mut(&mut value.data)))
     }
 

@@ -12,8 +12,8 @@
 //!
 //! Changes are kept in a [`buffer`] with the link to their page, so most of them write only the
 //! collection's own record. [`seek`] searches through buffers, [`cut`] removes ranges, [`pack`]
-//! decides what is flushed to pages, and [`reclaim`] frees the space of removed entries. The
-//! [`cache`] keeps pages between executions, each with an [`index`] for searches.
+//! and [`early`] decide what is flushed to pages, and [`reclaim`] frees the space of removed
+//! entries. The [`cache`] keeps pages between executions, each with an [`index`] for searches.
 //!
 //! **Invariants**
 //!
@@ -25,6 +25,7 @@
 mod buffer;
 mod cache;
 mod cut;
+mod early;
 mod entries;
 mod index;
 mod orphans;
@@ -74,6 +75,8 @@ pub(crate) enum Profile {
     Usual,
     /// It changes at its ends, and all the time, even while it is short.
     Queue,
+    /// Its elements have similar sizes, and change one at a time.
+    Even,
     /// Small elements change beside large ones.
     Uneven,
 }
@@ -504,7 +507,7 @@ impl<E: Entry> Tree<E> {
 
     /// Writes the root with a length prefix, so that more data can follow.
     pub(crate) fn put_root_as_part(&self, out: &mut BytesMut) {
-        let mut root = BytesMut::new();
+        let mut root = BytesMut::with_capacity(self.root.page_bytes());
         self.put_root(&mut root);
         put_part(out, &root);
     }

@@ -7,7 +7,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Entry, Link, Node, Pages, Profile, Tree};
+use super::{Entry, Link, Node, Pages, Profile, Tree, early};
 use crate::btree::pages::{Dropped, PageWriter};
 
 /// An inner node takes at least this many links of any length. Otherwise a tree could grow without
@@ -34,7 +34,7 @@ struct Shape {
 }
 
 /// Above the high-water mark, buffers are flushed until the rest is below the low-water mark.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Watermarks {
     high_bytes: usize,
     low_bytes: usize,
@@ -74,6 +74,19 @@ impl Shape {
         }
     }
 
+    /// The marks of an inner page. Above a few leaves, rewriting large buffers would cost more than
+    /// they save.
+    fn buffer_of<E: Entry>(self, links: &[Link<E>], writer: &PageWriter<'_>) -> Watermarks {
+        if !E::IS_SCATTERED || !writer.keeps_records_short() {
+            return self.buffer;
+        }
+        let bytes: usize = links.iter().map(|link| link.bytes).sum();
+        Watermarks {
+            high_bytes: self.buffer.high_bytes.min(bytes / 3),
+            low_bytes: self.buffer.low_bytes.min(bytes / 4),
+        }
+    }
+
     fn bytes_max<E>(self, node: &Node<E>) -> usize {
         match node {
             Node::Leaf(_) => self.leaf_bytes_max,
@@ -109,6 +122,9 @@ impl<E: Entry> Tree<E> {
             Node::Inner(links) => links,
             leaf => vec![Link::of(Bytes::new(), leaf)],
         };
+        if E::IS_SCATTERED && writer.keeps_records_short() && early::is_due(&links, writer.sizes) {
+            self.pages.flush(&mut links, Watermarks::default());
+        }
         let root_buffer = (shape, shape.root_buffer);
         self.pages
             .settle(&mut links, writer, root_buffer, (true, true));
@@ -168,7 +184,8 @@ impl Pages {
                 && let Some(Node::Inner(below)) = link.decoded_mut()
             {
                 self.flush_removals(below, writer, edges.0 || edges.1);
-                self.settle(below, writer, (shape, shape.buffer), edges);
+                let marks = shape.buffer_of(below, writer);
+                self.settle(below, writer, (shape, marks), edges);
             }
         }
         let mut joined: Vec<Link<E>> = Vec::with_capacity(count);

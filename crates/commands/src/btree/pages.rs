@@ -34,6 +34,7 @@ pub use super::cache::PageCache;
 pub(crate) use super::orphans::Dropped;
 pub use super::orphans::OrphanList;
 pub(crate) use super::reader::PageReader;
+use crate::types::keys::PACKED_MAX;
 use crate::{FieldTimes, WorkingSet};
 
 const WHOLE: u8 = 0;
@@ -71,8 +72,8 @@ const OWNER: u64 = 0;
 /// The sizes that decide when a collection is stored in pages, and how large these are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sizes {
-    /// A value of up to this size is stored in its own record. For a list or a stream that gets
-    /// small changes, the limit is an eighth of it.
+    /// A value of up to this size is stored in its own record. For a list, a stream or a
+    /// collection of many elements that gets small changes, the limit is an eighth of it.
     pub whole_bytes_max: usize,
     /// The size of a page, unless a single element is longer.
     pub page_bytes_max: usize,
@@ -301,14 +302,11 @@ impl Opened {
     pub(crate) fn at(self, now_ms: u64) -> Opened {
         Opened { now_ms, ..self }
     }
+}
 
-    /// Whether the owner pages name a key other than this one.
-    pub(crate) fn has_moved_to(&self, key: &[u8]) -> bool {
-        let owner = xxh3_64(key);
-        self.locations
-            .iter()
-            .any(|location| location.owner != owner)
-    }
+/// Whether the owner pages of the collection in this record name a key other than this one.
+pub(crate) fn has_moved_to(record: &Bytes, key: &[u8]) -> bool {
+    has_pages(record) && locations_in(record).any(|location| location.owner != xxh3_64(key))
 }
 
 /// Starts the record of a collection without pages.
@@ -358,7 +356,10 @@ impl PageWriter<'_> {
             false => self.keeps_records_short() && bytes > REWRITE_FACTOR * self.argument_bytes,
         };
         let (mut most, mut few) = (self.sizes.whole_bytes_max, FEW);
+        // Redis keeps the order of a hash only while it is packed.
+        let is_many = elements > PACKED_MAX / (1 + usize::from(has_pages));
         match profile {
+            Profile::Even | Profile::Uneven if is_strict && is_many => most /= 8,
             Profile::Queue if is_strict => most /= 8,
             Profile::Uneven if is_strict && bytes <= MOVED_BYTES_MAX => few = 0,
             _ => {}

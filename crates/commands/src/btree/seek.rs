@@ -48,17 +48,39 @@ impl<E: Entry> Spot<E> {
         let mut steps = steps.iter();
         while let Some(step) = shift(&mut self.place, &mut steps) {
             let entry = from(step.start as usize);
-            match (step.kind, E::cmp_written(entry, sort_key)) {
-                (Kind::Remove, _) => self.entry = None,
-                (_, Some(Ordering::Less)) => self.place += 1,
-                (_, Some(Ordering::Equal)) => {
+            if step.kind == Kind::Remove {
+                self.entry = None;
+                continue;
+            }
+            match E::cmp_written(entry, sort_key) {
+                Some(order @ (Ordering::Less | Ordering::Greater)) => {
+                    let stride = usize::from(order.is_lt());
+                    let run = sorted_run(steps.as_slice(), self.place + stride, stride);
+                    let order_of = |it: &Step| E::cmp_written(from(it.start as usize), sort_key);
+                    let alike = run.partition_point(|it| order_of(it) == Some(order));
+                    self.place += stride * (1 + alike);
+                    steps = steps.as_slice()[alike..].iter();
+                }
+                Some(Ordering::Equal) => {
                     let length = E::measure(entry).map_or(0, |(length, _)| length);
                     self.entry = E::take(&mut Bytes::copy_from_slice(&entry[..length]));
                 }
-                (_, Some(Ordering::Greater) | None) => {}
+                None => {}
             }
         }
     }
+}
+
+/// The leading insertions at positions that go on from `place` with a stride of one or of zero.
+/// Their entries ascend or descend, as scores do that are times, so they need no comparison each.
+fn sorted_run(steps: &[Step], place: usize, stride: usize) -> &[Step] {
+    let ends =
+        |(at, it): (usize, &Step)| it.kind != Kind::Insert || it.place != place + at * stride;
+    &steps[..steps
+        .iter()
+        .enumerate()
+        .position(ends)
+        .unwrap_or(steps.len())]
 }
 
 /// Shifts a position by the changes before it, up to the next change at that very position.

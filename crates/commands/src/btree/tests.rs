@@ -123,6 +123,42 @@ fn a_change_among_ten_times_as_many_fields_writes_little_more() {
     assert!(long < 1_600 && long < 2 * short, "{short} and {long} bytes");
 }
 
+#[test]
+fn each_key_is_found_among_buffered_runs_that_ascend_or_descend() {
+    let entry = |score: u64| -> Scored { (score as f64, Bytes::new()) };
+    let mut model = std::collections::BTreeSet::from_iter((0..1_000).map(|it| it * 100));
+    let mut kept = Kept::new(Tree::of(model.iter().copied().map(entry)), Sizes::default());
+    let mut random = SplitMix64::new(3);
+    for round in 0..100 {
+        kept.store();
+        let (from, stride) = (50 + random.below(2_000), [2, -2][round % 2]);
+        for score in (0..20).map(|at| from.wrapping_add_signed(at * stride)) {
+            assert_eq!(kept.tree.put(entry(score)).is_none(), model.insert(score));
+        }
+        for score in from - 50..from + 50 {
+            let spot = kept.tree.seek(&entry(score).sort_key());
+            assert_eq!(spot.place, model.range(..score).count());
+            assert_eq!(spot.entry.is_some(), model.contains(&score));
+        }
+    }
+}
+
+#[test]
+fn no_bytes_make_an_index_panic() {
+    let mut random = SplitMix64::new(5);
+    for _ in 0..20_000 {
+        let page = Vec::from_iter((0..random.below(60)).map(|_| random.below(4) as u8));
+        match index::Index::of::<Field>(&page).map(|index| index.content) {
+            Some(index::Content::Leaf(leaf)) => drop(leaf.find::<Field>(&page, &[1])),
+            Some(index::Content::Inner(inner)) => {
+                let steps = inner.find(&page, &[1]).map_or(&[][..], |(_, steps)| steps);
+                assert!(steps.iter().all(|step| step.start as usize <= page.len()));
+            }
+            None => {}
+        }
+    }
+}
+
 /// The most links or entries of any node in memory.
 fn widest<E: Entry>(node: &Node<E>) -> (usize, usize) {
     let Node::Inner(links) = node else {

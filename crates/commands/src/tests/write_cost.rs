@@ -52,6 +52,47 @@ fn a_list_stays_in_its_record_while_that_is_cheap_or_older_nodes_run() {
     assert_eq!(bench.trees_of("q"), 1);
 }
 
+#[test]
+fn an_element_costs_little_among_hundreds_or_thousands() {
+    // A sorted set has two trees.
+    for (name, element, most) in [
+        ("HSET", " file.mdtest.0.# xxxxxxxxx", 1_500),
+        ("SADD", " file.mdtest.0.xxxxxxxxx.#", 1_500),
+        ("ZADD", " # file.mdtest.0.#", 2_200),
+    ] {
+        for length in [200, 2_000] {
+            let element = |number: usize| element.replace('#', &number.to_string());
+            let (mut bench, all) = (
+                Bench::default(),
+                String::from_iter((0..length).map(element)),
+            );
+            run(&mut bench, &format!("{name} k{all}"));
+            let cost = cost(&mut bench, 300, |bench, number| {
+                run(bench, &format!("{name} k{}", element(length + number)));
+            });
+            assert!(cost < most, "{name}: {cost} bytes among {length}");
+        }
+    }
+}
+
+#[test]
+fn a_field_that_keeps_its_value_soon_writes_only_a_short_record() {
+    let mut bench = Bench::default();
+    let set = |bench: &mut Bench, field| drop(run(bench, &format!("HSET h {field} {field:030}")));
+    let costs = [(); 3].map(|()| cost(&mut bench, 300, set));
+    assert!((1..800).contains(&costs[2]), "{costs:?}");
+}
+
+#[test]
+fn what_redis_keeps_packed_keeps_its_order() {
+    let mut bench = Bench::default();
+    (0..128).for_each(|it| drop(run(&mut bench, &format!("HSET h {it} {it:064}"))));
+    (0..512).for_each(|it| drop(run(&mut bench, &format!("SADD s {it}"))));
+    assert_eq!([bench.trees_of("h"), bench.trees_of("s")], [0, 0]);
+    check_on(&mut bench, "HSET h 128 x -> 1\nSADD s 512 -> 1");
+    assert_eq!([bench.trees_of("h"), bench.trees_of("s")], [1, 1]);
+}
+
 /// A Paxos round writes at most 3,000 pages.
 #[test]
 fn a_run_that_changes_many_short_lists_gives_pages_to_only_some() {

@@ -75,7 +75,11 @@ impl WorkingSet {
 
     /// The index of a key's cell, whose value may be unloaded.
     pub(super) fn index_without_content(&mut self, key: &Bytes) -> usize {
+        if (self.cells.get_index(self.latest)).is_some_and(|(latest, _)| latest == key) {
+            return self.latest;
+        }
         if let Some(index) = self.cells.get_index_of(key) {
+            self.latest = index;
             return index;
         }
         let source = self.source.as_ref().filter(|_| !self.is_out_of_memory());

@@ -275,7 +275,10 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
             .record(identity, id);
     }
     stream.producers.iter_mut().for_each(|it| it.expire(now_ms));
-    stream.entries.put((id, fields.to_vec()));
+    // No entry is above the last ID, so this needs no search and reads no page.
+    stream
+        .entries
+        .insert(stream.entries.len(), (id, fields.to_vec()));
     (stream.last, stream.is_made) = (id, true);
     stream.added += 1;
     let is_trimmed = options.trim.is_some_and(|trim| stream.trim(&trim) > 0);

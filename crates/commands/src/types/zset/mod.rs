@@ -17,7 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Opened, PageWriter, paged, whole};
-use crate::btree::{Entry, Spot, Tree, cmp_numbered};
+use crate::btree::{Entry, Profile, Spot, Tree, cmp_numbered};
 use crate::call::{Call, Draw, Outcome, Scan, count_of};
 use crate::fields::{self, Field};
 use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
@@ -75,6 +75,7 @@ fn sort_key_of(score: f64, member: &[u8]) -> Bytes {
 
 impl Entry for Scored {
     const IS_SCATTERED: bool = true;
+    const PROFILE: Profile = Profile::Even;
 
     fn put(&self, out: &mut BytesMut) {
         out.put_f64_le(self.0);

@@ -1,0 +1,156 @@
+//! The cache of pages changes no result, saves reads, and stays within its capacity.
+
+#![allow(clippy::unwrap_used, reason = "this is a test")]
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use mds_commands::{Found, PageCache, Reply, Sizes, Source, Stored, WorkingSet};
+use mds_testkit::allocations::{Counting, measure};
+use mds_types::random::SplitMix64;
+use mds_types::{Hlc, Version};
+
+#[global_allocator]
+static COUNTING: Counting = Counting;
+
+type Results = Vec<(Bytes, Option<Stored>)>;
+
+#[derive(Debug, Default)]
+struct Store {
+    records: RefCell<BTreeMap<Bytes, Stored>>,
+    sizes: Sizes,
+    commits: Cell<u64>,
+    reads: Cell<usize>,
+}
+
+impl Source for Store {
+    fn find(&self, key: &Bytes) -> Option<Option<Found>> {
+        self.reads.update(|reads| reads + 1);
+        Some(self.records.borrow().get(key).map(|stored| Found {
+            body: stored.body.clone(),
+            expires_at_ms: stored.expires_at_ms,
+            version: None,
+        }))
+    }
+}
+
+impl Store {
+    fn begin(self: &Rc<Store>, cache: &PageCache, pages_max: usize) -> WorkingSet {
+        let (mut db, hlc) = (WorkingSet::new(1, 1 << 24, 1), Hlc(self.commits.get()));
+        db.set_trees(
+            Version {
+                hlc,
+                ..Version::default()
+            },
+            self.sizes,
+        );
+        db.set_source(self.clone(), pages_max);
+        db.lend_from(pages_max, cache);
+        db
+    }
+
+    fn execute(self: &Rc<Store>, cache: &PageCache, commands: &[String]) -> (Vec<Reply>, Results) {
+        let mut db = self.begin(cache, usize::MAX);
+        let replies = run(&mut db, commands);
+        db.settle();
+        assert!(!db.is_short_of_pages());
+        (replies, db.into_results().collect())
+    }
+
+    fn commit(&self, results: Results) {
+        self.commits.update(|commits| commits + 1);
+        let writes = results.into_iter().filter_map(|(key, it)| Some((key, it?)));
+        self.records.borrow_mut().extend(writes);
+    }
+
+    fn with_long_set(cache: &PageCache) -> Rc<Store> {
+        let store = Rc::new(Store::default());
+        let commands = Vec::from_iter((0..50_000).map(|it| format!("SADD s {it}")));
+        store.commit(store.execute(cache, &commands).1);
+        store
+    }
+}
+
+fn run(db: &mut WorkingSet, commands: &[String]) -> Vec<Reply> {
+    let run = |command: &String| {
+        let words = command.split(' ').map(|word| Bytes::from(word.to_owned()));
+        db.run(&Vec::from_iter(words)).unwrap_or_else(Reply::Error)
+    };
+    commands.iter().map(run).collect()
+}
+
+fn random_commands(random: &mut SplitMix64) -> Vec<String> {
+    let templates = "HSET h # # # #|HDEL h #|HGET h #|HSCAN h 0|SADD s # # #|SPOP s|SISMEMBER s #|\
+        ZADD z # # # #|ZREM z #|ZRANK z #|ZPOPMIN z|RPUSH l # #|LPOP l|LINDEX l #|XADD x * a #|\
+        XRANGE x 1 + COUNT 2";
+    let templates = Vec::from_iter(templates.split('|'));
+    let commands = (0..random.below(40)).map(|_| {
+        let template = templates[random.below(templates.len() as u64) as usize];
+        let words = template.split(' ').map(|word| match word {
+            "#" => random.below(600).to_string(),
+            _ => word.to_owned(),
+        });
+        Vec::from_iter(words).join(" ")
+    });
+    commands.collect()
+}
+
+#[test]
+fn results_are_the_same_with_any_cache_and_after_discarded_executions() {
+    for seed in 0..4 {
+        let sizes = Sizes {
+            whole_bytes_max: 120,
+            page_bytes_max: 200,
+            late_bytes_max: [80, 1_000][seed % 2],
+        };
+        let store = Rc::new(Store {
+            sizes,
+            ..Store::default()
+        });
+        let mut random = SplitMix64::new(seed as u64);
+        let [none, small, large] = [0, 10_000, 1 << 24].map(PageCache::new);
+        for _ in 0..200 {
+            let commands = random_commands(&mut random);
+            let expected = store.execute(&none, &commands);
+            for cache in [&small, &large] {
+                let mut discarded = store.begin(cache, random.below(60) as usize);
+                run(&mut discarded, &random_commands(&mut random));
+                discarded.into_results().for_each(drop);
+                assert_eq!(store.execute(cache, &commands), expected, "seed {seed}");
+            }
+            store.commit(expected.1);
+        }
+    }
+}
+
+#[test]
+fn searches_in_cached_pages_are_free_and_scans_are_limited() {
+    let cache = PageCache::new(1 << 24);
+    let store = Store::with_long_set(&cache);
+    let commands = Vec::from_iter((0..500).map(|it| format!("SISMEMBER s {it}")));
+    store.execute(&cache, &commands);
+    store.reads.set(0);
+    let mut db = store.begin(&cache, 20);
+    assert_eq!(run(&mut db, &commands), vec![Reply::Integer(1); 500]);
+    assert_eq!((db.pages_lent(), store.reads.get()), (0, 1));
+    run(&mut db, &["SMEMBERS s".to_owned()]);
+    assert!(db.is_short_of_pages() && db.pages_lent() == 20);
+}
+
+/// The index of such short members is larger than their page.
+#[test]
+fn pages_and_indexes_stay_within_the_capacity() {
+    const CAPACITY: usize = 300_000;
+    const EXECUTION_BYTES: usize = 30_000;
+    let store = Store::with_long_set(&PageCache::new(0));
+    let usage = measure(|| {
+        let cache = PageCache::new(CAPACITY);
+        (0..2_000).for_each(|it| drop(store.execute(&cache, &[format!("SISMEMBER s {it}")])));
+    });
+    assert!(
+        (CAPACITY / 2..CAPACITY + EXECUTION_BYTES).contains(&usage.peak),
+        "{usage:?}"
+    );
+}
