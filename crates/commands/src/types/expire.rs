@@ -1,11 +1,19 @@
 //! Expiry times of keys of any type: `EXPIRE`, `TTL`, `PERSIST`, and the `EX` family of options.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
+use mds_types::Collection;
 
 use crate::args::NOT_AN_INTEGER;
+use crate::btree::pages::MOVED_BYTES_MAX;
 use crate::call::{Call, Outcome, flag};
 use crate::spec::{Spec, commands};
-use crate::{Args, Change, Refusal, Reply, integer};
+use crate::value::{Data, Value};
+use crate::{Args, Change, FieldTimes, Growth, Refusal, Reply, WorkingSet, integer};
+
+/// A change of the expiry rewrites a value of up to this many times the usual limit of a record.
+const REWRITTEN_FACTOR: usize = 2;
 
 fn persist(call: &mut Call<'_>) -> Outcome {
     flag(remove_expiry(call))
@@ -75,7 +83,7 @@ pub(super) fn expire_at(call: &mut Call<'_>, at_ms: u64) {
     if at_ms <= call.db.expired_by_ms() {
         call.delete(1);
     } else {
-        call.db.set_expiry(call.word(1), Some(at_ms));
+        change_expiry(call.db, call.word(1), Some(at_ms));
         call.notify(call.word(1), Change::Generic, "expire");
     }
 }
@@ -85,10 +93,44 @@ pub(super) fn remove_expiry(call: &mut Call<'_>) -> bool {
     let value = call.db.metadata(call.word(1));
     let expires = value.is_some_and(|value| value.expires_at_ms.is_some());
     if expires {
-        call.db.set_expiry(call.word(1), None);
+        change_expiry(call.db, call.word(1), None);
         call.notify(call.word(1), Change::Generic, "persist");
     }
     expires
+}
+
+/// Changes the expiry time of a key that exists, which rewrites its record. If the stored record
+/// has an expiry already, further changes are likely, and a large value moves into pages.
+fn change_expiry(db: &mut WorkingSet, key: &Bytes, at_ms: Option<u64>) {
+    let small_bytes_max = db.sizes().whole_bytes_max.saturating_mul(REWRITTEN_FACTOR);
+    let expiring = db.value(key).filter(|it| it.expires_at_ms.is_some());
+    if let Some(data @ (Data::String(bytes) | Data::Closed(_, bytes))) = expiring.map(|it| &it.data)
+        && bytes.len() > small_bytes_max
+        && bytes.len() <= MOVED_BYTES_MAX
+    {
+        let data = data.clone();
+        let is_as_stored = db.version(key).is_some();
+        if is_as_stored && db.has_paged_strings() && db.growth() == Growth::Allowed {
+            move_into_pages(db, key, data);
+        }
+    }
+    db.set_expiry(key, at_ms);
+}
+
+fn move_into_pages(db: &mut WorkingSet, key: &Bytes, data: Data) {
+    match data {
+        Data::String(bytes) => {
+            let string = db.new_paged_string().with_wide_leaves(&bytes);
+            db.replace(key, Some(Value::lasting(Data::Paged(Rc::new(string)))));
+        }
+        // Once decoded, it is encoded as after any small change. A damaged one stays as it is.
+        Data::Closed(kind @ (Collection::Hash | Collection::Set), record)
+            if FieldTimes::read(&record).is_none() =>
+        {
+            drop(db.open(key, kind))
+        }
+        _ => {}
+    }
 }
 
 fn saturated(number: u64) -> i64 {

@@ -1,7 +1,8 @@
 //! Reads and changes parts of a string, whether it is plain or [paged](super::paged).
 //!
 //! `SET` always stores a plain string, so that `GET` needs one record. A string gets pages when a
-//! command changes a part of it and it is too long to be rewritten for that.
+//! command changes a part of it and it is too long to be rewritten for that, or when its
+//! [expiry](crate::types::expire) keeps changing.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -47,6 +48,19 @@ impl Content {
         }
     }
 
+    /// A few bytes from an offset on, without an allocation. Those past the end are zero.
+    pub(super) fn array<const N: usize>(&self, offset: usize) -> [u8; N] {
+        let mut out = [0; N];
+        match self {
+            Content::Plain(bytes) => {
+                let rest = bytes.get(offset..).unwrap_or_default();
+                out.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
+            }
+            Content::Paged(string) => string.read_into(offset, &mut out),
+        }
+        out
+    }
+
     /// Counts the set bits in an inclusive range within the string.
     pub(super) fn count(&self, range: (usize, usize)) -> i64 {
         match self {
@@ -70,6 +84,7 @@ impl WorkingSet {
         match self.value(key).map(|value| &value.data) {
             None => Ok(None),
             Some(Data::String(bytes)) => Ok(Some(Content::Plain(bytes.clone()))),
+            Some(Data::Paged(string)) => Ok(Some(Content::Paged(string.clone()))),
             Some(_) => match self.open(key, Collection::String)? {
                 Some(Data::Paged(string)) => Ok(Some(Content::Paged(string.clone()))),
                 _ => Err(WRONG_TYPE.into()),
@@ -120,8 +135,25 @@ impl WorkingSet {
         }
     }
 
-    fn has_paged_strings(&self) -> bool {
+    pub(crate) fn has_paged_strings(&self) -> bool {
         self.level() >= FeatureLevel::PAGED_STRINGS
+    }
+
+    /// The string in pages that suit changes of its parts.
+    pub(super) fn in_pages(&self, content: Content) -> Rc<PagedString> {
+        match content {
+            Content::Paged(string) if self.is_patchable(&string) => string,
+            content => {
+                let mut string = self.new_paged_string();
+                string.write(0, &content.read(0..content.len()));
+                Rc::new(string)
+            }
+        }
+    }
+
+    /// Whether a change keeps the pages of a string. Wide leaves are split if one round can do so.
+    fn is_patchable(&self, string: &PagedString) -> bool {
+        !string.has_wide_leaves(self.sizes()) || string.len() > MOVED_BYTES_MAX
     }
 
     /// A whole string as a value, in pages if it does not fit into a record.
@@ -157,7 +189,8 @@ impl Call<'_> {
                 let is_long = length > self.db.sizes().whole_bytes_max;
                 (is_long && self.db.has_paged_strings(), bytes.len() + added)
             }
-            Content::Paged(_) => (true, added),
+            Content::Paged(string) if self.db.is_patchable(string) => (true, added),
+            Content::Paged(string) => (true, string.len() + added),
         };
         // One record may be longer than the pages that one Paxos round writes.
         let is_paged = may_have_pages && moved <= MOVED_BYTES_MAX || length > self.db.bytes_max();
@@ -165,14 +198,7 @@ impl Call<'_> {
         let replaced = self.db.replace(key, None);
         let expires_at_ms = replaced.and_then(|value| value.expires_at_ms);
         let data = if is_paged {
-            let mut string = match old {
-                Content::Paged(string) => string,
-                Content::Plain(bytes) => {
-                    let mut string = self.db.new_paged_string();
-                    string.write(0, &bytes);
-                    Rc::new(string)
-                }
-            };
+            let mut string = self.db.in_pages(old);
             let edited = Rc::make_mut(&mut string);
             edited.extend_to(length);
             for (offset, part) in parts {

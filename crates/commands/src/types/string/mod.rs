@@ -20,7 +20,6 @@ pub(crate) mod hyperloglog;
 pub(crate) mod lcs;
 pub(crate) mod paged;
 pub(crate) mod set;
-mod sketch;
 pub(crate) mod text;
 pub(crate) mod versions;
 
@@ -28,7 +27,7 @@ use bytes::Bytes;
 
 use crate::call::Call;
 use crate::value::{Data, Value};
-use crate::{Args, Change, Refusal, Reply};
+use crate::{Change, Refusal, Reply};
 
 const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
@@ -72,13 +71,6 @@ impl Call<'_> {
             bytes,
             expires_at_ms,
         }))
-    }
-
-    /// The strings at the keys in all arguments from `first` on.
-    fn strings(&mut self, first: usize) -> Result<Vec<Option<Text>>, Refusal> {
-        (first..self.len())
-            .map(|index| self.string(index))
-            .collect()
     }
 
     /// Refuses a string of this length if it exceeds the size limit.

@@ -25,7 +25,9 @@ const CHANGE_BYTES: usize = 5;
 impl PagedString {
     /// Writes the pages that are due.
     pub(super) fn flush(&mut self, writer: &mut PageWriter<'_>) {
-        let due = self.due_leaves(writer.sizes.late_bytes_max / 4);
+        // A short string has few leaves, so a small buffer collects enough patches for each.
+        let is_short = self.length <= writer.sizes.whole_bytes_max;
+        let due = self.due_leaves(writer.sizes.late_bytes_max / if is_short { 16 } else { 4 });
         if due.is_empty() && self.location.is_none() {
             return;
         }

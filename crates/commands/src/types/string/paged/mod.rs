@@ -47,6 +47,9 @@ const LINK_BYTES: usize = ONES_BYTES + 8;
 /// A node has one link for this many bytes of a leaf.
 const LEAF_BYTES_PER_LINK: usize = 128;
 
+/// A wide leaf is at most this many times as long as a usual one.
+const WIDE_FACTOR: usize = 16;
+
 // Only a damaged record has a shape beyond these.
 const LEAF_BYTES_MAX: usize = 1 << 20;
 const FAN_OUT_MAX: u64 = (LEAF_BYTES_MAX / LEAF_BYTES_PER_LINK) as u64;
@@ -106,6 +109,10 @@ impl Link {
     }
 }
 
+fn usual_leaf_bytes(sizes: Sizes) -> usize {
+    (2 * sizes.page_bytes_max).clamp(1, LEAF_BYTES_MAX)
+}
+
 /// The number of a node's page.
 fn page_number(level: u32, index: u64) -> u64 {
     u64::from(level + 1) << 48 | index
@@ -129,7 +136,7 @@ pub(super) fn overwrite(bytes: &mut Vec<u8>, offset: usize, part: &[u8]) {
 impl PagedString {
     /// An empty string.
     pub(crate) fn new(sizes: Sizes, reader: PageReader) -> PagedString {
-        let leaf_bytes = (2 * sizes.page_bytes_max).clamp(1, LEAF_BYTES_MAX);
+        let leaf_bytes = usual_leaf_bytes(sizes);
         PagedString {
             length: 0,
             leaf_bytes,
@@ -141,6 +148,20 @@ impl PagedString {
             location: None,
             reader,
         }
+    }
+
+    /// Fills an empty string. It gets wide leaves of equal size, so that `GET` reads few pages.
+    pub(crate) fn with_wide_leaves(mut self, bytes: &[u8]) -> PagedString {
+        let most = LEAF_BYTES_MAX.min(WIDE_FACTOR * self.leaf_bytes);
+        let leaves = bytes.len().div_ceil(most).max(1);
+        self.leaf_bytes = self.leaf_bytes.max(bytes.len().div_ceil(leaves));
+        self.write(0, bytes);
+        self
+    }
+
+    /// Whether its leaves are too long for changes of small parts.
+    pub(crate) fn has_wide_leaves(&self, sizes: Sizes) -> bool {
+        self.leaf_bytes > usual_leaf_bytes(sizes)
     }
 
     /// Reads what [`PagedString::encode`] wrote.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::super::bits::{count, position};
 use super::super::padded;
-use super::{Link, PagedString, overwrite, page_number, patches_in};
+use super::{Change, Link, PagedString, overwrite, page_number, patches_in};
 
 impl PagedString {
     /// The bytes in a range, which lies within the string.
@@ -17,16 +17,41 @@ impl PagedString {
         if range.is_empty() || !self.reader.reserve(range.len()) {
             return Bytes::new();
         }
+        // A string of one page needs no copy.
+        if range == (0..self.leaf_bytes) && !self.changes.contains_key(&0) {
+            let page = self.page(0, 0);
+            if page.len() == range.len() {
+                return page;
+            }
+        }
         let mut out = vec![0; range.len()];
-        let leaves = range.start / self.leaf_bytes..range.end.div_ceil(self.leaf_bytes);
+        self.read_into(range.start, &mut out);
+        out.into()
+    }
+
+    /// Copies the bytes from an offset on into a buffer of zeros.
+    pub(crate) fn read_into(&self, offset: usize, out: &mut [u8]) {
+        let end = offset + out.len();
+        let leaves = offset / self.leaf_bytes..end.div_ceil(self.leaf_bytes);
         let mut copy = |index: u64| {
-            let start = index as usize * self.leaf_bytes;
-            let (from, to) = (range.start.saturating_sub(start), range.end - start);
-            self.with_leaf(index, |leaf| {
-                if let Some(part) = leaf.get(from..to.min(leaf.len())) {
-                    out[start + from - range.start..][..part.len()].copy_from_slice(part);
+            let mut put = |within: usize, part: &[u8]| {
+                let start = index as usize * self.leaf_bytes + within;
+                let (from, to) = (start.max(offset), end.min(start + part.len()));
+                if from < to {
+                    out[from - offset..to - offset]
+                        .copy_from_slice(&part[from - start..to - start]);
                 }
-            });
+            };
+            match self.changes.get(&index) {
+                Some(Change {
+                    leaf: Some(leaf), ..
+                }) => put(0, leaf),
+                change => {
+                    put(0, &self.page(0, index));
+                    let patches = change.map_or(&[][..], |change| &change.patches);
+                    patches_in(patches).for_each(|(within, part)| put(within, part));
+                }
+            }
             None::<()>
         };
         let mut leaves = leaves.start as u64..leaves.end as u64;
@@ -34,7 +59,6 @@ impl PagedString {
             true => leaves.find_map(copy),
             false => self.find_leaf(true, &leaves, &mut copy),
         };
-        out.into()
     }
 
     /// Counts the set bits in an inclusive range.

@@ -15,9 +15,17 @@
 
 use crate::Refusal;
 
-const HEADER_BYTES: usize = 16;
-const REGISTERS: usize = 16_384;
-const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+/// Bits of a hash that select the register.
+pub(super) const INDEX_BITS: u32 = 14;
+/// The remaining bits, whose trailing zeros are counted.
+pub(super) const COUNTED_BITS: u32 = 64 - INDEX_BITS;
+pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
+pub(super) const HEADER_BYTES: usize = 16;
+pub(super) const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+/// A word is eight dense registers.
+const WORD_BYTES: usize = 6;
+/// The highest bit of each register in a word.
+pub(super) const HIGH_BITS: u64 = 0x8208_2082_0820;
 /// A sparse one that would grow beyond is made dense (`hll-sparse-max-bytes`).
 const SPARSE_BYTES_MAX: usize = 3_000;
 /// The greatest register that a run can have.
@@ -35,7 +43,7 @@ const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 const OUT_OF_DATE: u8 = 0x80;
 
-const CORRUPT: &str = "INVALIDOBJ Corrupted HLL object detected";
+pub(super) const CORRUPT: &str = "INVALIDOBJ Corrupted HLL object detected";
 
 /// An empty sketch.
 pub(super) fn empty() -> Vec<u8> {
@@ -46,12 +54,12 @@ pub(super) fn empty() -> Vec<u8> {
     sketch
 }
 
-/// Refuses a string that is not a sketch.
-pub(super) fn check(bytes: &[u8]) -> Result<(), Refusal> {
-    let is_sketch = bytes.len() >= HEADER_BYTES
-        && bytes.starts_with(b"HYLL")
-        && match bytes[ENCODING_AT] {
-            DENSE => bytes.len() == DENSE_BYTES,
+/// Refuses a string of this length that is not a sketch.
+pub(super) fn check(header: &[u8; HEADER_BYTES], length: usize) -> Result<(), Refusal> {
+    let is_sketch = length >= HEADER_BYTES
+        && header.starts_with(b"HYLL")
+        && match header[ENCODING_AT] {
+            DENSE => length == DENSE_BYTES,
             encoding => encoding == SPARSE,
         };
     match is_sketch {
@@ -74,9 +82,33 @@ pub(super) fn forget_estimate(sketch: &mut [u8]) {
 
 /// Raises a register to `value`, if it is lower; returns whether it was.
 pub(super) fn raise(sketch: &mut Vec<u8>, index: usize, value: u8) -> Result<bool, Refusal> {
+    raise_from(sketch, &mut { Cursor::START }, index, value)
+}
+
+/// The run at which the search for a sparse register begins.
+#[derive(Clone, Copy)]
+struct Cursor {
+    offset: usize,
+    register: usize,
+}
+
+impl Cursor {
+    const START: Cursor = Cursor {
+        offset: HEADER_BYTES,
+        register: 0,
+    };
+}
+
+/// As [`raise`]. Calls for ascending registers may share a cursor.
+fn raise_from(
+    sketch: &mut Vec<u8>,
+    cursor: &mut Cursor,
+    index: usize,
+    value: u8,
+) -> Result<bool, Refusal> {
     if sketch[ENCODING_AT] == SPARSE {
         if value <= RUN_VALUE_MAX
-            && let Some(is_raised) = raise_sparse(sketch, index, value)?
+            && let Some(is_raised) = raise_sparse(sketch, cursor, index, value)?
         {
             return Ok(is_raised);
         }
@@ -90,45 +122,57 @@ pub(super) fn raise(sketch: &mut Vec<u8>, index: usize, value: u8) -> Result<boo
     Ok(is_raised)
 }
 
-/// Raises all registers to those of another sketch.
+/// Raises all registers to those of another sketch. A sparse one stays sparse if it can.
 pub(super) fn merge(sketch: &mut Vec<u8>, other: &[u8]) -> Result<(), Refusal> {
-    let registers = &other[HEADER_BYTES..];
-    if other[ENCODING_AT] == SPARSE {
-        for run in runs(registers) {
+    let mut cursor = Cursor::START;
+    if is_sparse(other) {
+        for run in runs(&other[HEADER_BYTES..]) {
             let (first, run) = run?;
-            for index in (first..first + run.length).filter(|_| run.value > 0) {
-                raise(sketch, index, run.value)?;
+            for index in run.raised(first) {
+                raise_from(sketch, &mut cursor, index, run.value)?;
             }
         }
-        return Ok(());
-    }
-    if sketch[ENCODING_AT] == SPARSE {
-        *sketch = to_dense(sketch)?;
-    }
-    for index in 0..REGISTERS {
-        raise(sketch, index, register(registers, index))?;
+    } else if is_sparse(sketch) {
+        for (place, _) in words(other).enumerate().filter(|(_, word)| *word != 0) {
+            for index in 8 * place..8 * (place + 1) {
+                if let value @ 1.. = register(&other[HEADER_BYTES..], index) {
+                    raise_from(sketch, &mut cursor, index, value)?;
+                }
+            }
+        }
+    } else {
+        let (own, _) = sketch[HEADER_BYTES..].as_chunks_mut();
+        for (bytes, other) in own.iter_mut().zip(words(other)) {
+            let greater = maxima(word(bytes), other).to_le_bytes();
+            bytes.copy_from_slice(&greater[..WORD_BYTES]);
+        }
     }
     Ok(())
 }
 
-/// How many registers have each value.
-pub(super) fn histogram(sketch: &[u8]) -> Result<[u32; 64], Refusal> {
-    let mut histogram = [0; 64];
-    let registers = &sketch[HEADER_BYTES..];
-    if sketch[ENCODING_AT] == SPARSE {
-        for run in runs(registers) {
-            let (_, run) = run?;
-            histogram[usize::from(run.value)] += run.length as u32;
-        }
-    } else {
-        for four in registers.chunks_exact(3) {
-            let four = u32::from_le_bytes([four[0], four[1], four[2], 0]);
-            for shift in [0, 6, 12, 18] {
-                histogram[(four >> shift & 63) as usize] += 1;
-            }
-        }
-    }
-    Ok(histogram)
+/// The greater value of each register in two words.
+fn maxima(one: u64, other: u64) -> u64 {
+    // The highest bit of a register survives the subtraction if its lower bits are not less.
+    let by_lower_bits = (one | HIGH_BITS) - (other & !HIGH_BITS);
+    let not_less = (one & !other | !(one ^ other) & by_lower_bits) & HIGH_BITS;
+    let mask = (not_less << 1) - (not_less >> 5);
+    one & mask | other & !mask
+}
+
+fn word(bytes: &[u8; WORD_BYTES]) -> u64 {
+    let mut all = [0; 8];
+    all[..WORD_BYTES].copy_from_slice(bytes);
+    u64::from_le_bytes(all)
+}
+
+/// The registers of a dense sketch, eight at a time.
+pub(super) fn words(sketch: &[u8]) -> impl Iterator<Item = u64> {
+    sketch[HEADER_BYTES..].as_chunks().0.iter().map(word)
+}
+
+/// One register of a dense sketch. `read` returns the three bytes at an offset.
+pub(super) fn read_register(index: usize, read: impl FnOnce(usize) -> [u8; 3]) -> u8 {
+    register(&read(HEADER_BYTES + index / 4 * 3), index % 4)
 }
 
 /// Whether it has the sparse encoding.
@@ -155,28 +199,32 @@ pub(super) fn registers(sketch: &[u8]) -> impl Iterator<Item = u8> {
 
 /// Registers in a row with one value.
 #[derive(Clone, Copy)]
-struct Run {
-    value: u8,
-    length: usize,
+pub(super) struct Run {
+    pub(super) value: u8,
+    pub(super) length: usize,
     /// What it takes in the sketch.
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Run {
     /// The run that begins here.
-    fn read(bytes: &[u8]) -> Option<Run> {
-        let head = *bytes.first()?;
-        let low = usize::from(head & 0x3f);
-        let (value, length, bytes) = match head >> 6 {
-            0 => (0, low + 1, 1),
-            1 => (0, (low << 8 | usize::from(*bytes.get(1)?)) + 1, 2),
-            _ => ((head >> 2 & 0x1f) + 1, usize::from(head & 3) + 1, 1),
+    pub(super) const fn read(bytes: &[u8]) -> Option<Run> {
+        let (value, length, bytes) = match *bytes {
+            [head @ ..0x40, ..] => (0, head as usize + 1, 1),
+            [head @ 0x80..=0xff, ..] => ((head >> 2 & 0x1f) + 1, (head & 3) as usize + 1, 1),
+            [head, low, ..] => (0, u16::from_be_bytes([head & 0x3f, low]) as usize + 1, 2),
+            _ => return None,
         };
         Some(Run {
             value,
             length,
             bytes,
         })
+    }
+
+    /// Its registers above zero, if it begins at register `first`.
+    fn raised(self, first: usize) -> std::ops::Range<usize> {
+        first..first + if self.value > 0 { self.length } else { 0 }
     }
 
     /// Writes a run, if it has any registers. Each kind's bounds have to be kept.
@@ -211,12 +259,21 @@ fn runs(mut bytes: &[u8]) -> impl Iterator<Item = Result<(usize, Run), Refusal>>
 }
 
 /// What [`raise`] does, while the sketch may stay sparse. `None`: it has to become dense.
-fn raise_sparse(sketch: &mut Vec<u8>, index: usize, value: u8) -> Result<Option<bool>, Refusal> {
-    let (mut previous, mut at, mut first) = (HEADER_BYTES, HEADER_BYTES, 0);
+fn raise_sparse(
+    sketch: &mut Vec<u8>,
+    cursor: &mut Cursor,
+    index: usize,
+    value: u8,
+) -> Result<Option<bool>, Refusal> {
+    let (mut previous, mut at, mut first) = (cursor.offset, cursor.offset, cursor.register);
     let run = loop {
         let run = Run::read(&sketch[at..]).ok_or(CORRUPT)?;
         if index < first + run.length {
             break run;
+        }
+        // No join can extend this run to a later register.
+        if first + RUN_LENGTH_MAX <= index {
+            (cursor.offset, cursor.register) = (at, first);
         }
         (previous, at, first) = (at, at + run.bytes, first + run.length);
     };
@@ -263,7 +320,7 @@ pub(super) fn to_dense(sketch: &[u8]) -> Result<Vec<u8>, Refusal> {
     dense.resize(DENSE_BYTES, 0);
     for run in runs(&sketch[HEADER_BYTES..]) {
         let (first, run) = run?;
-        for index in (first..first + run.length).filter(|_| run.value > 0) {
+        for index in run.raised(first) {
             set_register(&mut dense[HEADER_BYTES..], index, run.value);
         }
     }
