@@ -635,6 +635,7 @@ impl<E: Entry> Tree<E> {
             places: places.start..places.end.min(self.len()),
             front: None,
             back: None,
+            gaps_left: FIRST_GAPS_MAX,
         }
     }
 
@@ -644,12 +645,17 @@ impl<E: Entry> Tree<E> {
     }
 }
 
+/// Before its first entry, an iterator skips only this many missing pages. Many callers need few
+/// entries, and their read-ahead would otherwise triple with each level of the tree.
+const FIRST_GAPS_MAX: usize = 3;
+
 /// Iterates over entries from both ends. Stops early if pages are missing.
 pub(crate) struct Iter<'a, E> {
     tree: &'a Tree<E>,
     places: Range<usize>,
     front: Option<(&'a Entries<E>, Range<usize>)>,
     back: Option<(&'a Entries<E>, Range<usize>)>,
+    gaps_left: usize,
 }
 
 /// The entry at a position, or the range to skip. `leaf` caches the last leaf.
@@ -680,10 +686,13 @@ impl<'a, E: Entry> Iterator for Iter<'a, E> {
             match look(self.tree, &mut self.front, place) {
                 Ok(entry) => {
                     self.places.start += 1;
+                    self.gaps_left = usize::MAX;
                     return Some((place, entry));
                 }
+                Err(_) if self.gaps_left == 0 => break,
                 Err(missing) => self.places.start = missing.end.min(self.places.end),
             }
+            self.gaps_left -= 1;
         }
         None
     }
@@ -700,10 +709,13 @@ impl<E: Entry> DoubleEndedIterator for Iter<'_, E> {
             match look(self.tree, &mut self.back, place) {
                 Ok(entry) => {
                     self.places.end -= 1;
+                    self.gaps_left = usize::MAX;
                     return Some((place, entry));
                 }
+                Err(_) if self.gaps_left == 0 => break,
                 Err(missing) => self.places.end = missing.start.max(self.places.start),
             }
+            self.gaps_left -= 1;
         }
         None
     }

@@ -214,12 +214,12 @@ fn copy(call: &mut Call<'_>) -> Outcome {
     if source == target {
         return Err("ERR source and destination objects are the same".into());
     }
+    if call.db.metadata(source).is_none() || !is_replacing && call.db.metadata(target).is_some() {
+        return flag(false);
+    }
     let Some(value) = call.db.copy(source)? else {
         return flag(false);
     };
-    if !is_replacing && call.db.value(target).is_some() {
-        return flag(false);
-    }
     call.db.replace(target, Some(value));
     call.notify(target, Change::New, "new");
     call.notify(target, Change::Generic, "copy_to");

@@ -19,7 +19,7 @@ use crate::{Args, Flags, Refusal, Reply};
 /// A decoded list.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct List {
-    elements: Tree<Bytes>,
+    pub(super) elements: Tree<Bytes>,
 }
 
 /// An element of a list.

@@ -6,6 +6,7 @@ pub(crate) mod geo;
 pub(crate) mod hash;
 pub(crate) mod keys;
 pub(crate) mod list;
+mod overlap;
 pub(crate) mod set;
 pub(crate) mod sort;
 pub(crate) mod stream;

@@ -5,7 +5,6 @@
 //! ```
 
 use bytes::Bytes;
-use indexmap::IndexSet;
 
 use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Opened, PageWriter};
@@ -13,6 +12,7 @@ use crate::call::{Call, Draw, Outcome, Scan, count_of, flag};
 use crate::fields::Fields;
 use crate::spec::{Spec, commands};
 use crate::types::keys::NUMBERS_MAX;
+use crate::types::overlap::{Members, Operand, count_common, difference, intersection};
 use crate::value::{Data, Form, within_data};
 use crate::{Args, Change, Refusal, Reply, integer};
 
@@ -58,6 +58,14 @@ impl Set {
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &Bytes> {
         self.members.names()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    pub(super) fn contains(&self, member: &[u8]) -> bool {
+        self.members.contains(member)
     }
 
     /// The number of members and, in a small set, the longest length and whether all are integers.
@@ -188,53 +196,41 @@ enum Operation {
     Difference,
 }
 
-fn combined(
-    call: &mut Call<'_>,
-    operation: Operation,
-    keys: &[Bytes],
-) -> Result<IndexSet<Bytes>, Refusal> {
-    let (first, others) = keys.split_first().ok_or(SYNTAX_ERROR)?;
-    let first = call.db.see::<Set>(first)?;
-    let mut result: IndexSet<Bytes> = first
-        .iter()
-        .flat_map(|set| set.members())
-        .cloned()
-        .collect();
-    let mut subtracted = IndexSet::new();
-    for key in others {
-        let other = call.db.see::<Set>(key)?;
-        let holds = |member: &Bytes| other.is_some_and(|other| other.members.contains(member));
-        match operation {
-            Operation::Union => {
-                let members = other.iter().flat_map(|other| other.members());
-                result.extend(members.cloned());
-            }
-            Operation::Intersection => result.retain(holds),
-            // Go through the smaller of the two: there may be thousands of small sets.
-            Operation::Difference => match other {
-                Some(other) if other.members.len() < result.len() => {
-                    subtracted.extend(other.members().cloned());
-                }
-                Some(_) => result.retain(|member| !holds(member)),
-                None => {}
-            },
+fn operands<'a>(call: &mut Call<'_>, keys: &'a [Bytes]) -> Result<Vec<Operand<'a>>, Refusal> {
+    keys.iter().map(|key| Operand::set(call.db, key)).collect()
+}
+
+fn combined(call: &mut Call<'_>, operation: Operation, keys: &[Bytes]) -> Result<Members, Refusal> {
+    let mut sets = operands(call, keys)?;
+    Ok(match operation {
+        Operation::Difference => difference(call.db, &sets),
+        Operation::Intersection => {
+            sets.sort_by_key(|set| set.len);
+            let (smallest, others) = sets.split_first().ok_or(SYNTAX_ERROR)?;
+            let candidates = smallest.members(call.db, 0..smallest.len);
+            intersection(call.db, candidates, others, |_, score, _| score)
         }
-    }
-    if !subtracted.is_empty() {
-        result.retain(|member| !subtracted.contains(member));
-    }
-    Ok(result)
+        Operation::Union => {
+            let mut union = Members::new();
+            for set in sets {
+                set.scan(call.db, 0..set.len, |member, score| {
+                    union.insert(member.clone(), score);
+                });
+            }
+            union
+        }
+    })
 }
 
 fn show(call: &mut Call<'_>, operation: Operation) -> Outcome {
     let result = combined(call, operation, call.rest(1))?;
-    Ok(members(result))
+    Ok(members(result.into_keys()))
 }
 
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
     let result = combined(call, operation, call.rest(2))?;
     let count = result.len();
-    call.db.put(call.word(1), Set::of(result));
+    call.db.put(call.word(1), Set::of(result.into_keys()));
     call.notify_stored(call.word(1), Change::Set, event);
     count_of(count)
 }
@@ -258,8 +254,8 @@ pub(crate) fn limit(call: &Call<'_>, next: usize) -> Result<usize, Refusal> {
 fn sintercard(call: &mut Call<'_>) -> Outcome {
     let (keys, next) = call.counted_keys(1)?;
     let limit = limit(call, next)?;
-    let result = combined(call, Operation::Intersection, keys)?;
-    count_of(result.len().min(limit))
+    let sets = operands(call, keys)?;
+    count_of(count_common(call.db, sets, limit))
 }
 
 fn sscan(call: &mut Call<'_>) -> Outcome {

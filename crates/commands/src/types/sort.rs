@@ -4,6 +4,7 @@
 //! Those keys are known only at run time, so the caller loads them and runs the command again.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use bytes::Bytes;
 use mds_types::Collection;
@@ -19,6 +20,7 @@ use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::zset::SortedSet;
+use crate::types::zset::range::window;
 use crate::{Args, Change, Flags, Refusal, Reply, WRONG_TYPE, WorkingSet, lookup, parse_double};
 
 /// The most keys that one run requests. The caller enforces its own limit on the total.
@@ -166,14 +168,12 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
-    /// Applies `LIMIT`.
-    fn cut(&self, elements: &mut Vec<Bytes>) {
-        let Some((first, count)) = self.limit else {
-            return;
-        };
-        let first = usize::try_from(first).unwrap_or(0).min(elements.len());
-        elements.drain(..first);
-        elements.truncate(usize::try_from(count).unwrap_or(usize::MAX));
+    /// The positions that `LIMIT` selects among so many elements.
+    fn places(&self, length: usize, is_reverse: bool) -> Range<usize> {
+        let (offset, count) = self.limit.unwrap_or((0, -1));
+        let offset = usize::try_from(offset).unwrap_or(0);
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        window(0..length, (offset, count), is_reverse)
     }
 }
 
@@ -185,20 +185,26 @@ fn number_of(text: &[u8]) -> Option<f64> {
     }
 }
 
-fn elements_at(call: &mut Call<'_>, collection: Option<Collection>) -> Result<Vec<Bytes>, Refusal> {
+/// The elements at the first key. `places` selects those of a list or a sorted set, by its length.
+fn elements_at(
+    call: &mut Call<'_>,
+    collection: Option<Collection>,
+    places: impl Fn(usize) -> Range<usize>,
+) -> Result<Vec<Bytes>, Refusal> {
     Ok(match collection {
         Some(Collection::List) => {
-            let list = call.see::<List>(1)?.cloned();
-            list.map_or_else(Vec::new, List::into_elements)
+            let list = call.see::<List>(1)?.into_iter();
+            let found = list.flat_map(|it| it.elements.range(places(it.elements.len())));
+            found.map(|(_, element)| element.clone()).collect()
         }
         Some(Collection::Set) => {
             let set = call.see::<Set>(1)?;
             set.iter().flat_map(|set| set.members()).cloned().collect()
         }
         Some(Collection::SortedSet) => {
-            let set = call.see::<SortedSet>(1)?.cloned();
-            let members = set.map_or_else(Vec::new, SortedSet::into_members);
-            members.into_iter().map(|(member, _)| member).collect()
+            let set = call.see::<SortedSet>(1)?.into_iter();
+            let found = set.flat_map(|it| it.entries.range(places(it.entries.len())));
+            found.map(|(_, (_, member))| member.clone()).collect()
         }
         _ => return Err(WRONG_TYPE.into()),
     })
@@ -209,8 +215,15 @@ fn sort(call: &mut Call<'_>) -> Outcome {
     let options = Options::parse(call, call.spec.has(Flags::WRITE))?;
     let there = call.db.value(call.word(1));
     let there = there.map(|value| value.data.collection());
+    // If the stored order is kept, only the elements within the limit are read.
+    let keeps_order = options.by.is_some_and(|by| Pattern::parse(by).is_none())
+        && there.flatten() != Some(Collection::Set);
+    let places = |length| match keeps_order {
+        true => options.places(length, options.is_descending),
+        false => 0..length,
+    };
     let mut elements = match there {
-        Some(collection) => elements_at(call, collection)?,
+        Some(collection) => elements_at(call, collection, places)?,
         None => Vec::new(),
     };
     let asked = call.db.missing().len();
@@ -219,8 +232,11 @@ fn sort(call: &mut Call<'_>) -> Outcome {
         // The order depends on the missing keys, and the `GET` keys depend on the order.
         return Ok(Reply::Nil);
     }
-    options.cut(&mut elements);
-    let replies = elements.into_iter().flat_map(|element| {
+    let selected = match keeps_order {
+        true => 0..elements.len(),
+        false => options.places(elements.len(), false),
+    };
+    let replies = elements.drain(selected).flat_map(|element| {
         let value = |shown: &Shown<'_>| match shown {
             Shown::Element => Some(element.clone()),
             Shown::Value(pattern) => pattern.value(call.db, &element),

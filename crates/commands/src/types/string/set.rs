@@ -174,7 +174,11 @@ impl<'a> Set<'a> {
     }
 
     fn run(&self, call: &mut Call<'_>) -> Outcome {
-        let old = match self.reads_value() {
+        if self.reads_value() {
+            // A wrong type is reported before a wrong expiry.
+            call.content(1)?;
+        }
+        let old = match self.returns_old {
             true => call.string(1)?,
             false => None,
         };
@@ -187,7 +191,7 @@ impl<'a> Set<'a> {
         }
         Ok(match holds {
             true if !self.returns_old => Reply::Ok,
-            _ => reply_with(old.filter(|_| self.returns_old)),
+            _ => reply_with(old),
         })
     }
 }

@@ -1,16 +1,15 @@
 //! Unions, intersections and differences of sorted sets. A member of a plain set has the score 1.
 
 use bytes::Bytes;
-use indexmap::{IndexMap, IndexSet};
 
-use super::{SortedSet, shown};
+use super::{Index, SortedSet, shown};
 use crate::Args;
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, count_of};
 use crate::spec::{Spec, commands};
-use crate::types::set::{Set, limit};
-use crate::value::Form;
-use crate::{Change, Refusal};
+use crate::types::overlap::{Members, Operand, count_common, difference, intersection};
+use crate::types::set::limit;
+use crate::{Change, Refusal, WorkingSet};
 
 /// How members are combined.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,8 +17,6 @@ enum Operation {
     Union,
     Intersection,
     Difference,
-    /// The size of the intersection, up to a limit.
-    Count,
 }
 
 /// How scores are combined.
@@ -40,32 +37,46 @@ impl Aggregate {
         ("COUNT", Aggregate::Count),
     ];
 
+    fn weighted(self, score: f64, weight: f64) -> f64 {
+        match self {
+            Aggregate::Count => weight,
+            _ => score * weight,
+        }
+    }
+
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
-            Aggregate::Sum | Aggregate::Count => {
-                let sum = one + other;
-                // As in Redis, `inf + -inf` is zero.
-                if sum.is_nan() { 0.0 } else { sum }
-            }
+            Aggregate::Sum | Aggregate::Count => or_zero(one + other),
             Aggregate::Least => one.min(other),
             Aggregate::Greatest => one.max(other),
         }
     }
 }
 
-/// The members and scores of one key.
-fn scores(call: &mut Call<'_>, key: &Bytes) -> Result<Vec<(Bytes, f64)>, Refusal> {
-    let collection = call.db.value(key).and_then(|value| value.data.collection());
-    if collection == Some(Set::COLLECTION) {
-        let set = call.db.see::<Set>(key)?;
-        let members = set.iter().flat_map(|set| set.members());
-        return Ok(members.map(|member| (member.clone(), 1.0)).collect());
+/// As in Redis, `inf + -inf` and `inf * 0` are zero.
+fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+impl SortedSet {
+    /// Whether [`SortedSet::score_of`] finds a member without a scan.
+    pub(crate) fn has_index(&self) -> bool {
+        !matches!(self.index, Index::None(_))
     }
-    let set = call.db.see::<SortedSet>(key)?;
-    let entries = set.iter().flat_map(|set| set.entries());
-    Ok(entries
-        .map(|(score, member)| (member.clone(), *score))
-        .collect())
+}
+
+/// Parses `numkeys` at `at`, and opens the keys. Redis does that before it reads the options.
+fn operands<'a>(call: &mut Call<'a>, at: usize) -> Result<Vec<Operand<'a>>, Refusal> {
+    let count = call.integer(at)?;
+    if count < 1 {
+        let name = call.name();
+        return Err(format!("ERR at least 1 input key is needed for '{name}' command").into());
+    }
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let keys = call.rest(at + 1).get(..count).ok_or(SYNTAX_ERROR)?;
+    keys.iter()
+        .map(|key| Operand::scored(call.db, key))
+        .collect()
 }
 
 /// Parses `numkeys` at `at`, the keys and the options. Returns the result, and whether `WITHSCORES`
@@ -75,22 +86,10 @@ fn combined(
     operation: Operation,
     at: usize,
 ) -> Result<(SortedSet, bool), Refusal> {
-    let count = call.integer(at)?;
-    if count < 1 {
-        let name = call.name();
-        return Err(format!("ERR at least 1 input key is needed for '{name}' command").into());
-    }
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let keys = call.rest(at + 1).get(..count).ok_or(SYNTAX_ERROR)?;
-    // Redis looks at the keys before it reads the options.
-    let sets = keys.iter().map(|key| scores(call, key));
-    let sets: Vec<Vec<(Bytes, f64)>> = sets.collect::<Result<_, _>>()?;
+    let sets = operands(call, at)?;
+    let count = sets.len();
     let (mut weights, mut aggregate) = (vec![1.0; count], Aggregate::Sum);
     let (mut with_scores, mut index) = (false, at + 1 + count);
-    if operation == Operation::Count {
-        let limit = limit(call, index)?;
-        return Ok((intersection(sets, limit), false));
-    }
     let is_stored = at == 2;
     while index < call.len() {
         let is_weighted = operation != Operation::Difference;
@@ -112,55 +111,47 @@ fn combined(
             return Err(SYNTAX_ERROR.into());
         }
     }
-    // For each member: its score, and the number of sets that had it so far.
-    let mut result: IndexMap<Bytes, (f64, usize)> = IndexMap::new();
-    let mut sets: Vec<_> = sets.into_iter().zip(weights).collect();
-    if operation != Operation::Difference {
-        // As Redis does: the last digits of a sum depend on its order.
-        sets.sort_by_key(|(set, _)| set.len());
-    }
-    for (place, (set, weight)) in sets.into_iter().enumerate() {
-        for (member, score) in set {
-            let product = match aggregate {
-                Aggregate::Count => weight,
-                _ => score * weight,
-            };
-            let is_first_or_union = place == 0 || operation == Operation::Union;
-            let score = if product.is_nan() && is_first_or_union {
-                0.0
-            } else {
-                product
-            };
-            match (operation, result.get_mut(&member)) {
-                (Operation::Difference, Some(_)) => drop(result.swap_remove(&member)),
-                (_, Some((sum, sets))) => (*sum, *sets) = (aggregate.of(*sum, score), *sets + 1),
-                (Operation::Union, None) => drop(result.insert(member, (score, 1))),
-                (_, None) if place == 0 => drop(result.insert(member, (score, 1))),
-                (_, None) => {}
-            }
-        }
-    }
-    let is_in = |sets: usize| operation != Operation::Intersection || sets == count;
-    let entries = result.into_iter().filter(|(_, (_, sets))| is_in(*sets));
-    let entries = entries.map(|(member, (score, _))| (score, member));
+    let mut by_size: Vec<_> = sets.iter().copied().zip(weights).collect();
+    // As Redis does: the last digits of a sum depend on its order.
+    by_size.sort_by_key(|(set, _)| set.len);
+    let result = match operation {
+        Operation::Union => weighted_union(call.db, &by_size, aggregate),
+        Operation::Intersection => weighted_intersection(call.db, &by_size, aggregate),
+        Operation::Difference => difference(call.db, &sets),
+    };
+    let entries = result.into_iter().map(|(member, score)| (score, member));
     Ok((SortedSet::of(entries.collect()), with_scores))
 }
 
-/// Members that are in all sets, `limit` at most; their scores do not matter.
-fn intersection(sets: Vec<Vec<(Bytes, f64)>>, limit: usize) -> SortedSet {
-    let mut sets = sets.into_iter();
-    let mut common = sets.next().unwrap_or_default();
-    for set in sets {
-        let members: IndexSet<Bytes> = set.into_iter().map(|(member, _)| member).collect();
-        common.retain(|(member, _)| members.contains(member));
+fn weighted_union(
+    db: &mut WorkingSet,
+    sets: &[(Operand<'_>, f64)],
+    aggregate: Aggregate,
+) -> Members {
+    let mut union = Members::new();
+    for (set, weight) in sets {
+        set.scan(db, 0..set.len, |member, score| {
+            let score = or_zero(aggregate.weighted(score, *weight));
+            let total = union.entry(member.clone());
+            total
+                .and_modify(|total| *total = aggregate.of(*total, score))
+                .or_insert(score);
+        });
     }
-    common.truncate(limit);
-    SortedSet::of(
-        common
-            .into_iter()
-            .map(|(member, _)| (0.0, member))
-            .collect(),
-    )
+    union
+}
+
+/// There is at least one set, and the smallest comes first.
+fn weighted_intersection(
+    db: &mut WorkingSet,
+    sets: &[(Operand<'_>, f64)],
+    aggregate: Aggregate,
+) -> Members {
+    let candidates = weighted_union(db, &sets[..1], aggregate);
+    let (others, weights): (Vec<_>, Vec<_>) = sets[1..].iter().copied().unzip();
+    intersection(db, candidates, &others, |place, total, score| {
+        aggregate.of(total, aggregate.weighted(score, weights[place]))
+    })
 }
 
 fn aggregate_count(words: &[Bytes]) -> Option<&'static str> {
@@ -184,8 +175,9 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outc
 }
 
 fn zintercard(call: &mut Call<'_>) -> Outcome {
-    let (result, _) = combined(call, Operation::Count, 1)?;
-    count_of(result.entries.len())
+    let sets = operands(call, 1)?;
+    let limit = limit(call, 2 + sets.len())?;
+    count_of(count_common(call.db, sets, limit))
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet:

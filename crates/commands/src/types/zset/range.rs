@@ -193,6 +193,21 @@ impl Options {
     }
 }
 
+/// The part of these positions that `LIMIT` selects.
+pub(crate) fn window(
+    places: Places<usize>,
+    (offset, count): (usize, usize),
+    is_reverse: bool,
+) -> Places<usize> {
+    let offset = offset.min(places.len());
+    let count = count.min(places.len() - offset);
+    let start = match is_reverse {
+        true => places.end - offset - count,
+        false => places.start + offset,
+    };
+    start..start + count
+}
+
 /// The members that a command selects. Its source is at position `key`, followed by the bounds and
 /// by the options, which are added to `options`.
 fn select(call: &mut Call<'_>, key: usize, options: &mut Options) -> Result<Vec<Scored>, Refusal> {
@@ -222,11 +237,11 @@ fn select(call: &mut Call<'_>, key: usize, options: &mut Options) -> Result<Vec<
         return Ok(Vec::new());
     };
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let found = set.entries.range(part.places(set, is_reverse));
-    let found = found.map(|(_, entry)| entry);
+    let places = window(part.places(set, is_reverse), (offset, count), is_reverse);
+    let found = set.entries.range(places).map(|(_, entry)| entry.clone());
     Ok(match is_reverse {
-        true => found.rev().skip(offset).take(count).cloned().collect(),
-        false => found.skip(offset).take(count).cloned().collect(),
+        true => found.rev().collect(),
+        false => found.collect(),
     })
 }
 
