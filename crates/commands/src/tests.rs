@@ -1,7 +1,10 @@
 //! Commands against a small model of each type, and what holds for all of them.
 
+mod complexity;
 mod drained;
+mod expiry_cost;
 mod newer;
+mod overlap;
 mod write_cost;
 
 use bytes::Bytes;
