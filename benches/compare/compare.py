@@ -2,14 +2,17 @@
 """Measures MyDataStore beside Valkey, Kvrocks and etcd, and writes the figures of docs/benchmarks.md and the README.
 
     cargo build --release
-    benches/compare/compare.py --json run.json --write         # everything; about a quarter of an hour
+    benches/compare/compare.py --json run.json --write         # everything; about 40 minutes
     benches/compare/compare.py --json run.json --resume        # continue after an interruption
     benches/compare/compare.py --json run.json --only latency  # repeat one section, and keep the others
     benches/compare/compare.py --json run.json --render        # measure nothing; print the tables
+    benches/compare/compare.py --only one-node,three-nodes --rounds 1 --write    # the README; about 8 minutes
     benches/compare/compare.py --only plain --systems mydatastore,valkey --rounds 1
 
 Sections:
 
+    one-node       redis-benchmark against `mydatastore start` and one Valkey that syncs each write
+    three-nodes    the main rows of the next two sections, measured for longer and only beside Valkey
     plain          SET and GET on the Cluster port
     applications   what software for Redis sends, on the single-Redis port; BullMQ (in NODE_PATH) and Sidekiq 6
     commands       commands that need Paxos on the Cluster port, relative to SET
@@ -36,7 +39,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from compare import report, results, systems, workloads
-from compare.results import Results, Section
+from compare.results import LEADING, Results, Section
 from compare.sections import SECTIONS, Run, say
 from compare.systems.system import Setup
 from measure import generator, machine
@@ -45,10 +48,13 @@ from measure.generator import Failed
 ROOT = Path(__file__).resolve().parents[2]
 #: The results that the documentation shows.
 PUBLISHED = ROOT / "benches/compare/results.json"
-#: For each server, the programs that are looked for on the PATH.
-PEERS = {"valkey": ("valkey-server", "redis-server"), "kvrocks": ("kvrocks",), "etcd": ("etcd",)}
+#: For each server and tool, the programs that are looked for on the PATH.
+PEERS = {"valkey": ("valkey-server", "redis-server"), "kvrocks": ("kvrocks",), "etcd": ("etcd",),
+         "redis-benchmark": ("redis-benchmark", "valkey-benchmark")}
 ROUNDS, SECONDS, BIG_KEYS, MEMORY_MIB = 3, 1.5, 10_000_000, 512
 TRIAL_BELOW_S = 1
+#: The length of a measurement in the leading sections. Anything shorter is a trial.
+LEADING_SECONDS = 5
 
 
 def some_of(names: Iterable[str]) -> Callable[[str], list[str]]:
@@ -84,19 +90,22 @@ def arguments() -> argparse.Namespace:
     add("--systems", type=some_of(names), default=usual,
         help=f"default: {','.join(usual)}; also: {','.join(kind.name for kind in systems.OPTIONAL)}")
     add("--rounds", type=within(int, 1), default=ROUNDS, help="default: %(default)s")
-    add("--seconds", type=within(float, 0.1), default=SECONDS,
-        help="the length of a measurement in `plain`; the others scale with it (default: %(default)s)")
+    add("--seconds", type=within(float, 0.1),
+        help=f"the length of a measurement in {' and '.join(LEADING)} (default: {LEADING_SECONDS}), and in plain "
+             f"(default: {SECONDS}), with which the others scale")
     add("--keys", type=within(int, 1), default=BIG_KEYS, help="for beyond-memory (default: %(default)s)")
     add("--memory-mib", type=within(int, 256), default=MEMORY_MIB,
         help="the memory of a node in beyond-memory (default: %(default)s)")
     add("--json", type=Path, metavar="FILE", help="save each finished section in FILE, and keep its other sections")
-    add("--write", action="store_true", help=f"update the README, docs/benchmarks.md, its chart and {PUBLISHED.name}")
+    add("--write", action="store_true",
+        help=f"replace these sections in {PUBLISHED.name}, and update the README, docs/benchmarks.md and its chart")
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--resume", action="store_true", help="skip the sections that are in the --json file")
     mode("--render", action="store_true", help=f"measure nothing; use the --json file, or else {PUBLISHED.name}")
     mode("--check", action="store_true", help=f"measure nothing; fail if the pages differ from {PUBLISHED.name}")
     add("--mydatastore", type=program, metavar="PROGRAM", help="default: target/release/mydatastore")
     add("--valkey", "--redis", type=program, metavar="PROGRAM", help="a valkey-server or a redis-server")
+    add("--redis-benchmark", type=program, metavar="PROGRAM")
     add("--kvrocks", type=program, metavar="PROGRAM")
     add("--etcd", type=program, metavar="PROGRAM", help="with etcdctl beside it; by default, peers come from the PATH")
     add("--dir", help="where the servers keep their data (default: the directory for temporary files)")
@@ -117,7 +126,7 @@ def setup_of(args: argparse.Namespace) -> Setup:
     if not os.access(programs["mydatastore"], os.X_OK):
         raise Failed(f"{programs['mydatastore']} is missing: run cargo build --release, or pass --mydatastore")
     for peer, candidates in PEERS.items():
-        if found := getattr(args, peer) or next(filter(None, map(shutil.which, candidates)), None):
+        if found := getattr(args, peer.replace("-", "_")) or next(filter(None, map(shutil.which, candidates)), None):
             programs[peer] = found
     return Setup(programs, args.port_offset, args.dir)
 
@@ -125,12 +134,17 @@ def setup_of(args: argparse.Namespace) -> Setup:
 def measure(name: str, args: argparse.Namespace, setup: Setup) -> Section:
     work, length = SECTIONS[name]
     fits_in_memory = args.keys * (workloads.KEY_BYTES + workloads.VALUE_BYTES) < args.memory_mib * 2**20
-    is_trial = args.rounds < ROUNDS or args.seconds < TRIAL_BELOW_S or (name == "beyond-memory" and fits_in_memory)
+    if name in LEADING:
+        seconds = args.seconds or LEADING_SECONDS
+        is_trial = seconds < LEADING_SECONDS
+    else:
+        seconds = args.seconds or SECONDS
+        is_trial = args.rounds < ROUNDS or seconds < TRIAL_BELOW_S or (name == "beyond-memory" and fits_in_memory)
     section = Section(date=datetime.datetime.now(datetime.UTC).date().isoformat(), hardware=machine.hardware(),
                       sync_us=round(machine.sync_us(args.dir or tempfile.gettempdir())[0]), rounds=args.rounds,
-                      seconds=round(args.seconds * length, 3), is_trial=is_trial)
-    began, chosen = time.monotonic(), [kind for kind in systems.ALL if kind.name in args.systems]
-    work(Run(name, section, setup, chosen, args.keys, args.memory_mib))
+                      seconds=round(seconds * length, 3), is_trial=is_trial)
+    began = time.monotonic()
+    work(Run(name, section, setup, args.systems, args.keys, args.memory_mib))
     section.took_s = round(time.monotonic() - began)
     say(f"{name}: finished in {section.took_s} s")
     return section
@@ -164,6 +178,8 @@ def main() -> None:
         return
     print(report.paragraphs(*(text for text in report.blocks(found).values() if text != report.NOT_MEASURED)))
     if args.write:
+        merged = results.load(PUBLISHED) | found
+        found = {name: merged[name] for name in SECTIONS if name in merged}
         results.save(found, PUBLISHED)
         for path, text in report.files(found, ROOT).items():
             path.write_text(text, encoding="utf-8")

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from compare import chart, workloads
-from compare.results import Results, Section
+from compare.results import LEADING, Results, Section
 from compare.systems import ALL
 from compare.workloads import Workload
 from measure.generator import Failed
@@ -19,7 +19,9 @@ NOT_MEASURED = "This run did not measure it."
 REASON_COLUMNS_MAX = 160
 BIG_WRITES = [workload.name for workload in workloads.BEYOND_MEMORY if workload.writes]
 CORNER = "CPU time in µs (operations per second)"
-#: The README's rows, by section and workload.
+#: The README's rows of `one-node`.
+HEADLINE_TESTS = ("set", "get", "incr")
+#: The README's rows of the main table, by section and workload, if the results lack `three-nodes`.
 HEADLINE = {
     ("plain", "set"): "`SET`, synced to disk",
     ("plain", "get"): "`GET`",
@@ -95,6 +97,47 @@ def cell(results: Results, name: str, system: str, workload: Workload) -> str:
 def trial_note(results: Results) -> str:
     is_trial = any(section.is_trial for section in results.values())
     return "**These figures are from a shortened trial run, and are not reliable.**" if is_trial else ""
+
+
+def with_conditions(section: Section, figures: str) -> str:
+    """A table of a leading section, which has its own date and build."""
+    versions = [f"{product.title} {product.version}" for product in section.products.values()]
+    versions += [f"{name} {version}" for name, version in section.libraries.items()]
+    rounds = "one measurement" if section.rounds == 1 else f"the median of {section.rounds} measurements"
+    return paragraphs(trial_note({"": section}), figures, wrap(
+        f"Each figure is {rounds} of {section.seconds:g} s, on {section.date}: {', '.join(versions)}. The machine has "
+        f"{section.hardware}. An append with `fdatasync` takes {section.sync_us:.0f} µs."))
+
+
+def one_node(section: Section, is_brief: bool = False) -> str:
+    tests, loads = workloads.ONE_NODE, workloads.LOADS
+
+    def ratio(name: str) -> float | None:
+        found = section.ratios((OURS, name), ("valkey", name), "per_s")
+        return statistics.median(found) if found else None
+
+    def rate(name: str) -> str:
+        if any(name in failures for failures in section.failures.values()):
+            return "failed"
+        return number(section.median(OURS, name, "per_s")) + (f" ({found:.2f})" if (found := ratio(name)) else "")
+
+    rows = [[test.title, *(rate(load.name_of(test)) for load in loads)]
+            for test in tests if not is_brief or test.name in HEADLINE_TESTS]
+    columns = [[found for test in tests if (found := ratio(load.name_of(test)))] for load in loads]
+    # A summary without the failed tests would look better than the run was.
+    if all(len(column) == len(tests) for column in columns):
+        means = (f"**{statistics.geometric_mean(column):.2f}**" for column in columns)
+        rows.append([f"**Geometric mean of all {len(tests)} ratios**", *means])
+        rows.append(["Lowest ratio", *(f"{min(column):.2f}" for column in columns)])
+    peer = titles([section]).get("valkey", "Valkey")
+    return table([f"Requests per second (ratio to {peer})", *(load.title for load in loads)], rows)
+
+
+def three_nodes(section: Section) -> str:
+    systems = titles([section])
+    return table([CORNER, *systems.values()], [
+        [workload.title, *(cell({"three-nodes": section}, "three-nodes", system, workload) for system in systems)]
+        for workload in workloads.THREE_NODES])
 
 
 def main_table(results: Results) -> str:
@@ -214,6 +257,11 @@ def conditions(results: Results) -> str:
         f"**Rounds:** {listed(lambda section: [str(section.rounds)])}.",
         f"**Seconds per measurement:** {listed(lambda section: [f'{section.seconds:g}'])}.",
     ]
+    return bullets([*items, *problems(results)])
+
+
+def problems(results: Results) -> list[str]:
+    items = []
     for name, section in results.items():
         items += [f"**Skipped:** {why}" for why in section.skipped]
         for system, failures in section.failures.items():
@@ -221,27 +269,51 @@ def conditions(results: Results) -> str:
                 what = f"`{workload}` of `{name}`" if workload else f"`{name}`"
                 reason = textwrap.shorten(why.replace("`", "'"), REASON_COLUMNS_MAX, placeholder=" ...")
                 items.append(f"**Failed:** {what} on {section.products[system].title}, with `{reason}`.")
-    return bullets(items)
+    return items
+
+
+def main_rows(results: Results) -> str:
+    systems = titles([results["plain"]]) if "plain" in results else {}
+    return table([CORNER, *systems.values()], [
+        [title, *(cell(results, name, system, workload) for system in systems)]
+        for name, _, members in groups(results) for workload in members
+        if systems and (title := HEADLINE.get((name, workload.name)))])
 
 
 def headline(results: Results) -> str:
-    """Some rows of the main table, for the README."""
-    systems = titles([results["plain"]]) if "plain" in results else {}
-    rows = [[title, *(cell(results, name, system, workload) for system in systems)]
-            for name, _, members in groups(results) for workload in members
-            if systems and (title := HEADLINE.get((name, workload.name)))]
-    hardware = next(iter(results.values())).hardware
-    return paragraphs(trial_note(results), table([CORNER, *systems.values()], rows),
-                      wrap(f"Servers and clients share one machine: {hardware}."))
+    """The figures of the README."""
+    shown, parts = {name: results[name] for name in LEADING if name in results and results[name].samples}, []
+    if section := shown.get("one-node"):
+        parts += [wrap("**One node:** `redis-benchmark` against `mydatastore start`, and against a Valkey that also "
+                       "syncs each write. A ratio above 1 means that MyDataStore is faster."), one_node(section, True)]
+    parts.append(wrap("**Three nodes:** the CPU time is that of all three processes. Valkey syncs a write on its "
+                      "primary only, and reads only from it. MyDataStore uses a majority for both."))
+    if section := shown.get("three-nodes"):
+        parts.append(three_nodes(section))
+    else:
+        shown |= {name: results[name] for name, _ in HEADLINE if name in results}
+        parts.append(main_rows(results))
+    dates = " and ".join(sorted({section.date for section in shown.values()}))
+    hardware = "; ".join(dict.fromkeys(section.hardware for section in shown.values()))
+    return paragraphs(trial_note(shown), *parts,
+                      wrap(f"Measured on {dates}. Servers and clients share one machine: {hardware}."))
 
 
 def blocks(results: Results) -> dict[str, str]:
     """The blocks of docs/benchmarks.md."""
+    def leading(name: str, render: Callable[[Section], str]) -> str:
+        if (section := results.get(name)) is None:
+            return NOT_MEASURED
+        figures = with_conditions(section, render(section)) if section.samples else NOT_MEASURED
+        return paragraphs(figures, bullets(problems({name: section})))
+
+    rest = {name: section for name, section in results.items() if name not in LEADING}
     details = {"commands": commands, "threads": threads, "latency": latency, "beyond-memory": beyond_memory}
     return {
-        "table": main_table(results), "promises": promises(results), "ratios": ratios(results),
-        **{name: render(results[name]) if name in results else NOT_MEASURED for name, render in details.items()},
-        "conditions": conditions(results),
+        "one-node": leading("one-node", one_node), "three-nodes": leading("three-nodes", three_nodes),
+        "table": main_table(rest), "promises": promises(rest), "ratios": ratios(rest),
+        **{name: render(rest[name]) if name in rest else NOT_MEASURED for name, render in details.items()},
+        "conditions": conditions(rest) if rest else NOT_MEASURED,
     }
 
 

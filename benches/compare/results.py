@@ -10,6 +10,8 @@ from pathlib import Path
 from measure.generator import Failed
 
 FORMAT = 1
+#: The sections that the README shows. They need no peer but Valkey, and are renewed more often than the others.
+LEADING = ("one-node", "three-nodes")
 
 
 @dataclass

@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import functools
 import os
 import re
 import shutil
@@ -11,10 +12,11 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from compare import jobs, resp, workloads
+from compare import jobs, redis_benchmark, resp, workloads
 from compare.resp import Driven
 from compare.results import Product, Sample, Section
 from compare.systems import Etcd, Kvrocks, MyDataStore, MyDataStoreOs, System, Valkey, ValkeyMemory, ValkeyWait
+from compare.systems.single import SingleMyDataStore, SingleValkey
 from compare.systems.system import REPLICAS, Setup
 from compare.workloads import Plain, Queue, Steps, Workload
 from measure import generator, machine, processes
@@ -46,7 +48,7 @@ class Run:
     name: str
     section: Section
     setup: Setup
-    chosen: list[type[System]]
+    chosen: list[str]
     big_keys: int
     memory_mib: int
     round: int = 0
@@ -54,7 +56,7 @@ class Run:
     def systems(self, *kinds: type[System]) -> list[type[System]]:
         """Those of these systems that were asked for and are installed."""
         found = []
-        for kind in (kind for kind in kinds if kind in self.chosen):
+        for kind in (kind for kind in kinds if kind.name in self.chosen):
             if kind.program not in self.setup.programs:
                 self.skip(f"{kind.program} was not found (`--{kind.program}`).")
                 continue
@@ -155,6 +157,48 @@ def timed(system: System, drive: Callable[[], Driven], settles: bool) -> Figures
         raise Failed("no operation finished")
     return {"ops": driven.ops, "per_s": driven.per_s, "cpu_us": used / driven.ops,
             **{name: (total - storage_before[name]) / driven.ops for name, total in storage().items()}}
+
+
+def one_node(run: Run) -> None:
+    """Both servers run throughout a round, and take turns for each measurement."""
+    if (program := run.setup.programs.get(redis_benchmark.PROGRAM)) is None:
+        run.skip(f"{redis_benchmark.PROGRAM} was not found (`--{redis_benchmark.PROGRAM}`).")
+        return
+    run.section.libraries[redis_benchmark.PROGRAM] = redis_benchmark.version(program)
+    kinds = run.systems(SingleMyDataStore, SingleValkey)
+    for _ in run.rounds():
+        with contextlib.ExitStack() as stack:
+            started = []
+            for kind in kinds:
+                with run.attempt(kind.name):
+                    started.append(stack.enter_context(kind(run.setup)))
+            for test in workloads.ONE_NODE:
+                one_test(run, program, started, test)
+
+
+def one_test(run: Run, program: str, systems: list[System], test: workloads.Test) -> None:
+    filled = []
+    for system in systems:
+        with run.attempt(system.name, test.name):
+            redis_benchmark.send(program, system.port(), test, workloads.FILLING, workloads.KEYS)
+            settle(system)
+            filled.append(system)
+    for load in workloads.LOADS:
+        for system in filled:
+            drive = functools.partial(redis_benchmark.drive, program, system.port(), test, load, run.section.seconds)
+            with run.attempt(system.name, load.name_of(test)):
+                run.record(system.name, load.name_of(test), timed(system, drive, settles=True))
+
+
+def three_nodes(run: Run) -> None:
+    kinds = run.systems(MyDataStore, Valkey)
+    for _ in run.rounds():
+        for kind in kinds:
+            with run.attempt(kind.name), kind(run.setup) as system:
+                system.load()
+                settle(system)
+                for workload in workloads.THREE_NODES:
+                    run.measure(system, workload, 0 if isinstance(workload, Plain) else system.database_port())
 
 
 def plain(run: Run) -> None:
@@ -308,6 +352,8 @@ def load_many(run: Run, system: System) -> None:
 
 #: Each section, and the length of its measurements as a multiple of `--seconds`.
 SECTIONS: dict[str, tuple[Callable[[Run], None], float]] = {
+    "one-node": (one_node, 1),
+    "three-nodes": (three_nodes, 1),
     "plain": (plain, 1),
     "applications": (applications, 0.4),
     "commands": (commands, 0.5),

@@ -1,7 +1,7 @@
 """What the clients send. A workload's name is its key in the results, and its title is its row in the table."""
 
 import hashlib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 KEYS = 100_000
 KEY_BYTES = 16
@@ -60,7 +60,41 @@ class Queue:
     writes: bool = True
 
 
+@dataclass(frozen=True)
+class Test:
+    """A test of `redis-benchmark`: a command, or else its built-in test of this name."""
+
+    name: str
+    title: str
+    command: str = ""
+    #: The range of `__rand_int__`.
+    keys: int = KEYS
+
+
+@dataclass(frozen=True)
+class Load:
+    """The connections of `redis-benchmark`."""
+
+    title: str
+    clients: int
+    pipeline: int = 1
+
+    def name_of(self, test: Test) -> str:
+        return f"{test.name}/{self.clients}x{self.pipeline}"
+
+
 Workload = Plain | Steps | Queue
+
+#: `GET` reads the keys of `SET`.
+ONE_NODE = [
+    *(Test(name, f"`{name.upper()}`") for name in ("set", "get", "incr", "lpush", "sadd", "hset", "zadd")),
+    Test("mset", "`MSET` of 10 keys"),
+    Test("xadd", "`XADD`", "XADD stream * number __rand_int__"),
+    Test("pfadd", "`PFADD`", "PFADD sketch __rand_int__"),
+    Test("small-hash", "`HSET` in a hash of 300 fields", f"HSET small __rand_int__ {'x' * 30}", keys=300),
+]
+LOADS = [Load("1 client", 1), Load("50 clients", CLIENTS), Load("50 clients, 16 in flight", CLIENTS, 16)]
+FILLING = Load("filling", CLIENTS, 64)
 
 PLAIN = [
     Plain("set", "`SET`", True),
@@ -95,6 +129,11 @@ APPLICATIONS: list[Steps | Queue] = [
           clients=1, pipeline=100),
     Queue("bullmq", "BullMQ job", ("node",), "bullmq.cjs", ("-p", "require('bullmq/package.json').version")),
     Queue("sidekiq", "Sidekiq job", ("ruby", "-W0"), "sidekiq.rb", ("-rsidekiq/version", "-eputs Sidekiq::VERSION")),
+]
+
+THREE_NODES: list[Workload] = [
+    *(replace(it, length=1) for it in PLAIN if not it.weak),
+    *(it for it in APPLICATIONS if it.name == "enqueue"),
 ]
 
 #: The first is the unit in which the others are shown.

@@ -28,7 +28,7 @@ WAIT_S_MAX = 120
 class Setup:
     """How a system is started."""
 
-    #: The path of each server program that is installed, by `System.program`.
+    #: The path of each installed program. A server is named by `System.program`.
     programs: dict[str, str]
     port_offset: int
     #: Where the data goes. None is the directory for temporary files.
@@ -39,7 +39,7 @@ class Setup:
 
 
 class System:
-    """Three replicas on this machine. `with` starts them, and always ends them and removes their data."""
+    """Servers on this machine, usually three. `with` starts them, and always ends them and removes their data."""
 
     #: The key in the results and in `--systems`.
     name = ""
@@ -140,7 +140,8 @@ class System:
                 socket.create_server(("127.0.0.1", port)).close()
             except OSError as error:
                 raise Failed(f"port {port} is in use; choose another --port-offset") from error
-        self.servers.append(processes.start([self.binary, *map(str, arguments)], self.directory / "log"))
+        clean = {name: value for name, value in os.environ.items() if not name.startswith(("MYDATASTORE_", "REDIS_"))}
+        self.servers.append(processes.start([self.binary, *map(str, arguments)], self.directory / "log", env=clean))
 
     def wait_until(self, what: str, holds: Callable[[], object]) -> None:
         deadline = time.monotonic() + WAIT_S_MAX
@@ -159,6 +160,7 @@ class PrimaryWithReplicas(System):
     """A server of the Redis protocol with two asynchronous replicas. All requests go to the primary."""
 
     first_port = 0
+    replicas = REPLICAS
     read_promise = "The primary answers alone."
 
     def options(self) -> list[object]:
@@ -168,7 +170,7 @@ class PrimaryWithReplicas(System):
         return self.first_port + self.setup.port_offset
 
     def start(self) -> None:
-        ports = range(self.port(), self.port() + REPLICAS)
+        ports = range(self.port(), self.port() + self.replicas)
         for port in ports:
             (home := self.directory / str(port)).mkdir()
             self.spawn([port], "--bind", "127.0.0.1", "--port", port, "--dir", home, *self.options())
@@ -184,4 +186,4 @@ class PrimaryWithReplicas(System):
             return int(found[1]) if found else -1
 
         written = offset(0, "master")
-        return all(offset(replica, "slave") >= written for replica in range(1, REPLICAS))
+        return all(offset(replica, "slave") >= written for replica in range(1, self.replicas))

@@ -1,0 +1,33 @@
+"""One server without replicas, as a new user starts it."""
+
+from compare import resp
+
+from .mydatastore import MyDataStore
+from .system import System
+from .valkey import Valkey
+
+#: The ports of `mydatastore start`. The others move with the first.
+START_PORTS = (6379, 7101, 8101, 9101)
+
+
+class SingleMyDataStore(System):
+    name = MyDataStore.name
+    program = MyDataStore.program
+    write_promise = "Synced on the only node."
+    read_promise = "The only node answers."
+
+    def product(self) -> tuple[str, str]:
+        return MyDataStore(self.setup).product()
+
+    def port(self) -> int:
+        return START_PORTS[0] + self.setup.port_offset
+
+    def start(self) -> None:
+        self.spawn([port + self.setup.port_offset for port in START_PORTS],
+                   "start", "--bind", "127.0.0.1", "--port", self.port(), "--dir", self.directory / "data")
+        self.wait_until("the node takes writes", lambda: resp.call(self.port(), "INCR", "first-write"))
+
+
+class SingleValkey(Valkey):
+    replicas = 1
+    write_promise = "Synced on the only server (`appendfsync always`)."
