@@ -1,9 +1,12 @@
 //! Strings as numbers: `INCR` and its variants. An absent key counts as zero.
 
+use bytes::Bytes;
+
 use super::Text;
 use crate::args::{NOT_A_FLOAT, NOT_AN_INTEGER};
 use crate::call::{Call, Outcome};
 use crate::spec::{Spec, commands};
+use crate::value::{Data, Value};
 use crate::{Args, LongDouble, Refusal, Reply, integer};
 
 /// No longer string is a number.
@@ -27,13 +30,26 @@ fn decrby(call: &mut Call<'_>) -> Outcome {
 }
 
 fn add(call: &mut Call<'_>, change: i64) -> Outcome {
-    let old = number_text(call)?;
-    let number = integer(&old.bytes).ok_or(NOT_AN_INTEGER)?;
-    let sum = number.checked_add(change);
+    let (number, expires_at_ms) = match call.db.value(call.word(1)) {
+        None => (Some(0), None),
+        Some(Value {
+            data: Data::String(bytes),
+            expires_at_ms,
+        }) => (integer(bytes), *expires_at_ms),
+        Some(_) => number_text(call).map(|old| (integer(&old.bytes), old.expires_at_ms))?,
+    };
+    let sum = number.ok_or(NOT_AN_INTEGER)?.checked_add(change);
     let sum = sum.ok_or("ERR increment or decrement would overflow")?;
-    let new = old.with(sum.to_string());
-    call.check_string_length(new.bytes.len())?;
-    call.store(1, new, "incrby");
+    let bytes = Bytes::from(sum.to_string());
+    call.check_string_length(bytes.len())?;
+    call.store(
+        1,
+        Text {
+            bytes,
+            expires_at_ms,
+        },
+        "incrby",
+    );
     Ok(Reply::Integer(sum))
 }
 
