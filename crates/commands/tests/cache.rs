@@ -139,6 +139,66 @@ fn searches_in_cached_pages_are_free_and_scans_are_limited() {
     assert!(db.is_short_of_pages() && db.pages_lent() == 20);
 }
 
+/// Members may be new, known or repeated, and conditions may leave them out.
+#[test]
+fn a_long_zadd_equals_one_for_each_member_with_any_cache() {
+    for late_bytes_max in [0, 80, 4_000] {
+        let sizes = Sizes {
+            whole_bytes_max: 120,
+            page_bytes_max: 200,
+            late_bytes_max,
+        };
+        let [store, model] = [(); 2].map(|()| {
+            Rc::new(Store {
+                sizes,
+                ..Store::default()
+            })
+        });
+        let [none, small, large] = [0, 40_000, 1 << 24].map(PageCache::new);
+        let mut random = SplitMix64::new(late_bytes_max as u64);
+        for option in ["", " NX", " XX", " GT"].repeat(10) {
+            let (start, count) = (format!("ZADD z CH{option}"), 1 + random.below(300));
+            let pair = |_| format!(" {} {}", random.below(9), random.below(3_000));
+            let pairs = Vec::from_iter((0..count).map(pair));
+            let singles = Vec::from_iter(pairs.iter().map(|pair| format!("{start}{pair}")));
+            let (replies, results) = model.execute(&none, &singles);
+            model.commit(results);
+            let changed = replies
+                .iter()
+                .filter(|it| **it == Reply::Integer(1))
+                .count();
+            let long = [start + &pairs.concat()];
+            let expected = store.execute(&none, &long);
+            assert_eq!(expected.0, [Reply::length(changed)]);
+            for cache in [&small, &large] {
+                let mut discarded = store.begin(cache, random.below(20) as usize);
+                run(&mut discarded, &long);
+                discarded.into_results().for_each(drop);
+                assert_eq!(store.execute(cache, &long), expected);
+            }
+            store.commit(expected.1);
+            let scans = ["ZRANGE z 0 -1 WITHSCORES", "ZSCAN z 0 COUNT 9000"].map(String::from);
+            assert_eq!(
+                store.execute(&none, &scans).0,
+                model.execute(&none, &scans).0
+            );
+        }
+    }
+}
+
+#[test]
+fn a_long_zadd_reads_no_page_that_is_cached() {
+    let (store, cache) = (Rc::new(Store::default()), PageCache::new(1 << 24));
+    let pairs = String::from_iter((0..20_000).map(|it| format!(" {it} {it}")));
+    let commands = [format!("ZADD z{pairs}")];
+    store.commit(store.execute(&cache, &commands).1);
+    store.execute(&cache, &commands);
+    store.reads.set(0);
+    let mut db = store.begin(&cache, 0);
+    assert_eq!(run(&mut db, &commands), [Reply::Integer(0)]);
+    assert_eq!((db.is_short_of_pages(), store.reads.get()), (false, 1));
+}
+
 /// The index of such short members is larger than their page.
 #[test]
 fn pages_and_indexes_stay_within_the_capacity() {

@@ -65,6 +65,8 @@ pub(super) struct Buffer {
     stored: Bytes,
     added: BytesMut,
     added_changes: usize,
+    /// Its [`Buffer::removed_bytes`], if they are known without a scan.
+    removed_bytes: Option<usize>,
     /// All changes, once the buffer has been searched.
     steps: OnceCell<Vec<Step>>,
 }
@@ -151,6 +153,9 @@ impl Buffer {
             NewEntry::Written(entry) => out.extend_from_slice(entry),
         }
         self.added_changes += 1;
+        self.removed_bytes = self
+            .removed_bytes
+            .map(|sum| sum.saturating_add(change.removed_bytes));
     }
 
     /// The number of changes that were pushed since it was read.
@@ -174,6 +179,20 @@ impl Buffer {
 
     /// The bytes of the entries that the changes remove or replace.
     pub(super) fn removed_bytes<E: Entry>(&self) -> usize {
+        debug_assert!(
+            self.removed_bytes
+                .is_none_or(|it| it == self.count_removed::<E>())
+        );
+        self.removed_bytes
+            .unwrap_or_else(|| self.count_removed::<E>())
+    }
+
+    /// Takes that sum from the index of its page.
+    pub(super) fn set_removed_bytes(&mut self, bytes: usize) {
+        self.removed_bytes = Some(bytes);
+    }
+
+    fn count_removed<E: Entry>(&self) -> usize {
         let mut sum = 0_usize;
         self.replay::<E>(|_, change| sum = sum.saturating_add(change.removed_bytes));
         sum
@@ -213,9 +232,13 @@ impl Buffer {
 }
 
 /// Appends the steps of encoded changes that end at this offset. Stops at damaged bytes.
-pub(super) fn add_steps<E: Entry>(mut buffer: &[u8], end: usize, steps: &mut Vec<Step>) {
-    while let Some((place, Change { kind, .. }, length)) = Change::<E>::read(&mut buffer) {
-        let start = (end - buffer.len() - length) as u32;
+/// Returns the bytes that they remove.
+pub(super) fn add_steps<E: Entry>(mut buffer: &[u8], end: usize, steps: &mut Vec<Step>) -> usize {
+    let mut removed_bytes = 0_usize;
+    while let Some((place, change, length)) = Change::<E>::read(&mut buffer) {
+        let (start, kind) = ((end - buffer.len() - length) as u32, change.kind);
         steps.push(Step { place, start, kind });
+        removed_bytes = removed_bytes.saturating_add(change.removed_bytes);
     }
+    removed_bytes
 }

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use rustc_hash::FxBuildHasher;
@@ -91,6 +91,20 @@ impl PageCache {
 
     pub(super) fn get(&self, name: &PageName) -> Option<Arc<Page>> {
         self.pages.lock().get(name).cloned()
+    }
+
+    pub(super) fn lock(&self) -> Locked<'_> {
+        Locked(self.pages.lock())
+    }
+}
+
+/// The cache, for several lookups without a lock and a reference count for each.
+pub(super) struct Locked<'a>(MutexGuard<'a, Cached>);
+
+impl Locked<'_> {
+    #[inline]
+    pub(super) fn get(&self, name: &PageName) -> Option<&Page> {
+        self.0.get(name).map(|page| &**page)
     }
 }
 

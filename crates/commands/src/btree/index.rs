@@ -13,6 +13,7 @@ use bytes::Buf;
 
 use super::buffer::{Step, add_steps};
 use super::entries::USUAL_BYTES;
+use super::group::prefetch;
 use super::{Entry, INNER, INNER_BUFFERED, LEAF};
 use crate::part::{read_number, read_part};
 
@@ -46,8 +47,10 @@ pub(super) struct Child {
     pub(super) hash: u64,
     /// The entries below the earlier links.
     pub(super) before: usize,
-    from: Range<usize>,
-    steps: Range<usize>,
+    /// The bytes that its buffer removes.
+    removed_bytes: usize,
+    from: Range<u32>,
+    steps: Range<u32>,
 }
 
 impl Index {
@@ -66,6 +69,17 @@ impl Index {
 
     pub(super) fn is_of<E: Entry>(&self) -> bool {
         self.entry_type == TypeId::of::<E>()
+    }
+
+    /// Loads what a search reads first into the processor's cache.
+    pub(super) fn prefetch(&self) {
+        match &self.content {
+            Content::Leaf(leaf) => prefetch(&leaf.heads, |head| *head),
+            Content::Inner(inner) => {
+                std::hint::black_box(inner.heads.first().copied());
+                prefetch(&inner.children, |child| child.page);
+            }
+        }
     }
 
     /// The memory that it has allocated.
@@ -94,6 +108,10 @@ fn ties(heads: &[u32], sort_key: &[u8]) -> Range<usize> {
         end += u32::from(*other <= head);
     }
     start as usize..end as usize
+}
+
+fn widened(range: &Range<u32>) -> Range<usize> {
+    range.start as usize..range.end as usize
 }
 
 /// Enough capacity for the items of most pages.
@@ -144,31 +162,37 @@ impl Inner {
             let link = Written::read(&mut rest, has_buffer)?;
             let from = link.from.as_ptr().addr() - page.as_ptr().addr();
             let (first, buffer_end) = (steps.len(), page.len() - rest.len());
-            add_steps::<E>(link.buffer, buffer_end, &mut steps);
+            let removed_bytes = add_steps::<E>(link.buffer, buffer_end, &mut steps);
             children.push(Child {
                 page: link.page,
                 hash: link.hash,
                 before,
-                from: from..from + link.from.len(),
-                steps: first..steps.len(),
+                removed_bytes,
+                from: from as u32..(from + link.from.len()) as u32,
+                steps: first as u32..steps.len() as u32,
             });
             before = before.checked_add(link.entries)?;
         }
         let others = children.iter().skip(1);
         Some(Inner {
-            heads: others.map(|it| head_of(&page[it.from.clone()])).collect(),
+            heads: others.map(|it| head_of(&page[widened(&it.from)])).collect(),
             children: children.into(),
             steps: steps[..].into(),
         })
+    }
+
+    /// The bytes that the buffer of each link removes.
+    pub(super) fn removed_bytes(&self) -> impl Iterator<Item = usize> {
+        self.children.iter().map(|child| child.removed_bytes)
     }
 
     /// The child that covers a sort key, and its buffered changes.
     pub(super) fn find(&self, page: &[u8], sort_key: &[u8]) -> Option<(&Child, &[Step])> {
         let ties = ties(&self.heads, sort_key);
         let tied = &self.children.get(1..)?[ties.clone()];
-        let at = ties.start + tied.partition_point(|it| page[it.from.clone()] <= *sort_key);
+        let at = ties.start + tied.partition_point(|it| page[widened(&it.from)] <= *sort_key);
         let child = &self.children[at];
-        Some((child, &self.steps[child.steps.clone()]))
+        Some((child, &self.steps[widened(&child.steps)]))
     }
 }
 

@@ -14,6 +14,7 @@
 //! collection's own record. [`seek`] searches through buffers, [`cut`] removes ranges, [`pack`]
 //! and [`early`] decide what is flushed to pages, and [`reclaim`] frees the space of removed
 //! entries. The [`cache`] keeps pages between executions, each with an [`index`] for searches.
+//! A [`group`] of keys is searched for together.
 //!
 //! **Invariants**
 //!
@@ -27,6 +28,7 @@ mod cache;
 mod cut;
 mod early;
 mod entries;
+mod group;
 mod index;
 mod orphans;
 mod pack;
@@ -46,7 +48,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use buffer::{Buffer, Change, Kind, NewEntry};
 use entries::Entries;
-use index::Written;
+pub(crate) use group::{GROUP_KEYS_MAX, GROUP_KEYS_MIN, Spots};
+use index::{Content, Written};
 pub(crate) use seek::Spot;
 
 use crate::btree::pages::{Dropped, Location, Opened, PageReader};
@@ -144,9 +147,19 @@ struct Pages {
 }
 
 impl Pages {
-    fn read(&self, number: u64, hash: u64) -> Option<Bytes> {
-        self.reader
-            .read(self.location.as_ref()?.name_of(number), hash)
+    /// Decodes a page.
+    fn node<E: Entry>(&self, number: u64, hash: u64) -> Option<Node<E>> {
+        let name = self.location.as_ref()?.name_of(number);
+        let page = self.reader.open(name, hash)?;
+        let mut node = Node::take(page.bytes.clone())?;
+        if let Some(index) = page.index.as_ref().filter(|index| index.is_of::<E>())
+            && let (Content::Inner(inner), Node::Inner(links)) = (&index.content, &mut node)
+        {
+            for (link, bytes) in links.iter_mut().zip(inner.removed_bytes()) {
+                link.buffer.set_removed_bytes(bytes);
+            }
+        }
+        Some(node)
     }
 }
 
@@ -398,8 +411,8 @@ impl<E: Entry> Link<E> {
 
     fn node(&self, pages: &Pages) -> &Node<E> {
         self.node.get_or_init(|| {
-            let page = self.page.and_then(|page| pages.read(page, self.hash));
-            let mut node = page.and_then(Node::take).unwrap_or_default();
+            let node = self.page.and_then(|page| pages.node::<E>(page, self.hash));
+            let mut node = node.unwrap_or_default();
             self.buffer
                 .replay(|place, change| node.change(place, change));
             Rc::new(node)

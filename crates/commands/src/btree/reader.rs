@@ -19,7 +19,7 @@ use mds_types::planted;
 use rustc_hash::FxHashMap;
 
 use super::Entry;
-use super::cache::{Page, PageCache};
+use super::cache::{Locked, Page, PageCache};
 use super::index::Index;
 use super::pages::PageName;
 use crate::headroom::Headroom;
@@ -56,6 +56,13 @@ struct Pages {
 
 fn has_hash(page: &Page, hash: u64) -> bool {
     page.hash == hash || planted!(PageBelieved)
+}
+
+/// The bytes and the index of a cached page, if it can be searched while the cache is locked.
+pub(super) fn searchable<E: Entry>(page: &Page, hash: u64) -> Option<(&Bytes, &Index)> {
+    let index = page.index.as_ref().filter(|index| index.is_of::<E>())?;
+    let is_short = page.bytes.len() <= KEPT_PAGE_BYTES_MAX;
+    (is_short && has_hash(page, hash)).then_some((&page.bytes, index))
 }
 
 impl Pages {
@@ -155,7 +162,12 @@ impl PageReader {
 
     /// The page with this name and hash. A page that is not available is recorded as missing.
     pub(crate) fn read(&self, name: PageName, hash: u64) -> Option<Bytes> {
-        Some(self.0.borrow_mut().open(name, hash)?.bytes.clone())
+        Some(self.open(name, hash)?.bytes.clone())
+    }
+
+    /// As [`PageReader::read`], with an index if the page has one already.
+    pub(super) fn open(&self, name: PageName, hash: u64) -> Option<Arc<Page>> {
+        self.0.borrow_mut().open(name, hash)
     }
 
     /// As [`PageReader::read`], with an index. A page that has one in the cache before a lender
@@ -175,6 +187,14 @@ impl PageReader {
             true => Some(page),
             false => pages.index::<E>(name, &page),
         }
+    }
+
+    /// Searches the cache, if its indexed pages do not count as lent. `search` must not use the
+    /// reader.
+    pub(super) fn search_cache<T>(&self, search: impl FnOnce(&Locked<'_>) -> T) -> Option<T> {
+        let pages = self.0.borrow();
+        let cache = pages.filled_cache()?;
+        (!pages.headroom.is_exhausted).then(|| search(&cache.lock()))
     }
 
     /// Caches a page that is being written, with an index if it is likely to be searched.

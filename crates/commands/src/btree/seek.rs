@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 
 use super::buffer::{Kind, Step};
-use super::index::Content;
+use super::index::{Content, Leaf};
 use super::{Entry, Link, Node, Pages};
 
 /// A child with a larger buffer is decoded, because every search would scan that buffer.
@@ -22,7 +22,7 @@ const SKIMMED_BYTES_MAX: usize = 16 * 1024;
 const SKIMMED_CHANGES_MAX: usize = 128;
 
 /// Only a damaged tree is deeper.
-const DEPTH_MAX: usize = 64;
+pub(super) const DEPTH_MAX: usize = 64;
 
 /// The result of a search for a sort key.
 pub(crate) struct Spot<E> {
@@ -38,13 +38,24 @@ impl<E: Entry> Spot<E> {
         entry: None,
     };
 
-    fn behind(self, entries: usize) -> Spot<E> {
+    pub(super) fn behind(self, entries: usize) -> Spot<E> {
         let place = self.place.saturating_add(entries);
         Spot { place, ..self }
     }
 
+    pub(super) fn in_leaf(leaf: &Leaf, page: &Bytes, sort_key: &[u8]) -> Spot<E> {
+        let (place, start) = leaf.find::<E>(page, sort_key);
+        let entry = start.and_then(|start| E::take(&mut page.slice(start..)));
+        Spot { place, entry }
+    }
+
     /// Adjusts the result for these buffered changes. `from` gives the bytes from an offset on.
-    fn follow<'a>(&mut self, steps: &[Step], from: impl Fn(usize) -> &'a [u8], sort_key: &[u8]) {
+    pub(super) fn follow<'a>(
+        &mut self,
+        steps: &[Step],
+        from: impl Fn(usize) -> &'a [u8],
+        sort_key: &[u8],
+    ) {
         let mut steps = steps.iter();
         while let Some(step) = shift(&mut self.place, &mut steps) {
             let entry = from(step.start as usize);
@@ -100,37 +111,62 @@ fn shift<'a>(place: &mut usize, steps: &mut std::slice::Iter<'a, Step>) -> Optio
 
 impl<E: Entry> Node<E> {
     pub(super) fn seek(&self, pages: &Pages, sort_key: &[u8]) -> Spot<E> {
-        match self {
-            Node::Leaf(leaf) => {
-                let place = leaf.count_before(sort_key);
-                let entry = leaf
-                    .get(place)
-                    .filter(|one| one.cmp_sort_key(sort_key).is_eq());
-                let entry = entry.cloned();
-                Spot { place, entry }
+        match self.descend(pages, sort_key) {
+            (spot, None) => spot,
+            (start, Some(link)) => link.seek(pages, sort_key, None).behind(start.place),
+        }
+    }
+
+    /// Searches the decoded nodes. If the search goes on in a page, returns the link to that page
+    /// and the position at which it starts.
+    pub(super) fn descend(&self, pages: &Pages, sort_key: &[u8]) -> (Spot<E>, Option<&Link<E>>) {
+        let (mut node, mut before) = (self, 0_usize);
+        loop {
+            let links = match node {
+                Node::Leaf(leaf) => {
+                    let place = leaf.count_before(sort_key);
+                    let entry = leaf
+                        .get(place)
+                        .filter(|one| one.cmp_sort_key(sort_key).is_eq());
+                    let entry = entry.cloned();
+                    return (Spot { place, entry }.behind(before), None);
+                }
+                Node::Inner(links) => links,
+            };
+            let Some(others) = links.get(1..) else {
+                return (Spot::FIRST.behind(before), None);
+            };
+            let at = others.partition_point(|link| is_at_most(&link.from, sort_key));
+            before = before.saturating_add(links[..at].iter().map(|link| link.entries).sum());
+            if links[at].is_skimmed() {
+                return (Spot::FIRST.behind(before), Some(&links[at]));
             }
-            Node::Inner(links) => {
-                let Some(others) = links.get(1..) else {
-                    return Spot::FIRST;
-                };
-                let at = others.partition_point(|link| link.from[..] <= *sort_key);
-                let before = links[..at].iter().map(|link| link.entries).sum();
-                links[at].seek(pages, sort_key).behind(before)
-            }
+            node = links[at].node(pages);
         }
     }
 }
 
+/// `from <= sort_key`. Most separators are so short that a call of `memcmp` would take longer.
+fn is_at_most(from: &[u8], sort_key: &[u8]) -> bool {
+    let mut first = from.iter().zip(sort_key).take(size_of::<u64>());
+    match first.find(|(one, other)| one != other) {
+        Some((one, other)) => one < other,
+        None => from <= sort_key,
+    }
+}
+
 impl<E: Entry> Link<E> {
-    fn seek(&self, pages: &Pages, sort_key: &[u8]) -> Spot<E> {
-        if self.node.get().is_some()
-            || self.buffer.bytes() > SKIMMED_BYTES_MAX
-            || self.buffer.added_changes() > SKIMMED_CHANGES_MAX
-        {
-            return self.node(pages).seek(pages, sort_key);
-        }
-        let search = |page| in_page(pages, (page, self.hash), sort_key, DEPTH_MAX);
-        let Some(mut spot) = self.page.and_then(search) else {
+    /// Whether its child is searched without being decoded.
+    fn is_skimmed(&self) -> bool {
+        self.node.get().is_none()
+            && self.buffer.bytes() <= SKIMMED_BYTES_MAX
+            && self.buffer.added_changes() <= SKIMMED_CHANGES_MAX
+    }
+
+    /// Searches its page, unless the result there is `known`, and then its buffer.
+    pub(super) fn seek(&self, pages: &Pages, sort_key: &[u8], known: Option<Spot<E>>) -> Spot<E> {
+        let search = || in_page(pages, (self.page?, self.hash), sort_key, DEPTH_MAX);
+        let Some(mut spot) = known.or_else(search) else {
             return Spot::FIRST;
         };
         let from = |start| self.buffer.bytes_from(start);
@@ -149,11 +185,7 @@ fn in_page<E: Entry>(
     let name = pages.location.as_ref()?.name_of(number);
     let page = pages.reader.read_indexed::<E>(name, hash)?;
     match &page.index.as_ref()?.content {
-        Content::Leaf(leaf) => {
-            let (place, start) = leaf.find::<E>(&page.bytes, sort_key);
-            let entry = start.and_then(|start| E::take(&mut page.bytes.slice(start..)));
-            Some(Spot { place, entry })
-        }
+        Content::Leaf(leaf) => Some(Spot::in_leaf(leaf, &page.bytes, sort_key)),
         Content::Inner(inner) => {
             let (child, steps) = inner.find(&page.bytes, sort_key)?;
             let mut spot = in_page(
