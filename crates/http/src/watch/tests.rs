@@ -6,6 +6,7 @@ use futures_util::StreamExt;
 use mds_cluster::state::Access;
 use mds_cluster::{ClusterView, MemberStage, MemberView};
 use mds_node::api::Described;
+use mds_testkit::allocations::{Counting, measure};
 use mds_types::{
     ClusterConfig, IncarnationId, MemberInfo, NodeId, Ring, RingStage, Rings, Topology,
     TopologyMember, TopologyVersion,
@@ -291,18 +292,18 @@ async fn during_a_change_the_next_ring_is_shown() {
     assert_eq!(patch["ring"], json!({"next": null}));
 }
 
-/// Processor time of this thread, microseconds.
-fn spent_us() -> u64 {
-    let spent = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    spent.tv_sec as u64 * 1_000_000 + spent.tv_nsec as u64 / 1_000
-}
+#[global_allocator]
+static COUNTING: Counting = Counting;
 
-/// A hundred nodes and 16,384 partitions: at rest each second costs less than a hundredth of one,
-/// even in a build that is not optimised.
-#[tokio::test]
-async fn watching_a_large_cluster_at_rest_costs_next_to_nothing() {
+/// With a hundred nodes and 16,384 partitions, a look at rest neither builds the ring again nor
+/// parses the nodes' reports again. Either would exceed the allocation budget.
+#[test]
+fn watching_a_large_cluster_at_rest_costs_next_to_nothing() {
     const NODES: u64 = 100;
-    const LOOKS: u64 = 50;
+    const ALLOCATIONS_PER_NODE_MAX: u64 = 100;
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build().unwrap();
+    let _entered = runtime.enter();
     let database = FakeDatabase::new();
     database.set_view(large(NODES, false));
     let app = front(&database);
@@ -313,20 +314,16 @@ async fn watching_a_large_cluster_at_rest_costs_next_to_nothing() {
     });
     database.set_said(said.collect());
     let (mut seen, mut before) = (Seen::default(), Document::default());
-    let mut said_bytes = 0;
-    let mut look = async || {
-        let document = seen.look(&app).await;
+    let mut look = || {
+        let document = runtime.block_on(seen.look(&app));
         let patch = document.patch_from(&before);
-        said_bytes = serde_json::to_string(&patch).unwrap().len();
         before = document;
-        said_bytes
+        serde_json::to_string(&patch).unwrap().len()
     };
-    assert!(look().await > 100_000, "the ring is in it");
-    let from_us = spent_us();
-    for _ in 0..LOOKS {
-        assert!(look().await < 100);
+    let first = measure(|| assert!(look() > 100_000, "the ring is in it"));
+    for _ in 0..5 {
+        let later = measure(|| assert!(look() < 100));
+        println!("{later:?} after {first:?}");
+        assert!(later.count < NODES * ALLOCATIONS_PER_NODE_MAX);
     }
-    let each_us = (spent_us() - from_us) / LOOKS;
-    println!("{each_us} us of processor time a second");
-    assert!(each_us < 10_000, "{each_us} us");
 }
