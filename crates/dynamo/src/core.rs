@@ -19,6 +19,7 @@ use crate::coordinator::hints::Hinting;
 use crate::coordinator::large_writes::LargeWrites;
 use crate::coordinator::read::Hedging;
 use crate::coordinator::retries::RequestIds;
+use crate::coordinator::shared_quorum::SharedQuorum;
 use crate::net::exchange::{ReplicaReply, ReplicaRequest};
 use crate::net::links::{Direction, LinkId, Links};
 use crate::observe::ability::Abilities;
@@ -74,6 +75,7 @@ pub struct Core {
     /// The idempotency keys of recent writes.
     pub request_ids: RequestIds,
     pub(crate) hedging: Hedging,
+    pub(crate) shared_quorum: Option<SharedQuorum>,
     /// Reads that ask another replica at the end of the turn, each with the replica's index.
     pub(crate) conditional_reads: Vec<(u64, usize)>,
     /// The keys of the cursors that this node has issued.
@@ -127,6 +129,7 @@ impl Core {
             deadlines: Deadlines::default(),
             answered_writes: AnsweredWrites::default(),
             hedging: Hedging::default(),
+            shared_quorum: None,
             conditional_reads: Vec::new(),
             local_requests: VecDeque::new(),
             local_replies: VecDeque::new(),
@@ -163,6 +166,7 @@ impl Core {
     /// Takes a new view of the cluster.
     pub fn on_view(&mut self, view: Arc<ClusterView>) {
         self.ticker.wake();
+        self.unshare_reads();
 
         let epoch_before = self.view.epoch;
         let floors_before = std::mem::replace(&mut self.view, view).floors.clone();

@@ -186,7 +186,7 @@ impl Core {
                 Pending::Write(op) => op.is_answered() || op.ring >= version,
                 Pending::Read(op) => op.ring >= version,
                 Pending::Scan(op) => op.ring >= version,
-                Pending::HintDelivery(_) | Pending::StatusPoll(_) => true,
+                Pending::SharedRead(_) | Pending::HintDelivery(_) | Pending::StatusPoll(_) => true,
             })
     }
 }

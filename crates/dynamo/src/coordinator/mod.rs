@@ -2,7 +2,7 @@
 //!
 //! - [`write`](mod@write), then [`write_acks`]: a write; [`retries`]: repeating one;
 //!   [`large_writes`]: admission control;
-//! - [`read`]: a read, with hedging and read repair;
+//! - [`read`]: a read, with hedging and read repair; [`shared_quorum`]: its fast path;
 //! - [`scan`], [`listing`] and [`cursors`]: pages of a partition; [`merge`]: their k-way merge;
 //! - [`hints`]: hinted handoff;
 //! - [`reply_memory`]: answers that do not fit into memory.
@@ -18,6 +18,7 @@ pub(crate) mod read;
 mod reply_memory;
 pub mod retries;
 mod scan;
+pub(crate) mod shared_quorum;
 pub mod write;
 mod write_acks;
 
@@ -67,6 +68,7 @@ pub fn unavailable(short: Shortfall) -> RequestError {
 pub(crate) enum Pending {
     Write(write_acks::WriteOp),
     Read(read::ReadOp),
+    SharedRead(shared_quorum::SharedRead),
     Scan(scan::ScanOp),
     HintDelivery(hints::Delivery),
     StatusPoll(Box<PollOp>),
@@ -118,6 +120,7 @@ impl Core {
         id: u64,
         reply: ReplicaReply,
     ) {
+        self.unshare_read(id);
         let Some(reply) = self.admit_reply(hooks, now, id, reply) else {
             return;
         };
@@ -172,6 +175,7 @@ impl Core {
 
     /// A peer is unreachable. What waits for it fails now, not at its deadline.
     pub fn on_peer_lost(&mut self, hooks: &mut dyn Hooks, now: Now, peer: NodeId) {
+        self.unshare_reads();
         let ids = self.pending.ids();
         hooks.on_peer_lost(self, now, peer);
         for id in ids {
@@ -197,7 +201,7 @@ impl Core {
                 Some(Pending::StatusPoll(_)) => {
                     self.on_poll_answer(hooks, id, peer, PollAnswer::Lost)
                 }
-                Some(Pending::HintDelivery(_)) | None => {}
+                Some(Pending::HintDelivery(_) | Pending::SharedRead(_)) | None => {}
             }
         }
         let (sync, mut cx) = self.anti_entropy(hooks, now);
@@ -224,7 +228,7 @@ impl Core {
             Some(Pending::Scan(_)) => self.on_scan_deadline(hooks, now, id),
             Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
             Some(Pending::StatusPoll(_)) => self.end_poll(hooks, id),
-            None => {}
+            Some(Pending::SharedRead(_)) | None => {}
         }
     }
 
@@ -238,7 +242,7 @@ impl Core {
     pub fn unanswered(&self) -> usize {
         let is_waited_for = |op: &&Pending| match op {
             Pending::Write(op) => !op.is_answered(),
-            Pending::Read(_) | Pending::Scan(_) => true,
+            Pending::Read(_) | Pending::SharedRead(_) | Pending::Scan(_) => true,
             Pending::HintDelivery(_) | Pending::StatusPoll(_) => false,
         };
         self.pending.values().filter(is_waited_for).count()
@@ -248,6 +252,7 @@ impl Core {
 
     /// Ends all operations in flight, because the node shuts down.
     pub fn abandon_operations(&mut self, hooks: &mut dyn Hooks, now: Now, error: &RequestError) {
+        self.unshare_reads();
         let ids = self.pending.ids();
         hooks.abandon(self, now, error);
         for id in ids {
@@ -257,7 +262,7 @@ impl Core {
                 Some(Pending::Scan(_)) => self.end_scan(hooks, now, id, Err(error.clone())),
                 Some(Pending::HintDelivery(_)) => self.on_delivery_failed(now, id),
                 Some(Pending::StatusPoll(_)) => self.end_poll(hooks, id),
-                None => {}
+                Some(Pending::SharedRead(_)) | None => {}
             }
         }
         self.sync.abandon();

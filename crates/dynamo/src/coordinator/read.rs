@@ -146,6 +146,19 @@ pub(crate) struct Hedging {
     latency_us: (u64, u64),
 }
 
+impl Hedging {
+    /// Another node has answered a read that began at `started`.
+    pub(super) fn note_latency(&mut self, started: Now, now: Now) {
+        let latency_us = now.mono_ns.saturating_sub(started.mono_ns) / 1_000;
+        let (mean_us, deviation_us) = self.latency_us;
+        let off_us = latency_us.abs_diff(mean_us);
+        self.latency_us = (
+            (mean_us * 7 + latency_us) / 8,
+            (deviation_us * 3 + off_us) / 4,
+        );
+    }
+}
+
 impl Default for Hedging {
     fn default() -> Hedging {
         Hedging {
@@ -181,6 +194,30 @@ impl Core {
         if let Some(seen) = options.seen {
             self.observe_client(now, seen)?;
         }
+        let Err(key) = self.begin_shared_read(now, (key, options), (tag, deadline_ns)) else {
+            return Ok(());
+        };
+        let mut op = self.new_read(now, (key, options), (tag, deadline_ns));
+        self.admit_quorum(&op.replicas, op.readable, &mut op.quorum)?;
+        let traced = self.traces.are_wanted(now).then(|| op.key.clone());
+        let (needed, replicas) = (op.quorum.needed(), op.replicas);
+        let id = self.pending.insert(Pending::Read(op));
+        self.deadlines.insert(deadline_ns, id);
+        if let Some(key) = traced {
+            self.trace(now, id, (TracedOp::Get, &key), (needed, &replicas), None);
+        }
+        self.settle_read(hooks, now, id);
+        self.schedule_hedge(now, id);
+        Ok(())
+    }
+
+    /// A read that has asked no replica yet.
+    fn new_read(
+        &self,
+        now: Now,
+        (key, options): (Bytes, &RequestOptions),
+        (tag, deadline_ns): (Tag, u64),
+    ) -> ReadOp {
         // What is read may have to be written back to replicas that are not read: they are on the
         // list.
         let replicas = self.rings.write_replicas(self.partition_of(&key));
@@ -198,14 +235,12 @@ impl Core {
         };
         let shown_from = self.rings.rings().shown_after_write_back_from(self.epoch());
         let (asked_r, asked_w) = (options.read_quorum, options.write_quorum);
-        let mut quorum = self
+        let quorum = self
             .rings
             .read_quorum(&replicas, r, asked_r, asked_w, shown_from)
             .at_time(now.wall_ms());
         let write_quorum = self.rings.stable_w(&replicas, asked_w);
-        self.admit_quorum(&replicas, readable, &mut quorum)?;
-        let traced = self.traces.are_wanted(now).then(|| key.clone());
-        let op = ReadOp {
+        ReadOp {
             tag,
             key,
             replicas,
@@ -231,16 +266,28 @@ impl Core {
             ring: self.rings.version(),
             started: now,
             deadline_ns,
-        };
-        let needed = op.quorum.needed();
-        let id = self.pending.insert(Pending::Read(op));
-        self.deadlines.insert(deadline_ns, id);
-        if let Some(key) = traced {
-            self.trace(now, id, (TracedOp::Get, &key), (needed, &replicas), None);
         }
-        self.settle_read(hooks, now, id);
-        self.schedule_hedge(now, id);
-        Ok(())
+    }
+
+    /// Turns a [shared read](super::shared_quorum) into an ordinary one. Other operations stay.
+    pub(crate) fn unshare_read(&mut self, id: u64) {
+        let Some(Pending::SharedRead(read)) = self.pending.get_mut(id) else {
+            return;
+        };
+        let (key, own, peer) = (std::mem::take(&mut read.key), read.own.take(), read.peer);
+        let (started, client) = (read.started, (read.tag, read.deadline_ns));
+        let mut op = self.new_read(started, (key, &RequestOptions::default()), client);
+        let own_index = op.replicas.index_of(self.view.me);
+        op.asked = own_index.into_iter().chain(peer.map(|it| it.0)).collect();
+        if let Some((index, own)) = own_index.zip(own) {
+            op.quorum.answer_settled(index, own.record, own.settled);
+            op.flushed = planted!(FlushIgnored => Hlc(0), else own.flushed);
+            op.offered = Some(Offered::Newest);
+        }
+        self.deadlines.insert(op.deadline_ns, id);
+        if let Some(pending) = self.pending.get_mut(id) {
+            *pending = Pending::Read(op);
+        }
     }
 
     /// Takes out of a quorum the replicas that cannot be asked now.
@@ -273,11 +320,12 @@ impl Core {
         let own = replicas.index_of(self.view.me);
         let own = own.filter(|&index| among.contains(index));
         let in_order = || own.into_iter().chain(among.iter());
-        let is_prompt = |index: &usize| {
-            let node = replicas.nodes()[*index];
-            !self.abilities.lags(node) && !self.disks.is_scarce(node)
-        };
+        let is_prompt = |index: &usize| self.is_prompt(replicas.nodes()[*index]);
         in_order().find(is_prompt).or_else(|| in_order().next())
+    }
+
+    pub(super) fn is_prompt(&self, node: NodeId) -> bool {
+        !self.abilities.lags(node) && !self.disks.is_scarce(node)
     }
 
     /// Asks one more replica, if there is one.
@@ -314,10 +362,15 @@ impl Core {
         }
     }
 
-    fn schedule_hedge(&mut self, now: Now, id: u64) {
+    /// When a replica that is asked now counts as slow.
+    pub(super) fn hedge_at_ns(&self, now: Now) -> u64 {
         let (latency_us, deviation_us) = self.hedging.latency_us;
         let hedge_us = (latency_us + 4 * deviation_us)
             .clamp(self.config.hedge_us_min, self.config.hedge_us_max);
+        now.mono_ns + hedge_us * 1_000
+    }
+
+    fn schedule_hedge(&mut self, now: Now, id: u64) {
         if let Some(Pending::Read(op)) = self.pending.get_mut(id)
             && !op
                 .quorum
@@ -326,12 +379,13 @@ impl Core {
                 .intersection(op.readable)
                 .is_empty()
         {
-            self.hedging.due.insert(now.mono_ns + hedge_us * 1_000, id);
+            self.hedging.due.insert(self.hedge_at_ns(now), id);
         }
     }
 
     /// A read has waited long enough: it asks a further replica.
     pub(crate) fn on_hedge_due(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
+        self.unshare_read(id);
         if let Some(Pending::Read(op)) = self.pending.get_mut(id)
             && let Some(first) = op.preempted_by.take()
         {
@@ -411,6 +465,9 @@ impl Core {
         from: NodeId,
         reading: Reading,
     ) {
+        if self.end_shared_read(hooks, now, id, Some(from), reading.flushed) {
+            return;
+        }
         let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
             return;
         };
@@ -442,13 +499,7 @@ impl Core {
         };
         op.flushed = (op.flushed).max(planted!(FlushIgnored => Hlc(0), else flushed));
         if from != self.view.me {
-            let latency_us = now.mono_ns.saturating_sub(op.started.mono_ns) / 1_000;
-            let (mean_us, deviation_us) = self.hedging.latency_us;
-            let off_us = latency_us.abs_diff(mean_us);
-            self.hedging.latency_us = (
-                (mean_us * 7 + latency_us) / 8,
-                (deviation_us * 3 + off_us) / 4,
-            );
+            self.hedging.note_latency(op.started, now);
         }
         self.settle_read(hooks, now, id);
     }
@@ -592,7 +643,7 @@ impl Core {
     }
 
     /// Does what the state of a read asks for: ask more replicas, repair, answer.
-    fn settle_read(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
+    pub(super) fn settle_read(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         loop {
             let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
                 return;

@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering::Relaxed;
 pub use budget::{Budget, LIMIT_BYTES_MIN};
 
 /// Work up to this size is never refused.
-const SMALL_BYTES: usize = 1024;
+pub(crate) const SMALL_BYTES: usize = 1024;
 
 /// Work above this size is refused first.
 pub const LARGE_BYTES: usize = 64 * 1024;

@@ -15,6 +15,7 @@ use super::exchange::{Reading, ReplicaReply, ReplicaRequest};
 use super::links::{Direction, LinkId};
 use crate::api::{MachineTime, Now};
 use crate::coordinator::Pending;
+use crate::coordinator::shared_quorum::SharedRead;
 use crate::store_io::{ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use crate::wire::{Batch, Entry, Fingerprint, Purpose, Status, WireError};
 use crate::{Core, Hooks};
@@ -27,22 +28,33 @@ impl Core {
 
     /// Sends the reads that have waited for this node's own replica.
     pub fn send_conditional_reads(&mut self, hooks: &mut dyn Hooks, now: MachineTime) {
+        self.shared_quorum = None;
         if self.conditional_reads.is_empty() {
             return;
         }
         let now = self.time.corrected(now);
         let mut waiting = std::mem::take(&mut self.conditional_reads);
         for (id, index) in waiting.drain(..) {
-            let Some(Pending::Read(op)) = self.pending.get_mut(id) else {
-                continue;
+            if matches!(self.pending.get(id), Some(Pending::SharedRead(it)) if it.own.is_none()) {
+                // This node's replica has to read its disk.
+                self.unshare_read(id);
+            }
+            let (node, (key, record)) = match self.pending.get_mut(id) {
+                Some(Pending::Read(op)) => (op.replicas.nodes()[index], op.offer()),
+                Some(Pending::SharedRead(SharedRead {
+                    key,
+                    peer: Some((_, node)),
+                    own: Some(own),
+                    ..
+                })) => (*node, (&*key, own.record.as_ref())),
+                _ => continue,
             };
-            let node = op.replicas.nodes()[index];
-            let (key, record) = op.offer();
             let entry = Entry::Read(Cow::Borrowed(key), Fingerprint::of(record));
             let sent = self
                 .links
                 .send_entry(node, self.rings.version(), id, &entry);
             if sent.is_err() {
+                self.unshare_read(id);
                 self.on_read_failed(hooks, now, id, index);
             }
         }

@@ -410,6 +410,11 @@ impl Core {
                     is_pending,
                     flushed,
                 };
+                let reading = match ticket.reply_to {
+                    ReplyTo::Me => self.on_own_reading(hooks, now, ticket.id, reading),
+                    _ => Some(reading),
+                };
+                let Some(reading) = reading else { return };
                 ReplicaReply::Get(Status::Ok, reading)
             }
             (

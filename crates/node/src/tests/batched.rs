@@ -71,6 +71,35 @@ fn a_replica_that_differs_sends_its_record_at_once() {
 }
 
 #[test]
+fn the_reads_of_a_turn_ask_one_peer_whatever_their_partitions() {
+    let mut trio = at(FeatureLevel::KNOWN);
+    for node in 1..=3 {
+        let reads = (0..32).map(|number| get(&format!("k{number}")));
+        assert_eq!(traffic(&mut trio, node, reads.collect()).0.len(), 2);
+    }
+}
+
+#[test]
+fn a_shared_read_goes_on_when_its_peer_fails_or_the_view_changes() {
+    let events: [fn(&mut Trio); 3] = [
+        |trio| trio.kill(2),
+        |trio| trio.frozen.extend([id(2)]),
+        |trio| trio.learn_of(1, FeatureLevel::KNOWN),
+    ];
+    for (event, steps) in events.iter().flat_map(|it| [(it, 0), (it, 1)]) {
+        let mut trio = with_stale_first_node("old", "new");
+        let tags = ["k", "first"].map(|key| trio.submit(1, get(key), RequestOptions::default()));
+        for _ in 0..steps {
+            trio.step();
+        }
+        event(&mut trio);
+        trio.pass_ms(100);
+        let values = tags.map(|tag| value_of(trio.answer(tag).unwrap().unwrap()).unwrap());
+        assert_eq!(values, ["new", "x"]);
+    }
+}
+
+#[test]
 fn older_nodes_get_no_batches() {
     let mut trio = at(FeatureLevel::BACKUPS);
     let (messages, _) = traffic(&mut trio, 1, vec![put("k", "v"), get("first")]);
