@@ -20,10 +20,12 @@ mod ledger;
 mod log;
 mod prefetch;
 mod row;
+mod sort;
 mod table;
 
 pub use engine::{Engine, EngineError, EnginePage};
 pub use runs::{IndexRow, RowRange, RunInfo};
+pub use sort::sort_by_key_bytes;
 pub use store::{
     Flusher, FsyncPolicy, Lookup, Merged, Store, StoreError, StoreOptions, StoreReader, StoreStats,
 };

@@ -477,7 +477,7 @@ impl Table {
             .collect();
         let entries = entries.into_iter().inspect(|it| prefetch(&it.encoded[..]));
         let mut by_key: Vec<(&[u8], &Entry)> = entries.map(|it| (it.key(), it)).collect();
-        by_key.sort_unstable_by_key(|(key, _)| *key);
+        crate::sort_by_key_bytes(&mut by_key, |(key, _)| key);
         by_key.into_iter().map(|(_, entry)| entry)
     }
 

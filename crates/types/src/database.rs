@@ -8,7 +8,7 @@
 //! 00 | { | tag 1 | } | the client's key
 //! ```
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 /// How many databases there are.
 pub const DATABASE_COUNT: u8 = 16;
@@ -38,11 +38,17 @@ pub fn slot_of_database(database: u8) -> u16 {
 
 /// The stored key for a client's key.
 pub fn key_in(database: u8, key: &[u8]) -> Bytes {
+    let mut stored = Vec::with_capacity(PREFIX_BYTES + key.len());
+    put_key_in(database, key, &mut stored);
+    stored.into()
+}
+
+/// Appends the stored key for a client's key.
+#[inline]
+pub fn put_key_in(database: u8, key: &[u8], out: &mut Vec<u8>) {
     let database = crate::planted!(DatabasesMixed => database & !1, else database);
-    let mut inner = BytesMut::with_capacity(PREFIX_BYTES + key.len());
-    inner.put_slice(&prefix(database));
-    inner.put_slice(key);
-    inner.freeze()
+    out.extend_from_slice(&prefix(database));
+    out.extend_from_slice(key);
 }
 
 /// A key that sorts before all keys of a database, including the empty one.
@@ -53,11 +59,12 @@ pub fn before_keys(database: u8) -> Bytes {
 }
 
 /// The database that a key of the cluster belongs to, if it belongs to any.
+#[inline]
 pub fn database_of(key: &[u8]) -> Option<u8> {
     let [0, b'{', tag, b'}', ..] = key else {
         return None;
     };
-    (0..DATABASE_COUNT).find(|database| tag_of(*database) == *tag)
+    Some(tag % 4 + (tag >> 5) % 4 * 4).filter(|database| tag_of(*database) == *tag)
 }
 
 /// The client's key for a stored key.

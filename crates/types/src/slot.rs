@@ -49,6 +49,12 @@ fn crc16(bytes: &[u8]) -> u16 {
 
 /// The part of the key that is hashed: the first non-empty `{tag}`, else all of it.
 fn hashed_part(key: &[u8]) -> &[u8] {
+    // The form of all keys in databases.
+    if let [0, b'{', tag, b'}', ..] = key
+        && *tag != b'}'
+    {
+        return std::slice::from_ref(tag);
+    }
     let Some(open) = memchr::memchr(b'{', key) else {
         return key;
     };

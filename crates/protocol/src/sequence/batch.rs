@@ -9,7 +9,7 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
-use mds_types::{DecodeError, Epoch, Hlc, NodeId, Record, Version};
+use mds_types::{Body, DecodeError, Epoch, Hlc, NodeId, Record, Version};
 
 const FORMAT_1: u8 = 1;
 
@@ -198,8 +198,8 @@ impl Default for Batch {
 }
 
 impl Batch {
-    /// `writes` are sorted by key, one for each.
-    pub fn new(header: Header, writes: Vec<Record>) -> Batch {
+    /// `writes` are sorted by key, one for each. They share the memory of the binary form afterwards.
+    pub fn new(header: Header, mut writes: Vec<Record>) -> Batch {
         let lengths = writes.iter().map(|record| 4 + record.encoded_len());
         let mut out = Vec::with_capacity(256 + header.sessions.len() + lengths.sum::<usize>());
         let is_format_2 = header.flushed_after() > Hlc(0) || header.keys.is_some();
@@ -224,10 +224,20 @@ impl Batch {
             out.put_u32_le(record.encoded_len() as u32);
             record.encode(&mut out);
         }
+        let (bytes, mut end) = (Bytes::from(out), header_bytes);
+        for record in &mut writes {
+            end += 4 + record.encoded_len();
+            let mut key_end = end;
+            if let Body::Value(value) | Body::Collection(_, value) = &mut record.body {
+                key_end -= value.len();
+                *value = bytes.slice(key_end..end);
+            }
+            record.key = bytes.slice(key_end - record.key.len()..key_end);
+        }
         Batch {
             header,
             writes,
-            bytes: out.into(),
+            bytes,
             header_bytes,
         }
     }

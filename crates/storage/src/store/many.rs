@@ -6,7 +6,7 @@
 //! **Invariant**: for each key, the watermark and the state of its sequence are not newer than its
 //! record, and its write intent is not older.
 
-use mds_types::{Epoch, Hlc, Record};
+use mds_types::{Epoch, Hlc, Record, Version};
 
 use super::{StoreReader, Tables};
 use crate::ledger::Ledger;
@@ -55,6 +55,38 @@ impl StoreReader {
         }
         states.resize(keys.len(), None);
         states
+    }
+
+    /// The record of a key, or that it is absent. `None` as for [`StoreReader::get_many`].
+    pub fn get_without_waiting(&self, key: &[u8]) -> Option<Option<Record>> {
+        let shared = &*self.shared;
+        if shared.is_poisoned() {
+            return None;
+        }
+        let ticket = shared.cache.ticket();
+        match shared.tables.read().get(key) {
+            Some(entry) if entry.gone => return Some(None),
+            Some(entry) => return entry.record().ok().map(Some),
+            None => {}
+        }
+        shared.get_without_waiting(ticket, key)
+    }
+
+    /// The version of a key, or `Some(None)` if it is deleted or a page. `None` unless a memtable has
+    /// it. This decodes nothing, and changes no reference count that other threads share.
+    pub fn live_version_in_tables(&self, key: &[u8]) -> Option<Option<Version>> {
+        let tables = self.shared.tables.read();
+        let entry = tables.get(key).filter(|_| !self.shared.is_poisoned())?;
+        Some(entry.is_live_key.then_some(entry.version))
+    }
+
+    /// Brings the records of keys that are about to be read into the CPU's cache.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let mut keys = keys.peekable();
+        while keys.peek().is_some() {
+            let group = keys.by_ref().take(GROUP_KEYS);
+            self.shared.prefetch(&self.shared.tables.read(), group);
+        }
     }
 
     fn get_group(
