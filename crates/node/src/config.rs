@@ -5,7 +5,7 @@ use mds_commands::{Events, Sizes};
 use crate::memory::Budget;
 
 /// The settings of Paxos, the sequencers and the keyspace.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LayerConfig {
     /// The length from which collections are split into pages, and the size of those.
     pub collections: Sizes,
@@ -16,6 +16,20 @@ pub struct LayerConfig {
     /// Provisional replies are acknowledged for all keys, as they are for those of a database. A
     /// command then survives the failure of its proposer, at the cost of a further round trip.
     pub acks_all_provisional: bool,
+    /// A sequencer runs commands while its last batch is in flight, once so many of them wait.
+    pub run_ahead_commands: usize,
+}
+
+impl Default for LayerConfig {
+    fn default() -> Self {
+        LayerConfig {
+            collections: Sizes::default(),
+            gc: GcConfig::default(),
+            events: Events::default(),
+            acks_all_provisional: false,
+            run_ahead_commands: 32,
+        }
+    }
 }
 
 /// Timings and limits of the garbage collection of expired keys and orphaned pages.

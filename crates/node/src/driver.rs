@@ -87,12 +87,19 @@ pub trait Driver {
     fn close(&mut self, link: LinkId);
 }
 
+/// A commit group of so many writes gains too little from further ones to [poll](Due::wants_poll)
+/// for them.
+pub const GATHERED_MAX: usize = 128;
+
 /// What is due after a turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub struct Due {
     /// The next turn, at once: what was answered has led to more.
     pub is_turn_due: bool,
+    /// Only a sequencer wants that turn, for further commands. A poll of the sockets should precede
+    /// it.
+    pub wants_poll: bool,
     /// [`Node::on_timer`], at this time, monotonic nanoseconds.
     pub timer_ns: u64,
 }
@@ -101,6 +108,7 @@ impl Node {
     /// Ends a turn: all outputs of its inputs leave together. The requests that the answers cause
     /// belong to the next turn, so that other inputs get in between.
     pub fn end_turn(&mut self, now: MachineTime, driver: &mut impl Driver) -> Due {
+        self.layers.sequencers.on_polled();
         self.settle(now);
         let questions = take_sized(&mut self.core.store.reads);
         if !questions.is_empty() {
@@ -116,25 +124,33 @@ impl Node {
         }
         if self.layers.sequencers.has_runs() {
             for run in self.layers.sequencers.take_runs() {
-                driver.run(self, now, WorkerJob(Commands::Sequence(Box::new(run))));
+                driver.run(self, now, WorkerJob(Commands::Sequence(run)));
             }
             self.settle(now);
         }
+        // The store syncs while the replies are encoded.
+        self.submit_to_store(driver);
         self.answer_fronts(now, driver);
-        // Until there is a store, its work waits here.
-        while self.core.is_store_open
-            && let Some(batch) = (self.layers.snapshots.pins).next_batch(&mut self.core.store.batch)
-        {
-            driver.store(self, batch);
-        }
+        self.submit_to_store(driver);
         self.core.write_links(|link, out| driver.write(link, out));
         for link in self.core.links.take_given_up() {
             driver.close(link);
         }
         self.core.ticker.hasten(now.mono_ns);
+        let (has_work, is_gathering) = (self.has_work(), self.layers.sequencers.wants_poll());
         Due {
-            is_turn_due: self.has_work(),
+            is_turn_due: has_work || is_gathering,
+            wants_poll: !has_work && is_gathering,
             timer_ns: self.next_deadline_ns(),
+        }
+    }
+
+    fn submit_to_store(&mut self, driver: &mut impl Driver) {
+        // Until there is a store, its work waits here.
+        while self.core.is_store_open
+            && let Some(batch) = (self.layers.snapshots.pins).next_batch(&mut self.core.store.batch)
+        {
+            driver.store(self, batch);
         }
     }
 

@@ -52,7 +52,7 @@ pub use mds_dynamo::{CLOSED_BEHIND, CoreConfig, listing, memory, sync_io, wire};
 
 pub use self::codec::publish_of;
 pub use self::config::{GcConfig, LayerConfig};
-pub use self::driver::{Driver, Due};
+pub use self::driver::{Driver, Due, GATHERED_MAX};
 pub use self::node::Node;
 
 pub use self::worker::{JobDone, WorkerJob};

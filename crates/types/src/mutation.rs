@@ -261,6 +261,10 @@ mutations! {
     ReadsUnconfirmed,
     /// A command that is sent again runs again.
     ResentRunsAgain,
+    /// A command that is sent again joins the open run that has its first copy.
+    ResentJoinsOpenRun,
+    /// A sequencer answers commands that have run on top of a batch in flight.
+    RunAheadAnswered,
     /// A read that is sent again runs behind a later write of its connection.
     ReadReplyNotKept,
     /// A plain write goes to a database's replicas without the sequencer.
@@ -412,6 +416,8 @@ impl Mutation {
                 // `crates/node/src/tests/sequencer.rs` has these.
                 | Mutation::ReadReplyNotKept
                 | Mutation::ReadsUnconfirmed
+                | Mutation::ResentJoinsOpenRun
+                | Mutation::RunAheadAnswered
                 | Mutation::OneStampPerBatch
                 | Mutation::IntentsNotRewritten
                 | Mutation::ReadyWithoutBatch

@@ -80,7 +80,7 @@ pub(super) struct Done {
     /// Later changes of the database have greater versions.
     pub version: Version,
     /// What a `Get` has found.
-    pub record: Option<Record>,
+    pub record: Option<Box<Record>>,
     /// For each key of a read command that was run: whether it exists, and when it expires.
     pub found: Vec<Option<Option<u64>>>,
 }
@@ -206,7 +206,7 @@ impl Command {
 }
 
 pub(super) fn answer_to_wire(number: u64, answer: &Answer) -> ForwardReply {
-    let record = answer.as_ref().ok().and_then(|done| done.record.as_ref());
+    let record = answer.as_ref().ok().and_then(|done| done.record.as_deref());
     let found = answer.iter().flat_map(|done| &done.found);
     ForwardReply {
         found: found
@@ -231,6 +231,6 @@ pub(super) fn answer_from_wire(mut message: ForwardReply) -> Answer {
         reply,
         version,
         found,
-        record: record.map_err(|_| RequestError::Undecided)?,
+        record: record.map_err(|_| RequestError::Undecided)?.map(Box::new),
     })
 }

@@ -157,8 +157,6 @@ impl Term {
         if fetch.purpose == Purpose::Intents
             && let Some(short) = first_short()
         {
-            // The end of the term refuses the commands of the run.
-            self.phase = Phase::Fetching(round, run, fetch);
             return self.fail(unavailable(short));
         }
         let settled = cx.ledger_entry().map(|entry| entry.settled);

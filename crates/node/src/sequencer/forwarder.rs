@@ -168,6 +168,7 @@ impl Forwarder {
     fn send(&mut self, cx: &mut Scope<'_>, node: NodeId, ballot: Version) -> bool {
         let from = self.next_to_send.max(self.first);
         let (mut commands, mut bytes, mut next) = (Vec::new(), 0, from);
+        commands.reserve((self.end() - from) as usize);
         while next < self.end() && bytes < MESSAGE_BYTES {
             if let Some(request) = self.request(next) {
                 commands.push((next, Ok(request.command.clone())));
@@ -282,6 +283,7 @@ impl Forwarder {
             }
             _ if !is_current => {}
             (ToForwarder::Answers(answers), _) => {
+                cx.mailbox.outputs.reserve(answers.len());
                 for (number, answer) in answers {
                     self.finish(cx, number, answer);
                 }

@@ -100,10 +100,12 @@ pub(super) enum Output {
 pub(super) struct Mailbox {
     pub role_messages: VecDeque<(u8, RoleMessage)>,
     pub outputs: Vec<Output>,
-    pub runs: Vec<Run>,
+    pub runs: VecDeque<Box<Run>>,
     /// One bit for each database whose forwarder, or sequencer, may have something to do.
     pub woken_forwarders: u16,
     pub woken_terms: u16,
+    /// The same for the sequencers whose next batch waits for the commands of the next turn.
+    pub polling_terms: u16,
     /// Commands in all forwarders.
     pub unanswered: usize,
     /// The bytes of other nodes' commands that wait at the sequencers of this node.

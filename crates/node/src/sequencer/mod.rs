@@ -13,7 +13,7 @@
 //!   effects in [rounds](round). Its [`sessions`] make a command that is sent again run only once,
 //!   and [`placement`] moves it to a better replica. It also keeps the [`count`] of the keys, for
 //!   which [`sizes`] waits, and watches its [`worker`] thread. On a full disk a term can be
-//!   [`read_only`].
+//!   [`read_only`]. By its [`schedule`], commands run while the previous batch is replicated.
 //! - The [`replica`] promises ballots and accepts batches. If it has lost its WAL, [`recovery`]
 //!   comes first.
 //!
@@ -44,6 +44,7 @@ mod replicate;
 mod requests;
 mod round;
 mod run;
+mod schedule;
 mod sessions;
 mod sizes;
 mod takeover;
@@ -101,6 +102,8 @@ struct Database {
     term: Option<Box<Term>>,
     /// The oldest run that an ended term has left on the worker thread.
     abandoned: Option<RunWatch>,
+    /// Between terms; a term has them itself.
+    withheld: sessions::Withheld,
     replica: Replica,
     recovery: recovery::Recovery,
 }
@@ -153,8 +156,18 @@ impl Sequencers {
         self.mailbox.has_work()
     }
 
+    /// Whether a sequencer waits for the input of one more turn.
+    pub(crate) fn wants_poll(&self) -> bool {
+        self.mailbox.polling_terms != 0
+    }
+
+    /// That input has arrived, if there was any.
+    pub(crate) fn on_polled(&mut self) {
+        self.mailbox.woken_terms |= std::mem::take(&mut self.mailbox.polling_terms);
+    }
+
     /// The runs that wait for the driver.
-    pub(crate) fn take_runs(&mut self) -> Vec<Run> {
+    pub(crate) fn take_runs(&mut self) -> VecDeque<Box<Run>> {
         std::mem::take(&mut self.mailbox.runs)
     }
 
@@ -226,6 +239,7 @@ impl Database {
             if term.is_running() && self.abandoned.is_none() {
                 self.abandoned = Some(std::mem::take(&mut term.worker));
             }
+            self.withheld = term.take_withheld(cx.view.me);
             let ballot = term.ballot;
             let successor = term.close(cx);
             self.forwarder.note_handover(cx, cx.view.me, successor);
@@ -240,6 +254,7 @@ impl Database {
                 let attempt = search.attempt;
                 match Term::begin(cx, self.replica.holder(), search) {
                     Ok(mut term) => {
+                        term.withheld = std::mem::take(&mut self.withheld);
                         term.on_find(cx, from, attempt);
                         self.term = Some(Box::new(term));
                         cx.wake_term();
@@ -260,7 +275,9 @@ impl Database {
     }
 
     fn on_request(&mut self, cx: &mut Scope<'_>, from: ReplyTo, request: SequenceRequest) {
-        self.replica.serve(cx, from, request);
+        let term = self.term.as_ref().filter(|_| from == ReplyTo::Me);
+        let batch = term.and_then(|term| term.batch_in(&request));
+        self.replica.serve(cx, from, request, batch);
         let seen: Version = self.replica.seen();
         self.with_term(cx, |term, cx| term.on_ballot_seen(cx, seen));
     }

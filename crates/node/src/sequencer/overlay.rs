@@ -1,14 +1,17 @@
 //! What a sequencer knows of its database besides its own store.
 //!
 //! The store merges a batch only after its commit, and may have a gap. The overlay has the latest
-//! committed batches, and the records that were fetched from a majority.
+//! batches, including the one in flight, and the records that were fetched from a majority.
 //!
 //! **Invariant**: a record in the overlay is the current one of its key.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::hash::BuildHasher;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
+use hashbrown::HashTable;
 use mds_protocol::sequence::Batch;
 use mds_types::Record;
 
@@ -22,10 +25,50 @@ const BATCHES_WITH_GAP: usize = 2;
 /// The memory of a fetched key besides its record.
 const ENTRY_BYTES: usize = 160;
 
+/// A key with its hash, which serves the run's writes and all batches.
+#[derive(Clone, Copy)]
+pub(super) struct HashedKey<'a> {
+    pub bytes: &'a [u8],
+    pub hash: u64,
+}
+
+impl HashedKey<'_> {
+    pub(super) fn new(bytes: &[u8]) -> HashedKey<'_> {
+        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
+        let hash = HASHER.hash_one(bytes);
+        HashedKey { bytes, hash }
+    }
+}
+
+/// A batch, and the indexes of its records by key.
+#[derive(Debug)]
+struct Indexed(Arc<Batch>, HashTable<u32>);
+
+impl Indexed {
+    fn new(batch: Arc<Batch>) -> Indexed {
+        let hash = |index: &u32| HashedKey::new(&batch.writes()[*index as usize].key).hash;
+        let mut indexes = HashTable::with_capacity(batch.writes().len());
+        for index in 0..batch.writes().len() as u32 {
+            indexes.insert_unique(hash(&index), index, hash);
+        }
+        Indexed(batch, indexes)
+    }
+
+    fn get(&self, key: HashedKey<'_>) -> Option<&Record> {
+        let record = |index: &u32| &self.0.writes()[*index as usize];
+        let index = self.1.find(key.hash, |it| record(it).key == key.bytes);
+        index.map(record)
+    }
+
+    fn bytes(&self) -> usize {
+        self.0.bytes().len()
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
-    /// Consecutive, up to the last committed one.
-    batches: VecDeque<Arc<Batch>>,
+    /// Consecutive, up to the last proposed one.
+    batches: VecDeque<Indexed>,
     /// The number of the first of them, or of the next batch.
     first: u64,
     /// `None`: the key is absent. It is never iterated.
@@ -34,7 +77,7 @@ pub(super) struct Overlay {
 }
 
 impl Overlay {
-    /// The next batch that is committed will have this number.
+    /// The next batch will have this number.
     pub(super) fn new(next: u64) -> Overlay {
         Overlay {
             first: next,
@@ -43,18 +86,18 @@ impl Overlay {
     }
 
     /// The record of a key, or that it is absent. `None` if the overlay does not know.
-    pub(super) fn get(&self, key: &[u8]) -> Option<Option<Record>> {
+    pub(super) fn get(&self, key: HashedKey<'_>) -> Option<Option<&Record>> {
         let written = self.batches.iter().rev().find_map(|batch| batch.get(key));
         match written {
-            Some(record) => Some(Some(record.clone())),
+            Some(record) => Some(Some(record)),
             None if self.fetched.is_empty() => None,
-            None => self.fetched.get(key).cloned(),
+            None => self.fetched.get(key.bytes).map(Option::as_ref),
         }
     }
 
     /// The records of its batches whose keys follow `after`, the older batches first.
     pub(super) fn written_after(&self, after: &[u8]) -> impl Iterator<Item = &[Record]> {
-        self.batches.iter().map(move |batch| {
+        self.batches.iter().map(move |Indexed(batch, _)| {
             let writes = batch.writes();
             &writes[writes.partition_point(|record| record.key[..] <= *after)..]
         })
@@ -71,14 +114,22 @@ impl Overlay {
                 self.insert_fetched(record.key.clone(), Some(record.clone()));
             }
         }
-        self.batches.push_back(batch);
+        self.batches.push_back(Indexed::new(batch));
+    }
+
+    /// Whether it has all batches after `applied`, within its limits.
+    pub(super) fn bridges(&self, applied: Option<u64>, bytes_max: usize) -> bool {
+        let merged = applied.and_then(|applied| (applied + 1).checked_sub(self.first));
+        merged.is_some_and(|merged| {
+            let rest = self.batches.iter().skip(merged as usize);
+            rest.len() <= BATCHES_MAX && rest.map(Indexed::bytes).sum::<usize>() <= bytes_max
+        })
     }
 
     /// Drops what is not needed, or exceeds `bytes_max`. `applied`: the store has all batches up to
     /// this one. Returns whether the store has all that the overlay lacks.
     pub(super) fn trim(&mut self, applied: Option<u64>, bytes_max: usize) -> bool {
-        let bytes = |batch: &Arc<Batch>| batch.bytes().len();
-        let mut total: usize = self.batches.iter().map(bytes).sum();
+        let mut total: usize = self.batches.iter().map(Indexed::bytes).sum();
         let count_max = applied.map_or(BATCHES_WITH_GAP, |_| BATCHES_MAX);
         while let Some(first) = self.batches.front() {
             // The store merges the last batch only with the next message.
@@ -87,7 +138,7 @@ impl Overlay {
             if !is_excess && applied.is_none_or(|applied| applied < self.first) {
                 break;
             }
-            total -= bytes(first);
+            total -= first.bytes();
             self.batches.pop_front();
             self.first += 1;
         }

@@ -15,7 +15,6 @@ use mds_storage::store::PartitionState;
 use super::mailbox::Scope;
 use super::overlay::Overlay;
 use super::replica::Replica;
-use super::sessions::Sessions;
 use super::term::{End, Phase, Term};
 
 /// After a full disk has refused a promise or a batch, the next takeover is tried this much later.
@@ -36,10 +35,10 @@ impl Term {
                 self.end = Some(End::Successor(cx.view.me));
             }
             // Its only acceptor has refused the batch, and reads would wait behind it.
-            (Phase::Proposing(..), true) if is_wal_full && !self.is_read_only => {
+            (_, true) if self.proposed.is_some() && is_wal_full && !self.is_read_only => {
                 self.end = Some(End::Successor(cx.view.me));
             }
-            (Phase::Idle, false) if self.is_read_only => {
+            (Phase::Idle, false) if self.is_read_only && self.proposed.is_none() => {
                 self.end = Some(End::Successor(cx.view.me));
             }
             _ => {}
@@ -55,7 +54,7 @@ impl Term {
             return;
         };
         let header = acceptor.last().header();
-        let Some(sessions) = Sessions::decode(header.sessions.clone(), cx.now.mono_ns) else {
+        let Some(sessions) = self.withheld.sessions_of(header, cx.now.mono_ns) else {
             return;
         };
         self.overlay = Overlay::new(header.id.number);

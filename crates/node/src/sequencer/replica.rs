@@ -188,9 +188,16 @@ impl Replica {
         is_due
     }
 
-    pub(super) fn serve(&mut self, cx: &mut Scope<'_>, from: ReplyTo, request: SequenceRequest) {
+    /// `decoded`: the batch in the request, if this node has made it.
+    pub(super) fn serve(
+        &mut self,
+        cx: &mut Scope<'_>,
+        from: ReplyTo,
+        request: SequenceRequest,
+        decoded: Option<Arc<Batch>>,
+    ) {
         let (id, step) = (request.id, request.step);
-        let status = match self.try_serve(cx, from, request) {
+        let status = match self.try_serve(cx, from, request, decoded) {
             Ok(false) => return,
             Ok(true) => Status::Ok,
             Err(status) => {
@@ -214,6 +221,7 @@ impl Replica {
         cx: &mut Scope<'_>,
         reply_to: ReplyTo,
         request: SequenceRequest,
+        decoded: Option<Arc<Batch>>,
     ) -> Result<bool, Status> {
         let step = Step::try_from(request.step).map_err(|_| Status::Malformed)?;
         let ballot = Version::from(request.ballot.ok_or(Status::Malformed)?);
@@ -243,7 +251,11 @@ impl Replica {
                 SequenceStep::Prepare(ballot)
             }
             Step::Accept => {
-                let batch = self.admit(cx, ballot, request.payload)?;
+                if cx.store.is_full() {
+                    return Err(Status::Overloaded);
+                }
+                let batch = decoded.map_or_else(|| decode(request.payload), Ok)?;
+                self.admit(cx, ballot, &batch)?;
                 ticket.bytes = batch.bytes().len();
                 self.note_accepting(&batch);
                 cx.output(Output::Accepting(batch.clone()));
@@ -290,21 +302,7 @@ impl Replica {
         Ok(false)
     }
 
-    fn admit(
-        &self,
-        cx: &mut Scope<'_>,
-        ballot: Version,
-        bytes: Bytes,
-    ) -> Result<Arc<Batch>, Status> {
-        if cx.store.is_full() {
-            return Err(Status::Overloaded);
-        }
-        // Its records stay in the memtable, and must not keep a link's whole buffer alive.
-        let bytes = match bytes.len() <= LARGE_BYTES {
-            true => Bytes::copy_from_slice(&bytes),
-            false => bytes,
-        };
-        let batch = Batch::decode(bytes).map_err(|_| Status::Malformed)?;
+    fn admit(&self, cx: &mut Scope<'_>, ballot: Version, batch: &Batch) -> Result<(), Status> {
         let is_new = batch.id().origin == ballot;
         if is_new && !cx.config.memory.admits_from_reserve(batch.bytes().len()) {
             return Err(Status::Overloaded);
@@ -326,7 +324,7 @@ impl Replica {
         }
         observe(cx, batch.header().top)?;
         cx.stats.replica_puts += batch.writes().len() as u64;
-        Ok(Arc::new(batch))
+        Ok(())
     }
 
     fn note_accepting(&mut self, batch: &Batch) {
@@ -437,6 +435,16 @@ impl Replica {
         }
         cx.answer_sequencer(ticket.reply_to, reply);
     }
+}
+
+fn decode(bytes: Bytes) -> Result<Arc<Batch>, Status> {
+    // Its records stay in the memtable, and must not keep a link's whole buffer alive.
+    let bytes = match bytes.len() <= LARGE_BYTES {
+        true => Bytes::copy_from_slice(&bytes),
+        false => bytes,
+    };
+    let batch = Batch::decode(bytes).map_err(|_| Status::Malformed)?;
+    Ok(Arc::new(batch))
 }
 
 fn observe(cx: &mut Scope<'_>, stamp: Hlc) -> Result<(), Status> {

@@ -17,6 +17,7 @@
 mod database;
 mod programs;
 mod source;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -48,6 +49,9 @@ use source::Source;
 /// A run begins no further command once it has read, written or answered so many bytes.
 const RUN_BYTES: usize = 4 * 1024 * 1024;
 
+/// A run makes room for so many records in advance, at most.
+const WRITES_RESERVED_MAX: usize = 8_192;
+
 /// A run that has some answers ends instead of fetching more often than this.
 const FETCHES: u32 = 32;
 
@@ -77,7 +81,7 @@ pub(super) struct Sender {
 pub(super) struct Entry {
     pub sender: Sender,
     /// The command, or its answer if it is not to be run.
-    pub work: Result<Arc<Command>, Answer>,
+    pub work: Result<Arc<Command>, Box<Answer>>,
     /// Its share of the bytes in flight.
     pub bytes: usize,
     pub since_ns: u64,
@@ -91,7 +95,7 @@ pub(super) struct Ran {
     pub command: Option<Arc<Command>>,
     pub answer: Answer,
     /// The answer's form on the wire, if that was needed before.
-    pub encoded: Option<ForwardReply>,
+    pub encoded: Option<Box<ForwardReply>>,
     pub has_changed: bool,
 }
 
@@ -148,12 +152,14 @@ pub(crate) struct Run {
     deleted_streams: Vec<Bytes>,
     bytes: usize,
     fetches: u32,
+    /// The scripts and the words of all programs that it has run since it began or was resumed.
     scripts: usize,
+    words: usize,
     /// Commands are executed one by one, because one in a group has to be refused.
     is_careful: bool,
     /// An import fills the database, and nothing in it expires.
     pub(super) is_loading: bool,
-    /// When it began, by the monotonic clock.
+    /// When it began or was resumed, by the monotonic clock.
     started_ns: u64,
     environment: Environment,
     pages: PageCache,
@@ -185,7 +191,7 @@ impl Ran {
 
     pub(super) fn into_wire(self) -> ForwardReply {
         let encode = || answer_to_wire(self.sender.number, &self.answer);
-        self.encoded.unwrap_or_else(encode)
+        self.encoded.map_or_else(encode, |encoded| *encoded)
     }
 }
 
@@ -222,6 +228,7 @@ impl Run {
             bytes: 0,
             fetches: 0,
             scripts: 0,
+            words: 0,
             is_careful: false,
             is_loading: is_loading(cx.view, &prefix(cx.database)),
             started_ns: cx.now.mono_ns,
@@ -241,10 +248,25 @@ impl Run {
         self.is_read_only = true;
     }
 
-    /// Those of all its commands.
-    pub(super) fn senders(&self) -> impl Iterator<Item = Sender> {
-        let done = self.results.iter().map(|ran| ran.sender);
-        done.chain(self.entries.iter().map(|entry| entry.sender))
+    /// Makes room for so many more commands.
+    pub(super) fn reserve(&mut self, count: usize) {
+        self.entries.reserve(count);
+        self.results.reserve(count);
+    }
+
+    /// Whether it has done all its commands, and could do more.
+    pub(super) fn has_room(&self) -> bool {
+        self.entries.is_empty() && !self.is_flush && self.bytes < RUN_BYTES
+    }
+
+    /// Prepares a run that has ended for further commands.
+    pub(super) fn resume(&mut self, environment: Environment, now_ns: u64) {
+        (self.environment, self.started_ns) = (environment, now_ns);
+        (self.scripts, self.words) = (0, 0);
+    }
+
+    pub(super) fn results(&self) -> &[Ran] {
+        &self.results
     }
 
     /// What it has fetched, written and answered.
@@ -259,6 +281,13 @@ impl Run {
 
     pub(super) fn set_stamp(&mut self, stamp: Version, epoch: Epoch) {
         self.next = Some((stamp, epoch));
+        let commands = self.entries.iter().flat_map(|entry| &entry.work);
+        let keys = commands
+            .filter(|it| !it.only_reads())
+            .map(|it| it.keys.len());
+        self.known
+            .writes
+            .reserve(keys.sum::<usize>().min(WRITES_RESERVED_MAX));
     }
 
     pub(super) fn add_fetched(&mut self, key: Bytes, record: Option<Record>, is_rewritten: bool) {
@@ -354,10 +383,11 @@ impl Run {
             if self.bytes + source.bytes_read() >= RUN_BYTES && !self.results.is_empty() {
                 break;
             }
+            source.prefetch(self.entries.iter());
             let command = match &entry.work {
                 Ok(command) => command.clone(),
                 Err(answer) => {
-                    self.answer(answer.clone(), false);
+                    self.answer(Answer::clone(answer), false);
                     continue;
                 }
             };
@@ -502,7 +532,7 @@ impl Run {
         {
             (record.body, record.expires_at_ms) = (Body::Tombstone, None);
         }
-        let done = self.done(Reply::Nil);
+        let (done, record) = (self.done(Reply::Nil), record.map(Box::new));
         self.answer(Ok(Done { record, ..done }), false);
         Ok(())
     }
@@ -588,12 +618,12 @@ impl Run {
             count,
             ..
         } = self.known;
-        let needs_batch = self.is_batch_due || !writes.is_empty();
+        let needs_batch = self.is_batch_due || !writes.records().is_empty();
         let stamp = self.next.map(|(_, epoch)| (self.top.hlc, epoch));
         Effects {
             results: self.results,
             rest: self.entries,
-            writes: writes.into_values().collect(),
+            writes: writes.into_sorted(),
             stamp: stamp.filter(|_| needs_batch),
             messages: self.messages,
             deleted_streams: self.deleted_streams,

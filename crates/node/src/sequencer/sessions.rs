@@ -10,10 +10,13 @@
 //!    has changed something, its answer is in that batch too: it must not see that change.
 //!    The same holds for a command that was refused: it must not run after that change.
 //! 3. Where an answer is too large or too old to be kept, the outcome is reported as unknown.
+//! 4. The forwarder on the sequencer's node gets its answers before the next batch leaves, so only
+//!    one batch carries them. The only replica of a database [withholds](Withheld) them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mds_protocol::sequence::{BatchId, Header};
 use mds_types::{NodeId, planted};
 use prost::Message as _;
 
@@ -49,7 +52,51 @@ pub(super) struct Session {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Sessions(BTreeMap<NodeId, Session>);
+pub(super) struct Sessions {
+    by_node: BTreeMap<NodeId, Session>,
+    /// A forwarder has begun an attempt since the current run began.
+    pub has_new_attempt: bool,
+}
+
+/// What a batch carries of the answers for the sequencer's own node.
+#[derive(Clone, Copy)]
+pub(super) enum OwnAnswers<'a> {
+    /// All that are needed. The function is `is_repeatable` of [`Sessions::keep`].
+    Logged(&'a dyn Fn(&Ran) -> bool),
+    /// Only that the commands may have run.
+    Withheld,
+}
+
+/// The complete sessions of the batches that were in flight when a term of the only replica ended.
+///
+/// That replica is also the next sequencer, and its own clients do not survive a restart. So their
+/// answers need not be in the WAL. Any other sequencer would report their outcome as unknown.
+#[derive(Default)]
+pub(super) struct Withheld(Vec<(BatchId, Bytes)>);
+
+impl Withheld {
+    pub(super) fn add(&mut self, header: &Header, sessions: Bytes) {
+        // A takeover continues from this batch, or from the one before it.
+        self.0.retain(|(id, _)| *id == header.previous);
+        self.0.push((header.id, sessions));
+    }
+
+    /// The sessions after a batch. `None` if they are malformed.
+    pub(super) fn sessions_of(&self, header: &Header, now_ns: u64) -> Option<Sessions> {
+        let withheld = self.0.iter().find(|(id, _)| *id == header.id);
+        Sessions::decode(
+            withheld.map_or(&header.sessions, |it| &it.1).clone(),
+            now_ns,
+        )
+    }
+}
+
+impl Session {
+    /// Whether a result repeats one of its answers.
+    fn has_kept(&self, ran: &Ran) -> bool {
+        ran.command.is_none() && self.answers.contains_key(&ran.sender.number)
+    }
+}
 
 /// What is to be done with a command.
 pub(super) enum Verdict {
@@ -64,8 +111,7 @@ fn unknown(number: u64) -> ForwardReply {
 }
 
 impl Sessions {
-    /// The sessions in a batch's header. `None` if they are malformed.
-    pub(super) fn decode(bytes: Bytes, now_ns: u64) -> Option<Sessions> {
+    fn decode(bytes: Bytes, now_ns: u64) -> Option<Sessions> {
         let logged = LoggedSessions::decode(bytes).ok()?.sessions.into_iter();
         let session = |it: LoggedSession| {
             let answers = it.answers.into_iter();
@@ -78,32 +124,54 @@ impl Sessions {
             };
             (NodeId(it.node), session)
         };
-        Some(Sessions(logged.map(session).collect()))
+        Some(Sessions {
+            by_node: logged.map(session).collect(),
+            has_new_attempt: false,
+        })
     }
 
-    /// What the next batch has to carry.
-    pub(super) fn encode(&self) -> Bytes {
+    /// What the batch with these results has to carry, after they were [kept](Sessions::keep).
+    pub(super) fn encode(&self, results: &[Ran], own: OwnAnswers<'_>) -> Bytes {
         let logged = |(node, session): (&NodeId, &Session)| {
-            let mut left = LOGGED_BYTES_MAX;
-            let answers = session.answers.iter();
-            let answers = answers.filter(|(number, it)| it.1 || **number < session.logged_below);
-            let answers = answers.map(|(number, (answer, _))| {
-                let bytes = answer.reply.len() + answer.record.as_ref().map_or(0, Bytes::len);
-                let Some(rest) = left.checked_sub(bytes) else {
-                    return unknown(*number);
-                };
-                left = rest;
-                answer.clone()
-            });
-            let logged = LoggedSession {
+            let is_needed = |number, has_changed| has_changed || number < session.logged_below;
+            let kept = session
+                .answers
+                .values()
+                .filter(|it| is_needed(it.0.id, it.1));
+            let mut logged = LoggedSession {
                 node: node.0,
                 boot: session.boot,
                 forgotten_below: session.forgotten_below,
-                answers: answers.collect(),
+                answers: kept.map(|(answer, _)| answer.clone()).collect(),
             };
+            let mut results = results.iter().filter(|ran| {
+                (ran.sender.from, ran.sender.node) == (ReplyTo::Me, *node)
+                    && is_needed(ran.sender.number, ran.has_changed)
+                    && !session.has_kept(ran)
+            });
+            match own {
+                OwnAnswers::Logged(is_repeatable) => logged.answers.extend(results.map(|ran| {
+                    match !ran.has_changed || is_repeatable(ran) {
+                        true => answer_to_wire(ran.sender.number, &ran.answer),
+                        false => unknown(ran.sender.number),
+                    }
+                })),
+                OwnAnswers::Withheld => {
+                    let end = results.next_back().map_or(0, |ran| ran.sender.number + 1);
+                    logged.forgotten_below = logged.forgotten_below.max(end);
+                }
+            }
+            let mut left = LOGGED_BYTES_MAX;
+            for answer in &mut logged.answers {
+                let bytes = answer.reply.len() + answer.record.as_ref().map_or(0, Bytes::len);
+                match left.checked_sub(bytes) {
+                    Some(rest) => left = rest,
+                    None => *answer = unknown(answer.id),
+                }
+            }
             (logged.forgotten_below > 0 || !logged.answers.is_empty()).then_some(logged)
         };
-        let sessions = self.0.iter().filter_map(logged).collect();
+        let sessions = self.by_node.iter().filter_map(logged).collect();
         LoggedSessions { sessions }.encode_to_vec().into()
     }
 
@@ -114,7 +182,7 @@ impl Sessions {
         (boot, attempt, confirmed): (u64, u64, u64),
         now_ns: u64,
     ) -> Option<&mut Session> {
-        let session = self.0.entry(node).or_default();
+        let session = self.by_node.entry(node).or_default();
         planted!(BootIgnored => session.boot = boot);
         if boot > session.boot {
             *session = Session {
@@ -125,6 +193,7 @@ impl Sessions {
         if boot < session.boot || session.route.is_some_and(|(known, _)| attempt < known) {
             return None;
         }
+        self.has_new_attempt |= session.route.is_some_and(|(known, _)| known != attempt);
         (session.route, session.heard_ns) = (Some((attempt, from)), now_ns);
         session.confirmed = session.confirmed.max(confirmed);
         while let Some(first) = session.answers.first_entry()
@@ -142,7 +211,7 @@ impl Sessions {
     pub(super) fn judge(&self, node: NodeId, (boot, attempt, number): (u64, u64, u64)) -> Verdict {
         let is_current =
             |it: &&Session| it.boot == boot && it.route.is_some_and(|(known, _)| known == attempt);
-        let Some(session) = self.0.get(&node).filter(is_current) else {
+        let Some(session) = self.by_node.get(&node).filter(is_current) else {
             return Verdict::Drop;
         };
         match session.answers.get(&number) {
@@ -156,12 +225,12 @@ impl Sessions {
         }
     }
 
-    /// Keeps the answers of a run. `is_repeatable`: whether a later sequencer may confirm a change,
-    /// although it knows only that a majority has it.
+    /// Keeps a run's answers for other nodes. `is_repeatable`: whether a later sequencer may
+    /// confirm a change, although it knows only that a majority has it.
     pub(super) fn keep(&mut self, results: &mut [Ran], is_repeatable: impl Fn(&Ran) -> bool) {
         for ran in results.iter_mut().rev() {
             let sender = ran.sender;
-            let session = self.0.get_mut(&sender.node);
+            let session = self.by_node.get_mut(&sender.node);
             let Some(session) = session.filter(|it| it.boot == sender.boot) else {
                 continue;
             };
@@ -169,11 +238,7 @@ impl Sessions {
             if ran.has_changed && is_pipelined && !planted!(ReadReplyNotKept) {
                 session.logged_below = session.logged_below.max(sender.number);
             }
-            // This node's own forwarder gets its answers before the next run.
-            let is_remote = sender.from != ReplyTo::Me;
-            let is_needed = is_remote || ran.has_changed || sender.number < session.logged_below;
-            let is_repeated = ran.command.is_none() && session.answers.contains_key(&sender.number);
-            if is_repeated || !is_needed {
+            if sender.from == ReplyTo::Me || session.has_kept(ran) {
                 continue;
             }
             let answer = answer_to_wire(sender.number, &ran.answer);
@@ -181,7 +246,7 @@ impl Sessions {
                 true => answer.clone(),
                 false => unknown(sender.number),
             };
-            ran.encoded = Some(answer);
+            ran.encoded = Some(Box::new(answer));
             session
                 .answers
                 .insert(sender.number, (kept, ran.has_changed));
@@ -191,7 +256,7 @@ impl Sessions {
     /// Keeps the refusals of commands for which the queue had no room, in case they are lost with
     /// their link.
     pub(super) fn note_refused(&mut self, (node, from): (NodeId, ReplyTo), numbers: &[u64]) {
-        let Some(session) = self.0.get_mut(&node).filter(|_| from != ReplyTo::Me) else {
+        let Some(session) = self.by_node.get_mut(&node).filter(|_| from != ReplyTo::Me) else {
             return;
         };
         let refusal = Err(RequestError::Overloaded(QUEUE_FULL));
@@ -203,7 +268,7 @@ impl Sessions {
 
     /// Forgets the answers for nodes that have been silent, and the nodes that are no members.
     pub(super) fn expire(&mut self, now_ns: u64, is_member: impl Fn(&NodeId) -> bool) {
-        self.0.retain(|node, session| {
+        self.by_node.retain(|node, session| {
             if now_ns < session.heard_ns + SILENCE_NS_MAX {
                 return true;
             }
@@ -216,12 +281,14 @@ impl Sessions {
 
     /// A long run is no silence of the nodes that wait for it.
     pub(super) fn keep_alive(&mut self, node: NodeId, now_ns: u64) {
-        if let Some(session) = self.0.get_mut(&node) {
+        if let Some(session) = self.by_node.get_mut(&node) {
             session.heard_ns = now_ns;
         }
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (NodeId, &mut Session)> {
-        self.0.iter_mut().map(|(node, session)| (*node, session))
+        self.by_node
+            .iter_mut()
+            .map(|(node, session)| (*node, session))
     }
 }

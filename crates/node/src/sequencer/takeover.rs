@@ -114,6 +114,7 @@ impl Term {
             ring: cx.rings.version(),
             acceptors,
             phase: Phase::Starting(now_ns),
+            proposed: None,
             started_ns: now_ns,
             is_established: false,
             is_read_only: false,
@@ -125,6 +126,7 @@ impl Term {
             announce_ns: None,
             late: VecDeque::new(),
             sessions: Sessions::default(),
+            withheld: Default::default(),
             queue: VecDeque::new(),
             running: Default::default(),
             worker: Default::default(),
@@ -202,7 +204,7 @@ impl Term {
             Takeover::Committed(header, _) => header,
             Takeover::Uncertain(batch) => batch.header(),
         };
-        let Some(sessions) = Sessions::decode(header.sessions.clone(), cx.now.mono_ns) else {
+        let Some(sessions) = self.withheld.sessions_of(header, cx.now.mono_ns) else {
             let why = "the last batch of the database is malformed";
             return self.fail(RequestError::NotReady(why.to_owned()));
         };

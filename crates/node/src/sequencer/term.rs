@@ -1,20 +1,21 @@
 //! A term: this node as the sequencer of a database, under one ballot and one version of the rings.
 //!
-//! After the [takeover](super::takeover) it repeats one cycle: it runs the commands that wait, has
-//! the result accepted or the ballot confirmed, and answers. Commands that arrive meanwhile form
-//! the next batch.
+//! After the [takeover](super::takeover) it has two stages, which overlap. One
+//! [runs](super::schedule) the commands that wait. The other [has the result
+//! accepted](super::replicate) or the ballot confirmed, and answers.
 //!
 //! **Invariant**: whatever goes wrong ends the term. The forwarders then find a new one, perhaps on
 //! the same node, and that settles the batch that was in flight.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::net::exchange::status_of;
 use mds_dynamo::observe::ability::DELAY_NS;
 use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
-use mds_protocol::sequence::{Commits, Header};
+use mds_protocol::sequence::{Batch, Commits, Header};
 use mds_types::{Hlc, NodeId, TopologyVersion, Version};
 
 use super::count::KeyCount;
@@ -26,7 +27,7 @@ use super::replica::Local;
 use super::replicate::{Late, Proposal};
 use super::round::{Round, only};
 use super::run::{Entry, Run, Sender};
-use super::sessions::{Sessions, Verdict};
+use super::sessions::{OwnAnswers, Sessions, Verdict, Withheld};
 use super::takeover::Promises;
 use super::worker::RunWatch;
 use crate::api::RequestError;
@@ -39,6 +40,7 @@ const WORKING_AFTER_NS: u64 = 100_000_000;
 const PANICKED: &str = "the command was not run: the database's worker thread has failed with an \
     internal error; see the log of the sequencer's node";
 
+/// The state of the takeover, and then of the current run.
 pub(super) enum Phase {
     /// It draws its ballot, not before this time.
     Starting(u64),
@@ -51,8 +53,8 @@ pub(super) enum Phase {
     Fetching(Round, Box<Run>, Fetch),
     /// A large result waits until this time, so that its announcement leaves first.
     Announcing(Box<Run>, u64),
-    /// A batch is being accepted, or the ballot confirmed.
-    Proposing(Round, Proposal),
+    /// A run has ended, and waits until the previous proposal is decided.
+    Ahead(Box<Run>),
 }
 
 /// Why a term has ended.
@@ -67,6 +69,8 @@ pub(super) struct Term {
     pub ring: TopologyVersion,
     pub acceptors: Replicas,
     pub phase: Phase,
+    /// A batch is being accepted, or the ballot confirmed.
+    pub proposed: Option<(Round, Proposal)>,
     pub started_ns: u64,
     /// A batch is committed under its ballot.
     pub is_established: bool,
@@ -77,13 +81,14 @@ pub(super) struct Term {
     pub seekers: BTreeMap<NodeId, (u64, ReplyTo)>,
     /// The replicas that the first of them cannot use.
     pub avoided: Vec<NodeId>,
-    /// The last committed batch, and the commits that include it.
+    /// The last proposed batch, and the commits up to the last committed one.
     pub head: Header,
     pub commits: Commits,
     /// When the replicas are told of that commit, unless another request tells them first.
     pub announce_ns: Option<u64>,
     pub late: VecDeque<Late>,
     pub sessions: Sessions,
+    pub withheld: Withheld,
     pub queue: VecDeque<Entry>,
     /// The forwarders whose commands are in the current run, and since when.
     pub running: (Vec<Sender>, u64),
@@ -119,6 +124,7 @@ impl Term {
     /// Whether its next step waits for this node's disk.
     fn waits_for_disk(&self) -> bool {
         match self.phase {
+            _ if self.proposed.is_some() => false,
             Phase::Starting(_) | Phase::Stamping(..) => true,
             Phase::Running => self.worker.waited_ns() >= DELAY_NS,
             _ => false,
@@ -127,21 +133,37 @@ impl Term {
 
     pub(super) fn is_at_rest(&self) -> bool {
         matches!(self.phase, Phase::Idle)
+            && self.proposed.is_none()
             && self.queue.is_empty()
             && self.late.is_empty()
             && self.count_ns.is_none()
     }
 
     pub(super) fn next_deadline_ns(&self) -> Option<u64> {
-        match &self.phase {
+        let of_phase = match &self.phase {
             Phase::Starting(at_ns) | Phase::Announcing(_, at_ns) => Some(*at_ns),
             Phase::Preparing(round, promises) => Some(promises.next_deadline_ns(round)),
-            Phase::Fetching(round, ..) | Phase::Proposing(round, _) => {
-                Some(round.next_deadline_ns())
-            }
+            Phase::Fetching(round, ..) => Some(round.next_deadline_ns()),
             Phase::Idle => self.announce_ns.into_iter().chain(self.count_ns).min(),
-            Phase::Running | Phase::Stamping(..) => self.announce_ns,
-        }
+            Phase::Running | Phase::Stamping(..) | Phase::Ahead(_) => self.announce_ns,
+        };
+        let proposed = self.proposed.iter().map(|it| it.0.next_deadline_ns());
+        proposed.chain(of_phase).min()
+    }
+
+    /// The rounds that wait for replicas.
+    fn rounds(&mut self) -> impl Iterator<Item = &mut Round> {
+        let of_phase = match &mut self.phase {
+            Phase::Preparing(round, _) | Phase::Fetching(round, ..) => Some(round),
+            _ => None,
+        };
+        self.proposed.iter_mut().map(|it| &mut it.0).chain(of_phase)
+    }
+
+    /// The batch in one of its requests, which this node's replica thus need not decode.
+    pub(super) fn batch_in(&self, request: &SequenceRequest) -> Option<Arc<Batch>> {
+        let (round, proposal) = self.proposed.as_ref()?;
+        (proposal.batch.clone()).filter(|_| round.request.id == request.id)
     }
 
     pub(super) fn fail(&mut self, error: RequestError) {
@@ -193,7 +215,7 @@ impl Term {
                 attempt,
                 number,
             };
-            let work = command.map_err(|why| Err(RequestError::BadRequest(why)));
+            let work = command.map_err(|why| Box::new(Err(RequestError::BadRequest(why))));
             self.queue.push_back(Entry {
                 sender,
                 work,
@@ -228,18 +250,18 @@ impl Term {
         }
         let is_it = |round: &Round| round.request.id == reply.id;
         let top = Version::from(reply.top.clone().unwrap_or_default());
-        let round = match &mut self.phase {
-            Phase::Preparing(round, promises) if is_it(round) => {
+        let round = match (&mut self.phase, &mut self.proposed) {
+            (Phase::Preparing(round, promises), _) if is_it(round) => {
                 status = promises.take(index, status, reply);
                 round
             }
-            Phase::Fetching(round, _, fetch) if is_it(round) => {
+            (Phase::Fetching(round, _, fetch), _) if is_it(round) => {
                 if status == Status::Ok {
                     status = fetch.take(&round.request.keys, index, reply);
                 }
                 round
             }
-            Phase::Proposing(round, proposal) if is_it(round) => {
+            (_, Some((round, proposal))) if is_it(round) => {
                 if let (Status::EpochClosed, Some(epoch)) = (status, proposal.first_epoch()) {
                     cx.output(Output::EpochClosed(from, epoch));
                 }
@@ -252,7 +274,7 @@ impl Term {
             Status::Outvoted if top.hlc >= self.ballot.hlc && top != self.ballot => {
                 self.on_preempted(cx, top);
             }
-            _ => self.check_round(cx),
+            _ => self.check_rounds(cx),
         }
     }
 
@@ -265,33 +287,32 @@ impl Term {
         for id in late {
             self.on_late_reply(cx, id, index, Status::Overloaded);
         }
-        if let Phase::Preparing(round, _)
-        | Phase::Fetching(round, ..)
-        | Phase::Proposing(round, _) = &mut self.phase
-        {
+        for round in self.rounds() {
             round.on_reply(cx.now.mono_ns, index, Status::Overloaded);
-            self.check_round(cx);
         }
+        self.check_rounds(cx);
     }
 
-    /// Goes on if the current round has its quorum, and ends the term if it cannot get one.
-    fn check_round(&mut self, cx: &mut Scope<'_>) {
-        let is_done = match &mut self.phase {
-            Phase::Preparing(round, promises) => promises.are_enough(round, cx.now.mono_ns),
-            Phase::Fetching(round, _, fetch) => fetch.is_done(round, cx.now.mono_ns),
-            Phase::Proposing(round, proposal) => proposal.is_decided(round, cx.now.mono_ns),
-            _ => return,
-        };
-        match std::mem::replace(&mut self.phase, Phase::Idle) {
-            Phase::Preparing(round, promises) if is_done => self.on_promised(cx, &round, promises),
-            Phase::Fetching(round, run, fetch) if is_done => self.on_fetched(cx, round, run, fetch),
-            Phase::Proposing(round, proposal) if is_done => self.on_decided(cx, round, proposal),
-            phase => self.phase = phase,
-        }
-        if let Phase::Preparing(it, _) | Phase::Fetching(it, ..) | Phase::Proposing(it, _) =
-            &self.phase
-            && let Some(short) = it.needs.unmet_by(it.possible(cx, &self.acceptors))
+    /// Goes on if a round has its quorum, and ends the term if one cannot get it.
+    fn check_rounds(&mut self, cx: &mut Scope<'_>) {
+        let now_ns = cx.now.mono_ns;
+        if let Some((round, proposal)) = self.proposed.take_if(|it| it.1.is_decided(&it.0, now_ns))
         {
+            self.on_decided(cx, round, proposal);
+        }
+        let is_done = match &mut self.phase {
+            Phase::Preparing(round, promises) => promises.are_enough(round, now_ns),
+            Phase::Fetching(round, _, fetch) => fetch.is_done(round, now_ns),
+            _ => false,
+        };
+        match is_done.then(|| std::mem::replace(&mut self.phase, Phase::Idle)) {
+            Some(Phase::Preparing(round, promises)) => self.on_promised(cx, &round, promises),
+            Some(Phase::Fetching(round, run, fetch)) => self.on_fetched(cx, round, run, fetch),
+            _ => {}
+        }
+        let acceptors = self.acceptors;
+        let short = (self.rounds()).find_map(|it| it.needs.unmet_by(it.possible(cx, &acceptors)));
+        if let Some(short) = short {
             self.fail(unavailable(short));
         }
     }
@@ -305,23 +326,28 @@ impl Term {
         if self.has_ended() {
             return;
         }
+        if !cx.is_serving {
+            return self.fail(RequestError::NotReady(NOT_SERVING.to_owned()));
+        }
+        let acceptors = self.acceptors;
+        self.rounds().for_each(|round| round.retry(cx, &acceptors));
+        self.check_rounds(cx);
         let is_outdated = self.ring != cx.rings.version();
-        match &mut self.phase {
-            _ if !cx.is_serving => self.fail(RequestError::NotReady(NOT_SERVING.to_owned())),
+        let is_gathering = cx.mailbox.polling_terms & 1 << cx.database != 0;
+        match &self.phase {
+            _ if self.has_ended() || is_gathering => {}
             Phase::Starting(_) => self.prepare(cx, local),
-            Phase::Preparing(round, _)
-            | Phase::Fetching(round, ..)
-            | Phase::Proposing(round, _) => {
-                round.retry(cx, &self.acceptors);
-                self.check_round(cx);
-            }
             Phase::Stamping(..) => self.stamp(cx),
-            Phase::Running => {}
+            Phase::Preparing(..) | Phase::Fetching(..) | Phase::Running => {}
             Phase::Announcing(_, at_ns) if cx.now.mono_ns < *at_ns => {}
-            Phase::Announcing(..) => {
-                if let Phase::Announcing(run, _) = std::mem::replace(&mut self.phase, Phase::Idle) {
-                    self.propose(cx, run.finish());
+            Phase::Announcing(..) | Phase::Ahead(_) => {
+                match std::mem::replace(&mut self.phase, Phase::Idle) {
+                    Phase::Announcing(run, _) => self.propose(cx, run.finish()),
+                    Phase::Ahead(run) => self.continue_run(cx, run),
+                    _ => {}
                 }
+            }
+            Phase::Idle if self.proposed.is_some() && (is_outdated || self.successor.is_some()) => {
             }
             Phase::Idle if is_outdated => self.end = Some(End::Successor(cx.view.me)),
             Phase::Idle => match self.successor {
@@ -342,23 +368,21 @@ impl Term {
             return self.on_run_lost(cx);
         }
         let acceptors = self.acceptors;
-        if let Phase::Preparing(round, _)
-        | Phase::Fetching(round, ..)
-        | Phase::Proposing(round, _) = &mut self.phase
-        {
+        for round in self.rounds() {
             round.allow_for_slow_disks(cx, || cx.rings.result_needs(&acceptors, 0));
         }
         let now_ns = cx.now.mono_ns;
         let is_working = std::mem::take(&mut self.has_progressed)
-            || match &self.phase {
-                Phase::Running => !self.waits_for_disk(),
-                Phase::Proposing(round, _) => now_ns < self.running.1 + round.transfer_ns(),
-                _ => false,
+            || match &self.proposed {
+                Some((round, proposal)) => now_ns < proposal.since_ns + round.transfer_ns(),
+                None => self.is_running() && !self.waits_for_disk(),
             };
         let is_slow = |since_ns: u64| is_working && now_ns >= since_ns + WORKING_AFTER_NS;
         let queued = self.queue.iter().filter(|entry| is_slow(entry.since_ns));
         let running = self.running.0.iter().filter(|_| is_slow(self.running.1));
-        let senders = running.chain(queued.map(|entry| &entry.sender));
+        let proposed = self.proposed.iter().filter(|it| is_slow(it.1.since_ns));
+        let proposed = proposed.flat_map(|it| &it.1.results).map(|it| &it.sender);
+        let senders = (proposed.chain(running)).chain(queued.map(|entry| &entry.sender));
         let waiting: BTreeMap<NodeId, Sender> = senders.map(|it| (it.node, *it)).collect();
         for (node, sender) in waiting {
             self.sessions.keep_alive(node, now_ns);
@@ -393,6 +417,20 @@ impl Term {
         self.end = Some(End::Successor(cx.view.me));
     }
 
+    /// The answers that the next term on this node may need, because its batches lack them.
+    pub(super) fn take_withheld(&mut self, me: NodeId) -> Withheld {
+        let mut withheld = std::mem::take(&mut self.withheld);
+        if let Some((_, proposal)) = &self.proposed
+            && proposal.batch.is_some()
+            && self.is_established
+            && self.acceptors.nodes() == [me]
+        {
+            let own = OwnAnswers::Logged(&|_| true);
+            withheld.add(&self.head, self.sessions.encode(&proposal.results, own));
+        }
+        withheld
+    }
+
     /// Tells all forwarders that the term has ended. Returns the node that they are sent to.
     pub(super) fn close(mut self, cx: &mut Scope<'_>) -> NodeId {
         let successor = match &self.end {
@@ -409,11 +447,7 @@ impl Term {
             late.leave_hints(cx, &self.acceptors);
         }
         // A run has no side effects, even if it is still on a worker thread.
-        if let Phase::Running | Phase::Fetching(..) | Phase::Stamping(..) | Phase::Announcing(..) =
-            self.phase
-        {
-            refuse(cx, std::mem::take(&mut self.running.0));
-        }
+        refuse(cx, std::mem::take(&mut self.running.0));
         cx.mailbox.queued_bytes -= self.queue.iter().map(|it| it.bytes).sum::<usize>();
         refuse(cx, self.queue.iter().map(|entry| entry.sender).collect());
         for (_, session) in self.sessions.iter_mut() {

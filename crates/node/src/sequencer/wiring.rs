@@ -132,7 +132,7 @@ impl Layers {
                      }| match found.is_empty() {
                         // By a later time, the next run may have renewed the key.
                         true => core
-                            .show(self, (started, started), now, record.as_ref())
+                            .show(self, (started, started), now, record.as_deref())
                             .map(Outcome::from),
                         false => Ok(Outcome::Evaluated { reply, found }),
                     },

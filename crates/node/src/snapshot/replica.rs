@@ -59,11 +59,11 @@ impl Pins {
 
     /// The next batch that may go to the store. `new` is this turn's.
     pub(crate) fn next_batch(&mut self, new: &mut StoreBatch) -> Option<StoreBatch> {
-        let new = (!new.is_empty()).then(|| std::mem::take(new));
+        let mut take_new = || (!new.is_empty()).then(|| std::mem::take(new));
         if self.hold.is_none() && self.withheld.is_empty() {
-            return new;
+            return take_new();
         }
-        self.withheld.extend(new);
+        self.withheld.extend(take_new());
         let is_holding = self.hold.as_ref().is_some_and(|hold| hold.has_begun);
         if is_holding && !planted!(StoresWhileHeld) {
             return None;

@@ -52,7 +52,7 @@ fn change_views(trio: &mut Trio, change: impl Fn(&mut ClusterView)) {
 }
 
 /// A cluster in which each key has one replica, and the replica of database 0.
-fn with_one_replica() -> (Trio, u64) {
+pub(super) fn with_one_replica() -> (Trio, u64) {
     let mut trio = Trio::knowing(FeatureLevel::KNOWN);
     change_views(&mut trio, |view| {
         let config = &mut Arc::make_mut(&mut view.rings).current.config;

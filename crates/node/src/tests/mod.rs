@@ -28,6 +28,7 @@ mod pubsub;
 mod refill;
 mod renewals;
 mod retries;
+mod run_ahead;
 mod scripts;
 mod scrub;
 mod sequencer;

@@ -33,7 +33,7 @@ fn transaction(names: &[&str], text: &str) -> Op {
     }
 }
 
-fn pipelined() -> RequestOptions {
+pub(super) fn pipelined() -> RequestOptions {
     RequestOptions {
         is_pipelined: true,
         ..RequestOptions::default()

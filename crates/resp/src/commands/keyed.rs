@@ -35,7 +35,11 @@ pub(super) fn keys_of(spec: &Spec, words: &[Bytes]) -> (Vec<Bytes>, bool) {
 
 /// Plans the current command.
 pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
-    let program = Program::command(spec, words_of(call));
+    let words = match call.is_sequenced() && !spec.has(Flags::BLOCKING) {
+        true => (0..call.len()).map(|it| call.command.share(it)).collect(),
+        false => words_of(call),
+    };
+    let program = Program::command(spec, words);
     let (keys, writes) = keys_of(spec, program.words());
     if keys.is_empty() {
         // The command reports its own errors.

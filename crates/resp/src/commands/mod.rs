@@ -118,6 +118,12 @@ impl Call<'_> {
         self.conn.space.database().is_none()
     }
 
+    /// Whether its writes go to a sequencer. That copies them into its batch, so they may share the
+    /// input buffer until they are answered.
+    fn is_sequenced(&self) -> bool {
+        !self.is_cluster() && self.view.level >= mds_types::FeatureLevel::SEQUENCER
+    }
+
     /// The TCP port at which this client's keys are served; 0 if there is none.
     fn port(&self) -> u16 {
         match self.is_cluster() {

@@ -58,7 +58,11 @@ pub(super) fn set(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
         return keyed::run(call, spec);
     }
     if call.len() == 3 {
-        return put(own_pair_of(call.command, 1, 2), None, false);
+        let pair = match call.is_sequenced() {
+            true => (call.command.share(1), call.command.share(2)),
+            false => own_pair_of(call.command, 1, 2),
+        };
+        return put(pair, None, false);
     }
     match with_words(call, |words| spec.blind_write(words, call.now.wall_ms())) {
         Some(stored) => write(call, spec, stored?),

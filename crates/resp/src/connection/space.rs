@@ -67,7 +67,7 @@ impl Space {
             },
             // The program keeps the keys as the client named them.
             Op::Update { keys, program } => Op::Update {
-                keys: keys.iter().map(inner).collect(),
+                keys: keys.into_iter().map(|key| inner(&key)).collect(),
                 program,
             },
             Op::Await {

@@ -46,6 +46,7 @@ pub(crate) fn limits(scrubs: bool, me: mds_types::NodeId) -> (CoreConfig, LayerC
     };
     let layers = LayerConfig {
         collections: SIZES,
+        run_ahead_commands: 1,
         // Garbage collection races with clients. On some nodes its index overflows.
         gc: GcConfig {
             delay_ms: 50,

@@ -23,7 +23,11 @@ const REPLY_BYTES_MAX: usize = 384 * 1024 * 1024;
 const COPIES: usize = 4;
 
 /// The programs of one execution, at most.
-const GROUP_MAX: usize = 128;
+const GROUP_MAX: usize = 1_024;
+
+/// An execution takes no further program once it has so many keys, so that they stay in the CPU's
+/// cache until they are written.
+const GROUP_KEYS_MAX: usize = 128;
 
 /// The scripts of one run, at most, and how many of them may run on the data thread.
 const SCRIPTS_MAX: usize = 256;
@@ -32,6 +36,9 @@ const BRIEF_SCRIPTS_MAX: usize = 32;
 /// The words of a program, and the pages of an execution, that the data thread takes on.
 const BRIEF_WORDS_MAX: usize = 2_048;
 const BRIEF_PAGES_MAX: usize = 256;
+
+/// The words of all programs of a run that the data thread takes on.
+const BRIEF_RUN_WORDS_MAX: usize = 32_768;
 
 /// The result of each program of an execution, and whether it has changed anything.
 type Replies = Vec<(Done, bool)>;
@@ -93,6 +100,8 @@ impl Run {
         let mut execution =
             Execution::with_source(environment, self.database, source.clone(), pages);
         let (mut replies, mut obstacle, mut bytes) = (Replies::new(), None, self.bytes);
+        replies.reserve(self.entries.len().min(GROUP_KEYS_MAX));
+        source.keys_found.set(0);
         let commands = self
             .entries
             .iter()
@@ -116,11 +125,13 @@ impl Run {
                     break;
                 }
             };
+            source.prefetch(self.entries.range(replies.len()..));
             execution.load(&command.keys);
             if execution.lacks_input() && (source.has_more_on_worker() || replies.is_empty()) {
                 break;
             }
             self.scripts += usize::from(program.is_some_and(Program::has_scripts));
+            self.words += program.map_or(0, |it| it.words().len());
             let changes = execution.changes();
             let Some(reply) = program.map_or(Some(Reply::Ok), |it| execution.run(it, allowance))
             else {
@@ -142,7 +153,7 @@ impl Run {
                 // The time of this run is too old for the commands that follow.
                 obstacle = Some(Obstacle::Stop(Stop::Finished));
             }
-            if is_alone || obstacle.is_some() {
+            if is_alone || obstacle.is_some() || source.keys_found.get() >= GROUP_KEYS_MAX {
                 break;
             }
         }
@@ -157,12 +168,11 @@ impl Run {
     ) -> Result<Allowance, Obstacle> {
         let has_scripts = program.is_some_and(Program::has_scripts);
         if source.is_brief {
-            // A script that finds its own keys usually looks at an absent one.
             let is_long = |it: &Program| {
                 it.words().len() > BRIEF_WORDS_MAX
+                    || self.words > BRIEF_RUN_WORDS_MAX
                     || it.bytes() > LARGE_BYTES
                     || has_scripts && self.scripts >= BRIEF_SCRIPTS_MAX
-                    || has_scripts && source.has_more_on_worker() && it.finds_keys()
             };
             return match program.is_some_and(is_long) {
                 true => Err(Obstacle::NeedsWorker),

@@ -2,17 +2,18 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 use bytes::Bytes;
 use mds_commands::{Found, is_page};
 use mds_protocol::sequence::{is_flushed, is_key};
-use mds_storage::store::{Lookup, StoreReader};
-use mds_types::database::{PREFIX_BYTES, key_in, prefix};
+use mds_storage::store::StoreReader;
+use mds_types::database::{PREFIX_BYTES, prefix, put_key_in};
 use mds_types::{Body, Hlc, Record, Version};
 
-use super::{Overlay, Progress};
+use super::writes::Writes;
+use super::{Entry, Overlay, Progress};
 use crate::sequencer::count::{KeyCount, Step};
+use crate::sequencer::overlay::HashedKey;
 
 /// The records and bytes that one step of a count reads from the store, at most.
 pub(super) const COUNT_STEP_RECORDS: usize = 1_024;
@@ -21,12 +22,16 @@ const COUNT_STEP_BYTES: usize = 1024 * 1024;
 /// The flushed records that a run remembers for deletion, at most.
 const MET_FLUSHED_MAX: usize = 4_096;
 
+/// The commands whose keys are prefetched together, and the most keys among them.
+const PREFETCHED_COMMANDS: usize = 32;
+const PREFETCHED_KEYS_MAX: usize = 1_024;
+
 /// What a run knows of its database besides the store.
 #[derive(Debug, Default)]
 pub(in crate::sequencer) struct Known {
     pub(super) overlay: Overlay,
     /// What it has written so far.
-    pub(super) writes: BTreeMap<Bytes, Record>,
+    pub(super) writes: Writes,
     pub(super) count: KeyCount,
     /// The last flush, and the keys at which the run has found a record from before it.
     flushed: Hlc,
@@ -41,6 +46,12 @@ impl Known {
             flushed,
             ..Known::default()
         }
+    }
+
+    /// The record of a key, or that it is absent. `None` if the store has to be asked.
+    fn get(&self, key: &[u8]) -> Option<Option<&Record>> {
+        let key = HashedKey::new(key);
+        (self.writes.get(key).map(Some)).or_else(|| self.overlay.get(key))
     }
 }
 
@@ -57,6 +68,12 @@ pub(super) struct Source {
     /// The thread must not wait for the disk.
     pub is_brief: bool,
     bytes_read: Cell<usize>,
+    /// The keys, without pages, that the current execution has asked for.
+    pub keys_found: Cell<usize>,
+    /// So many of the last commands have keys that were not prefetched.
+    unprefetched: Cell<usize>,
+    /// Memory for the stored form of a key.
+    stored_key: RefCell<Vec<u8>>,
 }
 
 impl Source {
@@ -75,6 +92,9 @@ impl Source {
             is_brief: worker.is_none(),
             worker,
             bytes_read: Cell::new(0),
+            keys_found: Cell::new(0),
+            unprefetched: Cell::new(usize::MAX),
+            stored_key: RefCell::default(),
         }
     }
 
@@ -100,10 +120,9 @@ impl Source {
     }
 
     fn get_stored(&self, key: &[u8]) -> Option<Option<Record>> {
-        let known = self.known.borrow();
-        match known.writes.get(key) {
-            Some(written) => Some(Some(written.clone())),
-            None => known.overlay.get(key).or_else(|| self.read(key)),
+        match self.known.borrow().get(key) {
+            Some(record) => Some(record.cloned()),
+            None => self.read(key),
         }
     }
 
@@ -113,8 +132,14 @@ impl Source {
         if !known.count.is_kept() || is_page(key.get(PREFIX_BYTES..)?) {
             return Some(false);
         }
-        let record = self.get_stored(key)?;
-        Some(record.is_some_and(|it| is_key(&it) && !is_flushed(&it, known.flushed)))
+        let counts = |it: &Record| is_key(it) && !is_flushed(it, known.flushed);
+        if let Some(record) = known.get(key) {
+            return Some(record.is_some_and(counts));
+        }
+        Some(match self.store.as_ref()?.live_version_in_tables(key) {
+            Some(version) => version.is_some_and(|it| it.hlc >= known.flushed),
+            None => self.read(key)?.as_ref().is_some_and(counts),
+        })
     }
 
     /// Counts the next keys after this one. `None` if the store cannot be read.
@@ -131,12 +156,10 @@ impl Source {
         let end = last.filter(|key| key.starts_with(&prefix) || key[..] < prefix[..]);
         let is_within = |record: &&Record| end.is_none_or(|end| record.key <= end);
         let committed = known.overlay.written_after(after);
-        let written = known
-            .writes
-            .range::<Bytes, _>((Bound::Excluded(after), Bound::Unbounded));
+        let written = known.writes.records().iter().filter(|it| it.key > after);
         let all = (stored.iter())
             .chain(committed.flat_map(|records| records.iter().take_while(is_within)))
-            .chain(written.map(|(_, record)| record).take_while(is_within));
+            .chain(written.filter(is_within));
         let mut current = BTreeMap::new();
         current.extend(all.map(|record| (&record.key, record)));
         let mut step = Step {
@@ -157,9 +180,20 @@ impl Source {
         if let Some(worker) = &self.worker {
             return worker.switched(|| store.get(key)).ok();
         }
-        match store.get_in_memory(key) {
-            Lookup::Found(record) => Some(Some(record)),
-            Lookup::Ask => None,
+        store.get_without_waiting(key)
+    }
+
+    /// To be called before each command, with that and the following ones. From time to time it
+    /// prefetches their keys, so that the CPU cache misses overlap.
+    pub(super) fn prefetch<'a>(&self, entries: impl ExactSizeIterator<Item = &'a Entry>) {
+        let waiting = entries.len();
+        if let Some(store) = &self.store
+            && waiting <= self.unprefetched.get()
+        {
+            (self.unprefetched).set(waiting.saturating_sub(PREFETCHED_COMMANDS));
+            let next = entries.take(PREFETCHED_COMMANDS);
+            let keys = next.flat_map(|it| &it.work).flat_map(|it| &it.keys);
+            store.prefetch(keys.take(PREFETCHED_KEYS_MAX).map(|key| &key[..]));
         }
     }
 
@@ -179,8 +213,7 @@ impl Source {
 
     /// Whether the record of a key is from this run, an earlier batch or a majority.
     pub(super) fn is_certain(&self, key: &[u8]) -> bool {
-        let known = self.known.borrow();
-        known.writes.contains_key(key) || known.overlay.get(key).is_some()
+        self.known.borrow().get(key).is_some()
     }
 
     /// Whether a worker thread may find keys that are not at hand here.
@@ -198,18 +231,22 @@ impl Source {
         let change = i64::from(is_key(&record)) - i64::from(existed);
         known.count.add(&record.key, change);
         known.met_flushed.remove(&record.key);
-        known.writes.insert(record.key.clone(), record);
+        known.writes.insert(record);
     }
 
     /// The keys to which the run has given a value.
     pub(super) fn keys_written(&self) -> Vec<Bytes> {
         let known = self.known.borrow();
-        let values = known.writes.values().filter(|record| is_key(record));
+        let values = known
+            .writes
+            .records()
+            .iter()
+            .filter(|record| is_key(record));
         values.map(|record| record.key.clone()).collect()
     }
 
     pub(super) fn has_writes(&self) -> bool {
-        !self.known.borrow().writes.is_empty()
+        !self.known.borrow().writes.records().is_empty()
     }
 
     pub(super) fn has_met_flushed(&self) -> bool {
@@ -231,8 +268,12 @@ impl Source {
 
 impl mds_commands::Source for Source {
     fn find(&self, key: &Bytes) -> Option<Option<Found>> {
-        let key = key_in(self.database, key);
-        let record = self.get(&key).or_else(|| self.guess(key))?;
+        (self.keys_found).update(|count| count + usize::from(!is_page(key)));
+        let stored = &mut *self.stored_key.borrow_mut();
+        stored.clear();
+        put_key_in(self.database, key, stored);
+        let guess = || self.guess(Bytes::copy_from_slice(stored));
+        let record = self.get(stored).or_else(guess)?;
         Some(record.map(|record| Found {
             body: record.body,
             expires_at_ms: record.expires_at_ms,
