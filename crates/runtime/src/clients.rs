@@ -142,7 +142,8 @@ impl Client {
 }
 
 impl DataLoop {
-    pub(super) fn flush_clients(self: &Rc<Self>) {
+    /// Returns the number of clients that have got output.
+    pub(super) fn flush_clients(self: &Rc<Self>) -> usize {
         let mut front = self.front.borrow_mut();
         for (number, errand) in front.take_errands() {
             let clients = self.clients.borrow();
@@ -161,14 +162,16 @@ impl DataLoop {
         if front.take_shutdown() {
             self.shutdown.notify_one();
         }
+        let mut answered = 0;
         for conn in front.take_dirty() {
             if let Some(client) = self.clients.borrow().get(&conn) {
-                client.take_output(conn, &mut **front);
+                answered += usize::from(client.take_output(conn, &mut **front));
                 self.write_client(conn, client, &mut **front);
             } else if let Some(changed) = self.pipelines.borrow().get(&conn) {
                 changed.notify_one();
             }
         }
+        answered
     }
 
     /// Puts the latest users into force. A change is acknowledged as soon as the control thread
@@ -226,6 +229,7 @@ impl DataLoop {
     }
 
     pub(super) fn take_commands(&self, conn: u64, input: &mut BytesMut, layout: Layout) {
+        self.client_reads.update(|count| count.wrapping_add(1));
         self.apply_users();
         let mut core = self.core.borrow_mut();
         self.front.borrow_mut().on_parsed(

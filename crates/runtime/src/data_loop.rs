@@ -26,7 +26,9 @@ use mds_node::front::Frontend;
 use mds_node::handshake::HelloMaker;
 use mds_node::memory::Memory;
 use mds_node::store_io::StoreBatch;
-use mds_node::{Condition, CoreStats, Driver as _, Inquiry, LinkId, Node, RingReport, SyncReport};
+use mds_node::{
+    Condition, CoreStats, Driver as _, GATHERED_MAX, Inquiry, LinkId, Node, RingReport, SyncReport,
+};
 use mds_protocol::Placement;
 use mds_storage::store::{Ledger, StoreReader};
 use mds_tls::Tls;
@@ -37,6 +39,7 @@ use tokio::task::{JoinHandle, JoinSet, spawn_local};
 
 use super::access::Authenticator;
 use super::clients::Client;
+use super::gather::Gather;
 use super::io_threads::IoThreads;
 use super::outputs::Outputs;
 use super::peers::{AcceptedPeer, OpenLink};
@@ -173,6 +176,9 @@ pub(super) struct DataLoop {
     next_number: Cell<u64>,
     answers: Arc<AnswerQueue>,
     is_flush_due: Cell<bool>,
+    /// The writes that this turn has answered, and the reads from clients in the current poll.
+    pub(super) writes_answered: Cell<usize>,
+    pub(super) client_reads: Cell<usize>,
     flush: Notify,
     /// A turn has ended or a client has taken all of its output; for whoever waits for quiet.
     pub(super) turned: Notify,
@@ -224,6 +230,8 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         next_number: Cell::new(1),
         answers: Arc::new(AnswerQueue::new(budget.disk_reads)),
         is_flush_due: Cell::new(false),
+        writes_answered: Cell::new(0),
+        client_reads: Cell::new(0),
         flush: Notify::new(),
         turned: Notify::new(),
         judged: Notify::new(),
@@ -299,6 +307,15 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     Ok(())
 }
 
+/// A turn that has ended.
+struct Turn {
+    started_ns: u64,
+    /// The clients whose writes it has answered, if a larger commit group would pay.
+    writers: usize,
+    /// See [`Due::wants_poll`](mds_node::Due::wants_poll).
+    wants_poll: bool,
+}
+
 /// Says that the task which holds it panicked.
 struct Alarm(Rc<DataLoop>);
 
@@ -361,8 +378,7 @@ impl DataLoop {
         }
     }
 
-    /// Returns when it began, monotonic nanoseconds.
-    fn end_turn(self: &Rc<Self>) -> u64 {
+    fn end_turn(self: &Rc<Self>) -> Turn {
         self.is_flush_due.set(false);
         self.apply_users();
         let mut core = self.core.borrow_mut();
@@ -375,15 +391,30 @@ impl DataLoop {
         let due = core.end_turn(now, &mut Outputs(self));
         self.requests.have_served(core.served());
         drop(core);
-        if due.is_turn_due {
+        if due.is_turn_due && !due.wants_poll {
             self.schedule_flush();
         }
-        self.flush_clients();
+        let (clients, writes) = (self.flush_clients(), self.writes_answered.take());
         if due.timer_ns < self.armed_ns.get() {
             self.rearm.notify_one();
         }
         self.turned.notify_one();
-        now.mono_ns
+        Turn {
+            started_ns: now.mono_ns,
+            writers: if writes <= GATHERED_MAX {
+                clients.min(writes)
+            } else {
+                0
+            },
+            wants_poll: due.wants_poll,
+        }
+    }
+
+    /// Lets the other tasks read their sockets, and returns how many clients have sent commands.
+    async fn poll(&self) -> usize {
+        self.client_reads.set(0);
+        tokio::task::yield_now().await;
+        self.client_reads.get()
     }
 
     pub(super) fn socket(&self, link: LinkId) -> Option<Socket> {
@@ -475,16 +506,37 @@ impl DataLoop {
 }
 
 async fn flush_task(shared: Rc<DataLoop>) {
-    let mut busy_since_ns = None;
+    let (mut busy_since_ns, mut gather) = (None, Gather::default());
     loop {
         shared.flush.notified().await;
-        let started_ns = shared.end_turn();
-        if !shared.is_flush_due.get() {
-            busy_since_ns = None;
-        } else if clock::mono_ns() >= *busy_since_ns.get_or_insert(started_ns) + POLL_EVERY_NS {
-            // The next turn is due already, so waiting for it would not let other tasks run.
-            tokio::task::yield_now().await;
-            busy_since_ns = None;
+        let Turn {
+            started_ns,
+            writers,
+            wants_poll,
+        } = shared.end_turn();
+        if shared.is_flush_due.get() {
+            if clock::mono_ns() >= *busy_since_ns.get_or_insert(started_ns) + POLL_EVERY_NS {
+                // The next turn is due already, so waiting for it would not let other tasks run.
+                tokio::task::yield_now().await;
+                busy_since_ns = None;
+            }
+            continue;
+        }
+        busy_since_ns = None;
+        // A lone writer has no other to share a sync with.
+        if writers + usize::from(wants_poll) > 1 && gather.begin(clock::mono_ns(), writers) {
+            let mut clients = shared.poll().await;
+            while gather.goes_on(clock::mono_ns(), clients) {
+                if clients == 0 {
+                    std::thread::yield_now();
+                }
+                clients = shared.poll().await;
+            }
+        } else if wants_poll {
+            shared.poll().await;
+        }
+        if wants_poll {
+            shared.schedule_flush();
         }
     }
 }
@@ -502,6 +554,10 @@ async fn timer_task(shared: Rc<DataLoop>) {
         }
         let now = clock::machine();
         let mut core = shared.core.borrow_mut();
+        if core.next_deadline_ns() > now.mono_ns {
+            // What it was set for has ended meanwhile.
+            continue;
+        }
         core.on_timer(now);
         shared.publish_health(now, &core);
         if let Some(report) = core.take_ring_report() {

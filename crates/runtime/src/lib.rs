@@ -21,6 +21,7 @@ mod connection;
 mod control_loop;
 mod data_loop;
 mod directory;
+mod gather;
 mod handle;
 mod io_threads;
 mod listener;

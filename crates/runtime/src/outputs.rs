@@ -55,6 +55,9 @@ impl Driver for Outputs<'_> {
         now: Now,
         answers: Vec<(Tag, Result<Outcome, RequestError>)>,
     ) {
+        let is_write =
+            |it: &&(_, _)| matches!(it.1, Ok(Outcome::Written { .. } | Outcome::Updated { .. }));
+        (self.0.writes_answered).set(answers.iter().filter(is_write).count());
         for (tag, result) in answers {
             if tag.front == FRONT_HTTP {
                 if let Some(caller) = self.0.calls.borrow_mut().remove(&tag.id) {
