@@ -329,6 +329,9 @@ pub trait Frontend {
     /// before it reads: unless it is read from, neither side will ever go on.
     fn on_untaken(&mut self, conn: u64, still: Duration);
 
+    /// Whether the output of a connection may wait for its next reply, which saves a write.
+    fn is_corked(&self, conn: u64) -> bool;
+
     /// Whether something that a client has asked for is being done.
     fn is_serving(&self, conn: u64) -> bool;
 

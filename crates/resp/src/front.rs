@@ -581,6 +581,10 @@ impl Frontend for RespFront {
         }
     }
 
+    fn is_corked(&self, conn: u64) -> bool {
+        self.conn_of(conn).is_some_and(Conn::is_corked)
+    }
+
     fn is_serving(&self, conn: u64) -> bool {
         self.conn_of(conn).is_some_and(Conn::is_serving)
     }

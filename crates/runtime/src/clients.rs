@@ -165,6 +165,10 @@ impl DataLoop {
         let mut answered = 0;
         for conn in front.take_dirty() {
             if let Some(client) = self.clients.borrow().get(&conn) {
+                if front.is_corked(conn) {
+                    client.socket.wake();
+                    continue;
+                }
                 answered += usize::from(client.take_output(conn, &mut **front));
                 self.write_client(conn, client, &mut **front);
             } else if let Some(changed) = self.pipelines.borrow().get(&conn) {

@@ -72,10 +72,6 @@ pub(super) enum RoleMessage {
 }
 
 /// What the core does after a call into a role.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost each command an allocation"
-)]
 pub(super) enum Output {
     /// A command of this node has ended.
     Answer(Origin, Answer),

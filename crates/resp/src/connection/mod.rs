@@ -42,6 +42,8 @@ use crate::reply::Protocol;
 /// Commands of one connection whose replies are not all written: no further command is parsed, and
 /// the shell is asked to read no more, until some are.
 pub const PIPELINE_MAX: usize = 1024;
+/// Output of up to this size may wait for the reply of `EXEC`.
+const CORKED_BYTES_MAX: usize = 1024;
 /// The approximate memory of a subscription or a watched key.
 const NAME_BYTES: usize = 256;
 
@@ -323,6 +325,17 @@ impl Conn {
             before,
             self.slots.is_silent,
         )));
+    }
+
+    /// Whether its client waits only for the reply of `EXEC`, so that the short replies before that
+    /// can leave in the same write.
+    pub(crate) fn is_corked(&self) -> bool {
+        self.transaction.lone_exec == Some(self.slots.first)
+            && self.slots.len() == 1
+            && self.output.untaken_bytes() <= CORKED_BYTES_MAX
+            && self.subscribed.is_empty()
+            && self.caching.tracking.is_none()
+            && !(self.has_more() || self.ending || self.is_cut || self.is_monitor)
     }
 
     /// Whether anything that it has asked for is being done.

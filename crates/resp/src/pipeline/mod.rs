@@ -283,6 +283,8 @@ impl RespFront {
                 if let Some(database) = order::sequenced(conn, level) {
                     action = order::through_sequencer(conn, database, action);
                 }
+                let is_lone = conn.slots.is_empty() && matches!(action, Action::Ask { .. });
+                conn.transaction.lone_exec = is_lone.then(|| conn.slots.next_slot());
                 self.start(now, key, action, core);
             }
             Action::Listen(listening) => {

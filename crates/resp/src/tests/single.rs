@@ -23,6 +23,23 @@ impl Client {
 }
 
 #[test]
+fn only_the_replies_before_a_lone_exec_wait_for_it() {
+    const TRANSACTION: &[u8] = b"multi\r\nincr a\r\nexec\r\n";
+    let mut client = Client::single();
+    client.send(TRANSACTION);
+    assert!(client.front.is_corked(CONN));
+    client.front.take_dirty();
+    assert!(client.answer_one(0) && !client.front.is_corked(CONN));
+    assert_eq!(client.front.take_dirty(), [CONN]);
+    assert_eq!(client.output(), b"+OK\r\n+QUEUED\r\n*1\r\n:1\r\n");
+    client.send(&TRANSACTION.repeat(2));
+    assert!(client.answer_one(0) && !client.front.is_corked(CONN));
+    assert!(client.answer_one(0));
+    client.send(b"multi\r\nexec\r\nblpop jobs 0\r\n");
+    assert!(!client.front.is_corked(CONN));
+}
+
+#[test]
 fn changes_of_one_key_in_a_row_share_a_vote_and_each_has_its_answer() {
     let mut client = Client::before_sequencer();
     let said =
