@@ -5,7 +5,7 @@
 //! does not record how often it was written. So each execution flushes with a probability of
 //! *buffered bytes / cost of a flush*, which has the same effect on average.
 //!
-//! **Invariant**: the draw is a function of the root, so a repeated execution writes the same pages.
+//! **Invariant**: the draw is a function of the root, so a second execution writes the same pages.
 
 use mds_types::random::SplitMix64;
 

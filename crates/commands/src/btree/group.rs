@@ -4,7 +4,7 @@
 //! the result of the one before. The loads of different searches are independent. So each step is
 //! taken for all keys in a short loop of its own, in which these waits overlap.
 //!
-//! **Invariant**: the results, and the pages that are lent or missing, are those of single searches.
+//! **Invariant**: the results, and the lent and missing pages, are those of single searches.
 
 use std::hint::black_box;
 

@@ -100,7 +100,7 @@ pub(super) struct Mailbox {
     /// One bit for each database whose forwarder, or sequencer, may have something to do.
     pub woken_forwarders: u16,
     pub woken_terms: u16,
-    /// The same for the sequencers whose next batch waits for the commands of the next turn.
+    /// One bit for each database whose next batch waits for the commands of the next turn.
     pub polling_terms: u16,
     /// Commands in all forwarders.
     pub unanswered: usize,

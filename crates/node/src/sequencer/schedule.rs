@@ -66,7 +66,7 @@ impl Term {
         self.proposed.is_none() || self.is_established && self.queue.len() >= enough
     }
 
-    /// A batch has answered so many commands. If they are few, the next batch waits for one turn, in
+    /// A batch has answered so many commands. If they are few, the next one waits for a turn, in
     /// which their clients can send again. Otherwise clients that wait for their replies would form
     /// two groups, and each command would wait for the syncs of both.
     pub(super) fn gather(&self, cx: &mut Scope<'_>, answered: usize) {
@@ -127,7 +127,7 @@ impl Term {
         }
     }
 
-    /// Whether the clock and the replicas allow commands to run. Ends the term if waiting is no use.
+    /// Whether the clock and the replicas allow commands to run. It may end the term.
     fn may_run(&mut self, cx: &mut Scope<'_>) -> bool {
         // The clock decides about expiry too.
         let may_run = cx.node.time.may_stamp(cx.node.links).and_then(|may_stamp| {

@@ -198,7 +198,7 @@ impl Default for Batch {
 }
 
 impl Batch {
-    /// `writes` are sorted by key, one for each. They share the memory of the binary form afterwards.
+    /// `writes` are sorted by key, one for each. They then share the memory of the binary form.
     pub fn new(header: Header, mut writes: Vec<Record>) -> Batch {
         let lengths = writes.iter().map(|record| 4 + record.encoded_len());
         let mut out = Vec::with_capacity(256 + header.sessions.len() + lengths.sum::<usize>());

@@ -72,8 +72,8 @@ impl StoreReader {
         shared.get_without_waiting(ticket, key)
     }
 
-    /// The version of a key, or `Some(None)` if it is deleted or a page. `None` unless a memtable has
-    /// it. This decodes nothing, and changes no reference count that other threads share.
+    /// The version of a key, or `Some(None)` if it is deleted or a page. `None` unless a memtable
+    /// has it. This decodes nothing, and changes no reference count that other threads share.
     pub fn live_version_in_tables(&self, key: &[u8]) -> Option<Option<Version>> {
         let tables = self.shared.tables.read();
         let entry = tables.get(key).filter(|_| !self.shared.is_poisoned())?;
