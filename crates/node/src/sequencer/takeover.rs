@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use mds_dynamo::coordinator::{backoff_ns_max, unavailable};
+use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
 use mds_protocol::sequence::{Acceptor, Takeover};
 use mds_types::database::prefix;
@@ -61,10 +62,21 @@ impl Promises {
         status
     }
 
-    pub(super) fn are_enough(&mut self, round: &Round, now_ns: u64) -> bool {
+    pub(super) fn are_enough(
+        &mut self,
+        cx: &Scope<'_>,
+        round: &Round,
+        acceptors: &Replicas,
+    ) -> bool {
         if !round.is_met() {
             return false;
         }
+        // A healthy majority does not wait for a sick disk.
+        let is_impaired = |index: usize| cx.ranking().is_impaired(acceptors.nodes()[index]);
+        if round.waiting.iter().all(is_impaired) && !round.acked.iter().any(is_impaired) {
+            return true;
+        }
+        let now_ns = cx.now.mono_ns;
         let is_first = self.acceptors.iter().all(|it| it.last().id().number == 0);
         let wait_ns = if is_first {
             FIRST_STRAGGLER_NS

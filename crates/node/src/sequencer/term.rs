@@ -301,7 +301,7 @@ impl Term {
             self.on_decided(cx, round, proposal);
         }
         let is_done = match &mut self.phase {
-            Phase::Preparing(round, promises) => promises.are_enough(round, now_ns),
+            Phase::Preparing(round, promises) => promises.are_enough(cx, round, &self.acceptors),
             Phase::Fetching(round, _, fetch) => fetch.is_done(round, now_ns),
             _ => false,
         };

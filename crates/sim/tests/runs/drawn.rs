@@ -164,3 +164,9 @@ fn a_hint_that_a_batch_has_superseded_does_not_count_as_merged() {
 fn a_single_node_with_a_full_disk_keeps_its_clients() {
     check(Trial::OneSickNode, &[410_229], &["disk full"]);
 }
+
+/// Two takeovers in a row each waited half a second for the promise of the hung replica.
+#[test]
+fn the_first_use_of_a_database_does_not_wait_for_a_hung_disk() {
+    check(Trial::OneSickNode, &[511_064], &["work hung"]);
+}
