@@ -21,12 +21,6 @@ BIG_WRITES = [workload.name for workload in workloads.BEYOND_MEMORY if workload.
 CORNER = "CPU time in µs (operations per second)"
 #: The README's rows of `one-node`.
 HEADLINE_TESTS = ("set", "get", "incr")
-#: The README's rows of the main table, by section and workload, if the results lack `three-nodes`.
-HEADLINE = {
-    ("plain", "set"): "`SET`, synced to disk",
-    ("plain", "get"): "`GET`",
-    ("applications", "enqueue"): "Enqueue a job in a transaction",
-}
 
 
 def number(value: float | None) -> str:
@@ -272,27 +266,16 @@ def problems(results: Results) -> list[str]:
     return items
 
 
-def main_rows(results: Results) -> str:
-    systems = titles([results["plain"]]) if "plain" in results else {}
-    return table([CORNER, *systems.values()], [
-        [title, *(cell(results, name, system, workload) for system in systems)]
-        for name, _, members in groups(results) for workload in members
-        if systems and (title := HEADLINE.get((name, workload.name)))])
-
-
 def headline(results: Results) -> str:
     """The figures of the README."""
     shown, parts = {name: results[name] for name in LEADING if name in results and results[name].samples}, []
     if section := shown.get("one-node"):
         parts += [wrap("**One node:** `redis-benchmark` against `mydatastore start`, and against a Valkey that also "
                        "syncs each write. A ratio above 1 means that MyDataStore is faster."), one_node(section, True)]
-    parts.append(wrap("**Three nodes:** the CPU time is that of all three processes. Valkey syncs a write on its "
-                      "primary only, and reads only from it. MyDataStore uses a majority for both."))
     if section := shown.get("three-nodes"):
-        parts.append(three_nodes(section))
-    else:
-        shown |= {name: results[name] for name, _ in HEADLINE if name in results}
-        parts.append(main_rows(results))
+        parts += [wrap("**Three nodes:** the CPU time is that of all three processes. Valkey syncs a write on its "
+                       "primary only, and reads only from it. MyDataStore uses a majority for both."),
+                  three_nodes(section)]
     dates = " and ".join(sorted({section.date for section in shown.values()}))
     hardware = "; ".join(dict.fromkeys(section.hardware for section in shown.values()))
     return paragraphs(trial_note(shown), *parts,
