@@ -15,6 +15,7 @@ use quick_cache::unsync::Cache;
 use rustc_hash::FxBuildHasher;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::Entry;
 use super::index::Index;
 use super::pages::{PageName, Sizes};
 use crate::headroom::FreeMemory;
@@ -34,6 +35,11 @@ impl Page {
     pub(crate) fn of(bytes: Bytes) -> Arc<Page> {
         let (hash, index) = (xxh3_64(&bytes), None);
         Arc::new(Page { hash, bytes, index })
+    }
+
+    /// Its index, if that was built for this type of entries.
+    pub(super) fn index_of<E: Entry>(&self) -> Option<&Index> {
+        self.index.as_ref().filter(|index| index.is_of::<E>())
     }
 }
 

@@ -152,7 +152,7 @@ impl Pages {
         let name = self.location.as_ref()?.name_of(number);
         let page = self.reader.open(name, hash)?;
         let mut node = Node::take(page.bytes.clone())?;
-        if let Some(index) = page.index.as_ref().filter(|index| index.is_of::<E>())
+        if let Some(index) = page.index_of::<E>()
             && let (Content::Inner(inner), Node::Inner(links)) = (&index.content, &mut node)
         {
             for (link, bytes) in links.iter_mut().zip(inner.removed_bytes()) {

@@ -60,7 +60,7 @@ fn has_hash(page: &Page, hash: u64) -> bool {
 
 /// The bytes and the index of a cached page, if it can be searched while the cache is locked.
 pub(super) fn searchable<E: Entry>(page: &Page, hash: u64) -> Option<(&Bytes, &Index)> {
-    let index = page.index.as_ref().filter(|index| index.is_of::<E>())?;
+    let index = page.index_of::<E>()?;
     let is_short = page.bytes.len() <= KEPT_PAGE_BYTES_MAX;
     (is_short && has_hash(page, hash)).then_some((&page.bytes, index))
 }
@@ -174,7 +174,7 @@ impl PageReader {
     /// does not count as lent.
     pub(super) fn read_indexed<E: Entry>(&self, name: PageName, hash: u64) -> Option<Arc<Page>> {
         let pages = &mut *self.0.borrow_mut();
-        let is_indexed = |page: &Page| page.index.as_ref().is_some_and(Index::is_of::<E>);
+        let is_indexed = |page: &Page| page.index_of::<E>().is_some();
         if !pages.headroom.is_exhausted
             && let Some(page) = pages.filled_cache().and_then(|cache| cache.get(&name))
             && has_hash(&page, hash)

@@ -124,7 +124,7 @@ impl Term {
         };
         let mut commits = self.commits.clone();
         commits.retain(acceptors.nodes());
-        let own = match acceptors.nodes() == [cx.view.me] {
+        let own = match self.withholds_answers(cx.view.me) {
             true => OwnAnswers::Withheld,
             false => OwnAnswers::Logged(&is_repeatable),
         };

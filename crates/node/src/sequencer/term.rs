@@ -417,13 +417,18 @@ impl Term {
         self.end = Some(End::Successor(cx.view.me));
     }
 
+    /// Whether its batches leave out the answers for this node, which is the only replica.
+    pub(super) fn withholds_answers(&self, me: NodeId) -> bool {
+        self.acceptors.nodes() == [me]
+    }
+
     /// The answers that the next term on this node may need, because its batches lack them.
     pub(super) fn take_withheld(&mut self, me: NodeId) -> Withheld {
         let mut withheld = std::mem::take(&mut self.withheld);
         if let Some((_, proposal)) = &self.proposed
             && proposal.batch.is_some()
             && self.is_established
-            && self.acceptors.nodes() == [me]
+            && self.withholds_answers(me)
         {
             let own = OwnAnswers::Logged(&|_| true);
             withheld.add(&self.head, self.sessions.encode(&proposal.results, own));
