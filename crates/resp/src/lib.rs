@@ -59,6 +59,7 @@ mod stats;
 mod tests;
 
 pub use commands::REDIS_VERSION;
+pub use commands::config::Maxmemory;
 pub use commands::known_scripts::SCRIPTS_BYTES_MAX;
 pub use connection::PIPELINE_MAX;
 pub use connection::outbound::{OUTPUT_BYTES_PAUSE, OUTPUT_BYTES_PAUSE_CROWDED};

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::Maxmemory;
+
 /// What a node chooses for its Redis clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientSettings {
@@ -18,6 +20,8 @@ pub struct ClientSettings {
     pub has_old_dump: bool,
     /// The port at which a single Redis is served; 0: none is.
     pub single_port: u16,
+    /// What each database has until a `CONFIG SET`.
+    pub maxmemory: Maxmemory,
 }
 
 impl Default for ClientSettings {
@@ -29,6 +33,7 @@ impl Default for ClientSettings {
             is_durable: true,
             has_old_dump: false,
             single_port: 0,
+            maxmemory: Maxmemory::default(),
         }
     }
 }

@@ -60,6 +60,8 @@ pub(super) fn select(call: &mut Call<'_>) -> Planned {
 pub(super) fn selected(call: &Call<'_>) -> Result<Space, std::borrow::Cow<'static, str>> {
     match (u8::try_from(call.integer(1)?), call.is_cluster()) {
         (Ok(0), true) => Ok(Space::Cluster),
+        // JuiceFS recognises a cluster by these words.
+        (_, true) => Err("ERR SELECT is not allowed in cluster mode".into()),
         (Ok(database), false) if database < DATABASE_COUNT => Ok(Space::Database(database)),
         _ => Err("ERR DB index is out of range".into()),
     }

@@ -161,7 +161,8 @@ fn memory(call: &Call<'_>) -> String {
     if let Some(bytes) = database.and_then(|it| call.core.cache_bytes(it)) {
         let _ = writeln!(text, "used_memory_dataset:{bytes}");
     }
-    let (bound, policy) = super::config::maxmemory(call);
+    let maxmemory = super::config::maxmemory(call);
+    let (bound, policy) = (maxmemory.bound().unwrap_or(0), maxmemory.policy);
     let clients = call.shared.memory.untaken_bytes;
     let _ = write!(
         text,

@@ -79,7 +79,7 @@ impl RespFront {
             Ok(ErrandDone::LoggedIn(user)) => {
                 conn.log_in(&user);
                 match running.after {
-                    AfterErrand::Ok => Reply::Ok,
+                    AfterErrand::Ok | AfterErrand::Remember(_) => Reply::Ok,
                     AfterErrand::Greet(wanted, name) => {
                         (conn.protocol, protocol) = (wanted, wanted);
                         if let Some(name) = name {
@@ -89,7 +89,13 @@ impl RespFront {
                     }
                 }
             }
-            Ok(ErrandDone::Changed) => Reply::Ok,
+            Ok(ErrandDone::Changed) => {
+                if let AfterErrand::Remember(chosen) = running.after {
+                    let database = conn.space.database();
+                    self.shared.config.maxmemory.insert(database, chosen);
+                }
+                Reply::Ok
+            }
             Ok(ErrandDone::Deleted(count)) => Reply::Integer(count as i64),
             Ok(ErrandDone::Drawn(password)) => Reply::string(password),
             Err(ErrandError::WrongPassword) => {

@@ -69,6 +69,8 @@ pub(crate) enum AfterErrand {
     Ok,
     /// Who it talks to, in this protocol from now on. It may have a name for itself.
     Greet(Protocol, Option<Bytes>),
+    /// OK, and this node remembers the values for the client's database.
+    Remember(crate::Maxmemory),
 }
 
 /// How the answer to a single request becomes a reply.

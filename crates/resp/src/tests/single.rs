@@ -158,3 +158,21 @@ fn a_command_for_another_database_waits_for_the_earlier_ones() {
     client.send(b"set a 1\r\nset b 1\r\nselect 1\r\nset a 2\r\n");
     assert_eq!(client.front.in_flight(), 2);
 }
+
+#[test]
+fn a_database_evicts_while_it_has_a_limit_and_an_allkeys_policy() {
+    let mut client = Client::new();
+    client.front.open_single(CONN, String::new());
+    for (setting, bound) in [
+        ("maxmemory 1m", None),
+        ("maxmemory-policy allkeys-lfu", Some(1_000_000)),
+        ("maxmemory-policy volatile-lru", None),
+        ("maxmemory-policy allkeys-lru", Some(1_000_000)),
+        ("maxmemory 0", None),
+        ("maxmemory 2m", Some(2_000_000)),
+        ("maxmemory-policy noeviction", None),
+    ] {
+        assert_eq!(client.text(&format!("config set {setting}")), "+OK\r\n");
+        assert_eq!(client.core.view.bounds.get(&0), bound.as_ref(), "{setting}");
+    }
+}

@@ -1,9 +1,8 @@
 //! `maxmemory` and `maxmemory-policy`: the size limit of the selected database.
 //!
-//! A database with a limit evicts its least recently used keys, and there is no other policy. So a
-//! limit is set only if the client has also chosen `allkeys-lru`: under any other policy it expects
-//! to keep keys that would be deleted. Without a limit the policy has no effect, as in Redis, and
-//! this node only remembers it.
+//! As in redis.conf, a database evicts its least recently used keys once it has both a limit and an
+//! `allkeys` policy. The cluster stores that limit. Either value alone has no effect, and this node
+//! remembers it until the other one arrives, so the two can be set in any order.
 
 use std::borrow::Cow;
 
@@ -26,54 +25,73 @@ pub(super) const POLICIES: [&str; 8] = [
     NO_EVICTION,
 ];
 
-const NEEDS_LRU: &str = "a limit applies to the selected database of the single-Redis port, and \
-    needs maxmemory-policy allkeys-lru. Data is on disk: to limit the memory of the node, set \
-    memory_max";
+const NEEDS_DATABASE: &str = "a limit applies to the selected database of the single-Redis port. \
+    Data is on disk: to limit the memory of the node, set memory_max";
 
-/// The size limit of the client's database, and the policy.
-pub(crate) fn maxmemory(call: &Call<'_>) -> (u64, &'static str) {
-    let database = call.conn.space.database();
-    match database.and_then(|database| call.view.bounds.get(&database)) {
-        Some(bytes) => (*bytes, LRU),
-        None => (
-            0,
-            call.shared
-                .config
-                .policies
-                .get(&database)
-                .unwrap_or(&NO_EVICTION),
-        ),
+/// The values of `maxmemory` and `maxmemory-policy`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Maxmemory {
+    pub(crate) bytes: u64,
+    pub(crate) policy: &'static str,
+}
+
+impl Default for Maxmemory {
+    fn default() -> Maxmemory {
+        Maxmemory::new(0, NO_EVICTION)
     }
 }
 
-/// The errand that puts these values into force; none if the limit stays as it is.
-pub(super) fn plan(
-    call: &Call<'_>,
+impl Maxmemory {
+    /// A policy that Redis 7 does not have counts as `noeviction`.
+    pub fn new(bytes: u64, policy: &str) -> Maxmemory {
+        let policy = POLICIES.into_iter().find(|known| *known == policy);
+        let policy = policy.unwrap_or(NO_EVICTION);
+        Maxmemory { bytes, policy }
+    }
+
+    fn evicts(self) -> bool {
+        self.policy.starts_with("allkeys")
+    }
+
+    /// The size limit that these values put into force.
+    pub(crate) fn bound(self) -> Option<u64> {
+        (self.evicts() && self.bytes > 0).then_some(self.bytes)
+    }
+}
+
+/// The values for the client's database. The cluster's limit overrules what this node remembers.
+pub(crate) fn maxmemory(call: &Call<'_>) -> Maxmemory {
+    let (config, database) = (&call.shared.config, call.conn.space.database());
+    let chosen = config.maxmemory.get(&database).copied();
+    let chosen = chosen.or(database.map(|_| config.settings.maxmemory));
+    let chosen = chosen.unwrap_or_default();
+    match database.and_then(|database| call.view.bounds.get(&database).copied()) {
+        bound if chosen.evicts() => Maxmemory::new(bound.unwrap_or(0), chosen.policy),
+        Some(bytes) => Maxmemory::new(bytes, LRU),
+        None => chosen,
+    }
+}
+
+/// Returns the errand that changes the limit in force. If that stays, remembers the values at once.
+pub(super) fn choose(
+    call: &mut Call<'_>,
     limit: Option<u64>,
     policy: Option<&'static str>,
 ) -> Result<Option<Action>, Cow<'static, str>> {
-    let (old_limit, old_policy) = maxmemory(call);
-    let wanted = match (limit, policy) {
-        (None, Some(NO_EVICTION)) => 0,
-        _ => limit.unwrap_or(old_limit),
-    };
-    let database = call.conn.space.database();
-    if wanted > 0 && (database.is_none() || policy.unwrap_or(old_policy) != LRU) {
-        let name = limit.map_or("maxmemory-policy", |_| "maxmemory");
-        return Err(failed(name, NEEDS_LRU));
+    let old = maxmemory(call);
+    let new = Maxmemory::new(limit.unwrap_or(old.bytes), policy.unwrap_or(old.policy));
+    match call.conn.space.database() {
+        None if new.bytes > 0 => Err(failed("maxmemory", NEEDS_DATABASE)),
+        Some(database) if new.bound() != old.bound() => {
+            let errand = Errand::SetBound {
+                database,
+                bytes_max: new.bound(),
+            };
+            Ok(Some(Action::Errand(errand, AfterErrand::Remember(new))))
+        }
+        database => {
+            call.shared.config.maxmemory.insert(database, new);
+            Ok(None)
+        }
     }
-    let errand = |database| Errand::SetBound {
-        database,
-        bytes_max: (wanted > 0).then_some(wanted),
-    };
-    let changed = database.filter(|_| wanted != old_limit);
-    Ok(changed.map(|database| Action::Errand(errand(database), AfterErrand::Ok)))
-}
-
-pub(super) fn keep_policy(call: &mut Call<'_>, policy: Option<&'static str>) {
-    let database = call.conn.space.database();
-    call.shared
-        .config
-        .policies
-        .extend(policy.map(|it| (database, it)));
 }

@@ -3,7 +3,8 @@
 //! **Invariants**
 //!
 //! 1. A value that is accepted is in force, or concerns something that does not exist here
-//!    ([`tuning`]). Any other is refused with the name of its counterpart.
+//!    ([`tuning`]), or waits for a second value ([`eviction`]). Any other is refused with the name
+//!    of its counterpart.
 //! 2. Every setting accepts the value that it has, so a client can restore what it has read.
 //! 3. If one pair of a `CONFIG SET` is refused, none is applied.
 
@@ -18,6 +19,7 @@ use std::time::Duration;
 use mds_commands::{Args, Events, Reply, glob};
 use mds_node::front::KEEPALIVE;
 
+pub use self::eviction::Maxmemory;
 pub(super) use self::eviction::maxmemory;
 use self::settings::SETTINGS;
 use self::tuning::Choice;
@@ -35,8 +37,8 @@ pub(crate) struct Config {
     pub(crate) clients_max: usize,
     pub(crate) keepalive: Option<Duration>,
     pub(crate) output_limits: OutputLimits,
-    /// `maxmemory-policy` by database, where it has no effect.
-    policies: BTreeMap<Option<u8>, &'static str>,
+    /// What clients have chosen, by database.
+    pub(crate) maxmemory: BTreeMap<Option<u8>, Maxmemory>,
     tuning: Tuning,
 }
 
@@ -47,7 +49,7 @@ impl Config {
             clients_max: settings.clients_max,
             keepalive: Some(KEEPALIVE),
             output_limits: OutputLimits::default(),
-            policies: BTreeMap::new(),
+            maxmemory: BTreeMap::new(),
             tuning: Tuning::default(),
         }
     }
@@ -130,13 +132,12 @@ fn set(call: &mut Call<'_>) -> Planned {
             Some(Change::Policy(name)) => policy = Some(name),
         }
     }
-    let resize = eviction::plan(call, limit, policy)?;
+    let resize = eviction::choose(call, limit, policy)?;
     // The cluster may still refuse it, and the other changes could not be taken back then.
     if resize.is_some() && (events.is_some() || !local.is_empty()) {
         let why = "it can be combined only with maxmemory-policy";
         return Err(failed("maxmemory", why));
     }
-    eviction::keep_policy(call, policy);
     local.into_iter().for_each(|apply| apply(call.shared));
     resize
         .or(events.map(Action::ChooseEvents))

@@ -66,10 +66,12 @@ pub(super) const SETTINGS: &[Setting] = settings! {
     "latency-tracking": |call| yes_or_no(call.shared.stats.tracks_latency), latency_tracking;
     "latency-tracking-info-percentiles": |call| spaced(&call.shared.stats.percentiles), percentiles;
     "maxclients": |call| call.shared.config.clients_max, maxclients;
-    "maxmemory": |call| maxmemory(call).0, |_, text| size(text).map(Change::Limit);
+    "maxmemory": |call| maxmemory(call).bytes, |_, text| size(text).map(Change::Limit);
     "maxmemory-clients": |call| call.shared.memory.untaken_bytes_max,
         |_, _| immutable("it follows the node's setting resp_untaken_bytes_max");
-    "maxmemory-policy": |call| maxmemory(call).1, policy;
+    "maxmemory-policy": |call| maxmemory(call).policy, policy;
+    "min-replicas-to-write" | "min-slaves-to-write": |_| 0,
+        |_, _| immutable("every write waits for W replicas; see `mydatastore quorums`");
     "notify-keyspace-events": |call| call.core.events(), events;
     "port": |call| call.port(), |_, _| immutable("see resp_listen and single_listen");
     "proto-max-bulk-len": |_| BULK_BYTES_MAX,
@@ -131,7 +133,7 @@ fn number(
 }
 
 /// Bytes in Redis' units: `k` is 1,000 and `kb` is 1,024.
-fn size(text: &str) -> Result<u64, String> {
+pub(super) fn size(text: &str) -> Result<u64, String> {
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let unit: Option<u64> = match text[digits.len()..].to_ascii_lowercase().as_str() {
         "" | "b" => Some(1),

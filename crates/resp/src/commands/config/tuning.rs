@@ -26,6 +26,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("list-max-listpack-size", "-2"),
     ("maxmemory-samples", "5"),
     ("rdbcompression", "yes"),
+    ("repl-backlog-size", "1048576"),
     ("set-max-intset-entries", "512"),
     ("set-max-listpack-entries", "128"),
     ("set-max-listpack-value", "64"),
@@ -82,6 +83,10 @@ impl Choice {
         let is_named = |known: &str| known == name || former_name(known) == name;
         let (name, usual) = SETTINGS.iter().find(|(known, ..)| is_named(known))?;
         let value = String::from_utf8_lossy(value).to_ascii_lowercase();
+        let bytes = super::settings::size(&value).ok();
+        let bytes =
+            bytes.filter(|_| matches!(*name, "repl-backlog-size" | "stream-node-max-bytes"));
+        let value = bytes.map_or(value, |bytes| bytes.to_string());
         let is_number = |text: &str| text.parse::<i64>().is_ok();
         Some(match is_number(usual) {
             true if !is_number(&value) => Err("argument couldn't be parsed into an integer"),
