@@ -100,3 +100,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last successful backup is {{ $value | humanizeDuration }} old"
+      # A node that is cut off sees no reports, so the smallest lag is the true one.
+      - alert: BackupLags
+        expr: min by (job) (mydatastore_backup_lag_seconds and mydatastore_ring_version > 0) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A continuous backup is {{ $value | humanizeDuration }} behind"

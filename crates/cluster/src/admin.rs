@@ -117,6 +117,10 @@ pub enum RingRequest {
     },
     /// Note a successful backup.
     NoteBackup(crate::state::LastBackup),
+    /// Note the report of a continuous backup.
+    NoteFollower(crate::state::Follower),
+    /// Forget the continuous backup with this location.
+    ForgetFollower(String),
 }
 
 /// The answer to an administrator.

@@ -49,6 +49,8 @@ pub struct ClusterView {
     pub load: Option<crate::state::Load>,
     /// The last successful backup.
     pub last_backup: Option<crate::state::LastBackup>,
+    /// The continuous backups, by location.
+    pub followers: BTreeMap<String, crate::state::Follower>,
     /// The repairs of damaged stores.
     pub repairs: crate::state::Repairs,
     /// The change of the ring, and whom it waits for.
@@ -201,6 +203,7 @@ impl ClusterView {
             bounds: BTreeMap::new(),
             load: None,
             last_backup: None,
+followers: BTreeMap::new(),
             repairs: crate::state::Repairs::default(),
             transition: TransitionView::default(),
             members: BTreeMap::new(),

@@ -10,7 +10,7 @@
 //! 2. A member without a report is never counted as well, whatever gossip says about it.
 //! 3. The level is `well` only if every member serves and reaches every node that holds data, every
 //!    partition has N complete replicas without gaps, Raft has a leader, verification keeps up, and
-//!    no disk or clock needs attention.
+//!    no disk, clock or continuous backup needs attention.
 //! 4. A node may be restarted only if reads, writes and Paxos keep a quorum in every partition of
 //!    every ring in use, and Raft keeps a majority, without it.
 //! 5. Equal inputs give equal results: nothing here reads a clock or remembers an earlier call.
@@ -40,10 +40,10 @@ use cluster::Cluster;
 
 /// Assesses the cluster that `view` describes. `layout` must [fit](Layout::fits) the view's rings.
 /// `answers` includes the assessing node's own report; a member that it lacks is unknown.
-pub fn assess(view: &ClusterView, layout: &Layout, answers: &BTreeMap<NodeId, Answer>) -> Health {
+pub fn assess(view: &ClusterView, layout: &Layout, answers: &BTreeMap<NodeId, Answer>, now_ms: u64) -> Health {
     let cluster = Cluster::new(view, layout, answers);
     let restarts = restart::of_all(&cluster);
-    let drafts = findings::of(&cluster, &restarts);
+    let drafts = findings::of(&cluster, &restarts, now_ms);
     let nodes = cluster.nodes.iter().zip(restarts);
     let nodes = nodes.map(|(node, restart)| NodeHealth {
         id: node.id.to_string(),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mds_cluster::state::{Blocker, WaitsFor};
+use mds_cluster::state::{Blocker, Follower, WaitsFor};
 use mds_cluster::{MemberStage, MemberView, PeerView};
 use mds_types::{
     ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, Ring, RingStage, RingUse,
@@ -11,6 +11,8 @@ use mds_types::{
 
 use super::*;
 use crate::RestartAnswer::{Down, Later, No, Yes};
+
+const NOW_MS: u64 = 1_000_000;
 
 /// A cluster as node 1 sees it. Gossip says that all nodes are alive, whatever they answer.
 struct Scene {
@@ -131,7 +133,7 @@ impl Scene {
     }
 
     fn health(&self) -> Health {
-        assess(&self.view, &Layout::new(&self.view.rings), &self.answers)
+        assess(&self.view, &Layout::new(&self.view.rings), &self.answers, NOW_MS)
     }
 
     fn summary(&self) -> String {
@@ -485,4 +487,27 @@ fn a_damaged_store_is_being_repaired_unless_another_replica_is_damaged_too() {
     assert_eq!(scene.kinds(), ["repairing"]);
     scene.view.repairs.open.insert(NodeId(3), repair);
     assert_eq!(scene.kinds(), ["repair_refused"; 2]);
+}
+
+#[test]
+fn a_continuous_backup_warns_after_a_minute_of_lag() {
+    let first_finding = |stored_ms, error: Option<&str>| {
+        let mut scene = Scene::three();
+        let follower = Follower {
+            location: "/my backups".to_owned(),
+            stored_ms,
+            error: error.map(str::to_owned),
+            received_ms: NOW_MS,
+            ..Follower::default()
+        };
+        scene.view.followers.insert(follower.location.clone(), follower);
+        scene.health().findings.remove(0)
+    };
+    assert_eq!(first_finding(0, None).kind, "well");
+    assert_eq!(first_finding(0, Some("denied")).kind, "backup_lag");
+    assert_eq!(first_finding(NOW_MS - 60_000, Some("denied")).kind, "well");
+    let finding = first_finding(NOW_MS - 61_000, Some("denied"));
+    assert!(finding.why.ends_with("denied"), "{finding:?}");
+    let command = finding.todo[1].command.as_deref();
+    assert_eq!(command, Some("mydatastore backup forget '/my backups'"));
 }

@@ -33,7 +33,7 @@ use super::keyspace::Keyspace;
 use super::query::Query;
 use super::reply::{Handled, Refusal};
 use super::server::Peer;
-use super::{App, Shared, commands, key};
+use super::{App, Shared, commands, followers, key};
 
 const REVOKED: &str = "nothing was done: the permission was revoked while the body was sent";
 
@@ -85,7 +85,8 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
     let (method, path) = (request.method(), request.uri().path());
     // An import, an export or a backup sends thousands of these.
     let is_bulk = ["/v1/load/", "/v1/records/", "/v1/cuts/"].map(|it| path.starts_with(it));
-    if is_administrative && *method != Method::GET && !is_bulk.contains(&true) {
+    let is_bulk = is_bulk.contains(&true) || (path == followers::PATH && *method == Method::PUT);
+    if is_administrative && *method != Method::GET && !is_bulk {
         let from = peer.map(|peer| tracing::field::display(peer.addr));
         tracing::info!(target: "mds_audit", user = user.name, from, %method, path,
             "administration by HTTP");
@@ -210,7 +211,7 @@ fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
         "/v1/scan" | "/v1/list" => "SCAN",
         "/v1/trace" | "/v1/hotkeys" | "/v1/bigkeys" => "MONITOR",
         "/v1/records/scan" | "/v1/records/get" => "SYNC",
-        "/v1/backup" if !is_read => "MDS.BACKUP",
+        "/v1/backup" | followers::PATH if !is_read => "MDS.BACKUP",
         _ if path.starts_with("/v1/cuts") => "MDS.BACKUP",
         "/v1/slowlog" => "SLOWLOG|GET",
         "/v1/clients" => "CLIENT|LIST",
@@ -311,6 +312,8 @@ mod tests {
             ("POST /v1/cuts/page?token=00", Some("MDS.BACKUP")),
             ("GET /v1/backup", Some("MDS.STATUS")),
             ("PUT /v1/backup", Some("MDS.BACKUP")),
+("PUT /v1/backup/follower", Some("MDS.BACKUP")),
+("DELETE /v1/backup/follower", Some("MDS.BACKUP")),
             ("GET /v1/users", Some("ACL|LIST")),
             ("PUT /v1/users/a", Some("ACL|SETUSER")),
             ("DELETE /v1/users/a", Some("ACL|DELUSER")),

@@ -105,6 +105,7 @@ pub(super) async fn status(State(app): Shared) -> Response {
             voters: view.raft.voters.iter().map(NodeId::to_string).collect(),
         },
         last_backup: crate::cuts::last_of(&view),
+continuous_backups: crate::followers::of(&view),
         members: members_of(&view, &app.database.away()),
         numbers: numbers(&app.database.samples()),
     };

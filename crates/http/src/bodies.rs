@@ -108,6 +108,9 @@ pub struct StatusBody {
     pub raft: RaftBody,
     /// The last successful backup, if there has been one.
     pub last_backup: Option<mds_transfer::cut::LastBackup>,
+    /// The continuous backups.
+    #[serde(default)]
+    pub continuous_backups: Vec<mds_transfer::follower::Status>,
     /// All members, and other nodes that live by gossip; before the cluster is born, all that
     /// gossip knows.
     pub members: Vec<MemberBody>,

@@ -28,7 +28,7 @@ use crate::database::Reading;
 const TIMEOUT_MS: u32 = 15_000;
 
 /// A note from further in the future is refused: it would hide all later backups.
-const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
+pub(super) const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
 
 fn admit(asker: &Asker) -> Result<(), Refusal> {
     let why = "a backup needs a user who may read all databases: add the rule `+select`";

@@ -8,7 +8,7 @@
 //! | `GET /v1/replicas/{key}` | what each replica has of a key; see [`replicas`] |
 //! | `GET /v1/scan`, `GET /v1/list` | a page of one partition, of everything; see [`scan`] |
 //! | `/v1/load`, `/v1/records` | for imports and exports; see [`load`] and [`records`] |
-//! | `/v1/cuts`, `/v1/backup` | for backups; see [`cuts`] |
+//! | `/v1/cuts`, `/v1/backup` | for backups; see [`cuts`] and [`followers`] |
 //! | `GET /v1/epochs`, `GET /v1/verify` | how far epochs are verified; see [`epochs`] |
 //! | `GET /v1/status`, `/v1/ring`, `/v1/members`, `/v1/config`, `/v1/digest` | see [`admin`] |
 //! | `GET /v1/health` | the health of the whole cluster; see [`watch`] and [`mds_health`] |
@@ -57,6 +57,7 @@ mod cuts;
 pub mod database;
 pub mod diagnostics;
 mod epochs;
+mod followers;
 mod guarded;
 mod key;
 mod keyspace;
@@ -261,6 +262,7 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/reform", get(reform::look).post(reform::act))
         .route("/v1/load", get(load::show).put(load::change))
         .route("/v1/backup", get(cuts::last).put(cuts::note))
+.route(followers::PATH, get(followers::list).put(followers::note).delete(followers::forget))
         .route("/v1/databases", get(bounds::list))
         .route("/v1/databases/{number}", put(bounds::set))
         .route("/v1/users", get(users::list))

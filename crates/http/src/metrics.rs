@@ -37,6 +37,7 @@ fn route_label(path: &str) -> &'static str {
         "/v1/records/get",
         "/v1/cuts/page",
         "/v1/backup",
+        "/v1/backup/follower",
         "/v1/status",
         "/v1/ring",
         "/v1/members",

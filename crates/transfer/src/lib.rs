@@ -26,6 +26,7 @@ mod digest;
 mod error;
 pub mod export;
 pub mod file;
+pub mod follower;
 mod import;
 pub mod json_lines;
 mod loader;

@@ -108,6 +108,9 @@ impl FeatureLevel {
     /// A node withdraws the forwarded wait of a blocked client that has left.
     pub const CANCELLED_WAITS: FeatureLevel = FeatureLevel(13);
 
+    /// The cluster records the progress of continuous backups.
+    pub const FOLLOWERS: FeatureLevel = FeatureLevel(13);
+
     /// Published messages are numbered, and are delivered in causal order.
     pub const NUMBERED_MESSAGES: FeatureLevel = FeatureLevel(13);
 

@@ -1,6 +1,7 @@
 //! What is wrong with a cluster, why, and what to do about it.
 
 mod agreement;
+mod backups;
 mod nodes;
 mod redundancy;
 mod repairs;
@@ -101,7 +102,7 @@ impl Draft {
 }
 
 /// All findings, the most severe first. The first is never a note.
-pub(crate) fn of(cluster: &Cluster, restarts: &[Restart]) -> Vec<Draft> {
+pub(crate) fn of(cluster: &Cluster, restarts: &[Restart], now_ms: u64) -> Vec<Draft> {
     if cluster.view.config.is_none() {
         return vec![no_cluster(cluster)];
     }
@@ -127,6 +128,8 @@ pub(crate) fn of(cluster: &Cluster, restarts: &[Restart]) -> Vec<Draft> {
         nodes::undecided,
     ];
     found.extend(checks.iter().filter_map(|check| check(cluster)));
+    let followers = cluster.view.followers.values();
+    found.extend(followers.filter_map(|follower| backups::lag(follower, now_ms)));
     if found.iter().all(|draft| draft.level == Level::Note) {
         found.push(well(cluster, restarts));
     }

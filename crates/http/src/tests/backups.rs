@@ -99,3 +99,30 @@ fn the_last_backup_is_noted_and_shown() {
     let asked = served.database.ring_asked();
     assert!(matches!(&asked[..], [(_, RingRequest::NoteBackup(it))] if it.name == "again"));
 }
+
+#[test]
+fn a_follower_is_noted_shown_and_counts_as_a_backup() {
+    let served = at_level(FeatureLevel::FOLLOWERS);
+    let put = |location: &str, stored_ms: u64| {
+        let report = json!({
+            "id": u64::MAX, "runner": "db1", "location": location, "stored_ms": stored_ms,
+            "error": "é\n".repeat(2_000), "has_stopped": false,
+        });
+        served.put("/v1/backup/follower", report.to_string().as_bytes()).status
+    };
+    assert_eq!([put("/b", 9_000), put("\x1b", 0), put("/b", u64::MAX)], [200, 400, 400]);
+    let asked = served.database.ring_asked();
+    let [(_, RingRequest::NoteFollower(follower))] = &asked[..] else {
+        panic!("{asked:?}");
+    };
+    let mut view = three_members();
+    view.followers.insert("/b".to_owned(), follower.clone());
+    served.database.set_view(view);
+    let status = served.get("/v1/status").json();
+    let lag_ms = follower.received_ms - 9_000;
+    assert!(status["continuous_backups"][0]["lag_ms"].as_u64() >= Some(lag_ms));
+    assert!(status["numbers"]["backup_lag_seconds"].as_f64() >= Some((lag_ms / 1_000) as f64));
+    assert_eq!(status["numbers"]["last_backup_timestamp_seconds"], 9.0);
+    let unknown = served.call("DELETE", "/v1/backup/follower?location=/c", &[], b"");
+    assert_eq!(unknown.status, 404);
+}

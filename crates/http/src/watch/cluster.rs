@@ -53,6 +53,7 @@ impl Seen {
             "away": away.collect::<Map<_, _>>(),
             "health": round.health,
             "last_backup": crate::cuts::last_of(view),
+            "continuous_backups": crate::followers::of(view),
         }));
         let Value::Object(head) = head else {
             return Document::default();

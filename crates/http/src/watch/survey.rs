@@ -117,7 +117,7 @@ impl Surveyor {
         let reports = reports.filter_map(|(node, said)| Some((*node, said.report.clone()?)));
         answers.extend(reports.map(|(node, report)| (node, Answer::Report(report))));
         Round {
-            health: mds_health::assess(&view, &layout(app, &view), &answers),
+            health: mds_health::assess(&view, &layout(app, &view), &answers, at_ms),
             at_ms,
             view,
             absent,

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Response};
 
-const NAME_BYTES_MAX: usize = 256;
-const LOCATION_BYTES_MAX: usize = 1_024;
+pub(super) const NAME_BYTES_MAX: usize = 256;
+pub(super) const LOCATION_BYTES_MAX: usize = 1_024;
 
 /// A backup that has succeeded.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -27,19 +27,19 @@ impl LastBackup {
     /// # Errors
     /// Why it cannot be noted.
     pub fn check(&self) -> Result<(), String> {
-        for (what, text, limit) in [
-            ("name", &self.name, NAME_BYTES_MAX),
-            ("location", &self.location, LOCATION_BYTES_MAX),
-        ] {
-            // It is printed on terminals.
-            if text.len() > limit || text.contains(char::is_control) {
-                return Err(format!(
-                    "the {what} of a backup can have {limit} bytes, and no control characters"
-                ));
-            }
-        }
-        Ok(())
+        check_text("name", &self.name, NAME_BYTES_MAX)?;
+        check_text("location", &self.location, LOCATION_BYTES_MAX)
     }
+}
+
+/// Checks a text that all nodes keep, and that is printed on terminals.
+pub(super) fn check_text(what: &str, text: &str, limit: usize) -> Result<(), String> {
+    if text.len() > limit || text.contains(char::is_control) {
+        return Err(format!(
+            "the {what} of a backup can have {limit} bytes, and no control characters"
+        ));
+    }
+    Ok(())
 }
 
 impl ClusterState {

@@ -9,7 +9,7 @@ use mds_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{LastBackup, Load};
+use super::{Follower, LastBackup, Load};
 
 /// A data directory and what its node says of itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -221,6 +221,10 @@ pub enum Command {
         /// The time, in milliseconds since 1970.
         at_ms: u64,
     },
+    /// Notes the report of a continuous backup. Only once [`FeatureLevel::FOLLOWERS`] is in force.
+    NoteFollower(Follower),
+    /// Forgets the continuous backup with this location.
+    ForgetFollower(String),
 }
 
 impl fmt::Display for Command {
@@ -266,6 +270,8 @@ impl fmt::Display for Command {
                 None => write!(f, "end the load"),
             },
             Command::NoteBackup(backup) => write!(f, "note backup {}", backup.name.escape_debug()),
+            Command::NoteFollower(it) => write!(f, "note the backup to {:?}", it.location),
+            Command::ForgetFollower(location) => write!(f, "forget the backup to {location:?}"),
             Command::ReportStore { member, .. } => write!(f, "{member} reports on its store"),
             Command::GrantRepair { member, .. } => write!(f, "grant a repair to {member}"),
             // What is kept of passwords is for no log.

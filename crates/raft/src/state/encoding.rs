@@ -38,6 +38,9 @@ pub(super) const STATE_FORMAT_7: u8 = 7;
 /// Only once there has been a backup or a repair.
 pub(super) const STATE_FORMAT_8: u8 = 8;
 
+/// Format 8 with the continuous backups behind it. Only where there are any.
+pub(super) const STATE_FORMAT_9: u8 = 9;
+
 /// What format 1 held.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StateFormat1 {
@@ -79,18 +82,21 @@ impl ClusterState {
         if format >= STATE_FORMAT_6 {
             bytes = postcard::to_extend(&self.bounds, bytes)?;
         }
-        match (format, &self.load) {
-            (STATE_FORMAT_7, Some(load)) => postcard::to_extend(load, bytes),
-            (STATE_FORMAT_8, load) => {
-                postcard::to_extend(&(load, &self.last_backup, &self.repairs), bytes)
-            }
-            _ => Ok(bytes),
+        if let (STATE_FORMAT_7, Some(load)) = (format, &self.load) {
+            bytes = postcard::to_extend(load, bytes)?;
         }
+        if format >= STATE_FORMAT_8 {
+            bytes = postcard::to_extend(&(&self.load, &self.last_backup, &self.repairs), bytes)?;
+        }
+        if format >= STATE_FORMAT_9 {
+            bytes = postcard::to_extend(&self.followers, bytes)?;
+        }
+        Ok(bytes)
     }
 
     /// The oldest format that holds all of this state.
     fn oldest_format(&self) -> u8 {
-        if self.last_backup.is_some() || !self.repairs.is_empty() {
+        if !self.followers.is_empty() { STATE_FORMAT_9 } else if self.last_backup.is_some() || !self.repairs.is_empty() {
             STATE_FORMAT_8
         } else if self.load.is_some() {
             STATE_FORMAT_7
@@ -118,7 +124,7 @@ impl ClusterState {
         };
         let mut state = match format {
             STATE_FORMAT_1 => ClusterState::from(take::<StateFormat1>(&mut rest)?),
-            STATE_FORMAT_2..=STATE_FORMAT_8 => take(&mut rest)?,
+            STATE_FORMAT_2..=STATE_FORMAT_9 => take(&mut rest)?,
             _ => return Err(StateDecodeError::UnknownFormat(format)),
         };
         if format >= STATE_FORMAT_3 {
@@ -136,9 +142,10 @@ impl ClusterState {
         if format == STATE_FORMAT_7 {
             state.load = Some(take(&mut rest)?);
         }
-        if format == STATE_FORMAT_8 {
+        if format >= STATE_FORMAT_8 {
             (state.load, state.last_backup, state.repairs) = take(&mut rest)?;
         }
+if format >= STATE_FORMAT_9 { state.followers = take(&mut rest)?; }
         if !rest.is_empty() {
             return damaged("trailing bytes");
         }

@@ -23,6 +23,7 @@ mod backup;
 mod change;
 mod command;
 mod encoding;
+mod follower;
 mod load;
 mod member;
 mod past;
@@ -46,6 +47,7 @@ pub use access::{Access, USER_BYTES_MAX, USER_CHANGED, USER_NAME_BYTES_MAX, USER
 pub use backup::LastBackup;
 pub use command::{Command, NewMember, Quorums, Response, RingChange};
 pub use encoding::{StateDecodeError, encoded};
+pub use follower::Follower;
 pub use load::{LOAD_CHANGED, LOAD_NOTE_BYTES_MAX, Load};
 pub use member::{MemberStage, MemberView};
 pub use past::{EPOCHS_SKIPPED, FORMER_MAX, Past};
@@ -107,6 +109,9 @@ pub struct ClusterState {
     /// The repairs of damaged stores. Encoded behind the others, if there are any.
     #[serde(skip)]
     pub repairs: Repairs,
+    /// The continuous backups, by location. Encoded behind the others, if there are any.
+    #[serde(skip)]
+    pub followers: BTreeMap<String, Follower>,
 }
 
 impl ClusterState {
@@ -161,6 +166,11 @@ impl ClusterState {
             }
             Command::SetLoad { was, becomes } => self.set_load(was.as_ref(), becomes.as_ref()),
             Command::NoteBackup(backup) => self.note_backup(backup),
+            Command::NoteFollower(report) => self.note_follower(report),
+            Command::ForgetFollower(location) => {
+                self.followers.remove(location);
+                Response::Done
+            }
             Command::ReportStore {
                 member,
                 boot,

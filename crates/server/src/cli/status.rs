@@ -70,6 +70,9 @@ pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<(),
             mds_units::size_text(last.bytes)
         ))?;
     }
+    for backup in &status.continuous_backups {
+        output::line(format!("backup   {}", continuous(backup)))?;
+    }
     let health = health.ok();
     // What stands further right in this order is left out first.
     let heads = [
@@ -85,6 +88,19 @@ pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<(),
         output::line(explained(finding))?;
     }
     Ok(())
+}
+
+fn continuous(backup: &mds_transfer::follower::Status) -> String {
+    let progress = match (backup.lag_ms, backup.stored_ms) {
+        (None, _) => "taking its first base".to_owned(),
+        (Some(_), 0) => "nothing stored".to_owned(),
+        (Some(lag_ms), _) => format!("{} behind", mds_units::duration_text(lag_ms)),
+    };
+    let runs = if backup.is_running { "runs" } else { "last ran" };
+    let (location, runner) = (&backup.location, &backup.runner);
+    let error = backup.error.as_ref();
+    let error = error.map_or(String::new(), |it| format!("; last error: {it}"));
+    format!("continuous, {progress}: in {location}, {runs} on {runner}{error}")
 }
 
 /// Asks for the cluster's health. A node of an older version does not assess it; during an upgrade

@@ -120,7 +120,8 @@ fn checked(world: &mut World, truth: &RefCell<Truth>, machine: usize) -> Option<
     let own = Arc::new(process.report(world.env.now_ns));
     answers.insert(process.node_id(), Answer::Report(own));
     let view = process.view();
-    let health = assess(view, &Layout::new(&view.rings), &answers);
+    let now_ms = view.floors.latest().physical_us() / 1_000;
+    let health = assess(view, &Layout::new(&view.rings), &answers, now_ms);
     let evident = truth.borrow().evident_from(began_ns);
     let after = world.newest_view()?;
     judge(world, machine, &health, &evident, [&before, &after]);

@@ -194,13 +194,19 @@ fn carry_out(
     if let Some(reason) = still_starting(&state, is_alive, &command) {
         return on_outcome(RingOutcome::NotYet(reason));
     }
+    // Followers report every few seconds, also those that wait for the lease.
+    let is_periodic = matches!(command, Command::NoteFollower(_));
     // A command that has to wait is not proposed, so that its retries do not fill the log.
-    if let Response::NotYet(reason) = state.apply(&command) {
-        return on_outcome(RingOutcome::NotYet(reason));
+    match state.apply(&command) {
+        Response::NotYet(reason) => return on_outcome(RingOutcome::NotYet(reason)),
+        Response::Refused(reason) if is_periodic => return on_outcome(RingOutcome::Refused(reason)),
+        Response::Refused(_) | Response::Done => {}
     }
     let text = command.to_string();
     local.consensus.propose(command, move |proposed| {
-        tracing::info!(command = text, outcome = %proposed, "administration request");
+        if !is_periodic {
+            tracing::info!(command = text, outcome = %proposed, "administration request");
+        }
         let outcome = match proposed {
             Proposed::Applied(Response::Done) => {
                 RingOutcome::Done(TransitionView::of(&lock(&applied).state))
@@ -299,6 +305,11 @@ fn command_for(
             let (was, becomes) = (was.clone(), becomes.clone());
             return Ok(Command::SetLoad { was, becomes });
         }
+        RingRequest::NoteFollower(_) | RingRequest::ForgetFollower(_) if state.level < FeatureLevel::FOLLOWERS => {
+            return Err("some members do not support continuous backups yet".to_owned());
+        }
+        RingRequest::NoteFollower(report) => return Ok(Command::NoteFollower(report.clone())),
+        RingRequest::ForgetFollower(location) => return Ok(Command::ForgetFollower(location.clone())),
         RingRequest::NoteBackup(backup) => {
             if state.level < FeatureLevel::BACKUPS {
                 return Err("some members do not support backups yet".to_owned());

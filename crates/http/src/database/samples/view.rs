@@ -17,6 +17,10 @@ pub(super) fn view_samples(view: &ClusterView) -> Vec<Sample> {
     };
     let alive = view.peers.values().filter(|peer| peer.alive);
     let backup = view.last_backup.as_ref();
+    let now_ms = mds_runtime::now().wall_ms();
+    let lags_ms = view.followers.values().filter_map(|it| it.lag_ms(now_ms));
+    let stored_ms = view.followers.values().map(|it| it.stored_ms);
+    let stored_ms = stored_ms.chain(backup.map(|it| it.at_ms)).max();
     let reported = view.repairs.in_stage(RepairStage::Reported);
     let obstacles = reported.filter_map(|node| view.repair_obstacle(node));
     let mut samples = vec![
@@ -33,10 +37,12 @@ pub(super) fn view_samples(view: &ClusterView) -> Vec<Sample> {
         gauge "raft_applied" = view.raft.applied, "Index of the last applied Raft log entry.";
         gauge "raft_leader" = (view.raft.role == RaftRole::Leader).into(),
             "1 if this node is the Raft leader.";
-        gauge "last_backup_timestamp_seconds" = backup.map_or(0, |it| it.at_ms / 1_000),
-            "The Unix time of the data in the last successful backup; 0 if there is none.";
+        gauge "last_backup_timestamp_seconds" = stored_ms.unwrap_or(0) / 1_000,
+            "The Unix time of the newest data in any backup; 0 if there is none.";
         gauge "last_backup_bytes" = backup.map_or(0, |it| it.bytes),
             "The size of the files that the last successful backup needs.";
+        fraction "backup_lag_seconds" = lags_ms.max().unwrap_or(0) as f64 / 1e3,
+            "How far the slowest continuous backup is behind; 0 if there is none.";
         gauge "repairs_open" = view.repairs.open.len() as u64,
             "Members whose store is damaged or is being repaired.";
         gauge "repairs_refused" = obstacles.filter(|it| !it.passes()).count() as u64,

@@ -1,0 +1,84 @@
+//! `/v1/backup/follower`: the reports of continuous backups. See [`mds_transfer::follower`].
+
+use axum::body::Body;
+use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use mds_cluster::state::Follower;
+use mds_cluster::{ClusterView, RingRequest};
+use mds_transfer::follower::{Report, Status};
+use mds_types::{FeatureLevel, RequestId};
+
+use super::query::Query;
+use super::reply::{Handled, Refusal, bad_request};
+use super::{Shared, admin, cuts, load, reply, scan};
+
+pub(super) const PATH: &str = "/v1/backup/follower";
+
+/// The continuous backups, ordered by location.
+pub(super) fn of(view: &ClusterView) -> Vec<Status> {
+    let now_ms = mds_runtime::now().wall_ms();
+    let status = |follower: &Follower| Status {
+        location: follower.location.clone(),
+        runner: follower.runner.clone(),
+        is_running: follower.is_running(now_ms),
+        stored_ms: follower.stored_ms,
+        lag_ms: follower.lag_ms(now_ms),
+        error: follower.error.clone(),
+    };
+    view.followers.values().map(status).collect()
+}
+
+pub(super) async fn list(State(app): Shared) -> Response {
+    reply::ok(&of(&app.database.view()))
+}
+
+pub(super) async fn note(State(app): Shared, body: Body) -> Handled {
+    let report: Report = serde_json::from_slice(&admin::json_body(body).await?)
+        .map_err(|error| format!("the body is not the report of a follower: {error}"))?;
+    let now_ms = mds_runtime::now().wall_ms();
+    if report.stored_ms > now_ms + cuts::AHEAD_MS_MAX {
+        return Err(bad_request("stored_ms is in the future of this node's clock"));
+    }
+    let follower = Follower {
+        id: report.id,
+        runner: report.runner,
+        location: report.location,
+        stored_ms: report.stored_ms,
+        error: report.error.as_deref().map(one_line),
+        has_stopped: report.has_stopped,
+        received_ms: now_ms,
+        first_received_ms: now_ms,
+    };
+    follower.check().map_err(bad_request)?;
+    // A node without a ring does not know the level yet.
+    scan::partition_count(&app)?;
+    if !load::learns(&app, |view| view.level >= FeatureLevel::FOLLOWERS).await {
+        let why = "a continuous backup needs feature level 13: finish the upgrade first";
+        return Err(Refusal::new(StatusCode::CONFLICT, why));
+    }
+    let request = RingRequest::NoteFollower(follower);
+    app.database.change_ring(RequestId(0), request).await?;
+    Ok(list(State(app)).await)
+}
+
+/// An error may quote any text of a remote server, which must not cost the follower its lease.
+fn one_line(error: &str) -> String {
+    let symbols = error.chars().take(Follower::ERROR_BYTES_MAX / size_of::<char>());
+    symbols.map(|it| if it.is_control() { ' ' } else { it }).collect()
+}
+
+pub(super) async fn forget(State(app): Shared, RawQuery(query): RawQuery) -> Handled {
+    let query = Query::strict(query.as_deref(), &["location"])?;
+    let location = query.bytes("location").map(String::from_utf8_lossy);
+    let location = location.ok_or_else(|| bad_request("the parameter `location` is missing"))?;
+    let is_known = |view: &ClusterView| view.followers.contains_key(&*location);
+    if !is_known(&app.database.view()) {
+        let why = "no continuous backup has this location: `mydatastore status` lists them";
+        return Err(Refusal::new(StatusCode::NOT_FOUND, why));
+    }
+    let request = RingRequest::ForgetFollower(location.to_string());
+    app.database.change_ring(RequestId(0), request).await?;
+    load::learns(&app, |view| !is_known(view)).await;
+    Ok(list(State(app)).await)
+}
