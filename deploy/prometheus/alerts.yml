@@ -2,17 +2,28 @@
 groups:
   - name: mydatastore
     rules:
+      # With service discovery, a cluster that is gone has no targets. It is remembered for a day.
+      - alert: ClusterGone
+        expr: >-
+          (count by (namespace, job) (last_over_time(mydatastore_ready[1d]))
+          unless count by (namespace, job) (mydatastore_ready))
+          or on () absent(mydatastore_ready)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of the cluster {{ $labels.job }} can be scraped"
+      # The second selector matches the targets of the operator's ServiceMonitor.
       - alert: StoreDown
-        expr: up{job="mydatastore"} == 0
+        expr: (up{job=~"mydatastore.*"} or up{container="mydatastore"}) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is not responding"
+          summary: "{{ $labels.instance }} is not responding, or refuses the login"
       # With DNS discovery, a dead node disappears from the targets, so rely on the other nodes' view.
       - alert: StoreMissing
         expr: >-
-          max by (job) (sum by (job, instance) (mydatastore_members)
-          - 1 - sum by (job, instance) (mydatastore_peers_alive)) > 0
+          max by (namespace, job) (sum by (namespace, job, instance) (mydatastore_members)
+          - 1 - sum by (namespace, job, instance) (mydatastore_peers_alive)) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -24,7 +35,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is running but not ready"
       - alert: QuorumFailures
-        expr: sum by (job) (rate(mydatastore_requests_total{outcome=~"unavailable|uncertain"}[1m])) > 0.1
+        expr: sum by (namespace, job) (rate(mydatastore_requests_total{outcome=~"unavailable|uncertain"}[1m])) > 0.1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -36,7 +47,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is overloaded and rejects requests"
       - alert: RaftWithoutLeader
-        expr: sum by (job) (mydatastore_raft_leader) == 0
+        expr: sum by (namespace, job) (mydatastore_raft_leader) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -62,6 +73,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Free disk space on {{ $labels.instance }} is below the reserve"
+      - alert: SlowSyncs
+        expr: histogram_quantile(0.99, rate(mydatastore_disk_sync_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a sync"
+      - alert: CertificateExpires
+        expr: (mydatastore_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
       - alert: StorePoisoned
         expr: mydatastore_store_poisoned == 1
         labels: {severity: critical}
@@ -88,21 +110,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects timestamps from the future: check for clock skew"
       - alert: TransitionStuck
-        expr: min by (job) (mydatastore_transition_stage{stage="stable"}) == 0
+        expr: min by (namespace, job) (mydatastore_transition_stage{stage="stable"}) == 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "A ring change has been in progress for an hour"
       # A cluster that was never backed up reports 0, and raises nothing.
       - alert: BackupTooOld
-        expr: time() - max by (job) (mydatastore_last_backup_timestamp_seconds > 0) > 26 * 3600
+        expr: time() - max by (namespace, job) (mydatastore_last_backup_timestamp_seconds > 0) > 26 * 3600
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The last successful backup is {{ $value | humanizeDuration }} old"
-      # A node that is cut off sees no reports, so the smallest lag is the true one.
+      # A node that is cut off sees no reports, so the smallest lag of a member is the true one.
       - alert: BackupLags
-        expr: min by (job) (mydatastore_backup_lag_seconds and mydatastore_ring_version > 0) > 60
+        expr: min by (namespace, job) (mydatastore_backup_lag_seconds and mydatastore_ring_version > 0) > 60
         for: 1m
         labels: {severity: warning}
         annotations:

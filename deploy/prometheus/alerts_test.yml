@@ -90,3 +90,39 @@ tests:
         eval_time: 27h
         exp_samples:
           - {labels: '{job="stale"}', value: 1}
+  - name: a cluster that vanishes or refuses the login is noticed beside a healthy one
+    interval: 1m
+    input_series:
+      - {series: 'mydatastore_ready{namespace="healthy",job="shop-peers"}', values: '1x20'}
+      - {series: 'mydatastore_ready{namespace="gone",job="shop-peers"}', values: '1x5 stale'}
+      - {series: 'up{namespace="locked",job="shop-peers",container="mydatastore"}', values: '0x20'}
+      - {series: 'up{namespace="foreign",job="web"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="ClusterGone",namespace="gone"}', value: 1}
+          - {labels: '{alertname="StoreDown",namespace="locked"}', value: 1}
+  - name: backups, syncs and certificates alert only beyond their limits, and no node at all does
+    interval: 1m
+    input_series:
+      - {series: 'mydatastore_backup_lag_seconds{job="bad",instance="a"}', values: '90x20'}
+      - {series: 'mydatastore_backup_lag_seconds{job="bad",instance="no-member"}', values: '0x20'}
+      - {series: 'mydatastore_backup_lag_seconds{job="good",instance="a"}', values: '1x20'}
+      - {series: 'mydatastore_backup_lag_seconds{job="good",instance="cut-off"}', values: '90x20'}
+      - {series: 'mydatastore_ring_version{job="bad",instance="a"}', values: '1x20'}
+      - {series: 'mydatastore_ring_version{job="good",instance="a"}', values: '1x20'}
+      - {series: 'mydatastore_ring_version{job="good",instance="cut-off"}', values: '1x20'}
+      - {series: 'mydatastore_certificate_expiry_timestamp_seconds{job="bad"}', values: '86400x20'}
+      - {series: 'mydatastore_certificate_expiry_timestamp_seconds{job="good"}', values: '8640000x20'}
+      - {series: 'mydatastore_certificate_expiry_timestamp_seconds{job="plain"}', values: '0x20'}
+      - {series: 'mydatastore_disk_sync_duration_seconds_bucket{job="bad",le="0.512"}', values: '0+9x20'}
+      - {series: 'mydatastore_disk_sync_duration_seconds_bucket{job="bad",le="+Inf"}', values: '0+10x20'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="BackupLags",job="bad"}', value: 1}
+          - {labels: '{alertname="CertificateExpires",job="bad"}', value: 1}
+          - {labels: '{alertname="SlowSyncs",job="bad"}', value: 1}
+          - {labels: '{alertname="ClusterGone"}', value: 1}
