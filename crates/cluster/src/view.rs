@@ -203,7 +203,7 @@ impl ClusterView {
             bounds: BTreeMap::new(),
             load: None,
             last_backup: None,
-followers: BTreeMap::new(),
+            followers: BTreeMap::new(),
             repairs: crate::state::Repairs::default(),
             transition: TransitionView::default(),
             members: BTreeMap::new(),

@@ -19,6 +19,7 @@ pub mod frame;
 mod prefetch;
 pub mod real;
 mod shortage;
+pub mod sync_times;
 pub mod synced_length;
 
 use std::io;

@@ -17,6 +17,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 use std::{fs, io};
 
 use parking_lot::Mutex;
@@ -24,7 +25,7 @@ use parking_lot::Mutex;
 use super::direct::DirectTail;
 use super::{Disk, DiskFile, direct};
 use crate::shortage::retold;
-use crate::{Capacity, Shortage};
+use crate::{Capacity, Shortage, sync_times};
 
 /// Descriptors kept back for the log, the ledger, hints and Raft, which each open one or two at a
 /// time.
@@ -295,9 +296,12 @@ impl DiskFile for RealFile {
     }
 
     fn sync(&mut self) -> io::Result<()> {
+        let began = Instant::now();
         self.write_deferred()?;
         self.syncs += 1;
-        self.file.sync_data()
+        let synced = self.file.sync_data();
+        sync_times::record(began.elapsed());
+        synced
     }
 
     fn len(&self) -> io::Result<u64> {

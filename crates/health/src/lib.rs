@@ -40,7 +40,12 @@ use cluster::Cluster;
 
 /// Assesses the cluster that `view` describes. `layout` must [fit](Layout::fits) the view's rings.
 /// `answers` includes the assessing node's own report; a member that it lacks is unknown.
-pub fn assess(view: &ClusterView, layout: &Layout, answers: &BTreeMap<NodeId, Answer>, now_ms: u64) -> Health {
+pub fn assess(
+    view: &ClusterView,
+    layout: &Layout,
+    answers: &BTreeMap<NodeId, Answer>,
+    now_ms: u64,
+) -> Health {
     let cluster = Cluster::new(view, layout, answers);
     let restarts = restart::of_all(&cluster);
     let drafts = findings::of(&cluster, &restarts, now_ms);

@@ -133,7 +133,12 @@ impl Scene {
     }
 
     fn health(&self) -> Health {
-        assess(&self.view, &Layout::new(&self.view.rings), &self.answers, NOW_MS)
+        assess(
+            &self.view,
+            &Layout::new(&self.view.rings),
+            &self.answers,
+            NOW_MS,
+        )
     }
 
     fn summary(&self) -> String {
@@ -500,7 +505,10 @@ fn a_continuous_backup_warns_after_a_minute_of_lag() {
             received_ms: NOW_MS,
             ..Follower::default()
         };
-        scene.view.followers.insert(follower.location.clone(), follower);
+        scene
+            .view
+            .followers
+            .insert(follower.location.clone(), follower);
         scene.health().findings.remove(0)
     };
     assert_eq!(first_finding(0, None).kind, "well");

@@ -208,7 +208,7 @@ fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
         // It costs this node some work, and is for whoever looks after it.
         "/v1/simulate" => "MDS.CHANGE",
         "/v1/digest" | "/v1/verify" => "MDS.VERIFY",
-        "/v1/scan" | "/v1/list" => "SCAN",
+        "/v1/scan" | "/v1/list" | "/v1/tree" => "SCAN",
         "/v1/trace" | "/v1/hotkeys" | "/v1/bigkeys" => "MONITOR",
         "/v1/records/scan" | "/v1/records/get" => "SYNC",
         "/v1/backup" | followers::PATH if !is_read => "MDS.BACKUP",
@@ -241,7 +241,7 @@ fn asked(method: &Method, uri: &Uri) -> Option<Asked> {
         // A listing of one keyspace leaves out the keys that the user may not read.
         None => Asked {
             finds_keys: matches!(name, "SCAN" | "MONITOR" | "SYNC" | "MDS.BACKUP")
-                && (path != "/v1/list" || keyspace_of(uri).is_none()),
+                && (!matches!(path, "/v1/list" | "/v1/tree") || keyspace_of(uri).is_none()),
             ..Asked::bare(command)
         },
     })
@@ -312,8 +312,8 @@ mod tests {
             ("POST /v1/cuts/page?token=00", Some("MDS.BACKUP")),
             ("GET /v1/backup", Some("MDS.STATUS")),
             ("PUT /v1/backup", Some("MDS.BACKUP")),
-("PUT /v1/backup/follower", Some("MDS.BACKUP")),
-("DELETE /v1/backup/follower", Some("MDS.BACKUP")),
+            ("PUT /v1/backup/follower", Some("MDS.BACKUP")),
+            ("DELETE /v1/backup/follower", Some("MDS.BACKUP")),
             ("GET /v1/users", Some("ACL|LIST")),
             ("PUT /v1/users/a", Some("ACL|SETUSER")),
             ("DELETE /v1/users/a", Some("ACL|DELUSER")),

@@ -47,6 +47,7 @@ MyDataStore, a leaderless replicated key-value database.
   curl /v1/status /v1/ring /v1/members /v1/config /v1/digest
   curl /v1/health                               the health of the whole cluster
   curl /v1/hotkeys /v1/bigkeys /v1/slowlog /v1/clients /v1/disk        of the whole cluster
+  curl /v1/history                              figures and events of the last day
   curl /v1/epochs                               how far this node has verified epochs
   curl '/v1/verify?partition=P&epoch=E'         this replica's state for one epoch
   curl -X POST -d '{\"nodes\":3}' /v1/init        initialize a cluster
@@ -105,7 +106,7 @@ pub(super) async fn status(State(app): Shared) -> Response {
             voters: view.raft.voters.iter().map(NodeId::to_string).collect(),
         },
         last_backup: crate::cuts::last_of(&view),
-continuous_backups: crate::followers::of(&view),
+        continuous_backups: crate::followers::of(&view),
         members: members_of(&view, &app.database.away()),
         numbers: numbers(&app.database.samples()),
     };

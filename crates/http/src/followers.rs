@@ -38,7 +38,9 @@ pub(super) async fn note(State(app): Shared, body: Body) -> Handled {
         .map_err(|error| format!("the body is not the report of a follower: {error}"))?;
     let now_ms = mds_runtime::now().wall_ms();
     if report.stored_ms > now_ms + cuts::AHEAD_MS_MAX {
-        return Err(bad_request("stored_ms is in the future of this node's clock"));
+        return Err(bad_request(
+            "stored_ms is in the future of this node's clock",
+        ));
     }
     let follower = Follower {
         id: report.id,
@@ -64,8 +66,12 @@ pub(super) async fn note(State(app): Shared, body: Body) -> Handled {
 
 /// An error may quote any text of a remote server, which must not cost the follower its lease.
 fn one_line(error: &str) -> String {
-    let symbols = error.chars().take(Follower::ERROR_BYTES_MAX / size_of::<char>());
-    symbols.map(|it| if it.is_control() { ' ' } else { it }).collect()
+    let symbols = error
+        .chars()
+        .take(Follower::ERROR_BYTES_MAX / size_of::<char>());
+    symbols
+        .map(|it| if it.is_control() { ' ' } else { it })
+        .collect()
 }
 
 pub(super) async fn forget(State(app): Shared, RawQuery(query): RawQuery) -> Handled {

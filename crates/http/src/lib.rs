@@ -7,6 +7,7 @@
 //! | `POST /v1/commands` | runs Redis commands; see [`commands`] |
 //! | `GET /v1/replicas/{key}` | what each replica has of a key; see [`replicas`] |
 //! | `GET /v1/scan`, `GET /v1/list` | a page of one partition, of everything; see [`scan`] |
+//! | `GET /v1/tree` | keys counted by folder; see [`scan`] |
 //! | `/v1/load`, `/v1/records` | for imports and exports; see [`load`] and [`records`] |
 //! | `/v1/cuts`, `/v1/backup` | for backups; see [`cuts`] and [`followers`] |
 //! | `GET /v1/epochs`, `GET /v1/verify` | how far epochs are verified; see [`epochs`] |
@@ -15,6 +16,7 @@
 //! | `GET /v1/watch` | the whole cluster, as a stream of what changes; see [`watch`] |
 //! | `GET /v1/trace` | what becomes of single requests, as a stream; see [`trace`] |
 //! | `GET /v1/hotkeys`, `/v1/bigkeys`, `/v1/slowlog`, `/v1/clients`, `/v1/disk` | [`diagnostics`] |
+//! | `GET /v1/history` | figures and events of the last day; see [`history`] |
 //! | `POST /v1/init` | gives birth to a cluster |
 //! | `GET POST /v1/transition` | changes of the ring; see [`transition`] |
 //! | `GET POST /v1/reform` | forms the cluster anew from the nodes that are left; see [`reform`] |
@@ -59,6 +61,7 @@ pub mod diagnostics;
 mod epochs;
 mod followers;
 mod guarded;
+pub mod history;
 mod key;
 mod keyspace;
 mod kv;
@@ -123,6 +126,7 @@ pub struct App {
     body_budget: Semaphore,
     metrics: metrics::Metrics,
     watch: watch::Watch,
+    history: history::History,
     /// When this front-end began, milliseconds since 1970.
     started_ms: u64,
 }
@@ -160,6 +164,7 @@ impl App {
             metrics: metrics::Metrics::new(Arc::clone(&database)),
             names: names::Names::of(&settings),
             watch: watch::Watch::new(look_every),
+            history: history::History::default(),
             started_ms: mds_runtime::now().wall_ms(),
             database,
             settings,
@@ -224,6 +229,7 @@ pub fn router(app: Arc<App>) -> Router {
         .route(commands::PATH, post(commands::run))
         .route("/v1/scan", get(scan::scan))
         .route("/v1/list", get(scan::list))
+        .route("/v1/tree", get(scan::tree))
         .route("/v1/load/batches", post(load::batches))
         .route("/v1/records/scan", post(records::scan))
         .route("/v1/records/get", post(records::get))
@@ -238,6 +244,7 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/slowlog", get(diagnostics::slow_log))
         .route("/v1/clients", get(diagnostics::clients))
         .route("/v1/disk", get(diagnostics::disk))
+        .route("/v1/history", get(diagnostics::history))
         .route("/set", get(original::set))
         .route("/get", get(original::get))
         .layer(from_fn_with_state(app.clone(), shed));
@@ -262,7 +269,12 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/reform", get(reform::look).post(reform::act))
         .route("/v1/load", get(load::show).put(load::change))
         .route("/v1/backup", get(cuts::last).put(cuts::note))
-.route(followers::PATH, get(followers::list).put(followers::note).delete(followers::forget))
+        .route(
+            followers::PATH,
+            get(followers::list)
+                .put(followers::note)
+                .delete(followers::forget),
+        )
         .route("/v1/databases", get(bounds::list))
         .route("/v1/databases/{number}", put(bounds::set))
         .route("/v1/users", get(users::list))

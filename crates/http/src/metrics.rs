@@ -31,6 +31,8 @@ fn route_label(path: &str) -> &'static str {
         "/v1/commands",
         "/v1/scan",
         "/v1/list",
+        "/v1/tree",
+        "/v1/history",
         "/v1/load",
         "/v1/load/batches",
         "/v1/records/scan",

@@ -15,6 +15,10 @@ pub struct Settings {
     pub info: MemberInfo,
     /// `host:port` of the node's single-Redis port, if it has one.
     pub single_addr: Option<String>,
+    /// Whether clients can use TLS.
+    pub serves_tls: bool,
+    /// A master name for Sentinel clients.
+    pub sentinel_name: Option<String>,
     /// Peer addresses that the node finds its cluster by.
     pub seeds: Vec<String>,
     /// Further names that browsers reach this front-end by.
@@ -42,6 +46,8 @@ impl Default for Settings {
         Settings {
             info: MemberInfo::default(),
             single_addr: None,
+            serves_tls: false,
+            sentinel_name: None,
             seeds: Vec::new(),
             further_names: Vec::new(),
             request_timeout_ms: 2_000,

@@ -255,7 +255,7 @@ pub(super) fn body(app: &App, view: &ClusterView, transition: &TransitionView) -
 }
 
 /// The words of a change, with names in the place of ids.
-fn in_names(view: &ClusterView, change: &str) -> String {
+pub(super) fn in_names(view: &ClusterView, change: &str) -> String {
     let words = change.split(' ').map(|word| {
         let bare = word.trim_end_matches(',');
         let comma = &word[bare.len()..];

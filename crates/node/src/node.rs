@@ -260,7 +260,8 @@ impl Node {
             pending: layers.operations(core) as u64,
             pending_repairs: core.sync.in_flight() as u64,
             bounded_bytes: layers.keyspace.eviction.bytes(),
-            sequenced_databases: layers.sequencers.leading() as u64,
+            sequenced_databases: layers.sequencers.leading().count_ones().into(),
+            sequenced_mask: layers.sequencers.leading(),
             sequencer_gaps: layers.sequencers.gaps() as u64,
             gc_delayed_replies: layers.keyspace.delayed.count(),
             ..core.stats()

@@ -44,6 +44,8 @@ impl From<Effective> for Settings {
         Settings {
             info,
             single_addr,
+            serves_tls: config.tls_clients != crate::config::TlsMode::Off,
+            sentinel_name: config.sentinel_names.into_iter().next(),
             seeds: config.seeds,
             further_names: config.http_names,
             request_timeout_ms: config.request_timeout_ms,

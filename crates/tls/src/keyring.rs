@@ -166,6 +166,22 @@ impl Keyring {
         Some(format!("{}: {reason}", shown(&self.files.certificate)))
     }
 
+    /// The Unix time at which the certificate in use, or one of its intermediates, expires.
+    pub fn expiry_seconds(&self) -> Option<u64> {
+        // webpki tells the end of the validity only in the error for a later time.
+        let never = UnixTime::since_unix_epoch(Duration::MAX);
+        let expiry = |der| {
+            let certificate = EndEntityCert::try_from(der).ok()?;
+            let usage = KeyUsage::server_auth();
+            match certificate.verify_for_usage(&[], &[], &[], never, usage, None, None) {
+                Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+                _ => None,
+            }
+        };
+        let loaded = self.loaded();
+        loaded.chain.iter().filter_map(expiry).min()
+    }
+
     /// Reads the files again, if they have changed. Whether they had.
     ///
     /// # Errors
@@ -613,6 +629,8 @@ pub(crate) mod tests {
             std::fs::write(&files.certificate, own + &middle).unwrap();
             let refreshed = keyring.refresh();
             assert_eq!(refreshed.is_ok(), is_good, "{refreshed:?}");
+            let end = rcgen::date_time_ymd(if is_good { year } else { 4096 }, 1, 1);
+            assert_eq!(keyring.expiry_seconds(), Some(end.unix_timestamp() as u64));
         }
     }
 }

@@ -73,7 +73,7 @@ impl ViewPublisher {
             view.bounds = state.bounds.clone();
             view.load = state.load.clone();
             view.last_backup = state.last_backup.clone();
-view.followers = state.followers.clone();
+            view.followers = state.followers.clone();
             view.repairs = state.repairs.clone();
             view.access = kept(&self.view.access, Cow::Borrowed(&state.access));
             view.members = state.members.clone();

@@ -81,6 +81,8 @@ pub struct CoreStats {
     pub votes: u64,
     /// Databases whose sequencer is this node.
     pub sequenced_databases: u64,
+    /// One bit for each database, set if its sequencer is this node.
+    pub sequenced_mask: u16,
     /// Databases of which this replica has missed batches that are not verified yet.
     pub sequencer_gaps: u64,
     /// Times that this node has become the sequencer of a database.

@@ -14,6 +14,7 @@ use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::{Condition, Copying};
 use mds_protocol::Placement;
 use mds_runtime::{Count, Inquiries, NodeHandle, Pipeline, PipelineOutput, Recount};
+use mds_tls::Keyring;
 use mds_types::{Epoch, NodeId, PartitionId, RequestId};
 use tokio::sync::Notify;
 
@@ -38,12 +39,13 @@ pub struct RunningNode {
     blocked_since: BlockedSince,
     epoch_times: EpochTimes,
     restart_for_init: Option<Arc<Notify>>,
+    keyring: Option<Arc<Keyring>>,
 }
 
 impl RunningNode {
     /// The node behind this handle. Needs a runtime, on which the node is followed as long as it
     /// runs.
-    pub fn new(handle: NodeHandle) -> RunningNode {
+    pub fn new(handle: NodeHandle, keyring: Option<Arc<Keyring>>) -> RunningNode {
         let (blocked_since, epoch_times) = (BlockedSince::default(), EpochTimes::default());
         let following = follow(handle.clone(), blocked_since.clone(), epoch_times.clone());
         drop(tokio::spawn(following));
@@ -52,6 +54,7 @@ impl RunningNode {
             blocked_since,
             epoch_times,
             restart_for_init: None,
+            keyring,
         }
     }
 
@@ -245,6 +248,7 @@ impl Database for RunningNode {
             self.epochs(0).as_ref(),
             &self.handle.view(),
             &self.condition(),
+            self.keyring.as_deref(),
         )
     }
 }

@@ -1,5 +1,5 @@
 //! An operator's questions about the whole cluster: `/v1/hotkeys`, `/v1/bigkeys`, `/v1/slowlog`,
-//! `/v1/clients` and `/v1/disk`.
+//! `/v1/clients`, `/v1/disk` and `/v1/history`.
 //!
 //! The node that is asked puts a [`Question`] to every member, itself included, and merges the
 //! answers. An answer is JSON, so that later versions can add fields.
@@ -8,12 +8,13 @@
 //!
 //! 1. Every member is either part of a result, or named in its `missing` with the reason.
 //! 2. The size of a node's answer is bounded, whatever its data and clients.
-//! 3. The answer about the disk has no key names, because it needs only the right to see status.
+//! 3. Disk and history have no key names, because they need only the right to see status.
 
 mod big_keys;
 mod clients;
 mod count;
 mod disk;
+mod history;
 mod hot_keys;
 mod slow_log;
 
@@ -37,6 +38,7 @@ use self::count::CountMode;
 pub use self::count::{CountBody, CountingBody, TotalsBody};
 pub(crate) use self::disk::disk;
 pub use self::disk::{DatabaseUsageBody, DiskBody, FilesBody, NodeDiskBody};
+pub(crate) use self::history::history;
 pub(crate) use self::hot_keys::hot_keys;
 pub use self::hot_keys::{HotKeyBody, HotKeysBody};
 pub(crate) use self::slow_log::slow_log;
@@ -59,6 +61,7 @@ enum Question {
     Clients,
     Disk(CountMode),
     BigKeys(CountMode),
+    History,
 }
 
 /// A member that is not part of a result.
@@ -124,6 +127,7 @@ async fn own_answer(app: &App, question: Question) -> Option<Bytes> {
         Question::HotKeys => Topic::HotKeys,
         Question::SlowLog => Topic::Latencies,
         Question::Clients => Topic::Clients,
+        Question::History => return encoded(&app.history.last_day()),
         Question::Disk(mode) => return encoded(&disk::report(app, mode).await),
         Question::BigKeys(mode) => return encoded(&big_keys::report(app, mode).await),
     };

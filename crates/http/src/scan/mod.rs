@@ -9,6 +9,7 @@
 //! Both leave out the keys, databases and function libraries that the user may not read.
 
 mod filter;
+mod tree;
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use mds_types::{PartitionId, Record};
 use tokio::time::Instant;
 
 use self::filter::Filter;
+pub(super) use self::tree::tree;
 use super::access::Asker;
 use super::bodies::{PageBody, RecordBody};
 use super::keyspace::Keyspace;
@@ -76,12 +78,7 @@ pub(super) async fn list(State(app): Shared, asker: Asker, RawQuery(query): RawQ
     let filter = Filter::new(&query, page.keyspace)?;
     let partitions = partition_count(&app)?;
     let (prefix, wanted) = (&filter.prefix[..], filter.partitions(partitions));
-    let mut at = match query.bytes("cursor") {
-        None => Cursor::begin(wanted.start, prefix),
-        Some(text) => Cursor::parse(text, partitions).ok_or_else(|| {
-            bad_request("cursor is not valid: use the cursor of the previous response")
-        })?,
-    };
+    let mut at = Cursor::of(&query, &filter, partitions)?;
     let deadline = Instant::now() + limits::LIST_TIME_BUDGET;
     let mut records = Vec::new();
     let mut bytes = 0;
@@ -98,9 +95,7 @@ pub(super) async fn list(State(app): Shared, asker: Asker, RawQuery(query): RawQ
             false => left,
         };
         let (found, next) = page.ask(&app, partition, at.after.clone(), limit).await?;
-        let past = found
-            .last()
-            .is_some_and(|last| *last.key > *prefix && !last.key.starts_with(prefix));
+        let past = is_past(&found, prefix);
         let mut passing = found.iter().filter(|record| filter.passes(record));
         let mut last = None;
         let mut paged_bytes = 0;
@@ -120,6 +115,12 @@ pub(super) async fn list(State(app): Shared, asker: Asker, RawQuery(query): RawQ
     }
     let next = None;
     Ok(reply::ok(&PageBody { records, next }))
+}
+
+/// Whether a page ends behind all keys with this prefix.
+fn is_past(page: &[Record], prefix: &[u8]) -> bool {
+    page.last()
+        .is_some_and(|last| *last.key > *prefix && !last.key.starts_with(prefix))
 }
 
 /// What the pages of one request have in common.
@@ -272,6 +273,19 @@ struct Cursor {
 }
 
 impl Cursor {
+    /// The parameter `cursor`, or else the first place where the filter can find a key.
+    fn of(query: &Query, filter: &Filter<'_>, partitions: u16) -> Result<Cursor, Refusal> {
+        match query.bytes("cursor") {
+            None => Ok(Cursor::begin(
+                filter.partitions(partitions).start,
+                &filter.prefix,
+            )),
+            Some(text) => Cursor::parse(text, partitions).ok_or_else(|| {
+                bad_request("cursor is not valid: use the cursor of the previous response")
+            }),
+        }
+    }
+
     /// The beginning of a partition, or a place in it that no key of the prefix lies before.
     fn begin(partition: u16, prefix: &[u8]) -> Cursor {
         let after = prefix.split_last().map(|(&last, rest)| {

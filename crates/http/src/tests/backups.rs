@@ -108,9 +108,14 @@ fn a_follower_is_noted_shown_and_counts_as_a_backup() {
             "id": u64::MAX, "runner": "db1", "location": location, "stored_ms": stored_ms,
             "error": "é\n".repeat(2_000), "has_stopped": false,
         });
-        served.put("/v1/backup/follower", report.to_string().as_bytes()).status
+        served
+            .put("/v1/backup/follower", report.to_string().as_bytes())
+            .status
     };
-    assert_eq!([put("/b", 9_000), put("\x1b", 0), put("/b", u64::MAX)], [200, 400, 400]);
+    assert_eq!(
+        [put("/b", 9_000), put("\x1b", 0), put("/b", u64::MAX)],
+        [200, 400, 400]
+    );
     let asked = served.database.ring_asked();
     let [(_, RingRequest::NoteFollower(follower))] = &asked[..] else {
         panic!("{asked:?}");

@@ -533,6 +533,7 @@ impl Database for FakeDatabase {
             epochs.as_ref(),
             &self.view(),
             &self.condition(),
+            None,
         )
     }
 }

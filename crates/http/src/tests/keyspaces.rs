@@ -106,3 +106,28 @@ fn a_user_reads_and_lists_only_its_keys_in_the_databases_that_it_may_select() {
     let other = served.call("GET", "/v1/list?db=4", &[ALICE], b"");
     assert_eq!(other.status, 403);
 }
+
+#[test]
+fn the_tree_counts_the_folders_that_a_user_may_read() {
+    let served = filled();
+    let tree = |query: &str, headers: &[(&str, &str)]| {
+        let body = served
+            .call("GET", &format!("/v1/tree?{query}"), headers, b"")
+            .json();
+        let folders = body["folders"].as_object().unwrap().iter();
+        let folders = folders.map(|(name, folder)| format!("{name}={}", folder["keys"]));
+        let keys = body["records"].as_array().unwrap().iter();
+        let keys = keys.map(|it| it["key"].as_str().unwrap().to_owned());
+        Vec::from_iter(folders.chain(keys)).join(" ")
+    };
+    assert_eq!(tree("db=0", &[]), "a:=4 b:=1 a%2A");
+    assert_eq!(tree("db=0&prefix=a:&match=*3", &[]), "a:3 a:33");
+    assert_eq!(tree("db=cluster&match=a*", &[]), "a:=1");
+    assert_eq!(served.get("/v1/tree").status, 400);
+    served.put("/v1/users/alice", br#"["on", "+scan", "~a:3*"]"#);
+    assert_eq!(tree("db=0", &[ALICE]), "a:=2");
+    assert_eq!(
+        served.call("GET", "/v1/tree?db=3", &[ALICE], b"").status,
+        403
+    );
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mds_cluster::ClusterView;
 use mds_protocol::Placement;
+use mds_runtime::users_of;
 use mds_types::{Ring, RingStage, TopologyVersion};
 use serde_json::{Map, Value, json};
 
@@ -13,6 +14,7 @@ use super::patch::without_nulls;
 use super::portrait::name;
 use super::survey::Surveyor;
 use crate::bodies::MembersBody;
+use crate::simulate::Simulator;
 use crate::{App, admin};
 
 /// What was seen at the look before: most of it still holds.
@@ -52,6 +54,12 @@ impl Seen {
             "members": MembersBody { members: admin::members_of(view, &[]) },
             "away": away.collect::<Map<_, _>>(),
             "health": round.health,
+            "clients": {
+                "tls": app.settings.serves_tls,
+                "password": !users_of(view).is_open(),
+                "master_name": app.settings.sentinel_name,
+            },
+            "simulator": matches!(app.settings.simulator, Simulator::On(_)),
             "last_backup": crate::cuts::last_of(view),
             "continuous_backups": crate::followers::of(view),
         }));

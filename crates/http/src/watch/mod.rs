@@ -44,6 +44,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Interval, MissedTickBehavior};
 
 pub(super) use self::portrait::name;
+pub(super) use self::times::quantile_us;
 
 use self::cluster::Seen;
 use self::document::Document;

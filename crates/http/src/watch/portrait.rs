@@ -18,7 +18,7 @@ use crate::{App, admin, epochs, transition};
 const EPOCHS: usize = 8;
 
 /// Metrics that are told, by their names without labels, unless they are zero.
-const NUMBERS: [&str; 22] = [
+const NUMBERS: [&str; 23] = [
     "requests",
     "request_duration_seconds",
     "replica_reads",
@@ -34,6 +34,7 @@ const NUMBERS: [&str; 22] = [
     "store_engine_bytes",
     "store_poisoned",
     "trouble",
+    "sequencer_leads",
     "disk_total_bytes",
     "disk_reserve_bytes",
     "redis_connections",

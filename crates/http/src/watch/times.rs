@@ -100,7 +100,7 @@ fn timing(buckets: &[(f64, u64)], seconds: f64) -> Option<Timing> {
 }
 
 /// The time that this part of the requests did not exceed.
-fn quantile_us(buckets: &[(f64, u64)], count: u64, part: f64) -> u64 {
+pub(crate) fn quantile_us(buckets: &[(f64, u64)], count: u64, part: f64) -> u64 {
     let rank = part * count as f64;
     let (mut below, mut from) = (0.0, 0.0);
     for &(bound, count) in buckets {

@@ -201,9 +201,11 @@ impl Sequencers {
         forgotten.map(|(number, _)| slot_of_database(number))
     }
 
-    /// The databases whose sequencer is this node.
-    pub(crate) fn leading(&self) -> usize {
-        self.terms().filter(|term| term.is_established).count()
+    /// The databases whose sequencer is this node, one bit for each.
+    pub(crate) fn leading(&self) -> u16 {
+        let terms = self.databases.iter().map(|it| it.term.as_deref());
+        let leads = terms.map(|term| term.is_some_and(|term| term.is_established));
+        leads.rfold(0, |mask, leads| mask << 1 | u16::from(leads))
     }
 
     /// The databases of which this replica has missed batches.

@@ -96,7 +96,9 @@ impl ClusterState {
 
     /// The oldest format that holds all of this state.
     fn oldest_format(&self) -> u8 {
-        if !self.followers.is_empty() { STATE_FORMAT_9 } else if self.last_backup.is_some() || !self.repairs.is_empty() {
+        if !self.followers.is_empty() {
+            STATE_FORMAT_9
+        } else if self.last_backup.is_some() || !self.repairs.is_empty() {
             STATE_FORMAT_8
         } else if self.load.is_some() {
             STATE_FORMAT_7
@@ -145,7 +147,9 @@ impl ClusterState {
         if format >= STATE_FORMAT_8 {
             (state.load, state.last_backup, state.repairs) = take(&mut rest)?;
         }
-if format >= STATE_FORMAT_9 { state.followers = take(&mut rest)?; }
+        if format >= STATE_FORMAT_9 {
+            state.followers = take(&mut rest)?;
+        }
         if !rest.is_empty() {
             return damaged("trailing bytes");
         }

@@ -96,7 +96,11 @@ fn continuous(backup: &mds_transfer::follower::Status) -> String {
         (Some(_), 0) => "nothing stored".to_owned(),
         (Some(lag_ms), _) => format!("{} behind", mds_units::duration_text(lag_ms)),
     };
-    let runs = if backup.is_running { "runs" } else { "last ran" };
+    let runs = if backup.is_running {
+        "runs"
+    } else {
+        "last ran"
+    };
     let (location, runner) = (&backup.location, &backup.runner);
     let error = backup.error.as_ref();
     let error = error.map_or(String::new(), |it| format!("; last error: {it}"));

@@ -198,7 +198,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let begins_anew = config.on_removed == OnRemoved::Rejoin;
     let init = Arc::new(Notify::new());
     let yields = startup.as_ref().is_some_and(|it| it.yields_to_init);
-    let database = RunningNode::new(handle.clone());
+    let database = RunningNode::new(handle.clone(), tls.keyring.clone());
     let database = Arc::new(database.with_restart_for_init(yields.then(|| init.clone())));
     let openness = secrecy::warn_of_openness(config.clone(), handle.clone());
     let level = level::tell(config.clone(), handle.clone());
@@ -212,6 +212,11 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     if let Some(calls) = handle.rdb_calls() {
         runtime.spawn(mds_http::rdb::serve(app.clone(), calls, data_dir.clone()));
     }
+    runtime.spawn(mds_http::history::record(
+        app.clone(),
+        handle.clone(),
+        &data_dir,
+    ));
     let router = http::router(app);
     let ended = runtime.block_on(async {
         let listener = tokio::net::TcpListener::from_std(listener)

@@ -199,7 +199,9 @@ fn carry_out(
     // A command that has to wait is not proposed, so that its retries do not fill the log.
     match state.apply(&command) {
         Response::NotYet(reason) => return on_outcome(RingOutcome::NotYet(reason)),
-        Response::Refused(reason) if is_periodic => return on_outcome(RingOutcome::Refused(reason)),
+        Response::Refused(reason) if is_periodic => {
+            return on_outcome(RingOutcome::Refused(reason));
+        }
         Response::Refused(_) | Response::Done => {}
     }
     let text = command.to_string();
@@ -305,11 +307,15 @@ fn command_for(
             let (was, becomes) = (was.clone(), becomes.clone());
             return Ok(Command::SetLoad { was, becomes });
         }
-        RingRequest::NoteFollower(_) | RingRequest::ForgetFollower(_) if state.level < FeatureLevel::FOLLOWERS => {
+        RingRequest::NoteFollower(_) | RingRequest::ForgetFollower(_)
+            if state.level < FeatureLevel::FOLLOWERS =>
+        {
             return Err("some members do not support continuous backups yet".to_owned());
         }
         RingRequest::NoteFollower(report) => return Ok(Command::NoteFollower(report.clone())),
-        RingRequest::ForgetFollower(location) => return Ok(Command::ForgetFollower(location.clone())),
+        RingRequest::ForgetFollower(location) => {
+            return Ok(Command::ForgetFollower(location.clone()));
+        }
         RingRequest::NoteBackup(backup) => {
             if state.level < FeatureLevel::BACKUPS {
                 return Err("some members do not support backups yet".to_owned());

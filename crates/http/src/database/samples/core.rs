@@ -1,6 +1,7 @@
 //! Requests, hints, repairs and the scrub: what the core counts.
 
 use mds_node::{CoreStats, LatencyHistogram, Outcomes};
+use mds_types::database::DATABASE_COUNT;
 
 use crate::database::{Reading, Sample};
 
@@ -87,6 +88,11 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         gauge "store_backlog" = core.store_backlog,
             "Writes queued for the store and not yet completed.";
     });
+    samples.extend((0..DATABASE_COUNT).map(|database| {
+        let help = "1 if this node is the sequencer of the database.";
+        let leads = core.sequenced_mask >> database & 1;
+        Sample::gauge("sequencer_leads", help, leads.into()).with("database", database.to_string())
+    }));
     if let Some(disk) = core.disk {
         samples.extend(samples! {
             gauge "disk_free_bytes" = disk.free_bytes, "Free space on the data directory's disk.";

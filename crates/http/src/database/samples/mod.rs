@@ -17,6 +17,7 @@ mod view;
 use mds_cluster::ClusterView;
 use mds_node::{Condition, SyncReport};
 use mds_runtime::NodeStats;
+use mds_tls::Keyring;
 
 use self::core::core_samples;
 use self::epochs::{ledger_samples, sync_samples};
@@ -32,6 +33,7 @@ pub(crate) fn node_samples(
     epochs: Option<&EpochsReport>,
     view: &ClusterView,
     condition: &Condition,
+    keyring: Option<&Keyring>,
 ) -> Vec<Sample> {
     let mut samples = core_samples(&stats.core);
     samples.extend(samples! {
@@ -44,6 +46,9 @@ pub(crate) fn node_samples(
             "The memory that counts against the limit.";
         counter "memory_refusals" = stats.memory.refusals,
             "Requests refused and connections closed to stay below the memory limit.";
+        gauge "certificate_expiry_timestamp_seconds" =
+            keyring.and_then(Keyring::expiry_seconds).unwrap_or(0),
+            "The Unix time at which the TLS certificate in use expires; 0 if there is none.";
         counter "log_lines_dropped" = mds_log::dropped_lines(),
             "Log lines that could not be written.";
         counter "log_lines_suppressed" = mds_log::suppressed_lines(),

@@ -1,8 +1,9 @@
 //! Merges, the log, tables and the engine: what the store counts.
 
+use mds_disk::sync_times;
 use mds_storage::store::StoreStats;
 
-use crate::database::Sample;
+use crate::database::{Reading, Sample};
 
 /// All that the store counts.
 pub(super) fn store_samples(store: &StoreStats) -> Vec<Sample> {
@@ -53,6 +54,15 @@ pub(super) fn store_samples(store: &StoreStats) -> Vec<Sample> {
         gauge "store_poisoned" = store.poisoned.into(), "1 if the store stopped after a failure.";
         gauge "store_damaged_partitions" = store.damaged_partitions,
             "Partitions in which the storage engine has met damaged data since it was opened.";
+    });
+    samples.push(Sample {
+        name: "disk_sync_duration_seconds",
+        help: "Duration of the syncs of the WAL and other files, except the storage engine's.",
+        labels: Vec::new(),
+        reading: Reading::Histogram {
+            buckets: sync_times::buckets(),
+            sum: sync_times::sum_seconds(),
+        },
     });
     samples
 }
