@@ -20,7 +20,7 @@ use mds_types::{Body, Record};
 
 use crate::builder::word;
 use crate::cluster::{scan_keyspace, stored_key};
-use crate::error::{refuse, shown};
+use crate::error::{bad_input, refuse, shown};
 use crate::value::{Id, PIECE_BYTES_MAX, StreamState};
 use crate::{Key, Keyspace, Kind, Piece, Records, Result, Sink, keyspace_name, rdb};
 
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
             }
         }
         match record.version == first_version {
-            true => refuse(damaged(&record, "one of its pages has the wrong content")),
+            true => bad_input(damaged(&record, "one of its pages has the wrong content")),
             false => Ok(Read::Changing),
         }
     }
@@ -156,7 +156,7 @@ fn damaged(record: &Record, why: &str) -> String {
 
 impl Attempt<'_> {
     fn damaged(&self, why: &str) -> Stop {
-        crate::Error::Refused(damaged(self.record, why)).into()
+        crate::Error::Input(damaged(self.record, why)).into()
     }
 
     /// Runs a command on the key, with the pages that it needs.

@@ -313,12 +313,17 @@ impl<'a> Loader<'a> {
                 .iter()
                 .map(|it| Bytes::copy_from_slice(&client_key(&it.key)));
             for key in keys.filter(|key| chooses(key)) {
-                let id = self.lane_of(keyspace, &key);
-                self.add(id, Some(vec!["DEL".into(), key]), true)?;
+                self.clear_key(keyspace, key)?;
             }
             Ok(ControlFlow::Continue(()))
         })?;
         self.flush()
+    }
+
+    /// Deletes one key as [`Loader::clear_prefix`] does, without flushing.
+    pub(crate) fn clear_key(&mut self, keyspace: Keyspace, key: Bytes) -> Result<()> {
+        let id = self.lane_of(keyspace, &key);
+        self.add(id, Some(vec!["DEL".into(), key]), true)
     }
 
     /// Flushes, and then moves a marker that belongs to no commands.

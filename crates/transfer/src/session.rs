@@ -25,6 +25,7 @@ use mds_types::slot::slots_of;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::backup::Skipped;
 use crate::cluster::has_prefix;
 use crate::error::refuse;
 use crate::loader::LaneId;
@@ -118,6 +119,9 @@ pub struct Note {
     /// Set if the source is a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Scope>,
+    /// The keys that a restore leaves as they are, once it has counted them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<Skipped>,
     /// The stage.
     pub stage: Stage,
     /// The masters, while they are followed.
@@ -252,6 +256,7 @@ impl<'a> Session<'a> {
             fingerprint: plan.fingerprint.clone(),
             mapping: plan.mapping,
             scope: plan.scope.clone(),
+            skipped: None,
             stage: Stage::Closed,
             links: Vec::new(),
             loaders: 0,
@@ -313,6 +318,11 @@ impl<'a> Session<'a> {
             return Ok(());
         }
         self.note.loaders = count;
+        self.enter(self.note.stage, false)
+    }
+
+    pub(crate) fn note_skipped(&mut self, skipped: Skipped) -> Result<()> {
+        self.note.skipped = Some(skipped);
         self.enter(self.note.stage, false)
     }
 

@@ -91,7 +91,7 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     client.call(&["FLUSHALL"]).unwrap();
     client.call(&["HSET", "hash", "field", "new"]).unwrap();
     shell.expect("backup restore b", 2, "has keys");
-    shell.expect("backup restore b --keep-existing", 0, "202 keys");
+    shell.expect("backup restore b --keep-existing", 0, "`hash` of database 2");
     assert_eq!(client.call(&["LLEN", "list"]).unwrap(), ":900");
     assert_eq!(client.call(&["HGET", "hash", "field"]).unwrap(), "new");
     assert!(!shell.expect("user list", 0, "").contains("gone"));

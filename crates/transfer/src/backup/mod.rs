@@ -11,6 +11,7 @@
 //! | `repository.rs`, `lock.rs` | the backups in one location, and who may change them |
 //! | `create.rs`, `prune.rs` | the flows that change a location |
 //! | `contents.rs`, `verify.rs`, `restore.rs` | the flows that read a backup |
+//! | `skipped.rs` | the keys that a restore leaves as the target has them |
 //!
 //! **Invariants**
 //!
@@ -31,6 +32,7 @@ mod manifest;
 mod prune;
 mod repository;
 mod restore;
+mod skipped;
 mod verify;
 
 use std::collections::BTreeMap;
@@ -45,6 +47,7 @@ pub use self::manifest::Manifest;
 pub use self::prune::{Pruned, Retention, prune};
 pub use self::repository::Repository;
 pub use self::restore::{Existing, Restore, Restored, Settings};
+pub use self::skipped::{Skipped, SkippedKey};
 pub use self::verify::{Verified, verify};
 use crate::cut::{Cut, Source, Wanted};
 use crate::{Page, Result};
@@ -53,6 +56,11 @@ use crate::{Page, Result};
 pub const FILE_BYTES_MAX: u64 = 257 * 1024 * 1024;
 
 /// A directory or a bucket. Names are relative, and have `/` between their parts.
+///
+/// A request that is denied fails with [`crate::Error::Refused`], and any other with
+/// [`crate::Error::Unavailable`]. Neither says that a file is damaged.
+///
+/// The methods for several files work in any order. After an error some of the work may be done.
 #[expect(clippy::missing_errors_doc, reason = "errors are the implementer's")]
 pub trait Store {
     /// Creates or replaces a file of these parts, atomically and durably.
@@ -66,6 +74,25 @@ pub trait Store {
 
     /// Deletes a file, if it exists.
     fn delete(&self, name: &str) -> Result<()>;
+
+    /// [`Store::put`] for several files.
+    fn put_all(&self, files: Vec<(String, Vec<Bytes>)>) -> Result<()> {
+        let mut files = files.into_iter();
+        files.try_for_each(|(name, parts)| self.put(&name, parts))
+    }
+
+    /// [`Store::get`] for several ranges. The results are in the order of `parts`.
+    fn get_all(&self, parts: &[(String, Range<u64>)]) -> Result<Vec<Option<Bytes>>> {
+        let parts = parts.iter();
+        parts
+            .map(|(name, range)| self.get(name, range.clone()))
+            .collect()
+    }
+
+    /// [`Store::delete`] for several files.
+    fn delete_all(&self, names: &[String]) -> Result<()> {
+        names.iter().try_for_each(|name| self.delete(name))
+    }
 
     /// The path or URL of a file, for messages. The empty name stands for the location.
     fn place(&self, name: &str) -> String;

@@ -21,7 +21,7 @@ use mds_types::slot::{slot_of, tag_of_slot};
 use mds_types::{Body, Record};
 
 use super::manifest::gap_of;
-use super::{Contents, Host, Manifest, data_file};
+use super::{Contents, Host, Manifest, Skipped, data_file};
 use crate::builder::{BYTES_MAX, Builder, Command, word};
 use crate::cut::Source;
 use crate::error::refuse;
@@ -83,6 +83,8 @@ pub struct Restored {
     pub expired: u64,
     /// The number of function libraries.
     pub libraries: usize,
+    /// The keys that were not restored, because the target has them.
+    pub skipped: Skipped,
 }
 
 /// The users and limits of a backup that a target lacks. What the target has set stays.
@@ -133,12 +135,21 @@ impl Restore {
         let libraries = libraries.transpose()?.unwrap_or_default();
         let mut restored = Restored {
             keys: counts,
-            expired: 0,
             libraries: libraries.len(),
+            ..Restored::default()
         };
-        let session = Session::begin(cluster, &self.plan(contents.manifest, &targets))?;
+        let mut session = Session::begin(cluster, &self.plan(contents.manifest, &targets))?;
         if session.is_resumed {
             host.note("resuming the restore that was interrupted");
+        }
+        let (mut done, total) = (0, restored.keys.values().sum());
+        if self.existing == Existing::Kept {
+            restored.skipped =
+                Skipped::find(&mut session, contents, (&targets, &self.prefix), host)?;
+            for (keyspace, skipped) in &restored.skipped.counts {
+                let count = restored.keys.entry(*keyspace).or_default();
+                *count = count.saturating_sub(*skipped);
+            }
         }
         if session.note().stage == Stage::Loaded {
             return session.finish(&[], &mut []).map(|()| restored);
@@ -151,7 +162,6 @@ impl Restore {
             unflushed: 0,
         };
         let (reader, now_ms) = (contents.reader(), cluster.now_ms());
-        let (mut done, total) = (0, restored.keys.values().sum());
         for (&from, &into) in &targets {
             feed.keyspace = into;
             contents.walk(from, &self.prefix, |layers| {
@@ -163,6 +173,7 @@ impl Restore {
                 })
             })?;
         }
+        restored.expired = restored.expired.saturating_sub(restored.skipped.expired);
         feed.loader.flush()?;
         before_opening()?;
         session.finish(&libraries, &mut [feed.loader])?;

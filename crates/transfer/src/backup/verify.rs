@@ -25,7 +25,7 @@ impl Verified {
     /// Records a fault of the backup, and passes on one of the store.
     fn add(&mut self, outcome: Result<()>) -> Result<()> {
         match outcome {
-            Err(Error::Input(why) | Error::Refused(why)) => self.faults.push(why),
+            Err(Error::Input(why)) => self.faults.push(why),
             other => other?,
         }
         Ok(())

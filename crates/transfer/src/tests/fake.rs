@@ -31,7 +31,7 @@ impl Default for Fake {
 
 #[derive(Default)]
 pub(super) struct Inner {
-    db: MemoryDatabase,
+    pub(super) db: MemoryDatabase,
     pub(super) load: Option<Load>,
     pub(super) libraries: Vec<Bytes>,
     pub(super) rounds: u64,

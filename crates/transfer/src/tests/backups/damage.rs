@@ -63,6 +63,14 @@ fn any_damage_is_found_and_names_its_file() {
 }
 
 #[test]
+fn a_denied_read_is_no_damage() {
+    let store = Memory::default();
+    let id = store.back_up(&strings(1)).id;
+    store.denies_data.set(true);
+    assert!(matches!(store.read(&id, None), Err(Error::Refused(_))));
+}
+
+#[test]
 fn a_location_has_one_key_or_none() {
     let (cluster, plain, store) = (strings(5), Memory::default(), Memory::default());
     let create = |key| options().run(&Cutter::of(&cluster), &store.repository(key), &store);

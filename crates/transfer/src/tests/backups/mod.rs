@@ -37,6 +37,8 @@ pub(crate) struct Memory {
     writes_left: Cell<Option<usize>>,
     /// The number of the key at which the user interrupts a restore.
     interrupted_at: Cell<Option<u64>>,
+    /// Whether reading data files is denied.
+    denies_data: Cell<bool>,
     elapsed_ms: Cell<u64>,
     notes: RefCell<String>,
 }
@@ -108,6 +110,9 @@ impl Store for Memory {
     }
 
     fn get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
+        if self.denies_data.get() && name.starts_with("data/") {
+            return Err(Error::Refused("denied".to_owned()));
+        }
         Ok(self.files.borrow().get(name).map(|file| {
             let within = |at: u64| file.len().min(at as usize);
             file.slice(within(range.start)..within(range.end))

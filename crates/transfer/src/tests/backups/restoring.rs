@@ -5,15 +5,16 @@ use mds_types::random::SplitMix64;
 use super::*;
 use crate::{Session, Stage};
 
-fn restore_under_faults(store: &Memory, options: &Restore, target: &Fake, seed: u64) {
+fn restore_under_faults(store: &Memory, options: &Restore, target: &Fake, seed: u64) -> Restored {
     target.lock().faults = Some(SplitMix64::new(seed));
     let ends = |_| match store.restore(options, target) {
-        Err(Error::Unavailable(_)) => false,
-        other => other.map(|_| true).unwrap(),
+        Err(Error::Unavailable(_)) => None,
+        other => Some(other.unwrap()),
     };
-    assert!((0..10_000).any(ends));
+    let restored = (0..10_000).find_map(ends).unwrap();
     target.lock().faults = None;
     assert_eq!(target.lock().load, None);
+    restored
 }
 
 fn text(value: &'static str) -> Reply {
@@ -60,6 +61,34 @@ fn existing_keys_stop_a_restore_or_stay_or_go() {
     options.existing = Existing::Deleted;
     restore_under_faults(&store, &options, &cluster, 2);
     assert_eq!(content(&cluster), original);
+}
+
+#[test]
+fn skipped_keys_are_counted_and_named_even_after_an_interruption() {
+    let store = Memory::default();
+    store.back_up(&strings(100));
+    let options = Restore {
+        existing: Existing::Kept,
+        ..Restore::default()
+    };
+    for seed in 0..4 {
+        let target = strings(3);
+        target.ask(Some(1), "SET key:050 newer");
+        target.ask(Some(1), "SET other 1");
+        target.ask(None, "SET c:70 expired");
+        target
+            .lock()
+            .db
+            .records
+            .get_mut(&b"c:70"[..])
+            .unwrap()
+            .expires_at_ms = Some(1);
+        let Restored { keys, skipped, .. } = restore_under_faults(&store, &options, &target, seed);
+        assert_eq!(keys, [(None, 97), (Some(1), 96)].into());
+        assert_eq!((skipped.count(), skipped.changed), (7, 1));
+        assert_eq!(skipped.names[0].to_string(), "`key:050` of database 1");
+        assert_eq!(target.ask(None, "TTL c:70"), Reply::Integer(-1));
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A directory as the location of backups. Only its owner can read the files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
@@ -12,10 +12,12 @@ use mds_transfer::backup::Store;
 use mds_transfer::{Error, Result};
 
 use crate::atomic_file::{self, sync_parent};
-use crate::cli::transfer::in_file;
 
-/// A listing goes this many directories down: `data/ID/`.
-const DEPTH_MAX: usize = 2;
+/// A listing goes this many directories down, so that it ends in a loop of symbolic links.
+const DEPTH_MAX: usize = 8;
+
+/// Another process may remove an empty directory just before a file is created in it.
+const PUT_ATTEMPTS: usize = 3;
 
 pub(super) struct Directory(PathBuf);
 
@@ -29,11 +31,25 @@ pub(super) fn read_range(mut file: &File, range: Range<u64>) -> io::Result<Bytes
     Ok(bytes.into())
 }
 
+fn in_file(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |error| {
+        let why = format!("{}: {error}", path.display());
+        match error.kind() {
+            ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Error::Refused(why),
+            _ => Error::Unavailable(why),
+        }
+    }
+}
+
 fn unless_absent<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
     match outcome {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
     }
+}
+
+fn folder_of(name: &str) -> &Path {
+    Path::new(name.rsplit_once('/').map_or("", |(folder, _)| folder))
 }
 
 /// Creates the directories above a file, durably.
@@ -60,12 +76,20 @@ impl Directory {
         }
     }
 
+    /// Removes a folder and those above it, as far as they are empty. The top-level ones stay.
+    fn remove_empty(&self, folder: &Path) {
+        for folder in folder.ancestors().filter(|it| it.iter().count() > 1) {
+            let _ = fs::remove_dir(self.0.join(folder));
+        }
+    }
+
     fn add_files(&self, folder: &str, files: &mut BTreeMap<String, u64>) -> Result<()> {
         let path = self.0.join(folder);
         let entries = unless_absent(fs::read_dir(&path)).map_err(in_file(&path))?;
         for entry in entries.into_iter().flatten() {
             let entry = entry.map_err(in_file(&path))?;
-            let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
+            let name = Path::new(folder).join(entry.file_name());
+            let name = name.to_string_lossy().into_owned();
             match unless_absent(fs::metadata(entry.path())).map_err(in_file(&entry.path()))? {
                 Some(found) if found.is_file() => _ = files.insert(name, found.len()),
                 Some(found) if found.is_dir() && name.split('/').count() <= DEPTH_MAX => {
@@ -81,9 +105,11 @@ impl Directory {
 impl Store for Directory {
     fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<()> {
         let path = self.0.join(name);
-        let stored =
-            create_parents(&path).and_then(|()| atomic_file::write(&path, "partial", &parts));
-        stored.map_err(in_file(&path))
+        let write =
+            || create_parents(&path).and_then(|()| atomic_file::write(&path, "partial", &parts));
+        let stored = (1..PUT_ATTEMPTS).find_map(|_| unless_absent(write()).transpose());
+        let stored = stored.unwrap_or_else(write).map_err(in_file(&path));
+        stored.inspect_err(|_| self.remove_empty(folder_of(name)))
     }
 
     fn get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
@@ -98,14 +124,23 @@ impl Store for Directory {
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        let path = self.0.join(name);
-        let deleted = fs::remove_file(&path).and_then(|()| match name.split('/').count() {
-            // A manifest must not return after a power failure, without its files.
-            ..=DEPTH_MAX => sync_parent(&path),
-            // The directory of a run goes with its last file.
-            _ => Ok(_ = path.parent().map(fs::remove_dir)),
+        self.delete_all(&[name.to_owned()])
+    }
+
+    fn delete_all(&self, names: &[String]) -> Result<()> {
+        let mut paths = names.iter().map(|name| self.0.join(name));
+        let deleted = paths.try_for_each(|path| {
+            let deleted = unless_absent(fs::remove_file(&path));
+            deleted.map(drop).map_err(in_file(&path))
         });
-        unless_absent(deleted).map(drop).map_err(in_file(&path))
+        for folder in BTreeSet::from_iter(names.iter().map(|name| folder_of(name))) {
+            // A manifest must not return after a power failure, without its files.
+            let path = self.0.join(folder);
+            let synced = File::open(&path).and_then(|it| it.sync_all());
+            unless_absent(synced).map_err(in_file(&path))?;
+            self.remove_empty(folder);
+        }
+        deleted
     }
 
     fn place(&self, name: &str) -> String {
@@ -113,5 +148,26 @@ impl Store for Directory {
             "" => self.0.display().to_string(),
             _ => self.0.join(name).display().to_string(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_goes_with_its_last_file() {
+        let root = tempfile::tempdir().unwrap();
+        let store = Directory::at(root.path()).unwrap();
+        let names = ["a/b/c/d/1", "a/b/c/e/2", "a/b/3"].map(str::to_owned);
+        let files = names.clone().map(|name| (name, vec![Bytes::new()]));
+        store.put_all(files.into()).unwrap();
+        assert_eq!(store.list("").unwrap().len(), 3);
+        store.delete_all(&names[..2]).unwrap();
+        assert_eq!(store.list("a").unwrap(), [(names[2].clone(), 0)].into());
+        store.delete_all(&names).unwrap();
+        let too_long = format!("a/f/{}", "x".repeat(1_000));
+        assert!(store.put(&too_long, Vec::new()).is_err());
+        assert_eq!(fs::read_dir(root.path().join("a")).unwrap().count(), 0);
     }
 }

@@ -69,7 +69,11 @@ pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
         output::fitted(&heads, rows)?;
         errors.iter().for_each(output::note);
     }
-    Ok(ExitCode::from(u8::from(!errors.is_empty())))
+    let is_damaged = errors.iter().any(|it| matches!(it, Error::Input(_)));
+    match errors.is_empty() || is_damaged {
+        true => Ok(ExitCode::from(u8::from(is_damaged))),
+        false => Err(Failure::usage("some backups could not be opened")),
+    }
 }
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use mds_transfer::backup::{Contents, Cuts, Existing, Restore, Restored, Settings};
+use mds_transfer::backup::{Contents, Cuts, Existing, Restore, Restored, Settings, Skipped};
 use mds_transfer::{Error, Result, Session};
 use serde_json::{Value, json};
 use ureq::http::Method;
@@ -19,6 +19,9 @@ use crate::http::percent_encode;
 use crate::output::{self, Failure};
 
 const DEFAULT_USER: &str = "default";
+
+/// The skipped keys that are named without `--json`.
+const SHOWN_KEYS_MAX: usize = 20;
 
 impl Node {
     fn put(&self, path: String, body: &Value) -> Result<()> {
@@ -143,13 +146,16 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         counted(keys, "key", "keys"),
         keyspaces(restored.keys.keys().copied()),
         started.elapsed().as_secs_f64(),
-        remarks(args, &restored, &settings),
+        remarks(&restored, &settings),
     );
     let document = json!({
         "id": id,
         "keys": keys,
         "keys_by_database": by_keyspace(restored.keys),
         "expired": restored.expired,
+        "skipped": restored.skipped.count(),
+        "skipped_changed": restored.skipped.changed,
+        "skipped_changed_keys": restored.skipped.names,
         "libraries": restored.libraries,
         "users": Vec::from_iter(settings.users.keys()),
         "kept_users": settings.kept_users,
@@ -158,7 +164,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     output::json_or_line(args.node.json, &document, &text)
 }
 
-fn remarks(args: &RestoreArgs, restored: &Restored, settings: &Settings) -> String {
+fn remarks(restored: &Restored, settings: &Settings) -> String {
     let list = |names: Vec<String>| Some(names.join(", ")).filter(|it| !it.is_empty());
     let number = |count: u64| (count > 0).then(|| count.to_string());
     let limits = settings.database_limits.keys().map(u8::to_string);
@@ -175,8 +181,26 @@ fn remarks(args: &RestoreArgs, restored: &Restored, settings: &Settings) -> Stri
     let lines = lines
         .into_iter()
         .filter_map(|(what, it)| Some(format!("\n{what}: {}", it?)));
-    let kept = (args.keep_existing).then(|| ", except where a key existed".to_owned());
-    kept.into_iter().chain(lines).collect()
+    lines.chain(skipped_keys(&restored.skipped)).collect()
+}
+
+fn skipped_keys(skipped: &Skipped) -> Option<String> {
+    let count = Some(skipped.count()).filter(|it| *it > 0)?;
+    let count = counted(count, "key that exists", "keys that exist");
+    let mut text = format!(
+        "\nskipped {count}; changed since the backup: {}",
+        skipped.changed
+    );
+    let shown = &skipped.names[..skipped.names.len().min(SHOWN_KEYS_MAX)];
+    text.extend(shown.iter().map(|name| format!("\n  {name}")));
+    if let more @ 1.. = skipped.changed.saturating_sub(shown.len() as u64) {
+        text += &format!("\n  and {more} more, which --json lists");
+    }
+    if skipped.changed > 0 {
+        text += "\nThe old content of these keys is not restored. To merge it, restore it into a \
+                 free database with --db and --into: see docs/disasters.md.";
+    }
+    Some(text)
 }
 
 pub(super) fn abort(args: &NodeArgs) -> Result<(), Failure> {

@@ -1,29 +1,36 @@
 //! A bucket of S3, or of a compatible server, as the location of backups.
 //!
-//! `object_store` signs and retries the requests. Only `PUT`, `GET`, `HEAD`, `DELETE` and listing
-//! are used: no multipart upload, and no conditional request.
+//! `object_store` signs and retries the requests, and renews the credentials of a role. Only `PUT`,
+//! `GET`, `DELETE` and listing are used: no multipart upload, and no conditional request.
 //!
-//! **Invariant**: no metadata service is asked for credentials unless the user has allowed it.
+//! **Invariants**
+//!
+//! 1. No metadata service is asked for credentials unless the user has allowed it.
+//! 2. No request is running when a method returns, even with an error.
 
 mod cache;
+mod errors;
+#[cfg(test)]
+mod tests;
 mod transport;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use mds_transfer::backup::Store;
 use mds_transfer::{Error, Result};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 use tokio::runtime::Runtime;
 
 pub(super) use self::cache::Cached;
+use self::errors::{Cause, cause, reason};
 use self::transport::Transport;
-use crate::client::environment;
 use crate::output::Failure;
 
 /// The attempts for one request, unless `AWS_MAX_ATTEMPTS` says otherwise.
@@ -37,8 +44,8 @@ const BACKOFF: BackoffConfig = BackoffConfig {
 };
 const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The longest part of a server's error that is shown.
-const ERROR_CHARS_MAX: usize = 600;
+/// The requests that run at the same time. Each takes a thread and a connection.
+const REQUESTS_MAX: usize = 16;
 
 pub(super) struct Bucket {
     runtime: Runtime,
@@ -109,6 +116,16 @@ fn configured(variables: impl Iterator<Item = (String, String)>) -> Result<Amazo
 impl Bucket {
     /// `path` is what follows `s3://`.
     pub(super) fn at(path: &str, asks_metadata: bool) -> Result<Bucket, Failure> {
+        let texts = std::env::vars_os().map(|(name, value)| (name.into_string(), value));
+        let texts = texts.filter_map(|(name, value)| Some((name.ok()?, value.into_string().ok()?)));
+        Bucket::with(path, &texts.collect(), asks_metadata)
+    }
+
+    fn with(
+        path: &str,
+        variables: &BTreeMap<String, String>,
+        asks_metadata: bool,
+    ) -> Result<Bucket, Failure> {
         let (name, folder) = path.split_once('/').unwrap_or((path, ""));
         let is_valid = |it: u8| it.is_ascii_alphanumeric() || b".-_".contains(&it);
         let (Ok(folder), true) = (
@@ -120,11 +137,22 @@ impl Bucket {
                  come from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             ));
         };
-        let texts = std::env::vars_os().map(|(name, value)| (name.into_string(), value));
-        let texts = texts.filter_map(|(name, value)| Some((name.ok()?, value.into_string().ok()?)));
-        let builder = configured(texts)?;
+        let variable = |name| {
+            variables
+                .get(name)
+                .map(|it| it.trim())
+                .filter(|it| !it.is_empty())
+        };
+        let mut builder = configured(variables.clone().into_iter())?;
+        // A bucket with Object Lock needs a checksum. The signature has computed this one already.
+        let checksums = variable("AWS_REQUEST_CHECKSUM_CALCULATION").unwrap_or_default();
+        if variable("AWS_CHECKSUM_ALGORITHM").is_none()
+            && !checksums.eq_ignore_ascii_case("when_required")
+        {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
         check(&builder, asks_metadata).map_err(Failure::usage)?;
-        let attempts = environment("AWS_MAX_ATTEMPTS").map_or(Ok(ATTEMPTS), |it| it.parse());
+        let attempts = variable("AWS_MAX_ATTEMPTS").map_or(Ok(ATTEMPTS), str::parse);
         let attempts = attempts.map_err(|_| Failure::usage("AWS_MAX_ATTEMPTS must be a number"))?;
         let client = builder
             .with_bucket_name(name)
@@ -137,6 +165,7 @@ impl Bucket {
             })
             .build();
         let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.thread_name("s3").max_blocking_threads(REQUESTS_MAX);
         Ok(Bucket {
             runtime: runtime.enable_time().build()?,
             client: client.map_err(|why| Failure::usage(format!("the AWS_* variables: {why}")))?,
@@ -145,132 +174,107 @@ impl Bucket {
         })
     }
 
-    /// Runs a request about a file or a folder. `None` if that does not exist.
-    fn ask<T>(
+    /// Runs a request for each file or folder, and begins no further one after a failure.
+    fn ask_all<'a, A, T>(
         &self,
-        name: &str,
-        request: impl AsyncFnOnce(&AmazonS3, &Path) -> object_store::Result<T>,
-    ) -> Result<Option<T>> {
-        let path = Path::parse(format!("{}{name}", self.folder)).map_err(Into::into);
-        let outcome = path.and_then(|path| self.runtime.block_on(request(&self.client, &path)));
-        let error = match outcome {
-            Ok(answer) => return Ok(Some(answer)),
-            Err(error) => error,
+        arguments: impl IntoIterator<Item = (&'a str, A)>,
+        request: impl AsyncFn(Path, A) -> object_store::Result<T>,
+    ) -> Result<Vec<T>> {
+        let has_failed = Cell::new(false);
+        let ask = async |(at, (name, argument)): (usize, (&str, A))| {
+            let outcome = match Path::parse(format!("{}{name}", self.folder)) {
+                Ok(path) => request(path, argument).await,
+                Err(error) => Err(error.into()),
+            };
+            has_failed.update(|it| it || outcome.is_err());
+            (
+                at,
+                outcome.map_err(|error| self.error(name, &error.to_string())),
+            )
         };
-        // The library has no type for most answers of a server.
-        let text = error.to_string();
-        let why = format!("{}: {}", self.place(name), reason(&text));
-        match error {
-            object_store::Error::NotFound { .. } if !text.contains("NoSuchBucket") => Ok(None),
-            _ if text.contains("status code: 40") => Err(Error::Refused(why)),
-            _ => Err(Error::Unavailable(why)),
+        let arguments = arguments.into_iter().take_while(|_| !has_failed.get());
+        let requests = stream::iter(arguments.enumerate().map(|it| ask(it)));
+        let outcomes = requests.buffer_unordered(REQUESTS_MAX);
+        let outcomes: BTreeMap<_, _> = self.runtime.block_on(outcomes.collect());
+        outcomes.into_values().collect()
+    }
+
+    fn error(&self, name: &str, error: &str) -> Error {
+        let why = format!("{}: {}", self.place(name), reason(error));
+        match cause(error) {
+            Cause::Transient => Error::Unavailable(why),
+            Cause::Absent | Cause::BeyondEnd | Cause::Denied => Error::Refused(why),
         }
     }
-
-    fn absent(&self, name: &str) -> Error {
-        Error::Refused(format!("{}: the server answers 404", self.place(name)))
-    }
-}
-
-/// The code and the message in a server's error, or else the whole error.
-fn reason(error: &str) -> String {
-    let field = |name: &str| {
-        let (_, rest) = error.split_once(&format!("<{name}>"))?;
-        Some(rest.split_once('<')?.0)
-    };
-    let reason = match (field("Code"), field("Message")) {
-        (Some(code), Some(message)) => format!("{code}: {message}"),
-        _ => error.to_owned(),
-    };
-    reason.chars().take(ERROR_CHARS_MAX).collect()
 }
 
 impl Store for Bucket {
     fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<()> {
-        let payload = PutPayload::from_iter(parts);
-        let stored = self.ask(name, async |s3, path| s3.put(path, payload).await)?;
-        stored.map(drop).ok_or_else(|| self.absent(name))
+        self.put_all(vec![(name.to_owned(), parts)])
+    }
+
+    fn put_all(&self, files: Vec<(String, Vec<Bytes>)>) -> Result<()> {
+        let files = files.iter().map(|(name, parts)| (&**name, parts.clone()));
+        let stored = self.ask_all(files, async |path, parts| {
+            self.client.put(&path, PutPayload::from_iter(parts)).await
+        });
+        stored.map(drop)
     }
 
     fn get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
-        self.ask(name, async |s3, path| {
-            let read = match range.is_empty() {
-                true => s3.head(path).await.map(|_| Bytes::new()),
-                false => s3.get_range(path, range.clone()).await,
+        Ok(self.get_all(&[(name.to_owned(), range)])?.pop().flatten())
+    }
+
+    fn get_all(&self, parts: &[(String, Range<u64>)]) -> Result<Vec<Option<Bytes>>> {
+        let parts = parts.iter().map(|(name, range)| (&**name, range));
+        self.ask_all(parts, async |path, range| {
+            // HTTP has no empty range, and the answer to `HEAD` would not name its error.
+            let asked = if range.is_empty() {
+                0..1
+            } else {
+                range.clone()
             };
-            match read {
-                // S3 refuses a range that begins at the end of a file, or behind it.
-                Err(error) if error.to_string().contains("416 Range") => Ok(Bytes::new()),
-                other => other,
+            match self.client.get_range(&path, asked).await {
+                Ok(_) if range.is_empty() => Ok(Some(Bytes::new())),
+                Ok(bytes) => Ok(Some(bytes)),
+                Err(error) => match cause(&error.to_string()) {
+                    Cause::Absent => Ok(None),
+                    Cause::BeyondEnd => Ok(Some(Bytes::new())),
+                    Cause::Denied | Cause::Transient => Err(error),
+                },
             }
         })
     }
 
     fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>> {
-        let listed = self.ask(folder, async |s3, path| {
-            let (mut found, mut files) = (s3.list(Some(path)), BTreeMap::new());
+        let mut listed = self.ask_all([(folder, ())], async |path, ()| {
+            let (mut found, mut files) = (self.client.list(Some(&path)), BTreeMap::new());
             while let Some(file) = found.try_next().await? {
                 let name = file.location.as_ref().strip_prefix(&self.folder);
                 files.extend(name.map(|name| (name.to_owned(), file.size)));
             }
             Ok(files)
         })?;
-        listed.ok_or_else(|| self.absent(folder))
+        Ok(listed.pop().unwrap_or_default())
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        let deleted = self.ask(name, async |s3, path| s3.delete(path).await);
+        self.delete_all(&[name.to_owned()])
+    }
+
+    fn delete_all(&self, names: &[String]) -> Result<()> {
+        let names = names.iter().map(|name| (&**name, ()));
+        let deleted = self.ask_all(names, async |path, ()| {
+            match self.client.delete(&path).await {
+                Err(error) if matches!(cause(&error.to_string()), Cause::Absent) => Ok(()),
+                other => other,
+            }
+        });
         deleted.map(drop)
     }
 
     fn place(&self, name: &str) -> String {
         let place = format!("s3://{}/{}{name}", self.name, self.folder);
         place.trim_end_matches('/').to_owned()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// It only looks at settings, and makes no client.
-    fn verdict(variables: &str, asks_metadata: bool) -> String {
-        let pairs = variables.split(' ').filter_map(|it| it.split_once('='));
-        match configured(pairs.map(|(name, value)| (format!("AWS_{name}"), value.to_owned()))) {
-            Ok(builder) => check(&builder, asks_metadata)
-                .err()
-                .unwrap_or("ok")
-                .to_owned(),
-            Err(error) => error.to_string(),
-        }
-    }
-
-    #[test]
-    fn a_metadata_service_is_asked_only_by_the_flag() {
-        for without in [
-            "",
-            "ACCESS_KEY_ID= SECRET_ACCESS_KEY=",
-            "ROLE_ARN=r",
-            "CONTAINER_CREDENTIALS_RELATIVE_URI=/a",
-        ] {
-            assert!(verdict(without, false).contains("--instance-credentials"));
-            assert_eq!(verdict(without, true), "ok");
-        }
-        assert_eq!(verdict("ROLE_ARN=r WEB_IDENTITY_TOKEN_FILE=f", false), "ok");
-    }
-
-    #[test]
-    fn wrong_variables_are_named() {
-        for (variables, words) in [
-            ("SECRET_ACCESS_KEY=s\n", "ok"),
-            ("ENDPOINT_URL=http://a", "AWS_ALLOW_HTTP=true"),
-            ("ENDPOINT_URL=http://a ALLOW_HTTP=true", "ok"),
-            ("ENDPOINT_URL=a:9000", "must be a URL"),
-            ("SESSION_TOKEN=a\nb", "AWS_SESSION_TOKEN contains"),
-            ("REGION=\"eu\"", "AWS_REGION contains"),
-        ] {
-            let said = verdict(&format!("ACCESS_KEY_ID=k {variables}"), false);
-            assert!(said.contains(words), "{variables}: {said}");
-        }
     }
 }

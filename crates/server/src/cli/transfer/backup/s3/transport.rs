@@ -1,5 +1,5 @@
 //! Sends the requests of `object_store` through ureq, so that the binary needs no second HTTP
-//! client. A request blocks its runtime, which has nothing else to do.
+//! client. Each request takes a thread of the runtime's blocking pool.
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -15,6 +15,7 @@ use object_store::{ClientConfigKey, ClientOptions};
 use ureq::tls::TlsConfig;
 use ureq::{Agent, SendBody};
 
+use super::{REQUESTS_MAX, errors};
 use crate::client::{environment, system_authorities, tls_trusting};
 use crate::output::Failure;
 
@@ -52,6 +53,8 @@ impl HttpConnector for Transport {
                 options.get_config_value(&ClientConfigKey::AllowHttp),
             ))
             .max_redirects(0)
+            .max_idle_connections(REQUESTS_MAX)
+            .max_idle_connections_per_host(REQUESTS_MAX)
             .tls_config(self.tls.clone().unwrap_or_default())
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_global(Some(REQUEST_TIMEOUT));
@@ -62,7 +65,7 @@ impl HttpConnector for Transport {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Connection {
     agent: Agent,
     has_authorities: bool,
@@ -84,6 +87,7 @@ fn failed(error: ureq::Error) -> HttpError {
         ureq::Error::Io(it) if it.kind() == io::ErrorKind::InvalidData => HttpErrorKind::Unknown,
         ureq::Error::Io(_)
         | ureq::Error::Timeout(_)
+        | ureq::Error::Protocol(_)
         | ureq::Error::HostNotFound
         | ureq::Error::ConnectionFailed => HttpErrorKind::Request,
         _ => HttpErrorKind::Unknown,
@@ -108,12 +112,25 @@ impl HttpService for Connection {
         while let Some(frame) = std::future::poll_fn(|it| body.as_mut().poll_frame(it)).await {
             parts.0.extend(frame?.into_data());
         }
-        let body = match head.method.as_str() {
-            "PUT" | "POST" => {
-                head.headers.insert("content-length", length.into());
-                SendBody::from_owned_reader(parts)
-            }
-            _ => SendBody::none(),
+        if matches!(head.method.as_str(), "PUT" | "POST") {
+            head.headers.insert("content-length", length.into());
+        }
+        let connection = self.clone();
+        let sent = tokio::task::spawn_blocking(move || connection.send(head, parts, is_tls));
+        (sent.await).map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?
+    }
+}
+
+impl Connection {
+    fn send(
+        &self,
+        head: ureq::http::request::Parts,
+        parts: Parts,
+        is_tls: bool,
+    ) -> Result<HttpResponse, HttpError> {
+        let body = match head.headers.contains_key("content-length") {
+            true => SendBody::from_owned_reader(parts),
+            false => SendBody::none(),
         };
         let request = self
             .agent
@@ -123,6 +140,17 @@ impl HttpService for Connection {
         let response = self.agent.run(request.proxy(proxy).build());
         let (head, mut body) = response.map_err(failed)?.into_parts();
         let body = body.with_config().limit(FILE_BYTES_MAX).read_to_vec();
-        Ok(HttpResponse::from_parts(head, body.map_err(failed)?.into()))
+        let body = body.map_err(failed)?;
+        // The library retries by the status alone, and after a failure of the transport.
+        if head.status.is_client_error()
+            && let Ok(text) = str::from_utf8(&body)
+            && errors::is_transient(text)
+        {
+            return Err(HttpError::new(
+                HttpErrorKind::Request,
+                io::Error::other(text),
+            ));
+        }
+        Ok(HttpResponse::from_parts(head, body.into()))
     }
 }
