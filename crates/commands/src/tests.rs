@@ -3,6 +3,7 @@
 mod complexity;
 mod drained;
 mod expiry_cost;
+mod large;
 mod newer;
 mod overlap;
 mod write_cost;
@@ -56,6 +57,8 @@ pub(crate) struct Bench {
     pub(crate) sizes: Sizes,
     /// The size limit of a value, if it is not [`BYTES_MAX`].
     pub(crate) bytes_max: Option<usize>,
+    /// Set if it takes large values.
+    pub(crate) element_bytes_max: Option<usize>,
     /// The bytes of all keys and values that were stored.
     pub(crate) written_bytes: usize,
     /// If not all that this version knows is in force.
@@ -106,6 +109,9 @@ impl Bench {
             let bytes_max = self.bytes_max.unwrap_or(BYTES_MAX);
             let mut db = WorkingSet::new(NOW_MS + self.passed_ms, bytes_max, 7);
             db.set_trees(vote, self.sizes);
+            if let Some(bytes) = self.element_bytes_max {
+                db.allow_large_values(bytes);
+            }
             db.set_level(self.level.unwrap_or(FeatureLevel::KNOWN));
             for key in &known {
                 let found = self.keys.get(key).map(|stored| Found {

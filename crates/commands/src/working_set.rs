@@ -11,6 +11,7 @@
 //! The pages of long collections are keys too, hidden from clients ([`crate::btree::pages`]).
 
 mod loading;
+mod sizes;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ use super::events::Teller;
 use super::headroom::OUT_OF_MEMORY;
 use super::space::{Growth, OUT_OF_SPACE};
 use super::value::{Data, Form, Value};
-use super::{Group, Refusal, Spec, WRONG_TYPE, table};
+use super::{Refusal, Spec, WRONG_TYPE, table};
 use crate::Reply;
 use crate::btree::pages::{
     PageCache, PageName, PageReader, PageWriter, Sizes, has_moved_to, is_page, paged_record,
@@ -45,9 +46,6 @@ const RUN_STEPS: usize = 20;
 
 /// The bytes that cost one more step.
 const BYTES_PER_STEP: usize = 256;
-
-/// An upper bound of what a record adds to its only element.
-const ELEMENT_OVERHEAD_BYTES: usize = 256;
 
 /// The commands whose work grows with a paged string, although their arguments do not.
 const READ_WHOLE_STRINGS: [&str; 4] = ["BITOP", "COPY", "DIGEST", "DUMP"];
@@ -151,6 +149,8 @@ pub struct WorkingSet {
     /// See [`WorkingSet::expired_by_ms`].
     expired_by_ms: u64,
     bytes_max: usize,
+    /// See [`WorkingSet::allow_large_values`].
+    element_bytes_max: Option<usize>,
     /// The total length of the arguments of writes.
     argument_bytes: usize,
     /// The bytes that the running command has copied out of paged strings, and their limit.
@@ -198,6 +198,7 @@ impl WorkingSet {
             now_ms,
             expired_by_ms: now_ms,
             bytes_max,
+            element_bytes_max: None,
             argument_bytes: 0,
             assembled_bytes: 0,
             assembled_bytes_max: VALUE_BYTES_MAX,
@@ -354,6 +355,11 @@ impl WorkingSet {
     /// command and before [`WorkingSet::missing`].
     pub fn settle(&mut self) {
         let (mut written, mut trees) = (Vec::new(), 0);
+        let has_overflow = self.element_bytes_max.is_some();
+        let bytes_max = match has_overflow {
+            true => self.bytes_max.min(self.sizes.leaf_bytes_max()),
+            false => self.bytes_max,
+        };
         let changed = self.cells.iter_mut().filter(|(_, cell)| cell.is_changed);
         for (key, cell) in changed {
             let Some(value) = &mut cell.value else {
@@ -366,12 +372,20 @@ impl WorkingSet {
             {
                 value.data.open(&self.reader, self.now_ms);
             }
+            if let Data::String(bytes) = &value.data
+                && has_overflow
+                && bytes.len() > VALUE_BYTES_MAX
+            {
+                let string = PagedString::new(self.sizes, self.reader.clone());
+                value.data = Data::Paged(string.with_wide_leaves(bytes).into());
+            }
             value.data.close(&mut PageWriter {
                 key,
                 sizes: self.sizes,
                 level: self.level,
                 argument_bytes: self.argument_bytes,
-                bytes_max: self.bytes_max,
+                bytes_max,
+                has_overflow,
                 ballot: self.tree_name,
                 trees: &mut trees,
                 written: &mut written,
@@ -729,29 +743,6 @@ impl WorkingSet {
     pub(crate) fn check_write(&self) -> Result<(), Refusal> {
         match self.is_read_only {
             true => Err("ERR Write commands are not allowed from read-only scripts.".into()),
-            false => Ok(()),
-        }
-    }
-
-    /// Refuses a command with an element that would not fit into a record. An entry of a stream has
-    /// any number of words, and other elements have one or two. A value limit that an administrator
-    /// has lowered holds for all words together.
-    pub(crate) fn check_arguments(&self, row: &Spec, words: &[Bytes]) -> Result<(), Refusal> {
-        let bytes_of = |words: &[Bytes]| words.iter().map(|word| word.len() + 10).sum::<usize>();
-        let all = bytes_of(words);
-        if all <= self.bytes_max || row.group == Group::Stream || self.bytes_max < VALUE_BYTES_MAX {
-            return self.check_length(all);
-        }
-        let longest = words.windows(2).map(bytes_of).max();
-        self.check_length(longest.unwrap_or(all) + ELEMENT_OVERHEAD_BYTES)
-    }
-
-    pub(crate) fn check_length(&self, bytes: usize) -> Result<(), Refusal> {
-        match bytes > self.bytes_max {
-            true => Err(self.over_limit(format!(
-                "ERR the value would be longer than the limit of {} bytes",
-                self.bytes_max
-            ))),
             false => Ok(()),
         }
     }

@@ -23,7 +23,7 @@ use crate::{Allowance, Program};
 /// The most keys that one program may use besides those that its execution starts with.
 const KEYS_MAX: usize = 1 << 20;
 
-/// The bytes that one command with a source may copy out of paged strings.
+/// The bytes that one command with a source may copy out of paged strings, without large values.
 const ASSEMBLED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// All inputs of an execution other than programs and records.
@@ -33,6 +33,8 @@ pub struct Environment {
     pub now_ms: u64,
     /// The size limit of a value.
     pub value_bytes_max: usize,
+    /// The size limit of an element, if strings and elements may be longer than a record.
+    pub element_bytes_max: Option<usize>,
     /// The seed of commands such as `SPOP`.
     pub seed: u64,
     /// New B-trees are named after it. No other execution whose writes are stored may use it.
@@ -52,6 +54,9 @@ impl Environment {
         let mut db = WorkingSet::new(self.now_ms, self.value_bytes_max, self.seed);
         db.set_trees(self.tree_name, self.sizes);
         db.set_level(self.level);
+        if let Some(bytes) = self.element_bytes_max {
+            db.allow_large_values(bytes);
+        }
         db.set_growth(self.growth);
         db.limit_memory(pages);
         db.tell(self.events, database.unwrap_or(0));
@@ -126,7 +131,9 @@ impl<'a> Execution<'a> {
         let mut db = environment.working_set(Some(database), pages);
         db.set_source(source, pages_max);
         db.lend_from(pages_max, pages);
-        db.set_assembled_bytes_max(ASSEMBLED_BYTES_MAX);
+        if environment.element_bytes_max.is_none() {
+            db.set_assembled_bytes_max(ASSEMBLED_BYTES_MAX);
+        }
         Execution {
             db,
             keys: &[],
@@ -210,6 +217,7 @@ mod tests {
         let environment = Environment {
             now_ms: 1_000,
             value_bytes_max: 100,
+            element_bytes_max: None,
             seed: 0,
             tree_name: Version::default(),
             sizes: Sizes::default(),

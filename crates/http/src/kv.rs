@@ -24,6 +24,7 @@ use bytes::Bytes;
 use mds_commands::type_name;
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
 use mds_types::Version;
+use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::limits::{KEY_BYTES_MAX, REPLICAS_MAX};
 use tokio::sync::SemaphorePermit;
 use xxhash_rust::xxh3::xxh3_128;
@@ -309,7 +310,9 @@ pub(super) async fn read_body<'a>(
         // Chunked: as large as it may become.
         None => limit,
     };
-    let kib = u32::try_from(expected.div_ceil(1024)).unwrap_or(u32::MAX);
+    // The longest batch of an import takes the whole budget.
+    let budget_kib = app.settings.memory.budget().http_bodies / 1024;
+    let kib = u32::try_from(expected.div_ceil(1024).min(budget_kib)).unwrap_or(u32::MAX);
     let Ok(permit) = app.body_budget.try_acquire_many(kib) else {
         return Err(RequestError::Overloaded("too many bytes of values are being uploaded").into());
     };
@@ -317,7 +320,8 @@ pub(super) async fn read_body<'a>(
     if !app.settings.memory.admits(2 * length.unwrap_or(0)) {
         return Err(RequestError::OutOfMemory.into());
     }
-    match tokio::time::timeout(limits::BODY_READ_TIMEOUT, to_bytes(body, limit)).await {
+    let time = limits::BODY_READ_TIMEOUT * expected.div_ceil(VALUE_BYTES_MAX).max(1) as u32;
+    match tokio::time::timeout(time, to_bytes(body, limit)).await {
         Ok(Ok(value)) => Ok((value, permit)),
         // Only a chunked body can still turn out too large.
         Ok(Err(_)) if length.is_none() => Err(too_large(limit.saturating_add(1))),

@@ -29,6 +29,9 @@ const BATCHES_IN_FLIGHT: usize = 64;
 /// How long a batch may take. It has more to do than a client's command.
 const BATCH_TIMEOUT_MS: u32 = 10_000;
 
+/// A batch gets one more millisecond for so many bytes.
+const BATCH_BYTES_PER_MS: usize = 5_000;
+
 /// How long, and how often, a node looks for a change that the leader has made.
 const VIEW_WAIT: Duration = Duration::from_secs(2);
 const VIEW_POLL: Duration = Duration::from_millis(2);
@@ -99,10 +102,12 @@ pub(super) async fn named_in(app: &App, query: &Query) -> Result<Option<u64>, Re
 }
 
 pub(super) async fn show(State(app): Shared) -> Handled {
+    let has_large_values = app.database.view().level >= FeatureLevel::LARGE_VALUES;
     Ok(reply::ok(&wire::State {
         partition_count: scan::partition_count(&app)?,
         load: app.database.view().load.as_ref().map(body_of),
         value_bytes_max: app.settings.value_bytes_max,
+        element_bytes_max: has_large_values.then(|| app.settings.memory.budget().element),
         has_cuts: app.database.view().level >= FeatureLevel::BACKUPS,
     }))
 }
@@ -156,8 +161,12 @@ pub(super) async fn batches(State(app): Shared, asker: Asker, request: Request) 
     let query = Query::strict(parts.uri.query(), &["load"])?;
     let id = named_in(&app, &query).await?;
     let id = id.ok_or_else(|| bad_request("load is missing"))?;
-    let limit = ("request body", wire::BODY_BYTES_MAX);
+    let limit = (
+        "request body",
+        wire::BODY_BYTES_MAX + app.settings.memory.budget().element,
+    );
     let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
+    let timeout_ms = BATCH_TIMEOUT_MS + (body.len() / BATCH_BYTES_PER_MS) as u32;
     let batches = wire::decode_batches(body).map_err(bad_request)?;
     let view = app.database.view();
     let mut ops = Vec::new();
@@ -166,7 +175,7 @@ pub(super) async fn batches(State(app): Shared, asker: Asker, request: Request) 
         let op = op_of(id, database, program).filter(|_| is_closed);
         ops.push(op.ok_or_else(|| bad_request("a batch has keys that do not belong to the load"))?);
     }
-    let outcomes = stream::iter(ops).map(|op| run(&app, id, op));
+    let outcomes = stream::iter(ops).map(|op| run(&app, id, op, timeout_ms));
     let outcomes: Vec<wire::Outcome> = outcomes.buffered(BATCHES_IN_FLIGHT).collect().await;
     Ok(reply::ok(&outcomes))
 }
@@ -180,10 +189,10 @@ fn op_of(id: u64, database: Option<u8>, program: Program) -> Option<Op> {
     is_within.then_some(Op::Update { keys, program })
 }
 
-async fn run(app: &App, id: u64, op: Op) -> wire::Outcome {
+async fn run(app: &App, id: u64, op: Op, timeout_ms: u32) -> wire::Outcome {
     let options = RequestOptions {
         load: Some(id),
-        timeout_ms: Some(BATCH_TIMEOUT_MS),
+        timeout_ms: Some(timeout_ms),
         ..RequestOptions::default()
     };
     match app.ask(op, options).await {

@@ -15,17 +15,15 @@ use std::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
 use mds_commands::integer;
-use mds_types::limits::VALUE_BYTES_MAX;
+pub use mds_types::limits::COMMAND_BYTES_MAX;
+use mds_types::limits::STRING_BYTES_MAX;
 
 use super::layout::Parsed;
 
-/// One argument. Larger ones than a value may be are still taken up to this, so that the client
-/// hears which limit it met and keeps its connection; beyond, the connection is closed.
-pub const BULK_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+/// One argument, with room for the dump of the longest string; a longer one closes the connection.
+pub const BULK_BYTES_MAX: usize = STRING_BYTES_MAX + 1024 * 1024;
 /// Arguments of one command; more close the connection.
 pub const ARGS_MAX: usize = 1024 * 1024;
-/// Bytes of one command with all its arguments; more close the connection.
-pub const COMMAND_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Bytes of one line, whether a command or a length; longer ones close the connection.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 /// What a client may say before it has logged in; as in Redis.

@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
                 reader: self,
                 record: &record,
                 now_ms,
-                count: FIRST_COUNT,
+                count: first_count(&record),
             };
             match attempt.value(kind, sink) {
                 Ok(()) => return sink.end().map(|()| Read::Whole),
@@ -130,6 +130,14 @@ impl<'a> Reader<'a> {
             true => bad_input(damaged(&record, "one of its pages has the wrong content")),
             false => Ok(Read::Changing),
         }
+    }
+}
+
+/// The elements that the first command reads. Those of a large collection may be large themselves.
+fn first_count(record: &Record) -> usize {
+    match mds_commands::bytes_in_pages(&record.body) > VALUE_BYTES_MAX {
+        true => 1,
+        false => FIRST_COUNT,
     }
 }
 
@@ -309,7 +317,7 @@ impl Attempt<'_> {
             &["+".into(), "-".into(), "COUNT".into(), word(1)],
         )?;
         let mut next = Some(Id::default());
-        self.count = FIRST_COUNT;
+        self.count = first_count(self.record);
         while let Some(start) = next.take() {
             let (count, mut bytes) = (self.count, 0);
             let range = [word(start), "+".into(), "COUNT".into(), word(count)];

@@ -21,7 +21,7 @@ use crate::value::{Id, PIECE_BYTES_MAX, StreamState, Text};
 use crate::{Error, Key, Kind, Piece, Result, Sink};
 
 /// The longest line. JSON may take six times the bytes of an element.
-const LINE_BYTES_MAX: u64 = 128 * 1024 * 1024;
+const LINE_BYTES_MAX: u64 = 6 * mds_commands::rdb::HELD_BYTES_MAX as u64;
 
 /// A value continues on the next line after this many elements or bytes.
 const LINE_ELEMENTS: usize = 1_000;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Keyspace, Page};
 
-/// The longest body of a request. It has room for a batch with the largest value.
+/// The longest body of a request. Batches may exceed it by [`State::element_bytes_max`].
 pub const BODY_BYTES_MAX: usize = mds_types::limits::FRAME_BYTES_MAX;
 
 /// The most batches in one request, and the most keys that one request reads.
@@ -47,6 +47,9 @@ pub struct State {
     pub partition_count: u16,
     /// This node's limit on the size of a value.
     pub value_bytes_max: usize,
+    /// Its limit on the size of an element in a database, if databases take large values.
+    #[serde(default)]
+    pub element_bytes_max: Option<usize>,
     /// Whether the feature level allows cuts.
     #[serde(default)]
     pub has_cuts: bool,

@@ -105,6 +105,9 @@ impl FeatureLevel {
     /// Replicas list keys without values and tombstones, and nodes tell each other their cursors.
     pub const KEY_LISTINGS: FeatureLevel = FeatureLevel(13);
 
+    /// Databases store large elements in overflow pages, and their messages may have up to 1 GiB.
+    pub const LARGE_VALUES: FeatureLevel = FeatureLevel(13);
+
     /// A node withdraws the forwarded wait of a blocked client that has left.
     pub const CANCELLED_WAITS: FeatureLevel = FeatureLevel(13);
 

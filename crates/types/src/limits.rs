@@ -5,11 +5,20 @@
 /// Keys of 1 to this many bytes are accepted; others are refused as a bad request.
 pub const KEY_BYTES_MAX: usize = 32 * 1024;
 
-/// Default bound on a value; a larger one is refused as too large. Configurable downwards.
+/// Bound on the value of one record. A database cuts longer values into pages, and the Cluster port
+/// refuses them. Configurable downwards.
 pub const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Bound on a string that grows in pages, by `APPEND`, `SETRANGE` or `SETBIT`. It is that of Redis.
+/// Bound on a string in pages. It is that of Redis.
 pub const STRING_BYTES_MAX: usize = 512 * 1024 * 1024;
+
+/// Bound on an element of a collection in a database. A field counts together with its value, and
+/// an entry of a stream with all of its fields.
+pub const ELEMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Bound on each of the arguments, the written records and the reply of one command in a database.
+/// It has room for the longest string, and for the longest element in both trees of a sorted set.
+pub const COMMAND_BYTES_MAX: usize = 640 * 1024 * 1024;
 
 /// Bound on the encoded form of one record: key, value and header.
 pub const RECORD_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 64;

@@ -33,6 +33,9 @@ impl<E: Entry> Tree<E> {
         while let Node::Inner(links) = node
             && let Some((index, within)) = super::link_to(links, place)
         {
+            if links[index].has_overflow() {
+                return height + 1;
+            }
             (node, place, height) = (links[index].node(&self.pages), within, height + 1);
         }
         height

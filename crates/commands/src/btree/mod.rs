@@ -14,7 +14,7 @@
 //! collection's own record. [`seek`] searches through buffers, [`cut`] removes ranges, [`pack`]
 //! and [`early`] decide what is flushed to pages, and [`reclaim`] frees the space of removed
 //! entries. The [`cache`] keeps pages between executions, each with an [`index`] for searches.
-//! A [`group`] of keys is searched for together.
+//! A [`group`] of keys is searched for together. A large entry lies in [`overflow`] pages.
 //!
 //! **Invariants**
 //!
@@ -31,6 +31,7 @@ mod entries;
 mod group;
 mod index;
 mod orphans;
+mod overflow;
 mod pack;
 pub(crate) mod pages;
 mod reader;
@@ -58,6 +59,7 @@ use crate::part::{put_number, put_part, take_part};
 const LEAF: u8 = 0;
 const INNER: u8 = 1;
 const INNER_BUFFERED: u8 = 2;
+const OVERFLOW_HEAD: u8 = 3;
 
 /// A leaf in memory is split above this many entries, because inserting into it takes linear time.
 const LEAF_ENTRIES_MAX: usize = 1024;
@@ -149,6 +151,9 @@ struct Pages {
 impl Pages {
     /// Decodes a page.
     fn node<E: Entry>(&self, number: u64, hash: u64) -> Option<Node<E>> {
+        if overflow::is_head(number) {
+            return self.overflow_leaf(number, hash);
+        }
         let name = self.location.as_ref()?.name_of(number);
         let page = self.reader.open(name, hash)?;
         let mut node = Node::take(page.bytes.clone())?;
@@ -379,10 +384,14 @@ fn between<E: Entry>(last: Option<&E>, first: Option<&E>) -> Bytes {
     let (Some(last), Some(first)) = (last, first) else {
         return Bytes::new();
     };
-    let (last, first) = (last.sort_key(), first.sort_key());
+    separator(&last.sort_key(), &first.sort_key())
+}
+
+/// The shortest start of the sort key `first` that sorts after `last`.
+fn separator(last: &[u8], first: &[u8]) -> Bytes {
     let common = last
         .iter()
-        .zip(&first)
+        .zip(first)
         .take_while(|(one, other)| one == other);
     let length = common.count() + 1;
     // A slice would keep the whole page in memory.

@@ -7,7 +7,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Entry, Link, Node, Pages, Profile, Tree, early};
+use super::{Entry, Link, Node, Pages, Profile, Tree, early, overflow};
 use crate::btree::pages::{Dropped, PageWriter};
 
 /// An inner node takes at least this many links of any length. Otherwise a tree could grow without
@@ -130,6 +130,7 @@ impl<E: Entry> Tree<E> {
             .settle(&mut links, writer, root_buffer, (true, true));
         // A root with a single child is replaced by that child.
         while let [link] = &mut links[..]
+            && !link.has_overflow()
             && matches!(link.node(&self.pages), Node::Inner(_))
         {
             self.pages.free(link);
@@ -158,6 +159,7 @@ impl<E: Entry> Tree<E> {
             links = parts;
         }
         if let Some(location) = &mut self.pages.location {
+            overflow::drop_with_heads(&mut self.pages.dropped, writer.sizes);
             writer.free_all(location, &std::mem::take(&mut self.pages.dropped));
         }
     }
@@ -213,7 +215,8 @@ impl Pages {
 
     /// Flushes buffers while these links hold too many changes. The largest go first, because each
     /// page write costs the same.
-    fn flush<E: Entry>(&self, links: &mut [Link<E>], marks: Watermarks) {
+    fn flush<E: Entry>(&self, links: &mut Vec<Link<E>>, marks: Watermarks) {
+        self.split_beside_overflow(links);
         let mut bytes: usize = links.iter().map(|link| link.buffer.bytes()).sum();
         if bytes > marks.high_bytes {
             let mut longest: Vec<usize> = (0..links.len()).collect();
@@ -244,11 +247,27 @@ impl Pages {
     /// Writes the changed pages. Their children must have been written.
     fn store<E: Entry>(&mut self, links: &mut [Link<E>], writer: &mut PageWriter<'_>) {
         for link in links.iter_mut().filter(|link| link.is_changed) {
+            let is_large = writer.has_overflow
+                && link.bytes > writer.sizes.leaf_bytes_max()
+                && matches!(link.node.get().map(|it| &**it), Some(Node::Leaf(it)) if it.len() == 1);
+            if is_large || link.has_overflow() {
+                self.free(link);
+                link.page = None;
+            }
             let (Some(location), Some(node)) = (&mut self.location, link.node.get()) else {
                 continue;
             };
             let mut page = BytesMut::with_capacity(node.page_bytes());
             node.put(&mut page);
+            link.is_changed = false;
+            if is_large {
+                let page = page.freeze();
+                let sort_key = E::take(&mut page.slice(1..)).map(|entry| entry.sort_key());
+                let (head, hash) =
+                    writer.write_overflow(location, &page, &sort_key.unwrap_or_default());
+                (link.page, link.hash) = (Some(head), hash);
+                continue;
+            }
             let number = *link.page.get_or_insert_with(|| location.new_page());
             // Caches count a page by its length, so it must not have much spare capacity.
             let page = match page.capacity() - page.len() > page.len() / 32 {
@@ -261,7 +280,6 @@ impl Pages {
                 self.reader
                     .keep::<E>(location.name_of(number), link.hash, page);
             }
-            link.is_changed = false;
         }
     }
 }

@@ -333,8 +333,10 @@ pub(crate) struct PageWriter<'a> {
     pub(crate) level: FeatureLevel,
     /// The total length of the arguments of the run's writes.
     pub(crate) argument_bytes: usize,
-    /// The longest value allowed.
+    /// The longest collection without pages.
     pub(crate) bytes_max: usize,
+    /// Whether large entries get [overflow](super::overflow) pages.
+    pub(crate) has_overflow: bool,
     /// The ballot that names new trees, and the number of trees named after it.
     pub(crate) ballot: Version,
     pub(crate) trees: &'a mut u32,

@@ -47,6 +47,8 @@ struct Pages {
     there: HashMap<Bytes, Option<Bytes>>,
     /// The pages that were read.
     opened: FxHashMap<PageName, Arc<Page>>,
+    /// The results of [`PageReader::join`].
+    joined: FxHashMap<PageName, Bytes>,
     /// The pages that were neither placed nor lent.
     missing: BTreeSet<Bytes>,
     /// A page did not have the hash in its parent's link.
@@ -152,6 +154,16 @@ impl PageReader {
         self.0.borrow_mut().headroom.reserve(bytes)
     }
 
+    /// The bytes that commands may still allocate.
+    pub(crate) fn free_memory(&self) -> usize {
+        let pages = self.0.borrow();
+        pages
+            .headroom
+            .free
+            .as_ref()
+            .map_or(usize::MAX, |free| free())
+    }
+
     pub(crate) fn is_out_of_memory(&self) -> bool {
         self.0.borrow().headroom.is_exhausted
     }
@@ -163,6 +175,36 @@ impl PageReader {
     /// The page with this name and hash. A page that is not available is recorded as missing.
     pub(crate) fn read(&self, name: PageName, hash: u64) -> Option<Bytes> {
         Some(self.open(name, hash)?.bytes.clone())
+    }
+
+    /// The concatenation of the pages that `head` lists, of which the first is the longest. All
+    /// that are not available are recorded as missing.
+    pub(super) fn join(
+        &self,
+        head: PageName,
+        parts: impl ExactSizeIterator<Item = (PageName, u64)>,
+    ) -> Option<Bytes> {
+        let pages = &mut *self.0.borrow_mut();
+        if let Some(joined) = pages.joined.get(&head) {
+            return Some(joined.clone());
+        }
+        let (count, mut joined) = (parts.len(), Some(Vec::new()));
+        for (name, hash) in parts {
+            joined = pages
+                .open(name, hash)
+                .zip(joined)
+                .map(|(page, mut joined)| {
+                    if joined.is_empty() {
+                        joined.reserve_exact(count * page.bytes.len());
+                    }
+                    joined.extend_from_slice(&page.bytes);
+                    joined
+                });
+            pages.opened.remove(&name);
+        }
+        let joined = Bytes::from(joined?);
+        pages.joined.insert(head, joined.clone());
+        Some(joined)
     }
 
     /// As [`PageReader::read`], with an index if the page has one already.

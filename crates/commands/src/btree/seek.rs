@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::buffer::{Kind, Step};
 use super::index::{Content, Leaf};
-use super::{Entry, Link, Node, Pages};
+use super::{Entry, Link, Node, Pages, overflow};
 
 /// A child with a larger buffer is decoded, because every search would scan that buffer.
 const SKIMMED_BYTES_MAX: usize = 16 * 1024;
@@ -33,7 +33,7 @@ pub(crate) struct Spot<E> {
 }
 
 impl<E: Entry> Spot<E> {
-    const FIRST: Spot<E> = Spot {
+    pub(super) const FIRST: Spot<E> = Spot {
         place: 0,
         entry: None,
     };
@@ -182,6 +182,9 @@ fn in_page<E: Entry>(
     sort_key: &[u8],
     depth: usize,
 ) -> Option<Spot<E>> {
+    if overflow::is_head(number) {
+        return pages.seek_in_overflow((number, hash), sort_key);
+    }
     let name = pages.location.as_ref()?.name_of(number);
     let page = pages.reader.read_indexed::<E>(name, hash)?;
     match &page.index.as_ref()?.content {

@@ -38,6 +38,7 @@ impl<E: Entry> Kept<E> {
             key: &Bytes::from_static(b"key"),
             sizes: self.sizes,
             bytes_max: usize::MAX,
+            has_overflow: true,
             ballot: Version::default(),
             trees: &mut 0,
             written: &mut written,

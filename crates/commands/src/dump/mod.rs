@@ -25,7 +25,7 @@ use crate::types::set::Set;
 use crate::types::stream::{Stream, dumped as stream};
 use crate::types::zset::SortedSet;
 use crate::value::{Form, Value};
-use crate::{Args, Change, Refusal, Reply, WorkingSet, double_text};
+use crate::{Args, Change, OUT_OF_MEMORY, Refusal, Reply, WorkingSet, double_text};
 
 pub(crate) const BAD_DATA: &str = "ERR Bad data format";
 const TOO_LONG: &str = "ERR the value would be longer than the limit";
@@ -114,12 +114,24 @@ fn refusal(error: rdb::Error) -> Refusal {
     }
 }
 
+/// The reply to a dump that expands beyond [`WorkingSet::restored_bytes_max`].
+fn too_long(db: &WorkingSet) -> Refusal {
+    let lacks_memory = db.restored_bytes_max() < db.whole_string_bytes_max();
+    db.over_limit(if lacks_memory {
+        OUT_OF_MEMORY
+    } else {
+        TOO_LONG
+    })
+}
+
 /// The decoded value of a dump.
 struct Dumped {
     form: u8,
     kind: Kind,
     /// The number of its pieces.
     count: usize,
+    /// The bytes of the longest one.
+    longest: usize,
     /// The pieces of a stream, or of a hash with expiring fields.
     pieces: Vec<Piece>,
     /// Any other value, as the arguments of the command that builds it.
@@ -138,6 +150,7 @@ impl Dumped {
             form,
             kind,
             count: 0,
+            longest: 0,
             pieces: Vec::new(),
             words: Vec::new(),
         };
@@ -154,6 +167,7 @@ impl Dumped {
 
     fn add(&mut self, piece: Piece) -> Result<(), rdb::Error> {
         self.count += 1;
+        self.longest = self.longest.max(piece.bytes());
         match piece {
             Piece::Bytes(word) | Piece::Element(word) => self.words.push(word),
             Piece::Field(name, value, _) if self.kind == Kind::Hash => {
@@ -170,6 +184,7 @@ impl Dumped {
 
     /// Replaces the value at a key.
     fn put(self, db: &mut WorkingSet, key: &Bytes) -> Result<(), Refusal> {
+        db.check_element(self.longest)?;
         let command = match self.kind {
             Kind::String => {
                 let bytes = match <[Bytes; 1]>::try_from(self.words) {
@@ -197,10 +212,9 @@ impl Dumped {
 }
 
 fn put_stream(db: &mut WorkingSet, key: &Bytes, stream: Stream) -> Result<(), Refusal> {
-    // A dump has field names once for many entries, so it can be far smaller. No Paxos round stores
-    // this much; refuse it before its pages are built.
-    if stream.bytes() > 2 * VALUE_BYTES_MAX {
-        return Err(db.over_limit(TOO_LONG));
+    // A dump has field names once for many entries, so it can be far smaller than the pages.
+    if stream.bytes() / 2 > db.restored_bytes_max().max(VALUE_BYTES_MAX) {
+        return Err(too_long(db));
     }
     if stream.has_new_state() {
         let what = "RESTORE of a stream with idempotent producers or released entries";
@@ -283,9 +297,9 @@ fn restore(call: &mut Call<'_>) -> Outcome {
         at_ms if options.is_ttl_absolute => Some(at_ms),
         ttl_ms => Some(now_ms.saturating_add(ttl_ms)),
     };
-    let dumped = Dumped::read(call.word(3), call.db.bytes_max());
+    let dumped = Dumped::read(call.word(3), call.db.restored_bytes_max());
     let dumped = dumped.map_err(|why| match why == TOO_LONG {
-        true => call.db.over_limit(why),
+        true => too_long(call.db),
         false => why,
     })?;
     call.db.begin_step();

@@ -14,11 +14,13 @@ use std::io::{BufRead, ErrorKind};
 
 use bytes::Bytes;
 use crc::{Digest, Table};
+use mds_types::limits::ELEMENT_BYTES_MAX;
 
 use super::{CHECKSUM, Error, PIECE_BYTES_MAX, damaged};
 
-/// The longest key, element or packed node that is held in memory.
-pub const HELD_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The longest key, element or packed node that is held in memory. A node adds some bytes to each
+/// of its strings.
+pub const HELD_BYTES_MAX: usize = ELEMENT_BYTES_MAX + ELEMENT_BYTES_MAX / 16;
 
 /// How far back LZF can refer.
 const WINDOW_BYTES: usize = 8 * 1024;

@@ -6,11 +6,13 @@
 //! 2. No part shrinks when the limit grows.
 //! 3. Caches, memtables and indexes together take less than half of the limit. The rest is for the
 //!    program itself and for requests in progress.
-//! 4. A value of the maximum size fits into every queue.
+//! 4. A record of the maximum size fits into every queue.
 
 use mds_storage::engine::EngineOptions;
 use mds_storage::store::StoreOptions;
-use mds_types::limits::DATABASE_SCRIPT_BYTES_MAX;
+use mds_types::limits::{
+    COMMAND_BYTES_MAX, DATABASE_SCRIPT_BYTES_MAX, ELEMENT_BYTES_MAX, VALUE_BYTES_MAX,
+};
 
 use crate::coordinator::hints::HINT_BACKLOG_BYTES_MAX;
 use crate::net::links::LINK_BACKLOG_BYTES_MAX;
@@ -56,6 +58,10 @@ pub struct Budget {
 
     /// The values of requests in progress: `pending_bytes_max`.
     pub pending: usize,
+    /// One command in a database.
+    pub command: usize,
+    /// One element of a collection in a database.
+    pub element: usize,
     /// Large writes that have been sent to the replicas.
     pub large_writes: usize,
     /// Unsent data on one connection to another node.
@@ -108,6 +114,8 @@ impl Budget {
             expiry_keys: share(64 * EXPIRY_KEY_BYTES, 256 * 1024),
             tracking: share(64, 16 * MIB),
             pending: share(8, 256 * MIB),
+            command: share(8, COMMAND_BYTES_MAX),
+            element: share(16, ELEMENT_BYTES_MAX).max(VALUE_BYTES_MAX),
             large_writes: share(32, 64 * MIB),
             link: share(16, LINK_BACKLOG_BYTES_MAX),
             store_queue: share(8, 128 * MIB),

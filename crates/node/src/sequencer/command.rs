@@ -15,9 +15,6 @@ use crate::api::{Now, RequestError, Stamp, Tag};
 use crate::paxos::{Caller, completion_of, forward_reply};
 use crate::wire::{CommandKind, ForwardReply, SequencedCommand};
 
-/// The largest command, as [`Command::bytes`] counts.
-pub(super) const COMMAND_BYTES_MAX: usize = 256 * 1024 * 1024;
-
 /// The memory and the bytes on the wire that a word or a key needs besides its content.
 const WORD_OVERHEAD_BYTES: usize = 32;
 
@@ -109,7 +106,7 @@ impl Command {
         }
     }
 
-    /// Its share of the bytes in flight.
+    /// Its size in memory and on the wire.
     pub(super) fn bytes(&self) -> usize {
         let keys = self.keys.iter().map(|key| key.len() + WORD_OVERHEAD_BYTES);
         keys.sum::<usize>()

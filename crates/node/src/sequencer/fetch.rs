@@ -7,8 +7,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use mds_commands::is_page;
 use mds_dynamo::coordinator::unavailable;
 use mds_protocol::quorum::{self, AbsenceRule, Needs, ReplicaSet, Shortfall};
+use mds_types::database::client_key;
 use mds_types::{Epoch, Record};
 
 use super::mailbox::Scope;
@@ -160,8 +162,8 @@ impl Term {
             return self.fail(unavailable(short));
         }
         let settled = cx.ledger_entry().map(|entry| entry.settled);
-        let keys = round.request.keys.into_iter().take(fetch.covered());
-        for (index, key) in keys.enumerate() {
+        let mut keys = round.request.keys.into_iter();
+        for (index, key) in keys.by_ref().take(fetch.covered()).enumerate() {
             let record = match fetch.record(index) {
                 Ok(record) => record.cloned(),
                 Err(short) => {
@@ -180,6 +182,11 @@ impl Term {
         }
         run.age_ns = cx.now.mono_ns.saturating_sub(self.running.1);
         (self.fastest, self.has_progressed) = (round.acked, true);
-        self.dispatch(cx, run);
+        // A large value takes many fetches, and its command would start again after each.
+        let pages: Vec<Bytes> = keys.filter(|key| is_page(&client_key(key))).collect();
+        match pages.is_empty() || !cx.config.memory.admits(run.bytes()) {
+            true => self.dispatch(cx, run),
+            false => self.fetch(cx, run, pages, Purpose::Records),
+        }
     }
 }

@@ -19,6 +19,7 @@ use mds_protocol::quorum::ReplicaSet;
 use mds_types::{NodeId, Version, planted};
 
 use super::command::{Action, Answer, Command, Origin};
+use super::limits::COUNTED_BYTES_MAX;
 use super::mailbox::{Output, Scope, Search, Sent, ToForwarder, ToSequencer};
 use super::round::NS_PER_BYTE;
 use super::sessions::QUEUE_FULL;
@@ -100,7 +101,7 @@ impl Forwarder {
     ) {
         let bytes = command.bytes();
         cx.node.links.announce_transfer(cx.node.now.mono_ns, bytes);
-        *cx.pending_bytes += bytes;
+        *cx.pending_bytes += bytes.min(COUNTED_BYTES_MAX);
         cx.mailbox.unanswered += 1;
         self.requests.push_back(Some(Request {
             origin,
@@ -334,7 +335,10 @@ impl Forwarder {
     /// Ends the commands whose time is over, and repeats what could not be done before.
     pub(super) fn tick(&mut self, cx: &mut Scope<'_>) {
         let (now_ns, grace_ns) = (cx.now.mono_ns, cx.grace_ns());
-        let is_late = |it: &Request| it.deadline_ns + u64::from(it.is_patient) * grace_ns <= now_ns;
+        // The sequencer's reports of progress cannot pass a large reply on the link.
+        let patience_ns = grace_ns + cx.links.transfer_ns();
+        let is_late =
+            |it: &Request| it.deadline_ns + u64::from(it.is_patient) * patience_ns <= now_ns;
         if self.requests.iter().flatten().any(is_late) {
             let error = self.refusal.clone().unwrap_or_else(|| no_quorum(cx));
             self.fail(cx, &error, is_late);
@@ -392,7 +396,7 @@ impl Forwarder {
         let index = number.checked_sub(self.first).map(|index| index as usize);
         let slot = index.and_then(|index| self.requests.get_mut(index));
         if let Some(request) = slot.and_then(Option::take) {
-            cx.release(request.bytes);
+            cx.release(request.bytes.min(COUNTED_BYTES_MAX));
             cx.mailbox.unanswered -= 1;
             cx.output(Output::Answer(request.origin, answer));
         }

@@ -34,6 +34,7 @@ mod command;
 mod count;
 mod fetch;
 mod forwarder;
+mod limits;
 mod mailbox;
 mod overlay;
 mod placement;

@@ -215,6 +215,9 @@ impl Term {
 
     fn environment(&mut self, cx: &Scope<'_>) -> Environment {
         let mut environment = environment_at(cx, &prefix(cx.database), 0);
+        if environment.level >= mds_types::FeatureLevel::LARGE_VALUES {
+            environment.element_bytes_max = Some(cx.config.memory.budget().element);
+        }
         // The time of commands goes back only if the clock was set back by more than its bound.
         let behind_ms = self.now_ms.saturating_sub(environment.now_ms);
         if behind_ms <= cx.config.clock_skew_us_max / 1_000 {

@@ -20,6 +20,7 @@ use mds_types::{Hlc, NodeId, TopologyVersion, Version};
 
 use super::count::KeyCount;
 use super::fetch::Fetch;
+use super::limits::COUNTED_BYTES_MAX;
 use super::mailbox::{Output, Scope, Sent, ToForwarder};
 use super::overlay::Overlay;
 use super::placement::Window;
@@ -200,7 +201,7 @@ impl Term {
         for (number, command) in sent.commands {
             // This node's own commands are counted by their forwarder.
             let bytes = match (&command, from) {
-                (Ok(command), ReplyTo::Link(_)) => command.bytes(),
+                (Ok(command), ReplyTo::Link(_)) => command.bytes().min(COUNTED_BYTES_MAX),
                 _ => 0,
             };
             if !cx.may_queue(self.queue.len(), bytes) {

@@ -12,7 +12,8 @@ use mds_protocol::sequence::BatchId;
 use mds_types::database::{DATABASE_COUNT, database_of, prefix};
 use mds_types::{Epoch, NodeId, Version};
 
-use super::command::{Answer, COMMAND_BYTES_MAX, Done};
+use super::command::{Answer, Done};
+use super::limits::{COUNTED_BYTES_MAX, Limits};
 use super::mailbox::{Output, RoleMessage, Scope};
 use super::{Action, Command, Database, EPOCHS_WANTED_EVERY_NS, Origin, RunDone};
 use crate::api::{Now, Outcome, RequestError};
@@ -178,11 +179,19 @@ impl Layers {
             let why = "all keys of a command must be in the same database";
             return Err(RequestError::BadRequest(why.to_owned()));
         }
-        let (what, bytes, limit) = ("command", command.bytes(), COMMAND_BYTES_MAX);
+        let (what, bytes, limit) = (
+            "command",
+            command.bytes(),
+            Limits::at(core.view.level).command,
+        );
         if bytes > limit {
             return Err(RequestError::TooLarge { what, bytes, limit });
         }
-        core.check_room(bytes)?;
+        if bytes > core.config.pending_bytes_max && bytes > core.config.memory.budget().command {
+            core.config.memory.count_refusal();
+            return Err(RequestError::OutOfMemory);
+        }
+        core.check_room(bytes.min(COUNTED_BYTES_MAX))?;
         self.with_database(core, now, database, |it, cx| {
             it.forwarder
                 .submit(cx, (origin, command), (deadline_ns, is_patient));

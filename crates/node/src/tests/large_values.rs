@@ -1,5 +1,9 @@
-//! More large values at once than a link holds.
+//! More large values at once than a link holds, and values that are longer than a record.
 
+use mds_commands::Reply;
+use mds_exec::Program;
+
+use super::sequencer::{ask, command, key, sequenced, wait};
 use super::*;
 use crate::memory::Budget;
 
@@ -42,4 +46,41 @@ fn many_large_values_are_written_and_read_at_once_while_a_small_read_passes() {
     for tag in gets {
         assert!(value_of(trio.wait_for(tag, "GET").unwrap()).as_ref() == Some(&value));
     }
+}
+
+fn set_large_field() -> (Op, Bytes) {
+    let value = Bytes::from("abc".repeat(VALUE_BYTES_MAX / 3 + 9));
+    let program = Program::builtin(["HSET".into(), "h".into(), "f".into(), value.clone()]);
+    let keys = vec![key("h")];
+    (Op::Update { keys, program }, value)
+}
+
+#[test]
+fn a_replica_that_has_missed_a_large_element_serves_it_after_a_takeover() {
+    let ((mut trio, [first, second, third]), (set, value)) = (sequenced(), set_large_field());
+    trio.kill(second);
+    assert_eq!(ask(&mut trio, third, set), "1");
+    assert_eq!(ask(&mut trio, third, command("HSET h small 1")), "1");
+    trio.kill(first);
+    trio.revive(second);
+    let tag = trio.submit(second, command("HGET h f"), RequestOptions::default());
+    let Ok(Outcome::Updated { reply, .. }) = wait(&mut trio, tag) else {
+        panic!("no reply");
+    };
+    assert!(reply == Reply::Bulk(value));
+}
+
+#[test]
+fn a_large_element_is_refused_while_a_node_could_not_read_it() {
+    let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::LARGE_VALUES.0 - 1));
+    assert!(ask(&mut trio, 1, set_large_field().0).contains("limit of 16777216 bytes"));
+}
+
+#[test]
+fn a_root_that_exceeds_a_record_is_refused_before_it_is_proposed() {
+    let (mut trio, [first, ..]) = sequenced();
+    let name = "g".repeat(VALUE_BYTES_MAX);
+    let create = command(&format!("XGROUP CREATE x {name} 0 MKSTREAM"));
+    assert!(ask(&mut trio, first, create).contains("the index of the collection"));
+    assert_eq!(ask(&mut trio, first, command("EXISTS x")), "0");
 }

@@ -23,6 +23,11 @@ const TOGETHER_BYTES_MAX: usize = 1024;
 /// Commands of up to so many words are parsed without an allocation.
 const WORDS_FEW: usize = 8;
 
+/// Whether the command's value may be too long for a blind write, which stores one record.
+fn may_need_pages(call: &Call<'_>) -> bool {
+    call.command.bytes() > VALUE_BYTES_MAX && call.is_sequenced()
+}
+
 pub(super) fn get(call: &mut Call<'_>) -> Planned {
     read(call.command.share(1), Then::Value)
 }
@@ -38,7 +43,7 @@ pub(super) fn mset(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     if call.len().is_multiple_of(2) {
         return Err(call.wrong_number());
     }
-    if !call.is_cluster() && call.len() > 3 {
+    if !call.is_cluster() && call.len() > 3 || may_need_pages(call) {
         return keyed::run(call, spec);
     }
     // Of several values for one key, only the last is written.
@@ -54,7 +59,7 @@ pub(super) fn mset(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
 /// `SET`, `SETEX` and `PSETEX`.
 pub(super) fn set(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     // A blind write cannot know whether it creates the key, which the event `new` reports.
-    if call.core.events().tells(Change::New) {
+    if call.core.events().tells(Change::New) || may_need_pages(call) {
         return keyed::run(call, spec);
     }
     if call.len() == 3 {
@@ -72,13 +77,18 @@ pub(super) fn set(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
 
 /// `RESTORE`. A string that takes the place of whatever is there is an ordinary write.
 pub(super) fn restore(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
-    if !(4..call.len()).any(|index| call.is(index, "REPLACE")) {
+    if !(4..call.len()).any(|index| call.is(index, "REPLACE")) || may_need_pages(call) {
         return keyed::run(call, spec);
     }
     // The node that stores the value checks its length.
     let mut db = WorkingSet::new(call.now.wall_ms(), VALUE_BYTES_MAX, 0);
     db.place(call.command.share(1), None);
-    with_words(call, |words| db.run_spec(spec, words))?;
+    let outcome = with_words(call, |words| db.run_spec(spec, words));
+    // A database has higher limits for what a compressed dump expands to.
+    if db.take_exceeded_limit().is_some() && call.is_sequenced() {
+        return keyed::run(call, spec);
+    }
+    outcome?;
     match db.into_results().next() {
         Some((_, Some(stored))) => write(call, spec, stored),
         _ => keyed::run(call, spec),

@@ -9,13 +9,12 @@
 //! 3. A blocked client is read from whatever it has sent, because the end of its input comes last.
 
 use super::Conn;
-use crate::codec::COMMAND_BYTES_MAX;
 use crate::front::RespFront;
 use crate::jobs::Job;
 use crate::slab::Key;
 
 /// A client that sends more than this behind a blocked command is closed.
-const BLOCKED_INPUT_BYTES_MAX: usize = COMMAND_BYTES_MAX;
+const BLOCKED_INPUT_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// A client that waits for the end of `CLIENT PAUSE`, or for its login, is not read from beyond
 /// this.

@@ -43,6 +43,9 @@ impl RunningJob {
     pub(crate) fn new(conn: Key, slot: u64, space: Space, mut job: Job, core: &dyn Submit) -> Self {
         if let Job::Snapshot(snapshot) = &mut job {
             snapshot.pages = core.pages().cloned();
+            if space.database().is_some() {
+                snapshot.bytes_max = mds_types::limits::COMMAND_BYTES_MAX;
+            }
         }
         RunningJob {
             conn,

@@ -26,7 +26,7 @@ use crate::limits::memory::out_of_memory;
 use crate::pipeline::action::body_of;
 use crate::pipeline::answer::Answer;
 
-/// The values that one command reads are no longer than this together.
+/// The values that one command of the Cluster port reads are no longer than this together.
 pub const COMBINED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Rounds of reads, at most, before a vote is held.
@@ -69,6 +69,8 @@ pub(crate) struct Snapshot {
     running: usize,
     /// Of what this round has read.
     pub(crate) bytes: usize,
+    /// The limit of these bytes.
+    pub(crate) bytes_max: usize,
     /// Set if the command needs no values, only whether its keys exist.
     valueless: Option<ReadWindow>,
     is_evaluation_due: bool,
@@ -101,6 +103,7 @@ impl Snapshot {
             next: 0,
             running: 0,
             bytes: 0,
+            bytes_max: COMBINED_BYTES_MAX,
             now: Now::default(),
             is_voted: false,
             is_answered_from_read: false,
@@ -146,7 +149,7 @@ impl Snapshot {
     /// Begins with the record that the previous command on the same key was answered from, if any.
     pub(crate) fn follow(&mut self, previous: &Snapshot) {
         self.pages = previous.pages.clone();
-        self.next = 0;
+        (self.next, self.bytes_max) = (0, previous.bytes_max);
         if previous.is_answered_from_read {
             self.found[0] = previous.found[0].clone();
             (self.versions[0], self.next) = (previous.versions[0], 1);
@@ -196,7 +199,7 @@ impl Snapshot {
     pub(crate) fn evaluate(&self) -> Evaluated {
         let seed = self.now.mono_ns;
         let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
-        db.set_assembled_bytes_max(COMBINED_BYTES_MAX);
+        db.set_assembled_bytes_max(self.bytes_max);
         for (key, found) in self.keys.iter().zip(&self.found) {
             db.place(key.clone(), found.clone());
         }
@@ -312,10 +315,10 @@ impl Snapshot {
                 let part = part as usize;
                 self.versions[part] = version;
                 self.bytes += value.as_ref().map_or(0, Bytes::len);
-                if self.bytes > COMBINED_BYTES_MAX {
+                if self.bytes > self.bytes_max {
                     let text = format!(
-                        "ERR the values of these keys are longer than {COMBINED_BYTES_MAX} bytes \
-                        together"
+                        "ERR the values of these keys are longer than {} bytes together",
+                        self.bytes_max
                     );
                     return self.fail(Reply::Error(text.into()));
                 }

@@ -274,7 +274,8 @@ config_fields! {
          actual delay follows the latency of recent reads.",
         "Too short: reads cause more work. Too long: one slow node delays reads.";
     value_bytes_max: u64 = VALUE_BYTES_MAX as u64, in 1..=VALUE_BYTES_MAX as u64, "bytes",
-        "The maximum size of a value, at most 16 MiB.",
+        "The maximum size of a value, at most 16 MiB. Unless it is lowered, databases also take \
+         strings of 512 MiB and elements of 256 MiB.",
         "If nodes have different limits, a write may succeed on one node and fail on another.";
     memory_max: u64 = 0, "bytes",
         "The memory limit of the process, at least 256 MB. It sizes all caches and buffers, and \

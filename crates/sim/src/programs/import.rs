@@ -248,6 +248,7 @@ impl Cluster for Import<'_> {
             }),
             partition_count: PARTITION_COUNT,
             value_bytes_max: VALUE_BYTES_MAX,
+            element_bytes_max: None,
             has_cuts: true,
         })
     }

@@ -181,16 +181,20 @@ impl Sink for Importer<'_> {
             return Ok(());
         };
         open.check(&piece)?;
-        let (what, bytes, limit) = match open.builder.key().kind {
+        let (what, bytes, (limit, cause)) = match open.builder.key().kind {
             Kind::String => {
                 open.string_bytes += piece.bytes();
                 (
                     "its value",
                     open.string_bytes,
-                    self.rules.string_bytes_max(),
+                    (self.rules.string_bytes_max(), ""),
                 )
             }
-            _ => ("an element", piece.bytes(), self.rules.element_bytes_max()),
+            _ => (
+                "an element",
+                piece.bytes(),
+                self.rules.element_limit(open.keyspace),
+            ),
         };
         if bytes <= limit {
             open.builder.piece(piece, &mut self.ready);
@@ -201,7 +205,7 @@ impl Sink for Importer<'_> {
         let obstacle = Obstacle {
             kind: Skip::Limits,
             key: Some((key.database, key.name.clone())),
-            why: format!("{what} has more than {limit} bytes"),
+            why: format!("{what} has more than {limit} bytes{cause}"),
         };
         self.discard()?;
         self.obstacle(obstacle)

@@ -142,11 +142,12 @@ impl Importer<'_> {
             return self.cannot_replay(&words, true, "uses keys of several slots");
         }
         let bytes: usize = words.iter().map(Bytes::len).sum();
-        if bytes > self.rules.element_bytes_max() {
+        let (limit, cause) = self.rules.element_limit(keyspace.flatten());
+        if bytes > limit {
             return self.cannot_replay(
                 &words,
                 true,
-                &format!("has {bytes} bytes, which is too many"),
+                &format!("has {bytes} bytes, but the limit is {limit}{cause}"),
             );
         }
         keyspace.map_or(Ok(()), |keyspace| self.push(keyspace, &first, words))

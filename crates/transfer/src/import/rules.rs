@@ -3,13 +3,15 @@
 use bytes::Bytes;
 use mds_commands::{is_marker, is_page};
 use mds_types::database::{DATABASE_COUNT, LIBRARIES, PREFIX_BYTES, database_of};
-use mds_types::limits::{KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
+use mds_types::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
+use crate::wire::State;
 use crate::{Keyspace, Obstacle, Skip, Slots};
 
-/// The longest element. A round may have to write it together with its neighbour, in 16 MiB.
-const ELEMENT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The longest element where values cannot be large. A round may have to write it together with its
+/// neighbour, in 16 MiB.
+const SHORT_ELEMENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Which databases of a source go where.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -58,6 +60,8 @@ pub struct Rules {
     pub skip: Vec<Skip>,
     /// The target's limit on the size of a value.
     pub value_bytes_max: usize,
+    /// See [`State::element_bytes_max`].
+    pub element_bytes_max: Option<usize>,
     /// The slots of the source, if it is one master of several.
     pub slots: Slots,
 }
@@ -68,12 +72,19 @@ impl Default for Rules {
             mapping: Mapping::All,
             skip: Vec::new(),
             value_bytes_max: VALUE_BYTES_MAX,
+            element_bytes_max: Some(ELEMENT_BYTES_MAX),
             slots: Slots::all(),
         }
     }
 }
 
 impl Rules {
+    /// Takes the limits of the target.
+    pub fn limit_to(&mut self, target: &State) {
+        self.value_bytes_max = target.value_bytes_max;
+        self.element_bytes_max = target.element_bytes_max;
+    }
+
     pub(super) fn string_bytes_max(&self) -> usize {
         match self.value_bytes_max < VALUE_BYTES_MAX {
             true => self.value_bytes_max,
@@ -81,8 +92,14 @@ impl Rules {
         }
     }
 
-    pub(super) fn element_bytes_max(&self) -> usize {
-        self.value_bytes_max.min(ELEMENT_BYTES_MAX)
+    /// The longest element of a keyspace, and the end of a sentence that says what limits it.
+    pub(super) fn element_limit(&self, keyspace: Keyspace) -> (usize, &'static str) {
+        let is_large = keyspace.is_some() && self.value_bytes_max >= VALUE_BYTES_MAX;
+        match self.element_bytes_max.filter(|_| is_large) {
+            Some(bytes @ ELEMENT_BYTES_MAX..) => (bytes, ""),
+            Some(bytes) => (bytes, " (a sixteenth of the node's memory_max)"),
+            None => (self.value_bytes_max.min(SHORT_ELEMENT_BYTES_MAX), ""),
+        }
     }
 
     /// The keyspace for a key. `None`: the user has chosen another database.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mds_commands::{Events, Growth, PageCache, Reply, Sizes};
 use mds_exec::{Allowance, Environment, Execution, LoadBatch, Loaded, Program};
 use mds_testdb::MemoryDatabase;
-use mds_types::limits::VALUE_BYTES_MAX;
+use mds_types::limits::{ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::random::SplitMix64;
 use mds_types::{FeatureLevel, Hlc, NodeId, PartitionId, Record, Version};
 
@@ -111,6 +111,7 @@ impl Inner {
         let environment = Environment {
             now_ms: NOW_MS,
             value_bytes_max: VALUE_BYTES_MAX,
+            element_bytes_max: keyspace.map(|_| ELEMENT_BYTES_MAX),
             seed: 0,
             tree_name: version,
             sizes: Sizes {
@@ -185,6 +186,7 @@ impl Cluster for Fake {
             load: self.lock().load.clone(),
             partition_count: PARTITIONS,
             value_bytes_max: VALUE_BYTES_MAX,
+            element_bytes_max: Some(ELEMENT_BYTES_MAX),
             has_cuts: false,
         })
     }

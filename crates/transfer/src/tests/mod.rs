@@ -3,6 +3,7 @@
 pub(crate) mod backups;
 mod fake;
 mod formats;
+mod large;
 mod loads;
 mod replicas;
 

@@ -16,9 +16,13 @@ pub(crate) fn write(stream: &Stream, now_ms: u64, out: &mut Vec<u8>) -> u16 {
         false => (form::STREAM_COUNTED, rdb::COMMON_VERSION),
     };
     let entries = Vec::from_iter(stream.entries.iter().map(|(id, fields)| (*id, fields)));
-    let nodes = entries.chunks(NODE_ENTRIES);
+    // A reader holds a whole node in memory, so a large entry gets its own.
+    let is_short =
+        |fields: &[Bytes]| fields.iter().map(Bytes::len).sum::<usize>() <= rdb::PIECE_BYTES_MAX;
+    let runs = entries.chunk_by(|one, next| is_short(one.1) && is_short(next.1));
+    let nodes = runs.flat_map(|run| run.chunks(NODE_ENTRIES));
     out.push(form);
-    rdb::put_length(out, nodes.len() as u64);
+    rdb::put_length(out, nodes.clone().count() as u64);
     nodes.for_each(|node| rdb::put_node(out, node));
     let (length, first) = (entries.len() as u64, stream.first());
     rdb::put_state(out, &state_of(stream, now_ms), length, first, is_new);

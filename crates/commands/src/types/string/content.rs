@@ -1,8 +1,8 @@
 //! Reads and changes parts of a string, whether it is plain or [paged](super::paged).
 //!
-//! `SET` always stores a plain string, so that `GET` needs one record. A string gets pages when a
-//! command changes a part of it and it is too long to be rewritten for that, or when its
-//! [expiry](crate::types::expire) keeps changing.
+//! `SET` stores a plain string if one record can hold it, so that `GET` reads only that. It gets
+//! pages when a command changes a part of it and it is too long to be rewritten for that, or when
+//! its [expiry](crate::types::expire) keeps changing.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -156,9 +156,9 @@ impl WorkingSet {
         !string.has_wide_leaves(self.sizes()) || string.len() > MOVED_BYTES_MAX
     }
 
-    /// A whole string as a value, in pages if it does not fit into a record.
+    /// A whole string as a value, in pages if it is too long for `SET`.
     pub(crate) fn string_data(&self, bytes: Bytes) -> Result<Data, Refusal> {
-        if bytes.len() <= self.bytes_max() || bytes.len() > self.string_bytes_max() {
+        if bytes.len() <= self.whole_string_bytes_max() || bytes.len() > self.string_bytes_max() {
             return self.check_length(bytes.len()).map(|()| Data::String(bytes));
         }
         let mut string = self.new_paged_string();

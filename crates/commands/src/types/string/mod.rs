@@ -75,7 +75,7 @@ impl Call<'_> {
 
     /// Refuses a string of this length if it exceeds the size limit.
     fn check_string_length(&self, length: usize) -> Result<(), Refusal> {
-        match length > self.db.bytes_max() {
+        match length > self.db.whole_string_bytes_max() {
             true => Err(self.db.over_limit(TOO_LONG)),
             false => Ok(()),
         }

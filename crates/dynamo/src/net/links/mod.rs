@@ -471,7 +471,7 @@ impl Links {
         let Some(link) = self.links.get_mut(&id).filter(|link| !link.is_given_up) else {
             return;
         };
-        let (bytes, more) = (wire::encoded_len(message), wire::MESSAGE_BYTES_MAX / 4);
+        let (bytes, more) = (wire::encoded_len(message), wire::MESSAGE_BYTES_MAX);
         if !link.is_full_for(message, bytes, (self.limits.0 + more, self.limits.1 + more)) {
             self.has_bulk |= Self::queue(&mut self.dirty, id, link, message, bytes);
             return;
@@ -490,6 +490,11 @@ impl Links {
         self.expect_transfer(now_ns, bytes);
         self.tell_all(&Message::LargeTransfer(LargeTransfer { bytes }));
         true
+    }
+
+    /// How long the largest of the announced transfers may take; zero if none is expected.
+    pub fn transfer_ns(&self) -> u64 {
+        self.transfer.0 * TRANSFER_NS_PER_BYTE
     }
 
     pub(crate) fn expect_transfer(&mut self, now_ns: u64, bytes: u64) {

@@ -161,6 +161,7 @@ pub(crate) fn environment_at(cx: &Context<'_>, key: &[u8], write_quorum: u8) -> 
         tree_name: Version::default(),
         now_ms: cx.now.wall_ms(),
         value_bytes_max: cx.config.value_bytes_max,
+        element_bytes_max: None,
         seed: cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes.rotate_left(32),
         sizes,
         level: cx.view.level,

@@ -6,18 +6,14 @@ use std::rc::Rc;
 use mds_commands::Reply;
 use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Program};
+use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Collection, Record, Version};
 
 use super::{Action, Command, Done, Obstacle, RUN_BYTES, Run, Source, Stop};
 use crate::api::RequestError;
 use crate::memory::LARGE_BYTES;
 use crate::paxos::{DAMAGED, script_bytes};
-
-/// The records that one command, script or transaction may write.
-const WRITTEN_BYTES_MAX: usize = 192 * 1024 * 1024;
-
-/// The reply of one command, script or transaction, as [`reply_bytes`] counts.
-const REPLY_BYTES_MAX: usize = 384 * 1024 * 1024;
+use crate::sequencer::limits::Limits;
 
 /// A batch is in memory this many times while it is replicated.
 const COPIES: usize = 4;
@@ -199,7 +195,7 @@ impl Run {
         if effects.is_torn || !effects.pages_wanted.is_empty() {
             return Err(RequestError::BadRequest(DAMAGED.to_owned()));
         }
-        let mut written = 0;
+        let (mut written, mut longest) = (0, 0);
         for (key, stored) in &effects.writes {
             check_key(key)?;
             let value = match &stored.body {
@@ -207,14 +203,18 @@ impl Run {
                 Body::Tombstone => 0,
             };
             written += mds_types::record::HEADER_BYTES + key.len() + value;
+            longest = longest.max(value);
         }
         let answered = replies
             .iter()
             .map(|(done, _)| reply_bytes(&done.reply))
             .sum();
+        let most = Limits::at(self.environment.level);
         let limits = [
-            ("what the command writes", written, WRITTEN_BYTES_MAX),
-            ("the reply", answered, REPLY_BYTES_MAX),
+            // Separator keys and the names of consumer groups are not cut into pages.
+            ("the index of the collection", longest, VALUE_BYTES_MAX),
+            ("what the command writes", written, most.written),
+            ("the reply", answered, most.reply),
         ];
         if let Some((what, bytes, limit)) = limits.into_iter().find(|it| it.1 > it.2) {
             return Err(RequestError::TooLarge { what, bytes, limit });

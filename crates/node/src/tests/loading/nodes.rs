@@ -154,6 +154,7 @@ impl Cluster for Nodes {
             load: self.world().load.clone(),
             partition_count: PARTITIONS,
             value_bytes_max: VALUE_BYTES_MAX,
+            element_bytes_max: None,
             has_cuts: false,
         })
     }

@@ -238,7 +238,7 @@ fn run(
 ) -> Result<ExitCode, Failure> {
     let started = Instant::now();
     if let Some(node) = node {
-        rules.value_bytes_max = node.state()?.value_bytes_max;
+        rules.limit_to(&node.state()?);
     }
     let mut check = Importer::new(rules.clone(), None);
     let fingerprint = files.read("checking", &mut check, &|| false)?;

@@ -40,7 +40,7 @@ struct Follower<'a> {
 pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Failure> {
     let (node, name) = (Node::connect(&args.node)?, server.name());
     let mut rules = args.rules(Some(server))?;
-    rules.value_bytes_max = node.state()?.value_bytes_max;
+    rules.limit_to(&node.state()?);
     let mut masters = server.masters()?;
     for master in &mut masters {
         let address = master.connection.address.clone();

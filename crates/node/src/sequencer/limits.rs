@@ -1,0 +1,34 @@
+//! The size limits of one command, script or transaction in a database.
+//!
+//! **Invariant**: a command, a batch and a reply each fit into a message that all members accept.
+
+use mds_types::FeatureLevel;
+use mds_types::limits::COMMAND_BYTES_MAX;
+
+const MIB: usize = 1024 * 1024;
+
+/// A command counts towards `pending_bytes_max` with at most this, which is half of the default.
+/// So the longest command is admitted, and leaves room for others.
+pub(super) const COUNTED_BYTES_MAX: usize = 128 * MIB;
+
+/// Limits in bytes.
+pub(super) struct Limits {
+    pub command: usize,
+    pub written: usize,
+    pub reply: usize,
+}
+
+impl Limits {
+    pub(super) fn at(level: FeatureLevel) -> Limits {
+        let [command, written, reply] = match level >= FeatureLevel::LARGE_VALUES {
+            true => [COMMAND_BYTES_MAX; 3],
+            // Older nodes close a link at a message of more than 512 MiB.
+            false => [256 * MIB, 192 * MIB, 384 * MIB],
+        };
+        Limits {
+            command,
+            written,
+            reply,
+        }
+    }
+}
