@@ -54,7 +54,7 @@ class Client:
         """The replies, with strings as text. The first error reply is raised."""
         parts = []
         for command in commands:
-            words = [str(word).encode() for word in command]
+            words = [str(word).encode(errors="surrogateescape") for word in command]
             parts += [b"*%d\r\n" % len(words), *(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)]
         self.socket.sendall(b"".join(parts))
         replies = [self.reply() for _ in commands]
@@ -71,7 +71,7 @@ class Client:
         if kind in "$*" and rest == "-1":
             return None
         if kind == "$":
-            return self.input.read(int(rest) + 2)[:-2].decode()
+            return self.input.read(int(rest) + 2)[:-2].decode(errors="surrogateescape")
         if kind == "*":
             return [self.reply() for _ in range(int(rest))]
         return ReplyError(rest) if kind == "-" else int(rest) if kind == ":" else rest
@@ -160,11 +160,16 @@ def start_cluster(
     first = Node(binary, home, first_port, options)
     stack.callback(first.stop)
     first.await_write()
+    return grow(first, count, stack)
+
+
+def grow(first: Node, count: int, stack: contextlib.ExitStack) -> list[Node]:
+    """Lets nodes join a single one, until there are so many."""
     nodes = [first]
-    for port in range(first_port + 1, first_port + count):
+    for port in range(first.port + 1, first.port + count):
         token = first.cli("token", "--dir", str(first.directory)).strip()
-        join = ["--join", f"127.0.0.1:{first_port + PEER_OFFSET}", "--token", token]
-        nodes.append(Node(binary, home, port, [*options, *join]))
+        join = ["--join", f"127.0.0.1:{first.port + PEER_OFFSET}", "--token", token]
+        nodes.append(Node(first.binary, first.directory.parent, port, [*first.options, *join]))
         stack.callback(nodes[-1].stop)
     if count >= 3:
         wait("three copies", lambda: f"{count} nodes, 3 copies" in first.log.read_text())

@@ -1,6 +1,8 @@
 //! Strings and elements that a database cuts into pages.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use mds_types::limits::{ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
 
@@ -28,10 +30,10 @@ fn element(number: u64, bytes: usize) -> Bytes {
     format!("{number:03}").repeat(bytes / 3).into()
 }
 
-fn bytes_of(stored: &Stored) -> usize {
+fn value_of(stored: &Stored) -> Bytes {
     match &stored.body {
-        Body::Value(bytes) | Body::Collection(_, bytes) => bytes.len(),
-        Body::Tombstone => 0,
+        Body::Value(bytes) | Body::Collection(_, bytes) => bytes.clone(),
+        Body::Tombstone => Bytes::new(),
     }
 }
 
@@ -74,7 +76,7 @@ fn large_elements_behave_like_others_and_leave_no_pages_behind() {
                 paged.vote(run).0 == model.vote(run).0,
                 "{read}: step {step}"
             );
-            assert!(paged.keys.values().all(|it| bytes_of(it) < LARGE));
+            assert!(paged.keys.values().all(|it| value_of(it).len() < LARGE));
             if step % 10 > 0 {
                 continue;
             }
@@ -110,15 +112,19 @@ fn an_element_beside_a_large_one_neither_reads_nor_writes_it() {
         for number in 0..60 {
             let value = element(number * 7 % 60, if number % 20 < 2 { LARGE } else { 9 });
             let (before, written) = (bench.keys.clone(), bench.written_bytes);
-            let (reply, used) = bench.run_on(&with(add, &value));
-            assert!(!matches!(reply, Reply::Error(_)));
-            let read: usize = used
-                .iter()
-                .filter_map(|it| before.get(it))
-                .map(bytes_of)
-                .sum();
+            let read = Rc::new(Cell::new(0));
+            let (reply, _) = bench.vote(|db| {
+                let (before, read) = (before.clone(), read.clone());
+                db.lend(usize::MAX, move |name| {
+                    let page = value_of(before.get(name)?);
+                    read.set(read.get() + page.len());
+                    Some(page)
+                });
+                db.run(&with(add, &value))
+            });
+            reply.unwrap();
             let own = bench.trees_of("k") * value.len();
-            assert!(read < LARGE, "{add} {number}");
+            assert!(read.get() < LARGE, "{add} {number}");
             assert!(
                 bench.written_bytes - written < own + LARGE,
                 "{add} {number}"
@@ -140,7 +146,7 @@ fn a_value_longer_than_a_record_is_stored_dumped_and_restored() {
         assert!(dump.len() > value.len());
         assert_eq!(bench.run(&with("RESTORE copy 0 $", &dump)), Reply::Ok);
         assert!(bench.run(&split("DUMP copy")) == Reply::Bulk(dump), "{add}");
-        assert!(bench.keys.values().all(|it| bytes_of(it) <= 1 << 20));
+        assert!(bench.keys.values().all(|it| value_of(it).len() <= 1 << 20));
     }
 }
 

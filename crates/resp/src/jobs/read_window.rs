@@ -1,4 +1,4 @@
-//! How many keys a command reads at a time, if it keeps none of their values.
+//! How many pages a command reads at a time, or how many keys if it keeps none of their values.
 //!
 //! A replica answers a read with the whole record, and the size is not known before. So the window
 //! starts small, grows with each short value, and shrinks at once for a long one.

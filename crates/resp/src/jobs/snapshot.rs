@@ -73,6 +73,8 @@ pub(crate) struct Snapshot {
     pub(crate) bytes_max: usize,
     /// Set if the command needs no values, only whether its keys exist.
     valueless: Option<ReadWindow>,
+    /// The pages of a large value could not all arrive within one timeout.
+    page_window: ReadWindow,
     is_evaluation_due: bool,
     now: Now,
     is_voted: bool,
@@ -92,6 +94,7 @@ impl Snapshot {
             program,
             // The record of a single key is kept, because later reads may follow this one.
             valueless: (is_exists && keys.len() > 1).then(ReadWindow::default),
+            page_window: ReadWindow::default(),
             is_evaluation_due: false,
             said: keys.len(),
             named: keys.len(),
@@ -162,7 +165,9 @@ impl Snapshot {
     }
 
     fn want_more(&mut self, wanted: &mut Vec<(u32, Op)>) {
-        let running_max = (self.valueless).map_or(GATHER_IN_FLIGHT_MAX as usize, ReadWindow::reads);
+        let pages = (self.next >= self.named).then_some(self.page_window);
+        let window = pages.or(self.valueless);
+        let running_max = window.map_or(GATHER_IN_FLIGHT_MAX as usize, ReadWindow::reads);
         while self.answer.is_none() && self.running < running_max {
             let Some(key) = self.keys.get(self.next).cloned() else {
                 break;
@@ -314,7 +319,11 @@ impl Snapshot {
                 }
                 let part = part as usize;
                 self.versions[part] = version;
-                self.bytes += value.as_ref().map_or(0, Bytes::len);
+                let bytes = value.as_ref().map_or(0, Bytes::len);
+                if part >= self.named {
+                    self.page_window.note(bytes);
+                }
+                self.bytes += bytes;
                 if self.bytes > self.bytes_max {
                     let text = format!(
                         "ERR the values of these keys are longer than {} bytes together",
@@ -352,6 +361,27 @@ mod tests {
     fn words(command: &str) -> Vec<Bytes> {
         let words = command.split(' ').map(|word| Bytes::from(word.to_owned()));
         words.collect()
+    }
+
+    #[test]
+    fn the_pages_of_a_large_value_are_read_8_mib_at_a_time() {
+        let mut job = Snapshot::new(vec!["k".into()], Program::builtin(words("GET k")));
+        let page = |number| Bytes::from(format!("\0p{{{number:031}"));
+        let (missing, is_torn, mut wanted) = ((0..800).map(page).collect(), false, Vec::new());
+        job.next = 1;
+        job.on_evaluated(Evaluated::Incomplete { missing, is_torn }, &mut wanted);
+        let (value, mut most) = (Bytes::from(vec![0; 128 << 10]), 0);
+        while let Some((part, _)) = wanted.pop() {
+            let read = Outcome::Read {
+                version: None,
+                value: Some(value.clone()),
+                expires_at_ms: None,
+                collection: None,
+            };
+            job.on_done(part, Ok(read), &mut wanted);
+            most = most.max(wanted.len());
+        }
+        assert_eq!((most, job.take_evaluation()), (64, true));
     }
 
     #[test]

@@ -161,3 +161,18 @@ fn a_cached_key_is_invalidated_by_any_node_and_all_are_when_a_node_is_lost() {
     });
     lab.stop();
 }
+
+#[test]
+fn a_string_longer_than_a_record_is_stored_in_a_database_only() {
+    let (lab, value) = (voting("long-string"), "v".repeat(17 << 20));
+    comes_to(&lab, 1, &["SET", "k", &value], "+OK");
+    comes_to(&lab, 2, &["STRLEN", "k"], &format!(":{}", value.len()));
+    let mut cluster = Client::connect(lab.resp_port(1)).unwrap();
+    assert!(
+        cluster
+            .call(&["SET", "k", &value])
+            .unwrap()
+            .contains("16777216")
+    );
+    lab.stop();
+}
