@@ -8,6 +8,7 @@ import json
 import os
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import time
@@ -42,13 +43,16 @@ def wait(what: str, holds: Callable[[], object], pause_s: float = 0.1) -> None:
 
 
 class Client:
-    """A connection that is logged in."""
+    """A connection that is logged in, unless `login` is empty."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, login: Command = (PASSWORD,), tls: ssl.SSLContext | None = None) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=PATIENCE_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
         self.input = self.socket.makefile("rb")
-        self.pipeline([("AUTH", PASSWORD)])
+        if login:
+            self.pipeline([("AUTH", *login)])
 
     def pipeline(self, commands: Sequence[Command]) -> list[Any]:
         """The replies, with strings as text. The first error reply is raised."""
@@ -64,7 +68,7 @@ class Client:
         return replies
 
     def reply(self) -> Any:
-        line = self.input.readline().decode()
+        line = self.input.readline().decode(errors="replace")
         if not line.endswith("\r\n"):
             raise ConnectionError("the node has closed the connection")
         kind, rest = line[0], line[1:-2]

@@ -110,6 +110,21 @@ impl User {
         Ok(())
     }
 
+    /// Denies these commands, named in lower case, wherever a rule or a selector allows any part
+    /// of one. Returns whether that has changed the user.
+    pub fn deny(&mut self, names: &BTreeSet<String>) -> bool {
+        let mut is_changed = false;
+        for permission in std::iter::once(&mut self.root).chain(&mut self.selectors) {
+            for name in names {
+                let command = CommandId::named(&name.to_ascii_uppercase());
+                if command.is_some_and(|it| permission.commands.allows_part_of(it)) {
+                    is_changed |= permission.commands.apply(name, false).is_ok();
+                }
+            }
+        }
+        is_changed
+    }
+
     fn add(&mut self, secret: Secret) {
         self.is_without_password = false;
         if !self.passwords.contains(&secret) {

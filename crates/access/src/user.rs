@@ -103,6 +103,13 @@ impl Commands {
             || (self.with_argument.iter()).any(|(its, name)| *its == command && is_named(name))
     }
 
+    /// Whether it allows a command, one of its subcommands, or one first argument of it.
+    pub(crate) fn allows_part_of(&self, command: CommandId) -> bool {
+        self.allows(command, None)
+            || command.subcommands().any(|(sub, _)| self.allows(sub, None))
+            || self.with_argument.iter().any(|(its, _)| *its == command)
+    }
+
     /// Whether nothing is forbidden.
     fn allows_everything(&self) -> bool {
         self.is_all && self.rules.is_empty()
@@ -131,10 +138,11 @@ impl Permission {
     }
 
     fn allows_everything(&self) -> bool {
-        self.commands.allows_everything()
-            && self.has_all_keys()
-            && self.has_all_channels()
-            && self.databases.is_none()
+        self.commands.allows_everything() && self.has_all_data()
+    }
+
+    fn has_all_data(&self) -> bool {
+        self.has_all_keys() && self.has_all_channels() && self.databases.is_none()
     }
 
     fn allows_database(&self, database: u8) -> bool {
@@ -222,6 +230,16 @@ impl User {
     /// Whether it may do everything, so that no command needs a closer look.
     pub fn may_do_everything(&self) -> bool {
         self.root.allows_everything()
+    }
+
+    /// Whether it can give any key of any database any value, as an import does: with `RESTORE`,
+    /// or after granting itself the commands.
+    pub fn may_import(&self) -> bool {
+        let commands = ["RESTORE", "ACL|SETUSER"].into_iter();
+        let mut commands = commands.filter_map(CommandId::named);
+        self.root.has_all_data()
+            && self.may_read_all_databases()
+            && commands.any(|it| self.root.commands.allows(it, None))
     }
 
     /// Whether it may give a command at all, whatever the keys.
@@ -448,5 +466,29 @@ mod tests {
         );
         assert_eq!(ask(&user, "PSUBSCRIBE news:*"), Ok(()));
         assert!(ask(&user, "PSUBSCRIBE news:1*").is_err(), "as in Redis");
+    }
+
+    #[test]
+    fn a_denied_command_leaves_every_selector() {
+        let names = ["config", "select"].map(str::to_owned).into();
+        let mut user = user("on +config|get (+@all) (+select|1)");
+        assert!(user.deny(&names));
+        assert!(ask(&user, "CONFIG GET a").is_err() && ask(&user, "SELECT 1").is_err());
+        assert!(!User::read("u", &user.describe()).deny(&names));
+    }
+
+    #[test]
+    fn an_import_gives_no_further_access() {
+        for (rules, may) in [
+            ("~* &* +@all -flushall -del -acl", true),
+            ("~* &* +@all -restore", true),
+            ("~* &* +@all -restore -acl", false),
+            ("~* &* +@all -select", false),
+            ("~a* &* +@all", false),
+            ("~* &* +@all db=0", false),
+            ("~* &* +select (~a +restore)", false),
+        ] {
+            assert_eq!(user(rules).may_import(), may, "{rules}");
+        }
     }
 }

@@ -134,6 +134,20 @@ async fn run_while_allowed(
 /// Why a user may not make a request.
 fn check(user: &User, asked: Option<&Asked>) -> Result<(), Refusal> {
     let Some(asked) = asked else { return Ok(()) };
+    // An import reads records as an export does, also where `rename-command` denies `SYNC`. The
+    // permission for backups covers the same data.
+    let may_back_up = |command| {
+        user.check(&Asked {
+            command,
+            ..asked.clone()
+        })
+        .is_ok()
+    };
+    if asked.command.entry().name == "SYNC"
+        && CommandId::named("MDS.BACKUP").is_some_and(may_back_up)
+    {
+        return Ok(());
+    }
     user.check(asked)
         .map_err(|denied| Refusal::new(StatusCode::FORBIDDEN, user.refusal(asked.command, &denied)))
 }

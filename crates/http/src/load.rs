@@ -1,7 +1,7 @@
 //! `/v1/load`: the keyspaces that an import has closed to clients, and its batches.
 //!
 //! The bodies are those of [`mds_transfer::wire`]. A batch may write any key, so only a user
-//! without restrictions may begin a load or send one.
+//! who can do that anyway may begin a load or send one.
 
 use std::time::Duration;
 
@@ -64,8 +64,9 @@ fn load_of(body: wire::Load) -> Result<Load, Refusal> {
 }
 
 fn admit(asker: &Asker) -> Result<(), Refusal> {
-    let why = "an import needs a user with all commands, keys and channels";
-    match asker.user.may_do_everything() {
+    let why = "an import needs a user with all keys, channels and databases, and the commands \
+        SELECT and RESTORE: check its ACL rules, and rename-command in redis.conf";
+    match asker.user.may_import() {
         true => Ok(()),
         false => Err(Refusal::new(StatusCode::FORBIDDEN, why)),
     }

@@ -173,7 +173,10 @@ async fn connection(
     };
     let who = Peer {
         addr: peer,
-        subject: stream.subject().map(Arc::from),
+        subject: stream
+            .subject()
+            .filter(|_| !tls.ignores_certificate_names)
+            .map(Arc::from),
     };
     let endless = Stopping(Some(stopping.clone()));
     let router = MapRequest::new(router, move |mut request: Request<Incoming>| {

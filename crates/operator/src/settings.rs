@@ -80,8 +80,8 @@ const SETTINGS: &[(&str, Kind)] = &[
 
 /// Settings that follow from the resource and the pod.
 #[rustfmt::skip]
-const RESERVED: [&str; 28] = [
-    "single_listen_extra", "token_file", "tls_client_cert_required",
+const RESERVED: [&str; 29] = [
+    "single_listen_extra", "token_file", "tls_client_cert_required", "sentinel_listen",
     "name", "data_dir", "fsync", "zone", "weight", "resp_listen", "http_listen", "peer_listen",
     "resp_advertise", "http_advertise", "peer_advertise", "moved_from", "seeds",
     "epoch_interval_ms", "ring_mode", "remove_after_ms", "tls_cert_file", "tls_key_file",

@@ -234,7 +234,10 @@ impl Frontend for RespFront {
     }
 
     fn on_endpoint(&mut self, conn: u64, endpoint: Endpoint) {
+        let port = self.shared.failover.settings.port;
         if let Some(conn) = self.conn_mut(conn) {
+            conn.client.is_sentinel_only =
+                matches!(endpoint, Endpoint::Tcp(own) if Some(own.port()) == port);
             conn.endpoint = Some(endpoint);
         }
     }
@@ -622,7 +625,7 @@ impl Frontend for RespFront {
         {
             self.shared.open_ids.remove(&conn.id);
             self.shared.monitors.ids.remove(&conn.id);
-            commands::forget_listener(&mut conn, &mut self.shared.subscriptions);
+            commands::forget_listener(&mut conn, &mut self.shared);
             self.shared.memory.untaken_bytes -= conn.output.counted;
             self.shared.throttle.forget(&conn);
         }

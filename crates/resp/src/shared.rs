@@ -84,6 +84,14 @@ impl Shared {
         }
     }
 
+    /// The table that holds a connection's subscriptions.
+    pub(crate) fn subscriptions_of(&mut self, conn: &Conn) -> &mut Subscriptions {
+        match conn.client.is_sentinel_only {
+            true => &mut self.failover.subscriptions,
+            false => &mut self.subscriptions,
+        }
+    }
+
     /// The most commands that a connection may have in progress.
     pub(crate) fn pipeline_max(&self, conn: &Conn) -> usize {
         self.memory

@@ -16,6 +16,7 @@
 //! 3. Redis clients, HTTP clients, and Redis clients that seem to have left each have a queue. The
 //!    queues take turns, and a change of a user waits for at most one login of each.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -77,6 +78,8 @@ pub(super) struct Authenticator {
     /// One permit, for the hash that is computed now.
     hashing: Arc<Semaphore>,
     failed: Arc<AtomicU64>,
+    /// Commands that no change grants to a user.
+    pub(super) denied_commands: Arc<BTreeSet<String>>,
 }
 
 impl Authenticator {
@@ -92,6 +95,7 @@ impl Authenticator {
             departed: Queue::new(DEPARTED_LOGINS_MAX),
             hashing: Arc::new(Semaphore::new(1)),
             failed: Arc::default(),
+            denied_commands: Arc::default(),
         })
     }
 
@@ -285,7 +289,8 @@ impl Authenticator {
             applied.map(|()| user)
         });
         let user = changed.await?;
-        let user = user.map_err(|error| refused(&error.to_string()))?;
+        let mut user = user.map_err(|error| refused(&error.to_string()))?;
+        user.deny(&self.denied_commands);
         match user.level() {
             needed if needed > level.max(FeatureLevel::USERS) => Err(refused(&format!(
                 "these rules need feature level {needed}, but the cluster is at level {level}: \

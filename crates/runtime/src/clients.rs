@@ -425,7 +425,9 @@ async fn client_task(shared: Rc<DataLoop>, conn: u64, socket: Socket) {
     let (mut input, mut taking) = (BytesMut::new(), Taking::default());
     let bytes_max = || read_bytes_max(&shared.memory);
     while let Some(layout) = socket.read(&mut input, bytes_max).await {
-        if let Some(name) = socket.take_subject() {
+        if let Some(name) = socket.take_subject()
+            && !shared.tls.ignores_certificate_names
+        {
             shared.apply_users();
             shared.front.borrow_mut().on_certificate(conn, &name);
         }

@@ -122,6 +122,8 @@ pub struct NodeConfig {
     pub peer_listen: String,
     /// Further addresses of the single Redis.
     pub single_listen_extra: Vec<std::net::SocketAddr>,
+    /// Commands that this node denies to every user that it changes, in lower case.
+    pub denied_commands: std::collections::BTreeSet<String>,
     /// The client ports stay closed while this is false. Each drops its copy when it listens.
     pub may_open: watch::Receiver<bool>,
     /// Client connections at most.
@@ -229,8 +231,9 @@ impl Runtime {
         let (pipelines_tx, pipelines) = mpsc::channel(CALLS_MAX);
         let (admin_tx, admin) = mpsc::channel(ADMIN_CALLS_MAX);
         let (reports_tx, reports) = watch::channel(None);
-        let access = Authenticator::new(view.clone(), admin_tx.clone())
+        let mut access = Authenticator::new(view.clone(), admin_tx.clone())
             .map_err(|error| NodeError::new("cannot get random numbers", error))?;
+        access.denied_commands = Arc::new(config.denied_commands.clone());
         let (peers_tx, peers) = mpsc::channel(ACCEPTED_PEERS_MAX);
         let (inquiries_tx, inquiries) = mpsc::channel(INQUIRIES_MAX);
         let (rdb_calls_tx, rdb_calls) = mpsc::channel(INQUIRIES_MAX);

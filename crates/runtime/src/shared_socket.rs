@@ -108,11 +108,20 @@ impl SharedSocket {
 
     /// One for a client, who may speak TLS.
     pub(super) fn for_client(stream: impl Into<Connection>, tls: &Tls) -> SharedSocket {
+        let stream = stream.into();
+        let own_port = || Some(stream.tcp()?.local_addr().ok()?.port());
+        let clients = match tls.tls_only_port {
+            Some(port) if own_port().is_none_or(|own| own == port) => Mode::Required,
+            _ => tls.clients,
+        };
         let speech = match tls.for_clients() {
-            Some(_) => Speech::Open(tls.clone()),
+            Some(_) => Speech::Open(Tls {
+                clients,
+                ..tls.clone()
+            }),
             None => Speech::Plain,
         };
-        SharedSocket::with(stream.into(), speech)
+        SharedSocket::with(stream, speech)
     }
 
     /// One for another node, past its handshake. What came behind that is put behind `input`.

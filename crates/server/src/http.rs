@@ -71,6 +71,7 @@ mod tests {
         let settings = Settings::from(Effective {
             config: config.clone(),
             origins: vec![Origin::Default; FIELDS.len()],
+            redis: Default::default(),
         });
         assert_eq!(settings.fields.len(), FIELDS.len(), "all are shown");
         let own = Settings {

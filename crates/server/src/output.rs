@@ -55,7 +55,7 @@ impl Failure {
             false => "error:",
         };
         // A closed standard error leaves nobody to tell.
-        let _ = writeln!(std::io::stderr(), "{label} {}", self.message);
+        let _ = writeln!(std::io::stderr(), "{label} {}", harmless(&self.message));
         ExitCode::from(self.code)
     }
 }
@@ -75,7 +75,7 @@ impl From<std::io::Error> for Failure {
 /// Tells people what they may want to know, beside the result.
 pub(crate) fn note(text: impl fmt::Display) {
     // A closed standard error leaves nobody to tell.
-    let _ = writeln!(std::io::stderr(), "note: {text}");
+    let _ = writeln!(std::io::stderr(), "note: {}", harmless(&text.to_string()));
 }
 
 /// Writes to standard output. A reader that went away (`| head`) is no failure.
@@ -105,7 +105,12 @@ pub(crate) fn progress(text: impl fmt::Display) {
 pub(crate) fn json(document: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(document)
         .map_err(|error| Failure::unavailable(format!("cannot write JSON: {error}")))?;
-    print(format!("{text}\n").as_bytes())
+    let escaped = replace_hidden(&text, |letter| {
+        let mut units = [0; 2];
+        let units = letter.encode_utf16(&mut units).iter();
+        units.map(|unit| format!("\\u{unit:04x}")).collect()
+    });
+    print(format!("{escaped}\n").as_bytes())
 }
 
 /// Prints a result: the document for programs, or the text for people.
@@ -187,8 +192,38 @@ fn shown(text: &str, is_terminal: bool) -> Cow<'_, str> {
     if !is_terminal {
         return Cow::Borrowed(text);
     }
-    let coloured = text.replace(GREEN, "\x1b[32m").replace(RED, "\x1b[31m");
-    Cow::Owned(coloured.replace(PLAIN, "\x1b[0m"))
+    Cow::Owned(replace_hidden(text, |letter| match letter {
+        GREEN => "\x1b[32m".to_owned(),
+        RED => "\x1b[31m".to_owned(),
+        PLAIN => "\x1b[0m".to_owned(),
+        _ => letter.escape_default().collect(),
+    }))
+}
+
+/// Whether a character is invisible, or acts on a terminal or on the direction of text. The marks
+/// for colours are among these.
+pub(crate) fn is_hidden(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}'
+            | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}'
+            | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
+}
+
+/// A user's text, with escapes for its hidden characters.
+pub(crate) fn harmless(text: &str) -> String {
+    replace_hidden(text, |letter| letter.escape_default().collect())
+}
+
+/// Line feeds and tabs stay.
+fn replace_hidden(text: &str, by: impl Fn(char) -> String) -> String {
+    let mut replaced = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match is_hidden(letter) && !matches!(letter, '\n' | '\t') {
+            true => replaced.push_str(&by(letter)),
+            false => replaced.push(letter),
+        }
+    }
+    replaced
 }
 
 /// Prints a table. Columns that a terminal has no room for are left out, the last ones first.
@@ -273,6 +308,8 @@ mod tests {
         let marked = format!("{RED}no{PLAIN}");
         assert_eq!(shown(&marked, true), "\x1b[31mno\x1b[0m");
         assert_eq!(shown(&marked, false), marked, "it is a user's text");
+        assert_eq!(shown("é\x1b\u{202e}\n", true), "é\\u{1b}\\u{202e}\n");
+        assert_eq!(shown(&harmless(&marked), true), "\\u{2062}no\\u{2063}");
     }
 
     #[test]

@@ -383,7 +383,11 @@ fn verifiers(path: &Path, pem: &[u8]) -> Result<Verifiers, TlsError> {
     let any = builder().allow_unauthenticated().build().map_err(wrong)?;
     let certified = builder().build().map_err(wrong)?;
     let nodes = node_verifier(&roots).map_err(wrong)?;
-    Ok((roots, [any, certified], nodes))
+    let authorities = pem::certificates(path, pem)?;
+    let clients = [any, certified].map(|inner| -> Arc<dyn ClientCertVerifier> {
+        Arc::new(Verifier(inner, Holder::Client(authorities.clone())))
+    });
+    Ok((roots, clients, nodes))
 }
 
 /// Accepts node certificates of these CAs.
@@ -391,14 +395,32 @@ pub(crate) fn node_verifier(
     roots: &Arc<RootCertStore>,
 ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
     let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-    Ok(Arc::new(NodeVerifier(builder.build()?)))
+    Ok(Arc::new(Verifier(builder.build()?, Holder::Node)))
 }
 
-/// Lets in only those whose certificate is a node's.
+/// The usual verification, adapted to who presents the certificate.
 #[derive(Debug)]
-struct NodeVerifier(Arc<dyn ClientCertVerifier>);
+struct Verifier(Arc<dyn ClientCertVerifier>, Holder);
 
-impl ClientCertVerifier for NodeVerifier {
+#[derive(Debug)]
+enum Holder {
+    /// Its certificate must have [`NODE_NAME`].
+    Node,
+    /// It may also present one of these certificates of the CA file, as OpenSSL allows.
+    Client(Vec<CertificateDer<'static>>),
+}
+
+/// Whether a certificate was rejected for being a CA's. Its validity period is checked before that.
+fn is_rejected_as_ca(error: &rustls::Error) -> bool {
+    matches!(error, rustls::Error::InvalidCertificate(CertificateError::Other(other))
+        if matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)))
+}
+
+impl ClientCertVerifier for Verifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.0.client_auth_mandatory()
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.0.root_hint_subjects()
     }
@@ -409,7 +431,16 @@ impl ClientCertVerifier for NodeVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let verified = self.0.verify_client_cert(end_entity, intermediates, now)?;
+        let verified = self.0.verify_client_cert(end_entity, intermediates, now);
+        let verified = match (&self.1, verified) {
+            (Holder::Client(authorities), Err(error))
+                if is_rejected_as_ca(&error) && authorities.contains(end_entity) =>
+            {
+                return Ok(ClientCertVerified::assertion());
+            }
+            (Holder::Client(_), verified) => return verified,
+            (Holder::Node, verified) => verified?,
+        };
         let is_node = EndEntityCert::try_from(end_entity).is_ok_and(|certificate| {
             let name = ServerName::try_from(NODE_NAME);
             name.is_ok_and(|name| certificate.verify_is_valid_for_subject_name(&name).is_ok())

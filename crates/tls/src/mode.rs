@@ -28,6 +28,10 @@ pub struct Tls {
     pub by_token: Option<AmongNodes>,
     /// Whether a client that uses TLS must have a certificate.
     pub requires_client_certificate: bool,
+    /// Whether a client's certificate logs nobody in.
+    pub ignores_certificate_names: bool,
+    /// A port that refuses clients without TLS, even where `clients` is optional.
+    pub tls_only_port: Option<u16>,
     /// For gossip.
     pub seal: Option<Arc<Seal>>,
     /// With clients.

@@ -105,7 +105,8 @@ pub(crate) fn library(lua: &Lua, host: &Host) -> mlua::Result<Table> {
                 line.truncate(LOG_BYTES_MAX);
             }
         }
-        let text = String::from_utf8_lossy(&line);
+        // Quoted, so that a script cannot begin a line of the log.
+        let text = format!("{:?}", String::from_utf8_lossy(&line));
         match level as i64 {
             0 => tracing::trace!("a script says: {text}"),
             1 => tracing::debug!("a script says: {text}"),

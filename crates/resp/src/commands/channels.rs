@@ -8,8 +8,9 @@ use mds_types::limits::VALUE_BYTES_MAX;
 
 use super::{Action, Call, Planned, reply};
 use crate::connection::Conn;
-use crate::pubsub::subscriptions::{SubscriptionKind, Subscriptions};
+use crate::pubsub::subscriptions::SubscriptionKind;
 use crate::reply::Protocol;
+use crate::shared::Shared;
 use mds_commands::{Args, Flags, Handler, Refusal, Reply, Spec, glob};
 
 /// What a client listens to from now on, or does not any more.
@@ -22,9 +23,9 @@ pub(crate) struct Listening {
 }
 
 /// `SUBSCRIBE`, `PSUBSCRIBE` and `SSUBSCRIBE`.
-pub(super) fn subscribe(call: &Call<'_>, kind: SubscriptionKind) -> Planned {
+pub(super) fn subscribe(call: &mut Call<'_>, kind: SubscriptionKind) -> Planned {
     let bytes_max = call.shared.memory.untaken_bytes_max;
-    let subscriptions = &call.shared.subscriptions;
+    let subscriptions = call.shared.subscriptions_of(call.conn);
     if subscriptions.bytes_with(call.command.args_from(1)) > bytes_max {
         return Err(format!(
             "OOM the subscriptions on this node would take more than {bytes_max} bytes \
@@ -51,11 +52,8 @@ fn listening(call: &Call<'_>, kind: SubscriptionKind, begins: bool) -> Action {
 
 /// Carries that out once nothing before it is left to answer: what is published then comes behind
 /// these words.
-pub(crate) fn listen(
-    conn: &mut Conn,
-    subscriptions: &mut Subscriptions,
-    listening: Listening,
-) -> Vec<Reply> {
+pub(crate) fn listen(conn: &mut Conn, shared: &mut Shared, listening: Listening) -> Vec<Reply> {
+    let subscriptions = shared.subscriptions_of(conn);
     let Listening {
         kind,
         mut names,
@@ -101,7 +99,8 @@ fn told(conn: &Conn, kind: SubscriptionKind, word: &'static str, name: Reply) ->
 }
 
 /// A client listens to nothing any more.
-pub(crate) fn forget_listener(conn: &mut Conn, subscriptions: &mut Subscriptions) {
+pub(crate) fn forget_listener(conn: &mut Conn, shared: &mut Shared) {
+    let subscriptions = shared.subscriptions_of(conn);
     for (kind, name) in std::mem::take(&mut conn.subscribed).iter() {
         subscriptions.remove(conn.id, *kind, name);
     }

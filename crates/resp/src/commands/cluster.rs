@@ -9,7 +9,9 @@
 //! to stop or unfit. Clients would get errors there.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use mds_cluster::{ClusterView, MemberState};
 use mds_commands::{Args, Reply, Spec};
@@ -23,6 +25,9 @@ use super::{Call, NO_CLUSTER, Planned, keyspace, reply};
 use crate::jobs::WalkKind;
 use crate::nodes::routing::Routing;
 
+/// The library that adds up what all masters answer to `DBSIZE`, `KEYS` and `SCAN`.
+const LETTUCE: &str = "Lettuce";
+
 pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
     if !call.is_cluster() {
         return Err(NO_CLUSTER.into());
@@ -30,6 +35,14 @@ pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
     let sub = call.arg(1).to_ascii_uppercase();
     if matches!(sub.as_slice(), b"NODES" | b"SLOTS" | b"SHARDS") {
         let host = host_and_port(&call.conn.peer).0.to_owned();
+        if call.conn.client.uses(LETTUCE) {
+            let map = hash_of(&ranges_now(call));
+            let given = &mut call.shared.map.given_to_lettuce;
+            match given.get_mut(&host) {
+                Some(known) => *known = map,
+                None => _ = given.push(host.clone(), map),
+            }
+        }
         let news = call.shared.failover.note(&[], &[host]);
         call.shared.peers.outgoing.extend(news);
     }
@@ -55,6 +68,30 @@ pub(super) fn cluster(call: &mut Call<'_>) -> Planned {
         }
         _ => call.other_subcommand(),
     }
+}
+
+/// The partitions whose keys a client counts and lists on other nodes. None, unless it is
+/// [`LETTUCE`] and its host has the present map: an outdated one may lack those nodes.
+pub(super) fn listed_elsewhere(call: &Call<'_>) -> BTreeSet<u16> {
+    if !call.is_cluster() || !call.conn.client.uses(LETTUCE) {
+        return BTreeSet::new();
+    }
+    let (host, ranges) = (host_and_port(&call.conn.peer).0, ranges_now(call));
+    if call.shared.map.given_to_lettuce.get(host) != Some(&hash_of(&ranges)) {
+        return BTreeSet::new();
+    }
+    let count = call.core.ring().partition_count();
+    let partition = |slot| partition_of_slot(slot, count).0;
+    let others = ranges
+        .iter()
+        .filter(|it| it.nodes.first() != Some(&call.view.me));
+    others
+        .flat_map(|it| partition(it.first)..=partition(it.last))
+        .collect()
+}
+
+fn hash_of(map: &[Range]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(map)
 }
 
 /// What a client hears that goes by the map, when it is to look at it again.
@@ -155,6 +192,7 @@ pub(crate) fn host_and_port(addr: &str) -> (&str, u16) {
 }
 
 /// Adjacent slots with the same nodes.
+#[derive(Hash)]
 struct Range {
     first: u16,
     last: u16,

@@ -44,7 +44,7 @@ pub(super) fn echo(call: &mut Call<'_>) -> Planned {
 }
 
 pub(super) fn reset(call: &mut Call<'_>) -> Planned {
-    forget_listener(call.conn, &mut call.shared.subscriptions);
+    forget_listener(call.conn, call.shared);
     call.shared.monitors.ids.remove(&call.conn.id);
     call.conn.reset();
     call.conn.log_out(&call.shared.users);

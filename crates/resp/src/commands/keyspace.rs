@@ -7,6 +7,7 @@ use mds_commands::{Args, Handler, Spec};
 use mds_types::database::DATABASE_COUNT;
 use mds_types::{FeatureLevel, PartitionId};
 
+use super::cluster::listed_elsewhere;
 use super::{Action, Call, Planned, SYNTAX_ERROR, acl, gather_reads, gather_writes, keyed};
 use crate::jobs::cursors::Position;
 use crate::jobs::{GatherKind, Job, RandomKey, Scan, Walk, WalkKind};
@@ -40,8 +41,10 @@ fn walk(kind: WalkKind, first: u32, end: u32) -> Planned {
     Ok(Action::run(Job::Walk(Walk::new(kind, first, end))))
 }
 
-fn walk_all(call: &Call<'_>, kind: WalkKind) -> Planned {
-    walk(kind, 0, call.partitions_seen()?.into())
+fn list_all(call: &Call<'_>, kind: WalkKind) -> Planned {
+    let mut walk = Walk::new(kind, 0, call.partitions_seen()?.into());
+    walk.skipped = listed_elsewhere(call);
+    Ok(Action::run(Job::Walk(walk)))
 }
 
 /// A walk over the one partition that a slot is in.
@@ -60,12 +63,12 @@ fn counted_database(call: &Call<'_>) -> Option<u32> {
 pub(super) fn dbsize(call: &mut Call<'_>) -> Planned {
     match counted_database(call).filter(|_| call.conn.session.consistency.read_quorum.is_none()) {
         Some(it) => walk(WalkKind::SequencedSize, it, it + 1),
-        None => walk_all(call, WalkKind::Size),
+        None => list_all(call, WalkKind::Size),
     }
 }
 
 pub(super) fn keys(call: &mut Call<'_>) -> Planned {
-    walk_all(call, WalkKind::Keys(Bytes::copy_from_slice(call.arg(1))))
+    list_all(call, WalkKind::Keys(Bytes::copy_from_slice(call.arg(1))))
 }
 
 /// With or without `ASYNC`, the reply comes when no key can be read any more.
@@ -87,7 +90,7 @@ pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
     if call.conn.space.database().is_some() && spec.handler == Handler::FlushAll {
         return walk(WalkKind::DeleteDatabases, 0, call.partition_count()?.into());
     }
-    walk_all(call, WalkKind::Delete)
+    walk(WalkKind::Delete, 0, call.partitions_seen()?.into())
 }
 
 pub(super) fn randomkey(call: &mut Call<'_>) -> Planned {
@@ -127,5 +130,6 @@ pub(super) fn scan(call: &mut Call<'_>) -> Planned {
     let position = Position::decode(cursor, partition_count).ok_or(INVALID_CURSOR)?;
     let mut scan = Scan::new(position, partition_count, count);
     (scan.pattern, scan.type_name) = (pattern, type_name);
+    scan.skipped = listed_elsewhere(call);
     Ok(Action::run(Job::Scan(scan)))
 }

@@ -290,7 +290,9 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     call.conn.client.last_command = Some(row.name);
     let begun = Begun::new(call.now, spec, row);
     let refusal = match row.takes(call.len()) {
-        true => acl::refusal(call, spec).or_else(|| channels::refusal(call, spec)),
+        true => acl::refusal(call, spec)
+            .or_else(|| channels::refusal(call, spec))
+            .or_else(|| sentinel::refusal(call, spec)),
         false => Some(wrong_number(row.name)),
     };
     let is_known = || row.check_level(call.view.level, || strings::words_of(call));

@@ -2,20 +2,38 @@
 //!
 //! Libraries for a plain Redis know one address. Nearly all of them can ask Redis Sentinel instead
 //! where the master is now, and ask another one when that is gone. Here each node answers such
-//! questions at its single port, and names itself as long as it serves.
+//! questions at its single port, and at its Sentinel port if it has one.
+//! [`failover`](crate::nodes::failover) decides which node it names.
 
-use mds_commands::{Args, Refusal, Reply};
+use mds_commands::{Args, Flags, Refusal, Reply, Spec};
 use mds_types::NodeId;
 
 use super::cluster::long_id;
 use super::{Call, Planned, reply};
+use crate::nodes::failover::needs_partner;
+
+/// Refuses data commands on the Sentinel port, whose subscribers would miss messages silently.
+pub(super) fn refusal(call: &Call<'_>, spec: &Spec) -> Option<Refusal> {
+    let is_allowed = !call.conn.client.is_sentinel_only
+        || spec.has(Flags::SUBSCRIBER)
+        || spec.has(Flags::NO_AUTH)
+        || matches!(
+            spec.name,
+            "SENTINEL" | "CLIENT" | "COMMAND" | "INFO" | "ROLE"
+        );
+    (!is_allowed)
+        .then(|| "ERR this is the Sentinel port: use the single-Redis port for data".into())
+}
 
 pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
     if call.shared.config.settings.single_port == 0 {
         return Err("ERR this node has no single-Redis port: set single_listen".into());
     }
     let sub = call.arg(1).to_ascii_uppercase();
-    let master = call.shared.failover.master(call.core);
+    let master = call
+        .shared
+        .failover
+        .master(needs_partner(call.conn), call.core);
     match sub.as_slice() {
         b"GET-MASTER-ADDR-BY-NAME" => {
             master_name(call)?;

@@ -18,6 +18,8 @@ pub(crate) struct ClientInfo {
     pub(crate) is_readonly: bool,
     pub(crate) follows_redirects: bool,
     pub(crate) is_no_touch: bool,
+    /// Whether it is connected to the Sentinel port.
+    pub(crate) is_sentinel_only: bool,
     pub(crate) last_command: Option<&'static str>,
     /// The times of its first input and of its last command.
     pub(crate) opened: Option<Now>,
@@ -25,6 +27,11 @@ pub(crate) struct ClientInfo {
 }
 
 impl ClientInfo {
+    /// Whether it has named this library with `CLIENT SETINFO`. Frameworks append their own name.
+    pub(crate) fn uses(&self, library: &str) -> bool {
+        self.library.starts_with(library.as_bytes())
+    }
+
     /// Its part of `RESET`.
     pub(super) fn reset(&mut self) {
         self.name = Bytes::new();

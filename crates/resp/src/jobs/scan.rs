@@ -1,5 +1,7 @@
 //! `SCAN` and `RANDOMKEY`: a few pages, one after the other.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use mds_commands::{Reply, glob, type_name};
 use mds_node::api::{Op, Outcome, RequestError, StatusPoll};
@@ -39,6 +41,8 @@ pub(crate) struct Scan {
     pub(crate) pattern: Option<Bytes>,
     /// The name of the type that keys have to have.
     pub(crate) type_name: Option<Bytes>,
+    /// Partitions whose keys it leaves out.
+    pub(crate) skipped: BTreeSet<u16>,
     count: usize,
     seen: usize,
     pages: u32,
@@ -58,6 +62,7 @@ impl Scan {
             after: None,
             pattern: None,
             type_name: None,
+            skipped: BTreeSet::new(),
             count: count.clamp(1, SCAN_RECORDS_MAX),
             seen: 0,
             pages: 0,
@@ -108,9 +113,14 @@ impl Scan {
                     (Stage::Recall(hash), None) => self.stage = Stage::Search(hash),
                     (Stage::Search(hash), Some(key)) if self.hash_of(key) != hash => {}
                     (Stage::Recall(_) | Stage::Search(_), _) => self.stage = Stage::List,
+                    (Stage::List, _) if self.skipped.contains(&self.partition) => {}
                     (Stage::List, _) => self.take_page(records, next.is_none()),
                 }
                 self.after = next;
+                while self.skipped.contains(&self.partition) {
+                    self.partition += 1;
+                    (self.stage, self.after) = (Stage::List, None);
+                }
             }
             result => self.error = Some(failed(result)),
         }

@@ -3,7 +3,7 @@
 //! A walk sees each partition at another moment. It is no snapshot. From feature level 11 on, the
 //! sequencer of a database counts or flushes it in one step, and only `KEYS` reads its partition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome, RequestError};
@@ -84,6 +84,8 @@ pub(crate) struct Walk {
     kind: WalkKind,
     next_partition: u32,
     end: u32,
+    /// Partitions that it leaves out.
+    pub(crate) skipped: BTreeSet<u16>,
     lanes: Vec<Lane>,
     keys: Vec<Bytes>,
     /// The approximate memory of the keys and their reply.
@@ -101,6 +103,7 @@ impl Walk {
             kind,
             next_partition: first,
             end,
+            skipped: BTreeSet::new(),
             lanes: Vec::new(),
             keys: Vec::new(),
             bytes: 0,
@@ -124,6 +127,9 @@ impl Walk {
     }
 
     fn next_partition(&mut self, lane: u32, wanted: &mut Vec<(u32, Op)>) {
+        while self.skipped.contains(&(self.next_partition as u16)) {
+            self.next_partition += 1;
+        }
         if self.next_partition >= self.end || self.is_over() {
             return;
         }

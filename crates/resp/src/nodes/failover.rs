@@ -16,6 +16,8 @@
 //!    is published.
 //! 4. Nodes tell each other their addresses, the names in use and the hosts of Cluster clients
 //!    ([`News`]). A client may ask one node, and depend on another.
+//! 5. A node names itself as the master while it serves. To a client that cannot survive the loss
+//!    of both at once ([`needs_partner`]) it names another node, and keeps to it while that serves.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -30,6 +32,7 @@ use crate::commands::host_and_port;
 use crate::connection::Conn;
 use crate::connection::space::Space;
 use crate::front::{Pending, RespFront};
+use crate::pubsub::subscriptions::Subscriptions;
 use crate::slab::Key;
 
 /// Where Sentinel announces a new master.
@@ -43,7 +46,7 @@ const SWITCH_AFTER: [Duration; 2] = [Duration::from_millis(400), Duration::from_
 const NAMES_MAX: usize = 256;
 
 /// The most hosts of Cluster clients that are remembered.
-const HOSTS_MAX: usize = 4_096;
+pub(super) const HOSTS_MAX: usize = 4_096;
 
 /// Longer names are answered, but not remembered.
 const NAME_BYTES_MAX: usize = 256;
@@ -56,6 +59,8 @@ pub struct SentinelSettings {
     pub address: String,
     /// The names that `SENTINEL MASTERS` always lists.
     pub names: Vec<String>,
+    /// The port that serves only Sentinel clients.
+    pub port: Option<u16>,
 }
 
 /// The latest distinct texts, oldest first.
@@ -91,6 +96,10 @@ pub(crate) struct Failover {
     cluster_hosts: Latest<HOSTS_MAX>,
     /// Members that do not serve, since when, and how often that was published.
     down: BTreeMap<NodeId, (u64, usize)>,
+    /// Those of the Sentinel port, which receive only `+switch-master`.
+    pub(crate) subscriptions: Subscriptions,
+    /// The other node that was last named as the master.
+    partner: Option<NodeId>,
     was_serving: bool,
     /// A request has found no quorum since most members went down.
     is_cut_off: bool,
@@ -140,9 +149,30 @@ impl Failover {
         self.note(&news.master_names, &news.cluster_hosts);
     }
 
-    /// The node that Sentinel clients should use: this one while it serves.
-    pub(crate) fn master(&self, core: &dyn Submit) -> Option<NodeId> {
-        first_serving(core).filter(|_| !(self.is_cut_off && are_most_down(core)))
+    /// The node that a Sentinel client should use.
+    pub(crate) fn master(&mut self, needs_partner: bool, core: &dyn Submit) -> Option<NodeId> {
+        let first = first_serving(core).filter(|_| !(self.is_cut_off && are_most_down(core)))?;
+        if !needs_partner {
+            return Some(first);
+        }
+        // Each node begins with its successor, which spreads the clients.
+        let view = core.view();
+        let members = view.members.range(view.me..).chain(&view.members);
+        let mut nodes = self
+            .partner
+            .into_iter()
+            .chain(members.map(|(node, _)| *node));
+        self.partner = nodes.find(|node| core.serves(*node) && self.is_reachable(*node, core));
+        self.partner.or(Some(first))
+    }
+
+    /// Whether another node has a single-Redis port that this node's clients can connect to.
+    fn is_reachable(&self, node: NodeId, core: &dyn Submit) -> bool {
+        let is_local = |address: &str| is_loopback(host_and_port(address).0);
+        let known = self.addresses.get(&node).zip(core.view().info(node));
+        known.is_some_and(|(address, info)| {
+            !is_local(address) || is_local(&info.peer_addr) && is_local(&self.settings.address)
+        })
     }
 
     /// Where clients reach a node's single-Redis port.
@@ -164,18 +194,14 @@ impl Failover {
             return Some((host.to_owned(), port));
         }
         let hosts = [&info.resp_addr, &info.peer_addr].map(|addr| host_and_port(addr).0);
-        let is_loopback = |host: &&str| host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         let hosts = hosts.into_iter().filter(|host| !host.is_empty());
-        Some((hosts.min_by_key(is_loopback)?.to_owned(), port))
+        Some((hosts.min_by_key(|host| is_loopback(host))?.to_owned(), port))
     }
 
-    /// The `+switch-master` messages that are due, on a node that knows most members to serve.
-    fn switches(&mut self, now: Now, core: &dyn Submit) -> Vec<Publish> {
+    /// The nodes whose loss is to be published now, by a node that knows most members to serve.
+    fn due_switches(&mut self, now: Now, core: &dyn Submit) -> Vec<NodeId> {
         let members = &core.view().members;
         let is_down = |node: &NodeId| members.contains_key(node) && !core.serves(*node);
-        let Some(master) = first_serving(core) else {
-            return Vec::new();
-        };
         self.down.retain(|node, _| is_down(node));
         let mut due = Vec::new();
         for node in members.keys().copied().filter(is_down) {
@@ -186,20 +212,34 @@ impl Failover {
                 due.push(node);
             }
         }
-        let address = |node| self.address(node, core);
-        let mut messages = Vec::new();
-        for (old, new) in due
-            .into_iter()
-            .filter_map(|old| address(old).zip(address(master)))
-        {
-            messages.extend(self.names.0.keys().map(|name| Publish {
-                channel: Bytes::from_static(SWITCH_CHANNEL.as_bytes()),
-                message: format!("{name} {} {} {} {}", old.0, old.1, new.0, new.1).into(),
-                is_sharded: false,
-            }));
-        }
-        messages
+        due
     }
+
+    /// One `+switch-master` message for each name in use.
+    fn switches(&mut self, old: NodeId, to_partner: bool, core: &dyn Submit) -> Vec<Publish> {
+        let new = self
+            .master(to_partner, core)
+            .and_then(|new| self.address(new, core));
+        let Some((old, new)) = self.address(old, core).zip(new) else {
+            return Vec::new();
+        };
+        let message = |name| Publish {
+            channel: Bytes::from_static(SWITCH_CHANNEL.as_bytes()),
+            message: format!("{name} {} {} {} {}", old.0, old.1, new.0, new.1).into(),
+            is_sharded: false,
+        };
+        self.names.0.keys().map(message).collect()
+    }
+}
+
+/// Whether a client needs a master other than its Sentinel. With its default timeouts, go-redis
+/// never gives up on a Sentinel that does not answer.
+pub(crate) fn needs_partner(conn: &Conn) -> bool {
+    conn.client.uses("go-redis")
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 /// This node if it serves, or else another one that does.
@@ -240,9 +280,26 @@ impl RespFront {
         }
     }
 
+    /// Names the same master to each subscriber as its next question would.
+    fn publish_switch(&mut self, old: NodeId, core: &dyn Submit) {
+        for to_partner in [false, true] {
+            for message in self.shared.failover.switches(old, to_partner, core) {
+                let mut receivers = self.shared.subscriptions.receivers(&message);
+                receivers.extend(self.shared.failover.subscriptions.receivers(&message));
+                receivers.retain(|(id, _)| {
+                    let conn = self.by_id.get(id).and_then(|key| self.conns.get(*key));
+                    conn.is_some_and(|conn| needs_partner(conn) == to_partner)
+                });
+                self.deliver(receivers);
+            }
+        }
+    }
+
     /// Closes connections and publishes switches, if a node has stopped serving.
     pub(crate) fn fail_over(&mut self, now: Now, core: &dyn Submit) {
         let failover = &mut self.shared.failover;
+        // Other nodes are not told of these.
+        failover.subscriptions.take_changed();
         let is_serving = core.serves(core.view().me);
         let has_stopped = std::mem::replace(&mut failover.was_serving, is_serving) && !is_serving;
         if are_most_down(core) {
@@ -250,8 +307,8 @@ impl RespFront {
             failover.down.clear();
         } else {
             failover.is_cut_off = false;
-            for message in failover.switches(now, core) {
-                self.deliver_message(&message);
+            for old in failover.due_switches(now, core) {
+                self.publish_switch(old, core);
             }
         }
         if has_stopped && !core.is_leaving() && core.view().members.len() > 1 {

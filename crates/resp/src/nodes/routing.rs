@@ -17,7 +17,9 @@
 use std::time::Duration;
 
 use mds_protocol::Placement;
-use mds_types::{NodeId, PartitionId, TopologyVersion};
+use mds_types::{FifoMap, NodeId, PartitionId, TopologyVersion};
+
+use super::failover::HOSTS_MAX;
 
 /// Bits of chance against which a client goes by the map. [`MISSES_MAX`] runs cost four of them,
 /// and the choice among maps less than two.
@@ -40,6 +42,8 @@ pub(crate) struct SlotMap {
     next_look_ns: u64,
     /// The cached result of [`SlotMap::own_bits`], with its ring version.
     own_bits: (TopologyVersion, f32),
+    /// A hash of the map that Lettuce has last got from this node, by its host.
+    pub(crate) given_to_lettuce: FifoMap<String, u64, HOSTS_MAX>,
 }
 
 impl SlotMap {

@@ -288,7 +288,7 @@ impl RespFront {
                 self.start(now, key, action, core);
             }
             Action::Listen(listening) => {
-                let all = commands::listen(conn, &mut self.shared.subscriptions, listening);
+                let all = commands::listen(conn, &mut self.shared, listening);
                 let mut all = all.into_iter();
                 // In a transaction the command has one place, and further replies follow `EXEC`'s.
                 let is_queued = conn.transaction.deferred.is_some();

@@ -16,7 +16,9 @@ use crate::slab::Key;
 /// themselves, and a Sentinel client has to stay for this node's own `+switch-master`.
 fn needs_other_nodes(conn: &Conn) -> bool {
     let names = || conn.subscribed.iter().map(|(_, name)| name);
-    names().any(|name| name != INVALIDATE_CHANNEL) && names().all(|name| name != SWITCH_CHANNEL)
+    !conn.client.is_sentinel_only
+        && names().any(|name| name != INVALIDATE_CHANNEL)
+        && names().all(|name| name != SWITCH_CHANNEL)
 }
 
 impl RespFront {
@@ -107,7 +109,7 @@ impl RespFront {
         self.deliver(self.shared.subscriptions.receivers(message));
     }
 
-    fn deliver(&mut self, receivers: Vec<(u64, Reply)>) {
+    pub(crate) fn deliver(&mut self, receivers: Vec<(u64, Reply)>) {
         for (id, said) in receivers {
             self.push_to(id, std::slice::from_ref(&said));
         }

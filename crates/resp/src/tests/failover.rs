@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mds_node::api::Submit;
-use mds_node::front::Frontend;
+use mds_node::front::{Endpoint, Frontend};
 use mds_node::wire::News;
 use mds_types::slot::partition_of;
 use mds_types::{ClusterConfig, NodeId};
@@ -68,6 +68,85 @@ fn a_node_that_has_lost_most_members_does_not_name_itself() {
     assert_eq!(pass(&mut client, 5_000), "");
 }
 
+/// A connection of go-redis to a node whose peers have reported these addresses.
+fn go_redis(addresses: [&str; 2]) -> Client {
+    let mut client = single();
+    for (node, address) in ALL[1..].iter().zip(addresses) {
+        let single_addr = address.to_owned();
+        client.front.on_news(
+            *node,
+            News {
+                single_addr,
+                ..News::default()
+            },
+        );
+    }
+    client.text("hello 3");
+    client.text("client setinfo lib-name go-redis(,go1.24)");
+    client
+}
+
+#[test]
+fn go_redis_gets_another_node_than_its_sentinel_and_keeps_it() {
+    let master = |client: &mut Client| client.text("sentinel get-master-addr-by-name shop");
+    let mut client = go_redis(["db2:6379", "db3:6379"]);
+    client.text("subscribe +switch-master");
+    assert!(master(&mut client).contains("db2"));
+    client.core.unready = vec![NodeId(2)];
+    let heard = pass(&mut client, 750);
+    assert!(heard.contains("shop db2 6379 db3 6379") && !heard.contains("6101"));
+    client.core.unready.clear();
+    assert!(master(&mut client).contains("db3"));
+    assert!(master(&mut go_redis(["", "127.0.0.1:6379"])).contains("6101"));
+}
+
+#[test]
+fn subscribers_of_the_sentinel_port_get_only_switches() {
+    let mut client = single();
+    let port = Endpoint::Tcp(([127, 0, 0, 1], 26_379).into());
+    client.front.on_endpoint(CONN, port);
+    assert!(client.text("get k").contains("Sentinel port"));
+    client.text("sentinel master mymaster");
+    client.text("psubscribe *");
+    client.front.deliver_message(&mds_node::wire::Publish {
+        channel: "orders".into(),
+        message: "1".into(),
+        is_sharded: false,
+    });
+    assert_eq!(pass(&mut client, 250), "");
+    client.core.unready = vec![NodeId(2)];
+    assert!(pass(&mut client, 750).contains("+switch-master"));
+}
+
+#[test]
+fn lettuce_finds_each_key_once_while_its_map_is_current() {
+    let counts = |client: &mut Client| {
+        let size = client.text("dbsize")[1..].trim().parse().unwrap();
+        let [keys, scan] =
+            ["keys *", "scan 0 count 1000"].map(|it| client.text(it).matches("key:").count());
+        [size, keys, scan]
+    };
+    let mut total = 0;
+    // The last node has no slots.
+    for me in [1, 2, 3, 4].map(NodeId) {
+        let mut client = Client::new();
+        for number in 0..30 {
+            client.text(&format!("set key:{number} v"));
+        }
+        Arc::make_mut(&mut client.core.view).me = me;
+        client.text("cluster nodes");
+        client.text("client setinfo lib-name Lettuce");
+        assert_eq!(counts(&mut client), [30; 3], "a standalone client");
+        client.text("cluster nodes");
+        let own = counts(&mut client);
+        assert_eq!(own, [own[0]; 3]);
+        total += own[0];
+        client.core.unready = vec![NodeId(2)];
+        assert_eq!(counts(&mut client), [30; 3], "an outdated map");
+    }
+    assert_eq!(total, 30);
+}
+
 #[test]
 fn nothing_is_published_without_sentinel_clients() {
     let mut client = single();
@@ -128,7 +207,7 @@ fn the_first_refusal_at_a_node_that_is_cut_off_sends_a_client_elsewhere() {
         client.core.failures.push_back(refusal);
         client.text("get k");
         assert_eq!(client.front.must_close_now(CONN), is_closed);
-        let master = client.front.shared.failover.master(&client.core);
+        let master = client.front.shared.failover.master(false, &client.core);
         assert_eq!(master.is_none(), client.core.unready.len() == 2);
     }
 }

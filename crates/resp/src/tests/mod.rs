@@ -71,6 +71,7 @@ impl Client {
         let sentinel = SentinelSettings {
             address: format!(":{}", settings.single_port),
             names: vec!["mymaster".to_owned()],
+            port: Some(26_379),
         };
         let mut front = RespFront::with_settings(1, settings).with_sentinel(sentinel);
         front.open(CONN, "192.0.2.1:5555".to_owned());

@@ -12,7 +12,7 @@ use serde::Serialize;
 use ureq::http::{Method, StatusCode};
 
 use super::NodeArgs;
-use super::keyspace::{KeyspaceArgs, TRY_DATABASE_0};
+use super::keyspace::{DATABASE_0_UNCHANGED, KeyspaceArgs, TRY_DATABASE_0};
 use crate::client::{Call, Client, ClientError, Reply};
 use crate::config::units;
 use crate::http::bodies::{PageBody, RecordBody, ReplicasBody, WrittenBody};
@@ -167,9 +167,14 @@ pub(super) fn with_patience(call: Call<'_>, timeout_ms: Option<u32>) -> Call<'_>
     }
 }
 
-/// Whether database 0 has a key. It asks the replicas, so that nothing is repaired.
+/// Whether database 0 has a key.
 pub(super) fn is_in_database_0(client: &Client, key: &OsString) -> bool {
-    let path = key_path_under("/v1/replicas/", key, &[("db", text(Some(0)))]);
+    exists(client, key, Some(0))
+}
+
+/// It asks the replicas, so that nothing is repaired.
+fn exists(client: &Client, key: &OsString, database: Option<u8>) -> bool {
+    let path = key_path_under("/v1/replicas/", key, &[("db", text(database))]);
     let found = client.get::<ReplicasBody>(&path);
     found.is_ok_and(|found| found.replicas.iter().any(|one| one.state == "value"))
 }
@@ -203,12 +208,10 @@ pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
         };
         return output::json(&record);
     }
-    output::print(&reply.body)?;
-    if std::io::stdout().is_terminal() {
-        // So that the prompt begins on a line of its own. A pipe gets the value's bytes only.
-        output::print(b"\n")?;
+    match std::io::stdout().is_terminal() {
+        true => output::line(output::harmless(&String::from_utf8_lossy(&reply.body))),
+        false => output::print(&reply.body),
     }
-    Ok(())
 }
 
 /// `put` by the name of Redis' command, whose users expect database 0.
@@ -258,6 +261,17 @@ pub(super) fn del(args: &DelArgs) -> Result<(), Failure> {
     ];
     let call = Call::new(Method::DELETE, key_path(&args.key, &parameters));
     let call = only_if_version(call, args.if_version);
+    let client = args.node.client()?;
+    if args.keyspace.db.is_none() && is_in_database_0(&client, &args.key) {
+        if args.write.retry_token.is_none() && !exists(&client, &args.key, None) {
+            // A replica that has not answered may have the key.
+            write_answer(&args.node, &with_patience(call, args.write.timeout_ms))?;
+            return Err(Failure::not_found(format!(
+                "the Cluster port has no such key, but {TRY_DATABASE_0}"
+            )));
+        }
+        output::note(DATABASE_0_UNCHANGED);
+    }
     write(call, &args.write, &args.node)
 }
 
@@ -426,7 +440,7 @@ impl Listed<'_> {
 pub(super) fn shown(encoded: &str) -> String {
     let decoded = percent_decode(encoded).and_then(|bytes| String::from_utf8(bytes).ok());
     match decoded {
-        Some(text) if !text.chars().any(char::is_control) => text,
+        Some(text) if !text.contains(output::is_hidden) => text,
         _ => encoded.to_owned(),
     }
 }
@@ -489,5 +503,8 @@ mod tests {
         assert_eq!(shown("a%20b"), "a b");
         assert_eq!(shown("%FF"), "%FF");
         assert_eq!(shown("a%0Ab"), "a%0Ab");
+        for hidden in ["a%E2%81%A2red", "b%E2%80%AEgnp.exe"] {
+            assert_eq!(shown(hidden), hidden);
+        }
     }
 }

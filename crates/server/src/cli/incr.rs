@@ -6,8 +6,8 @@ use clap::Args;
 use ureq::http::Method;
 
 use super::NodeArgs;
-use super::data::{key_path_under, text, with_patience, write_answer};
-use super::keyspace::KeyspaceArgs;
+use super::data::{is_in_database_0, key_path_under, text, with_patience, write_answer};
+use super::keyspace::{DATABASE_0_UNCHANGED, KeyspaceArgs};
 use crate::client::{Call, ClientError};
 use crate::config::units;
 use crate::http::percent_encode;
@@ -44,6 +44,9 @@ pub(super) fn incr(args: &IncrArgs) -> Result<(), Failure> {
     let path = key_path_under("/v1/incr/", &args.key, &parameters);
     let call = with_patience(Call::new(Method::POST, path).body(b""), args.timeout_ms);
     let reply = write_answer(&args.node, &call)?;
+    if args.keyspace.db.is_none() && is_in_database_0(&args.node.client()?, &args.key) {
+        output::note(DATABASE_0_UNCHANGED);
+    }
     let body = String::from_utf8_lossy(&reply.body);
     match digits(&body) {
         _ if args.node.json => output::print(&reply.body)?,

@@ -13,6 +13,10 @@ pub(super) const DB_VARIABLE: &str = "MYDATASTORE_DB";
 pub(super) const TRY_DATABASE_0: &str =
     "database 0 of the single-Redis port has a match: add --db 0";
 
+/// What a command adds that changes a key without `--db`, if database 0 has one of that name.
+pub(super) const DATABASE_0_UNCHANGED: &str = "this changes a key of the Cluster port. To change \
+    the key of this name in database 0 of the single-Redis port, add --db 0";
+
 /// The option of the commands that name keys.
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct KeyspaceArgs {

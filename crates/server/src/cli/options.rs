@@ -25,8 +25,15 @@ const TLS_OPTIONS: [&str; 3] = ["ca", "cert", "cert-key"];
 ///
 /// # Errors
 /// What is wrong with it; also help and version, as clap has them.
-pub(super) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+pub(super) fn parse(mut words: Vec<OsString>) -> Result<Cli, clap::Error> {
     let root = super::help::command();
+    if words
+        .get(1)
+        .and_then(|it| it.to_str())
+        .is_some_and(is_for_redis_server)
+    {
+        words.insert(1, "start".into());
+    }
     let (path, mut words) = behind_the_name(&root, words);
     if let [_, command] = path[..]
         && command.get_name() == "start"
@@ -51,6 +58,14 @@ pub(super) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
             clap::Error::raw(ErrorKind::UnknownArgument, format!("{message}\n"))
         })
     })
+}
+
+/// Whether a first argument is one of `redis-server`. A container gets it in the place of `start`.
+fn is_for_redis_server(word: &str) -> bool {
+    match word.strip_prefix("--").and_then(|it| it.split('=').next()) {
+        Some(option) => option != "user" && crate::start::is_directive(option),
+        None => word.ends_with(".conf"),
+    }
 }
 
 /// The commands that a line names, from the root down, and the line with all options behind the

@@ -80,7 +80,7 @@ fn print(reply: &Value, node: &NodeArgs) -> Result<(), Failure> {
     if node.json {
         output::json(reply)?;
     } else if std::io::stdout().is_terminal() {
-        output::line(readable(reply))?;
+        output::line(output::harmless(&readable(reply)))?;
     } else {
         output::print(&raw(reply))?;
     }

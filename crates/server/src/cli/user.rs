@@ -86,10 +86,10 @@ fn row(user: &UserBody) -> [String; 4] {
     };
     let may_log_in = if user.is_on { "yes" } else { "no" };
     [
-        user.name.clone(),
+        output::harmless(&user.name),
         may_log_in.to_owned(),
         password,
-        user.rules.clone(),
+        output::harmless(&user.rules),
     ]
 }
 

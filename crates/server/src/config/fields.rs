@@ -181,6 +181,10 @@ config_fields! {
     single_listen_extra: Vec<SocketAddr> = Vec::new(), "ip:port,...",
         "Further listen addresses of the single-Redis port, such as an IPv6 address.",
         "The node does not start if one of them is in use or does not exist on this machine.";
+    sentinel_listen: Option<SocketAddr> = None, "ip:port",
+        "A listen address for Sentinel clients alone, whose subscribers receive no messages of \
+         applications. Empty: disabled. The single-Redis port answers Sentinel clients too.",
+        "The node does not start if the port is in use.";
     unix_socket: Option<PathBuf> = None, "path",
         "A Unix socket that serves the same databases as the single-Redis port, without TLS. \
          Empty: disabled.",

@@ -97,6 +97,18 @@ pub struct Effective {
     pub config: NodeConfig,
     /// One for each of [`FIELDS`].
     pub origins: Vec<Origin>,
+    pub(crate) redis: RedisOptions,
+}
+
+/// The directives of redis.conf that a running node needs, and that no setting stands for.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct RedisOptions {
+    pub(crate) tls_port: Option<u16>,
+    /// `tls-auth-clients-user off`.
+    pub(crate) ignores_certificate_names: bool,
+    /// The commands of `rename-command`, in lower case.
+    pub(crate) denied_commands: std::collections::BTreeSet<String>,
+    pub(crate) maxmemory: mds_resp::Maxmemory,
 }
 
 impl Effective {
@@ -129,6 +141,7 @@ impl Effective {
         let mut effective = Effective {
             config: NodeConfig::default(),
             origins: vec![Origin::Default; FIELDS.len()],
+            redis: RedisOptions::default(),
         };
         for (index, field) in FIELDS.iter().enumerate() {
             if let Some(value) = table.get(field.name) {

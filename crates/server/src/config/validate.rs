@@ -180,6 +180,19 @@ impl NodeConfig {
         if self.single_listen.is_some_and(|addr| addr.port() == 0) {
             problems.push("single_listen has port 0: choose a port".to_owned());
         }
+        if let Some(sentinel) = self.sentinel_listen {
+            let others = self.single_listen.iter().chain(&self.single_listen_extra);
+            let mut ports = others
+                .copied()
+                .chain(addresses.map(|it| it.1))
+                .map(|it| it.port())
+                .chain([0]);
+            if self.single_listen.is_none() || ports.any(|port| port == sentinel.port()) {
+                problems.push(
+                    "sentinel_listen requires single_listen, and a port of its own".to_owned(),
+                );
+            }
+        }
         problems.extend(not_an_address("single_advertise", &self.single_advertise));
         for name in &self.http_names {
             if !is_host_name(name) {

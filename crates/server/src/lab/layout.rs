@@ -37,6 +37,7 @@ pub(super) const OWN_FIELDS: &[&str] = &[
     "unix_socket",
     "http_listen",
     "single_listen_extra",
+    "sentinel_listen",
     "peer_listen",
     "resp_advertise",
     "single_advertise",

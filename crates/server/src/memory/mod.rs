@@ -38,7 +38,9 @@ pub(crate) fn too_small(what: &str, limit: u64) -> Option<String> {
 /// Fills in `memory_max`, and the defaults that depend on it. A container below the minimum gets
 /// the smallest budget, because earlier releases run in such containers.
 pub(crate) fn fit(effective: &mut Effective, container: Option<u64>) {
-    let Effective { config, origins } = effective;
+    let Effective {
+        config, origins, ..
+    } = effective;
     if let (0, Some(limit)) = (config.memory_max, container) {
         config.memory_max = limit.max(LIMIT_BYTES_MIN);
     }

@@ -173,13 +173,13 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let signals =
         Signals::new().map_err(|error| ServeError::new("cannot install signal handlers", error))?;
     let clients = share_open_files(config);
-    let tls = secrecy::open(config)?;
+    let tls = secrecy::open(&effective)?;
     let listener = bind_http(config)?;
     let is_held = startup
         .as_ref()
         .is_some_and(|startup| startup.holds_clients);
     let (gate, mut may_open) = watch::channel(!is_held);
-    let node = start(config, roams, clients, tls.clone(), may_open.clone())?;
+    let node = start(&effective, roams, clients, tls.clone(), may_open.clone())?;
     if config.profiling {
         profile::keep_samples_in(&config.data_dir);
     }
@@ -310,13 +310,15 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
 /// Opens the data directory and starts the node's threads, with the Redis front-end on its data
 /// thread.
 fn start(
-    config: &NodeConfig,
+    effective: &Effective,
     roams: bool,
     clients: ClientShares,
     tls: Tls,
     may_open: watch::Receiver<bool>,
 ) -> Result<Runtime, ServeError> {
+    let Effective { config, redis, .. } = effective;
     let settings = mds_runtime::NodeConfig {
+        denied_commands: redis.denied_commands.clone(),
         roams,
         clients_max: clients.resp as usize,
         tls,
@@ -326,12 +328,14 @@ fn start(
     let seed = u64::from_le_bytes(entropy()?);
     let of_clients = ClientSettings {
         clients_max: settings.clients_max,
+        maxmemory: redis.maxmemory,
         ..settings::of_clients(config)
     };
     let memory = settings.core.memory.clone();
     let sentinel = SentinelSettings {
         address: config.single_addr().unwrap_or_default(),
         names: config.sentinel_names.clone(),
+        port: config.sentinel_listen.map(|addr| addr.port()),
     };
     let front = move || {
         let front = RespFront::with_settings(seed, of_clients).with_gauge(usage::now);
@@ -550,6 +554,8 @@ struct Signals {
 
 impl Signals {
     fn new() -> std::io::Result<Signals> {
+        // As in Redis, a hangup is ignored. The handler outlives its stream.
+        drop(signal(SignalKind::hangup())?);
         Ok(Signals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,

@@ -10,7 +10,7 @@ use mds_runtime::{NodeHandle, Protection, users_of};
 use mds_tls::{Files, Keyring, Mode, Seal, Tls, TlsError, Token, token};
 
 use super::ServeError;
-use crate::config::{NodeConfig, ProtectedMode, TlsMode};
+use crate::config::{Effective, NodeConfig, ProtectedMode, TlsMode};
 
 /// How often the files are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -51,7 +51,8 @@ fn keyring(config: &NodeConfig) -> Result<Option<Keyring>, TlsError> {
 }
 
 /// How the node speaks, as it is configured.
-pub(super) fn open(config: &NodeConfig) -> Result<Tls, ServeError> {
+pub(super) fn open(effective: &Effective) -> Result<Tls, ServeError> {
+    let Effective { config, redis, .. } = effective;
     let keyring = keyring(config).map_err(|error| ServeError::new("cannot set up TLS", error))?;
     let salt = super::entropy()?;
     let (mut by_token, mut seal) = (None, None);
@@ -70,6 +71,8 @@ pub(super) fn open(config: &NodeConfig) -> Result<Tls, ServeError> {
         keyring: keyring.map(Arc::new),
         by_token,
         requires_client_certificate: config.tls_client_cert_required,
+        ignores_certificate_names: redis.ignores_certificate_names,
+        tls_only_port: redis.tls_port,
         seal: seal.map(Arc::new),
         clients: mode(config.tls_clients),
         nodes: mode(config.tls_nodes),

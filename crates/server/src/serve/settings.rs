@@ -86,7 +86,12 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
         single_listen: config.single_listen.text(),
         unix_socket: (config.unix_socket.clone()).map(|path| (path, config.unix_socket_mode.0)),
         peer_listen: config.peer_listen.to_string(),
-        single_listen_extra: config.single_listen_extra.clone(),
+        single_listen_extra: [
+            &config.single_listen_extra,
+            config.sentinel_listen.as_slice(),
+        ]
+        .concat(),
+        denied_commands: Default::default(),
         may_open: tokio::sync::watch::channel(true).1,
         clients_max: config.resp_connections_max as usize,
         io_threads: (config.io_threads)

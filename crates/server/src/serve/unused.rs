@@ -18,10 +18,15 @@ const POLL: Duration = Duration::from_millis(10);
 /// never have had peers.
 pub(crate) fn is_unused(mut effective: Effective) -> Result<bool, ServeError> {
     memory::fit(&mut effective, memory::container_limit());
-    let config = &effective.config;
     let (_closed, may_open) = watch::channel(false);
     let clients = ClientShares { resp: 1, http: 1 };
-    let node = super::start(config, true, clients, secrecy::open(config)?, may_open)?;
+    let node = super::start(
+        &effective,
+        true,
+        clients,
+        secrecy::open(&effective)?,
+        may_open,
+    )?;
     let handle = node.handle();
     let has_failed = || node.has_failed() || handle.stopped().is_some();
     let is_over = || handle.condition().is_ready() || has_failed();

@@ -107,6 +107,9 @@ pub(super) fn invitation(config: &NodeConfig, members: usize, token: Option<&str
     if config.tls_clients != TlsMode::Off {
         command.push_str(" --tls-cert-file FILE --tls-key-file FILE");
     }
+    if config.tls_client_cert_required {
+        command.push_str(" --tls-ca-cert-file FILE");
+    }
     let about = match token {
         Some(_) => "Keep the token secret. To see it again, run",
         None => "To see the token, run",

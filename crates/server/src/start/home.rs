@@ -127,7 +127,7 @@ fn open(dir: &Path, engine: &str) -> Result<(DirLock, DataDir), String> {
     Ok((lock, opened))
 }
 
-fn contents(dir: &Path, name: &str) -> Result<Option<Vec<u8>>, String> {
+pub(super) fn contents(dir: &Path, name: &str) -> Result<Option<Vec<u8>>, String> {
     match fs::read(dir.join(name)) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -136,14 +136,14 @@ fn contents(dir: &Path, name: &str) -> Result<Option<Vec<u8>>, String> {
 }
 
 /// Replaces a file atomically. An unchanged file is not written, so a node starts on a full disk.
-fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), String> {
+pub(super) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), String> {
     if contents(dir, name)?.as_deref() == Some(bytes) {
         return Ok(());
     }
     atomic_file::write(&dir.join(name), "new", &[bytes]).map_err(|error| failed(dir, name, error))
 }
 
-fn failed(dir: &Path, name: &str, error: impl std::fmt::Display) -> String {
+pub(super) fn failed(dir: &Path, name: &str, error: impl std::fmt::Display) -> String {
     format!("{}: {error}", dir.join(name).display())
 }
 

@@ -33,13 +33,13 @@ const IGNORED: [(&str, &str); 9] = [
     (
         "limits and diagnostics (fixed, or changed with CONFIG SET)",
         "databases client-* proto-max-bulk-len lua-* busy-reply-threshold tracking-* slowlog-* \
-         commandlog-* latency-* acllog-max-len acl-pubsub-default enable-* \
+         commandlog-* latency-* acllog-max-len enable-* \
          extended-redis-compatibility",
     ),
     (
         "TLS tuning (a node uses TLS 1.2 and 1.3 with fixed ciphers)",
         "tls-protocols tls-ciphers* tls-prefer-server-ciphers tls-session-* tls-dh-params-file \
-         tls-auto-reload-interval tls-auth-clients-user",
+         tls-auto-reload-interval",
     ),
     (
         "encrypted keys and CA directories are not supported",

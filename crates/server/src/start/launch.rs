@@ -43,7 +43,7 @@ impl Launch {
             is_admitted(view) && (view.members.len() > 1 || view.level >= level)
         };
         until(&mut handle, is_ready).await;
-        self.setup.apply(&handle).await?;
+        self.setup.apply(&handle, &self.config.data_dir).await?;
         gate.open().await;
         if self.role == Role::Serve {
             return Ok(());

@@ -19,6 +19,7 @@
 mod addresses;
 mod args;
 mod banner;
+mod declared;
 mod growth;
 mod home;
 mod ignored;
@@ -31,7 +32,8 @@ mod setup;
 mod translation;
 mod unused;
 
-use std::io::IsTerminal;
+use std::io::{ErrorKind, IsTerminal};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -93,9 +95,12 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     let password = args::password(translation.password, &environment, role != Role::Serve)?;
     if let Some((password, source)) = password {
         if source != "requirepass" {
-            output::note(format!("using the password from {source}"));
+            output::note(match translation.ignores_password {
+                true => format!("ignoring {source}: the line `user default` decides"),
+                false => format!("using the password from {source}"),
+            });
         }
-        translation.setup.password = Some(password);
+        translation.setup.password = (!translation.ignores_password).then_some(password);
     }
     let listeners = &translation.listeners;
     let (tokens, membership) = match &role {
@@ -116,6 +121,9 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     let problems = |problems: Vec<String>| Failure::usage(problems.join("\n"));
     effective.config.validate().map_err(problems)?;
     check(&effective, &flags)?;
+    if !stored.has_cluster {
+        check_port_is_free(&effective.config)?;
+    }
     let has_peers = stored.membership.is_some() || matches!(role, Role::Join(..));
     if role != Role::Serve {
         let stored = home::store(
@@ -143,6 +151,24 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         task: Box::new(|handle, gate| Box::pin(launch.run(handle, gate))),
     };
     serve::main_with(effective, Some(startup)).map_err(Failure::unavailable)
+}
+
+/// A taken port is a configuration error for a new node, so that no service manager retries. The
+/// node would get the port when the Redis there restarts, and serve its clients an empty database.
+fn check_port_is_free(config: &NodeConfig) -> Result<(), Failure> {
+    let mut addresses = config
+        .single_listen
+        .iter()
+        .chain(&config.single_listen_extra);
+    let is_taken =
+        |address| TcpListener::bind(address).is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
+    match addresses.find(|address| is_taken(**address)) {
+        Some(address) => Err(Failure::usage(format!(
+            "cannot listen on {address}: another server, such as Redis, uses the port. Stop it, or \
+             choose another port with --port"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Runs `token`.

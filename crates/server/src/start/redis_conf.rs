@@ -1,8 +1,10 @@
-//! The syntax of redis.conf: lines, quoting and `include`.
+//! The syntax of redis.conf: lines, quoting, and the files and hosts that it names.
 //!
 //! An error names the file and the line, but never quotes a value, which may be a password.
 
 use std::ffi::CString;
+use std::io::{self, ErrorKind};
+use std::net::ToSocketAddrs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +12,8 @@ use crate::config::{Origin, read_text};
 
 /// The most files that one configuration may consist of. This also ends a cycle of includes.
 const FILES_MAX: usize = 64;
+
+const WILDCARDS: [char; 3] = ['*', '?', '['];
 
 /// One line of a redis.conf, or one Redis option of the command line.
 #[derive(Clone, PartialEq, Eq)]
@@ -53,68 +57,140 @@ impl Directive {
     }
 }
 
-/// Replaces each `include` by the directives of its files, and each `aclfile` by its users.
+/// Replaces each `include` by the directives of its files and the host names of `bind` by their
+/// addresses, and appends the users of `aclfile`.
 pub(super) fn expand(directives: Vec<Directive>) -> Result<Vec<Directive>, String> {
     let mut expansion = Expansion::default();
     expansion.add(directives, Path::new(""))?;
-    Ok(expansion.directives)
+    if let Some((aclfile, beside)) = expansion.aclfile.take()
+        && !aclfile.value()?.is_empty()
+    {
+        let path = expansion.file(&aclfile, &beside)?;
+        let users = parse_acl(&read(&aclfile, &path)?, &path.display().to_string())?;
+        expansion.directives.extend(users);
+    }
+    let mut directives = expansion.directives;
+    if let Some(bind) = directives.iter_mut().rfind(|it| it.name == "bind") {
+        bind.values.iter_mut().for_each(resolve);
+    }
+    Ok(directives)
 }
 
 #[derive(Default)]
 struct Expansion {
     directives: Vec<Directive>,
     files: usize,
+    /// The working directory that Redis would have after the lines so far.
+    dir: PathBuf,
+    /// The last `aclfile`, and the directory of the file that names it.
+    aclfile: Option<(Directive, PathBuf)>,
 }
 
 impl Expansion {
     /// `beside` is the directory of the file that the directives come from.
     fn add(&mut self, directives: Vec<Directive>, beside: &Path) -> Result<(), String> {
         for directive in directives {
-            if !matches!(directive.name.as_str(), "include" | "aclfile") {
-                self.directives.push(directive);
-                continue;
-            }
-            for path in files(directive.value()?, beside) {
-                self.files += 1;
-                if self.files > FILES_MAX {
-                    return Err(directive.error(format!(
-                        "more than {FILES_MAX} files are included: does a file include itself?"
-                    )));
+            match directive.name.as_str() {
+                "include" => {
+                    self.include(&directive, beside)?;
+                    continue;
                 }
-                let text = read_text(&path).map_err(|error| match directive.origin {
-                    Origin::Flag => error.to_string(),
-                    _ => directive.error(error),
-                })?;
-                let parsed = parse(&text, &path.display().to_string())?;
-                self.add(parsed, path.parent().unwrap_or(beside))?;
+                "aclfile" => self.aclfile = Some((directive.clone(), beside.to_owned())),
+                "dir" if directive.origin == Origin::File => self.dir.push(directive.value()?),
+                _ => {}
             }
+            self.directives.push(directive);
         }
         Ok(())
     }
+
+    fn include(&mut self, directive: &Directive, beside: &Path) -> Result<(), String> {
+        let matching = |path: PathBuf| glob(&path).map_err(|why| directive.error(why));
+        let paths = match directive.value()? {
+            "" => Vec::new(),
+            name if !name.contains(WILDCARDS) => vec![self.file(directive, beside)?],
+            pattern => match matching(self.dir.join(pattern))? {
+                // Without an absolute `dir`, it is unknown where Redis was started.
+                none if none.is_empty() && self.dir.is_relative() => {
+                    matching(beside.join(pattern))?
+                }
+                paths => paths,
+            },
+        };
+        for path in paths {
+            self.files += 1;
+            if self.files > FILES_MAX {
+                return Err(directive.error(format!(
+                    "more than {FILES_MAX} files are included: does a file include itself?"
+                )));
+            }
+            let parsed = parse(&read(directive, &path)?, &path.display().to_string())?;
+            self.add(parsed, path.parent().unwrap_or(beside))?;
+        }
+        Ok(())
+    }
+
+    /// The file that a directive names. If it is not where Redis would look, the working directory
+    /// and `beside` are tried.
+    fn file(&self, directive: &Directive, beside: &Path) -> Result<PathBuf, String> {
+        let name = directive.value()?;
+        let paths = [&self.dir, Path::new(""), beside].map(|dir| dir.join(name));
+        let found = paths.iter().find(|path| may_exist(path));
+        Ok(found.unwrap_or(&paths[0]).clone())
+    }
 }
 
-/// The files that a path names, in alphabetical order if its last component has wildcards. A
-/// relative path is tried in the working directory, as in Redis, and then in `beside`.
-fn files(pattern: &str, beside: &Path) -> Vec<PathBuf> {
-    let matching = |path: PathBuf| {
-        let name = path.file_name()?;
-        if !name.as_bytes().iter().any(|byte| b"*?[".contains(byte)) {
-            return path.exists().then(|| vec![path]);
+fn read(directive: &Directive, path: &Path) -> Result<String, String> {
+    read_text(path).map_err(|error| match directive.origin {
+        Origin::Flag => error.to_string(),
+        _ => directive.error(error),
+    })
+}
+
+/// Replaces a host name by one address, IPv4 if it has one. Anything else stays as it is.
+fn resolve(word: &mut String) {
+    let host = word.trim_start_matches('-');
+    if host.starts_with(char::is_alphabetic)
+        && !host.contains([' ', ','])
+        && let Ok(addresses) = (host, 0).to_socket_addrs()
+        && let Some(address) = addresses.min_by_key(|it| it.is_ipv6())
+    {
+        *word = word.replace(host, &address.ip().to_string());
+    }
+}
+
+fn is_absence(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+fn may_exist(path: &Path) -> bool {
+    !path.metadata().is_err_and(|error| is_absence(&error))
+}
+
+/// The paths that match a pattern, in the order of their bytes. An unreadable directory is an
+/// error: the user of Redis may have found a password there.
+fn glob(pattern: &Path) -> Result<Vec<PathBuf>, String> {
+    let mut paths = vec![PathBuf::new()];
+    for part in pattern {
+        for dir in std::mem::take(&mut paths) {
+            if !part.to_string_lossy().contains(WILDCARDS) {
+                paths.push(dir.join(part));
+                continue;
+            }
+            let entries = std::fs::read_dir(Path::new(".").join(&dir));
+            let entries: Vec<_> = match entries.and_then(Iterator::collect) {
+                Ok(entries) => entries,
+                Err(error) if is_absence(&error) => continue,
+                Err(error) => return Err(format!("cannot list {}: {error}", dir.display())),
+            };
+            let names = entries.iter().map(std::fs::DirEntry::file_name);
+            let names = names.filter(|name| matches_wildcards(part.as_bytes(), name.as_bytes()));
+            paths.extend(names.map(|name| dir.join(name)));
         }
-        let entries = std::fs::read_dir(Path::new(".").join(path.parent()?)).ok()?;
-        let names = entries.flatten().map(|entry| entry.file_name());
-        let names = names.filter(|found| matches_wildcards(name.as_bytes(), found.as_bytes()));
-        let mut paths: Vec<PathBuf> = names.map(|name| path.with_file_name(name)).collect();
-        paths.sort();
-        (!paths.is_empty()).then_some(paths)
-    };
-    let found = matching(pattern.into()).or_else(|| matching(beside.join(pattern)));
-    found.unwrap_or_else(
-        || match pattern.is_empty() || pattern.contains(['*', '?', '[']) {
-            true => Vec::new(),
-            false => vec![pattern.into()],
-        },
-    )
+    }
+    paths.retain(|path| may_exist(path));
+    paths.sort_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
+    Ok(paths)
 }
 
 fn matches_wildcards(pattern: &[u8], name: &[u8]) -> bool {
@@ -125,17 +201,39 @@ fn matches_wildcards(pattern: &[u8], name: &[u8]) -> bool {
     unsafe { libc::fnmatch(pattern.as_ptr(), name.as_ptr(), libc::FNM_PERIOD) == 0 }
 }
 
+/// The lines that are neither blank nor comments, each after its place.
+fn lines<'a>(text: &'a str, file: &'a str) -> impl Iterator<Item = (String, &'a str)> {
+    let lines = text.split(if text.contains('\n') { '\n' } else { '\r' });
+    // Concatenated files have a byte order mark in the middle.
+    let lines = lines.map(|line| line.trim_start_matches('\u{feff}').trim());
+    let lines = (1..)
+        .zip(lines)
+        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    lines.map(move |(number, line)| (format!("{file}, line {number}"), line))
+}
+
+/// The users in the text of an ACL file. Quotes and backslashes are ordinary characters there.
+fn parse_acl(text: &str, file: &str) -> Result<Vec<Directive>, String> {
+    let user = |(place, line): (String, &str)| {
+        let mut words = line
+            .split(' ')
+            .filter(|word| !word.is_empty())
+            .map(str::to_owned);
+        let name = words.next().filter(|name| name == "user");
+        Ok(Directive {
+            name: name.ok_or_else(|| format!("{place}: expected `user NAME RULES`"))?,
+            values: words.collect(),
+            place,
+            origin: Origin::File,
+        })
+    };
+    lines(text, file).map(user).collect()
+}
+
 /// The directives in the text of a file.
 pub(super) fn parse(text: &str, file: &str) -> Result<Vec<Directive>, String> {
-    let text = text.replace("\r\n", "\n");
     let mut directives = Vec::new();
-    for (index, line) in text.split(['\n', '\r']).enumerate() {
-        // Concatenated files have a byte order mark in the middle.
-        let line = line.trim_start_matches('\u{feff}').trim();
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let place = format!("{file}, line {}", index + 1);
+    for (place, line) in lines(text, file) {
         let mut values = words(line).map_err(|why| format!("{place}: {why}"))?;
         let name = values.remove(0).to_ascii_lowercase();
         let is_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
@@ -295,17 +393,30 @@ mod tests {
         };
         assert_eq!(
             read("main.conf").unwrap(),
-            ["port=1", "port=2", "user=ann|on", "port=3", "port=4"]
+            [
+                "port=1",
+                "port=2",
+                "aclfile=users.acl",
+                "port=3",
+                "port=4",
+                "user=ann|on"
+            ]
         );
         assert!(read("loop.conf").unwrap_err().contains("include itself"));
         let said = read("broken.conf").unwrap_err();
         assert!(said.contains("line 2: include: cannot read"), "{said}");
     }
 
+    #[test]
+    fn bind_takes_host_names() {
+        let directives = expand(parse("bind -localhost * ::1", "f").unwrap()).unwrap();
+        assert_eq!(lines(&directives), ["bind=-127.0.0.1|*|::1"]);
+    }
+
     proptest! {
         #[test]
         fn no_text_panics(text in "[a-z\"'\\\\x0-9 \t\n\r\u{a0}\u{b}é#]{0,40}") {
-            let _ = parse(&text, "f");
+            let _ = (parse(&text, "f"), parse_acl(&text, "f"));
         }
     }
 }

@@ -6,13 +6,23 @@
 //! 2. In a larger cluster they only add what is missing, so a joining or restarted node never
 //!    changes a password and never makes a database evict keys.
 //! 3. An option that is left out changes nothing: a password stays until it is replaced.
+//! 4. Despite 2 and 3, a user that was edited or deleted in this node's files since its last start
+//!    is changed or deleted, and `rename-command` applies to all users.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
 
-use mds_access::DEFAULT;
+use mds_access::{DEFAULT, User};
 use mds_cluster::ClusterView;
 use mds_node::front::{Errand, ErrandError};
 use mds_runtime::{NodeHandle, users_of};
+
+use super::declared::Declared;
+
+/// How often, and how far apart, a member tries to change a user. Its peers may start later.
+const ATTEMPTS_MAX: u32 = 60;
+const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
 
 /// The databases of the single-Redis port.
 const DATABASES: u8 = 16;
@@ -24,7 +34,9 @@ pub(super) struct ClusterSetup {
     pub(super) password: Option<String>,
     /// The ACL rules of each user.
     pub(super) users: BTreeMap<String, Vec<String>>,
-    /// Commands that these users and `default` may not run.
+    /// Whether a file was given, so that `users` is complete.
+    pub(super) has_file: bool,
+    /// Commands that no user may run.
     pub(super) denied_commands: BTreeSet<String>,
     /// The size limit of every database. `Some(None)` removes the limits.
     pub(super) database_bytes_max: Option<Option<u64>>,
@@ -32,10 +44,12 @@ pub(super) struct ClusterSetup {
 
 impl ClusterSetup {
     /// The users to change, each with its rules.
-    fn user_changes(&self, view: &ClusterView) -> BTreeMap<String, Vec<String>> {
+    fn user_changes(&self, view: &ClusterView, edited: &[String]) -> BTreeMap<String, Vec<String>> {
         let is_alone = view.members.len() == 1;
         let mut changes = self.users.clone();
-        changes.retain(|name, _| is_alone || !view.access.users.contains_key(name));
+        changes.retain(|name, _| {
+            is_alone || edited.contains(name) || !view.access.users.contains_key(name)
+        });
         for rules in changes.values_mut() {
             rules.insert(0, "reset".to_owned());
         }
@@ -43,7 +57,8 @@ impl ClusterSetup {
             Some("") if users_of(view).is_open() || self.users.contains_key(DEFAULT) => None,
             Some("") => is_alone.then(|| "nopass".to_owned()),
             Some(password) => {
-                (is_alone || users_of(view).is_open()).then(|| format!(">{password}"))
+                let is_edited = edited.iter().any(|name| name == DEFAULT);
+                (is_alone || is_edited || users_of(view).is_open()).then(|| format!(">{password}"))
             }
             None => None,
         };
@@ -51,11 +66,11 @@ impl ClusterSetup {
             let rules = changes.entry(DEFAULT.to_owned()).or_default();
             rules.extend(["resetpass".to_owned(), rule]);
         }
-        if is_alone && !self.denied_commands.is_empty() {
-            changes.entry(DEFAULT.to_owned()).or_default();
-        }
-        for rules in changes.values_mut() {
-            rules.extend(self.denied_commands.iter().map(|name| format!("-{name}")));
+        // The node denies them with any change, even an empty one.
+        for user in users_of(view).iter() {
+            if User::clone(user).deny(&self.denied_commands) {
+                changes.entry(user.name.clone()).or_default();
+            }
         }
         changes
     }
@@ -69,19 +84,34 @@ impl ClusterSetup {
     }
 
     /// Applies the options through a node that serves.
-    pub(super) async fn apply(&self, handle: &NodeHandle) -> Result<(), String> {
+    pub(super) async fn apply(&self, handle: &NodeHandle, dir: &Path) -> Result<(), String> {
         let view = handle.view();
-        let changes = self.user_changes(&view);
+        let declared = self
+            .has_file
+            .then(|| Declared::of(&self.users, &view.me.to_string()));
+        let edited = declared
+            .as_ref()
+            .map_or(Ok(Vec::new()), |it| it.edited(dir))?;
+        let changes = self.user_changes(&view, &edited);
         for (name, rules) in &changes {
             let errand = Errand::SetUser {
                 name: name.clone().into(),
                 words: rules.iter().cloned().map(Into::into).collect(),
             };
-            let done = handle.run_errand(errand).await;
-            done.map_err(|error| format!("cannot set up the user {name}: {error}"))?;
+            change_user(handle, name, errand).await?;
+        }
+        let is_deleted = |name: &&String| *name != DEFAULT && !self.users.contains_key(*name);
+        for name in edited.iter().filter(is_deleted) {
+            let names = vec![name.clone().into()];
+            change_user(handle, name, Errand::DeleteUsers { names }).await?;
+            tracing::info!(target: "mds_audit", name, "user deleted: no file declares it any more");
+        }
+        // A node has to start on a full disk.
+        if let Some(Err(error)) = declared.map(|it| it.store(dir)) {
+            tracing::warn!(error, "cannot record which users the files declare");
         }
         if let Some(password) = self.password.clone().filter(|it| !it.is_empty())
-            && !changes.contains_key(DEFAULT)
+            && changes.get(DEFAULT).is_none_or(Vec::is_empty)
         {
             let (name, password) = (DEFAULT.into(), password.into());
             let login = handle.run_errand(Errand::LogIn { name, password }).await;
@@ -111,6 +141,20 @@ impl ClusterSetup {
     }
 }
 
+async fn change_user(handle: &NodeHandle, name: &str, errand: Errand) -> Result<(), String> {
+    let mut attempts = 1;
+    while let Err(error) = handle.run_errand(errand.clone()).await {
+        let why = format!("cannot set up the user {name}: {error}");
+        if attempts == ATTEMPTS_MAX || handle.view().members.len() == 1 {
+            return Err(why);
+        }
+        tracing::warn!("{why}; trying again");
+        attempts += 1;
+        tokio::time::sleep(ATTEMPT_PAUSE).await;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -137,7 +181,7 @@ mod tests {
             let users = &mut Arc::make_mut(&mut view.access).users;
             users.insert(DEFAULT.to_owned(), "on ~* +@all".to_owned());
         }
-        Some(setup.user_changes(&view).get(DEFAULT)?.join(" "))
+        Some(setup.user_changes(&view, &[]).get(DEFAULT)?.join(" "))
     }
 
     #[test]
@@ -158,7 +202,7 @@ mod tests {
             .insert(DEFAULT.to_owned(), vec!["nopass".to_owned()]);
         both.denied_commands.insert("flushall".to_owned());
         let all = rules(&both, 1, false).unwrap();
-        assert_eq!(all, "reset nopass resetpass >new -flushall");
-        assert_eq!(rules(&both, 3, true), None);
+        assert_eq!(all, "reset nopass resetpass >new");
+        assert_eq!(rules(&both, 3, true).unwrap(), "", "only the denial");
     }
 }

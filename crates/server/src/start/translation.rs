@@ -7,12 +7,13 @@
 //!    ever under the same policy.
 //! 3. As in Redis, the last directive of a name counts, and `1k` is 1000 while `1kb` is 1024.
 //! 4. The report contains no password.
+//! 5. A file gives no more access than in Redis. `e2e/redis_conf.py` runs the same files on both.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
-use mds_access::{CommandId, Secret, User};
+use mds_access::{CommandId, DEFAULT, Secret, User};
 
 use super::addresses::{Bind, Listeners};
 use super::ignored;
@@ -21,7 +22,8 @@ use super::setup::ClusterSetup;
 use crate::config::{ConfigValue, Effective, Origin, TlsMode, units};
 
 /// The directives that have a meaning here.
-const USED: [&str; 29] = [
+const USED: [&str; 31] = [
+    "acl-pubsub-default",
     "aclfile",
     "availability-zone",
     "bind",
@@ -44,6 +46,7 @@ const USED: [&str; 29] = [
     "slaveof",
     "timeout",
     "tls-auth-clients",
+    "tls-auth-clients-user",
     "tls-ca-cert-file",
     "tls-cert-file",
     "tls-key-file",
@@ -67,6 +70,8 @@ pub(super) struct Translation {
     pub(super) listeners: Listeners,
     /// The password of the user `default`, and its source. An empty one removes the password.
     pub(super) password: Option<(String, Origin)>,
+    /// Whether a line `user default` overrules any password. One with `nopass` does not.
+    pub(super) ignores_password: bool,
     pub(super) setup: ClusterSetup,
     /// What was used and what was not, one line each.
     pub(super) report: Vec<String>,
@@ -255,6 +260,18 @@ impl<'a> Translator<'a> {
             let plain = plain.or(implied).filter(|port| *port != 0);
             let plain = plain.filter(|port| Some(*port) != tls);
             self.result.listeners.ports = Some((tls.into_iter().chain(plain).collect(), origin));
+            // The permissions of a Unix socket may be all that protects this Redis.
+            if let Some(directive) = given[0].filter(|it| it.origin == Origin::File)
+                && tls.or(plain).is_none()
+                && self.effective.origin("http_listen") == Origin::Default
+            {
+                return Err(directive.error(
+                    "Redis would open no TCP port, but a node always has an HTTP port and a \
+                     Cluster port, which all local users can reach. Set a password, and confirm \
+                     with --port 0",
+                ));
+            }
+            self.effective.redis.tls_port = tls;
             if let Some(directive) = given[1] {
                 let mode = if plain.is_some() {
                     "optional"
@@ -280,6 +297,12 @@ impl<'a> Translator<'a> {
         })?;
         let has_ca = self.get("tls-ca-cert-file").or(self.get("tls-ca-cert-dir"));
         let asking = self.get("tls-auth-clients").or(has_ca);
+        let logs_in = self.parsed("tls-auth-clients-user", |field| match field {
+            "cn" | "off" => Ok(field == "cn"),
+            _ => Err("expected CN or off".to_owned()),
+        })?;
+        let is_ca_of_redis = has_ca.is_some_and(|it| !self.unused.contains_key(&*it.name));
+        self.effective.redis.ignores_certificate_names = !logs_in.unwrap_or(!is_ca_of_redis);
         let config = &self.effective.config;
         let has_tls = has_tls_port || config.tls_clients != TlsMode::Off;
         match asking {
@@ -314,6 +337,7 @@ impl<'a> Translator<'a> {
         })?;
         let bytes = self.parsed("maxmemory", size)?;
         let policy = policy.unwrap_or_default();
+        self.effective.redis.maxmemory = mds_resp::Maxmemory::new(bytes.unwrap_or(0), &policy);
         let evicts = policy.starts_with("allkeys");
         if bytes == Some(0) || !policy.is_empty() && !evicts {
             self.result.setup.database_bytes_max = Some(None);
@@ -350,17 +374,40 @@ impl<'a> Translator<'a> {
         if let Some(directive) = self.get("requirepass") {
             self.result.password = Some((directive.value()?.to_owned(), directive.origin));
         }
+        let has_all_channels = self.parsed("acl-pubsub-default", |rule| match rule {
+            "allchannels" | "resetchannels" => Ok(rule == "allchannels"),
+            _ => Err("expected allchannels or resetchannels".to_owned()),
+        })?;
+        let is_file = |it: &Directive| it.origin == Origin::File || it.name == "aclfile";
+        self.result.setup.has_file = directives.iter().any(is_file);
         for directive in directives {
             match (directive.name.as_str(), &directive.values[..]) {
                 ("user", [name, rules @ ..]) => {
+                    let rules = match has_all_channels {
+                        Some(true) => with_all_channels(rules),
+                        _ => rules.to_vec(),
+                    };
                     let words: Vec<&str> = rules.iter().map(String::as_str).collect();
-                    let checked = User::new(name).apply(&words, &|hex| Secret::quick(hex, [0; 16]));
+                    let mut user = User::new(name);
+                    let checked = user.apply(&words, &|hex| Secret::quick(hex, [0; 16]));
                     checked.map_err(|error| {
                         let secrets = words.iter().filter(|word| word.starts_with(['>', '<']));
                         let hide = |said: String, word: &&str| said.replace(word, "(a password)");
                         directive.error(secrets.fold(error.to_string(), hide))
                     })?;
-                    self.result.setup.users.insert(name.clone(), rules.to_vec());
+                    if name == DEFAULT && !user.is_without_password {
+                        self.result.ignores_password = true;
+                        self.skip("requirepass", "the line `user default` decides");
+                    }
+                    if self
+                        .result
+                        .setup
+                        .users
+                        .insert(name.clone(), rules)
+                        .is_some()
+                    {
+                        return Err(directive.error(format!("{name} is declared twice")));
+                    }
                 }
                 ("user", []) => return Err(directive.error("expected a name and ACL rules")),
                 ("rename-command", [command, _]) => {
@@ -372,10 +419,11 @@ impl<'a> Translator<'a> {
                 _ => {}
             }
         }
+        self.effective.redis.denied_commands = self.result.setup.denied_commands.clone();
         let denied = Vec::from_iter(self.result.setup.denied_commands.iter().cloned());
         if !denied.is_empty() {
             self.notes.push(format!(
-                "rename-command: ACL rules deny {}. New names do not work",
+                "rename-command: ACL rules deny {} to all users. New names do not work",
                 denied.join(", ")
             ));
         }
@@ -401,6 +449,19 @@ impl<'a> Translator<'a> {
         }
         self.result
     }
+}
+
+/// The rules of a user whose permissions and selectors each begin with all channels.
+fn with_all_channels(rules: &[String]) -> Vec<String> {
+    let mut all = vec!["allchannels".to_owned()];
+    for rule in rules {
+        all.push(match rule.strip_prefix('(') {
+            Some(selector) => format!("(allchannels {selector}"),
+            None => rule.clone(),
+        });
+        all.extend(rule.eq_ignore_ascii_case("reset").then(|| all[0].clone()));
+    }
+    all
 }
 
 fn port(text: &str) -> Result<u16, String> {
@@ -435,7 +496,7 @@ fn bind(word: &str) -> Result<Bind, String> {
         "::*" => Ipv6Addr::UNSPECIFIED.into(),
         name if name.eq_ignore_ascii_case("localhost") => Ipv4Addr::LOCALHOST.into(),
         text => text.parse().map_err(|_| {
-            format!("`{word}` is not an IP address such as 127.0.0.1, 0.0.0.0 or ::1")
+            format!("`{word}` is not an IP address such as 0.0.0.0 or ::1, or a known host name")
         })?,
     };
     let is_optional = bare != word;

@@ -51,6 +51,10 @@ fn finds_keys_by_their_names(lab: &Lab) {
     for line in ["get session:ann", "replicas session:ann", "scan session:"] {
         assert!(cli(lab, line).2.contains("add --db 0"), "{line}");
     }
+    for (verb, expected) in [("del", 1), ("incr", 0), ("del", 0)] {
+        let (code, _, error) = cli(lab, &format!("{verb} session:ann"));
+        assert!(code == expected && error.contains("add --db 0"), "{error}");
+    }
     let (code, _, error) = cli(lab, "redis LLEN session:ann");
     assert!(code == 2 && error.contains("WRONGTYPE"), "{error}");
 }

@@ -260,6 +260,76 @@ fn init_replaces_an_unused_cluster_and_never_one_with_data() {
 }
 
 #[test]
+fn a_node_takes_the_place_of_a_hardened_redis() {
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let renamed = [
+        "FLUSHALL", "FLUSHDB", "CONFIG", "KEYS", "DEL", "SYNC", "RESTORE",
+    ];
+    let conf = renamed
+        .map(|name| format!("rename-command {name} ''\n"))
+        .concat();
+    fs::write(root.join("redis.conf"), conf).unwrap();
+    let redis = std::net::TcpListener::bind(address(70, 6379)).unwrap();
+    let mut early = Node::start(root, 70, &["redis.conf"]);
+    assert_eq!(early.child.wait().unwrap().code(), Some(2), "no restart");
+    drop(redis);
+
+    let node = Node::start(root, 70, &["redis.conf"]);
+    node.says("1 node, 1 copy");
+    let pid = rustix::process::Pid::from_child(&node.child);
+    rustix::process::kill_process(pid, rustix::process::Signal::HUP).unwrap();
+    let mut client = Client::connect(PORT + 70).unwrap();
+    let script = "redis.log(redis.LOG_WARNING, 'a\\nforged') return 1";
+    assert_eq!(client.call(&["EVAL", script, "0"]).unwrap(), ":1");
+    let succeeds =
+        |line: String| assert_eq!(ask(70, &Vec::from_iter(line.split(' '))).0, 0, "{line}");
+    for (save, load, name) in [
+        ("export", "import", "dump.rdb"),
+        ("backup create", "backup restore", "backups"),
+    ] {
+        let path = root.join(name).display().to_string();
+        assert_eq!(client.call(&["SET", "cart", name]).unwrap(), "+OK");
+        succeeds(format!("{save} {path}"));
+        assert_eq!(client.call(&["SET", "cart", "later"]).unwrap(), "+OK");
+        succeeds(format!("{load} {path} --replace"));
+        assert_eq!(client.call(&["GET", "cart"]).unwrap(), name);
+        assert!(client.call(&["FLUSHALL"]).unwrap().starts_with("-NOPERM"));
+    }
+    assert!(node.logged().contains("a\\nforged"));
+}
+
+#[test]
+fn edits_of_the_acl_file_reach_a_cluster_and_an_unchanged_line_reverts_nothing() {
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let started = |users: &str| {
+        fs::write(root.join("users.acl"), users).unwrap();
+        let node = Node::start(root, 71, &["--aclfile", "users.acl"]);
+        node.says("REDIS_URL=");
+        node
+    };
+    let first = started("user kept on\nuser edited on\nuser former on");
+    let token = format!("{}/token", PORT + 71);
+    let second = Node::start(
+        root,
+        72,
+        &["--join", &address(71, 9101), "--token-file", &token],
+    );
+    for node in [&first, &second] {
+        node.says("until a third node joins");
+    }
+    let call = |words: &[&str]| Client::connect(PORT + 71).unwrap().call(words).unwrap();
+    for name in ["kept", "added"] {
+        assert_eq!(call(&["ACL", "SETUSER", name, "off"]), "+OK");
+    }
+    drop(first);
+    let _first = started("user kept on\nuser edited off");
+    assert_eq!(call(&["ACL", "USERS"]), "added default edited kept");
+    assert_eq!(call(&["ACL", "LIST"]).matches(" off ").count(), 3);
+}
+
+#[test]
 fn an_unused_node_joins_another_cluster_only_with_its_token() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();

@@ -178,6 +178,16 @@ fn a_refusal_says_what_to_do() {
 }
 
 #[test]
+fn the_arguments_of_redis_server_imply_start() {
+    for line in ["--requirepass x --appendonly yes", "redis.conf --port=1"] {
+        assert_eq!(
+            parsed(line).unwrap(),
+            parsed(&format!("start {line}")).unwrap()
+        );
+    }
+}
+
+#[test]
 fn a_value_that_is_spelled_like_a_command_stays_a_value() {
     assert_eq!(parsed("--user serve status"), parsed("status --user serve"));
     assert!(parsed("lab --dir status").unwrap().contains("action: None"));

@@ -116,6 +116,8 @@ fn what_cannot_be_honoured_safely_is_refused() {
         ("bnid 127.0.0.1", "did you mean `bind`"),
         ("requirepass secret # old", "one value"),
         ("user a <secret", "line 1: user"),
+        ("user a on\nuser a off", "declared twice"),
+        ("port 0\nunixsocket r.sock", "--port 0"),
         ("port 70000", "not a port"),
         ("bind", "at least one"),
         ("bind 10.0.0", "not an IP address"),
@@ -125,5 +127,25 @@ fn what_cannot_be_honoured_safely_is_refused() {
     ] {
         let said = translated(text).err().unwrap();
         assert!(said.contains(cause) && !said.contains("secret"), "{said}");
+    }
+}
+
+#[test]
+fn a_certificate_logs_in_only_where_redis_would() {
+    for (text, is_ignored) in [
+        ("", false),
+        ("tls-port 1\ntls-ca-cert-file ca", true),
+        (
+            "tls-port 1\ntls-ca-cert-file ca\ntls-auth-clients-user CN",
+            false,
+        ),
+        ("tls-auth-clients-user off", true),
+    ] {
+        let mut effective = Effective::unchecked(&ConfigFlags::default(), &|_| None).unwrap();
+        translate(&parse(text, "redis.conf").unwrap(), &mut effective).unwrap();
+        assert_eq!(
+            effective.redis.ignores_certificate_names, is_ignored,
+            "{text}"
+        );
     }
 }
