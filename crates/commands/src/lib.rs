@@ -87,6 +87,7 @@ pub use table::{all, find, find_public, lookup};
 pub use types::hash::times::{FieldTimes, key_expiry};
 pub use types::keys::{Awaited, Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
+pub use types::stream::replicated::client_stream_commands;
 pub use working_set::{Found, Published, Source, Stored, WorkingSet};
 
 /// Why a command is refused, as its client hears it.

@@ -2,14 +2,33 @@
 
 use std::io::BufRead;
 
-use bytes::Bytes;
-
 use crate::error::{bad_input, shown};
-use crate::redis::read_command;
-use crate::{Error, Importer, Obstacle, Result, Sink, Skip};
+use crate::{Importer, Obstacle, Result, Sink, Skip, Transaction};
 
-/// The most bytes of one transaction, which is held in memory until its `EXEC`.
-const TRANSACTION_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+/// The words of a manifest's line. Redis quotes a name with spaces or bytes outside ASCII.
+fn words_of(line: &str) -> Option<Vec<String>> {
+    let (mut words, mut bytes, mut is_quoted) = (vec![Vec::new()], line.bytes(), false);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_quoted = !is_quoted,
+            b'\\' if is_quoted => words.last_mut()?.push(match bytes.next()? {
+                b'x' => {
+                    let digits = [bytes.next()?, bytes.next()?];
+                    u8::from_str_radix(str::from_utf8(&digits).ok()?, 16).ok()?
+                }
+                b't' => b'\t',
+                escaped @ (b'"' | b'\\') => escaped,
+                _ => return None,
+            }),
+            _ if byte.is_ascii_whitespace() && !is_quoted => words.push(Vec::new()),
+            _ => words.last_mut()?.push(byte),
+        }
+    }
+    let words = words.into_iter().filter(|it| !it.is_empty());
+    words
+        .map(|it| String::from_utf8(it).ok().filter(|_| !is_quoted))
+        .collect()
+}
 
 /// The names of the files that a manifest lists: the base, then the increments in order.
 ///
@@ -18,15 +37,15 @@ const TRANSACTION_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 pub fn files_of_manifest(manifest: &[u8]) -> Result<Vec<String>> {
     let (mut base, mut increments) = (Vec::new(), Vec::new());
     for line in String::from_utf8_lossy(manifest).lines() {
-        let words: Vec<&str> = line.split_ascii_whitespace().collect();
-        if words.first().is_none_or(|word| word.starts_with('#')) {
+        if matches!(line.trim().as_bytes(), [] | [b'#', ..]) {
             continue;
         }
-        let value = |name| {
+        let words = words_of(line).unwrap_or_default();
+        let value = |name: &str| {
             let mut pairs = words.as_chunks().0.iter();
-            pairs.find_map(|[key, value]| (*key == name).then_some(*value))
+            pairs.find_map(|[key, value]| (*key == name).then_some(value.as_str()))
         };
-        let name = value("file").filter(|name| !name.contains(['/', '"']));
+        let name = value("file").filter(|name| !name.contains('/'));
         match (name, value("type")) {
             (Some(name), Some("b")) if base.is_empty() => base.push(name.to_owned()),
             (Some(name), Some("i")) => increments.push(name.to_owned()),
@@ -50,50 +69,23 @@ pub(crate) fn read(
     is_last: bool,
     importer: &mut Importer<'_>,
 ) -> Result<()> {
-    let mut transaction: Option<Vec<Vec<Bytes>>> = None;
-    let mut complete = offset;
     importer.select(0);
     while !input.fill_buf()?.is_empty() {
-        let at = |error: Error| error.at(format!("at byte {offset}"));
-        let Some((words, length)) = read_command(input).map_err(at)? else {
-            offset += 1;
-            break;
+        let Some(transaction) = Transaction::read(input, offset)? else {
+            let why = format!(
+                "the file is truncated: the command or transaction at byte {offset} has no end"
+            );
+            let (kind, key) = (Skip::Truncated, None);
+            return match is_last {
+                true => importer.obstacle(Obstacle { kind, key, why }),
+                false => bad_input(why),
+            };
         };
-        let is = |name: &str| {
-            words
-                .first()
-                .is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes()))
-        };
-        match &mut transaction {
-            _ if words.is_empty() => {}
-            None if is("MULTI") => transaction = Some(Vec::new()),
-            None => importer.replay_next(words).map_err(at)?,
-            Some(commands) if is("EXEC") => {
-                let mut commands = std::mem::take(commands).into_iter();
-                commands.try_for_each(|words| importer.replay_next(words).map_err(at))?;
-                transaction = None;
-            }
-            Some(_) if offset - complete > TRANSACTION_BYTES_MAX => {
-                return Err(at(Error::Input(
-                    "a transaction has more than 1 GiB".to_owned(),
-                )));
-            }
-            Some(commands) => commands.push(words),
+        for (_, words) in transaction.commands {
+            let replayed = importer.replay_next(words);
+            replayed.map_err(|error| error.at(format!("at byte {offset}")))?;
         }
-        offset += length;
-        if transaction.is_none() {
-            complete = offset;
-        }
+        offset = transaction.end;
     }
-    let why =
-        format!("the file is truncated: the command or transaction at byte {complete} has no end");
-    match (offset == complete, is_last) {
-        (true, _) => Ok(()),
-        (false, false) => bad_input(why),
-        (false, true) => importer.obstacle(Obstacle {
-            kind: Skip::Truncated,
-            key: None,
-            why,
-        }),
-    }
+    Ok(())
 }

@@ -38,7 +38,9 @@ impl Error {
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Error {
-        Error::Unavailable(error.to_string())
+        error
+            .downcast()
+            .unwrap_or_else(|error| Error::Unavailable(error.to_string()))
     }
 }
 

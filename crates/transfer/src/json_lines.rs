@@ -108,7 +108,7 @@ fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result
             .key
             .map_or_else(|| bad_input("missing field `key`"), |it| Ok(it.0))?,
         kind,
-        expires_at_ms: line.expires_at_ms,
+        expires_at_ms: milliseconds(line.expires_at_ms)?,
     };
     match open.take() {
         None => sink.begin(&key)?,
@@ -125,6 +125,16 @@ fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result
     match line.more {
         true => Ok(()),
         false => sink.end(),
+    }
+}
+
+/// Refuses an expiry that is plausible only as seconds.
+fn milliseconds(expiry: Option<u64>) -> Result<Option<u64>> {
+    match expiry {
+        Some(time @ 1_000_000_000..10_000_000_000) => bad_input(format!(
+            "the expiry {time} is in 1970: give Unix time in milliseconds, not in seconds"
+        )),
+        _ => Ok(expiry),
     }
 }
 
@@ -150,7 +160,7 @@ fn read_value(kind: Kind, value: Value, sink: &mut dyn Sink) -> Result<()> {
         sink.piece(match kind {
             Kind::ExpiringHash if element.get(2).is_some() => {
                 let (Text(name), Text(value), at_ms) = typed(element)?;
-                Piece::Field(name, value, at_ms)
+                Piece::Field(name, value, milliseconds(at_ms)?)
             }
             Kind::ExpiringHash => {
                 let (Text(name), Text(value)) = typed(element)?;

@@ -6,7 +6,7 @@
 //! | Module | Content |
 //! |---|---|
 //! | `value.rs`, `obstacle.rs` | keys, sinks, and what cannot be held |
-//! | [`rdb`], [`json_lines`], [`aof`], [`file`](mod@file) | the file formats |
+//! | [`rdb`], [`json_lines`], [`aof`], [`file`](mod@file), `transactions.rs` | the file formats |
 //! | [`redis`] | a running Redis: as a source, as a master, as a target |
 //! | `import/` | keys and replayed commands become the commands of a load |
 //! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
@@ -39,18 +39,20 @@ pub mod rescan;
 mod session;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod value;
 pub mod verify;
 pub mod wire;
 
 pub use cluster::{Cluster, Keyspace, Live, Page, Records, keyspace_name};
 pub use error::{Error, Result};
-pub use import::{Importer, Mapping, Rules, Survey};
+pub use import::{Importer, Mapping, Prefixes, Rules, Survey};
 pub use loader::Loader;
 pub use obstacle::{Obstacle, Skip};
 pub use output::Storage;
 pub use pinned::{Pinned, Pins};
 pub use session::{Checkpoint, Link, Note, Plan, Scope, Session, Slots, Stage};
+pub use transactions::Transaction;
 pub use value::{Key, Kind, Piece, Sink};
 
 /// Changes whenever the same source would give other commands or positions. An import is resumed

@@ -13,6 +13,8 @@
 //!    and a batch with an unknown outcome need nothing special.
 //! 3. A lane's commands take effect in order. Lanes have no order, except across
 //!    [`Loader::flush`]. No client can see the difference.
+//! 4. A batch ends within a transaction only if that fills it alone, or is flushed halfway. So a
+//!    loader that dies leaves each lane between two transactions of ordinary size.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
@@ -60,6 +62,13 @@ struct Step {
     bytes: usize,
     /// Other commands share its position, and it may run twice while no later command has run.
     is_repeatable: bool,
+    transaction: Option<u64>,
+}
+
+impl Step {
+    fn belongs_to(&self, transaction: Option<u64>) -> bool {
+        transaction.is_some() && self.transaction == transaction
+    }
 }
 
 #[derive(Default)]
@@ -70,6 +79,10 @@ struct Lane {
 }
 
 impl Lane {
+    fn is_full(&self) -> bool {
+        self.steps.len() >= BATCH_COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
+    }
+
     fn has_passed(&self, step: &Step) -> bool {
         step.position < self.marker || step.position == self.marker && !step.is_repeatable
     }
@@ -98,6 +111,8 @@ pub struct Loader<'a> {
     waiting: BTreeSet<LaneId>,
     bytes: usize,
     position: u128,
+    /// The transaction that new commands belong to, if the source has transactions.
+    transaction: Option<u64>,
     /// It shrinks when a batch is too large or fails, and grows back slowly.
     commands_max: usize,
 }
@@ -119,6 +134,7 @@ impl<'a> Loader<'a> {
             waiting: BTreeSet::new(),
             bytes: 0,
             position: 0,
+            transaction: None,
             commands_max: BATCH_COMMANDS_MAX,
         }
     }
@@ -126,6 +142,11 @@ impl<'a> Loader<'a> {
     /// The following commands are made of the source's command with this number.
     pub(crate) fn seek(&mut self, number: u64) {
         self.position = u128::from(number) << 64;
+    }
+
+    /// The following commands belong to the transaction with this number.
+    pub(crate) fn begin_transaction(&mut self, number: u64) {
+        self.transaction = Some(number);
     }
 
     /// Leaves room for any number of commands, so that the following ones keep their positions
@@ -160,6 +181,7 @@ impl<'a> Loader<'a> {
                 .transpose()
                 .map_err(Error::Refused)?,
             is_repeatable,
+            transaction: self.transaction,
         };
         let lane = self.lanes.entry(id).or_default();
         if lane.has_passed(&step) {
@@ -171,11 +193,11 @@ impl<'a> Loader<'a> {
         lane.bytes += step.bytes;
         self.bytes += step.bytes;
         lane.steps.push_back(step);
-        if lane.steps.len() >= BATCH_COMMANDS_MAX || lane.bytes >= BATCH_BYTES_MAX {
-            return self.drain(Some(id));
+        if lane.is_full() {
+            return self.drain(Some(id), self.transaction);
         }
         match self.bytes >= self.buffer_bytes_max {
-            true => self.flush(),
+            true => self.drain(None, self.transaction),
             false => Ok(()),
         }
     }
@@ -185,11 +207,12 @@ impl<'a> Loader<'a> {
     /// # Errors
     /// A command has failed, the cluster is unavailable, or the load has ended.
     pub fn flush(&mut self) -> Result<()> {
-        self.drain(None)
+        self.drain(None, None)
     }
 
-    /// Sends the commands of one lane, or of all.
-    fn drain(&mut self, only: Option<LaneId>) -> Result<()> {
+    /// Sends the commands of one lane, or of all. Those of the `open` transaction wait for its
+    /// end, unless they fill a batch.
+    fn drain(&mut self, only: Option<LaneId>, open: Option<u64>) -> Result<()> {
         let mut attempts = 0;
         loop {
             let (mut sent, mut batches, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -198,8 +221,9 @@ impl<'a> Loader<'a> {
                 Some(id) => self.waiting.range(id..=id),
                 None => self.waiting.range(..),
             };
-            for id in ids.take(ITEMS_MAX) {
-                let (batch, count, its_bytes) = self.batch(*id);
+            let is_due = |lane: &Lane| lane.is_full() || !lane.steps[0].belongs_to(open);
+            for id in ids.filter(|id| is_due(&self.lanes[*id])).take(ITEMS_MAX) {
+                let (batch, count, its_bytes) = self.batch(*id, open);
                 (bytes, commands) = (bytes + its_bytes, commands + count);
                 if !sent.is_empty() && (bytes > REQUEST_BYTES || commands > REQUEST_COMMANDS) {
                     break;
@@ -245,8 +269,8 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// The next batch of a lane, the number of its steps, and their bytes.
-    fn batch(&self, id: LaneId) -> (LoadBatch, usize, usize) {
+    /// The next batch of a lane, the number of its steps, and a bound on their bytes.
+    fn batch(&self, id: LaneId, open: Option<u64>) -> (LoadBatch, usize, usize) {
         let (lane, mut count, mut bytes) = (&self.lanes[&id], 0, 0);
         let mut batch = self.empty_batch(id, None);
         for step in lane.steps.iter().take(self.commands_max) {
@@ -254,6 +278,16 @@ impl<'a> Loader<'a> {
                 break;
             }
             (count, bytes) = (count + 1, bytes + step.bytes);
+        }
+        let next = lane.steps.get(count).map_or(open, |it| it.transaction);
+        if let Some(last) = lane
+            .steps
+            .range(..count)
+            .rposition(|it| !it.belongs_to(next))
+        {
+            count = last + 1;
+        }
+        for step in lane.steps.range(..count) {
             batch.step = Some((lane.marker, step.position));
             batch.commands.extend(step.command.clone());
         }

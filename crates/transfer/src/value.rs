@@ -49,6 +49,10 @@ pub trait Sink {
         refuse("a function library is not expected here")
     }
 
+    /// The database that is selected where the replication stream continues this snapshot. A
+    /// replica passes on its master's stream, so it cannot begin with `SELECT`.
+    fn stream_database(&mut self, _database: u64) {}
+
     /// The reader has passed over something that cannot be held.
     fn obstacle(&mut self, obstacle: Obstacle) -> Result<()> {
         refuse(obstacle.to_string())

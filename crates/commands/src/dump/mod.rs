@@ -232,7 +232,6 @@ fn type_name(input: &mut Input<'_>, form: u8, version: u16) -> Result<String, Re
             let name = module_type_name(input.length().map_err(refusal)?);
             format!("a value of the module type {name}")
         }
-        form::HASH_ZIPMAP => "a hash in the zipmap encoding of Redis 2.4".to_owned(),
         form::ARRAY if is_redis => "an array".to_owned(),
         form::KEY_METADATA if is_redis => "key metadata of a module".to_owned(),
         _ => format!("a value of type {form} of RDB version {version}"),

@@ -1,11 +1,13 @@
 //! Small collections as Redis packs them into one string: `listpack`, before version 7 `ziplist`,
-//! and `intset`.
+//! before 2.6 `zipmap`, and `intset`.
 //!
 //! ```text
 //! listpack  all bytes 4 | elements 2 | element ... | ff
 //!           an element: its kind, what it holds, and how long both are, to be read from behind
 //! ziplist   all bytes 4 | place of the last 4 | elements 2 | element ... | ff
 //!           an element: how long the one before is, its kind, and what it holds
+//! zipmap    pairs 1 | pair ... | ff
+//!           a pair: length, field, length, number of unused bytes 1, value, unused bytes
 //! intset    bytes of a number 4 | numbers 4 | number ...
 //! ```
 
@@ -99,6 +101,26 @@ pub(super) fn listpack(mut rest: Bytes) -> Option<Vec<Bytes>> {
         skip_length_behind(&mut rest, length)?;
         elements.push(element);
     }
+}
+
+/// The fields and values of a zipmap.
+pub(super) fn zipmap(mut rest: Bytes) -> Option<Vec<Bytes>> {
+    /// As a length, it means that four bytes follow. As the count, it means "unknown".
+    const LARGE: u8 = 254;
+    let length = |rest: &mut Bytes| match rest.try_get_u8().ok()? {
+        END => None,
+        LARGE => Some(rest.try_get_u32_le().ok()? as usize),
+        length => Some(length.into()),
+    };
+    let (pairs, mut elements) = (rest.try_get_u8().ok()?, Vec::new());
+    while rest[..] != [END] {
+        let field = length(&mut rest)?;
+        elements.push(take(&mut rest, field)?);
+        let (value, unused) = (length(&mut rest)?, rest.try_get_u8().ok()?);
+        elements.push(take(&mut rest, value)?);
+        take(&mut rest, unused.into())?;
+    }
+    (pairs == LARGE || usize::from(pairs) * 2 == elements.len()).then_some(elements)
 }
 
 /// The elements of a ziplist.

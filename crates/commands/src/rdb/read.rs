@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::packed::{intset, listpack, ziplist};
+use super::packed::{intset, listpack, ziplist, zipmap};
 use super::{Error, Input, Kind, Piece, VALKEY_VERSION, damaged, form, stream};
 use crate::{integer, parse_double};
 
@@ -21,7 +21,7 @@ impl Kind {
                 Kind::List
             }
             form::SET | form::SET_OF_NUMBERS | form::SET_LISTPACK => Kind::Set,
-            form::HASH | form::HASH_PACKED | form::HASH_LISTPACK => Kind::Hash,
+            form::HASH | form::HASH_ZIPMAP | form::HASH_PACKED | form::HASH_LISTPACK => Kind::Hash,
             form::HASH_WITH_TIMES..=form::HASH_LISTPACK_WITH_EXPIRY => Kind::ExpiringHash,
             form::SORTED_SET_OF_TEXT
             | form::SORTED_SET
@@ -106,6 +106,7 @@ impl<E: From<Error>> Reader<'_, '_, E> {
             }),
             form::SET_OF_NUMBERS => self.packed(intset, element),
             form::SET_LISTPACK => self.packed(listpack, element),
+            form::HASH_ZIPMAP => self.packed(zipmap, field),
             form::HASH_PACKED => self.packed(ziplist, field),
             form::HASH_LISTPACK => self.packed(listpack, field),
             form::SORTED_SET_PACKED => self.packed(ziplist, member),

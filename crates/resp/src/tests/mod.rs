@@ -86,6 +86,7 @@ impl Client {
     }
 
     fn send(&mut self, bytes: &[u8]) {
+        mds_testkit::corpus::keep("resp", bytes);
         let mut input = BytesMut::from(bytes);
         self.front
             .on_bytes(self.now, CONN, &mut input, &mut self.core);

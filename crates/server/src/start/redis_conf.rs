@@ -328,6 +328,11 @@ mod tests {
 
     use super::*;
 
+    fn parse(text: &str, file: &str) -> Result<Vec<Directive>, String> {
+        mds_testkit::corpus::keep("redis_conf", text.as_bytes());
+        super::parse(text, file)
+    }
+
     fn lines(directives: &[Directive]) -> Vec<String> {
         let line = |one: &Directive| format!("{}={}", one.name, one.values.join("|"));
         directives.iter().map(line).collect()

@@ -18,7 +18,7 @@ use mds_commands::libraries_of_dump;
 use mds_exec::Libraries;
 use mds_types::limits::VALUE_BYTES_MAX;
 
-pub use self::rules::{Mapping, Rules};
+pub use self::rules::{Mapping, Prefixes, Rules};
 use crate::builder::{Builder, Command};
 use crate::error::{bad_input, refuse, shown};
 use crate::value::{Id, check_state};
@@ -32,6 +32,8 @@ const EXAMPLES_MAX: usize = 10;
 pub struct Survey {
     /// The keys that were read as whole values, by database of the source.
     pub keys: BTreeMap<u64, u64>,
+    /// Those of the keys that have already expired.
+    pub expired: u64,
     /// The commands that were replayed.
     pub commands: u64,
     /// The keyspaces that received any.
@@ -52,6 +54,7 @@ impl Survey {
         for (database, count) in other.keys {
             *self.keys.entry(database).or_default() += count;
         }
+        self.expired += other.expired;
         self.commands += other.commands;
         self.keyspaces.extend(other.keyspaces);
         for (kind, (count, examples)) in other.obstacles {
@@ -88,6 +91,8 @@ pub struct Importer<'a> {
     database: u64,
     /// The number of the source's last command.
     number: u64,
+    /// Whether the keyspaces also hold the keys of an earlier source.
+    is_merging: bool,
 }
 
 impl<'a> Importer<'a> {
@@ -101,6 +106,7 @@ impl<'a> Importer<'a> {
             ready: Vec::new(),
             database: 0,
             number: 0,
+            is_merging: false,
         }
     }
 
@@ -220,6 +226,8 @@ impl Sink for Importer<'_> {
             .keys
             .entry(open.builder.key().database)
             .or_default() += 1;
+        let expiry = open.builder.key().expires_at_ms;
+        self.survey.expired += u64::from(expiry.is_some_and(|ms| ms < self.rules.now_ms));
         open.builder.end(&mut self.ready);
         self.push_ready(open.keyspace)
     }
@@ -244,9 +252,13 @@ impl Sink for Importer<'_> {
         })
     }
 
+    fn stream_database(&mut self, database: u64) {
+        self.select(database);
+    }
+
     fn obstacle(&mut self, obstacle: Obstacle) -> Result<()> {
-        if let (Some((database, _)), Mapping::Only(only, _)) = (&obstacle.key, self.rules.mapping)
-            && *database != only
+        if let Some((database, key)) = &obstacle.key
+            && !self.rules.chooses(*database, key)
         {
             return Ok(());
         }

@@ -5,7 +5,7 @@
 //! sees the keyspaces, and an import ends only between two of them.
 
 use bytes::Bytes;
-use mds_commands::{Args, Flags, integer, libraries_of_dump, lookup};
+use mds_commands::{Args, Flags, client_stream_commands, integer, libraries_of_dump, lookup};
 use mds_exec::Libraries;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::slot_of;
@@ -16,7 +16,7 @@ use crate::cluster::stored_key;
 use crate::error::{bad_input, refuse, shown};
 use crate::export::{Read, Reader};
 use crate::value::PIECE_BYTES_MAX;
-use crate::{Keyspace, Obstacle, Records, Result, Sink, Skip, rdb};
+use crate::{Keyspace, Obstacle, Records, Result, Sink, Skip, Transaction, rdb};
 
 fn number(words: &[Bytes], at: usize) -> Result<u64> {
     match integer(words.arg(at)).and_then(|it| it.try_into().ok()) {
@@ -44,6 +44,31 @@ impl Importer<'_> {
         self.database
     }
 
+    /// Begins another source, such as the next shard, whose keys join those loaded so far.
+    ///
+    /// # Errors
+    /// As [`Importer::replay`].
+    pub fn next_source(&mut self) -> Result<()> {
+        self.is_merging = true;
+        // Its snapshot must not share the number of the last command.
+        match self.number {
+            0 => Ok(()),
+            _ => self.replay_next(Vec::new()),
+        }
+    }
+
+    /// Replays a transaction of a replication stream, in one batch of each lane if it fits.
+    ///
+    /// # Errors
+    /// As [`Importer::replay`].
+    pub fn replay_transaction(&mut self, transaction: Transaction) -> Result<()> {
+        if let Some(loader) = &mut self.loader {
+            loader.begin_transaction(transaction.end);
+        }
+        let mut commands = transaction.commands.into_iter();
+        commands.try_for_each(|(offset, words)| self.replay(offset, words))
+    }
+
     pub(crate) fn replay_next(&mut self, words: Command) -> Result<()> {
         self.replay(self.number + 1, words)
     }
@@ -65,10 +90,21 @@ impl Importer<'_> {
             _ => self.survey.commands += 1,
         }
         match (&name[..], words.len()) {
+            (b"FLUSHALL" | b"FLUSHDB", _) if self.is_merging => self.cannot_replay(
+                &words,
+                false,
+                "would delete the keys of the other files too",
+            ),
             (b"FLUSHALL", _) => self.clear(None),
             (b"FLUSHDB", _) => self.clear(Some(self.database)),
             (b"FUNCTION", 2..) => self.function(&words),
-            (b"RESTORE", 4..) => self.restore(&words),
+            (b"RESTORE" | b"RESTORE-ASKING", 4..) => self.restore(&words),
+            (b"XADD" | b"XTRIM", _) if let Some(commands) = client_stream_commands(&words) => {
+                commands.into_iter().try_for_each(|words| self.run(words))
+            }
+            (b"RENAME" | b"RENAMENX", 3) if !self.rules.chooses(self.database, &words[2]) => {
+                self.run(vec!["DEL".into(), words[1].clone()])
+            }
             (b"MOVE", 3) => self.copy(&words[1], (number(&words, 2)?, &words[1]), true),
             (b"COPY", 5..) if let Some(at) = option(&words, "DB") => {
                 match number(&words, at + 1)? {
@@ -91,6 +127,16 @@ impl Importer<'_> {
             (b"MSET" | b"MSETNX", 3..) => {
                 let mut pairs = words[1..].chunks(2);
                 pairs.try_for_each(|pair| self.string([&["SET".into()], pair].concat()))
+            }
+            (b"MSETEX", 4..) => {
+                let count = number(&words, 1)?.saturating_mul(2) as usize;
+                let Some((pairs, options)) = words[2..].split_at_checked(count) else {
+                    return bad_input("the command MSETEX lacks a key or a value");
+                };
+                let mut expiry = options.to_vec();
+                expiry.retain(|it| !matches!(&it.to_ascii_uppercase()[..], b"NX" | b"XX"));
+                let mut pairs = pairs.chunks(2);
+                pairs.try_for_each(|pair| self.string([&["SET".into()], pair, &expiry].concat()))
             }
             (b"SET" | b"APPEND", 3..) => self.string(words),
             (b"RPUSH" | b"LPUSH" | b"SADD" | b"SREM" | b"HDEL" | b"ZREM", _) => {
@@ -131,6 +177,13 @@ impl Importer<'_> {
             let is_on_key = row.is_none() && !words.arg(0).eq_ignore_ascii_case(b"SWAPDB");
             return self.cannot_replay(&words, is_on_key, "cannot be replayed here");
         };
+        let is_chosen = |key: &&&Bytes| self.rules.chooses(self.database, key);
+        if let Some(other) = keys.iter().find(|key| !is_chosen(key))
+            && let Some(chosen) = keys.iter().find(is_chosen)
+        {
+            let why = format!("also uses key {}, which --prefix leaves out", shown(other));
+            return self.cannot_replay(&[words[0].clone(), Bytes::clone(chosen)], true, &why);
+        }
         let mut keyspace = None;
         for key in &keys {
             keyspace = self.place(self.database, key)?;
@@ -239,7 +292,7 @@ impl Importer<'_> {
             return self.obstacle(Obstacle {
                 kind: Skip::Commands,
                 key: Some((database, to.clone())),
-                why: "it is copied or moved from a database that is not imported".to_owned(),
+                why: "it is copied or moved from a key that is not imported".to_owned(),
             });
         }
         if let (Some(source), Some(target), Some(loader)) = (source, target, &mut self.loader) {

@@ -7,6 +7,7 @@ use mds_types::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALU
 use serde::{Deserialize, Serialize};
 
 use crate::wire::State;
+use crate::value::Text;
 use crate::{Keyspace, Obstacle, Skip, Slots};
 
 /// The longest element where values cannot be large. A round may have to write it together with its
@@ -51,11 +52,27 @@ impl Mapping {
     }
 }
 
+/// The prefixes of the keys to import. Without any, all keys are imported.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Prefixes(Vec<Text>);
+
+impl FromIterator<Bytes> for Prefixes {
+    fn from_iter<I: IntoIterator<Item = Bytes>>(prefixes: I) -> Prefixes {
+        let mut prefixes = Vec::from_iter(prefixes.into_iter().map(Text));
+        prefixes.sort_unstable();
+        Prefixes(prefixes)
+    }
+}
+
 /// The choices of the user, and the limits of the target.
 #[derive(Clone, Debug)]
 pub struct Rules {
     /// Which databases go where.
     pub mapping: Mapping,
+    /// Which keys are imported.
+    pub prefixes: Prefixes,
+    /// Keys that expire before this Unix time are counted as expired. They are loaded even so.
+    pub now_ms: u64,
     /// What may be left out.
     pub skip: Vec<Skip>,
     /// The target's limit on the size of a value.
@@ -70,6 +87,8 @@ impl Default for Rules {
     fn default() -> Rules {
         Rules {
             mapping: Mapping::All,
+            prefixes: Prefixes::default(),
+            now_ms: 0,
             skip: Vec::new(),
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: Some(ELEMENT_BYTES_MAX),
@@ -102,17 +121,24 @@ impl Rules {
         }
     }
 
-    /// The keyspace for a key. `None`: the user has chosen another database.
+    /// Whether the user has chosen this key.
+    pub(crate) fn chooses(&self, database: u64, key: &[u8]) -> bool {
+        let Prefixes(prefixes) = &self.prefixes;
+        !matches!(self.mapping, Mapping::Only(only, _) if only != database)
+            && (prefixes.is_empty() || prefixes.iter().any(|it| key.starts_with(&it.0)))
+    }
+
+    /// The keyspace for a key. `None`: the user has not chosen it.
     pub(crate) fn place(&self, database: u64, key: &Bytes) -> Result<Option<Keyspace>, Obstacle> {
         let refuse = |kind, why: &str| {
             let (key, why) = (Some((database, key.clone())), why.to_owned());
             Err(Obstacle { kind, key, why })
         };
         let keyspace = match (self.mapping.keyspace_of(database), self.mapping) {
+            _ if !self.chooses(database, key) => return Ok(None),
             (Some(keyspace), _) => keyspace,
-            (None, Mapping::Only(..)) => return Ok(None),
             (None, Mapping::All) => return refuse(Skip::Databases, "the databases are 0 to 15"),
-            (None, Mapping::Into(_)) => {
+            (None, _) => {
                 return refuse(
                     Skip::Databases,
                     "--db takes one database: name it with --source-db",

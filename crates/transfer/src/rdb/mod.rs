@@ -22,6 +22,9 @@ pub use write::{Dialect, Writer};
 
 /// The opcodes.
 pub(crate) mod code {
+    pub(crate) const ENTERPRISE_IDLE_TIME: u8 = 107;
+    pub(crate) const ENTERPRISE_SLOT: u8 = 121;
+    pub(crate) const VALKEY_SLOT_IMPORT: u8 = 243;
     pub(crate) const SLOT_INFO: u8 = 244;
     pub(crate) const LIBRARY: u8 = mds_commands::rdb::LIBRARY;
     pub(crate) const MODULE_DATA: u8 = 247;

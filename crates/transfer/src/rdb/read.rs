@@ -82,9 +82,11 @@ impl Reader<'_> {
                 }
                 code::SIZES => input.skip_lengths(2)?,
                 code::SLOT_INFO => input.skip_lengths(3)?,
-                code::IDLE_TIME => input.skip_lengths(1)?,
+                code::IDLE_TIME | code::ENTERPRISE_IDLE_TIME | code::ENTERPRISE_SLOT => {
+                    input.skip_lengths(1)?
+                }
                 code::FREQUENCY => drop(input.byte()?),
-                code::AUXILIARY => (0..2).try_for_each(|_| input.skip_string())?,
+                code::AUXILIARY => self.auxiliary()?,
                 code::LIBRARY => {
                     let text = input.string()?;
                     self.sink.library(text)?;
@@ -108,6 +110,16 @@ impl Reader<'_> {
         }
     }
 
+    fn auxiliary(&mut self) -> Result<()> {
+        if self.input.string()? != "repl-stream-db" {
+            return Ok(self.input.skip_string()?);
+        }
+        if let Some(database @ 0..) = mds_commands::integer(&self.input.string()?) {
+            self.sink.stream_database(database.cast_unsigned());
+        }
+        Ok(())
+    }
+
     fn checksum(&mut self) -> Result<()> {
         let computed = self.input.checksum();
         if self.version < CHECKSUM_VERSION {
@@ -128,6 +140,12 @@ impl Reader<'_> {
             (Some(kind), _) => Ok(Some(kind)),
             (None, form::MODULE) => Ok(None),
             (None, form::ARRAY) if self.version < VALKEY_VERSION => Ok(None),
+            (None, code::VALKEY_SLOT_IMPORT) if self.version >= VALKEY_VERSION => {
+                bad_input("the file was saved during a slot migration: save it again afterwards")
+            }
+            (None, form::KEY_METADATA) => {
+                bad_input("a module has attached metadata to a key, which cannot be read here")
+            }
             (None, _) => bad_input(format!(
                 "type or opcode {form} of the format {} is unknown: the data is damaged, or from a \
                  version of Redis or Valkey that this one cannot read",

@@ -123,7 +123,7 @@ fn a_damaged_file_is_refused_and_nothing_panics() {
 #[test]
 fn a_declared_length_decides_no_allocation() {
     let huge = [0x81, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
-    for form in (0..=28).filter(|form| ![6, 8, 9].contains(form)) {
+    for form in (0..=28).filter(|form| ![6, 8].contains(form)) {
         for before in [&[][..], &[0xc3], &[0xc3, 2], &[1], &[0; 8], &[1, 2]] {
             let file = [b"REDIS0014", &[form, 1, b'k'][..], before, &huge, &huge].concat();
             why(&file);
@@ -246,7 +246,17 @@ fn json_lines_are_read_as_people_save_them() {
 fn bad_files_are_told_why() {
     for (file, expected) in [
         (&b"\xff\xfe{\0"[..], "UTF-16"),
-        (b"\x1f\x8b\x08", "compressed"),
+        (b"\x1f\x8b\x08", "gzip data is truncated"),
+        (&gzip(b""), "empty"),
+        (&gzip(&gzip(REDIS_7_0)), "compressed"),
+        (b"BZh91AY", "compressed"),
+        (b"\xfd7zXZ\0", "compressed"),
+        (b"VALKEY080\xf3", "slot migration"),
+        (b"REDIS0013\xf3", "metadata"),
+        (
+            br#"{"key":"k","value":"v","expires_at_ms":1900000000}"#,
+            "not in seconds",
+        ),
         (b"key,value", "not an RDB file"),
         (b"REDIS0010\xff\0\0\0\0\0\0\0\0x", "other data follows"),
         (b"[{\"key\":\"k\"}]", "line 1: each line must be one object"),
@@ -311,7 +321,100 @@ fn a_manifest_names_the_base_first_and_no_file_elsewhere() {
         aof::files_of_manifest(manifest).unwrap(),
         ["a.2.base.rdb", "a.2.incr.aof"]
     );
-    for wrong in ["", "file ../a seq 1 type b", "file a seq 1 ty"] {
+    let quoted = br#"file "my \"\xc3\xa4.aof" seq 1 type i"#;
+    assert_eq!(aof::files_of_manifest(quoted).unwrap(), ["my \"ä.aof"]);
+    mds_testkit::corpus::keep("aof", &[&manifest[..], quoted].concat());
+    for wrong in [
+        "",
+        "file ../a seq 1 type b",
+        "file a seq 1 ty",
+        r#"file "..\x2fa" type b"#,
+    ] {
         assert!(aof::files_of_manifest(wrong.as_bytes()).is_err());
     }
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    std::io::Write::write_all(&mut encoder, bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[test]
+fn gzip_is_read_to_the_checksum_of_its_last_member() {
+    let (first, second) = REDIS_8_8.split_at(100);
+    let members = [gzip(first), gzip(second)].concat();
+    assert_eq!(content(&imported(&members)), content(&imported(REDIS_8_8)));
+    let mut file = gzip(&aof("SET a 1;SET b 2"));
+    for end in 2..file.len() {
+        assert!(why(&file[..end]).contains("truncated"), "{end}");
+    }
+    *file.iter_mut().nth_back(5).unwrap() ^= 1;
+    assert!(why(&file).contains("damaged"));
+}
+
+#[test]
+fn zipmaps_and_the_opcodes_of_redis_enterprise_are_read() {
+    let long = "x".repeat(300);
+    let pairs = [b"\x01f\x01\x02v..\x01g\xfe\x2c\x01\0\0\0", long.as_bytes()].concat();
+    let file = |count: u8| {
+        let mut items = b"\x79\x7f\xff\x6b\x20\x09\x01h".to_vec();
+        rdb::put_string(&mut items, &[&[count], &pairs[..], &[0xff]].concat());
+        rdb_of("REDIS0012", &items)
+    };
+    let expected = content(&imported(&aof(&format!("HSET h f v g {long}"))));
+    assert_eq!(content(&imported(&file(2))), expected);
+    assert_eq!(content(&imported(&file(254))), expected);
+    assert!(why(&file(3)).contains("damaged"));
+}
+
+#[test]
+fn the_snapshot_of_a_replica_selects_the_database_of_its_stream() {
+    let mut importer = Importer::new(Rules::default(), None);
+    let file = rdb_of("REDIS0010", b"\xfa\x0erepl-stream-db\xc0\x05");
+    file::read(&mut &file[..], true, &mut importer).unwrap();
+    assert_eq!(importer.selected(), 5);
+}
+
+#[test]
+fn the_forms_that_only_a_master_sends_are_replayed() {
+    let cluster = imported(&aof("XADD s 1-0 a 1;XADD s 2-0 a 1;XADD s 3-0 a 1;\
+        XADD s MAXLEN = 2 LIMIT 1 4-0 LIMIT 1;XTRIM s LIMIT 9 MINID = 4-0;\
+        XADD i IDMP p one MAXLEN = 0 LIMIT 5 1799999999000-0 a 1;\
+        XADD i NOMKSTREAM KEEPREF IDMPAUTO p 1799999999001-0 a 2"));
+    for (command, expected) in [
+        ("XLEN s", Reply::Integer(1)),
+        ("XADD i IDMP p one * b 1", Reply::text("1799999999000-0")),
+        ("XADD i IDMPAUTO p * a 2", Reply::text("1799999999001-0")),
+        ("XLEN i", Reply::Integer(1)),
+    ] {
+        assert_eq!(cluster.ask(Some(0), command), expected, "{command}");
+    }
+}
+
+#[test]
+fn prefixes_choose_keys_and_a_command_across_them_is_an_obstacle() {
+    let rules = Rules {
+        prefixes: ["a:", "kept"].map(Bytes::from).into_iter().collect(),
+        ..Rules::default()
+    };
+    let commands = aof("MSET a:1 1 b 1 a:2 2;RENAME a:2 c;JSON.SET d $ 1;\
+        MSETEX 2 e 1 a:3 3 NX PXAT 4102444800000");
+    let cluster = Fake::default();
+    import(&cluster, &rules, &commands).unwrap();
+    let expected = imported(&aof("SET a:1 1;SET a:3 3 PXAT 4102444800000"));
+    assert_eq!(content(&cluster), content(&expected));
+    import(&Fake::default(), &rules, UNSUPPORTED).unwrap();
+    for command in ["RENAME b a:1", "RPOPLPUSH a:1 b"] {
+        let why = import(&Fake::default(), &rules, &aof(command)).unwrap_err();
+        assert!(why.to_string().contains("also uses key `b`"), "{why}");
+    }
+}
+
+#[test]
+fn the_flush_of_one_shard_is_an_obstacle() {
+    let mut importer = Importer::new(Rules::default(), None);
+    importer.next_source().unwrap();
+    file::read(&mut &aof("FLUSHALL")[..], true, &mut importer).unwrap();
+    assert!(importer.survey.obstacles.contains_key(&Skip::Commands));
 }

@@ -53,6 +53,12 @@ fn check(mut file: &[u8]) -> Result<Survey> {
 
 /// Imports a file as the command does, or resumes that.
 fn import(cluster: &Fake, rules: &Rules, mut file: &[u8]) -> Result<Survey> {
+    let target = match file {
+        [b'R' | b'V', ..] => "rdb",
+        [b'*', ..] => "aof",
+        _ => "json_lines",
+    };
+    mds_testkit::corpus::keep(target, file);
     let session = Session::begin(cluster, &plan(rules.mapping))?;
     if session.note().stage == Stage::Loaded {
         return session.finish(&[], &mut []).map(|()| Survey::default());

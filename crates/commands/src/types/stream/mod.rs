@@ -23,6 +23,7 @@ pub(crate) mod load;
 mod pending;
 pub(crate) mod producers;
 pub(crate) mod release;
+pub(crate) mod replicated;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
