@@ -11,6 +11,10 @@ listens on the loopback interface. The checks:
     resume     the command and a node are killed during an import
     follow     a replica link under writes: killed, cut, overrun, verified, cut over
     scan       a user without PSYNC: a copy, and following by notifications through lost connections
+    lost       each step of an import with the source restarted, emptied and dead, and with Ctrl-C
+    fence      a cut-over that is interrupted or killed leaves the source writable
+    sources    a replica with a prefix and a rate; expiring keys without CONFIG; the documented rights; a full cache
+    commands   the forms in which a master replicates its write commands
     cluster    a Redis Cluster of three masters, followed into the Cluster port in both ways
     tls        a rediss:// server that wants a client certificate; needs `openssl`
     snapshot   `export` and the `--rdb` of the server's CLI show one instant while clients write
@@ -30,6 +34,8 @@ import itertools
 import json
 import os
 import random
+import re
+import signal
 import socket
 import subprocess
 import sys
@@ -57,6 +63,11 @@ MISSED: list[str] = []
 def report(name: str, figure: float, limit: float) -> None:
     print(f"{name}: {figure:.2f}, {'within' if figure <= limit else 'ABOVE'} the limit of {limit}")
     MISSED.extend([name] * (figure > limit))
+
+
+def stop(process: subprocess.Popen[Any], how: signal.Signals = signal.SIGKILL) -> int:
+    process.send_signal(how)
+    return process.wait(PATIENCE_S)
 
 
 class Client:
@@ -124,8 +135,12 @@ class Server:
         self.major = int(version.split("v=")[1].split(".")[0])
         command = [str(binary), "--port", str(self.port), "--bind", "127.0.0.1", "--dir", str(self.home)]
         command += ["--save", "", "--logfile", "log", "--repl-diskless-sync-delay", "0", *options]
-        self.process = subprocess.Popen(command + ["--enable-debug-command", "yes"] * (self.major >= 7))
-        wait_for(f"{binary} serves", self.connect)
+        self.command = command + ["--enable-debug-command", "yes"] * (self.major >= 7)
+        self.start()
+
+    def start(self) -> None:
+        self.process = subprocess.Popen(self.command)
+        wait_for(f"{self.command[0]} serves", self.connect)
 
     def connect(self) -> bool:
         assert self.process.poll() is None, (self.home / "log").read_text()
@@ -172,6 +187,11 @@ class Lab:
         self.started.append(server.process)
         return server
 
+    def restart(self, server: Server) -> None:
+        stop(server.process)
+        server.start()
+        self.started.append(server.process)
+
     def client(self, database: int = 0) -> Client:
         client = Client(self.nodes[0].resp_port + 30)
         client.call("SELECT", database)
@@ -181,14 +201,18 @@ class Lab:
         load = json.loads(self.nodes[0].fetch("/v1/load"))["load"]
         return json.loads(load["note"])["stage"] if load else None
 
+    def load_id(self) -> int:
+        load = json.loads(self.nodes[0].fetch("/v1/load"))["load"]
+        return int(load["id"]) if load else 0
+
     def follow(self, server: Server, *options: object) -> subprocess.Popen[bytes]:
-        before = self.nodes[0].fetch("/v1/load") if "--scan" in options else None
+        before = self.load_id() if {"--scan", "--start-over"} & set(options) else None
         follower = self.start("import", server.url, "--follow", *options)
 
         def is_following() -> bool:
             assert follower.poll() is None, (self.home / "import.log").read_text()
             # A command with --scan begins with a pass, also where another one has followed.
-            return self.nodes[0].fetch("/v1/load") != before and self.stage() == "following"
+            return self.load_id() != before and self.stage() == "following"
 
         wait_for("the import follows", is_following, PATIENCE_S)
         return follower
@@ -366,8 +390,10 @@ def check_follow(lab: Lab) -> None:
         follower.wait()
         source.client.pipeline([("DEL", "key:1"), ("SET", "overruns the backlog", "x" * (12 << 20))])
         source.client.pipeline([("DEL", "overruns the backlog")] + [("SET", "filler", "x" * 9000)] * 2000)
+        first = lab.load_id()
         lab.start("import", source.url, "--follow")
-        wait_for("the import starts over", lambda: syncs(source)[0] >= 3 and lab.stage() == "following", PATIENCE_S)
+        wait_for("the import starts over", lambda: lab.load_id() > first and lab.stage() == "following", PATIENCE_S)
+        assert syncs(source)[0] >= 3
         source.client.call("SET", "large", "y" * (9 << 20))
         assert "is still being written" in lab.run("import", "finish", source.url, codes=(2,))
         print(lab.run("import", "finish", source.url, "--fence").strip())
@@ -390,7 +416,7 @@ def check_scan(lab: Lab) -> None:
 
     def has(key: str) -> bool:
         """Looks without `import verify`, which would have the key read again."""
-        load = json.loads(lab.nodes[0].fetch("/v1/load"))["load"]["id"]
+        load = lab.load_id()
         url = f"http://127.0.0.1:{lab.nodes[0].http_port}/v1/records/scan?load={load}&partition="
         return any(key.encode() in urllib.request.urlopen(f"{url}{n}", b"").read() for n in range(16))
 
@@ -415,6 +441,164 @@ def check_scan(lab: Lab) -> None:
     assert lab.client().call("XPENDING", "long:stream", "g", "2-1", "2-1", 1)[0][3] == 7
     lab.verify(source)
     assert syncs(source) == (0, 0)
+
+
+def lose_source(lab: Lab, step: str, fate: str, *, is_interrupted: bool) -> None:
+    """The copy has 200 keys, and the source comes back with 100, with none, or not at all."""
+    # With a snapshot on disk, the source would come back with that.
+    source, client = lab.server("--notify-keyspace-events", "EA", "--repl-diskless-sync", "yes"), lab.client()
+    sets: list[Command] = [("SET", n, random.randbytes(8000)) for n in range(200)]
+    source.client.pipeline(sets[:100] + [("SAVE",)] * (fate == "restarted") + sets[100:])
+    has_library = source.major >= 7 and step != "scanning"
+    source.client.pipeline([("FUNCTION", "LOAD", LIBRARY)] * has_library)
+    client.pipeline([("FLUSHDB",), ("FUNCTION", "FLUSH")])
+    options = ("--db", 0, *["--scan"] * (step == "scanning"))
+    if step == "loading":
+        follower = lab.start("import", source.url, "--follow", "--rate", "512KiB", *options)
+        wait_for("the snapshot is being loaded", lambda: client.call("DBSIZE") > 0, PATIENCE_S)
+    else:
+        follower = lab.follow(source, *options)
+    if is_interrupted:
+        stop(follower, signal.SIGINT)
+    stop(source.process)
+    if fate != "dead":
+        lab.restart(source)
+        assert is_interrupted or follower.wait(PATIENCE_S) == 2
+        assert "add --start-over" in lab.run("import", source.url, "--follow", *options, codes=(2,))
+    for command in ("verify", "finish"):
+        lab.run("import", command, source.url, codes=(2, 3))
+    if fate == "restarted":
+        assert client.call("DBSIZE") == 200
+        follower = lab.follow(source, "--start-over", *options)
+        lab.run("import", "finish", source.url, "--verify")
+        assert client.call("DBSIZE") == 100
+    else:
+        warnings = json.loads(lab.run("import", "finish", "--force", "--json"))["warnings"]
+        assert bool(warnings) == (step == "scanning"), warnings
+        assert client.pipeline(("STRLEN", n) for n in range(200)) == [8000] * 200
+        assert not has_library or client.call("FCALL", "hello", 0) == "hello"
+    follower.wait(PATIENCE_S)
+    lab.clean_up()
+
+
+def check_lost(lab: Lab) -> None:
+    steps, fates = ("loading", "following", "scanning"), ("restarted", "emptied", "dead")
+    for step, fate, is_interrupted in itertools.product(steps, fates, (False, True)):
+        print(f"{step}, {fate}{', Ctrl-C' * is_interrupted}", flush=True)
+        lose_source(lab, step, fate, is_interrupted=is_interrupted)
+
+    # The source dies while it sends the snapshot that was to replace the copy. Then the spool is lost too.
+    source = lab.server()
+    source.client.pipeline(("SET", n, n) for n in range(100))
+    stop(lab.follow(source, "--db", 1))
+    source.client.call("CONFIG", "SET", "rdb-key-save-delay", 100_000)
+    follower = lab.start("import", source.url, "--follow", "--db", 1, "--start-over")
+    wait_for("the snapshot has begun", lambda: syncs(source)[0] == 2, PATIENCE_S)
+    stop(source.process, signal.SIGTERM)
+    stop(follower)
+    (lab.home / "mydatastore-import").rename(lab.home / "lost")
+    assert "libraries were not copied" in lab.run("import", "finish", "--force")
+    assert len(lab.client(1).call("KEYS", "*")) == 100
+
+    # A first snapshot that has not arrived is no copy.
+    lab.restart(source)
+    source.client.pipeline([("SET", "a", 1), ("CONFIG", "SET", "rdb-key-save-delay", 10_000_000)])
+    lab.start("import", source.url, "--follow", "--db", 2)
+    wait_for("the snapshot has begun", lambda: syncs(source)[0] == 1, PATIENCE_S)
+    stop(source.process, signal.SIGTERM)
+    assert "no complete copy" in lab.run("import", "finish", "--force", codes=(2,))
+
+
+def check_fence(lab: Lab) -> None:
+    source = lab.server("--min-replicas-max-lag", "7")
+    source.client.pipeline(("SET", n, n) for n in range(20_000))
+    lab.follow(source, "--db", 0)
+
+    def settings() -> list[str]:
+        return [source.client.call("CONFIG", "GET", f"min-replicas-{name}")[1] for name in ("to-write", "max-lag")]
+
+    for how in (signal.SIGINT, signal.SIGTERM, signal.SIGKILL):
+        finish = lab.start("import", "finish", source.url, "--fence", "--verify")
+        while settings() != ["9999", "10"]:
+            assert finish.poll() is None
+            time.sleep(0.002)
+        assert stop(finish, how) != 0
+        assert ("was fenced" in lab.run("import", "status")) == (how == signal.SIGKILL) == (settings() != ["0", "7"])
+    assert "accepts writes again" in lab.run("import", "abort")
+    assert settings() == ["0", "7"]
+
+
+def check_sources(lab: Lab) -> None:
+    master = lab.server()
+    replica = lab.server("--replicaof", "127.0.0.1", str(master.port))
+    wait_for("the replica is linked", lambda: "master_link_status:up" in replica.client.call("INFO"))
+    master.client.pipeline([("SELECT", 3), ("MSET", "shop:a", 1, "blog:a", 1), ("WAIT", 1, 0)])
+    lab.follow(replica, "--prefix", "shop:", "--rate", "1MiB")
+    master.client.pipeline([("MSET", "shop:b", 1, "blog:b", 1), ("WAIT", 1, 0)])
+    assert lab.verify(replica) == 2
+    assert "URL of its master" in lab.run("import", "finish", replica.url, codes=(2,))
+    lab.run("import", "finish", master.url, "--fence", "--verify")
+    assert sorted(lab.client(3).call("KEYS", "*")) == ["shop:a", "shop:b"]
+
+    sessions = lab.server("--rename-command", "CONFIG", "")
+    lab.follow(sessions, "--db", 1)
+    sessions.client.pipeline(("SET", n, n, "PX", 50 * n) for n in range(1, 2000))
+    lab.run("import", "finish", sessions.url)
+
+    cache = lab.server("--maxmemory", "44mb", "--maxmemory-policy", "allkeys-lru")
+    for n in range(300):
+        cache.client.call("SET", n, random.randbytes(110_000))
+    lab.run("import", cache.url, "--scan", "--check")
+    assert cache.client.call("DBSIZE") == 300
+
+    # Redis 6 has no rules for subcommands, and cannot continue its stream after a restart.
+    if master.major < 7:
+        return
+    manual = (Path(__file__).resolve().parent.parent / "docs" / "from-redis.md").read_text()
+    rights, scan_rights = (it.split() for it in re.findall(r"^ACL SETUSER mover (.*)", manual, re.MULTILINE))
+    for rules, options in ((rights, ()), (scan_rights, ("--scan",))):
+        source = lab.server("--notify-keyspace-events", "EA", "--user", "mover", *rules)
+        source.url = source.url.replace("//", "//mover:PASSWORD@")
+        fill(source, 10, 0)
+        lab.follow(source, "--replace", *options)
+        for _ in range(0 if options else 2):
+            with contextlib.suppress(ConnectionError):
+                source.client.call("SHUTDOWN", "SAVE")
+            lab.restart(source)
+            source.client.pipeline([("INCR", "restarts"), ("WAIT", 1, 0)])
+        lab.verify(source)
+        lab.run("import", "finish", source.url, "--fence")
+        assert source.client.call("ACL", "LOG") == []
+
+
+# Commands that a master rewrites for its replicas. A server refuses those that it does not have.
+REWRITTEN = """
+SETEX a 999 1; PSETEX b 999999 1; GETSET a 2; SET a 3 XX GET EX 999; SET a 4 IFEQ 3 KEEPTTL; GETEX a PERSIST
+GETEX a EX 999; INCRBYFLOAT a 0.1; INCREX n EX 999; GETDEL b; MSETEX 2 c 1 d 2 NX EX 999; MSETEX 1 c 3 XX KEEPTTL
+MSETNX e 1 f 2; DELEX e IFEQ 1; DELIFEQ f 2; EXPIRE a 9999 GT; EXPIRE d -1; BITFIELD i INCRBY u4 3 9; BITOP NOT j i
+PFADD p a b; PFCOUNT p; PFMERGE q p; RPUSH l 5 4 3 2 1 9 8 7; BLPOP l 1; BLMPOP 1 1 l RIGHT COUNT 2
+BLMOVE l m LEFT RIGHT 1; BRPOPLPUSH l m 1; SORT l STORE o; SORT l BY nosort GET # STORE o2; SADD s 1 2 3 4; SPOP s 2
+ZADD z 1 a 2 b 3 c 4 d 5 e; BZPOPMIN z 1; BZMPOP 1 1 z MAX COUNT 2; ZRANGESTORE y z 0 -1; GEOADD g NX CH 13 52 a
+GEORADIUS g 13 52 1 km STORE g2; GEOSEARCHSTORE g3 g FROMMEMBER a BYRADIUS 1 km; HSET h a 1 b 2 c 3 d 4 e 5
+HEXPIRE h 999 NX FIELDS 2 a b; HINCRBYFLOAT h a 0.5; HINCRBY h a 1; HGETEX h EX 999 FIELDS 1 c; HGETDEL h FIELDS 1 d
+HGETEX h PERSIST FIELDS 1 b; HSETEX h FNX EX 999 FIELDS 1 f 1; HSETEX h FXX KEEPTTL FIELDS 1 f 2; HEXPIRE h 0 FIELDS 1 e
+XADD x MAXLEN ~ 450 LIMIT 100 * a 1; XTRIM x MINID ~ 250 LIMIT 100; XADD x DELREF MAXLEN ~ 350 LIMIT 10 * a 1
+XADD x IDMP p 1 * a 1; XADD x IDMP p 1 * a 1; XADD x IDMPAUTO p MAXLEN ~ 999 LIMIT 5 * a 2; XCFGSET x IDMP-MAXSIZE 1
+XADD x IDMP p 1 * a 1; XADD w IDMP p 1 MAXLEN 0 * a 1; XADD w IDMP p 1 * a 1; XGROUP CREATE x g 500; XGROUP CREATE x k $
+XREADGROUP GROUP g c COUNT 9 STREAMS x >; XREADGROUP GROUP g d NOACK COUNT 1 STREAMS x >; XDEL x 502
+XAUTOCLAIM x g e 0 0 COUNT 3; XCLAIM x g f 0 505; XREADGROUP GROUP g i COUNT 1 CLAIM 0 STREAMS x >
+XACKDEL x g DELREF IDS 1 506; XDELEX x ACKED IDS 1 507; XNACK x g FAIL IDS 1 508; XGROUP SETID x k 0
+"""
+
+
+def check_commands(lab: Lab) -> None:
+    source = lab.server()
+    source.client.pipeline(("XADD", "x", n + 1, "a", 1) for n in range(600))
+    follower = lab.follow(source)
+    refused = [it for it in re.split("; |\n", REWRITTEN.strip()) if source.client.error_of(*it.split())]
+    print(f"the server has refused {len(refused)} commands")
+    said = lab.run("import", "finish", source.url, "--verify", codes=(0, 3))
+    assert follower.wait(PATIENCE_S) == 0 and "opened" in said, (lab.home / "import.log").read_text()
 
 
 def check_cluster(lab: Lab) -> None:
@@ -666,6 +850,10 @@ CHECKS: dict[str, Callable[[Lab], None]] = {
     "resume": check_resume,
     "follow": check_follow,
     "scan": check_scan,
+    "lost": check_lost,
+    "fence": check_fence,
+    "sources": check_sources,
+    "commands": check_commands,
     "cluster": check_cluster,
     "tls": check_tls,
     "snapshot": check_snapshot,
@@ -678,7 +866,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
     parser.add_argument("servers", type=Path, nargs="+")
-    parser.add_argument("--only", default="files,bad,resume,follow,scan,cluster,tls,snapshot", help="the checks to run")
+    parser.add_argument("--only", default=",".join(list(CHECKS)[:-2]), help="the checks to run")
     parser.add_argument("--keys", type=int, default=1_000_000, help="the keys of the check `cost`")
     arguments = parser.parse_args()
     if unknown := set(arguments.only.split(",")) - set(CHECKS):

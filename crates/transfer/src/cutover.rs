@@ -3,14 +3,15 @@
 //! **Invariants**
 //!
 //! 1. The keyspaces open only after they have all that the source had when it was last written.
-//! 2. A cut-over that fails leaves the source writable and the import running, unless it may have
-//!    taken effect.
+//! 2. A cut-over that fails or is interrupted leaves the source writable and the import running,
+//!    unless it may have taken effect.
 
 use bytes::Bytes;
 use mds_exec::Libraries;
 
 use crate::error::refuse;
-use crate::redis::{Master, Reply, channel};
+use crate::fence::{self, Fence};
+use crate::redis::{Master, channel};
 use crate::verify::{Report, Verifier};
 use crate::{Error, Result, Session, Stage};
 
@@ -22,19 +23,16 @@ const WAIT_MS_MAX: u64 = 30_000;
 /// A barrier is published again at this poll, because the follower may have been reconnecting.
 const POLLS_PER_BARRIER: u64 = 50;
 
-/// A source without a fence must have no writes for this long, in one of so many tries. Its pings
-/// to replicas look like writes.
+/// A source without a fence must have no writes for this long, in one of so many tries. The end of
+/// a `BGSAVE` looks like a write.
 const QUIET_MS: u64 = 250;
 const QUIET_TRIES: usize = 3;
 
 /// The keys of each database and master that are compared while writes are stopped.
 const SAMPLE_KEYS: usize = 100;
 
-/// No master has so many replicas, so it refuses all writes.
-const FENCE: [(&str, &str); 2] = [
-    ("min-replicas-to-write", "9999"),
-    ("min-replicas-max-lag", "10"),
-];
+/// The polls in which the follower has to reconnect to a master whose stream has a new ID.
+const RECONNECT_POLLS: u64 = 500;
 
 /// How to end an import.
 #[derive(Clone, Copy, Debug)]
@@ -52,13 +50,15 @@ pub struct Finished {
     pub report: Report,
     /// The time from the end of the source's writes until the keyspaces were open.
     pub pause_ms: u64,
+    /// The fences, which stay.
+    pub fences: Vec<Fence>,
 }
 
-/// Checks that an import follows these masters.
+/// Checks that an import follows these servers, or others with the same replication streams.
 ///
 /// # Errors
 /// It follows others or none, or the source's slots have moved.
-pub fn check_source(session: &Session<'_>, masters: &mut [Master]) -> Result<()> {
+pub fn check_source(session: &mut Session<'_>, masters: &mut [Master]) -> Result<()> {
     let note = session.note();
     if note.stage != Stage::Following {
         return refuse(format!(
@@ -66,21 +66,32 @@ pub fn check_source(session: &Session<'_>, masters: &mut [Master]) -> Result<()>
             note.source
         ));
     }
-    let mut is_same = note.links.len() == masters.len();
-    for (link, master) in note.links.iter().zip(masters) {
-        let replication = master.replication()?;
-        let id = link.replication_id.as_ref();
-        is_same &= replication.is_master && id.is_none_or(|id| replication.ids.contains(id));
-        is_same &= link.slots == master.slots;
+    for _ in 0..RECONNECT_POLLS {
+        let links = &session.note().links;
+        let (mut is_same, mut is_current) = (links.len() == masters.len(), true);
+        for (link, master) in links.iter().zip(&mut *masters) {
+            is_same &= link.slots == master.slots;
+            let Some(id) = &link.replication_id else {
+                is_same &= master.is_process(link.run_id.as_ref())?;
+                continue;
+            };
+            // A server that has loaded an old file names the ID too, but cannot continue it.
+            let ids = master.replication()?.ids;
+            is_same &= ids.contains(id);
+            is_current &= ids[0] == *id;
+        }
+        match (is_same, is_current) {
+            (true, true) => return Ok(()),
+            (true, false) => session.records().cluster.pause(POLL_MS),
+            (false, _) => break,
+        }
+        session.refresh()?;
     }
-    match is_same {
-        true => Ok(()),
-        false => refuse(format!(
-            "the import follows {}, and this is another server, or it has been restarted or has \
-             moved slots since",
-            note.source
-        )),
-    }
+    refuse(format!(
+        "the import follows {}, and this is another server, or it has been restarted or has moved \
+         slots since",
+        session.note().source
+    ))
 }
 
 /// Whether an import follows by notifications, and not as a replica.
@@ -138,85 +149,82 @@ fn catch_up_all(session: &Session<'_>, masters: &mut [Master]) -> Result<()> {
 
 /// Figures of each master that change when it is written.
 fn activity(session: &Session<'_>, masters: &mut [Master]) -> Result<Vec<Vec<String>>> {
-    let of = |master: &mut Master| match is_rescanned(session) {
-        true => master.write_counts(),
-        // The offset moves only while a server has replicas.
-        false => Ok(vec![master.replication()?.offset.to_string()]),
+    let of = |master: &mut Master| match master.write_counts()? {
+        counts if !counts.is_empty() || is_rescanned(session) => Ok(counts),
+        // The offset also moves with pings and expiries.
+        _ => Ok(vec![master.replication()?.offset.to_string()]),
     };
     masters.iter_mut().map(of).collect()
 }
 
-/// Makes a master refuse writes, and adds the commands that undo that.
-fn fence(master: &mut Master, undo: &mut Vec<[Bytes; 4]>) -> Result<()> {
-    for (name, value) in FENCE {
-        let reply = master.connection.call(&["CONFIG", "GET", name])?;
-        let Some(old) = reply.elements().get(1).map(Reply::text) else {
-            return refuse(format!(
-                "{} has no setting {name}",
-                master.connection.address
-            ));
-        };
-        undo.push(["CONFIG".into(), "SET".into(), name.into(), old]);
-        master.connection.call(&["CONFIG", "SET", name, value])?;
-    }
-    Ok(())
-}
-
-/// Waits for the source's last write, compares, and opens the keyspaces.
+/// Waits for the source's last write, compares, and opens the keyspaces. `confirm` is the last
+/// step that can fail without effect.
 ///
 /// # Errors
 /// The source is still written, differs, or cannot be reached; or the import does not catch up.
-pub fn finish(session: Session<'_>, masters: &mut [Master], options: Options) -> Result<Finished> {
+pub fn finish(
+    mut session: Session<'_>,
+    masters: &mut [Master],
+    options: Options,
+    confirm: &dyn Fn() -> Result<()>,
+) -> Result<Finished> {
     let cluster = session.records().cluster;
-    check_source(&session, masters)?;
-    // Most of the lag is made up while the source is still serving.
-    catch_up_all(&session, masters)?;
-    let (stopped_ms, mut undo) = (cluster.now_ms(), vec![Vec::new(); masters.len()]);
-    let mut stop = || {
-        if options.fences {
-            let mut fenced = masters.iter_mut().zip(&mut undo);
-            fenced.try_for_each(|(master, undo)| fence(master, undo))?;
+    let mut prepare = || {
+        check_source(&mut session, masters)?;
+        for master in &mut *masters {
+            if !master.replication()?.is_master {
+                return refuse(format!(
+                    "{} is a replica, and may lack the last writes: give the URL of its master",
+                    master.connection.address
+                ));
+            }
         }
-        Ok((
-            compare(&session, masters, options)?,
-            masters[0].libraries()?,
-        ))
+        // Most of the lag is made up while the source is still serving.
+        catch_up_all(&session, masters)?;
+        if options.fences {
+            fence::raise(&mut session, masters)?;
+        }
+        let stopped_ms = cluster.now_ms();
+        let report = compare(&session, masters, options)?;
+        for text in masters[0].libraries()? {
+            // The import has gone on past the others only if it may leave them out.
+            if Libraries::default().load(&text, true).is_ok() {
+                cluster.install_library(&text)?;
+            }
+        }
+        session.refresh()?;
+        if options.fences && session.note().fences.is_empty() {
+            return refuse("another command has lifted the fence");
+        }
+        confirm().map(|()| (report, stopped_ms))
     };
-    let (report, mut libraries) = match stop() {
-        Ok(both) => both,
-        Err(error) => return Err(unfence(masters, &undo, error)),
-    };
-    // The import has gone on past the others only if it may leave them out.
-    libraries.retain(|text| Libraries::default().load(text, true).is_ok());
+    let (report, stopped_ms) = prepare().map_err(|error| undo(&mut session, masters, error))?;
+    let fences = session.note().fences.clone();
+    let again = format!(". Run `import finish` again.{}", fence::advice(&fences));
     session
-        .finish(&libraries, &mut [])
-        .map_err(|error| match options.fences {
-            true => Error::Unavailable(format!(
-                "{error}. The source refuses writes: run `import finish` again"
-            )),
-            false => error,
-        })?;
+        .finish(&[], &mut [])
+        .map_err(|error| error.followed_by(&again))?;
     let pause_ms = cluster.now_ms().saturating_sub(stopped_ms);
-    Ok(Finished { report, pause_ms })
+    Ok(Finished {
+        report,
+        pause_ms,
+        fences,
+    })
 }
 
-fn unfence(masters: &mut [Master], undo: &[Vec<[Bytes; 4]>], error: Error) -> Error {
-    let mut fenced = Vec::new();
-    for (master, commands) in masters.iter_mut().zip(undo) {
-        if commands
-            .iter()
-            .any(|it| master.connection.call(it).is_err())
-        {
-            fenced.push(master.connection.address.clone());
-        }
+/// Lifts the fences after an error, and adds the outcome to it.
+fn undo(session: &mut Session<'_>, masters: &mut [Master], error: Error) -> Error {
+    let fences = session.note().fences.clone();
+    if fences.is_empty() {
+        return error;
     }
-    match fenced.is_empty() {
-        true => error,
-        false => Error::Unavailable(format!(
-            "{error}. {} may still refuse writes: check its min-replicas-to-write",
-            fenced.join(", ")
-        )),
+    // Another cut-over may have ended the import, and relies on the fences. An abort lifts them.
+    if error == Error::Ended || fence::lift(&fences, masters).is_err() {
+        return Error::Unavailable(format!("{error}{}", fence::advice(&fences)));
     }
+    // A fence that stays in the note is found to be lifted later.
+    let _ = session.amend(|note| note.fences.clear());
+    error.followed_by("\nThe source accepts writes again.")
 }
 
 /// Compares, once the import has all writes of the source.
@@ -224,8 +232,8 @@ fn compare(session: &Session<'_>, masters: &mut [Master], options: Options) -> R
     for _ in 0..QUIET_TRIES {
         let before = activity(session, masters)?;
         catch_up_all(session, masters)?;
-        let (records, mapping) = (session.records(), session.note().mapping);
-        let mut verifier = Verifier::new(records, Some(session), mapping, masters);
+        let (records, rules) = (session.records(), session.note().rules());
+        let mut verifier = Verifier::new(records, Some(session), rules, masters);
         match options.compares_all || is_rescanned(session) {
             true => verifier.compare_all(&mut |_| ())?,
             false => verifier.compare_sample(SAMPLE_KEYS)?,
@@ -249,8 +257,5 @@ fn compare(session: &Session<'_>, masters: &mut [Master], options: Options) -> R
             return Ok(report);
         }
     }
-    refuse(
-        "the source is still being written, or its keys are expiring: stop its writers, or use \
-         --fence",
-    )
+    refuse("the source is still being written: stop its writers, or use --fence")
 }

@@ -26,6 +26,15 @@ pub enum Error {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
+    /// Appends a text to its message.
+    #[must_use]
+    pub fn followed_by(mut self, text: &str) -> Error {
+        if let Error::Input(why) | Error::Refused(why) | Error::Unavailable(why) = &mut self {
+            why.push_str(text);
+        }
+        self
+    }
+
     /// Says where in the input the fault is. Other errors stay as they are.
     #[must_use]
     pub fn at(self, place: impl Display) -> Error {

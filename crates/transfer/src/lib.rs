@@ -12,7 +12,7 @@
 //! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
 //! | [`rescan`] | following a master by its keyspace notifications |
 //! | [`export`], `pinned.rs` | stored records, or those of a cut, become keys in pieces |
-//! | [`verify`], [`cutover`] | comparing with the source, and the end of a followed import |
+//! | [`verify`], [`cutover`], [`fence`] | comparing with the source, and the end of a followed import |
 //! | [`backup`] | the files of backups, and writing, checking and restoring them |
 //! | `cluster.rs`, [`wire`] | what is asked of a node, and its encoding |
 
@@ -25,6 +25,7 @@ pub mod cutover;
 mod digest;
 mod error;
 pub mod export;
+pub mod fence;
 pub mod file;
 pub mod follower;
 mod import;
@@ -51,7 +52,7 @@ pub use loader::Loader;
 pub use obstacle::{Obstacle, Skip};
 pub use output::Storage;
 pub use pinned::{Pinned, Pins};
-pub use session::{Checkpoint, Link, Note, Plan, Scope, Session, Slots, Stage};
+pub use session::{Checkpoint, FollowOptions, Link, Note, Plan, Scope, Session, Slots, Stage};
 pub use transactions::Transaction;
 pub use value::{Key, Kind, Piece, Sink};
 

@@ -197,7 +197,7 @@ impl<'a> Loader<'a> {
             return self.drain(Some(id), self.transaction);
         }
         match self.bytes >= self.buffer_bytes_max {
-            true => self.drain(None, self.transaction),
+            true => self.flush_earlier(),
             false => Ok(()),
         }
     }
@@ -208,6 +208,11 @@ impl<'a> Loader<'a> {
     /// A command has failed, the cluster is unavailable, or the load has ended.
     pub fn flush(&mut self) -> Result<()> {
         self.drain(None, None)
+    }
+
+    /// As [`Loader::flush`], without the commands of the present transaction.
+    pub(crate) fn flush_earlier(&mut self) -> Result<()> {
+        self.drain(None, self.transaction)
     }
 
     /// Sends the commands of one lane, or of all. Those of the `open` transaction wait for its

@@ -17,9 +17,9 @@ use crate::builder::word;
 use crate::cluster::scan_keyspace;
 use crate::error::shown;
 use crate::redis::{Master, Notifications};
-use crate::{Checkpoint, Importer, Mapping, Result, Rules, Session, Survey};
+use crate::{Checkpoint, Importer, Mapping, Result, Rules, Session, Survey, Transaction};
 
-/// The keys whose dumps are requested together.
+/// The keys whose sizes are requested together.
 const KEYS_AT_ONCE: usize = 256;
 
 /// Loads the keys of one master.
@@ -71,7 +71,12 @@ impl<'a> Rescan<'a> {
     /// A side has failed, or a key cannot be held. The next call then makes a pass.
     pub fn step(&mut self, master: &mut Master, watcher: Watcher<'_>) -> Result<()> {
         let done = self.load_heard(master, watcher);
-        done.inspect_err(|_| self.notifications.heard().has_gap = true)
+        if let (Err(_), Some(loader)) = (&done, self.importer.loader()) {
+            self.notifications.heard().has_gap = true;
+            // The source may be gone for good, and the loader may hold the rest of a key.
+            loader.flush()?;
+        }
+        done
     }
 
     fn load_heard(&mut self, master: &mut Master, watcher: Watcher<'_>) -> Result<()> {
@@ -141,10 +146,12 @@ impl<'a> Rescan<'a> {
     /// Loads the present values of these keys, and deletes those that have none.
     fn load(&mut self, master: &mut Master, database: u64, keys: &[Bytes]) -> Result<()> {
         self.importer.select(database);
+        let mut keys = keys.to_vec();
+        keys.retain(|key| self.rules.chooses(database, key));
+        let cluster = self.session.records().cluster;
         for keys in keys.chunks(KEYS_AT_ONCE) {
             master.select(database)?;
-            let now_ms = self.session.records().cluster.now_ms();
-            master.dump(keys, now_ms, |key, dump| {
+            master.dump(keys, &|| cluster.now_ms(), |key, dump| {
                 let left_out = |it: &Survey| it.obstacles.values().map(|it| it.0).sum::<u64>();
                 let (before, exists) = (left_out(self.survey()), dump.is_some());
                 if let Some(dump) = dump {
@@ -167,6 +174,11 @@ impl<'a> Rescan<'a> {
 
     fn replay(&mut self, words: impl IntoIterator<Item = Bytes>) -> Result<()> {
         self.number += 1;
-        (self.importer).replay(self.number, words.into_iter().collect())
+        let (commands, end) = (
+            vec![(self.number, words.into_iter().collect())],
+            self.number,
+        );
+        self.importer
+            .replay_transaction(Transaction { commands, end })
     }
 }

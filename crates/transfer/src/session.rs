@@ -12,7 +12,7 @@
 //!
 //! 1. Keys are deleted only after the keyspaces were found empty while closed, or the user has
 //!    asked to replace them.
-//! 2. The keyspaces open only when they hold the whole source, or nothing.
+//! 2. The keyspaces open only when they hold the whole source as it was last received, or nothing.
 //! 3. A stage that must not meet a running loader, or a delayed batch, begins with a new ID, which
 //!    refuses them. It is the next number, which tells nodes that the keyspaces have stayed closed.
 
@@ -28,13 +28,19 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::backup::Skipped;
 use crate::cluster::has_prefix;
 use crate::error::refuse;
+use crate::fence::Fence;
 use crate::loader::LaneId;
 use crate::value::Text;
 use crate::wire::{Change, Load};
-use crate::{Cluster, Error, Keyspace, Live, Loader, Mapping, Result, keyspace_name};
+use crate::{
+    Cluster, Error, Keyspace, Live, Loader, Mapping, Prefixes, Result, Rules, Skip, keyspace_name,
+};
 
 /// The markers from this number on hold the checkpoints of the links.
 const CHECKPOINTS: u16 = 0x8000;
+
+/// How often a change of the note is tried while other commands change it too.
+const AMEND_ATTEMPTS: u32 = 5;
 
 /// How far an import is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -84,8 +90,26 @@ impl Slots {
 pub struct Link {
     /// The ID of its replication stream. `None` if it is followed by its notifications.
     pub replication_id: Option<String>,
+    /// The ID of its process, if it is followed by its notifications and reports one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_id: Option<String>,
     /// Its slots.
     pub slots: Slots,
+}
+
+/// What other commands need to know of `import --follow`.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct FollowOptions {
+    /// The keys that it has chosen.
+    pub prefixes: Prefixes,
+    /// What it may leave out.
+    pub skip: Vec<Skip>,
+    /// The absolute path of its spool, if it has one.
+    pub spool: Option<String>,
+    /// The number of the source's masters.
+    pub masters: u16,
+    /// Whether a forced finish has asked it to stop.
+    pub is_detached: bool,
 }
 
 /// How much of a master's replication stream has taken effect.
@@ -124,14 +148,30 @@ pub struct Note {
     pub skipped: Option<Skipped>,
     /// The stage.
     pub stage: Stage,
-    /// The masters, while they are followed.
+    /// The masters that are followed. It is empty until all their keys have been loaded.
     pub links: Vec<Link>,
     /// The number of loaders that may have left markers.
     #[serde(default)]
     pub loaders: u16,
+    /// The options of the command that follows the source.
+    #[serde(default)]
+    pub follow: FollowOptions,
+    /// One for each master, while a cut-over may have made any refuse writes.
+    #[serde(default)]
+    pub fences: Vec<Fence>,
 }
 
 impl Note {
+    /// The choices of the command that follows the source.
+    pub fn rules(&self) -> Rules {
+        Rules {
+            mapping: self.mapping,
+            prefixes: self.follow.prefixes.clone(),
+            skip: self.follow.skip.clone(),
+            ..Rules::default()
+        }
+    }
+
     /// A version without scopes must not understand a restore: its abort would delete all keys.
     fn text(&self) -> String {
         match self.scope {
@@ -260,6 +300,8 @@ impl<'a> Session<'a> {
             stage: Stage::Closed,
             links: Vec::new(),
             loaders: 0,
+            follow: FollowOptions::default(),
+            fences: Vec::new(),
         };
         let mut databases: Vec<u8> = plan.keyspaces.iter().flatten().copied().collect();
         databases.sort_unstable();
@@ -317,8 +359,39 @@ impl<'a> Session<'a> {
         if count <= self.note.loaders {
             return Ok(());
         }
-        self.note.loaders = count;
-        self.enter(self.note.stage, false)
+        self.amend(|note| note.loaders = count)
+    }
+
+    /// Reads the note again, which other commands may have changed.
+    ///
+    /// # Errors
+    /// [`Error::Ended`] if another command has ended the import.
+    pub fn refresh(&mut self) -> Result<()> {
+        match Session::current(self.cluster)? {
+            Some(it) if it.id() == self.id() => (self.load, self.note) = (it.load, it.note),
+            // A node that has just started may not know the load. Reading a marker makes sure.
+            _ => _ = self.checkpoint(0)?,
+        }
+        Ok(())
+    }
+
+    /// Changes a part of the note, and keeps what other commands have changed.
+    ///
+    /// # Errors
+    /// As [`Session::restart`].
+    pub fn amend(&mut self, change: impl Fn(&mut Note)) -> Result<()> {
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            self.refresh()?;
+            change(&mut self.note);
+            match self.enter(self.note.stage, false) {
+                Err(Error::Refused(why)) if attempt < AMEND_ATTEMPTS => {
+                    self.cluster.back_off(attempt, &why)?
+                }
+                outcome => return outcome,
+            }
+        }
     }
 
     pub(crate) fn note_skipped(&mut self, skipped: Skipped) -> Result<()> {
@@ -353,7 +426,11 @@ impl<'a> Session<'a> {
         loader.delete_markers(self.all_lanes(loader.lanes()))
     }
 
-    fn start_loading(&mut self) -> Result<()> {
+    /// Completes the stage [`Stage::Emptying`].
+    ///
+    /// # Errors
+    /// As [`Session::restart`].
+    pub fn start_loading(&mut self) -> Result<()> {
         self.empty()?;
         (self.note.links, self.note.loaders) = (Vec::new(), 1);
         self.enter(Stage::Loading, true)
@@ -368,13 +445,17 @@ impl<'a> Session<'a> {
         self.start_loading()
     }
 
+    /// The ID that [`Session::restart`] gives it.
+    pub fn id_after_restart(&self) -> u64 {
+        self.load.id + 2
+    }
+
     /// Keeps the imported keys, and makes all markers count as zero. It is for loaders whose
     /// commands may be repeated, and are not the same each time.
     ///
     /// # Errors
     /// As [`Session::restart`].
     pub fn take_over(&mut self) -> Result<()> {
-        self.note.links.clear();
         self.enter(Stage::Loading, true)
     }
 
@@ -383,8 +464,7 @@ impl<'a> Session<'a> {
     /// # Errors
     /// As [`Session::restart`].
     pub fn follow(&mut self, links: Vec<Link>) -> Result<()> {
-        self.note.links = links;
-        self.enter(Stage::Following, false)
+        self.amend(|note| (note.stage, note.links) = (Stage::Following, links.clone()))
     }
 
     fn checkpoint_lane(&self, link: u16) -> LaneId {
@@ -401,6 +481,23 @@ impl<'a> Session<'a> {
         let offset = ((position >> 64) as u64).checked_sub(1);
         let database = position as u64;
         Ok(offset.map(|offset| Checkpoint { offset, database }))
+    }
+
+    /// Whether no command behind a checkpoint has taken effect.
+    ///
+    /// # Errors
+    /// As [`Session::restart`].
+    pub fn is_at_checkpoints(&self) -> Result<bool> {
+        let (loader, lanes) = (self.loader(0, 1), self.all_lanes(std::iter::empty()));
+        for link in 0..self.note.loaders {
+            let offset = self.checkpoint(link)?.map_or(0, |it| it.offset);
+            for lane in lanes.iter().filter(|(.., number)| *number == link) {
+                if loader.read_marker(*lane)? >> 64 > offset.into() {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
     }
 
     /// Flushes a master's loader, and records its checkpoint.
@@ -449,13 +546,21 @@ impl<'a> Session<'a> {
         lanes.into_iter().collect()
     }
 
+    /// Makes all other commands of this import fail. Only [`Session::abort`] can follow.
+    ///
+    /// # Errors
+    /// As [`Session::restart`].
+    pub fn begin_abort(&mut self) -> Result<()> {
+        self.enter(Stage::Aborting, true)
+    }
+
     /// Deletes all that was loaded, and opens the keyspaces.
     ///
     /// # Errors
     /// As [`Session::restart`].
     pub fn abort(mut self) -> Result<()> {
         if self.note.stage != Stage::Closed {
-            self.enter(Stage::Aborting, true)?;
+            self.begin_abort()?;
             self.empty()?;
         }
         self.open()

@@ -19,7 +19,7 @@ use crate::digest::{Digest, Summary};
 use crate::error::shown;
 use crate::export::{Read, Reader};
 use crate::redis::Master;
-use crate::{Keyspace, Kind, Live, Mapping, Records, Result, Rules, Session, cutover, rdb};
+use crate::{Keyspace, Kind, Live, Records, Result, Rules, Session, cutover, rdb};
 
 /// How often a key that differs is looked at.
 const LOOKS: usize = 6;
@@ -103,16 +103,13 @@ impl<'a> Verifier<'a> {
     pub fn new(
         records: Live<'a>,
         session: Option<&'a Session<'a>>,
-        mapping: Mapping,
+        rules: Rules,
         masters: &'a mut [Master],
     ) -> Verifier<'a> {
         Verifier {
             records,
             session,
-            rules: Rules {
-                mapping,
-                ..Rules::default()
-            },
+            rules,
             masters,
             report: Report::default(),
         }
@@ -155,10 +152,8 @@ impl<'a> Verifier<'a> {
                     continue;
                 };
                 self.masters[master].select(database)?;
-                let connection = &mut self.masters[master].connection;
-                (0..count).for_each(|_| connection.send(&["RANDOMKEY"]));
-                let keys = (0..count).map(|_| Ok(connection.success("RANDOMKEY")?.text()));
-                let mut keys: Vec<Bytes> = keys.collect::<Result<_>>()?;
+                let keys = self.masters[master].call_all(vec![["RANDOMKEY"]; count])?;
+                let mut keys = Vec::from_iter(keys.iter().map(|it| it.text()));
                 keys.sort_unstable();
                 keys.dedup();
                 keys.retain(|key| self.rules.place(database, key).is_ok());
@@ -253,7 +248,7 @@ impl<'a> Verifier<'a> {
 
     fn read_source(&mut self, master: usize, database: u64, keys: &[Bytes]) -> Result<Vec<Seen>> {
         let (now_ms, mut seen) = (self.records.cluster.now_ms(), Vec::new());
-        self.masters[master].dump(keys, now_ms, |name, dump| {
+        self.masters[master].dump(keys, &|| now_ms, |name, dump| {
             let mut digest = Digest::new(now_ms);
             if let Some(dump) = dump {
                 let key = (database, name.clone());

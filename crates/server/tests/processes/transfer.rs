@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::process::Stdio;
+use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 
 use mds_testkit::client::Client;
@@ -35,6 +35,8 @@ fn data_gets_in_and_out() {
     files_go_in_and_out(&lab, directory);
     sync_sends_the_exported_file(&lab, directory);
     a_master_is_followed_exactly_once(&lab, directory);
+    shards_and_pipes_go_in_and_out(&lab, directory);
+    the_copy_outlives_its_master(&lab, directory);
     restricted_users_are_refused(&lab, directory);
     lab.stop();
 }
@@ -114,6 +116,8 @@ struct Master {
     stream: Vec<u8>,
     replica: Option<TcpStream>,
     snapshots: usize,
+    /// It has a new stream, and cannot continue the old one.
+    is_restarted: bool,
 }
 
 impl Master {
@@ -121,7 +125,7 @@ impl Master {
         let words = command
             .split(' ')
             .map(|it| format!("${}\r\n{it}\r\n", it.len()));
-        let bytes = format!("*2\r\n{}", String::from_iter(words));
+        let bytes = format!("*{}\r\n{}", words.clone().count(), String::from_iter(words));
         self.stream.extend(bytes.bytes());
         // The replica may have been killed.
         let _ = self
@@ -138,6 +142,10 @@ fn serve(mut socket: TcpStream, master: &Mutex<Master>) {
         let mut master = master.lock().unwrap();
         let reply = match words[..] {
             ["REPLCONF", "ACK", _] => continue,
+            ["INFO", _] if master.is_restarted => b"+master_replid:new\r\n".to_vec(),
+            ["PSYNC", ..] if master.is_restarted => {
+                b"+FULLRESYNC new 0\r\n$10\r\nREDIS0003\xff".to_vec()
+            }
             ["INFO", _] => {
                 let offset = master.stream.len();
                 let info = format!("role:master\nmaster_replid:id\nmaster_repl_offset:{offset}");
@@ -158,7 +166,8 @@ fn serve(mut socket: TcpStream, master: &Mutex<Master>) {
     }
 }
 
-fn a_master_is_followed_exactly_once(lab: &Lab, directory: &str) {
+/// A master, and its URL.
+fn start_master() -> (Arc<Mutex<Master>>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}/0", listener.local_addr().unwrap());
     let master = Arc::new(Mutex::new(Master::default()));
@@ -169,18 +178,22 @@ fn a_master_is_followed_exactly_once(lab: &Lab, directory: &str) {
             std::thread::spawn(move || serve(socket, &master));
         }
     });
-    let node = format!("127.0.0.1:{}", lab.http_port(1));
-    let follow = || {
-        let arguments = [
-            "import", &url, "--follow", "--spool", directory, "--node", &node,
-        ];
-        let mut command = program();
-        command
-            .args(arguments)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        command.spawn().unwrap()
-    };
+    (master, url)
+}
+
+fn spawn(lab: &Lab, line: &str) -> Child {
+    let (mut command, node) = (program(), format!("127.0.0.1:{}", lab.http_port(1)));
+    command.args(line.split(' ')).args(["--node", &node]);
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    command.spawn().unwrap()
+}
+
+fn a_master_is_followed_exactly_once(lab: &Lab, directory: &str) {
+    let (master, url) = start_master();
+    let follow = || spawn(lab, &format!("import {url} --follow --spool {directory}"));
     let count = || (0..100).for_each(|_| master.lock().unwrap().send("INCR n"));
     let mut client = Client::connect(lab.resp_port(1) - 1_000).unwrap();
 
@@ -200,6 +213,65 @@ fn a_master_is_followed_exactly_once(lab: &Lab, directory: &str) {
     assert!(follower.wait().unwrap().success());
     assert_eq!(client.call(&["INCR", "n"]).unwrap(), ":306");
     assert_eq!(master.lock().unwrap().snapshots, 1);
+}
+
+fn shards_and_pipes_go_in_and_out(lab: &Lab, directory: &str) {
+    fs::create_dir(format!("{directory}/shards")).unwrap();
+    for key in ["a", "b", "c"] {
+        let file = [b"REDIS0003\0\x01", key.as_bytes(), b"\x01v\xff"].concat();
+        fs::write(format!("{directory}/shards/{key}.rdb"), file).unwrap();
+    }
+    fs::write(format!("{directory}/shards/n.rdb"), SNAPSHOT).unwrap();
+    expect(
+        lab,
+        &format!("import {directory}/shards --check"),
+        0,
+        "4 keys (1 already expired)",
+    );
+    let line =
+        format!("import {directory}/shards - --db 4 --prefix a --prefix c --spool {directory}");
+    let mut import = spawn(lab, &line);
+    let piped = br#"{"key":"ab","value":"v"}"#;
+    import.stdin.take().unwrap().write_all(piped).unwrap();
+    assert!(import.wait().unwrap().success());
+    let exported = lab.client(&[1], &["export", "-", "--format", "jsonl", "--db", "4"]);
+    let line =
+        |key| format!("{{\"db\":4,\"key\":\"{key}\",\"type\":\"string\",\"value\":\"v\"}}\n");
+    assert_eq!(
+        String::from_utf8(exported.stdout).unwrap(),
+        ["a", "ab", "c"].map(line).concat()
+    );
+
+    let partial = [1, 2].map(|process| format!("{directory}/4.rdb.{process}.partial"));
+    let [_killed, running] = partial.each_ref().map(|it| fs::File::create(it).unwrap());
+    running.lock().unwrap();
+    expect(
+        lab,
+        &format!("export {directory}/4.rdb --db 4"),
+        0,
+        "3 keys",
+    );
+    assert_eq!(partial.map(|it| fs::exists(it).unwrap()), [false, true]);
+}
+
+fn the_copy_outlives_its_master(lab: &Lab, directory: &str) {
+    let (master, url) = start_master();
+    for command in ["MULTI", "PERSIST n", "INCR n", "EXEC", "MULTI", "INCR n"] {
+        master.lock().unwrap().send(command);
+    }
+    let follow = format!("import {url} --follow --db 5 --spool {directory}");
+    let mut follower = spawn(lab, &follow);
+    lab.wait_until("it follows", || {
+        cli(lab, "import status").1.contains("follows")
+    });
+    master.lock().unwrap().is_restarted = true;
+    let link = master.lock().unwrap().replica.take().unwrap();
+    link.shutdown(std::net::Shutdown::Write).unwrap();
+    lab.wait_until("it stops", || follower.try_wait().unwrap().is_some());
+    assert_eq!(follower.wait().unwrap().code(), Some(2));
+    expect(lab, &follow, 2, "add --start-over");
+    expect(lab, "import finish --force --json", 0, "[]");
+    expect(lab, "export - --format jsonl --db 5", 0, "\"value\":\"6\"");
 }
 
 fn restricted_users_are_refused(lab: &Lab, directory: &str) {

@@ -16,7 +16,7 @@ use crate::cluster::stored_key;
 use crate::error::{bad_input, refuse, shown};
 use crate::export::{Read, Reader};
 use crate::value::PIECE_BYTES_MAX;
-use crate::{Keyspace, Obstacle, Records, Result, Sink, Skip, Transaction, rdb};
+use crate::{Error, Keyspace, Obstacle, Records, Result, Sink, Skip, Transaction, rdb};
 
 fn number(words: &[Bytes], at: usize) -> Result<u64> {
     match integer(words.arg(at)).and_then(|it| it.try_into().ok()) {
@@ -66,7 +66,11 @@ impl Importer<'_> {
             loader.begin_transaction(transaction.end);
         }
         let mut commands = transaction.commands.into_iter();
-        commands.try_for_each(|(offset, words)| self.replay(offset, words))
+        let replayed = commands.try_for_each(|(offset, words)| self.replay(offset, words));
+        if let (Err(Error::Refused(_)), Some(loader)) = (&replayed, &mut self.loader) {
+            loader.flush_earlier()?;
+        }
+        replayed
     }
 
     pub(crate) fn replay_next(&mut self, words: Command) -> Result<()> {

@@ -176,17 +176,17 @@ impl Master {
 
     /// Tells the follower on a channel to read these keys again.
     pub(crate) fn name_keys(&mut self, channel: &str, database: u64, keys: &[Bytes]) -> Result<()> {
-        for key in keys {
-            let message = [format!("key {database} ").as_bytes(), key].concat();
-            (self.connection).send(&[b"PUBLISH", channel.as_bytes(), &message]);
-        }
-        (keys.iter()).try_for_each(|_| self.connection.success("PUBLISH").map(drop))
+        let message = |key: &Bytes| [format!("key {database} ").as_bytes(), key].concat();
+        let commands = keys
+            .iter()
+            .map(|key| ["PUBLISH".into(), channel.into(), message(key)]);
+        self.call_all(commands).map(drop)
     }
 
     /// A barrier above this one. It is the server's time, so a greater barrier of another command
     /// is published after this call began.
     pub(crate) fn next_barrier(&mut self, last: u64) -> Result<u64> {
-        let time = self.connection.call(&["TIME"])?;
+        let time = self.call(&["TIME"])?;
         let part = |at: usize| integer(&time.elements().get(at)?.text())?.try_into().ok();
         let (seconds, micros): (u64, u64) = part(0).zip(part(1)).unwrap_or_default();
         let now_us = seconds.saturating_mul(1_000_000).saturating_add(micros);
@@ -196,7 +196,7 @@ impl Master {
     /// Asks the follower on a channel to record this barrier when it has loaded all earlier writes.
     pub(crate) fn publish_barrier(&mut self, channel: &str, barrier: u64) -> Result<()> {
         let message = format!("barrier {barrier}");
-        self.connection.call(&["PUBLISH", channel, &message])?;
+        self.call(&["PUBLISH", channel, &message])?;
         Ok(())
     }
 }

@@ -142,14 +142,6 @@ impl Connection {
         self.has_failed
     }
 
-    /// Checks that the server has loaded its data after a restart.
-    ///
-    /// # Errors
-    /// It has not, or the connection has failed.
-    pub fn check_loaded(&mut self) -> Result<()> {
-        self.call(&["EXISTS", ""]).map(drop)
-    }
-
     pub(super) fn lost(&mut self, why: impl std::fmt::Display) -> Error {
         self.has_failed = true;
         Error::Unavailable(format!("the connection to {} failed: {why}", self.address))
@@ -246,7 +238,12 @@ impl Connection {
     /// # Errors
     /// The connection or the command has failed.
     pub fn success(&mut self, what: &str) -> Result<Reply> {
-        match self.reply()? {
+        let reply = self.reply()?;
+        self.checked(reply, what)
+    }
+
+    pub(super) fn checked(&mut self, reply: Reply, what: &str) -> Result<Reply> {
+        match reply {
             Reply::Error(why) if why.starts_with("LOADING") => Err(self.lost(why)),
             Reply::Error(why) => refuse(format!("{} refused {what}: {why}", self.address)),
             reply => Ok(reply),

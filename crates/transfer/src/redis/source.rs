@@ -1,20 +1,30 @@
 //! The masters of a source, and what is asked of them as a client.
+//!
+//! **Invariants**
+//!
+//! 1. Redis counts unsent replies as its memory, and evicts keys to make room for them. So the
+//!    dumps in flight have about [`DUMP_BYTES_MAX`] at most, or are of one key.
+//! 2. A lost connection is opened again only to the same process. A restarted one may lack keys.
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::{Connection, Reply};
 use crate::error::refuse;
 use crate::rdb::{self, code, put_length, put_string};
-use crate::{Result, Slots};
+use crate::{Error, Result, Rules, Slots};
 
-/// The keys that one `SCAN` asks for, and whose dumps are requested together.
+/// The keys that one `SCAN` asks for.
 const SCAN_COUNT: &str = "256";
 
+/// The size of the values whose dumps are requested together.
+const DUMP_BYTES_MAX: u64 = 64 * 1024;
+
 /// Connects and logs in to `host:port`.
-pub type Connect<'a> = &'a (dyn Fn(&str) -> Result<Connection> + Sync);
+pub type Connect = Arc<dyn Fn(&str) -> Result<Connection> + Send + Sync>;
 
 /// A standalone server, or one master of a Redis Cluster.
 pub struct Master {
@@ -24,6 +34,11 @@ pub struct Master {
     pub slots: Slots,
     /// Whether it belongs to a Redis Cluster.
     pub is_in_cluster: bool,
+    /// The ID of its process, if it reports one.
+    pub run_id: Option<String>,
+    connect: Connect,
+    /// False once it has refused `MEMORY USAGE`.
+    has_sizes: bool,
     database: u64,
     /// Whether it knows `PEXPIRETIME`, once that has been tried.
     has_exact_expiry: Option<bool>,
@@ -50,20 +65,25 @@ pub(crate) struct Dump {
 ///
 /// # Errors
 /// A server cannot be reached, or refuses the user.
-pub fn masters(connect: Connect<'_>, address: &str) -> Result<Vec<Master>> {
-    let master = |connection, slots, is_in_cluster| Master {
-        connection,
-        slots,
-        is_in_cluster,
-        database: 0,
-        has_exact_expiry: None,
+pub fn masters(connect: &Connect, address: &str) -> Result<Vec<Master>> {
+    let master = |mut connection, slots, is_in_cluster| {
+        Ok::<_, Error>(Master {
+            run_id: info(&mut connection, "server")?.remove("run_id"),
+            connection,
+            slots,
+            is_in_cluster,
+            connect: connect.clone(),
+            has_sizes: true,
+            database: 0,
+            has_exact_expiry: None,
+        })
     };
     let mut connection = connect(address)?;
     if info(&mut connection, "cluster")?
         .get("cluster_enabled")
         .is_none_or(|it| it != "1")
     {
-        return Ok(vec![master(connection, Slots::all(), false)]);
+        return Ok(vec![master(connection, Slots::all(), false)?]);
     }
     let mut owners: BTreeMap<String, Slots> = BTreeMap::new();
     let unknown_form = || format!("{address} answered CLUSTER SLOTS in an unknown form");
@@ -88,7 +108,7 @@ pub fn masters(connect: Connect<'_>, address: &str) -> Result<Vec<Master>> {
         return refuse(format!("the Redis Cluster of {address} has no slots"));
     }
     owners.sort_by(|one, other| one.1.0.cmp(&other.1.0));
-    let connected = |(address, slots): (String, _)| Ok(master(connect(&address)?, slots, true));
+    let connected = |(address, slots): (String, _)| master(connect(&address)?, slots, true);
     owners.into_iter().map(connected).collect()
 }
 
@@ -101,13 +121,21 @@ fn info(connection: &mut Connection, section: &str) -> Result<BTreeMap<String, S
         .collect())
 }
 
+/// Whether a server is the process with this ID. Without an ID, any that has keys counts as that.
+fn is_process(connection: &mut Connection, run_id: Option<&String>) -> Result<bool> {
+    Ok(match run_id {
+        Some(_) => info(connection, "server")?.get("run_id") == run_id,
+        None => !info(connection, "keyspace")?.is_empty(),
+    })
+}
+
 impl Master {
     /// Asks for the state of its replication.
     ///
     /// # Errors
     /// The connection or the command has failed.
     pub fn replication(&mut self) -> Result<Replication> {
-        let mut info = info(&mut self.connection, "replication")?;
+        let mut info = self.info("replication")?;
         let mut field = |name| info.remove(name).unwrap_or_default();
         Ok(Replication {
             is_master: field("role") == "master",
@@ -116,14 +144,84 @@ impl Master {
         })
     }
 
-    /// Goes on with a new connection to the same server.
-    pub fn reconnect(&mut self, connection: Connection) {
-        (self.connection, self.database) = (connection, 0);
+    /// Whether it has kept running since it reported this [`Master::run_id`].
+    ///
+    /// # Errors
+    /// The connection or the command has failed.
+    pub fn is_process(&mut self, run_id: Option<&String>) -> Result<bool> {
+        self.exchange(|connection| is_process(connection, run_id))
     }
 
-    /// Figures that change with every write. A server that does not report them has none.
+    /// Replaces its connection.
+    ///
+    /// # Errors
+    /// The server cannot be reached, or has been restarted.
+    pub fn reconnect(&mut self) -> Result<()> {
+        let mut connection = (self.connect)(&self.connection.address)?;
+        if !is_process(&mut connection, self.run_id.as_ref())? {
+            let address = connection.address;
+            return refuse(format!(
+                "{address} has been restarted, and may have lost data"
+            ));
+        }
+        if self.database != 0 {
+            connection.call(&["SELECT", &self.database.to_string()])?;
+        }
+        self.connection = connection;
+        Ok(())
+    }
+
+    /// Repeats an exchange once on a new connection, because servers close idle ones.
+    fn exchange<T>(&mut self, run: impl Fn(&mut Connection) -> Result<T>) -> Result<T> {
+        if !self.connection.has_failed() {
+            match run(&mut self.connection) {
+                Err(_) if self.connection.has_failed() => {}
+                outcome => return outcome,
+            }
+        }
+        self.reconnect()?;
+        run(&mut self.connection)
+    }
+
+    fn info(&mut self, section: &str) -> Result<BTreeMap<String, String>> {
+        self.exchange(|connection| info(connection, section))
+    }
+
+    /// Runs a command that is safe to repeat, and must succeed.
+    pub(crate) fn call<T: AsRef<[u8]>>(&mut self, words: &[T]) -> Result<Reply> {
+        self.exchange(|connection| connection.call(words))
+    }
+
+    /// Runs commands that are safe to repeat, in a pipeline. A reply may be an error.
+    fn try_all<T: AsRef<[u8]>, const N: usize>(
+        &mut self,
+        commands: &[[T; N]],
+    ) -> Result<Vec<Reply>> {
+        self.exchange(|connection| {
+            commands.iter().for_each(|words| connection.send(words));
+            commands.iter().map(|_| connection.reply()).collect()
+        })
+    }
+
+    /// As [`Master::call`], for a pipeline.
+    pub(crate) fn call_all<T: AsRef<[u8]>, const N: usize>(
+        &mut self,
+        commands: impl IntoIterator<Item = [T; N]>,
+    ) -> Result<Vec<Reply>> {
+        let commands = Vec::from_iter(commands);
+        let replies = self.try_all(&commands)?.into_iter();
+        let names = commands
+            .iter()
+            .map(|it| String::from_utf8_lossy(it[0].as_ref()));
+        replies
+            .zip(names)
+            .map(|(reply, name)| self.connection.checked(reply, &name))
+            .collect()
+    }
+
+    /// Figures that change with every write, but not when keys expire. A server may report none.
     pub(crate) fn write_counts(&mut self) -> Result<Vec<String>> {
-        let mut info = info(&mut self.connection, "persistence")?;
+        let mut info = self.info("persistence")?;
         let names = ["rdb_changes_since_last_save", "rdb_last_save_time"];
         Ok(names.iter().filter_map(|it| info.remove(*it)).collect())
     }
@@ -134,25 +232,21 @@ impl Master {
         database: u64,
         keys: impl Iterator<Item = Bytes>,
     ) -> Result<Vec<Bytes>> {
-        let (own, mut missing) = (
-            Vec::from_iter(keys.filter(|it| self.slots.hold(it))),
-            vec![],
-        );
+        let own = Vec::from_iter(keys.filter(|it| self.slots.hold(it)));
         if !own.is_empty() {
             self.select(database)?;
         }
-        (own.iter()).for_each(|key| self.connection.send(&[b"EXISTS", &key[..]]));
-        for key in own {
-            if self.connection.success("EXISTS")? == Reply::Integer(0) {
-                missing.push(key);
-            }
-        }
-        Ok(missing)
+        let counts = self.call_all(own.iter().map(|key| [b"EXISTS", &key[..]]))?;
+        let missing = own
+            .into_iter()
+            .zip(counts)
+            .filter(|it| it.1 == Reply::Integer(0));
+        Ok(missing.map(|(key, _)| key).collect())
     }
 
     /// The databases that have keys.
     pub(crate) fn databases(&mut self) -> Result<Vec<u64>> {
-        let names = info(&mut self.connection, "keyspace")?.into_keys();
+        let names = self.info("keyspace")?.into_keys();
         Ok(names
             .filter_map(|name| name.strip_prefix("db")?.parse().ok())
             .collect())
@@ -160,7 +254,7 @@ impl Master {
 
     pub(crate) fn select(&mut self, database: u64) -> Result<()> {
         if database != self.database {
-            self.connection.call(&["SELECT", &database.to_string()])?;
+            self.call(&["SELECT", &database.to_string()])?;
             self.database = database;
         }
         Ok(())
@@ -169,7 +263,7 @@ impl Master {
     /// The next keys of the selected database. The cursor begins as `0`, and ends as `None`.
     pub(crate) fn scan(&mut self, cursor: &Bytes) -> Result<(Vec<Bytes>, Option<Bytes>)> {
         let words = [b"SCAN", &cursor[..], b"COUNT", SCAN_COUNT.as_bytes()];
-        let reply = self.connection.call(&words)?;
+        let reply = self.call(&words)?;
         let [cursor, keys] = reply.elements() else {
             return refuse(format!(
                 "{} answered SCAN in an unknown form",
@@ -183,49 +277,68 @@ impl Master {
     /// Whether it reports expiries exactly. Redis 6 reports only the time that is left.
     pub(crate) fn has_exact_expiry(&mut self) -> Result<bool> {
         if self.has_exact_expiry.is_none() {
-            self.connection.send(&["PEXPIRETIME"]);
-            let reply = self.connection.reply()?;
+            let reply = self.try_all(&[["PEXPIRETIME"]])?.remove(0);
             let is_known = matches!(reply, Reply::Error(why) if why.contains("wrong number"));
             self.has_exact_expiry = Some(is_known);
         }
         Ok(self.has_exact_expiry == Some(true))
     }
 
+    /// The approximate sizes of values. An unknown size counts as [`DUMP_BYTES_MAX`].
+    fn sizes(&mut self, keys: &[Bytes]) -> Result<Vec<u64>> {
+        if !self.has_sizes || keys.len() <= 1 {
+            return Ok(vec![DUMP_BYTES_MAX; keys.len()]);
+        }
+        let commands = keys.iter().map(|key| [&b"MEMORY"[..], b"USAGE", key]);
+        let replies = self.try_all(&Vec::from_iter(commands))?;
+        self.has_sizes = !replies.iter().all(|it| matches!(it, Reply::Error(_)));
+        let size = |reply| match reply {
+            Reply::Nil => 0,
+            Reply::Integer(bytes) => bytes.cast_unsigned().min(DUMP_BYTES_MAX),
+            _ => DUMP_BYTES_MAX,
+        };
+        Ok(replies.into_iter().map(size).collect())
+    }
+
     /// Hands the dumps of these keys to `take`, one at a time.
     pub(crate) fn dump(
         &mut self,
         keys: &[Bytes],
-        now_ms: u64,
+        clock: &dyn Fn() -> u64,
         mut take: impl FnMut(&Bytes, Option<Dump>) -> Result<()>,
     ) -> Result<()> {
-        let (command, origin_ms) = match self.has_exact_expiry()? {
-            true => ("PEXPIRETIME", 0),
-            false => ("PTTL", now_ms),
-        };
-        for key in keys {
-            self.connection.send(&[b"DUMP", &key[..]]);
-            self.connection.send(&[command.as_bytes(), key]);
+        let is_exact = self.has_exact_expiry()?;
+        let expiry: &[u8] = if is_exact { b"PEXPIRETIME" } else { b"PTTL" };
+        let mut sized = keys.iter().zip(self.sizes(keys)?).peekable();
+        while sized.peek().is_some() {
+            let (mut keys, mut room) = (Vec::new(), DUMP_BYTES_MAX);
+            while let Some((key, size)) = sized.next_if(|(_, size)| *size <= room) {
+                keys.push(key);
+                room -= size;
+            }
+            let commands = keys
+                .iter()
+                .flat_map(|key| [[b"DUMP", &key[..]], [expiry, key]]);
+            let replies = self.call_all(commands)?;
+            let origin_ms = if is_exact { 0 } else { clock() };
+            for (key, replies) in keys.into_iter().zip(replies.chunks(2)) {
+                let dump = match replies {
+                    [Reply::Text(payload), Reply::Integer(ms @ -1..)] => Some(Dump {
+                        payload: payload.clone(),
+                        expires_at_ms: u64::try_from(*ms).ok().map(|ms| origin_ms + ms),
+                    }),
+                    _ => None,
+                };
+                take(key, dump)?;
+            }
         }
-        keys.iter().try_for_each(|key| {
-            let dump = match (
-                self.connection.success("DUMP")?,
-                self.connection.success(command)?,
-            ) {
-                (Reply::Text(payload), Reply::Integer(ms @ -1..)) => Some(Dump {
-                    payload,
-                    expires_at_ms: u64::try_from(ms).ok().map(|ms| origin_ms + ms),
-                }),
-                _ => None,
-            };
-            take(key, dump)
-        })
+        Ok(())
     }
 
     /// The texts of its function libraries. A server that does not know `FUNCTION` has none.
     pub(crate) fn libraries(&mut self) -> Result<Vec<Bytes>> {
-        self.connection.send(&["FUNCTION", "DUMP"]);
         let address = self.connection.address.clone();
-        let texts = match self.connection.reply()? {
+        let texts = match self.try_all(&[["FUNCTION", "DUMP"]])?.remove(0) {
             Reply::Error(why) if why.contains("unknown command") => return Ok(Vec::new()),
             Reply::Error(why) => Err(why.into()),
             reply => mds_commands::libraries_of_dump(&reply.text(), usize::MAX),
@@ -238,7 +351,12 @@ impl Master {
     ///
     /// # Errors
     /// The connection, a command or `out` has failed.
-    pub fn scan_snapshot(&mut self, out: &mut dyn Write, clock: &dyn Fn() -> u64) -> Result<()> {
+    pub fn scan_snapshot(
+        &mut self,
+        rules: &Rules,
+        out: &mut dyn Write,
+        clock: &dyn Fn() -> u64,
+    ) -> Result<()> {
         // The first dump says which version the header needs.
         let (mut has_header, mut items) = (false, Vec::new());
         for text in self.libraries()? {
@@ -251,9 +369,10 @@ impl Master {
             put_length(&mut items, database);
             let mut cursor = Some(Bytes::from("0"));
             while let Some(at) = cursor {
-                let keys;
+                let mut keys;
                 (keys, cursor) = self.scan(&at)?;
-                self.dump(&keys, clock(), |key, dump| {
+                keys.retain(|key| rules.chooses(database, key));
+                self.dump(&keys, clock, |key, dump| {
                     let Some(dump) = dump else { return Ok(()) };
                     let (version, value) = rdb::version_of_dump(&dump.payload)?;
                     if !std::mem::replace(&mut has_header, true) {

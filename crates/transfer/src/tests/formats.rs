@@ -418,3 +418,9 @@ fn the_flush_of_one_shard_is_an_obstacle() {
     file::read(&mut &aof("FLUSHALL")[..], true, &mut importer).unwrap();
     assert!(importer.survey.obstacles.contains_key(&Skip::Commands));
 }
+
+#[test]
+fn a_score_given_as_a_json_number_keeps_its_last_digit() {
+    let cluster = imported(br#"{"key":"z","type":"zset","value":{"m":1700185906.2658947}}"#);
+    assert!(as_json_lines(&cluster).contains("1700185906.2658947"));
+}

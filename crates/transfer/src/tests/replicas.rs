@@ -9,7 +9,8 @@ use mds_commands::Reply;
 use super::*;
 use crate::cutover::{Options, finish};
 use crate::redis::{
-    Connection, Master, Notifications, Synced, masters, read_command, receive_snapshot, sync,
+    Connect, Connection, Master, Notifications, Synced, masters, read_command, receive_snapshot,
+    sync,
 };
 use crate::rescan::{Rescan, Watcher};
 use crate::verify::Verifier;
@@ -94,6 +95,18 @@ struct Source {
     /// Its offset, and how much that grows whenever it is asked for.
     offset: Mutex<(u64, u64)>,
     settings: Mutex<Vec<String>>,
+    /// Further lines of `INFO`.
+    info: Mutex<&'static str>,
+    /// The next `SCAN` finds its connection closed.
+    has_timed_out: Mutex<bool>,
+}
+
+impl Source {
+    fn setting(&self, name: &str) -> String {
+        let settings = self.settings.lock().unwrap();
+        let last = settings.iter().rev().find_map(|it| it.strip_prefix(name));
+        last.unwrap_or("0").trim().to_owned()
+    }
 }
 
 fn connect(source: &Arc<Source>) -> Vec<Master> {
@@ -105,8 +118,9 @@ fn connect(source: &Arc<Source>) -> Vec<Master> {
                 let mut offset = source.offset.lock().unwrap();
                 offset.0 += offset.1;
                 let info = format!(
-                    "role:master\nmaster_replid:id\nmaster_repl_offset:{}\ndb0:2",
-                    offset.0
+                    "role:master\nmaster_replid:id\nmaster_repl_offset:{}\ndb0:2\n{}",
+                    offset.0,
+                    source.info.lock().unwrap()
                 );
                 return bulk(info.as_bytes());
             }
@@ -118,7 +132,10 @@ fn connect(source: &Arc<Source>) -> Vec<Master> {
                 source.settings.lock().unwrap().push(setting.join(" "));
                 "+OK"
             }
-            ["CONFIG", "GET", _] => "*2\r\n+name\r\n+0",
+            ["CONFIG", "GET", name] => &format!("*2\r\n+name\r\n+{}", source.setting(name)),
+            ["SCAN", ..] if std::mem::take(&mut *source.has_timed_out.lock().unwrap()) => {
+                return Vec::new();
+            }
             ["SCAN", ..] => "*2\r\n+0\r\n*2\r\n+a\r\n+b",
             ["RANDOMKEY"] => "+a",
             ["EXISTS", "a" | "b"] => ":1",
@@ -129,10 +146,11 @@ fn connect(source: &Arc<Source>) -> Vec<Master> {
         };
         format!("{text}\r\n").into_bytes()
     };
-    let connect = |_: &str| {
+    let source = source.clone();
+    let connect: Connect = Arc::new(move |_: &str| {
         let source = source.clone();
         Ok(scripted(move |words| answer(&source, words)))
-    };
+    });
     masters(&connect, "old:1").unwrap()
 }
 
@@ -170,7 +188,7 @@ fn a_comparison_names_each_kind_of_difference() {
         ),
     ] {
         let (cluster, mut masters) = (imported(&aof(commands)), connect(&source()));
-        let mut verifier = Verifier::new(cluster.records(), None, Mapping::All, &mut masters);
+        let mut verifier = Verifier::new(cluster.records(), None, Rules::default(), &mut masters);
         verifier.compare_all(&mut |_| ()).unwrap();
         let different = verifier.report.different;
         assert_eq!(different.count, u64::from(!expected.is_empty()));
@@ -197,6 +215,7 @@ fn following<'a>(cluster: &'a Fake, commands: &str) -> Session<'a> {
     assert_eq!(session.checkpoint(0), Ok(Some(checkpoint)));
     let link = Link {
         replication_id: Some("id".to_owned()),
+        run_id: None,
         slots: Slots::all(),
     };
     session.follow(vec![link]).unwrap();
@@ -257,6 +276,7 @@ fn a_cut_over_opens_only_equal_data_and_takes_its_fence_back_otherwise() {
             following(&cluster, commands),
             &mut connect(&source),
             options,
+            &|| Ok(()),
         );
         let why = outcome.err().map(|it| it.to_string()).unwrap_or_default();
         assert!(
@@ -273,4 +293,104 @@ fn a_cut_over_opens_only_equal_data_and_takes_its_fence_back_otherwise() {
             fences && why.is_empty()
         );
     }
+}
+
+#[test]
+fn an_interrupted_cut_over_lifts_the_fence_of_a_killed_one_too() {
+    let (cluster, source) = (Fake::default(), source());
+    let setting = || source.setting("min-replicas-to-write");
+    source
+        .settings
+        .lock()
+        .unwrap()
+        .push("min-replicas-to-write 2".into());
+    let mut killed = following(&cluster, "SADD a x y z;SET b 1");
+    fence::raise(&mut killed, &mut connect(&source)).unwrap();
+    assert_eq!(setting(), "9999");
+    let current = || Session::current(&cluster).unwrap().unwrap();
+    let options = Options {
+        fences: true,
+        compares_all: false,
+    };
+    let interrupt = || Err(Error::Unavailable("interrupted".into()));
+    let error = finish(current(), &mut connect(&source), options, &interrupt).unwrap_err();
+    assert!(error.to_string().starts_with("interrupted"));
+    assert_eq!(setting(), "2");
+    assert_eq!(current().note().fences, []);
+}
+
+#[test]
+fn a_cut_over_ignores_expiries_but_needs_the_master_of_the_present_stream() {
+    for (info, expected) in [
+        ("rdb_changes_since_last_save:7", "Ok("),
+        ("role:slave", "URL of its master"),
+        ("master_replid:new\nmaster_replid2:id", "has been restarted"),
+    ] {
+        let (cluster, source) = (Fake::default(), source());
+        (
+            source.offset.lock().unwrap().1,
+            *source.info.lock().unwrap(),
+        ) = (1, info);
+        let options = Options {
+            fences: false,
+            compares_all: false,
+        };
+        let session = following(&cluster, "SADD a x y z;SET b 1");
+        let outcome = finish(session, &mut connect(&source), options, &|| Ok(()));
+        assert!(format!("{outcome:?}").contains(expected), "{outcome:?}");
+    }
+}
+
+#[test]
+fn a_closed_connection_is_opened_again_only_to_the_same_process() {
+    let source = source();
+    *source.info.lock().unwrap() = "run_id:1";
+    let mut master = connect(&source).remove(0);
+    for (info, is_same) in [("run_id:1", true), ("run_id:2", false)] {
+        *source.info.lock().unwrap() = info;
+        *source.has_timed_out.lock().unwrap() = true;
+        assert_eq!(master.scan(&"0".into()).is_ok(), is_same);
+    }
+}
+
+#[test]
+fn dumps_are_requested_together_only_if_they_are_known_to_be_small() {
+    for (size, expected) in [
+        (":60", [3, 3, 3]),
+        (":30000", [2, 2, 3]),
+        (":110000", [1, 2, 3]),
+        ("-NOPERM", [1, 2, 3]),
+    ] {
+        let (dumps, mut requested) = (Arc::new(Mutex::new(0)), Vec::new());
+        let shared = dumps.clone();
+        let answer = move |words: &[&str]| {
+            *shared.lock().unwrap() += usize::from(words[0] == "DUMP");
+            format!("{}\r\n", if words[0] == "MEMORY" { size } else { "$-1" }).into_bytes()
+        };
+        let connect: Connect = Arc::new(move |_| Ok(scripted(answer.clone())));
+        let mut master = masters(&connect, "old:1").unwrap().remove(0);
+        let dumped = master.dump(&["a", "b", "c"].map(Bytes::from), &|| 0, |_, _| {
+            requested.push(*dumps.lock().unwrap());
+            Ok(())
+        });
+        assert_eq!((dumped, requested), (Ok(()), expected.into()));
+    }
+}
+
+#[test]
+fn a_database_is_between_two_transactions_whenever_its_follower_dies() {
+    let cluster = Fake::default();
+    let session = following(&cluster, "MSET a 0 b 0");
+    assert_eq!(session.is_at_checkpoints(), Ok(true));
+    let mut importer = Importer::new(Rules::default(), Some(session.loader(0, 1)));
+    let (stream, mut offset) = (aof("MULTI;INCR a;INCR a;INCRBY b 2;EXEC"), 1_000);
+    for _ in 0..700 {
+        let transaction = Transaction::read(&mut &stream[..], offset)
+            .unwrap()
+            .unwrap();
+        offset = transaction.end;
+        importer.replay_transaction(transaction).unwrap();
+        assert_eq!(cluster.ask(Some(0), "GET a"), cluster.ask(Some(0), "GET b"));
+    }
+    assert_eq!(session.is_at_checkpoints(), Ok(false));
 }

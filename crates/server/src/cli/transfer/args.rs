@@ -1,12 +1,17 @@
 //! The command line of `import`.
 
+use std::ffi::OsString;
+use std::num::NonZeroU64;
+use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use mds_http::Keyspace;
-use mds_transfer::{Mapping, Plan, Rules, Skip};
+use mds_transfer::{Mapping, Plan, Prefixes, Rules, Skip};
 
+use super::node::{Node, now_ms};
+use super::rate::Rate;
 use super::redis::{RedisArgs, Server};
 use crate::cli::NodeArgs;
 use crate::client::RedisUrl;
@@ -27,13 +32,17 @@ Examples:
   mydatastore import dump.rdb --check                list what cannot be held; needs no node
   mydatastore import dump.rdb
   mydatastore import /var/lib/redis/appendonlydir
+  mydatastore import shard-*.rdb.gz                  one file for each shard, or their directory
+  mydatastore import s3://bucket/backup/             with the AWS_* variables of `backup`
+  zstd -dc dump.rdb.zst | mydatastore import - --prefix shop:
   mydatastore import keys.jsonl --db cluster         for clients of the Cluster port
   mydatastore import redis://old:6379                a snapshot of a server or a Redis Cluster
 
 Moving from a Redis that keeps serving:
   mydatastore import redis://old:6379 --follow       leave it running; add --scan without PSYNC
   mydatastore import verify redis://old:6379
-  mydatastore import finish redis://old:6379 --fence then point the clients here";
+  mydatastore import finish redis://old:6379 --fence then point the clients here
+  mydatastore import finish --force                  only if the source is lost";
 
 /// Arguments of `import`.
 #[derive(Args, Debug)]
@@ -41,9 +50,10 @@ Moving from a Redis that keeps serving:
 pub(in crate::cli) struct ImportArgs {
     #[command(subcommand)]
     pub(super) step: Option<Step>,
-    /// A file, an AOF directory, or a redis:// or rediss:// URL
-    #[arg(required = true)]
-    pub(super) source: Option<String>,
+    /// Files, directories, s3://BUCKET/PATH, `-` for standard input, or one redis:// or rediss://
+    /// URL
+    #[arg(required = true, value_name = "SOURCE")]
+    pub(super) sources: Vec<String>,
     /// Only read the source, and list what cannot be held; exit with code 1 if there is anything
     #[arg(long, conflicts_with_all = ["follow", "replace"])]
     pub(super) check: bool,
@@ -60,15 +70,32 @@ pub(in crate::cli) struct ImportArgs {
     /// Delete all keys of the databases that are imported into
     #[arg(long)]
     pub(super) replace: bool,
+    /// Replace the copy of an unfinished --follow, although its source may have lost data since
+    #[arg(long, requires = "follow")]
+    pub(super) start_over: bool,
+    /// Load at most this much per second, such as 10MiB; with --scan, also read no more
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    pub(super) rate: Option<NonZeroU64>,
+    /// For s3://, use the role of this machine or container, from its metadata service
+    #[arg(long)]
+    pub(super) instance_credentials: bool,
     #[command(flatten)]
     pub(super) databases: DatabaseArgs,
-    /// Where a running server's snapshot and stream are stored until they are imported
+    /// Where the data of a server, a bucket or a pipe is stored until it is imported
     #[arg(long, value_name = "DIR", default_value = "mydatastore-import")]
     pub(super) spool: PathBuf,
     #[command(flatten)]
     pub(super) redis: RedisArgs,
     #[command(flatten)]
     pub(super) node: NodeArgs,
+}
+
+/// A lower rate is more likely meant as keys, and would pause for minutes after a batch.
+const RATE_MIN: u64 = 64 * 1024;
+
+fn rate(text: &str) -> Result<NonZeroU64, String> {
+    let rate = NonZeroU64::new(mds_units::bytes(text)?).filter(|it| it.get() >= RATE_MIN);
+    rate.ok_or_else(|| "give bytes per second, at least 64KiB".to_owned())
 }
 
 fn skip_parser() -> impl TypedValueParser<Value = Skip> {
@@ -81,7 +108,7 @@ fn skip_parser() -> impl TypedValueParser<Value = Skip> {
     PossibleValuesParser::new(Skip::ALL.map(Skip::name)).try_map(named)
 }
 
-/// Which database of the source goes where.
+/// Which keys of the source go where.
 #[derive(Args, Debug)]
 pub(super) struct DatabaseArgs {
     /// Take only this database of the source [default: that of the URL, or all]
@@ -91,14 +118,26 @@ pub(super) struct DatabaseArgs {
     /// number as in the source]
     #[arg(long = "db", value_name = "DB")]
     into: Option<Keyspace>,
+    /// Take only the keys that begin with this; it can be repeated
+    #[arg(long)]
+    prefix: Vec<OsString>,
 }
 
 impl DatabaseArgs {
-    pub(super) fn mapping(
-        &self,
-        source: Option<&Server>,
-        node: &NodeArgs,
-    ) -> Result<Mapping, Failure> {
+    pub(super) fn rules(&self, source: Option<&Server>, node: &NodeArgs) -> Result<Rules, Failure> {
+        Ok(Rules {
+            mapping: self.mapping(source, node)?,
+            prefixes: self
+                .prefix
+                .iter()
+                .map(|it| it.clone().into_vec().into())
+                .collect(),
+            now_ms: now_ms(),
+            ..Rules::default()
+        })
+    }
+
+    fn mapping(&self, source: Option<&Server>, node: &NodeArgs) -> Result<Mapping, Failure> {
         let only = self
             .source_db
             .or(source.and_then(Server::database).map(u64::from));
@@ -127,16 +166,24 @@ pub(super) fn database_in_url(node: &NodeArgs) -> Result<Option<u8>, Failure> {
 }
 
 impl ImportArgs {
+    pub(super) fn connect(&self) -> Result<Node, Failure> {
+        let mut node = Node::connect(&self.node)?;
+        node.rate = Rate::new(self.rate);
+        Ok(node)
+    }
+
     pub(super) fn rules(&self, source: Option<&Server>) -> Result<Rules, Failure> {
         Ok(Rules {
-            mapping: self.databases.mapping(source, &self.node)?,
             skip: self.skip.clone(),
-            ..Rules::default()
+            ..self.databases.rules(source, &self.node)?
         })
     }
 
     /// A plan for all keyspaces that the rules allow.
-    pub(super) fn plan(&self, source: String, fingerprint: String, rules: &Rules) -> Plan {
+    pub(super) fn plan(&self, source: String, mut fingerprint: String, rules: &Rules) -> Plan {
+        if rules.prefixes != Prefixes::default() {
+            fingerprint += &format!(" {}", serde_json::json!(rules.prefixes));
+        }
         Plan {
             source,
             fingerprint,
@@ -168,16 +215,20 @@ Exit codes: 0 equal, 1 different, 3 some keys changed too fast to be compared.")
     /// End `import --follow`: wait for the source's last write, and open the databases
     #[command(after_help = "\
 Stop the source's writers first, or use --fence. Point the clients at this cluster when the \
-command has succeeded. If it fails, the import goes on and the source accepts writes again.")]
+command has succeeded. If it fails or is interrupted, the import goes on and the source accepts \
+writes again.")]
     Finish(FinishArgs),
     /// Delete what an unfinished import has loaded, and open its databases
-    Abort(NodeArgs),
+    Abort(AbortArgs),
 }
 
 #[derive(Args, Debug)]
 pub(super) struct VerifyArgs {
     /// The redis:// or rediss:// URL of the server
     pub(super) source: String,
+    /// Read at most this much of it per second, such as 10MiB
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    pub(super) rate: Option<NonZeroU64>,
     #[command(flatten)]
     pub(super) databases: DatabaseArgs,
     #[command(flatten)]
@@ -188,14 +239,28 @@ pub(super) struct VerifyArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct FinishArgs {
-    /// The URL of the server that is followed
-    pub(super) source: String,
+    /// The URL of the server that is followed, or of its master if it is a replica
+    #[arg(required_unless_present = "force")]
+    pub(super) source: Option<String>,
+    /// Do not ask the source: open the databases at the last transaction that was received
+    #[arg(long, conflicts_with_all = ["fence", "verify"])]
+    pub(super) force: bool,
     /// Make the source refuse writes, with CONFIG SET min-replicas-to-write; it stays that way
     #[arg(long)]
     pub(super) fence: bool,
     /// Compare all keys before opening, not only a sample; writers wait for that
     #[arg(long)]
     pub(super) verify: bool,
+    #[command(flatten)]
+    pub(super) redis: RedisArgs,
+    #[command(flatten)]
+    pub(super) node: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct AbortArgs {
+    /// The source's URL with its login, for lifting the fence of a killed `import finish`
+    pub(super) source: Option<String>,
     #[command(flatten)]
     pub(super) redis: RedisArgs,
     #[command(flatten)]

@@ -1,6 +1,7 @@
 //! `export`: writes the keys to a file or to a running server.
 
 use std::fs::{self, File};
+use std::io::{self, IsTerminal, Seek};
 use std::path::Path;
 
 use clap::{Args, ValueEnum};
@@ -12,6 +13,7 @@ use mds_transfer::{Cluster, Error, Mapping, Result, Sink, json_lines, rdb};
 use serde_json::json;
 
 use super::args::database_in_url;
+use super::in_file;
 use super::node::Node;
 use super::progress::Progress;
 use super::redis::{RedisArgs, Server};
@@ -34,6 +36,7 @@ Examples:
   mydatastore export dump.rdb                        all databases, and the function libraries
   mydatastore export dump.rdb --for valkey           needed only if hash fields expire
   mydatastore export keys.jsonl --db 3
+  mydatastore export - --format rdb | gzip > dump.rdb.gz
   mydatastore export redis://new:6379 --db cluster   the keys of the Cluster port";
 
 /// How often an export to a file starts over after its snapshot was lost.
@@ -54,7 +57,7 @@ enum Reader {
 /// Arguments of `export`.
 #[derive(Args, Debug)]
 pub(in crate::cli) struct ExportArgs {
-    /// A file, or the redis:// or rediss:// URL of a standalone server
+    /// A file, `-` for standard output, or the redis:// or rediss:// URL of a standalone server
     target: String,
     /// The format of the file [default: by its extension]
     #[arg(long)]
@@ -81,6 +84,12 @@ pub(in crate::cli) struct ExportArgs {
 }
 
 pub(in crate::cli) fn export(args: &ExportArgs) -> Result<(), Failure> {
+    let is_piped = args.target == "-";
+    if is_piped && args.node.json {
+        return Err(Failure::usage(
+            "--json cannot share standard output with the export",
+        ));
+    }
     let (node, server) = (
         Node::connect(&args.node)?,
         Server::at(&args.target, &args.redis)?,
@@ -98,6 +107,7 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> Result<(), Failure> {
         };
         let (done, remark) = match &server {
             Some(server) => (to_server(args, &mut export, server)?, String::new()),
+            None if is_piped => to_standard_output(args, &export)?,
             None => to_file(args, &export, args.target.as_ref())?,
         };
         Ok((done, remark, snapshot.at_ms))
@@ -112,7 +122,12 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> Result<(), Failure> {
         true => read_cut(&node, only.flatten(), RESTARTS_MAX, write)?,
         false => read_live(&node, write)?,
     };
-    let name = server.as_ref().map_or(args.target.clone(), Server::name);
+    let name = if is_piped {
+        "standard output"
+    } else {
+        &args.target
+    };
+    let name = server.as_ref().map_or(name.to_owned(), Server::name);
     let document = json!({
         "target": name, "keys": done.keys, "libraries": done.libraries, "changing": done.changing,
         "snapshot_at_ms": at_ms,
@@ -130,6 +145,10 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> Result<(), Failure> {
             .iter()
             .map(|key| format!("\nleft out, because it kept changing: {key}")),
     );
+    if is_piped {
+        output::note(text);
+        return Ok(());
+    }
     output::json_or_line(args.node.json, &document, text)
 }
 
@@ -190,6 +209,46 @@ fn to_server(args: &ExportArgs, export: &mut Export<'_>, server: &Server) -> Res
     done.inspect_err(|_| output::note(format!("{name} keeps the keys that it has received so far")))
 }
 
+/// Writes a temporary file first: lengths are filled in later, and a lost snapshot starts over.
+fn to_standard_output(args: &ExportArgs, export: &Export<'_>) -> Result<(Exported, String)> {
+    let refuse = |why: &str| Err(Error::Refused(why.to_owned()));
+    let format = match args.format {
+        None => return refuse("standard output needs --format rdb or --format jsonl"),
+        Some(Format::Rdb) if io::stdout().is_terminal() => {
+            return refuse("an RDB file is binary: redirect standard output");
+        }
+        Some(format) => format,
+    };
+    let mut file = tempfile::tempfile().map_err(in_file(&std::env::temp_dir()))?;
+    let written = write(args, export, format, file.try_clone()?)?;
+    file.rewind()?;
+    let mut out = io::stdout().lock();
+    let copied = io::copy(&mut file, &mut out).and_then(|_| io::Write::flush(&mut out));
+    copied
+        .map(|()| written)
+        .map_err(in_file("standard output".as_ref()))
+}
+
+/// Removes the files `PATH.PID.partial` of killed exports. A running export has locked its own.
+fn remove_partial_files(path: &Path) -> Option<()> {
+    let entries = fs::read_dir(Path::new(".").join(path.parent()?)).ok()?;
+    let prefix = format!("{}.", path.file_name()?.to_str()?);
+    let process = |name: &str| {
+        name.strip_prefix(&prefix)?
+            .strip_suffix(".partial")?
+            .parse::<u32>()
+            .ok()
+    };
+    for entry in entries.flatten() {
+        if entry.file_name().to_str().and_then(process).is_some()
+            && File::open(entry.path()).is_ok_and(|it| it.try_lock().is_ok())
+        {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+    Some(())
+}
+
 /// Also returns a remark on the file.
 fn to_file(args: &ExportArgs, export: &Export<'_>, path: &Path) -> Result<(Exported, String)> {
     let refuse = |why: &str| Err(Error::Refused(format!("{}: {why}", path.display())));
@@ -202,12 +261,20 @@ fn to_file(args: &ExportArgs, export: &Export<'_>, path: &Path) -> Result<(Expor
         }
     };
     match fs::metadata(path) {
+        Err(_) if args.target.starts_with("s3://") => {
+            return refuse("export to `-`, and pipe that into a client of S3");
+        }
         Ok(found) if !found.is_file() => return refuse("it is not a regular file"),
         Ok(_) if !args.replace => return refuse("the file exists: add --replace to overwrite it"),
         _ => {}
     }
+    remove_partial_files(path);
     let suffix = format!("{}.partial", std::process::id());
-    let written = atomic_file::create(path, &suffix, |file| write(args, export, format, file));
+    let written = atomic_file::create(path, &suffix, |file| {
+        // On a file system without locks, no other export gets one either.
+        let _ = file.try_lock();
+        write(args, export, format, file)
+    });
     written.map_err(|error| match error {
         Error::Unavailable(why) => {
             Error::Unavailable(format!("{} was not written: {why}", path.display()))

@@ -3,16 +3,17 @@
 //! Files are read twice. The first pass checks them and computes their fingerprint, so a damaged
 //! file changes nothing, and an import is resumed only with the same bytes.
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read};
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
 use mds_transfer::redis::{Synced, receive_snapshot, sync};
-use mds_transfer::{Cluster, Error, Importer, Mapping, Result, Rules, Session, Stage, aof, file};
+use mds_transfer::{Cluster, Error, Importer, Mapping, Result, Rules, Session, Stage, file};
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::inputs::{self, Input, Shard};
 use super::node::{Node, now_ms};
 use super::progress::Metered;
 use super::redis::Server;
@@ -22,20 +23,13 @@ use crate::output::{self, Failure};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// The longest manifest of an AOF directory.
-const MANIFEST_BYTES_MAX: u64 = 1024 * 1024;
-
 /// What to do about an import that has stopped after it began.
-const UNFINISHED: &str = "The import is unfinished, and its databases stay closed. Run \
+const UNFINISHED: &str = "\nThe import is unfinished, and its databases stay closed. Run \
     the command again to resume it, or `mydatastore import abort` to delete what it has loaded.";
 
 /// Adds that the import is unfinished.
 pub(super) fn unfinished(error: Error) -> Error {
-    match error {
-        Error::Input(why) | Error::Refused(why) => Error::Refused(format!("{why}\n{UNFINISHED}")),
-        Error::Unavailable(why) => Error::Unavailable(format!("{why}\n{UNFINISHED}")),
-        Error::Ended => error,
-    }
+    error.followed_by(UNFINISHED)
 }
 
 /// Hashes what is read, and fails once `is_stopped` says so.
@@ -56,48 +50,13 @@ impl<R: Read> Read for Watched<'_, R> {
     }
 }
 
-/// Files with the lengths that they had when they were found. What is appended later is not read.
-pub(super) struct Files(Vec<(PathBuf, u64)>);
+/// The files of an import.
+pub(super) struct Files(Vec<Shard>);
 
 impl Files {
     pub(super) fn of(paths: impl IntoIterator<Item = PathBuf>) -> Result<Files> {
-        let measure = |path: PathBuf| match fs::metadata(&path) {
-            Ok(found) if found.is_file() => Ok((path, found.len())),
-            Ok(_) => Err(
-                Error::Input("it is not a regular file, and cannot be read twice".into())
-                    .at(path.display()),
-            ),
-            Err(error) => Err(Error::Input(error.to_string()).at(path.display())),
-        };
-        paths
-            .into_iter()
-            .map(measure)
-            .collect::<Result<_>>()
-            .map(Files)
-    }
-
-    /// The files of an AOF directory or its manifest, or the one file.
-    fn at(path: &Path) -> Result<Files> {
-        let is_manifest = |path: &Path| path.extension().is_some_and(|it| it == "manifest");
-        let manifest = match path.is_dir() {
-            false if !is_manifest(path) => return Files::of([path.to_owned()]),
-            false => path.to_owned(),
-            true => {
-                let entries = fs::read_dir(path).map_err(in_file(path))?.flatten();
-                let found = entries.map(|it| it.path()).filter(|it| is_manifest(it));
-                let why = "an AOF directory has one file named *.manifest: give the directory \
-                    `appendonlydir`, or a file";
-                let found = <[PathBuf; 1]>::try_from(Vec::from_iter(found));
-                let [manifest] = found.map_err(|_| Error::Input(why.into()).at(path.display()))?;
-                manifest
-            }
-        };
-        let mut text = Vec::new();
-        let read =
-            File::open(&manifest).and_then(|it| it.take(MANIFEST_BYTES_MAX).read_to_end(&mut text));
-        read.map_err(in_file(&manifest))?;
-        let names = aof::files_of_manifest(&text).map_err(|it| it.at(manifest.display()))?;
-        Files::of(names.into_iter().map(|name| manifest.with_file_name(name)))
+        let shards = paths.into_iter().map(|path| Ok(vec![Input::open(&path)?]));
+        shards.collect::<Result<_>>().map(Files)
     }
 
     /// Hands the files to an importer, and returns their fingerprint.
@@ -108,18 +67,24 @@ impl Files {
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<String> {
         let mut hash = Xxh3Default::new();
-        for (number, (path, length)) in (1..).zip(&self.0) {
-            let file = File::open(path).map_err(in_file(path))?.take(*length);
-            let inner = Metered::new(file, label.to_owned(), Some(*length));
-            let hash = &mut hash;
-            let watched = Watched {
-                inner,
-                hash,
-                is_stopped,
-            };
-            let mut input = BufReader::with_capacity(BUFFER_BYTES, watched);
-            let read = file::read(&mut input, number == self.0.len(), importer);
-            read.map_err(|error| error.at(path.display()))?;
+        for (index, shard) in self.0.iter().enumerate() {
+            if index > 0 {
+                importer.next_source()?;
+            }
+            for (number, Input { name, file, length }) in (1..).zip(shard) {
+                let mut file = file;
+                file.rewind()?;
+                let inner = Metered::new(file.take(*length), label.to_owned(), Some(*length));
+                let hash = &mut hash;
+                let watched = Watched {
+                    inner,
+                    hash,
+                    is_stopped,
+                };
+                let mut input = BufReader::with_capacity(BUFFER_BYTES, watched);
+                let read = file::read(&mut input, number == shard.len(), importer);
+                read.map_err(|error| error.at(name))?;
+            }
         }
         // Another version may make other commands of the same bytes.
         Ok(format!(
@@ -130,24 +95,19 @@ impl Files {
     }
 }
 
-pub(super) fn import_path(args: &ImportArgs, path: &Path) -> Result<ExitCode, Failure> {
-    let files = Files::at(path)?;
-    if !path.is_dir() && files.0.iter().all(|(_, length)| *length == 0) {
-        return Err(Error::Input("the file is empty".into())
-            .at(path.display())
-            .into());
-    }
-    let node = (!args.check)
-        .then(|| Node::connect(&args.node))
-        .transpose()?;
-    let source = path.display().to_string();
+pub(super) fn import_files(args: &ImportArgs) -> Result<ExitCode, Failure> {
+    let node = (!args.check).then(|| args.connect()).transpose()?;
+    let files = Files(inputs::find(args)?);
+    let source = match (&files.0[..], &args.sources[0]) {
+        ([_], first) if first == "-" => "standard input".to_owned(),
+        ([_], first) => first.clone(),
+        (shards, _) => format!("{} with {} more", shards[0][0].name, shards.len() - 1),
+    };
     run(args, node.as_ref(), args.rules(None)?, &source, &files)
 }
 
 pub(super) fn import_snapshot(args: &ImportArgs, server: &Server) -> Result<ExitCode, Failure> {
-    let node = (!args.check)
-        .then(|| Node::connect(&args.node))
-        .transpose()?;
+    let node = (!args.check).then(|| args.connect()).transpose()?;
     let (name, rules) = (server.name(), args.rules(Some(server))?);
     let is_begun = || match &node {
         Some(node) => Ok(Session::current(node)?.is_some_and(|it| it.note().source == name)),
@@ -161,7 +121,7 @@ pub(super) fn import_snapshot(args: &ImportArgs, server: &Server) -> Result<Exit
         true => Ok(()),
         false => directory
             .clear()
-            .and_then(|()| take_snapshots(args, server, &path_of)),
+            .and_then(|()| take_snapshots(args, server, &rules, &path_of)),
     };
     let files = taken.and_then(|()| Files::of((0..).map(path_of).take_while(|it| it.exists())));
     let outcome = files
@@ -176,6 +136,7 @@ pub(super) fn import_snapshot(args: &ImportArgs, server: &Server) -> Result<Exit
 fn take_snapshots(
     args: &ImportArgs,
     server: &Server,
+    rules: &Rules,
     path_of: &dyn Fn(usize) -> PathBuf,
 ) -> Result<()> {
     let mut masters = server.masters()?;
@@ -183,7 +144,7 @@ fn take_snapshots(
         let address = master.connection.address.clone();
         store_snapshot(&path_of(number), &address, |out| {
             if args.scan {
-                return master.scan_snapshot(out, &now_ms);
+                return master.scan_snapshot(rules, out, &now_ms);
             }
             let (mut connection, _) = server.connect(&address)?;
             match sync(&mut connection, None)? {
@@ -259,12 +220,12 @@ fn run(
         },
         Some(node) => {
             summary::require_allowed(source, &survey, &rules.skip)?;
-            let mut plan = args.plan(source.to_owned(), fingerprint, &rules);
+            let mut plan = args.plan(source.to_owned(), fingerprint.clone(), &rules);
             if rules.mapping == Mapping::All {
                 plan.keyspaces = survey.keyspaces.iter().copied().collect();
             }
             let session = Session::begin(node, &plan)?;
-            load(session, rules, files, &plan.fingerprint)?;
+            load(session, rules, files, &fingerprint)?;
             let into = summary::keyspaces(plan.keyspaces);
             let (seconds, left_out) = (started.elapsed().as_secs_f64(), summary::left_out(&survey));
             format!("imported {content} into {into} in {seconds:.1} s{left_out}")

@@ -3,13 +3,13 @@
 //! | Module | Content |
 //! |---|---|
 //! | `args.rs` | the command line of `import` |
-//! | `files.rs` | checking and importing files, and snapshots of a running Redis |
-//! | `follow.rs`, `spool.rs` | following a running Redis, and the local copy of its stream |
+//! | `inputs.rs`, `files.rs` | finding, checking and importing files, and snapshots of a running Redis |
+//! | `follow.rs`, `follower.rs`, `spool.rs` | following a running Redis, and the local copy of its stream |
 //! | `rescan.rs` | following a running Redis that forbids `PSYNC` |
-//! | `steps.rs` | `import status`, `verify`, `finish` and `abort` |
+//! | `steps.rs`, `force.rs` | `import status`, `verify`, `finish` and `abort`; `finish --force` |
 //! | `backup/` | `backup` |
 //! | `export.rs`, `snapshot.rs` | `export`, and the cut that it reads |
-//! | `node.rs`, `redis.rs` | connections to the cluster, and to Redis |
+//! | `node.rs`, `redis.rs`, `rate.rs` | connections to the cluster, and to Redis |
 //! | `progress.rs`, `summary.rs` | what is printed meanwhile, and in the end |
 
 mod args;
@@ -17,8 +17,12 @@ pub(super) mod backup;
 mod export;
 mod files;
 mod follow;
+mod follower;
+mod force;
+mod inputs;
 mod node;
 mod progress;
+mod rate;
 mod redis;
 mod rescan;
 mod snapshot;
@@ -51,21 +55,27 @@ pub(super) fn import(args: &ImportArgs) -> Result<ExitCode, Failure> {
         Some(Step::Status(node)) => steps::status(node)?,
         Some(Step::Verify(args)) => return steps::verify(args),
         Some(Step::Finish(args)) => steps::finish(args)?,
-        Some(Step::Abort(node)) => steps::abort(node)?,
+        Some(Step::Abort(args)) => steps::abort(args)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
 fn import_source(args: &ImportArgs) -> Result<ExitCode, Failure> {
-    let source = args.source.as_deref().unwrap_or_default();
-    match Server::at(source, &args.redis)? {
+    let mut server = match &args.sources[..] {
+        [source] => Server::at(source, &args.redis)?,
+        _ => None,
+    };
+    if let Some(server) = &mut server {
+        server.rate = rate::Rate::new(args.rate).into();
+    }
+    match server {
         Some(server) if args.follow && args.scan => rescan::import(args, &server),
         Some(server) if args.follow => follow::import(args, &server),
         Some(server) => files::import_snapshot(args, &server),
         None if args.follow || args.scan => Err(Failure::usage(
             "--follow and --scan need a running server: give a URL such as redis://host:6379",
         )),
-        None => files::import_path(args, source.as_ref()),
+        None => files::import_files(args),
     }
 }
 

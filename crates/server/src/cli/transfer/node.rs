@@ -13,6 +13,8 @@ use mds_types::Record;
 use serde_json::{Value, json};
 use ureq::http::{Method, StatusCode};
 
+use super::backup::terminal::{catch_interrupts, check_interrupt};
+use super::rate::Rate;
 use crate::cli::NodeArgs;
 use crate::client::{Call, Client, Reply};
 use crate::output::{self, Failure};
@@ -31,6 +33,9 @@ pub(super) struct Node {
     pub(super) client: Client,
     /// Until it has, a failure is more likely a wrong address than an outage.
     has_answered: AtomicBool,
+    /// The limit for the batches of a load.
+    pub(super) rate: Rate,
+    is_interruptible: AtomicBool,
 }
 
 pub(super) fn strange(what: &str) -> Error {
@@ -59,7 +64,23 @@ impl Node {
         Ok(Node {
             client: args.client()?,
             has_answered: AtomicBool::new(false),
+            rate: Rate::default(),
+            is_interruptible: AtomicBool::new(false),
         })
+    }
+
+    /// Makes one request fail after Ctrl-C. The later ones can then clean up.
+    pub(super) fn allow_interrupt(&self) {
+        self.is_interruptible.store(true, Ordering::Relaxed);
+        catch_interrupts();
+    }
+
+    /// Fails if Ctrl-C has been pressed. No later request fails for that reason.
+    pub(super) fn end_interrupts(&self) -> Result<()> {
+        match self.is_interruptible.swap(false, Ordering::Relaxed) {
+            true => check_interrupt(),
+            false => Ok(()),
+        }
     }
 
     /// The records of the keyspaces that are open.
@@ -86,6 +107,7 @@ impl Node {
         let (call, mut attempt) = (call.clone().timeout(ANSWER_TIMEOUT), 0);
         let reply = loop {
             attempt += 1;
+            check_interrupt().or_else(|_| self.end_interrupts())?;
             match self.send(&call) {
                 Ok(reply) => break reply,
                 Err(why) if self.has_answered.load(Ordering::Relaxed) => back_off(attempt, &why)?,
@@ -125,6 +147,7 @@ impl Cluster for Node {
 
     fn run(&self, load: u64, batches: &[(Keyspace, LoadBatch)]) -> Result<Vec<Outcome>> {
         let body = wire::encode_batches(batches);
+        self.rate.wait(body.len());
         let body = self.post(format!("/v1/load/batches?load={load}"), &body)?;
         serde_json::from_slice(&body).map_err(|_| strange("a list of outcomes"))
     }

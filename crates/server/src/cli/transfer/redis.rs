@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use mds_transfer::redis::{Connection, Master, Socket, masters};
+use mds_transfer::redis::{Connect, Connection, Master, Socket, masters};
 use mds_transfer::{Error, Result};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
+use super::rate::{Limited, Rate};
 use crate::client::{RedisUrl, first_line, system_authorities};
 use crate::output::Failure;
 
@@ -38,9 +39,12 @@ pub(super) struct RedisArgs {
     redis_cert_key: Option<PathBuf>,
 }
 
+#[derive(Clone)]
 pub(super) struct Server {
     url: RedisUrl,
     tls: Option<Arc<ClientConfig>>,
+    /// The limit for the replies of [`Server::masters`].
+    pub(super) rate: Arc<Rate>,
 }
 
 impl Server {
@@ -75,7 +79,11 @@ impl Server {
             (false, _) => None,
         };
         let tls = tls.transpose().map_err(Failure::usage)?;
-        Ok(Some(Server { url, tls }))
+        Ok(Some(Server {
+            url,
+            tls,
+            rate: Arc::default(),
+        }))
     }
 
     /// As [`Server::at`], for a text that must be a URL.
@@ -97,12 +105,19 @@ impl Server {
 
     /// The server, or all masters of its Redis Cluster.
     pub(super) fn masters(&self) -> Result<Vec<Master>> {
-        masters(&|address| Ok(self.connect(address)?.0), &self.url.address)
+        let server = self.clone();
+        let connect: Connect =
+            Arc::new(move |address| Ok(server.connect_at(address, server.rate.clone())?.0));
+        masters(&connect, &self.url.address)
     }
 
     /// Connects and logs in to it, or to another node of its cluster. The second result is the same
     /// socket, for changing its timeout and closing it.
     pub(super) fn connect(&self, address: &str) -> Result<(Connection, TcpStream)> {
+        self.connect_at(address, Arc::default())
+    }
+
+    fn connect_at(&self, address: &str, rate: Arc<Rate>) -> Result<(Connection, TcpStream)> {
         let unreachable =
             |why: std::io::Error| Error::Unavailable(format!("cannot connect to {address}: {why}"));
         let mut outcome = Err(std::io::ErrorKind::NotFound.into());
@@ -125,7 +140,7 @@ impl Server {
                 Box::new(StreamOwned::new(session, stream.try_clone()?))
             }
         };
-        let mut connection = Connection::new(address.to_owned(), socket);
+        let mut connection = Connection::new(address.to_owned(), Box::new(Limited(socket, rate)));
         if let Some(password) = &self.url.password {
             let login = self.url.user.iter().chain([password]).map(String::as_str);
             connection.call(&Vec::from_iter(["AUTH"].into_iter().chain(login)))?;

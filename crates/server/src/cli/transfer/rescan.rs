@@ -2,6 +2,7 @@
 //!
 //! A master has two threads. One holds the subscription, and the other reads and loads the keys.
 //! Each reconnects by itself, and a lost connection leads to a new pass over all keys.
+//! A pass deletes the keys that the source lacks, so a restarted source needs `--start-over`.
 
 use std::convert::Infallible;
 use std::process::ExitCode;
@@ -14,9 +15,9 @@ use mds_transfer::rescan::Rescan;
 use mds_transfer::{COMMANDS_FORMAT, Cluster, Error, Link, Result, Rules, Session, Stage, Survey};
 
 use super::ImportArgs;
-use super::files::unfinished;
-use super::follow::{Stop, TICK, check_current, report_end, report_obstacles, say_following};
-use super::node::{Node, back_off};
+use super::follow::{may_have_lost_data, record_options, report_end, say_following, stopped};
+use super::follower::{Stop, TICK, report_obstacles};
+use super::node::back_off;
 use super::progress::Progress;
 use super::redis::Server;
 use crate::output::{self, Failure};
@@ -38,14 +39,14 @@ struct Follower<'a> {
 }
 
 pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Failure> {
-    let (node, name) = (Node::connect(&args.node)?, server.name());
+    let (node, name) = (args.connect()?, server.name());
     let mut rules = args.rules(Some(server))?;
     rules.limit_to(&node.state()?);
     let mut masters = server.masters()?;
     for master in &mut masters {
         let address = master.connection.address.clone();
         if !master.replication()?.is_master {
-            let why = format!("{address} is a replica: follow its master");
+            let why = format!("{address} is a replica: follow its master, or leave out --scan");
             return Err(Failure::usage(why));
         }
         if !master.check_notifications()? {
@@ -60,13 +61,29 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Fai
     let fingerprint = format!("{COMMANDS_FORMAT} follow by scan {name}");
     let mut session = Session::begin(&node, &args.plan(name.clone(), fingerprint, &rules))?;
     let ended = match session.note().stage {
-        Stage::Loaded => session.finish(&[], &mut []),
+        Stage::Loaded => session.clone().finish(&[], &mut []),
+        _ if !args.start_over && !are_running(&session.note().links, &mut masters)? => {
+            Err(may_have_lost_data(&name))
+        }
         _ => follow(&mut session, server, masters, &rules).map(drop),
     };
     match ended {
         Ok(()) | Err(Error::Ended) => report_end(args, &name),
-        Err(error) => Err(unfinished(error).into()),
+        Err(error) => Err(stopped(&session, error)),
     }
+}
+
+/// Whether all processes that a complete copy came from are among these masters.
+fn are_running(links: &[Link], masters: &mut [Master]) -> Result<bool> {
+    for link in links {
+        let found = masters
+            .iter_mut()
+            .map(|it| it.is_process(link.run_id.as_ref()));
+        if !found.collect::<Result<Vec<_>>>()?.contains(&true) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn follow(
@@ -75,10 +92,12 @@ fn follow(
     masters: Vec<Master>,
     rules: &Rules,
 ) -> Result<Infallible> {
+    record_options(session, rules, None, masters.len())?;
     session.expect_loaders(masters.len() as u16)?;
     session.take_over()?;
     let link = |master: &Master| Link {
         replication_id: None,
+        run_id: master.run_id.clone(),
         slots: master.slots.clone(),
     };
     let (links, count) = (Vec::from_iter(masters.iter().map(link)), masters.len());
@@ -123,7 +142,10 @@ fn watch(
         if let Ok(end) = ends.recv_timeout(TICK) {
             return end;
         }
-        check_current(session)?;
+        session.refresh()?;
+        if session.note().follow.is_detached {
+            return Err(Error::Ended);
+        }
         let has_all = followers.iter().all(|it| it.has_all.load(SeqCst));
         if let Some(links) = links.take_if(|_| has_all) {
             session.follow(links)?;
@@ -180,10 +202,7 @@ impl Follower<'_> {
             match rescan.step(&mut master, &mut watcher) {
                 Err(Error::Unavailable(why)) if master.connection.has_failed() => {
                     output::note(format!("{why}: reading all keys again"));
-                    master.reconnect(self.insist(|| {
-                        let (mut connection, _) = self.server.connect(&self.address)?;
-                        connection.check_loaded().map(|()| connection)
-                    })?);
+                    self.insist(|| master.reconnect())?;
                 }
                 outcome => outcome?,
             }

@@ -2,6 +2,9 @@
 //!
 //! ```text
 //! SPOOL/HASH/lock                    held by the command that uses the directory
+//! SPOOL/HASH/ID-LINK/snapshot.rdb    a master's snapshot, until it is loaded
+//! SPOOL/HASH/ID-LINK/origin.json     the ID of its stream, once the snapshot is complete
+//! SPOOL/HASH/ID-LINK/libraries.jsonl its function libraries
 //! SPOOL/HASH/ID-LINK/stream-OFFSET   a master's stream from this offset on
 //! ```
 //!
@@ -32,8 +35,12 @@ pub(super) struct Directory {
 }
 
 impl Directory {
+    pub(super) fn path_of(spool: &Path, source: &str) -> PathBuf {
+        spool.join(format!("{:016x}", xxh3_64(source.as_bytes())))
+    }
+
     pub(super) fn lock(spool: &Path, source: &str) -> Result<Directory> {
-        let path = spool.join(format!("{:016x}", xxh3_64(source.as_bytes())));
+        let path = Directory::path_of(spool, source);
         // It holds all data of the source.
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&path);
         let lock = created.and_then(|()| File::create(path.join(LOCK)));
@@ -48,11 +55,15 @@ impl Directory {
     }
 
     pub(super) fn clear(&self) -> Result<()> {
+        self.retain(|_| false)
+    }
+
+    pub(super) fn retain(&self, keeps: impl Fn(&Path) -> bool) -> Result<()> {
         let entries = fs::read_dir(&self.path)
             .map_err(in_file(&self.path))?
             .flatten();
         for path in entries
-            .filter(|it| it.file_name() != LOCK)
+            .filter(|it| it.file_name() != LOCK && !keeps(&it.path()))
             .map(|it| it.path())
         {
             let removed = if path.is_dir() {

@@ -3,12 +3,15 @@
 use std::process::ExitCode;
 
 use mds_transfer::verify::{Finding, Verifier};
-use mds_transfer::{Session, Stage, cutover};
+use mds_transfer::{Session, Stage, cutover, fence};
 use serde_json::json;
 
-use super::args::{FinishArgs, VerifyArgs};
+use super::args::{AbortArgs, FinishArgs, VerifyArgs};
+use super::follow::{FORCE_ADVICE, lock_spool};
+use super::force;
 use super::node::Node;
 use super::progress::Progress;
+use super::rate::Rate;
 use super::redis::Server;
 use super::summary::{counted, keyspaces};
 use crate::cli::NodeArgs;
@@ -33,7 +36,7 @@ pub(super) fn status(args: &NodeArgs) -> Result<(), Failure> {
         Stage::Loading => ("is loading", again),
         Stage::Following => (
             "follows its writes",
-            "End it with `mydatastore import finish`.",
+            "End it with `mydatastore import finish`; add --force if the source is lost.",
         ),
         Stage::Loaded => (
             "is complete, and about to end",
@@ -45,15 +48,42 @@ pub(super) fn status(args: &NodeArgs) -> Result<(), Failure> {
         ),
     };
     let closed = Vec::from_iter(session.keyspaces().into_iter().map(database_name));
-    let import = json!({ "source": note.source, "stage": note.stage, "closed": closed });
+    let import = json!({
+        "source": note.source, "stage": note.stage, "closed": closed, "fences": note.fences,
+    });
+    let advice = advice.to_owned() + &fence::advice(&note.fences);
     let (source, closed) = (&note.source, keyspaces(session.keyspaces()));
     let text = format!("The import of {source} {stage}. Closed to clients: {closed}.\n{advice}");
     output::json_or_line(args.json, &json!({ "import": import }), &text)
 }
 
-pub(super) fn abort(args: &NodeArgs) -> Result<(), Failure> {
-    let node = Node::connect(args)?;
-    abort_session(current(&node)?, "import", args)
+pub(super) fn abort(args: &AbortArgs) -> Result<(), Failure> {
+    let node = Node::connect(&args.node)?;
+    let mut session = current(&node)?;
+    let note = session.note().clone();
+    if !note.fences.is_empty() {
+        let server = Server::required(args.source.as_ref().unwrap_or(&note.source), &args.redis)?;
+        // A cut-over that is still running must not succeed without its fence.
+        session.begin_abort()?;
+        output::note(
+            match server
+                .masters()
+                .and_then(|mut it| fence::lift(&note.fences, &mut it))
+            {
+                Ok(()) => format!("{} accepts writes again", server.name()),
+                Err(why) => format!(
+                    "the fence was not lifted: {why}{}",
+                    fence::advice(&note.fences)
+                ),
+            },
+        );
+    }
+    abort_session(session, "import", &args.node)?;
+    // A follower that is still running removes it itself.
+    if let Some(Ok(spool)) = lock_spool(&note) {
+        spool.remove();
+    }
+    Ok(())
 }
 
 /// Aborts an import or a restore, as `what` says, and reports that.
@@ -80,19 +110,20 @@ fn paragraph(heading: &str, finding: &Finding) -> String {
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let node = Node::connect(&args.node)?;
-    let server = Server::required(&args.source, &args.redis)?;
-    let (session, mut masters) = (Session::current(&node)?, server.masters()?);
-    let (records, mapping) = match &session {
+    let mut server = Server::required(&args.source, &args.redis)?;
+    server.rate = Rate::new(args.rate).into();
+    let (mut session, mut masters) = (Session::current(&node)?, server.masters()?);
+    let (records, rules) = match &mut session {
         Some(session) => {
             cutover::check_source(session, &mut masters)?;
-            (session.records(), session.note().mapping)
+            (session.records(), session.note().rules())
         }
         None => (
             node.records()?,
-            args.databases.mapping(Some(&server), &args.node)?,
+            args.databases.rules(Some(&server), &args.node)?,
         ),
     };
-    let mut verifier = Verifier::new(records, session.as_ref(), mapping, &mut masters);
+    let mut verifier = Verifier::new(records, session.as_ref(), rules, &mut masters);
     let mut progress = Progress::new();
     verifier
         .compare_all(&mut |report| progress.show(|| format!("{} keys are equal", report.equal)))?;
@@ -116,7 +147,6 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
 
 pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
     let node = Node::connect(&args.node)?;
-    let server = Server::required(&args.source, &args.redis)?;
     let session = current(&node)?;
     let opened = keyspaces(session.keyspaces());
     if session.note().stage == Stage::Loaded {
@@ -124,11 +154,25 @@ pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
         let document = json!({ "finished": true });
         return output::json_or_line(args.node.json, &document, format!("opened {opened}"));
     }
+    let Some(source) = args.source.as_ref().filter(|_| !args.force) else {
+        let fences = fence::advice(&session.note().fences);
+        let warnings = force::finish(session)?;
+        warnings.iter().for_each(output::note);
+        let document = json!({ "finished": true, "forced": true, "warnings": warnings });
+        let text = format!(
+            "opened {opened} without the source, whose last writes may be missing. Point the \
+             clients here.{fences}"
+        );
+        return output::json_or_line(args.node.json, &document, text);
+    };
+    let masters = Server::required(source, &args.redis)?.masters();
+    let mut masters = masters.map_err(|error| error.followed_by(FORCE_ADVICE))?;
     let options = cutover::Options {
         fences: args.fence,
         compares_all: args.verify,
     };
-    let done = cutover::finish(session, &mut server.masters()?, options)?;
+    node.allow_interrupt();
+    let done = cutover::finish(session, &mut masters, options, &|| node.end_interrupts())?;
     let (equal, pause_ms) = (
         counted(done.report.equal, "key was", "keys were"),
         done.pause_ms,
@@ -136,12 +180,7 @@ pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
     let mut text = format!(
         "opened {opened} in {pause_ms} ms; {equal} compared and equal. Point the clients here."
     );
-    if args.fence {
-        let name = server.name();
-        text += &format!(
-            "\n{name} refuses writes until `CONFIG SET min-replicas-to-write 0`, or its restart."
-        );
-    }
+    text += &fence::advice(&done.fences);
     let document = json!({ "finished": true, "pause_ms": pause_ms, "compared": done.report });
     output::json_or_line(args.node.json, &document, &text)
 }

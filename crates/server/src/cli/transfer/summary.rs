@@ -27,6 +27,9 @@ pub(super) fn keyspaces(all: impl IntoIterator<Item = Keyspace>) -> String {
 /// Its keys, commands and libraries.
 pub(super) fn content(survey: &Survey) -> String {
     let mut parts = vec![counted(survey.keys.values().sum(), "key", "keys")];
+    if survey.expired > 0 {
+        parts[0] += &format!(" ({} already expired)", survey.expired);
+    }
     if survey.commands > 0 {
         parts.push(counted(survey.commands, "command", "commands"));
     }
@@ -83,6 +86,7 @@ pub(super) fn document(source: &str, survey: &Survey) -> Value {
         "source": source,
         "keys": survey.keys.values().sum::<u64>(),
         "keys_by_source_database": survey.keys,
+        "expired": survey.expired,
         "commands": survey.commands,
         "libraries": survey.libraries().len(),
         "left_out": Vec::from_iter(obstacles),

@@ -15,7 +15,7 @@ mod inspect;
 mod restore;
 #[cfg(feature = "s3")]
 mod s3;
-mod terminal;
+pub(super) mod terminal;
 
 use std::ffi::OsString;
 use std::hash::{BuildHasher, RandomState};
@@ -134,6 +134,11 @@ fn bucket(path: &str, asks_metadata: bool, reads: Reads) -> Result<Box<dyn Store
 fn bucket(_: &str, _: bool, _: Reads) -> Result<Box<dyn Store>, Failure> {
     let why = "this binary was built without S3: build it with the Cargo feature `s3`";
     Err(Failure::usage(why))
+}
+
+/// The folder of a bucket that follows `s3://`, without a cache.
+pub(super) fn s3_folder(path: &str, asks_metadata: bool) -> Result<Box<dyn Store>, Failure> {
+    bucket(path, asks_metadata, Reads::Keys)
 }
 
 fn random() -> u64 {

@@ -19,16 +19,20 @@ extern "C" fn interrupt(signal: libc::c_int) {
     unsafe { libc::signal(signal, libc::SIG_DFL) };
 }
 
-/// Makes the first SIGINT or SIGTERM an error of the work, which then releases its cut and its
-/// lock. A second one ends the process.
-pub(super) fn catch_interrupts() {
-    for signal in [libc::SIGINT, libc::SIGTERM] {
+/// Makes the first SIGINT, SIGTERM or SIGHUP an error of the work, which then releases what it
+/// holds. A second one ends the process.
+pub(in crate::cli::transfer) fn catch_interrupts() {
+    for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
         // SAFETY: the handler only stores to an atomic, and resets itself.
-        unsafe { libc::signal(signal, interrupt as *const () as libc::sighandler_t) };
+        let old = unsafe { libc::signal(signal, interrupt as *const () as libc::sighandler_t) };
+        if (signal, old) == (libc::SIGHUP, libc::SIG_IGN) {
+            // SAFETY: this restores what `nohup` has set.
+            unsafe { libc::signal(signal, old) };
+        }
     }
 }
 
-pub(super) fn check_interrupt() -> Result<()> {
+pub(in crate::cli::transfer) fn check_interrupt() -> Result<()> {
     match IS_INTERRUPTED.load(Ordering::Relaxed) {
         true => Err(Error::Unavailable("the command was interrupted".to_owned())),
         false => Ok(()),
