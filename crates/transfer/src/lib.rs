@@ -12,7 +12,7 @@
 //! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
 //! | [`rescan`] | following a master by its keyspace notifications |
 //! | [`export`], `pinned.rs` | stored records, or those of a cut, become keys in pieces |
-//! | [`verify`], [`cutover`], [`fence`] | comparing with the source, and the end of a followed import |
+//! | [`verify`], [`cutover`], [`fence`] | comparing with the source, and the cut-over |
 //! | [`backup`] | the files of backups, and writing, checking and restoring them |
 //! | `cluster.rs`, [`wire`] | what is asked of a node, and its encoding |
 

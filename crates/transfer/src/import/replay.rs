@@ -101,6 +101,12 @@ impl Importer<'_> {
             ),
             (b"FLUSHALL", _) => self.clear(None),
             (b"FLUSHDB", _) => self.clear(Some(self.database)),
+            (b"SWAPDB", 3) => match [number(&words, 1)?, number(&words, 2)?]
+                .map(|it| self.rules.mapping.keyspace_of(it))
+            {
+                [one, other] if one == other => Ok(()),
+                _ => self.cannot_replay(&words, false, "cannot be replayed here"),
+            },
             (b"FUNCTION", 2..) => self.function(&words),
             (b"RESTORE" | b"RESTORE-ASKING", 4..) => self.restore(&words),
             (b"XADD" | b"XTRIM", _) if let Some(commands) = client_stream_commands(&words) => {
@@ -178,7 +184,7 @@ impl Importer<'_> {
             .map(|at| &words[at])
             .collect();
         let Some(first) = keys.first().map(|key| Bytes::clone(key)) else {
-            let is_on_key = row.is_none() && !words.arg(0).eq_ignore_ascii_case(b"SWAPDB");
+            let is_on_key = row.is_none();
             return self.cannot_replay(&words, is_on_key, "cannot be replayed here");
         };
         let is_chosen = |key: &&&Bytes| self.rules.chooses(self.database, key);

@@ -422,5 +422,19 @@ fn the_flush_of_one_shard_is_an_obstacle() {
 #[test]
 fn a_score_given_as_a_json_number_keeps_its_last_digit() {
     let cluster = imported(br#"{"key":"z","type":"zset","value":{"m":1700185906.2658947}}"#);
-    assert!(as_json_lines(&cluster).contains("1700185906.2658947"));
+    let expected = imported(&aof("ZADD z 1700185906.2658947 m"));
+    assert_eq!(as_json_lines(&cluster), as_json_lines(&expected));
+}
+
+#[test]
+fn only_a_swap_of_an_imported_database_is_an_obstacle() {
+    let rules = Rules {
+        mapping: Mapping::Only(1, Some(1)),
+        ..Rules::default()
+    };
+    let swap = |command| import(&Fake::default(), &rules, &aof(command)).is_ok();
+    assert_eq!(
+        ["SWAPDB 2 3", "SWAPDB 1 1", "SWAPDB 2 1"].map(swap),
+        [true, true, false]
+    );
 }

@@ -3,8 +3,8 @@
 //! | Module | Content |
 //! |---|---|
 //! | `args.rs` | the command line of `import` |
-//! | `inputs.rs`, `files.rs` | finding, checking and importing files, and snapshots of a running Redis |
-//! | `follow.rs`, `follower.rs`, `spool.rs` | following a running Redis, and the local copy of its stream |
+//! | `inputs.rs`, `files.rs` | finding and importing files, and snapshots of a running Redis |
+//! | `follow.rs`, `follower.rs`, `spool.rs` | following a running Redis as its replica |
 //! | `rescan.rs` | following a running Redis that forbids `PSYNC` |
 //! | `steps.rs`, `force.rs` | `import status`, `verify`, `finish` and `abort`; `finish --force` |
 //! | `backup/` | `backup` |
