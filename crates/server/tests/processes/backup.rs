@@ -91,7 +91,11 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     client.call(&["FLUSHALL"]).unwrap();
     client.call(&["HSET", "hash", "field", "new"]).unwrap();
     shell.expect("backup restore b", 2, "has keys");
-    shell.expect("backup restore b --keep-existing", 0, "`hash` of database 2");
+    shell.expect(
+        "backup restore b --keep-existing",
+        0,
+        "`hash` of database 2",
+    );
     assert_eq!(client.call(&["LLEN", "list"]).unwrap(), ":900");
     assert_eq!(client.call(&["HGET", "hash", "field"]).unwrap(), "new");
     assert!(!shell.expect("user list", 0, "").contains("gone"));
@@ -259,6 +263,25 @@ mod s3 {
         shell.expect("backup cat key:8 --db cluster", 0, "\"value 8\"");
         flaky.expect("backup restore --db 2 --into 4", 0, "1 key");
         shell.expect("redis LLEN list --db 4", 0, "900");
+
+        shell.expect("export shard.rdb --db 4", 0, "1 key");
+        let mut upload = std::process::Command::new("curl");
+        upload.args("-sSf --noproxy * --aws-sigv4 aws:amz:us-east-1:s3 -T shard.rdb".split(' '));
+        upload.args([
+            "-u",
+            "tester:password",
+            "-H",
+            "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+        ]);
+        upload.arg(format!(
+            "http://127.0.0.1:{}/bucket/dumps/shard.rdb",
+            minio.1
+        ));
+        assert!(upload.current_dir(&directory).status().unwrap().success());
+        shell.expect("import s3://bucket/dumps/shard.rdb --check", 0, "1 key");
+        shell.expect("import s3://bucket/dumps --check", 2, "no such object");
+        shell.expect("import s3://bucket/dumps/ --source-db 4 --db 6", 0, "1 key");
+        shell.expect("redis LLEN list --db 6", 0, "900");
         lab.stop();
     }
 

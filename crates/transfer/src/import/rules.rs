@@ -6,8 +6,8 @@ use mds_types::database::{DATABASE_COUNT, LIBRARIES, PREFIX_BYTES, database_of};
 use mds_types::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
-use crate::wire::State;
 use crate::value::Text;
+use crate::wire::State;
 use crate::{Keyspace, Obstacle, Skip, Slots};
 
 /// The longest element where values cannot be large. A round may have to write it together with its

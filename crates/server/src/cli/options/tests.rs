@@ -123,8 +123,8 @@ fn every_command_uses_an_option_in_any_position_or_refuses_it_and_omits_it_from_
                 true => login.contains(&long),
                 false if name.starts_with("import") => match long {
                     "node" | "json" => true,
-                    "db" | "source-db" => name == "import verify",
-                    _ => long.starts_with("redis-") && !needed.is_empty(),
+                    "db" | "source-db" | "prefix" | "rate" => name == "import verify",
+                    _ => long.starts_with("redis-") && name != "import status",
                 },
                 false => long == "dir" || name.starts_with("transition"),
             };
@@ -132,11 +132,12 @@ fn every_command_uses_an_option_in_any_position_or_refuses_it_and_omits_it_from_
             let is_shown = shown.any(|first| first == Some(&format!("--{long}")));
             assert_eq!(is_shown, is_used, "help of {name}: --{long}");
             let words: Vec<&str> = name.split(' ').collect();
+            let value = if long == "rate" { "7MiB" } else { "7" };
             for place in usize::from(!is_login)..=words.len() {
                 let form = match (option.get_action().takes_values(), place % 2) {
                     (false, _) => format!("--{long}"),
-                    (true, 0) => format!("--{long} 7"),
-                    (true, _) => format!("--{long}=7"),
+                    (true, 0) => format!("--{long} {value}"),
+                    (true, _) => format!("--{long}={value}"),
                 };
                 let (before, behind) = (words[..place].join(" "), words[place..].join(" "));
                 let line = format!("{before} {form} {behind} {needed}");
