@@ -45,6 +45,12 @@ pub(super) struct Asker {
 }
 
 impl Asker {
+    /// The node itself, which may do everything.
+    pub(super) fn node() -> Asker {
+        let user = mds_access::Users::default().default_user().clone();
+        Asker { user, from: None }
+    }
+
     /// The user as it is now; none if it would not be let in any more as it was.
     pub(super) fn now(&self, app: &App) -> Option<Arc<User>> {
         let (view, protection) = (app.database.view(), app.settings.protection);

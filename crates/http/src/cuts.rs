@@ -3,14 +3,17 @@
 //! The bodies are those of [`mds_transfer::cut`]. A backup has all keys and the hashes of all
 //! passwords, so it needs the permission `mds.backup` and read access to all databases.
 
+use std::sync::Arc;
+
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Router, routing};
 use bytes::Bytes;
 use mds_cluster::state::LastBackup;
 use mds_cluster::{ClusterView, RingRequest};
 use mds_node::api::{Op, Outcome, RequestOptions};
-use mds_node::snapshot::{Snapshot, SnapshotOp, SnapshotOutcome, Token};
+use mds_node::snapshot::{ChangeQuery, Quorum, Snapshot, SnapshotOp, SnapshotOutcome, Token};
 use mds_runtime::users_of;
 use mds_transfer::{Page, cut, wire};
 use mds_types::database::DATABASE_COUNT;
@@ -27,8 +30,23 @@ use crate::database::Reading;
 /// How long taking a cut, with all its attempts, or reading a page may take.
 const TIMEOUT_MS: u32 = 15_000;
 
+const WRONG_TOKEN: &str = "token is not one from POST /v1/cuts";
+
+const QUERIES_BYTES_MAX: usize = 1024 * 1024;
+
 /// A note from further in the future is refused: it would hide all later backups.
 pub(super) const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
+
+pub(super) fn routes() -> Router<Arc<App>> {
+    Router::new()
+        .route("/v1/cuts", routing::get(source).post(take))
+        // It stays out of the audit log, since a follower sends it each second.
+        .route("/v1/cuts/delta", routing::post(take))
+        .route("/v1/cuts/page", routing::post(page))
+        .route("/v1/cuts/changes", routing::post(changes))
+        .route("/v1/cuts/get", routing::post(get))
+        .route("/v1/cuts/{id}", routing::delete(release))
+}
 
 fn admit(asker: &Asker) -> Result<(), Refusal> {
     let why = "a backup needs a user who may read all databases: add the rule `+select`";
@@ -67,7 +85,7 @@ pub(super) async fn ask(app: &App, op: SnapshotOp) -> Result<SnapshotOutcome, Re
     }
 }
 
-pub(super) async fn source(State(app): Shared, asker: Asker) -> Handled {
+async fn source(State(app): Shared, asker: Asker) -> Handled {
     admit(&asker)?;
     let partition_count = scan::partition_count(&app)?;
     let view = app.database.view();
@@ -101,7 +119,7 @@ fn bytes_estimate(app: &App, view: &ClusterView) -> u64 {
     stored.sum::<u64>() * view.topology.members.len() as u64 / u64::from(replicas.max(1))
 }
 
-pub(super) async fn take(State(app): Shared, asker: Asker, request: Request) -> Handled {
+async fn take(State(app): Shared, asker: Asker, request: Request) -> Handled {
     admit(&asker)?;
     let (parts, body) = request.into_parts();
     // A list of all 16,384 partitions is longer than other JSON bodies.
@@ -114,6 +132,7 @@ pub(super) async fn take(State(app): Shared, asker: Asker, request: Request) -> 
     let op = SnapshotOp::Take {
         partitions: partitions.into_iter().map(PartitionId).collect(),
         whatever_is_left: wanted.whatever_is_left,
+        tracks_changes: wanted.tracks_changes,
     };
     match ask(&app, op).await? {
         SnapshotOutcome::Taken(cut) => Ok(reply::ok(&body_of(&cut))),
@@ -122,16 +141,24 @@ pub(super) async fn take(State(app): Shared, asker: Asker, request: Request) -> 
 }
 
 pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
-    let partition = |(token, has_quorum): &(Token, bool)| cut::CutPartition {
+    let partition = |(at, (token, has_quorum)): (usize, &(Token, bool))| cut::CutPartition {
         partition: token.partition().0,
         token: token.to_string(),
         has_quorum: *has_quorum,
+        tracking: taken
+            .quorums
+            .get(at)
+            .map(|&Quorum { replicas, copies }| cut::Tracking {
+                replicas,
+                copies,
+                flushes: token.flushes().collect(),
+            }),
     };
     let loading = (0..DATABASE_COUNT).filter(|it| taken.loading.includes(Some(*it)));
     cut::Cut {
         id: format!("{:016x}", taken.id),
         at_ms: taken.at_ms,
-        partitions: taken.partitions.iter().map(partition).collect(),
+        partitions: taken.partitions.iter().enumerate().map(partition).collect(),
         missing: taken.missing.iter().map(|it| it.0).collect(),
         loading_databases: loading.collect(),
         loading_cluster_keys: taken.loading.includes(None),
@@ -150,7 +177,7 @@ async fn reading<'a>(
     let query = Query::strict(parts.uri.query(), &["token"])?;
     let token = query.bytes("token").and_then(|it| str::from_utf8(it).ok());
     let token = token.and_then(|token| token.parse().ok());
-    let token = token.ok_or_else(|| bad_request("token is not one from POST /v1/cuts"))?;
+    let token = token.ok_or_else(|| bad_request(WRONG_TOKEN))?;
     let body = kv::read_body(app, &parts.headers, body, limit).await?;
     Ok((token, body))
 }
@@ -159,17 +186,45 @@ async fn reading<'a>(
 pub(super) async fn read(app: &App, op: SnapshotOp) -> Result<Page, Refusal> {
     match ask(app, op).await? {
         SnapshotOutcome::Page { records, next } => Ok(Page { records, next }),
-        SnapshotOutcome::Gone(node) => {
-            let name = watch::name(&app.database.view(), node);
-            let why = format!("{name} no longer has this cut: take a new one");
-            Err(Refusal::new(StatusCode::GONE, why))
-        }
-        _ => Err(reply::wrong_outcome()),
+        other => Err(refusal_of(app, &other)),
+    }
+}
+
+/// Why a read has no page.
+fn refusal_of(app: &App, outcome: &SnapshotOutcome) -> Refusal {
+    let SnapshotOutcome::Gone(node) = outcome else {
+        return reply::wrong_outcome();
+    };
+    let name = watch::name(&app.database.view(), *node);
+    Refusal::new(
+        StatusCode::GONE,
+        format!("{name} no longer has this cut: take a new one"),
+    )
+}
+
+async fn changes(State(app): Shared, asker: Asker, request: Request) -> Handled {
+    admit(&asker)?;
+    let ((parts, body), limit) = (request.into_parts(), ("request body", QUERIES_BYTES_MAX));
+    let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
+    let queries: Vec<cut::Query> = serde_json::from_slice(&body)
+        .map_err(|error| bad_request(format!("the body is not a list of queries: {error}")))?;
+    let query = |it: cut::Query| {
+        Ok(ChangeQuery {
+            token: it.token.parse().map_err(|_| bad_request(WRONG_TOKEN))?,
+            after: it.after.map(|key| key.0),
+            since: it.since,
+            keys: it.keys.into_iter().map(|key| key.0).collect(),
+        })
+    };
+    let queries: Result<_, Refusal> = queries.into_iter().map(query).collect();
+    match ask(&app, SnapshotOp::Changes(queries?)).await? {
+        SnapshotOutcome::Changes(pages) => Ok(wire::encode_changes(&pages).into_response()),
+        other => Err(refusal_of(&app, &other)),
     }
 }
 
 /// The body is the key after which the page begins, or empty.
-pub(super) async fn page(State(app): Shared, asker: Asker, request: Request) -> Handled {
+async fn page(State(app): Shared, asker: Asker, request: Request) -> Handled {
     let limit = ("key", KEY_BYTES_MAX);
     let (token, (after, _permit)) = reading(&app, &asker, request, limit).await?;
     let after = Some(after).filter(|key| !key.is_empty());
@@ -178,7 +233,7 @@ pub(super) async fn page(State(app): Shared, asker: Asker, request: Request) -> 
 }
 
 /// The bodies are those of `POST /v1/records/get`.
-pub(super) async fn get(State(app): Shared, asker: Asker, request: Request) -> Handled {
+async fn get(State(app): Shared, asker: Asker, request: Request) -> Handled {
     let limit = ("request body", wire::ITEMS_MAX * (KEY_BYTES_MAX + 4));
     let (token, (body, _permit)) = reading(&app, &asker, request, limit).await?;
     let keys = wire::split(body, wire::ITEMS_MAX);
@@ -210,7 +265,7 @@ pub(super) async fn read_keys(
     }
 }
 
-pub(super) async fn release(State(app): Shared, Path(id): Path<String>) -> Handled {
+async fn release(State(app): Shared, Path(id): Path<String>) -> Handled {
     let id = u64::from_str_radix(&id, 16);
     let id = id.map_err(|_| bad_request("the ID of a cut has 16 hexadecimal digits"))?;
     ask(&app, SnapshotOp::Release(id)).await?;

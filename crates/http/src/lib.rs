@@ -49,6 +49,7 @@
 
 mod access;
 mod admin;
+mod backup_routes;
 pub mod bodies;
 pub mod bounds;
 mod collections;
@@ -99,7 +100,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
-use axum::routing::{delete, get, post, put};
+use axum::routing::{get, post, put};
 use bytes::Bytes;
 use mds_commands::{OUT_OF_SPACE, Reply};
 use mds_exec::Program;
@@ -110,6 +111,7 @@ use tokio::sync::Semaphore;
 use self::database::Database;
 use self::reply::{Handled, Refusal};
 
+pub use backup_routes::BackupRoutes;
 pub use key::{decode as percent_decode, encode as percent_encode};
 pub use keyspace::Keyspace;
 pub use settings::Settings;
@@ -233,10 +235,7 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/load/batches", post(load::batches))
         .route("/v1/records/scan", post(records::scan))
         .route("/v1/records/get", post(records::get))
-        .route("/v1/cuts", get(cuts::source).post(cuts::take))
-        .route("/v1/cuts/page", post(cuts::page))
-        .route("/v1/cuts/get", post(cuts::get))
-        .route("/v1/cuts/{id}", delete(cuts::release))
+        .merge(cuts::routes())
         .route("/v1/digest", get(admin::digest))
         .route("/v1/verify", get(epochs::verify))
         .route("/v1/hotkeys", get(diagnostics::hot_keys))

@@ -122,6 +122,7 @@ async fn make(app: &App, options: RdbOptions, data_dir: PathBuf, pieces: &Pieces
     let take = SnapshotOp::Take {
         partitions: (0..partition_count).map(PartitionId).collect(),
         whatever_is_left: false,
+        tracks_changes: false,
     };
     let SnapshotOutcome::Taken(cut) = cuts::ask(app, take).await.map_err(no_snapshot)? else {
         return Err(stopped());

@@ -163,7 +163,7 @@ impl Node {
             ReadQuery::Pin(query) => {
                 layers
                     .snapshots
-                    .on_pin_read(core, now, (ticket, query.snapshot), answer)
+                    .on_pin_read(core, now, (ticket, query.request.snapshot), answer)
             }
             ReadQuery::Fetch { database, .. } => {
                 layers.on_fetch_read(core, now, (*database, ticket), answer)

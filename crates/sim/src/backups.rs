@@ -160,6 +160,7 @@ impl Backups {
                 SnapshotOp::Take {
                     partitions: (0..self.partitions).map(PartitionId).collect(),
                     whatever_is_left: false,
+                    tracks_changes: false,
                 }
             }
             State::Reading { backup, at, after } => SnapshotOp::Page {

@@ -111,6 +111,16 @@ fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::StoresWhileHeld
         | Mutation::CutOfOneRing
         | Mutation::IncrementLacksDeletion
+        | Mutation::DeltaOfOneMember
+        | Mutation::DeltaReadsListersOnly
+        | Mutation::DeltaKeepsNewer
+        | Mutation::DeltaWithoutIndex
+        | Mutation::DeltaSinceWatermark
+        | Mutation::DroppedRowsUnnoticed
+        | Mutation::MinorityKeyClosed
+        | Mutation::GreatestForgotten
+        | Mutation::PositionWithoutMember
+        | Mutation::PositionBeforeStore
         | Mutation::PruneTakesSharedFile
         | Mutation::CutDropsTombstones => with_backups(Settings {
             votes: Some(true),
@@ -122,6 +132,9 @@ fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::CutSkipsIntents
         | Mutation::CutLacksHead
         | Mutation::CutsMixed
+        | Mutation::DeltaLacksPending
+        | Mutation::PendingKeyClosed
+        | Mutation::DeltaIgnoresFlush
         | Mutation::ManifestFirst
         | Mutation::MarkerWrittenApart
         | Mutation::SweepWhileLoading

@@ -47,6 +47,9 @@ pub use crate::row::{IndexRow, RowRange};
 /// The directory of the run files.
 pub(crate) const RUNS_DIR: &str = "runs";
 
+/// The cell that says which rows are kept for backups.
+pub(crate) const TRACKING: &str = "runs/tracking";
+
 const SUFFIX: &str = ".run";
 
 /// One run file.
@@ -131,7 +134,10 @@ impl Runs {
             list: Mutex::default(),
             damaged: Mutex::default(),
         };
-        for name in names {
+        for name in names
+            .into_iter()
+            .filter(|it| format!("{RUNS_DIR}/{it}") != TRACKING)
+        {
             let Some((epoch, segment)) = parse_name(&name) else {
                 tracing::warn!(name, "ignoring an unknown file in the epoch index");
                 continue;
@@ -309,6 +315,17 @@ impl Runs {
         let partition = range.partition();
         let is_wanted = |info: &RunInfo| partition.is_none_or(|it| info.tombstones.may_contain(it));
         self.rows_in(ledger, epoch, range, is_wanted)
+    }
+
+    /// Reads the rows of a partition in one file.
+    pub(crate) fn rows_of_file(
+        &self,
+        ledger: &Ledger,
+        file: &RunInfo,
+        partition: PartitionId,
+    ) -> Result<Vec<IndexRow>, StoreError> {
+        let range = RowRange::Partition(partition);
+        self.rows_in(ledger, file.epoch, range, |it| it.segment == file.segment)
     }
 
     fn rows_in(

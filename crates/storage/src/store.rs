@@ -54,6 +54,7 @@ mod scrub;
 mod sequence;
 mod shared;
 mod skips;
+mod tracking;
 mod watermarks;
 mod wipe;
 
@@ -96,7 +97,7 @@ pub use self::options::{
     LOG_RESERVE_BYTES, RUN_BYTES_MAX, RUN_FILES_MAX, SEARCH_ROWS_MAX, SEGMENT_BYTES_MAX,
     StoreOptions, WIPE_KEYS_MAX,
 };
-pub use self::pin::{PageLimit, Pin, PinnedPage};
+pub use self::pin::{PageLimit, Pin, PinnedPage, Since};
 pub use self::reader::{Lookup, StoreReader};
 pub use self::replaced::Previous;
 pub use self::scrub::{RangeOf, Scrub, ScrubFinding, ScrubOptions, ScrubStep, SettledRange};
@@ -215,6 +216,7 @@ pub struct Store {
     /// When [`Store::tick`] last found the log synced or synced it, nanoseconds.
     synced_at_ns: Option<u64>,
     replaced: Replaced,
+    bookmark: Option<pin::Bookmark>,
 }
 
 impl Store {
@@ -624,8 +626,11 @@ impl Store {
         self.older_max = self.history.greatest();
         let empty = self.shared.tables.read().active.successor(id);
         let mut tables = self.shared.tables.write();
-        let full = std::mem::replace(&mut tables.active, empty);
-        tables.frozen.push_back(Arc::new(full));
+        let full = std::mem::replace(&mut tables.active, empty).freeze();
+        if let Some(bookmark) = &mut self.bookmark {
+            bookmark.table.get_or_insert_with(|| full.clone());
+        }
+        tables.frozen.push_back(full);
         Ok(true)
     }
 
@@ -674,6 +679,7 @@ impl Store {
     /// If the store is or becomes poisoned.
     pub fn tick(&mut self, mono_ns: u64) -> Result<(), StoreError> {
         self.shared.check_sound()?;
+        self.bookmark.take_if(|it| it.has_expired(mono_ns));
         self.cut_for_tombstones(mono_ns)?;
         self.log.write_deferred_if_idle().map_err(|error| {
             self.shared

@@ -16,6 +16,7 @@
 //! A record that was collected leaves an entry that is *gone*: it hides what the engine still holds
 //! of its key, until the flush removes that.
 
+mod journal;
 mod order;
 mod slots;
 
@@ -29,6 +30,8 @@ use mds_types::{Collection, DecodeError, Epoch, Kind, PartitionId, Record, Versi
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use self::journal::Journal;
+pub(crate) use self::journal::View;
 pub(crate) use self::order::PartitionKeys;
 use self::slots::Slots;
 use crate::epoch_index::Leaves;
@@ -177,6 +180,7 @@ pub(crate) struct Table {
     previous: Vec<u32>,
     /// The newest entry of each partition.
     newest: Vec<u32>,
+    journal: Journal,
     /// Rows of versions that are not current here: replaced by one of another epoch, or beaten
     /// before they came.
     aside: Vec<Aside>,
@@ -207,6 +211,7 @@ impl Table {
             entries: Vec::new(),
             previous: Vec::new(),
             newest: vec![NONE; usize::from(partition_count)],
+            journal: Journal::new(partition_count),
             aside: Vec::new(),
             newest_aside: vec![NONE; usize::from(partition_count)],
             aside_by_key: HashMap::with_hasher(KeyHashing(hash_seed)),
@@ -280,7 +285,7 @@ impl Table {
 
     /// The approximate memory that it takes besides its segment.
     pub(crate) fn overhead_bytes(&self) -> usize {
-        (self.entries.len() + self.aside.len()) * ROW_OVERHEAD_BYTES
+        (self.entries.len() + self.aside.len()) * ROW_OVERHEAD_BYTES + self.journal.bytes()
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
@@ -383,8 +388,9 @@ impl Table {
         self.note_epoch(record.epoch);
         let hash = self.hashing.of(&record.key);
         let known = self.find(hash, &record.key);
+        let index = known.unwrap_or(self.entries.len() as u32);
+        self.journal.note_put(partition, index);
         if !gone && record.kind() == Kind::Tombstone {
-            let index = known.unwrap_or(self.entries.len() as u32);
             self.tombstones.entry(partition).or_default().push(index);
         }
         let entry = Entry {
@@ -400,19 +406,19 @@ impl Table {
             is_collectable: is_collectable(record),
             is_live_key: !gone && is_live_key(record),
         };
-        if let Some(index) = known {
+        if known.is_some() {
             if self.entries[index as usize].is_live_key != entry.is_live_key
                 && let Some(order) = self.live_orders.get_mut().get_mut(&partition)
             {
                 order.note_toggled(index);
             }
             let old = std::mem::replace(&mut self.entries[index as usize], entry);
+            self.journal.note_replaced(index, &old);
             if !old.gone && (gone || old.epoch != record.epoch) {
                 self.keep_aside(old.written());
             }
             return Some(old).filter(|old| !old.gone);
         }
-        let index = self.entries.len() as u32;
         let head = &mut self.newest[usize::from(partition.0)];
         self.previous.push(std::mem::replace(head, index));
         self.entries.push(entry);

@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use mds_types::changes::{Change, ChangePage, Frontier};
 use serde::{Deserialize, Serialize};
 
-use crate::Keyspace;
+use crate::value::Text;
+use crate::{Keyspace, Page};
 
 /// The response to `GET /v1/cuts`: what a backup needs to know besides the records.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -32,6 +34,9 @@ pub struct Wanted {
     pub partitions: Option<Vec<u16>>,
     /// Accepts partitions with too few replicas, and leaves out those without any.
     pub whatever_is_left: bool,
+    /// Later cuts will be asked for their changes since this one. It needs feature level 13.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tracks_changes: bool,
 }
 
 /// The response to `POST /v1/cuts`.
@@ -69,6 +74,49 @@ pub struct CutPartition {
     pub token: String,
     /// Whether enough replicas were pinned. If not, acknowledged writes may be missing.
     pub has_quorum: bool,
+    /// Present if the cut tracks changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tracking: Option<Tracking>,
+}
+
+/// The changes of a partition describe it only between two cuts in which this is equal.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Tracking {
+    /// A hash of its replicas.
+    pub replicas: u64,
+    /// A record with this many copies is in every later cut, until a newer one replaces it.
+    pub copies: u8,
+    /// The timestamp of the last flush of each of its databases that has had one.
+    pub flushes: BTreeMap<u8, u64>,
+}
+
+/// The body of `POST /v1/cuts/changes` is a list of these. The response has the form of
+/// [`crate::wire::encode_changes`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Query {
+    /// The partition and the cut.
+    pub token: String,
+    /// Only keys after this one.
+    pub after: Option<Text>,
+    /// Only keys that may have changed since. `None` for all.
+    pub since: Option<Frontier>,
+    /// Keys that are read even if they have not changed, in ascending order.
+    #[serde(default)]
+    pub keys: Vec<Text>,
+}
+
+impl From<Page> for ChangePage {
+    fn from(Page { records, next }: Page) -> ChangePage {
+        let changes = records
+            .into_iter()
+            .map(|record| Change { record, copies: 0 });
+        ChangePage {
+            changes: changes.collect(),
+            next,
+            frontier: Frontier::default(),
+        }
+    }
 }
 
 /// The body of `PUT /v1/backup`: a backup that has succeeded.

@@ -6,6 +6,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use mds_exec::{LoadBatch, Loaded, Program};
 use mds_types::Record;
+use mds_types::changes::{self, ChangePage, PARTITIONS_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::{Keyspace, Page};
@@ -162,6 +163,56 @@ pub fn decode_page(body: Bytes) -> Option<Page> {
             .map(|it| Record::decode(it).ok())
             .collect::<Option<_>>()?,
     })
+}
+
+/// A list with one list for each page, which is empty if the changes are unknown. Otherwise it has
+/// the frontier as JSON, the key after which the read continues or nothing, and the records. Each
+/// has the number of its copies before it, in one byte.
+pub fn encode_changes(pages: &[Option<ChangePage>]) -> Vec<u8> {
+    let encode = |page: &ChangePage| {
+        let frontier = serde_json::to_vec(&page.frontier).unwrap_or_default();
+        let mut out = join([&frontier[..], page.next.as_deref().unwrap_or_default()]);
+        out.reserve(
+            page.changes
+                .iter()
+                .map(|it| 5 + it.record.encoded_len())
+                .sum(),
+        );
+        for change in &page.changes {
+            out.put_u32(1 + change.record.encoded_len() as u32);
+            out.put_u8(change.copies);
+            change.record.encode(&mut out);
+        }
+        out
+    };
+    join(
+        pages
+            .iter()
+            .map(|it| it.as_ref().map(encode).unwrap_or_default()),
+    )
+}
+
+/// Reads what [`encode_changes`] wrote.
+pub fn decode_changes(body: Bytes) -> Option<Vec<Option<ChangePage>>> {
+    let change = |mut part: Bytes| {
+        let (copies, record) = (part.try_get_u8().ok()?, Record::decode(part).ok()?);
+        Some(changes::Change { record, copies })
+    };
+    let decode = |page| {
+        let mut parts = split(page, usize::MAX)?.into_iter();
+        let Some(frontier) = parts.next() else {
+            return Some(None);
+        };
+        Some(Some(ChangePage {
+            frontier: serde_json::from_slice(&frontier).ok()?,
+            next: Some(parts.next()?).filter(|key| !key.is_empty()),
+            changes: parts.map(change).collect::<Option<_>>()?,
+        }))
+    };
+    split(body, PARTITIONS_MAX)?
+        .into_iter()
+        .map(decode)
+        .collect()
 }
 
 /// A list with a record, or nothing, for each key.

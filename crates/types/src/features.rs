@@ -102,6 +102,9 @@ impl FeatureLevel {
     /// The replicas of a cache tell each other which keys were read.
     pub const SHARED_READS: FeatureLevel = FeatureLevel(13);
 
+    /// Replicas list the keys that have changed since an earlier snapshot.
+    pub const DELTAS: FeatureLevel = FeatureLevel(13);
+
     /// Replicas list keys without values and tombstones, and nodes tell each other their cursors.
     pub const KEY_LISTINGS: FeatureLevel = FeatureLevel(13);
 

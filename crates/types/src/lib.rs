@@ -8,6 +8,7 @@
 //! - [`hlc`]: the hybrid logical clock that stamps writes;
 //! - [`record`]: the record, its version, the **merge law**, and its one binary form;
 //! - [`lineage`]: what votes have computed from what;
+//! - [`changes`]: what a backup reads of a snapshot;
 //! - [`slot`]: which slot and partition a key belongs to (Redis Cluster's CRC16);
 //! - [`database`]: the numbered databases, as key prefixes;
 //! - [`topology`]: members, the agreed ring, and the configuration a cluster is born with;
@@ -21,6 +22,7 @@
 //! - [`mutation`]: planted bugs for the simulator, compiled into nothing else.
 
 pub mod census;
+pub mod changes;
 pub mod database;
 pub mod epochs;
 pub mod features;

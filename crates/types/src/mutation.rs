@@ -321,6 +321,32 @@ mutations! {
     CutsMixed,
     /// An incremental backup lacks the deleted keys.
     IncrementLacksDeletion,
+    /// A delta has the changes of one member only.
+    DeltaOfOneMember,
+    /// A changed key is read only from the members that have listed it.
+    DeltaReadsListersOnly,
+    /// A delta lacks the keys of the pending batch.
+    DeltaLacksPending,
+    /// A delta leaves out a record that is older than the backup's.
+    DeltaKeepsNewer,
+    /// A member lists only the changes that are still in its memory.
+    DeltaWithoutIndex,
+    /// A member lists the epochs above its present watermark, not above that of the last delta.
+    DeltaSinceWatermark,
+    /// A member drops the index rows that a backup needs, and does not say so.
+    DroppedRowsUnnoticed,
+    /// A key that only a minority has stored is not read again.
+    MinorityKeyClosed,
+    /// A key of a pending batch is not read again.
+    PendingKeyClosed,
+    /// A backup forgets that it has seen a greater version of a key.
+    GreatestForgotten,
+    /// The position of a replica that was no member moves on with those of the members.
+    PositionWithoutMember,
+    /// The positions move on although the delta was not stored.
+    PositionBeforeStore,
+    /// A delta ignores a flush.
+    DeltaIgnoresFlush,
     /// The manifest of a backup is written before its files.
     ManifestFirst,
     /// Pruning deletes a file that a remaining backup needs.

@@ -50,7 +50,7 @@ pub use garbage::{Candidate, Cost, GarbageAnswer, GarbageQuery, Orphans};
 pub use hints::{HINT_BATCH_BYTES_MAX, HINT_SYNC_EVERY_MS};
 pub use keys::{KeysAnswer, KeysQuery};
 pub use orders::{LedgerOrder, ROWS_JOINED_MAX};
-pub use pins::{PinAnswer, PinDone, PinOp, PinQuery, SharedPin};
+pub use pins::{PinDone, PinOp, PinQuery, SharedPin};
 pub use queries::{PAGE_BYTES_MAX, ReadAnswer, ReadQuery, answer, read_in_memory};
 pub use queue::StoreQueue;
 pub use sequences::{Legacy, SequenceDone, SequenceOp, SequenceStep};

@@ -4,11 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use mds_storage::store::{PageLimit, Pin, StoreError};
-use mds_types::{Epoch, PartitionId};
+use mds_storage::store::{PageLimit, Pin, Since, StoreError};
+use mds_types::database::{DATABASE_COUNT, slot_of_database};
+use mds_types::{Epoch, PartitionId, Record};
 
 use super::{StoreDone, StoreIo};
-use crate::wire::SnapshotRequest;
+use crate::wire::{PartReply, PartRequest, SnapshotReply, SnapshotRequest};
 
 /// A page is small, because the data threads copy and merge it between two requests.
 const PAGE_LIMIT: PageLimit = PageLimit {
@@ -57,29 +58,10 @@ pub enum PinDone {
 /// A read of a pin.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PinQuery {
-    /// The snapshot.
-    pub snapshot: u64,
-    /// The pin to read.
+    /// The pin to read. It has all partitions that the request names.
     pub pin: SharedPin,
-    /// The partition.
-    pub partition: PartitionId,
-    /// The slots whose pending batches count.
-    pub pending: Vec<u16>,
-    /// Only keys after this one.
-    pub after: Option<Bytes>,
-    /// If there are any, only these are read.
-    pub keys: Vec<Bytes>,
-}
-
-/// The answer to a [`PinQuery`]: the fields of a [`SnapshotReply`](crate::wire::SnapshotReply).
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PinAnswer {
-    /// The records, in their binary form.
-    pub records: Bytes,
-    /// The key up to which the page is complete, if keys may follow.
-    pub end: Option<Bytes>,
-    /// The watermark of the partition.
-    pub settled: Epoch,
+    /// What to read.
+    pub request: SnapshotRequest,
 }
 
 impl StoreIo {
@@ -87,7 +69,9 @@ impl StoreIo {
         for op in ops {
             match op {
                 PinOp::Prepare(reply_to, request) => {
-                    if let Err(error) = self.store.prepare_pin() {
+                    if request.tracks_changes
+                        && let Err(error) = self.store.track_changes(request.snapshot)
+                    {
                         self.note_failure(error, done);
                     }
                     done.pins.push(PinDone::Prepared(reply_to, request));
@@ -104,21 +88,80 @@ impl StoreIo {
     }
 }
 
-pub(super) fn answer(query: &PinQuery) -> Result<PinAnswer, StoreError> {
-    let (pin, place) = (&query.pin.0, (query.partition, &query.pending[..]));
-    let page = match query.keys.is_empty() {
-        true => pin.scan(place, query.after.as_deref(), PAGE_LIMIT)?,
-        false => pin.get(place, &query.keys, PAGE_LIMIT)?,
-    };
-    let lengths = page.records.iter().map(|it| 4 + it.encoded_len());
-    let mut records = Vec::with_capacity(lengths.sum());
-    for record in &page.records {
-        records.put_u32_le(record.encoded_len() as u32);
-        record.encode(&mut records);
+/// The fields of the reply that come from the pin.
+pub(super) fn answer(query: &PinQuery) -> Result<SnapshotReply, StoreError> {
+    let (pin, request) = (&query.pin.0, &query.request);
+    let (mut reply, mut limit) = (SnapshotReply::default(), PAGE_LIMIT);
+    if let Some(partition) = request.partitions.first().map(|it| PartitionId(*it as u16)) {
+        let place = (partition, &slots_of(request.pending)[..]);
+        let page = match request.keys.is_empty() {
+            true => pin.scan(place, request.after.as_deref(), limit)?,
+            false => pin.get(place, &request.keys, limit)?,
+        };
+        (reply.records, reply.end) = (encode(&page.records), page.end);
+        reply.settled = pin.ledger().partition(partition).settled.0;
     }
-    Ok(PinAnswer {
-        records: records.into(),
+    for part in &request.parts {
+        let part = answer_part(pin, part, &mut limit)?;
+        let is_last = part.end.is_some() || part.is_unknown || limit.records.min(limit.bytes) == 0;
+        reply.parts.push(part);
+        if is_last {
+            break;
+        }
+    }
+    Ok(reply)
+}
+
+/// Takes what it has read from the limit.
+fn answer_part(
+    pin: &Pin,
+    part: &PartRequest,
+    limit: &mut PageLimit,
+) -> Result<PartReply, StoreError> {
+    let (partition, pending) = (PartitionId(part.partition as u16), slots_of(part.pending));
+    let (place, after) = ((partition, &pending[..]), part.after.as_deref());
+    let page = match part.settled.map(Epoch) {
+        Some(settled) => {
+            let position = part.position[..].try_into().ok();
+            pin.changes(
+                place,
+                Since { settled, position },
+                (after, &part.keys),
+                *limit,
+            )?
+        }
+        None if part.keys.is_empty() => Some(pin.scan(place, after, *limit)?),
+        None => Some(pin.get_all(place, &part.keys, *limit)?),
+    };
+    let (is_unknown, page) = (page.is_none(), page.unwrap_or_default());
+    let (records, keys) = (encode(&page.records), page.records.iter().map(|it| &it.key));
+    limit.records = limit.records.saturating_sub(page.records.len());
+    limit.bytes = limit.bytes.saturating_sub(records.len());
+    Ok(PartReply {
+        records,
+        settled: pin.ledger().partition(partition).settled.0,
+        position: pin.position(partition).into(),
+        pending_keys: keys
+            .filter(|key| pin.is_pending(&pending, key))
+            .cloned()
+            .collect(),
         end: page.end,
-        settled: pin.ledger().partition(query.partition).settled,
+        is_unknown,
     })
+}
+
+/// The slots of a set of databases.
+fn slots_of(databases: u32) -> Vec<u16> {
+    let databases = (0..DATABASE_COUNT).filter(|it| databases >> it & 1 == 1);
+    databases.map(slot_of_database).collect()
+}
+
+fn encode(records: &[Record]) -> Bytes {
+    let lengths = records.iter().map(|it| 4 + it.encoded_len());
+    let mut bytes = Vec::with_capacity(lengths.sum());
+    for record in records {
+        bytes.put_u32_le(record.encoded_len() as u32);
+        record.encode(&mut bytes);
+    }
+    bytes.into()
 }

@@ -10,7 +10,7 @@ use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
 use super::caches::{CachePage, CacheQuery};
 use super::garbage::{GarbageAnswer, GarbageQuery};
 use super::keys::{KeysAnswer, KeysQuery};
-use super::pins::{PinAnswer, PinQuery};
+use super::pins::PinQuery;
 use super::{Flushes, Inspector, Ticket, keys, pins};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
@@ -121,7 +121,7 @@ pub enum ReadAnswer {
     /// To `Count`.
     Count(Census),
     /// To `Pin`.
-    Pin(PinAnswer),
+    Pin(Box<crate::wire::SnapshotReply>),
 }
 
 impl ReadAnswer {
@@ -209,7 +209,7 @@ pub fn answer(
         ReadQuery::Garbage(query) => Ok(ReadAnswer::Garbage(inspector.garbage(reader, query)?)),
         ReadQuery::Cache(query) => Ok(ReadAnswer::Cache(inspector.cache_page(reader, query)?)),
         ReadQuery::Keys(query) => Ok(ReadAnswer::Keys(keys::answer(reader, query)?)),
-        ReadQuery::Pin(query) => Ok(ReadAnswer::Pin(pins::answer(query)?)),
+        ReadQuery::Pin(query) => Ok(ReadAnswer::Pin(Box::new(pins::answer(query)?))),
         ReadQuery::Page {
             partition,
             after,

@@ -52,7 +52,9 @@ pub use paxos::{
     ForwardReply, ForwardedWrite, Promise, PromisedKey, Provisional, ProvisionalAck, Seen,
     WaitQueue,
 };
-pub use snapshot::{PinnedAcceptor, SnapshotReply, SnapshotRequest, SnapshotStep};
+pub use snapshot::{
+    PartReply, PartRequest, PinnedAcceptor, SnapshotReply, SnapshotRequest, SnapshotStep,
+};
 
 pub use pubsub::{NumberedPublish, PublishClock, PublishPosition};
 pub use script::{ScriptPlace, ScriptText};

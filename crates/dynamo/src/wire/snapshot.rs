@@ -21,7 +21,7 @@ pub enum SnapshotStep {
 }
 
 /// A step of a snapshot, from its coordinator to a replica.
-#[derive(Clone, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SnapshotRequest {
     /// The asker's number.
     #[prost(uint64, tag = "1")]
@@ -50,11 +50,63 @@ pub struct SnapshotRequest {
     /// If there are any, only these keys are read. They are in ascending order.
     #[prost(bytes = "bytes", repeated, tag = "9")]
     pub keys: Vec<Bytes>,
+    /// To `Prepare`: later snapshots will ask for the changes since this one. From level 13.
+    #[prost(bool, tag = "10")]
+    pub tracks_changes: bool,
+    /// If there are any, a read is for these, and not for `partitions`. From level 13.
+    #[prost(message, repeated, tag = "11")]
+    pub parts: Vec<PartRequest>,
+}
+
+/// A backup's read of one partition: the changes with `settled`, or else `keys`, or else all.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct PartRequest {
+    /// The partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The databases whose pending batch the read includes, one bit for each.
+    #[prost(uint32, tag = "2")]
+    pub pending: u32,
+    /// The read begins after this key.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub after: Option<Bytes>,
+    /// Keys that are read in any case, in ascending order.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub keys: Vec<Bytes>,
+    /// The watermark at the earlier snapshot.
+    #[prost(uint64, optional, tag = "5")]
+    pub settled: Option<u64>,
+    /// The replica's position at an earlier snapshot, if it has been a member.
+    #[prost(uint64, repeated, tag = "6")]
+    pub position: Vec<u64>,
+}
+
+/// The answer to a [`PartRequest`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct PartReply {
+    /// As [`SnapshotReply::records`].
+    #[prost(bytes = "bytes", tag = "1")]
+    pub records: Bytes,
+    /// Nothing is said about the keys after this one.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub end: Option<Bytes>,
+    /// The pinned watermark.
+    #[prost(uint64, tag = "3")]
+    pub settled: u64,
+    /// The pinned position.
+    #[prost(uint64, repeated, tag = "4")]
+    pub position: Vec<u64>,
+    /// The keys among the records that a pending batch writes.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub pending_keys: Vec<Bytes>,
+    /// The replica does not know its changes.
+    #[prost(bool, tag = "6")]
+    pub is_unknown: bool,
 }
 
 /// The answer to a [`SnapshotRequest`]. `NotReplica` means that the replica has no such hold or
 /// pin.
-#[derive(Clone, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SnapshotReply {
     /// The asker's number.
     #[prost(uint64, tag = "1")]
@@ -86,10 +138,20 @@ pub struct SnapshotReply {
     /// To `Read`: the pinned watermark of the partition.
     #[prost(uint64, tag = "10")]
     pub settled: u64,
+    /// To `Read`: the first of its parts. Only the last may be incomplete.
+    #[prost(message, repeated, tag = "11")]
+    pub parts: Vec<PartReply>,
+}
+
+impl SnapshotReply {
+    /// The length of all its records.
+    pub fn record_bytes(&self) -> usize {
+        self.records.len() + self.parts.iter().map(|it| it.records.len()).sum::<usize>()
+    }
 }
 
 /// The acceptor of a database at the instant of a snapshot.
-#[derive(Clone, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PinnedAcceptor {
     /// The database.
     #[prost(uint32, tag = "1")]

@@ -670,6 +670,7 @@ fn one_of_each_of_cuts() -> Vec<Message> {
             pending: 7,
             after: Some(bytes("a")),
             keys: vec![bytes("k")],
+            ..SnapshotRequest::default()
         }),
         Message::SnapshotReply(SnapshotReply {
             id: 1,
@@ -686,6 +687,7 @@ fn one_of_each_of_cuts() -> Vec<Message> {
             records: bytes("r"),
             end: Some(bytes("e")),
             settled: 6,
+            parts: Vec::new(),
         }),
     ]
 }

@@ -68,6 +68,7 @@ fn a_cut_is_of_all_partitions_unless_some_are_named() {
         let expected = SnapshotOp::Take {
             partitions: partitions.into_iter().map(PartitionId).collect(),
             whatever_is_left,
+            tracks_changes: false,
         };
         assert_eq!(
             served.database.last_asked().op,

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use bytes::{Buf, BufMut, Bytes};
 use mds_protocol::quorum::REPLICAS_JOINT_MAX;
+use mds_types::changes::{ChangePage, Frontier};
 use mds_types::database::{LIBRARIES, database_of};
 use mds_types::{DecodeError, NodeId, PartitionId, Record};
 
@@ -18,6 +19,9 @@ pub enum SnapshotOp {
         partitions: Vec<PartitionId>,
         /// Accepts partitions with too few replicas, or with none.
         whatever_is_left: bool,
+        /// Later snapshots will be asked for their changes since this one. All replicas that answer
+        /// promptly become members, so that each has a recent position.
+        tracks_changes: bool,
     },
     /// Reads a page.
     Page {
@@ -34,8 +38,32 @@ pub enum SnapshotOp {
         /// The stored keys.
         keys: Vec<Bytes>,
     },
+    /// Reads partitions of one snapshot for a backup.
+    Changes(Vec<ChangeQuery>),
     /// Drops the pins of the snapshot with this ID.
     Release(u64),
+}
+
+/// What a backup wants of one partition.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct ChangeQuery {
+    /// The partition and the snapshot.
+    pub token: Token,
+    /// Only keys after this one.
+    pub after: Option<Bytes>,
+    /// Only keys that may have changed since. `None` for all.
+    pub since: Option<Frontier>,
+    /// Keys that are read even if they have not changed, in ascending order.
+    pub keys: Vec<Bytes>,
+}
+
+/// The replicas among which the members of a partition were chosen.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Quorum {
+    /// A hash of the replicas and of the sizes of their quorums.
+    pub replicas: u64,
+    /// A record with this many copies is on a member of every snapshot among these replicas.
+    pub copies: u8,
 }
 
 /// The answer to a [`SnapshotOp`].
@@ -50,7 +78,10 @@ pub enum SnapshotOutcome {
         /// The key after which the next page begins. `None` at the end of the partition.
         next: Option<Bytes>,
     },
-    /// To `Page`: this node has lost its pin. The partition has to be read again from a new
+    /// To `Changes`: a page for each of the first partitions, or `None` if a member does not know
+    /// its changes. All but the last are complete.
+    Changes(Vec<Option<ChangePage>>),
+    /// To a read: this node has lost its pin. The partition has to be read again from a new
     /// snapshot.
     Gone(NodeId),
     /// To `Release`.
@@ -70,6 +101,8 @@ pub struct Snapshot {
     pub partitions: Vec<(Token, bool)>,
     /// The partitions without a pin.
     pub missing: Vec<PartitionId>,
+    /// One for each of `partitions` if the snapshot tracks changes.
+    pub quorums: Vec<Quorum>,
 }
 
 /// A set of keyspaces: one bit for each database, and then one for the Cluster port.
@@ -124,6 +157,13 @@ impl Token {
     /// The partition that it reads.
     pub fn partition(&self) -> PartitionId {
         self.partition
+    }
+
+    /// The timestamp of the last flush of each database in the partition that has had one.
+    pub fn flushes(&self) -> impl Iterator<Item = (u8, u64)> {
+        (0..)
+            .zip(self.flushes.iter().copied())
+            .filter(|(_, at)| *at > 0)
     }
 }
 

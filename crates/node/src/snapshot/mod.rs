@@ -7,6 +7,7 @@
 //!
 //! - [`take`]: the coordinator's three round trips; [`plan`]: its decisions;
 //! - [`read`]: the coordinator of a page; [`merge`]: its decisions;
+//! - [`changes`]: the coordinator of a backup's read, whole or since an earlier snapshot;
 //! - [`replica`]: holds and pins.
 //!
 //! **Invariants**
@@ -23,6 +24,7 @@
 //!    [`PIN_IDLE_MS_MAX`], and all are dropped when memory or disk space gets short.
 
 mod api;
+mod changes;
 mod merge;
 mod plan;
 mod read;
@@ -47,8 +49,9 @@ use self::merge::Question;
 /// The longest hold.
 const HOLD_MS_MAX: u32 = 250;
 
-/// The pins of one node. Each can keep the memtables of its instant in memory.
-const PINS_MAX: usize = 2;
+/// The pins of one node. Each can keep the memtables of its instant in memory. A continuous backup
+/// takes up to two.
+const PINS_MAX: usize = 4;
 
 /// How long a pin is kept while no page of its snapshot is read.
 const PIN_IDLE_MS_MAX: u64 = 60_000;
@@ -86,6 +89,7 @@ struct Operation {
 enum Work {
     Take(take::Taking),
     Read(read::Reading),
+    Changes(changes::ChangeReading),
 }
 
 /// What an operation is told.
@@ -104,7 +108,7 @@ impl Operation {
     fn due_ns(&self) -> u64 {
         match &self.work {
             Work::Take(taking) => taking.due_ns.min(self.deadline_ns),
-            Work::Read(_) => self.deadline_ns,
+            Work::Read(_) | Work::Changes(_) => self.deadline_ns,
         }
     }
 }
@@ -123,7 +127,7 @@ impl Snapshots {
     pub(crate) fn has_drained(&self, version: TopologyVersion) -> bool {
         self.operations.values().all(|it| match &it.work {
             Work::Take(taking) => taking.ring().is_none_or(|ring| ring >= version),
-            Work::Read(_) => true,
+            Work::Read(_) | Work::Changes(_) => true,
         })
     }
 }
@@ -178,6 +182,7 @@ impl Layers {
             let why = "a backup needs feature level 11: finish the upgrade first";
             return Err(RequestError::NotReady(why.to_owned()));
         }
+        let has_deltas = core.view.level >= FeatureLevel::DELTAS;
         let work = match op {
             SnapshotOp::Release(snapshot) => {
                 self.snapshots
@@ -192,10 +197,22 @@ impl Layers {
             SnapshotOp::Take {
                 partitions,
                 whatever_is_left,
+                tracks_changes,
             } => {
                 let count = core.rings.partition_count();
-                Work::Take(take::Taking::new(partitions, *whatever_is_left, count)?)
+                let tracks_changes = *tracks_changes && has_deltas;
+                Work::Take(take::Taking::new(
+                    partitions,
+                    *whatever_is_left,
+                    tracks_changes,
+                    count,
+                )?)
             }
+            SnapshotOp::Changes(_) if !has_deltas => {
+                let why = "reading changes needs feature level 13: finish the upgrade first";
+                return Err(RequestError::NotReady(why.to_owned()));
+            }
+            SnapshotOp::Changes(queries) => Work::Changes(changes::ChangeReading::new(queries)?),
             SnapshotOp::Page { token, after } => {
                 Work::Read(read::Reading::new(token, Question::After(after.clone())))
             }
@@ -227,6 +244,8 @@ impl Layers {
                 Work::Take(taking) => taking.on_event(cx, now, id, event),
                 Work::Read(reading) if is_late => reading.give_up(),
                 Work::Read(reading) => reading.on_event(cx, now, id, event),
+                Work::Changes(reading) if is_late => reading.give_up(),
+                Work::Changes(reading) => reading.on_event(cx, now, id, event),
             };
             if let Some(result) = progress {
                 let result = result.map(|outcome| Outcome::Snapshot(Box::new(outcome)));

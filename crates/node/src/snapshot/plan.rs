@@ -4,6 +4,9 @@
 use mds_protocol::quorum::Needs;
 use mds_protocol::sequence::Acceptor;
 use mds_types::{Hlc, NodeId, planted};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Quorum;
 
 /// The members of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -11,23 +14,32 @@ pub(super) struct Choice {
     pub(super) members: Vec<NodeId>,
     /// Whether they meet the needs.
     pub(super) has_quorum: bool,
+    pub(super) quorum: Quorum,
 }
 
-/// Takes candidates in their order until each ring has what it needs. `needs` refers to `replicas`
-/// by index.
+/// Takes candidates in their order until each ring has what it needs, and beyond that the welcome
+/// ones. `needs` refers to `replicas` by index.
 pub(super) fn choose(
     replicas: &[NodeId],
     needs: Needs,
     candidates: impl Iterator<Item = NodeId>,
+    is_welcome: impl Fn(NodeId) -> bool,
 ) -> Choice {
     let mut needs = [needs.current, needs.next];
     planted!(CutOfMinority => needs.iter_mut().for_each(|it| it.needed = it.needed.min(1)));
+    let hashes = replicas.iter().map(|it| xxh3_64(&it.0.to_le_bytes()));
+    // A ring change that leaves a partition where it is changes neither number.
+    let most = needs[0].needed.max(needs[1].needed);
+    let quorum = Quorum {
+        replicas: hashes.fold(most.into(), u64::wrapping_add),
+        copies: (replicas.len() as u8).saturating_sub(most) + 1,
+    };
     let mut members = Vec::new();
     for node in candidates {
         let Some(index) = replicas.iter().position(|it| *it == node) else {
             continue;
         };
-        let mut is_needed = false;
+        let mut is_needed = is_welcome(node);
         for need in &mut needs {
             if need.needed > 0 && need.replicas.contains(index) {
                 need.needed -= 1;
@@ -39,6 +51,7 @@ pub(super) fn choose(
     Choice {
         has_quorum: !members.is_empty() && needs.iter().all(|need| need.needed == 0),
         members,
+        quorum,
     }
 }
 
@@ -97,7 +110,12 @@ mod tests {
             (&[1, 2], &[1, 2], false),
             (&[], &[], false),
         ] {
-            let choice = choose(&replicas, needs, candidates.iter().copied().map(NodeId));
+            let choice = choose(
+                &replicas,
+                needs,
+                candidates.iter().copied().map(NodeId),
+                |_| false,
+            );
             let chosen: Vec<u64> = choice.members.iter().map(|it| it.0).collect();
             assert_eq!((&chosen[..], choice.has_quorum), (members, has_quorum));
         }

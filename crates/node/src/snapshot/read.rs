@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use mds_dynamo::net::exchange::ReplicaPage;
 use mds_types::{Epoch, NodeId, Record};
 
@@ -40,7 +40,7 @@ impl Reading {
         event: Event,
     ) -> Progress {
         match event {
-            Event::Time => self.keep(cx, now),
+            Event::Time => keep(cx, now, self.token.snapshot),
             Event::Lost(node) => return Some(Err(unreachable(self.awaited.take(&node)?))),
             Event::Reply(node, reply) => {
                 self.awaited.take(&node)?;
@@ -72,15 +72,6 @@ impl Reading {
         }
     }
 
-    fn keep(&self, cx: &mut Context<'_>, now: Now) {
-        let (snapshot, at_ns) = cx.snapshots.kept;
-        if snapshot != self.token.snapshot || now.mono_ns >= at_ns + KEEP_EVERY_MS * NS_PER_MS {
-            cx.snapshots.kept = (self.token.snapshot, now.mono_ns);
-            cx.snapshots
-                .tell_all(cx.core, request(self.token.snapshot, SnapshotStep::Keep));
-        }
-    }
-
     fn ask(&mut self, cx: &mut Context<'_>, id: u64, question: &Question) -> Progress {
         for member in &self.token.members {
             let mut request = SnapshotRequest {
@@ -93,11 +84,8 @@ impl Reading {
                 Question::After(after) => request.after.clone_from(after),
                 Question::Keys(keys) => request.keys.clone_from(keys),
             }
-            if !cx.core.view.members.contains_key(&member.node) {
-                return Some(Ok(SnapshotOutcome::Gone(member.node)));
-            }
-            if !cx.snapshots.ask(cx.core, member.node, request) {
-                return Some(Err(unreachable(member.node)));
+            if let ended @ Some(_) = send(cx, member.node, request) {
+                return ended;
             }
             self.awaited.insert(member.node);
         }
@@ -114,7 +102,25 @@ impl Reading {
     }
 }
 
-fn unreachable(node: NodeId) -> RequestError {
+/// Tells all nodes, now and then, that a snapshot is still being read.
+pub(super) fn keep(cx: &mut Context<'_>, now: Now, snapshot: u64) {
+    let (kept, at_ns) = cx.snapshots.kept;
+    if kept != snapshot || now.mono_ns >= at_ns + KEEP_EVERY_MS * NS_PER_MS {
+        cx.snapshots.kept = (snapshot, now.mono_ns);
+        cx.snapshots
+            .tell_all(cx.core, request(snapshot, SnapshotStep::Keep));
+    }
+}
+
+/// Sends a read to a member, or ends the operation.
+pub(super) fn send(cx: &mut Context<'_>, node: NodeId, request: SnapshotRequest) -> Progress {
+    if !cx.core.view.members.contains_key(&node) {
+        return Some(Ok(SnapshotOutcome::Gone(node)));
+    }
+    (!cx.snapshots.ask(cx.core, node, request)).then(|| Err(unreachable(node)))
+}
+
+pub(super) fn unreachable(node: NodeId) -> RequestError {
     RequestError::NotReady(format!(
         "node {node} holds a part of the cut and cannot serve it now"
     ))
@@ -122,17 +128,26 @@ fn unreachable(node: NodeId) -> RequestError {
 
 fn page_of(reply: SnapshotReply) -> Option<ReplicaPage> {
     (reply.status == Status::Ok as i32).then_some(())?;
-    let (mut bytes, mut records) = (reply.records, Vec::<Record>::new());
+    Some(page(records_of(reply.records)?, reply.end, reply.settled))
+}
+
+pub(super) fn records_of(mut bytes: Bytes) -> Option<Vec<Record>> {
+    let mut records = Vec::<Record>::new();
     while !bytes.is_empty() {
         let length = bytes.try_get_u32_le().ok()? as usize;
         let encoded = (length <= bytes.len()).then(|| bytes.split_to(length))?;
         records.push(Record::decode(encoded).ok()?);
     }
-    records.is_sorted_by(|a, b| a.key < b.key).then_some(())?;
-    Some(ReplicaPage {
+    records
+        .is_sorted_by(|a, b| a.key < b.key)
+        .then_some(records)
+}
+
+pub(super) fn page(records: Vec<Record>, end: Option<Bytes>, settled: u64) -> ReplicaPage {
+    ReplicaPage {
         flushes: Default::default(),
         records,
-        end: reply.end,
-        settled: Epoch(reply.settled),
-    })
+        end,
+        settled: Epoch(settled),
+    }
 }

@@ -93,7 +93,10 @@ fn is_whole(ledger: &Ledger, partition: PartitionId) -> bool {
 }
 
 fn partitions_of(request: &SnapshotRequest) -> impl Iterator<Item = PartitionId> {
-    let numbers = request.partitions.iter();
+    let numbers = request
+        .partitions
+        .iter()
+        .chain(request.parts.iter().map(|it| &it.partition));
     numbers.map(|number| PartitionId(u16::try_from(*number).unwrap_or(u16::MAX)))
 }
 
@@ -279,23 +282,20 @@ impl Snapshots {
         request: &SnapshotRequest,
     ) -> Result<(), Status> {
         let pins = &mut self.pins;
-        let partition = partitions_of(request).next().ok_or(Status::Malformed)?;
+        partitions_of(request).next().ok_or(Status::Malformed)?;
         let pinned = pins.pins.get_mut(&request.snapshot);
-        let pinned = pinned.filter(|it| it.is_confirmed && it.pin.0.has(partition));
+        let pinned = pinned.filter(|it| {
+            it.is_confirmed && partitions_of(request).all(|partition| it.pin.0.has(partition))
+        });
         let pinned = pinned.ok_or(Status::NotReplica)?;
         pinned.expires_ns = expiry_ns(now);
         if pins.reads_in_flight >= OPERATIONS_MAX {
             return Err(Status::Overloaded);
         }
         pins.reads_in_flight += 1;
-        let databases = (0..DATABASE_COUNT).filter(|it| request.pending >> it & 1 == 1);
         let query = PinQuery {
-            snapshot: request.snapshot,
             pin: pinned.pin.clone(),
-            partition,
-            pending: databases.map(slot_of_database).collect(),
-            after: request.after.clone(),
-            keys: request.keys.clone(),
+            request: request.clone(),
         };
         let ticket = Ticket {
             reply_to,
@@ -318,12 +318,13 @@ impl Snapshots {
             id: ticket.id,
             ..super::request(snapshot, SnapshotStep::Read)
         };
-        let fits = |bytes: &Bytes| core.config.memory.admits_from_reserve(bytes.len());
+        let fits = |bytes| core.config.memory.admits_from_reserve(bytes);
         let reply = match answer {
-            Some(ReadAnswer::Pin(page)) if fits(&page.records) => SnapshotReply {
+            Some(ReadAnswer::Pin(page)) if fits(page.record_bytes()) => SnapshotReply {
                 records: page.records,
                 end: page.end,
-                settled: page.settled.0,
+                settled: page.settled,
+                parts: page.parts,
                 ..reply(&request, Status::Ok)
             },
             Some(_) => reply(&request, Status::Overloaded),

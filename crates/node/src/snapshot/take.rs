@@ -26,6 +26,9 @@ const HOLDS_MS: [u32; 6] = [50, 100, HOLD_MS_MAX, HOLD_MS_MAX, HOLD_MS_MAX, HOLD
 const PREPARE_MS_MAX: u64 = 2_000;
 const RELEASE_MS_MAX: u64 = 1_000;
 
+/// A snapshot that tracks changes waits this long for the replicas beyond a quorum.
+const OTHERS_MS_MAX: u64 = 10;
+
 /// After a failed attempt, the stores get this long to catch up.
 const PAUSE_MS: u64 = 250;
 
@@ -35,6 +38,7 @@ const NAMED_MAX: usize = 16;
 pub(super) struct Taking {
     partitions: Vec<PartitionId>,
     whatever_is_left: bool,
+    tracks_changes: bool,
     failed_attempts: usize,
     /// Replicas that are chosen only if no others will do.
     avoided: BTreeSet<NodeId>,
@@ -78,6 +82,7 @@ impl Taking {
     pub(super) fn new(
         partitions: &[PartitionId],
         whatever_is_left: bool,
+        tracks_changes: bool,
         count: u16,
     ) -> Result<Taking, RequestError> {
         let partitions: BTreeSet<PartitionId> = partitions.iter().copied().collect();
@@ -89,6 +94,7 @@ impl Taking {
         Ok(Taking {
             partitions: partitions.into_iter().collect(),
             whatever_is_left,
+            tracks_changes,
             failed_attempts: 0,
             avoided: BTreeSet::new(),
             snapshot: 0,
@@ -212,6 +218,7 @@ impl Taking {
                 topology,
                 partitions,
                 hold_ms: HOLDS_MS[self.failed_attempts],
+                tracks_changes: self.tracks_changes,
                 ..request(self.snapshot, step)
             };
             match cx.snapshots.ask(cx.core, node, request) {
@@ -234,6 +241,10 @@ impl Taking {
                     Ok(choices) => choices,
                     Err(error) => return Some(Err(error)),
                 };
+                if self.tracks_changes && !self.awaited.is_empty() {
+                    self.due_ns = self.due_ns.min(now.mono_ns + OTHERS_MS_MAX * NS_PER_MS);
+                    return None;
+                }
                 for (partition, choice) in self.partitions.iter().zip(&choices) {
                     for node in &choice.members {
                         asked.entry(*node).or_default().push(partition.0.into());
@@ -293,7 +304,13 @@ impl Taking {
             let holders = candidates.iter();
             let holders = holders.filter(|(_, held)| held.contains(&partition.0.into()));
             let needs = core.rings.snapshot_needs(&replicas, rings);
-            let choice = plan::choose(replicas.nodes(), needs, holders.map(|(node, _)| *node));
+            let is_welcome = |node| self.tracks_changes && !self.avoided.contains(&node);
+            let choice = plan::choose(
+                replicas.nodes(),
+                needs,
+                holders.map(|(node, _)| *node),
+                is_welcome,
+            );
             (choice.has_quorum || is_final).then_some(choice)
         };
         let choices: Vec<Choice> = self.partitions.iter().map(choose).collect::<Option<_>>()?;
@@ -326,6 +343,7 @@ impl Taking {
             loading: held.loading.with(core.view.load.as_ref()),
             partitions: Vec::new(),
             missing: Vec::new(),
+            quorums: Vec::new(),
         };
         for (&partition, choice) in self.partitions.iter().zip(&held.choices) {
             if choice.members.is_empty() {
@@ -353,6 +371,9 @@ impl Taking {
                 members,
             };
             snapshot.partitions.push((token, choice.has_quorum));
+            snapshot
+                .quorums
+                .extend(self.tracks_changes.then_some(choice.quorum));
         }
         snapshot
     }

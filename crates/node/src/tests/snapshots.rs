@@ -14,6 +14,7 @@ fn take_op(whatever_is_left: bool) -> Op {
     Op::Snapshot(Box::new(SnapshotOp::Take {
         partitions: (0..8).map(PartitionId).collect(),
         whatever_is_left,
+        tracks_changes: false,
     }))
 }
 

@@ -5,6 +5,7 @@
 //! answered is *never* sent again by itself: its outcome is unknown, and the user decides.
 
 mod init;
+mod inside;
 mod login;
 mod progress;
 mod ring;
@@ -210,6 +211,8 @@ pub struct Client {
     addrs: Vec<String>,
     agent: ureq::Agent,
     login: Login,
+    /// In place of the addresses, the node of this process.
+    inside: Option<mds_http::BackupRoutes>,
 }
 
 impl Client {
@@ -256,6 +259,7 @@ impl Client {
             addrs: list,
             agent: config.into(),
             login,
+            inside: None,
         })
     }
 
@@ -272,6 +276,9 @@ impl Client {
     /// # Errors
     /// [`ClientError`], by whether something may have happened.
     pub fn call(&self, call: &Call<'_>) -> Result<Reply, ClientError> {
+        if let Some(routes) = &self.inside {
+            return inside::call(routes, call);
+        }
         let (mut refused, mut unanswered) = (None, None);
         for addr in &self.addrs {
             match self.call_at(addr, call) {

@@ -413,6 +413,31 @@ config_fields! {
         "`false` is the same as feature_level_max = 0. Level 1 enables per-key Paxos, which \
          `INCR`, `SET NX`, collections and transactions need. Once enabled, it stays on.",
         "With `false`, a new cluster refuses these commands and has no users.";
+    backup: String = String::new(), "location",
+        "Back up continuously to this directory or s3://BUCKET/PATH. In a cluster, one of the \
+         nodes with this setting does so at a time. Empty: disabled.",
+        "A directory on the data's disk is lost together with the data.";
+    backup_key_file: Option<PathBuf> = None, "path",
+        "A file with the key that encrypts the continuous backup: 64 hexadecimal digits.",
+        "Without a copy of the key, nothing can be restored.";
+    backup_instance_credentials: bool = false, "true|false",
+        "Whether the continuous backup may get its credentials for S3 from the metadata service.",
+        "With `false` and no other credentials, a node with an S3 location does not start.";
+    backup_keep_deltas_ms: u64 = 86_400_000, in 3_600_000..=31_536_000_000, "ms",
+        "How far back the continuous backup can be restored to any second.",
+        "Deltas take up to three times the compressed size of all writes in that time.";
+    backup_keep_hourly: u32 = 24, "count",
+        "The number of hours of which the continuous backup keeps the last base.",
+        "A higher number takes more space in the location.";
+    backup_keep_daily: u32 = 7, "count",
+        "The number of days of which the continuous backup keeps the last base.",
+        "A higher number takes more space in the location.";
+    backup_keep_weekly: u32 = 4, "count",
+        "The number of weeks of which the continuous backup keeps the last base.",
+        "A higher number takes more space in the location.";
+    backup_keep_monthly: u32 = 6, "count",
+        "The number of months of which the continuous backup keeps the last base.",
+        "A higher number takes more space in the location.";
     profiling: bool = false, "true|false",
         "Whether the node allows CPU profiling (`mydatastore profile`).",
         "With `true`, clients that may use the profiling endpoint can slow the node down slightly.";
@@ -446,6 +471,16 @@ impl NodeConfig {
                 .map_or(FeatureLevel::KNOWN, FeatureLevel),
             false => FeatureLevel::FIRST,
         }
+    }
+
+    /// The hours, days, weeks and months of which a continuous backup keeps a base.
+    pub fn backup_periods(&self) -> [u32; 4] {
+        [
+            self.backup_keep_hourly,
+            self.backup_keep_daily,
+            self.backup_keep_weekly,
+            self.backup_keep_monthly,
+        ]
     }
 
     /// `host:port` for Sentinel clients. Without a host, they get the member's advertised one.

@@ -48,6 +48,7 @@ pub(crate) use self::startup::{ClientGate, Exit, Startup};
 pub(crate) use self::unused::is_unused;
 
 use self::rejoin::Rejoin;
+use crate::cli::NodeBackup;
 use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
 use crate::database::RunningNode;
 use crate::http::App;
@@ -174,6 +175,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         Signals::new().map_err(|error| ServeError::new("cannot install signal handlers", error))?;
     let clients = share_open_files(config);
     let tls = secrecy::open(&effective)?;
+    let backup = NodeBackup::open(config).map_err(|why| ServeError::new("cannot back up", why))?;
     let listener = bind_http(config)?;
     let is_held = startup
         .as_ref()
@@ -217,6 +219,8 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         handle.clone(),
         &data_dir,
     ));
+    let backup = backup.map(|it| it.start(app.clone())).transpose();
+    let stop_backup = backup.map_err(|error| ServeError::new("cannot start the backup", error))?;
     let router = http::router(app);
     let ended = runtime.block_on(async {
         let listener = tokio::net::TcpListener::from_std(listener)
@@ -257,6 +261,9 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             End::Removed | End::GoesOver | End::ForInit | End::Salvage
         ) {
             supervisor::stopping();
+        }
+        if let Some(stop) = stop_backup {
+            stop.await;
         }
         drop(close);
         let is_drained = tokio::time::timeout(HTTP_FIRST, &mut serving).await.is_ok();

@@ -33,6 +33,7 @@ Examples:
   mydatastore start                                  serve redis://127.0.0.1:6379 from ./data
   mydatastore start --bind 0.0.0.0 --password-file pw
   mydatastore start /etc/redis/redis.conf --port 6380
+  mydatastore start --backup s3://bucket/mds         back up each second
   mydatastore start --join db1 --token mds1-...      on two more machines: three copies
 
 Any directive of redis.conf can be given as an option, and so can any setting of `mydatastore \

@@ -346,3 +346,66 @@ fn an_unused_node_joins_another_cluster_only_with_its_token() {
     let second = Node::start(root, 31, &["--join", &peer, "--token", &token_of(30)]);
     second.says("until a third node joins");
 }
+
+#[test]
+fn a_continuous_backup_undoes_a_flush_and_outlives_its_node() {
+    const NODE: u16 = 41;
+    let root = tempfile::tempdir().unwrap();
+    let start = || {
+        let node = Node::start(
+            root.path(),
+            NODE,
+            &["--requirepass", PASSWORD, "--backup", "b"],
+        );
+        node.says("redis://");
+        (node, logged_in(NODE))
+    };
+    let backup = |line: &str| {
+        let mut command = program();
+        command
+            .current_dir(root.path())
+            .arg("backup")
+            .args(line.split(' '));
+        command.env(
+            "MYDATASTORE_NODE",
+            format!("127.0.0.1:{}", PORT + NODE + 8101 - 6379),
+        );
+        let output = command
+            .env("MYDATASTORE_PASSWORD", PASSWORD)
+            .output()
+            .unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let await_words = |line: &str, words: &str| {
+        let deadline = Instant::now() + PATIENCE;
+        while !backup(line).contains(words) {
+            assert!(Instant::now() < deadline, "{line}: {}", backup(line));
+        }
+    };
+    let (node, mut client) = start();
+    for value in ["first", "second"] {
+        client.call(&["SET", "k", value]).unwrap();
+        await_words("cat b k", value);
+    }
+    client.call(&["FLUSHALL"]).unwrap();
+    await_words("list b", "flush of database 0");
+    let history: serde_json::Value = serde_json::from_str(&backup("history b k --json")).unwrap();
+    let values = [0, 1, 2].map(|at| history["changes"][at]["value"].as_str());
+    assert_eq!(values, [None, Some("second"), Some("first")]);
+    let old = backup(&format!("cat b k --at {}", history["changes"][2]["at_ms"]));
+    assert!(
+        old.contains("first") && old.contains("chose the instant"),
+        "{old}"
+    );
+    assert!(backup("restore b --replace").contains("--before-flush"));
+    assert!(backup("restore b --before-flush").contains("restored 1 key"));
+    await_words("cat b k", "second");
+
+    // The same command on an empty disk begins to back up an empty cluster.
+    drop(node);
+    fs::remove_dir_all(root.path().join((PORT + NODE).to_string())).unwrap();
+    let (_node, mut client) = start();
+    await_words("cat b k", "no such key");
+    assert!(backup("restore b").contains("restored 1 key"));
+    assert_eq!(client.call(&["GET", "k"]).unwrap(), "second");
+}

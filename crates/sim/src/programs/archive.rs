@@ -1,21 +1,23 @@
-//! The program that writes backups to files, and prunes them, during the faults.
+//! The program that writes backups and their deltas to files, and prunes them, during the faults.
 //!
 //! **Invariant**: after every command, whether it has succeeded or not, each backup in the location
-//! verifies. It has exactly the records that the last cut of each of its partitions has shown.
+//! verifies. A backup, or a base with its deltas, equals a full read of the same snapshot.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use mds_commands::is_marker;
 use mds_node::api::{Op, Outcome};
-use mds_node::snapshot::{SnapshotOp, SnapshotOutcome, Token};
+use mds_node::snapshot::{ChangeQuery, SnapshotOp, SnapshotOutcome, Token};
 use mds_transfer::backup::{
-    Contents, Create, Cuts, Host, Repository, Retention, Sizes, prune, verify,
+    Chain, Contents, Create, Cuts, Host, Keep, Repository, Retention, Sizes, prune, verify,
 };
-use mds_transfer::cut::{Cut, CutPartition, Source, Wanted};
+use mds_transfer::cut::{Cut, CutPartition, Query, Source, Tracking, Wanted};
 use mds_transfer::{Error, Page, Records, Result};
-use mds_types::database::client_key;
+use mds_types::changes::ChangePage;
+use mds_types::database::{client_key, database_of};
 use mds_types::{FeatureLevel, PartitionId, Record};
 
 use super::Link;
@@ -44,8 +46,17 @@ const PAUSE_NS_MAX: u64 = SECOND_NS;
 const THINK_NS_MAX: u64 = 5 * MILLISECOND_NS;
 const ATTEMPTS_MAX: usize = 3;
 
-/// What has been read of each partition, and with which token.
-type Shown = BTreeMap<u16, (String, Vec<Record>)>;
+/// The most deltas of a chain, and the longest pause between them: from within one WAL segment to
+/// several epochs.
+const CHAINS: [(u64, u64); 4] = [
+    (1, 1),
+    (80, 30 * MILLISECOND_NS),
+    (24, SECOND_NS / 2),
+    (3, 12 * SECOND_NS),
+];
+
+/// The full read of each partition, with its cut. A partition is missing if that read has failed.
+type Shown = BTreeMap<u16, (Rc<Cut>, Vec<Record>)>;
 
 pub(crate) fn start(world: &mut World, random: &Random) {
     world.spawn(random.part("archive", 0), |link| {
@@ -53,7 +64,8 @@ pub(crate) fn start(world: &mut World, random: &Random) {
             link,
             location: Location::default(),
             shown: RefCell::default(),
-            cut: Cell::new(0),
+            cut: RefCell::default(),
+            read: RefCell::default(),
             waited_ms: Cell::new(0),
         };
         let mut expected = BTreeMap::new();
@@ -73,8 +85,9 @@ struct Archive<'a> {
     link: &'a Link,
     location: Location,
     shown: RefCell<Shown>,
-    /// The ID of the latest cut.
-    cut: Cell<u64>,
+    /// The open cut, and the tokens that the backup has used of it.
+    cut: RefCell<Option<Cut>>,
+    read: RefCell<BTreeSet<String>>,
     /// The waits for the locks of killed commands, which take no simulated time.
     waited_ms: Cell<u64>,
 }
@@ -112,8 +125,8 @@ impl Archive<'_> {
             };
             options.run(self, &repository, self)
         })?;
-        if let Some(created) = created {
-            let manifest = created.manifest;
+        if let Some(created) = &created {
+            let manifest = &created.manifest;
             self.link.say(format!("backup {} is stored", manifest.id));
             self.link
                 .reached(match manifest.added_bytes() < manifest.bytes() {
@@ -127,10 +140,7 @@ impl Archive<'_> {
             self.check(id, expected.entry(id.clone()).or_insert(shown))?;
         }
         if ids.len() > 1 {
-            let retention = Retention::Newest {
-                count: 1,
-                within_ms: 0,
-            };
+            let retention = Retention::Newest(Keep::default());
             let pruned =
                 self.command(|seed| prune(&repository, self, &retention, (false, seed)))?;
             if pruned.is_some_and(|it| it.freed_bytes > 0) {
@@ -140,21 +150,43 @@ impl Archive<'_> {
                 self.check(&id, &expected[&id])?;
             }
         }
+        created.map_or(Ok(()), |it| self.follow(Chain::new(it.manifest, SIZES)))
+    }
+
+    fn follow(&self, mut chain: Chain) -> Result<()> {
+        let (deltas_max, pause_ns_max) = CHAINS[self.link.below(CHAINS.len() as u64) as usize];
+        let repository = self.repository();
+        for _ in (0..self.link.below(deltas_max)).take_while(|_| self.link.is_working()) {
+            self.link.sleep(self.link.below(pause_ns_max));
+            let (stored, shown) = (
+                self.command(|_| chain.step(self, &repository, self)),
+                self.shown.take(),
+            );
+            match stored {
+                Err(Error::Input(why)) if why.contains("clock has gone back") => break,
+                Ok(None) => continue,
+                stored => stored.map(|_| self.link.reached("delta stored"))?,
+            }
+            if let Some(merge) = chain.merge()
+                && let Some(merged) = self.command(|_| merge.run(&repository, self))?
+            {
+                chain.merged(merged);
+                self.link.reached("deltas merged");
+            }
+            self.check(&format!("{}@{}", chain.base().id, chain.last_ms()), &shown)?;
+        }
         Ok(())
     }
 
     fn check(&self, id: &str, shown: &Shown) -> Result<()> {
         let wrong = |what: String| Err(Error::Input(format!("backup {id}: {what}")));
         let repository = self.repository();
-        let manifest = repository.manifest(id)?;
+        let manifest = repository.open(id)?;
         let contents = Contents::open(&repository, &manifest)?;
         if let Some(fault) = verify(&contents, self)?.faults.pop() {
             return wrong(fault);
         }
-        for partition in 0..PARTITION_COUNT {
-            let Some((_, records)) = shown.get(&partition) else {
-                return wrong(format!("partition {partition} was not read"));
-            };
+        for (&partition, (cut, records)) in shown {
             let keys = Vec::from_iter(records.iter().map(|it| it.key.clone()));
             for (record, stored) in records.iter().zip(contents.get(&keys)?) {
                 let content = |it: &Record| (it.body.clone(), it.expires_at_ms);
@@ -165,7 +197,15 @@ impl Archive<'_> {
             let mut after = None;
             loop {
                 let page = contents.scan(partition, after)?;
-                if let Some(extra) = page.records.iter().find(|it| !keys.contains(&it.key)) {
+                let is_shown = |it: &&Record| {
+                    it.is_visible_key(cut.at_ms) && !cut.closed().contains(&database_of(&it.key))
+                };
+                if let Some(extra) = page
+                    .records
+                    .iter()
+                    .filter(is_shown)
+                    .find(|it| !keys.contains(&it.key))
+                {
                     return wrong(format!("{:?} was not read from its cut", extra.key));
                 }
                 let Some(next) = page.next else { break };
@@ -173,6 +213,33 @@ impl Archive<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Reads a partition as an export does.
+    fn full_read(&self, token: &str) -> Option<Vec<Record>> {
+        let (mut records, mut after) = (Vec::new(), None);
+        loop {
+            let page = self.page(token, after).ok()??;
+            records.extend(
+                page.records
+                    .into_iter()
+                    .filter(|it| !is_marker(&client_key(&it.key))),
+            );
+            after = page.next;
+            if after.is_none() {
+                return Some(records);
+            }
+        }
+    }
+
+    fn drop_pins(&self, id: &str) {
+        let _ = id.parse().map(|id| self.ask(SnapshotOp::Release(id)));
+    }
+
+    fn token(&self, text: &str) -> Result<Token> {
+        self.read.borrow_mut().insert(text.to_owned());
+        text.parse::<Token>()
+            .map_err(|error| Error::Refused(error.to_string()))
     }
 
     fn ask(&self, op: SnapshotOp) -> Result<SnapshotOutcome> {
@@ -201,66 +268,96 @@ impl Cuts for Archive<'_> {
     }
 
     fn take(&self, wanted: &Wanted) -> Result<Cut> {
-        let partitions = wanted.partitions.iter().flatten();
+        let partitions = wanted
+            .partitions
+            .clone()
+            .unwrap_or_else(|| (0..PARTITION_COUNT).collect());
         let op = SnapshotOp::Take {
-            partitions: partitions.copied().map(PartitionId).collect(),
+            partitions: partitions.into_iter().map(PartitionId).collect(),
             whatever_is_left: false,
+            tracks_changes: wanted.tracks_changes,
         };
         let SnapshotOutcome::Taken(cut) = self.ask(op)? else {
             return Err(Error::Refused("the answer is no cut".to_owned()));
         };
-        self.cut.set(cut.id);
-        let part = |(token, has_quorum): &(Token, bool)| CutPartition {
+        let part = |(at, (token, has_quorum)): (usize, &(Token, bool))| CutPartition {
             partition: token.partition().0,
             token: token.to_string(),
             has_quorum: *has_quorum,
+            tracking: cut.quorums.get(at).map(|it| Tracking {
+                replicas: it.replicas,
+                copies: it.copies,
+                flushes: token.flushes().collect(),
+            }),
         };
         let databases = 0..mds_types::database::DATABASE_COUNT;
-        Ok(Cut {
+        let cut = Cut {
             id: cut.id.to_string(),
             at_ms: cut.at_ms,
-            partitions: cut.partitions.iter().map(part).collect(),
+            partitions: cut.partitions.iter().enumerate().map(part).collect(),
             missing: Vec::new(),
             loading_databases: (databases.filter(|it| cut.loading.includes(Some(*it)))).collect(),
             loading_cluster_keys: cut.loading.includes(None),
+        };
+        self.read.take();
+        Ok(self.cut.borrow_mut().insert(cut).clone())
+    }
+
+    fn page(&self, token: &str, after: Option<Bytes>) -> Result<Option<Page>> {
+        let token = self.token(token)?;
+        Ok(match self.ask(SnapshotOp::Page { token, after }) {
+            Ok(SnapshotOutcome::Page { records, next }) => Some(Page { records, next }),
+            _ => None,
         })
     }
 
-    fn page(&self, text: &str, after: Option<Bytes>) -> Result<Option<Page>> {
-        let token = text.parse::<Token>();
-        let token = token.map_err(|error| Error::Refused(error.to_string()))?;
-        let (partition, is_first) = (token.partition().0, after.is_none());
-        if self.link.below(LOST_PIN_ONE_IN) == 0 {
+    fn changes(&self, queries: &[Query]) -> Result<Vec<Option<ChangePage>>> {
+        if let (0, Some(cut)) = (self.link.below(LOST_PIN_ONE_IN), &*self.cut.borrow()) {
             // As if a member had restarted. A backup is too short to meet that often.
-            self.release(&self.cut.get().to_string());
+            self.drop_pins(&cut.id);
         }
-        let Ok(SnapshotOutcome::Page {
-            mut records,
-            mut next,
-        }) = self.ask(SnapshotOp::Page { token, after })
-        else {
-            if !is_first {
+        let query = |it: &Query| {
+            Ok(ChangeQuery {
+                token: self.token(&it.token)?,
+                after: it.after.clone().map(|key| key.0),
+                since: it.since.clone(),
+                keys: it.keys.iter().map(|key| key.0.clone()).collect(),
+            })
+        };
+        let op = SnapshotOp::Changes(queries.iter().map(query).collect::<Result<_>>()?);
+        let Ok(SnapshotOutcome::Changes(mut pages)) = self.ask(op) else {
+            if queries[0].after.is_some() {
                 self.link.reached("cut lost within a partition");
             }
-            return Ok(None);
+            return Ok(Vec::new());
         };
+        self.link.reached(match queries[0].since {
+            _ if pages.contains(&None) => "changes unknown to a replica",
+            Some(_) => "changes listed",
+            None => "partition read in full",
+        });
         // A simulated partition would fit into one page.
-        if records.len() > 2 {
-            records.truncate(records.len().div_ceil(2));
-            next = records.last().map(|it| it.key.clone());
+        if let Some(page) = pages[0].as_mut().filter(|it| it.changes.len() > 2) {
+            page.changes.truncate(page.changes.len().div_ceil(2));
+            page.next = page.changes.last().map(|it| it.record.key.clone());
+            pages.truncate(1);
         }
-        let mut shown = self.shown.borrow_mut();
-        let shown = shown.entry(partition).or_default();
-        if is_first || shown.0 != text {
-            *shown = (text.to_owned(), Vec::new());
-        }
-        let kept = records.iter().filter(|it| !is_marker(&client_key(&it.key)));
-        shown.1.extend(kept.cloned());
-        Ok(Some(Page { records, next }))
+        Ok(pages)
     }
 
+    /// First reads the partitions that the backup has used once more, in full.
     fn release(&self, id: &str) {
-        let _ = id.parse().map(|id| self.ask(SnapshotOp::Release(id)));
+        let (read, mut shown) = (self.read.take(), self.shown.borrow_mut());
+        if let Some(cut) = self.cut.take().map(Rc::new) {
+            let mut is_lost = false;
+            for part in cut.partitions.iter().filter(|it| read.contains(&it.token)) {
+                let records = (!is_lost).then(|| self.full_read(&part.token)).flatten();
+                is_lost = records.is_none();
+                shown.remove(&part.partition);
+                shown.extend(records.map(|it| (part.partition, (cut.clone(), it))));
+            }
+        }
+        self.drop_pins(id);
     }
 }
 

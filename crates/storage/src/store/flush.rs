@@ -302,10 +302,12 @@ impl Flusher {
         if !entry.is_indexed() {
             return Ok(());
         }
+        let kept_after = self.shared.kept_after();
+        let is_kept = |epoch| kept_after.is_some_and(|it| it < epoch && epoch <= entry.settled);
         let mut of_partition: BTreeMap<Epoch, Vec<IndexRow>> = BTreeMap::new();
         for (at, written) in table.written(None, Some(partition)).enumerate() {
             self.step_at(at + 1);
-            if written.is_needed(entry)? {
+            if is_kept(written.epoch) || written.is_needed(entry)? {
                 let row = written.row(self.shared.options.bucket_count)?;
                 of_partition.entry(written.epoch).or_default().push(row);
             }

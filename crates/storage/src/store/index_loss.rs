@@ -69,6 +69,7 @@ impl Flusher {
                 );
             }
         }
+        shared.give_up_rows(epoch)?;
         shared.tables.write().index.forget(epoch);
         shared.remove_runs(|info| info.epoch == epoch)?;
         Ok(true)

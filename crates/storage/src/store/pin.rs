@@ -1,7 +1,7 @@
 //! Pins: what a store held at one instant, readable while the store goes on.
 //!
-//! A pin shares the frozen tables, copies the entries of the active one, and has a snapshot of the
-//! engine. It lives in memory only.
+//! A pin shares the frozen tables, and has a view of the active one and a snapshot of the engine.
+//! Taking it copies no record. It lives in memory only.
 //!
 //! **Invariants**
 //!
@@ -10,39 +10,66 @@
 //!    in the pin twice, not never.
 //! 3. Only the writer takes a pin, so records, watermarks and acceptors are of the same instant.
 
-use std::collections::BTreeMap;
+mod changes;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use mds_protocol::sequence::Acceptor;
 use mds_types::{PartitionId, Record, planted};
+use parking_lot::Mutex;
 
+pub use self::changes::Since;
 use super::shared::Shared;
-use super::{Acceptors, Ledger, Store, StoreError, StoreReader};
+use super::tracking::Life;
+use super::{Acceptors, FsyncPolicy, Ledger, Store, StoreError, StoreReader};
 use crate::engine::Snapshot;
 use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_key, engine_range};
-use crate::table::{Entry, Table};
+use crate::table::{Entry, Table, View};
 
-/// An active table with more entries is frozen before a pin, because writes wait while it is
-/// copied.
-const COPIED_ENTRIES_MAX: usize = 4_096;
+/// The writer waits while a reader is in the active table, so a reader takes only this many entries
+/// at a time.
+const ENTRIES_AT_A_TIME: usize = 256;
+
+/// A read of sorted keys steps over this many other records of the engine before it seeks again.
+const SKIPPED_RECORDS_MAX: usize = 4;
+
+/// How long a [`Bookmark`] lasts.
+const BOOKMARK_NS: u64 = 5_000_000_000;
 
 /// Some partitions of a store, as they were at one instant.
 pub struct Pin {
     shared: Arc<Shared>,
-    partitions: BTreeMap<PartitionId, InTables>,
+    /// For each, the newest entry of each key in the tables, in key order. The first scan makes it.
+    partitions: BTreeMap<PartitionId, OnceLock<Vec<Entry>>>,
+    active: Arc<View>,
     /// Oldest first.
     frozen: Vec<Arc<Table>>,
     engine: Box<dyn Snapshot>,
     ledger: Arc<Ledger>,
     acceptors: Acceptors,
+    life: Life,
+    listed: Mutex<Option<changes::Listed>>,
 }
 
-/// What the tables held of one partition.
-struct InTables {
-    active: Vec<Entry>,
-    /// The newest entry of each key, in key order. The first reader makes it.
-    sorted: OnceLock<Vec<Entry>>,
+/// Keeps the table that was active at the last pin for a few seconds, even if it is flushed. A
+/// continuous backup then finds all changes in memory.
+#[derive(Default)]
+pub(super) struct Bookmark {
+    /// The table, once it is frozen.
+    pub(super) table: Option<Arc<Table>>,
+    since_ns: Option<u64>,
+}
+
+impl Bookmark {
+    pub(super) fn has_expired(&mut self, mono_ns: u64) -> bool {
+        mono_ns
+            >= self
+                .since_ns
+                .get_or_insert(mono_ns)
+                .saturating_add(BOOKMARK_NS)
+    }
 }
 
 /// The records of a range of keys.
@@ -73,40 +100,35 @@ impl PageLimit {
 }
 
 impl Store {
-    /// Makes the next [`Store::pin`] quick, if a table can be frozen now.
-    ///
-    /// # Errors
-    /// If the store is or becomes poisoned.
-    pub fn prepare_pin(&mut self) -> Result<(), StoreError> {
-        let entries = self.shared.tables.read().active.len();
-        match entries > COPIED_ENTRIES_MAX {
-            true => self.try_cut(),
-            false => Ok(()),
-        }
-    }
-
-    /// Pins these partitions. It reads and writes no file.
+    /// Pins these partitions.
     ///
     /// # Errors
     /// If the store is poisoned, or the engine is closed.
     pub fn pin(&mut self, partitions: &[PartitionId]) -> Result<Pin, StoreError> {
+        let life = self.life();
+        // No later delta would notice the records that a crash has taken back.
+        if life.id != 0 && self.shared.options.fsync != FsyncPolicy::Always {
+            self.sync()?;
+        }
         let shared = &self.shared;
         shared.check_sound()?;
         let early = planted!(EnginePinnedFirst => Some(shared.engine.snapshot()?), else None);
-        let tables = shared.tables.read();
-        let copy = |partition: &PartitionId| {
-            let active = tables.active.partition(*partition).cloned().collect();
-            let sorted = OnceLock::new();
-            (*partition, InTables { active, sorted })
-        };
-        let partitions = partitions.iter().map(copy).collect();
-        let frozen = tables.frozen.iter().cloned().collect();
-        let acceptors = tables.acceptors.clone();
+        let mut tables = shared.tables.write();
+        let (active, acceptors) = (tables.active.view(), tables.acceptors.clone());
+        let mut frozen = Vec::from_iter(tables.frozen.iter().cloned());
         drop(tables);
+        let oldest = frozen.first().map_or(life.segment, |it| it.segment());
+        let bookmark =
+            std::mem::replace(&mut self.bookmark, (life.id != 0).then(Bookmark::default));
+        let flushed = bookmark.and_then(|it| it.table);
+        frozen.splice(..0, flushed.filter(|it| it.segment() + 1 == oldest));
         Ok(Pin {
             shared: shared.clone(),
-            partitions,
+            partitions: partitions.iter().map(|it| (*it, OnceLock::new())).collect(),
+            active,
             frozen,
+            life,
+            listed: Mutex::default(),
             engine: early.map_or_else(|| shared.engine.snapshot(), Ok)?,
             ledger: shared.ledger.get(),
             acceptors,
@@ -204,11 +226,17 @@ impl Pin {
         limit: PageLimit,
     ) -> Result<PinnedPage, StoreError> {
         self.shared.check_sound()?;
-        let entries = self.entries(partition);
-        let read = |key: &Bytes| {
-            let mut record = match entries.binary_search_by(|it| it.key().cmp(key)) {
-                Ok(index) => self.decode(&entries[index])?,
-                Err(_) => self.get_from_engine(partition, key)?,
+        let mut ahead = VecDeque::new();
+        let read = |(at, key): (usize, &Bytes)| {
+            let entry = self.entry(key);
+            if entry.is_none() && ahead.is_empty() {
+                ahead = self.sweep_engine(partition, &keys[at..], limit)?;
+            }
+            let mut record = match (entry, ahead.pop_front().flatten()) {
+                (Some(entry), _) => self.decode(&entry)?,
+                (None, value) => value
+                    .map(|it| self.shared.decode_engine(key, it))
+                    .transpose()?,
             };
             for batch in self.pending(pending) {
                 if let Ok(index) = batch.binary_search_by(|it| it.key.cmp(key)) {
@@ -217,7 +245,7 @@ impl Pin {
             }
             Ok((key.clone(), record))
         };
-        self.page(keys.iter().map(read), limit, None)
+        self.page(keys.iter().enumerate().map(read), limit, None)
     }
 
     /// Ends a page at its limit, or else at `end`.
@@ -243,14 +271,54 @@ impl Pin {
         Ok(PinnedPage { records, end })
     }
 
+    /// Reads a frozen table, or else the one that was active.
+    fn with_table<T>(&self, frozen: Option<&Arc<Table>>, read: impl FnOnce(&Table) -> T) -> T {
+        if let Some(table) = frozen {
+            return read(table);
+        }
+        let tables = self.shared.tables.read();
+        read(self.active.frozen.get().map_or(&tables.active, |it| it))
+    }
+
+    fn entry(&self, key: &[u8]) -> Option<Entry> {
+        let active = self.with_table(None, |table| table.get_in(&self.active, key));
+        active.or_else(|| self.frozen.iter().rev().find_map(|it| it.get(key).cloned()))
+    }
+
+    /// The entries that were put from a segment and a put on, those of the newest table first.
+    fn entries_from(&self, partition: PartitionId, (segment, put): (u64, u32)) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        for frozen in [None].into_iter().chain(self.frozen.iter().rev().map(Some)) {
+            let view = frozen.is_none().then_some(&*self.active);
+            let first = match frozen.map_or(self.life.segment, |it| it.segment()) {
+                own if own < segment => break,
+                own if own == segment => put,
+                _ => 0,
+            };
+            let puts = |table: &Table| table.puts(view, partition, first);
+            let (mut puts, mut indexes) = (self.with_table(frozen, puts), Vec::new());
+            while !puts.is_at_end() {
+                self.with_table(frozen, |table| {
+                    indexes.extend((0..ENTRIES_AT_A_TIME).map_while(|_| puts.next(table)));
+                });
+            }
+            indexes.sort_unstable();
+            indexes.dedup();
+            for indexes in indexes.chunks(ENTRIES_AT_A_TIME) {
+                self.with_table(frozen, |table| {
+                    entries.extend(indexes.iter().map(|it| table.entry_in(view, *it)));
+                });
+            }
+        }
+        entries
+    }
+
     fn entries(&self, partition: PartitionId) -> &[Entry] {
-        let Some(tables) = self.partitions.get(&partition) else {
+        let Some(sorted) = self.partitions.get(&partition) else {
             return &[];
         };
-        tables.sorted.get_or_init(|| {
-            let frozen = self.frozen.iter().rev();
-            let older = frozen.flat_map(|table| table.partition(partition));
-            let mut entries: Vec<Entry> = tables.active.iter().chain(older).cloned().collect();
+        sorted.get_or_init(|| {
+            let mut entries = self.entries_from(partition, (0, 0));
             // The sort is stable, so the newest entry of a key stays the first.
             entries.sort_by(|a, b| a.key().cmp(b.key()));
             entries.dedup_by(|a, b| a.key() == b.key());
@@ -271,20 +339,30 @@ impl Pin {
         (!entry.gone).then(|| self.shared.decode(entry)).transpose()
     }
 
-    fn get_from_engine(
+    /// The engine's values of the first of these keys, and of those that lie closely behind it.
+    fn sweep_engine(
         &self,
         partition: PartitionId,
-        key: &[u8],
-    ) -> Result<Option<Record>, StoreError> {
-        let from = engine_key(partition, Keyspace::Eventual, key);
-        let (to, _) = engine_range(partition, Keyspace::Eventual, Some(key));
-        let mut found = None;
-        self.engine.visit(&from, &to, &mut |_, value| {
-            found = Some(value);
-            true
+        keys: &[Bytes],
+        mut limit: PageLimit,
+    ) -> Result<VecDeque<Option<Bytes>>, StoreError> {
+        let from = engine_key(partition, Keyspace::Eventual, &keys[0]);
+        let (to, _) = engine_range(partition, Keyspace::Eventual, keys.last().map(|it| &it[..]));
+        let (mut values, mut skipped) = (VecDeque::new(), 0);
+        self.engine.visit(&from, &to, &mut |key, value| {
+            let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
+            let has_room = limit.take(value.len());
+            skipped += 1;
+            for wanted in keys[values.len()..].iter().take_while(|it| *it <= key) {
+                values.push_back((wanted == key).then(|| value.clone()));
+                skipped = 0;
+            }
+            has_room && skipped < SKIPPED_RECORDS_MAX
         })?;
-        let decode = |value| self.shared.decode_engine(key, value);
-        found.map(decode).transpose()
+        if values.is_empty() {
+            values.resize(keys.len(), None);
+        }
+        Ok(values)
     }
 }
 

@@ -396,8 +396,8 @@ impl StoreReader {
     }
 
     /// Drops the run files of the epochs that are collected in every partition that is here,
-    /// durably. Rows still in tables come back with their flush. Returns the number of files. Waits
-    /// for a flush that is going on.
+    /// durably, except those that are kept for backups. Rows still in tables come back with their
+    /// flush. Returns the number of files. Waits for a flush that is going on.
     ///
     /// # Errors
     /// If the disk fails, which poisons the store.
@@ -411,7 +411,8 @@ impl StoreReader {
         if up_to == Epoch(0) {
             return Ok(0);
         }
-        let removed = self.shared.remove_runs(|info| info.epoch <= up_to)?;
+        let droppable = self.shared.droppable_rows(up_to)?;
+        let removed = self.shared.remove_runs(|info| info.epoch <= droppable)?;
         self.shared.tables.write().index.drop_up_to(up_to);
         Ok(removed)
     }

@@ -126,8 +126,10 @@ pub(super) fn open(
         cut_pending: false,
         synced_at_ns: None,
         replaced: Replaced::default(),
+        bookmark: None,
     };
     store.note_synced_length();
+    store.resume_tracking()?;
     Ok(store)
 }
 

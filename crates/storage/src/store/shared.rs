@@ -43,6 +43,8 @@ pub(super) struct Shared {
     pub(super) chores: Mutex<Chores>,
     /// See [`StoreReader::damaged_partitions`](super::StoreReader::damaged_partitions).
     pub(super) damaged: Mutex<Option<std::collections::BTreeSet<PartitionId>>>,
+    /// Present while the store is being backed up.
+    pub(super) tracking: Mutex<Option<super::tracking::Tracking>>,
     poison: OnceLock<Arc<str>>,
     epoch: AtomicU64,
     counters: [AtomicU64; Counter::COUNT],
@@ -161,6 +163,7 @@ impl Shared {
             flushing: Mutex::default(),
             chores: Mutex::default(),
             damaged: Mutex::default(),
+            tracking: Mutex::default(),
             poison: OnceLock::new(),
             epoch: AtomicU64::new(0),
             counters: std::array::from_fn(|_| AtomicU64::new(0)),

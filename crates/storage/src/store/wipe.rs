@@ -92,6 +92,8 @@ impl Store {
         if emptied.is_empty() {
             return Ok(());
         }
+        // Its table may have records of these partitions.
+        self.bookmark = None;
         let wiped_at_segment = self.log.id().saturating_sub(1);
         self.change_ledger(|ledger| {
             for partition in emptied {

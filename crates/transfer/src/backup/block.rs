@@ -22,7 +22,11 @@ use crate::error::{bad_input, refuse};
 use crate::{Error, Result};
 
 const MARK: &[u8] = b"MDSBAKUP";
-const FORMAT: u16 = 1;
+
+/// Data files have the first format. Documents have the second if their cluster has deltas, which
+/// makes releases without deltas refuse the location.
+pub(super) const FORMAT_1: u16 = 1;
+pub(super) const FORMAT: u16 = 2;
 
 const PLAIN: u8 = 0;
 const AES_GCM: u8 = 1;
@@ -101,15 +105,15 @@ impl Blocks {
     }
 
     /// For a new file. Each of its blocks must get another number.
-    pub(super) fn new(name: &str, key: Option<&SecretKey>) -> Result<Blocks> {
+    pub(super) fn new(name: &str, format: u16, key: Option<&SecretKey>) -> Result<Blocks> {
         let Some(key) = key else {
-            return Ok(Blocks::without_key(name, header(FORMAT, PLAIN, &[])));
+            return Ok(Blocks::without_key(name, header(format, PLAIN, &[])));
         };
         let mut salt = [0; SALT_BYTES];
         SystemRandom::new().fill(&mut salt).map_err(failed)?;
         Ok(Blocks {
             key: Some(key.of_file(name, &salt)?),
-            ..Blocks::without_key(name, header(FORMAT, AES_GCM, &salt))
+            ..Blocks::without_key(name, header(format, AES_GCM, &salt))
         })
     }
 
@@ -126,14 +130,18 @@ impl Blocks {
             return truncated();
         };
         let salt = take(file, if cipher == PLAIN { 0 } else { SALT_BYTES }).unwrap_or_default();
-        let mut blocks = Blocks::without_key(name, header(FORMAT, cipher, &salt));
-        let first = blocks.checked(0, &mut file.clone());
-        if format > FORMAT && !is_rotten(format, FORMAT, || first.is_ok()) {
+        let as_format = |format| Blocks::without_key(name, header(format, cipher, &salt));
+        let check = |blocks: &Blocks| blocks.checked(0, &mut file.clone());
+        let was = |known| is_rotten(format, known, || check(&as_format(known)).is_ok());
+        if format > FORMAT && !(FORMAT_1..=FORMAT).any(was) {
             return refuse(format!("it has format {format}, {NEWER}"));
         }
-        first?;
+        let mut blocks = as_format(format);
+        check(&blocks)?;
         match (cipher, key) {
-            _ if format != FORMAT || cipher > AES_GCM => return bad_input("its header is damaged"),
+            _ if format < FORMAT_1 || cipher > AES_GCM => {
+                return bad_input("its header is damaged");
+            }
             (PLAIN, None) => {}
             // Otherwise an attacker with write access to the location could inject data.
             (PLAIN, Some(_)) => return refuse("it is not encrypted, but a key was given"),

@@ -1,6 +1,7 @@
 //! The records and keys in a backup.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -10,19 +11,22 @@ use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::partition_of;
 use mds_types::{Body, Collection, FeatureLevel, Record};
 
-use super::create::keyspace_of;
+use super::data_file::Summary;
 use super::layers::Layers;
 use super::{Manifest, Repository};
 use crate::cluster::stored_key;
-use crate::error::{bad_input, refuse};
+use crate::error::{bad_input, refuse, shown};
 use crate::export::{Read, Reader};
-use crate::{Keyspace, Page, Records, Result, Sink};
+use crate::{Error, Keyspace, Page, Piece, Records, Result, Sink, keyspace_name};
 
 /// Pages that are kept while a long collection is read. Only its inner pages are used again.
 const PAGE_CACHE_BYTES: usize = 256 * 1024;
 
 /// The records of one [`Records::scan`].
 const PAGE_RECORDS: usize = 256;
+
+/// The damaged keys and ranges that can be skipped.
+const LOSSES_MAX: usize = 1_000_000;
 
 /// Which keys of a keyspace are meant.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +42,24 @@ pub struct Contents<'a> {
     pub(super) repository: &'a Repository<'a>,
     pub(super) manifest: &'a Manifest,
     /// The partition in which a key was last looked up.
-    found_in: RefCell<Option<(u16, Layers<'a>)>>,
+    found_in: RefCell<(Option<u16>, Layers<'a>)>,
+    /// If damage is skipped, what it has cost.
+    losses: Option<RefCell<BTreeSet<String>>>,
+}
+
+/// A sink for values that are only checked.
+struct Nowhere;
+
+impl Sink for Nowhere {
+    fn piece(&mut self, _: Piece) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// Whether a record is a key that clients see at an instant, and in which keyspace.
+pub(super) fn keyspace_of(key: &[u8], summary: Summary, at_ms: u64) -> Option<Keyspace> {
+    let is_key = summary.collection != Some(Collection::Page) && key != LIBRARIES;
+    (is_key && summary.expires_at_ms.is_none_or(|it| it > at_ms)).then(|| database_of(key))
 }
 
 impl<'a> Contents<'a> {
@@ -55,13 +76,45 @@ impl<'a> Contents<'a> {
         Ok(Contents {
             repository,
             manifest,
-            found_in: RefCell::new(None),
+            found_in: RefCell::new((None, Layers::of_deltas(repository, &manifest.deltas))),
+            losses: None,
         })
     }
 
-    pub(super) fn layers(&self, partition: u16) -> Layers<'a> {
-        let partition = self.manifest.partitions.get(usize::from(partition));
-        Layers::new(self.repository, partition.map_or(&[], |it| &it.layers))
+    /// Makes reads of many keys leave out those that are damaged, each key whole.
+    pub fn skip_damage(&mut self) {
+        self.losses = Some(RefCell::default());
+    }
+
+    /// The keys and the ranges of keys that were left out. `None` unless damage is skipped.
+    pub fn losses(&self) -> Option<BTreeSet<String>> {
+        self.losses.as_ref().map(|it| it.borrow().clone())
+    }
+
+    /// Notes what an error has cost, if it is damage and that is skipped.
+    fn skip(&self, error: Error, lost: Option<String>) -> Result<()> {
+        match (&self.losses, &error, lost) {
+            (Some(losses), Error::Input(_), Some(lost)) if losses.borrow().len() < LOSSES_MAX => {
+                losses.borrow_mut().insert(lost);
+                Ok(())
+            }
+            _ => Err(error),
+        }
+    }
+
+    pub(super) fn layers(&self) -> Layers<'a> {
+        Layers::of_deltas(self.repository, &self.manifest.deltas)
+    }
+
+    /// Returns the instant of the partition.
+    pub(super) fn enter(&self, layers: &mut Layers<'a>, number: u16) -> u64 {
+        let partition = self.manifest.partitions.get(usize::from(number));
+        layers.enter(number, partition.map_or(&[], |it| &it.layers));
+        partition.map_or(0, |it| it.taken_at_ms)
+    }
+
+    fn instant_of(&self, key: &[u8]) -> u64 {
+        self.manifest.partitions[usize::from(self.partition_of(key))].taken_at_ms
     }
 
     pub(super) fn partition_of(&self, key: &[u8]) -> u16 {
@@ -76,8 +129,10 @@ impl<'a> Contents<'a> {
 
     fn find(&self, key: &[u8]) -> Result<Option<Record>> {
         let (partition, mut found_in) = (self.partition_of(key), self.found_in.borrow_mut());
-        found_in.take_if(|(number, _)| *number != partition);
-        let (_, layers) = found_in.get_or_insert_with(|| (partition, self.layers(partition)));
+        let (entered, layers) = &mut *found_in;
+        if entered.replace(partition) != Some(partition) {
+            self.enter(layers, partition);
+        }
         let mut record = layers.find(key)?;
         // A page must not keep the whole block that it was read from alive.
         if let Some(Body::Collection(Collection::Page, page)) =
@@ -90,7 +145,11 @@ impl<'a> Contents<'a> {
 
     /// The source texts of the function libraries.
     pub(super) fn libraries(&self) -> Result<Vec<Bytes>> {
-        let record = self.find(LIBRARIES)?;
+        let skip = |error| {
+            self.skip(error, Some("the function libraries".to_owned()))
+                .map(|()| None)
+        };
+        let record = self.find(LIBRARIES).or_else(skip)?;
         let Some(dump) = record.as_ref().and_then(Record::value) else {
             return Ok(Vec::new());
         };
@@ -106,25 +165,62 @@ impl<'a> Contents<'a> {
         start: &Bytes,
         mut visit: impl FnMut(&mut Layers<'_>) -> Result<()>,
     ) -> Result<()> {
-        let start = stored_key(keyspace, start);
-        for partition in self.partitions_of(keyspace) {
-            let mut layers = self.layers(partition);
-            layers.seek(&start)?;
-            while let Some((key, summary)) = layers.peek().filter(|it| it.0.starts_with(&start)) {
+        let (start, mut layers) = (stored_key(keyspace, start), self.layers());
+        for partition in self
+            .partitions_of(keyspace)
+            .filter(|_| !self.manifest.lacks(keyspace))
+        {
+            let at_ms = self.enter(&mut layers, partition);
+            let mut moved = layers.seek(&start);
+            loop {
+                if let Err(error) = moved {
+                    let range = layers.take_unread();
+                    self.skip(error, range.as_ref().map(|it| range_name(partition, it)))?;
+                    moved = layers.seek(&[&range.unwrap_or_default()[1][..], &[0]].concat());
+                    continue;
+                }
+                let Some((key, summary)) = layers.peek().filter(|it| it.0.starts_with(&start))
+                else {
+                    break;
+                };
                 // A database lies among the keys of the Cluster port.
                 if let (None, Some(database)) = (keyspace, database_of(key)) {
                     let mut behind = prefix(database);
                     behind[PREFIX_BYTES - 1] += 1;
-                    layers.seek(&behind)?;
+                    moved = layers.seek(&behind);
                     continue;
                 }
-                if keyspace_of(key, summary) == Some(keyspace) {
+                if keyspace_of(key, summary, at_ms) == Some(keyspace)
+                    && self.is_usable(&mut layers)?
+                {
                     visit(&mut layers)?;
                 }
-                layers.advance()?;
+                moved = layers.advance();
             }
         }
         Ok(())
+    }
+
+    /// False if the present key is damaged, and that is skipped.
+    fn is_usable(&self, layers: &mut Layers<'_>) -> Result<bool> {
+        if self.losses.is_none() {
+            return Ok(true);
+        }
+        match self.check(&self.reader(), layers) {
+            Ok(()) => Ok(true),
+            Err(error) => self
+                .skip(error, layers.peek().map(|it| key_name(it.0)))
+                .map(|()| false),
+        }
+    }
+
+    /// Reads the present key with all its pages.
+    pub(super) fn check(&self, reader: &Reader<'_>, layers: &mut Layers<'_>) -> Result<()> {
+        let Some(record) = layers.record()?.filter(|it| it.collection().is_some()) else {
+            return Ok(());
+        };
+        let name = client_key(&record.key);
+        self.read(reader, record, &name, &mut Nowhere).map(drop)
     }
 
     pub(super) fn reader(&self) -> Reader<'_> {
@@ -139,9 +235,9 @@ impl<'a> Contents<'a> {
         name: &Bytes,
         sink: &mut dyn Sink,
     ) -> Result<bool> {
-        let partition = &self.manifest.partitions[usize::from(self.partition_of(&record.key))];
+        let at_ms = self.instant_of(&record.key);
         let database = database_of(&record.key).unwrap_or(0).into();
-        let read = reader.read(record, (database, name), partition.taken_at_ms, sink)?;
+        let read = reader.read(record, (database, name), at_ms, sink)?;
         Ok(read == Read::Whole)
     }
 
@@ -171,9 +267,29 @@ impl<'a> Contents<'a> {
     /// A file is missing or damaged.
     pub fn key(&self, keyspace: Keyspace, name: &Bytes) -> Result<Option<Record>> {
         let key = stored_key(keyspace, name);
-        let is_own = database_of(&key) == keyspace && key != LIBRARIES;
-        Ok(self.find(&key)?.filter(|it| is_own && it.is_visible_key(0)))
+        let is_own =
+            database_of(&key) == keyspace && key != LIBRARIES && !self.manifest.lacks(keyspace);
+        Ok(self
+            .find(&key)?
+            .filter(|it| is_own && it.is_visible_key(self.instant_of(&key))))
     }
+}
+
+fn key_name(key: &Bytes) -> String {
+    format!(
+        "{} in {}",
+        shown(&client_key(key)),
+        keyspace_name(database_of(key))
+    )
+}
+
+fn range_name(partition: u16, [floor, last]: &[Bytes; 2]) -> String {
+    let after = (!floor.is_empty()).then(|| format!(" after {}", key_name(floor)));
+    format!(
+        "the keys of partition {partition}{} up to {}",
+        after.unwrap_or_default(),
+        key_name(last)
+    )
 }
 
 impl Records for Contents<'_> {
@@ -182,7 +298,8 @@ impl Records for Contents<'_> {
     }
 
     fn scan(&self, partition: u16, after: Option<Bytes>) -> Result<Page> {
-        let (mut layers, mut page) = (self.layers(partition), Page::default());
+        let (mut layers, mut page) = (self.layers(), Page::default());
+        let at_ms = self.enter(&mut layers, partition);
         layers.seek(&[&after.unwrap_or_default()[..], &[0]].concat())?;
         for _ in 0..PAGE_RECORDS {
             let Some(record) = layers.record()? else {
@@ -191,7 +308,7 @@ impl Records for Contents<'_> {
             };
             page.next = Some(record.key.clone());
             page.records
-                .extend(Some(record).filter(|it| it.is_visible_key(0)));
+                .extend(Some(record).filter(|it| it.is_visible_key(at_ms)));
             layers.advance()?;
         }
         Ok(page)

@@ -1,4 +1,4 @@
-//! `backup create`: compares cuts with a base, and stores the differences as a new layer.
+//! `backup create`: stores the differences between cuts and a base as a new layer.
 //!
 //! Any layers will do as a base, because the result is what the cut has. So the files of an
 //! interrupted run, or of a cut that was lost halfway, are simply the base of the next attempt.
@@ -7,18 +7,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_commands::is_marker;
-use mds_types::database::{LIBRARIES, client_key, database_of};
-use mds_types::{Collection, planted};
+use mds_types::{FeatureLevel, planted};
 
 use super::data_file::{Summary, Writer};
+use super::diff::{Differ, Target};
 use super::layers::Layers;
 use super::lock::Lock;
-use super::manifest::{Partition, check_partitions, gap_of, name_of, new_id};
-use super::repository::{DATA, UNFINISHED, Unfinished, manifest_name};
+use super::manifest::{Partition, check_partitions, gap_of, new_id};
+use super::outbox::Outbox;
+use super::repository::{DATA, UNFINISHED, Unfinished, discard, manifest_name};
+use super::scrub::scrub;
 use super::{Cuts, Host, Manifest, Repository, Sizes};
-use crate::cut::{Cut, CutPartition, Wanted};
-use crate::{Error, Keyspace, Result};
+use crate::cut::{Cut, Wanted};
+use crate::{Error, Result};
 
 /// A partition with this many increments is written whole again.
 const INCREMENTS_MAX: usize = 24;
@@ -38,6 +39,8 @@ pub struct Create {
     pub is_one_instant: bool,
     /// Accepts partitions without a quorum of replicas.
     pub takes_whatever_is_left: bool,
+    /// For the base of a chain, how long its deltas are kept.
+    pub deltas_kept_ms: u64,
     /// The sizes of blocks, files and cuts.
     pub sizes: Sizes,
     /// A random number.
@@ -53,12 +56,6 @@ pub struct Created {
     pub is_resumed: bool,
 }
 
-/// Whether a record is a key that clients see, and in which keyspace.
-pub(super) fn keyspace_of(key: &[u8], summary: Summary) -> Option<Keyspace> {
-    let is_key = summary.collection != Some(Collection::Page) && key != LIBRARIES;
-    is_key.then(|| database_of(key))
-}
-
 impl Create {
     /// Takes a backup.
     ///
@@ -72,11 +69,21 @@ impl Create {
         host: &dyn Host,
     ) -> Result<Created> {
         let source = cuts.source()?;
-        let lock = Lock::take(repository.store, host, self.seed)?;
+        let mut lock = Lock::take(repository.store, host, self.seed)?;
         let newest = repository.ids()?.pop();
         let count = usize::from(source.partition_count);
-        let (base, is_resumed) = self.base(repository, host, newest.as_deref(), count)?;
+        let (mut base, is_resumed) = self.base(repository, host, newest.as_deref(), count)?;
         check_partitions(&base.partitions)?;
+        let damaged = scrub(repository, &mut base.partitions, host.now_ms(), |done| {
+            lock.keep()?;
+            host.progress("reading back", done, "files")
+        })?;
+        for (number, why) in damaged {
+            start_over(host, &mut base.partitions, number, &why);
+        }
+        if base.cluster != source.cluster {
+            base.partitions.iter_mut().for_each(|it| it.mark = None);
+        }
         let mut run = Run {
             options: self,
             cuts,
@@ -91,9 +98,13 @@ impl Create {
                 database_limits: source.bounds,
                 gaps: Vec::new(),
                 partitions: base.partitions,
+                deltas_kept_ms: self.deltas_kept_ms,
+                deltas: Vec::new(),
             },
             is_full: base.is_full,
             todo: (0..source.partition_count).collect(),
+            layer: Layer::default(),
+            outbox: Outbox::new(repository.store, self.sizes),
             file_count: 0,
             saved: (0, host.now_ms()),
             read_bytes: 0,
@@ -106,7 +117,7 @@ impl Create {
             return Err(error);
         }
         // If it stays, it is still a valid base.
-        let _ = repository.store.delete(UNFINISHED);
+        let _ = discard(repository.store, UNFINISHED);
         Ok(Created {
             manifest: run.manifest,
             is_resumed,
@@ -131,6 +142,7 @@ impl Create {
         };
         let previous = previous.map(|it| Unfinished {
             is_full: false,
+            cluster: it.cluster,
             partitions: it.partitions,
         });
         let fits = |it: &Unfinished| it.partitions.len() == count && (it.is_full || !self.is_full);
@@ -138,17 +150,23 @@ impl Create {
         let is_resumed = unfinished.is_some();
         let mut base = unfinished.or(previous.filter(fits)).unwrap_or(Unfinished {
             is_full: true,
+            cluster: String::new(),
             partitions: vec![Partition::default(); count],
         });
         let stored = repository.store.list(DATA)?;
-        for (number, partition) in base.partitions.iter_mut().enumerate() {
-            if let Some(why) = lost_file(repository, &stored, partition) {
-                host.note(&format!("{why}; partition {number} is written whole"));
-                *partition = Partition::default();
+        for number in 0..count {
+            if let Some(why) = lost_file(repository, &stored, &base.partitions[number]) {
+                start_over(host, &mut base.partitions, number, &why);
             }
         }
         Ok((base, is_resumed))
     }
+}
+
+/// Drops the layers of a partition, because one of their files is damaged.
+fn start_over(host: &dyn Host, partitions: &mut [Partition], number: usize, why: &str) {
+    host.note(&format!("{why}; partition {number} is written whole"));
+    partitions[number] = Partition::default();
 }
 
 fn lost_file(
@@ -179,6 +197,8 @@ struct Run<'a> {
     manifest: Manifest,
     is_full: bool,
     todo: BTreeSet<u16>,
+    layer: Layer,
+    outbox: Outbox<'a>,
     file_count: u64,
     /// The number of files and the time at the last save.
     saved: (u64, u64),
@@ -189,6 +209,7 @@ struct Run<'a> {
 }
 
 /// The layer that is being written.
+#[derive(Default)]
 struct Layer {
     partition: usize,
     /// Its index among the partition's layers.
@@ -204,6 +225,7 @@ impl Run<'_> {
             let cut = self.cuts.take(&Wanted {
                 partitions: Some(self.todo.iter().copied().collect()),
                 whatever_is_left: self.options.takes_whatever_is_left,
+                tracks_changes: self.manifest.feature_level >= FeatureLevel::DELTAS.0,
             })?;
             let has_lasted = self.copy_cut(&cut);
             self.cuts.release(&cut.id);
@@ -227,11 +249,20 @@ impl Run<'_> {
             self.add_gap(gap_of(keyspace));
         }
         let read_before = self.read_bytes;
-        for part in &cut.partitions {
+        for number in &self.todo {
+            let partition = &mut self.manifest.partitions[usize::from(*number)];
+            if is_worn(partition) {
+                *partition = Partition::default();
+            }
+        }
+        let mut differ = Differ::new(self.cuts, cut, &self.manifest.partitions);
+        differ.lost_at = self.lost_at.take();
+        for (index, part) in cut.partitions.iter().enumerate() {
             if !self.todo.contains(&part.partition) {
                 continue;
             }
-            if !self.copy_partition(cut, part)? {
+            if !self.copy_partition(&mut differ, index, part.partition.into())? {
+                self.lost_at = differ.lost_at;
                 return Ok(false);
             }
             self.todo.remove(&part.partition);
@@ -259,171 +290,94 @@ impl Run<'_> {
         }
     }
 
-    fn copy_partition(&mut self, cut: &Cut, part: &CutPartition) -> Result<bool> {
-        let number = usize::from(part.partition);
-        if is_worn(&self.manifest.partitions[number]) {
-            self.manifest.partitions[number] = Partition::default();
-        }
-        match self.compare(cut, part) {
-            // Only the files of the base are input.
+    /// False if the cut was lost.
+    fn copy_partition(
+        &mut self,
+        differ: &mut Differ<'_>,
+        index: usize,
+        number: usize,
+    ) -> Result<bool> {
+        match self.add_layer(differ, index, number) {
+            // Only the files of the base are input, and only a full read opens them.
             Err(Error::Input(why)) => {
-                let note = format!("{why}; partition {number} is written whole");
-                self.host.note(&note);
-                self.manifest.partitions[number] = Partition::default();
-                self.compare(cut, part)
+                start_over(self.host, &mut self.manifest.partitions, number, &why);
+                self.add_layer(differ, index, number)
             }
             other => other,
         }
     }
 
-    /// Walks a partition of the cut and its base side by side. False if the cut was lost.
-    fn compare(&mut self, cut: &Cut, part: &CutPartition) -> Result<bool> {
-        let partition = usize::from(part.partition);
-        let layers = self.manifest.partitions[partition].layers.clone();
-        let mut base = Layers::new(self.repository, &layers);
-        let mut layer = Layer {
+    fn add_layer(
+        &mut self,
+        differ: &mut Differ<'_>,
+        index: usize,
+        partition: usize,
+    ) -> Result<bool> {
+        let before = self.manifest.partitions[partition].clone();
+        self.layer = Layer {
             partition,
-            index: layers.len(),
+            index: before.layers.len(),
             writer: None,
         };
-        let mut after = planted!(CutsMixed => self.lost_at.take(), else None);
-        let mut last_key = after.clone().unwrap_or_default();
-        base.seek(&[&last_key[..], &[0]].concat())?;
-        let (mut keys, mut record_bytes) = (BTreeMap::<Keyspace, u64>::new(), 0);
-        loop {
-            self.tick()?;
-            let Some(page) = self.cuts.page(&part.token, after.clone())? else {
-                self.lost_at = after;
-                return self.end_file(&mut layer).map(|()| false);
-            };
-            for record in &page.records {
-                if record.key <= last_key {
-                    return Err(out_of_order());
-                }
-                last_key = record.key.clone();
-                let (Some(summary), Some(value)) = (Summary::of(record), record.value()) else {
-                    continue;
-                };
-                match keyspace_of(&record.key, summary) {
-                    Some(keyspace) => *keys.entry(keyspace).or_default() += 1,
-                    None if is_marker(&client_key(&record.key)) => continue,
-                    None => {}
-                }
-                self.delete_below(Some(&record.key), &mut base, &mut layer)?;
-                let old = base.peek().filter(|(key, _)| **key == record.key);
-                let old = old.map(|(_, summary)| summary);
-                if old.is_some() {
-                    base.advance()?;
-                }
-                if old != Some(summary) {
-                    self.add(&mut layer, &record.key, Some((summary, value)))?;
-                }
-                let bytes = (record.key.len() + value.len()) as u64;
-                (record_bytes, self.read_bytes) = (record_bytes + bytes, self.read_bytes + bytes);
-            }
-            match page.next {
-                None => break,
-                next if next <= after => return Err(out_of_order()),
-                next => after = next,
-            }
-        }
-        if record_bytes == 0 {
-            self.manifest.partitions[partition].layers.clear();
-        } else {
-            self.delete_below(None, &mut base, &mut layer)?;
-            self.end_file(&mut layer)?;
-        }
+        let mut base = Layers::new(self.repository, &before.layers);
+        let state = differ.partition(index, &before.tally, &mut base, self)?;
+        self.end_file()?;
         let done = &mut self.manifest.partitions[partition];
-        done.keys = keys.into_iter().map(|(it, n)| (name_of(it), n)).collect();
-        (done.taken_at_ms, done.record_bytes) = (cut.at_ms, record_bytes);
+        let Some(state) = state else {
+            // The next attempt reads these files.
+            return self.outbox.flush().map(|()| false);
+        };
+        *done = Partition {
+            layers: std::mem::take(&mut done.layers),
+            ..state
+        };
         Ok(true)
     }
 
-    /// Records the deletion of the base's keys up to this one, or of all that are left.
-    fn delete_below(
-        &mut self,
-        end: Option<&Bytes>,
-        base: &mut Layers<'_>,
-        layer: &mut Layer,
-    ) -> Result<()> {
-        while let Some((key, _)) = base.peek()
-            && end.is_none_or(|end| key < end)
-        {
-            if !planted!(IncrementLacksDeletion) {
-                self.add(layer, key, None)?;
-            }
-            base.advance()?;
-        }
-        Ok(())
-    }
-
-    fn add(
-        &mut self,
-        layer: &mut Layer,
-        key: &[u8],
-        value: Option<(Summary, &[u8])>,
-    ) -> Result<()> {
-        let writer = match &mut layer.writer {
-            Some(writer) => writer,
-            none => {
-                let (id, number) = (&self.manifest.id, self.file_count);
-                let name = format!("{DATA}/{id}/{}-{number}", layer.partition);
-                none.insert(Writer::new(self.repository, name, self.options.sizes)?)
-            }
-        };
-        writer.add(key, value)?;
-        match writer.is_full() {
-            true => self.end_file(layer).and_then(|()| self.tick()),
-            false => Ok(()),
-        }
-    }
-
-    fn end_file(&mut self, layer: &mut Layer) -> Result<()> {
-        let Some(writer) = layer.writer.take() else {
+    fn end_file(&mut self) -> Result<()> {
+        let Some(writer) = self.layer.writer.take() else {
             return Ok(());
         };
-        let (file, parts) = writer.finish()?;
+        let (mut file, parts) = writer.finish()?;
+        file.checked_at_ms = self.host.now_ms();
         planted!(ManifestFirst => self.put_manifest()?);
-        self.repository.store.put(&file.name, parts)?;
+        self.outbox.push(&file, parts)?;
         self.file_count += 1;
-        let partition = &mut self.manifest.partitions[layer.partition];
+        let partition = &mut self.manifest.partitions[self.layer.partition];
         // Until the partition is complete, the file counts as live, so that the next attempt
-        // builds on it.
+        // compares with it.
         partition.record_bytes = partition.record_bytes.saturating_add(file.record_bytes);
-        partition.layers.resize(layer.index + 1, Vec::new());
-        partition.layers[layer.index].push(file);
+        partition.mark = None;
+        partition.layers.resize(self.layer.index + 1, Vec::new());
+        partition.layers[self.layer.index].push(file);
         Ok(())
-    }
-
-    fn tick(&mut self) -> Result<()> {
-        self.lock.keep()?;
-        if self.host.now_ms().abs_diff(self.saved.1) >= SAVE_EVERY_MS {
-            self.save()?;
-        }
-        let bytes = (self.read_bytes, self.bytes_estimate);
-        self.host.progress("backing up", bytes, "bytes")
     }
 
     fn save(&mut self) -> Result<()> {
         if self.saved.0 == self.file_count {
             return Ok(());
         }
+        self.outbox.flush()?;
         self.lock.renew()?;
         let unfinished = Unfinished {
             is_full: self.is_full,
+            cluster: self.manifest.cluster.clone(),
             partitions: self.manifest.partitions.clone(),
         };
-        self.repository.put_document(UNFINISHED, &unfinished)?;
+        self.repository
+            .put_document(UNFINISHED, self.manifest.feature_level, &unfinished)?;
         self.saved = (self.file_count, self.host.now_ms());
         Ok(())
     }
 
     fn put_manifest(&self) -> Result<()> {
         let name = manifest_name(&self.manifest.id);
-        self.repository.put_document(&name, &self.manifest)
+        self.repository
+            .put_document(&name, self.manifest.feature_level, &self.manifest)
     }
 
     fn commit(&mut self) -> Result<()> {
+        self.outbox.flush()?;
         // An upgrade may have ended meanwhile, and let clients store newer kinds of values.
         self.manifest.feature_level = self.cuts.source()?.level;
         let stored = self.repository.store.list(DATA)?;
@@ -436,6 +390,32 @@ impl Run<'_> {
     }
 }
 
-fn out_of_order() -> Error {
-    Error::Unavailable("the node has sent the records of a cut out of order".to_owned())
+impl Target for Run<'_> {
+    fn add(&mut self, partition: u16, key: &[u8], value: Option<(Summary, &[u8])>) -> Result<()> {
+        let writer = match &mut self.layer.writer {
+            Some(writer) => writer,
+            none => {
+                let name = format!(
+                    "{DATA}/{}/{partition}-{}",
+                    self.manifest.id, self.file_count
+                );
+                none.insert(Writer::new(self.repository, name, self.options.sizes)?)
+            }
+        };
+        writer.add(key, value)?;
+        match writer.is_full() {
+            true => self.end_file().and_then(|()| self.tick(0)),
+            false => Ok(()),
+        }
+    }
+
+    fn tick(&mut self, bytes: u64) -> Result<()> {
+        self.read_bytes += bytes;
+        self.lock.keep()?;
+        if self.host.now_ms().abs_diff(self.saved.1) >= SAVE_EVERY_MS {
+            self.save()?;
+        }
+        let bytes = (self.read_bytes, self.bytes_estimate);
+        self.host.progress("backing up", bytes, "bytes")
+    }
 }

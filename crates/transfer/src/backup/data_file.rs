@@ -19,7 +19,7 @@ use mds_types::{Body, Collection, Epoch, Record, Version};
 use ring::digest::{Context, SHA256};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::block::{Blocks, take};
+use super::block::{Blocks, FORMAT_1, take};
 use super::manifest::DataFile;
 use super::{Repository, Sizes};
 use crate::Result;
@@ -29,8 +29,9 @@ use crate::value::Text;
 /// The longest content of a block.
 const BLOCK_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;
 
-/// A whole file is hashed in parts of this length.
-const HASHED_BYTES: u64 = 256 * 1024;
+/// Files are checked in groups of at most this many, which end when they reach this length.
+const CHECKED_FILES_MAX: usize = 64;
+const CHECKED_BYTES: u64 = 8 * 1024 * 1024;
 
 const DELETED: u8 = 0;
 const STRING: u8 = 1;
@@ -61,6 +62,8 @@ impl Summary {
 /// A record without its value, or a deletion.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
+    /// In a delta, once a cursor has taken it from the start of the key.
+    pub(super) partition: Option<u16>,
     pub(super) key: Bytes,
     /// `None` for a deletion.
     pub(super) summary: Option<Summary>,
@@ -93,13 +96,16 @@ fn take_entry(bytes: &mut Bytes, offset: usize) -> Option<Entry> {
         }),
     };
     Some(Entry {
+        partition: None,
         key,
         summary,
         offset,
     })
 }
 
-fn hex(hash: Context) -> String {
+fn sha256(parts: &[Bytes]) -> String {
+    let mut hash = Context::new(&SHA256);
+    parts.iter().for_each(|part| hash.update(part));
     let hash = hash.finish();
     hash.as_ref().iter().map(|it| format!("{it:02x}")).collect()
 }
@@ -124,7 +130,7 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(repository: &Repository<'_>, name: String, sizes: Sizes) -> Result<Writer> {
         Ok(Writer {
-            blocks: Blocks::new(&name, repository.key.as_ref())?,
+            blocks: Blocks::new(&name, FORMAT_1, repository.key.as_ref())?,
             name,
             sizes,
             index: Vec::new(),
@@ -189,15 +195,15 @@ impl Writer {
         let mut parts = [vec![self.blocks.header, index], self.key_blocks].concat();
         let values_at = length(&parts);
         parts.extend(self.value_blocks);
-        let mut hash = Context::new(&SHA256);
-        parts.iter().for_each(|part| hash.update(part));
         let file = DataFile {
             name: self.name,
             bytes: length(&parts),
-            sha256: hex(hash),
+            sha256: sha256(&parts),
             values_at,
             last_key: Text(self.last_key.into()),
             record_bytes: self.record_bytes,
+            checked_at_ms: 0,
+            offset: 0,
         };
         Ok((file, parts))
     }
@@ -217,6 +223,8 @@ pub(super) struct Reader<'a> {
     /// The key that all of the file's keys are above.
     floor: Bytes,
     pairs: Vec<Pair>,
+    /// The bytes that were fetched when it was opened.
+    fetched: Bytes,
 }
 
 impl<'a> Reader<'a> {
@@ -224,8 +232,15 @@ impl<'a> Reader<'a> {
         repository: &'a Repository<'a>,
         file: &'a DataFile,
         floor: Bytes,
+        fetches_values: bool,
     ) -> Result<Reader<'a>> {
-        let mut start = repository.read(&file.name, 0..file.values_at)?;
+        let length = if fetches_values {
+            file.bytes
+        } else {
+            file.values_at
+        };
+        let fetched = repository.read(&file.name, file.offset..file.offset + length)?;
+        let mut start = fetched.slice(..fetched.len().min(file.values_at as usize));
         let opened = Blocks::open(&file.name, &mut start, repository.key.as_ref());
         let opened = opened.and_then(|blocks| {
             let index = blocks.read(0, &mut start, BLOCK_BYTES_MAX)?;
@@ -238,6 +253,7 @@ impl<'a> Reader<'a> {
                 blocks,
                 floor,
                 pairs,
+                fetched,
             })
         });
         repository.in_file(&file.name, opened)
@@ -245,6 +261,14 @@ impl<'a> Reader<'a> {
 
     pub(super) fn pair_count(&self) -> usize {
         self.pairs.len()
+    }
+
+    /// The key that a pair's keys are above, and its last key.
+    pub(super) fn range_of(&self, pair: usize) -> [&Bytes; 2] {
+        let floor = self.pairs[..pair]
+            .last()
+            .map_or(&self.floor, |it| &it.last_key);
+        [floor, &self.pairs[pair].last_key]
     }
 
     /// The first pair whose last key is not below this one.
@@ -265,8 +289,7 @@ impl<'a> Reader<'a> {
     pub(super) fn entries(&self, pair: usize) -> Result<Vec<Entry>> {
         let number = 2 * pair + 1;
         let mut content = self.content(number, self.pairs[pair].keys.clone())?;
-        let floor = self.pairs[..pair].last().map(|it| &it.last_key);
-        let floor = floor.unwrap_or(&self.floor);
+        let [floor, _] = self.range_of(pair);
         let (mut entries, mut offset) = (Vec::<Entry>::new(), 0_usize);
         while !content.is_empty() {
             let before = entries.last().map_or(floor, |it| &it.key);
@@ -284,8 +307,14 @@ impl<'a> Reader<'a> {
 
     /// Fetches the content of a pair's value block.
     pub(super) fn values(&self, pair: usize) -> Result<Bytes> {
-        let range = self.pairs[pair].values.clone();
-        self.content(2 * pair + 2, self.repository.read(&self.file.name, range)?)
+        let (Range { start, end }, file) = (self.pairs[pair].values.clone(), self.file);
+        let block = match end <= self.fetched.len() as u64 {
+            true => self.fetched.slice(start as usize..end as usize),
+            false => self
+                .repository
+                .read(&file.name, file.offset + start..file.offset + end)?,
+        };
+        self.content(2 * pair + 2, block)
     }
 
     /// The record of an entry, from the values of its pair. It has no version.
@@ -331,26 +360,47 @@ fn pairs_of(file: &DataFile, mut index: Bytes, mut key_blocks: Bytes) -> Option<
     (ends_right && key_blocks.is_empty()).then_some(pairs)
 }
 
-/// Reads a whole file, and compares its length and hash with the manifest's.
-pub(super) fn check(repository: &Repository<'_>, file: &DataFile) -> Result<()> {
-    let (mut hash, mut length) = (Context::new(&SHA256), 0);
-    while length <= file.bytes {
-        let part = repository.read(&file.name, length..length + HASHED_BYTES)?;
-        hash.update(&part);
-        length += part.len() as u64;
-        if (part.len() as u64) < HASHED_BYTES {
-            break;
+/// Reads whole files, several at a time, and compares their lengths and hashes with the manifest's.
+/// `checked` gets the index of each, and what is wrong with it.
+pub(super) fn check_each<'a>(
+    repository: &Repository<'_>,
+    files: impl IntoIterator<Item = &'a DataFile>,
+    mut checked: impl FnMut(usize, Option<String>) -> Result<()>,
+) -> Result<()> {
+    let mut files = files.into_iter().enumerate().peekable();
+    while files.peek().is_some() {
+        let (mut group, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while let Some((at, file)) =
+            files.next_if(|_| group.len() < CHECKED_FILES_MAX && bytes < CHECKED_BYTES)
+        {
+            parts.push((file.name.clone(), file.offset..file.offset + file.bytes + 1));
+            group.push((at, file));
+            bytes += file.bytes;
+        }
+        for ((at, file), content) in group.into_iter().zip(repository.store.get_all(&parts)?) {
+            let named = |why| format!("{}: {why}", repository.store.place(&file.name));
+            checked(at, fault_of(file, content).map(named))?;
         }
     }
-    let outcome = match hex(hash) == file.sha256 {
-        true => Ok(()),
-        false if length < file.bytes => bad_input(format!(
-            "the file is truncated: it has {length} of {} bytes",
-            file.bytes
-        )),
-        false => bad_input("the file is damaged: its SHA-256 differs from that in the manifest"),
+    Ok(())
+}
+
+/// As [`check_each`], but a fault is an error.
+pub(super) fn check_all(repository: &Repository<'_>, files: &[DataFile]) -> Result<()> {
+    check_each(repository, files, |_, fault| {
+        fault.map_or(Ok(()), bad_input)
+    })
+}
+
+fn fault_of(file: &DataFile, content: Option<Bytes>) -> Option<String> {
+    let Some(content) = content else {
+        return Some("the file is missing".to_owned());
     };
-    repository.in_file(&file.name, outcome)
+    let (length, expected) = (content.len() as u64, file.bytes);
+    (sha256(&[content]) != file.sha256).then(|| match length < expected {
+        true => format!("the file is truncated: it has {length} of {expected} bytes"),
+        false => "the file is damaged: its SHA-256 differs from that in the manifest".to_owned(),
+    })
 }
 
 #[cfg(test)]
@@ -427,7 +477,7 @@ mod tests {
 
     #[test]
     fn a_block_does_not_inflate_beyond_its_limit() {
-        let blocks = Blocks::new("f", None).unwrap();
+        let blocks = Blocks::new("f", FORMAT_1, None).unwrap();
         let block = blocks.write(0, &[0; 100_000]).unwrap();
         assert!(block.len() < 1_000);
         assert!(blocks.read(0, &mut block.clone(), 100_000).is_ok());

@@ -1,13 +1,16 @@
-//! Reads the layers of a partition as one sequence of records.
+//! Reads the layers of a partition, and the deltas on top of them, as one sequence of records.
 //!
 //! For each key the newest layer that has it decides. Memory holds one file's keys and one pair of
 //! blocks for each layer. Values are fetched only when they are asked for.
 
-use bytes::Bytes;
+use std::cmp::Ordering;
+
+use bytes::{Buf, Bytes};
 use mds_types::Record;
 
 use super::Repository;
 use super::data_file::{Entry, Reader, Summary};
+use super::delta::Delta;
 use super::manifest::DataFile;
 use crate::Result;
 
@@ -26,12 +29,29 @@ struct Cursor<'a> {
     repository: &'a Repository<'a>,
     files: &'a [DataFile],
     position: Option<Position<'a>>,
+    /// The partition that it shows of a delta.
+    partition: Option<u16>,
+    /// The range of the keys that it is reading, or has failed to read.
+    unread: Option<[Bytes; 2]>,
 }
 
 impl<'a> Cursor<'a> {
+    fn new(repository: &'a Repository<'a>, files: &'a [DataFile], partition: Option<u16>) -> Self {
+        Cursor {
+            repository,
+            files,
+            position: None,
+            partition,
+            unread: None,
+        }
+    }
+
     fn entry(&self) -> Option<&Entry> {
         let position = self.position.as_ref()?;
-        position.entries.get(position.entry)
+        position
+            .entries
+            .get(position.entry)
+            .filter(|it| it.partition == self.partition)
     }
 
     /// Goes to the start of a pair, and reads only what is not at hand.
@@ -46,13 +66,27 @@ impl<'a> Cursor<'a> {
             None => {
                 let floor = self.files[..file].last().map(|it| it.last_key.0.clone());
                 let floor = floor.unwrap_or_default();
-                Reader::open(self.repository, &self.files[file], floor)?
+                self.unread = Some([floor.clone(), self.files[file].last_key.0.clone()]);
+                Reader::open(
+                    self.repository,
+                    &self.files[file],
+                    floor,
+                    self.partition.is_some(),
+                )?
             }
         };
         let pair = pair_in(&reader);
+        self.unread = Some(reader.range_of(pair).map(Bytes::clone));
+        let mut entries = reader.entries(pair)?;
+        self.unread = None;
+        if self.partition.is_some() {
+            entries
+                .iter_mut()
+                .for_each(|it| it.partition = it.key.try_get_u16().ok());
+        }
         self.position = Some(Position {
             file,
-            entries: reader.entries(pair)?,
+            entries,
             reader,
             pair,
             values: None,
@@ -62,10 +96,14 @@ impl<'a> Cursor<'a> {
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<()> {
-        let file = self.files.partition_point(|it| it.last_key.0 < key);
-        self.enter(file, |reader| reader.pair_of(key))?;
+        let prefixed = self.partition.map(|it| [&it.to_be_bytes(), key].concat());
+        let stored = prefixed.as_deref().unwrap_or(key);
+        let file = self.files.partition_point(|it| it.last_key.0 < stored);
+        self.enter(file, |reader| reader.pair_of(stored))?;
         if let Some(position) = &mut self.position {
-            position.entry = position.entries.partition_point(|it| it.key < key);
+            position.entry = position
+                .entries
+                .partition_point(|it| (it.partition, &it.key[..]) < (self.partition, key));
         }
         Ok(())
     }
@@ -99,34 +137,81 @@ impl<'a> Cursor<'a> {
 
 /// A position among the records of a partition. It is at the end until its first seek.
 pub(super) struct Layers<'a> {
+    repository: &'a Repository<'a>,
     /// The newest layer is first.
     cursors: Vec<Cursor<'a>>,
-    /// The cursor that has the present record.
-    first: Option<usize>,
+    /// The cursors that stand at the present key. The first has its record.
+    least: Vec<usize>,
 }
 
 impl<'a> Layers<'a> {
     pub(super) fn new(repository: &'a Repository<'a>, layers: &'a [Vec<DataFile>]) -> Layers<'a> {
-        let cursors = layers.iter().rev().map(|files| Cursor {
-            repository,
-            files,
-            position: None,
-        });
+        let mut all = Layers::of_deltas(repository, &[]);
+        all.enter(0, layers);
+        all
+    }
+
+    /// It shows nothing until it has entered a partition.
+    pub(super) fn of_deltas(repository: &'a Repository<'a>, deltas: &'a [Delta]) -> Layers<'a> {
+        let cursors = deltas
+            .iter()
+            .rev()
+            .map(|it| Cursor::new(repository, &it.files, Some(0)));
         Layers {
+            repository,
             cursors: cursors.collect(),
-            first: None,
+            least: Vec::new(),
         }
+    }
+
+    /// Changes to a partition with these layers. What it has read of the deltas stays at hand.
+    pub(super) fn enter(&mut self, partition: u16, layers: &'a [Vec<DataFile>]) {
+        self.least.clear();
+        self.cursors.retain(|it| it.partition.is_some());
+        self.cursors
+            .iter_mut()
+            .for_each(|it| it.partition = Some(partition));
+        self.cursors.extend(
+            layers
+                .iter()
+                .rev()
+                .map(|files| Cursor::new(self.repository, files, None)),
+        );
+    }
+
+    /// After a failure, the key above which a layer cannot be read, and the last such key.
+    pub(super) fn take_unread(&mut self) -> Option<[Bytes; 2]> {
+        let mut own = self.cursors.iter_mut().filter(|it| it.partition.is_none());
+        own.find_map(|it| it.unread.take())
+    }
+
+    /// Visits the newest entry of each key, deletions too.
+    pub(super) fn for_each_entry(
+        &mut self,
+        mut visit: impl FnMut(&[u8], Option<(Summary, &[u8])>) -> Result<()>,
+    ) -> Result<()> {
+        self.cursors.iter_mut().try_for_each(|it| it.seek(&[]))?;
+        self.find_least();
+        while let Some(record) = self.record()? {
+            let summary = self.peek().map(|(_, it)| it);
+            visit(&record.key, summary.zip(record.value().map(|it| &it[..])))?;
+            self.pass_key()?;
+            self.find_least();
+        }
+        Ok(())
     }
 
     /// The present record, without its value.
     pub(super) fn peek(&self) -> Option<(&Bytes, Summary)> {
-        let entry = self.cursors[self.first?].entry()?;
+        let entry = self.cursors[*self.least.first()?].entry()?;
         Some((&entry.key, entry.summary?))
     }
 
     /// The present record.
     pub(super) fn record(&mut self) -> Result<Option<Record>> {
-        self.first.map_or(Ok(None), |it| self.cursors[it].record())
+        self.least
+            .first()
+            .map_or(Ok(None), |it| self.cursors[*it].record())
     }
 
     /// Goes to the first record whose key is not below this one.
@@ -143,39 +228,50 @@ impl<'a> Layers<'a> {
 
     /// The record at a key. The position is lost.
     pub(super) fn find(&mut self, key: &[u8]) -> Result<Option<Record>> {
-        self.first = None;
-        for cursor in &mut self.cursors {
+        self.least = Vec::from_iter(self.layer_of(key)?);
+        match self.peek() {
+            Some(_) => self.record(),
+            None => Ok(None),
+        }
+    }
+
+    /// The newest layer that has an entry for a key. The position is lost.
+    pub(super) fn layer_of(&mut self, key: &[u8]) -> Result<Option<usize>> {
+        for (at, cursor) in self.cursors.iter_mut().enumerate() {
             cursor.seek(key)?;
-            match cursor.entry().filter(|entry| entry.key == key) {
-                Some(Entry { summary: None, .. }) => break,
-                Some(_) => return cursor.record(),
-                None => {}
+            if cursor.entry().is_some_and(|it| it.key == key) {
+                return Ok(Some(at));
             }
         }
         Ok(None)
     }
 
     fn pass_key(&mut self) -> Result<()> {
-        let Some(first) = self.first else {
-            return Ok(());
-        };
-        // No newer layer has the key.
-        let (newer, older) = self.cursors.split_at_mut(first + 1);
-        let key = newer[first].entry().map(|it| &it.key);
-        for cursor in older {
-            if cursor.entry().map(|it| &it.key) == key {
-                cursor.advance()?;
+        self.least
+            .iter()
+            .try_for_each(|at| self.cursors[*at].advance())
+    }
+
+    fn find_least(&mut self) {
+        let mut least = None;
+        self.least.clear();
+        for (at, cursor) in self.cursors.iter().enumerate() {
+            let Some(entry) = cursor.entry() else {
+                continue;
+            };
+            let order = least.map_or(Ordering::Less, |it| entry.key.cmp(it));
+            if order.is_lt() {
+                least = Some(&entry.key);
+                self.least.clear();
             }
+            self.least.extend(order.is_le().then_some(at));
         }
-        newer[first].advance()
     }
 
     fn skip_deletions(&mut self) -> Result<()> {
         loop {
-            let entries = self.cursors.iter().enumerate();
-            let keys = entries.filter_map(|(at, cursor)| Some((&cursor.entry()?.key, at)));
-            self.first = keys.min().map(|(_, at)| at);
-            if self.first.is_none() || self.peek().is_some() {
+            self.find_least();
+            if self.least.is_empty() || self.peek().is_some() {
                 return Ok(());
             }
             self.pass_key()?;

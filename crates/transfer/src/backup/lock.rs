@@ -15,6 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::repository::discard;
 use super::{Host, Store};
 use crate::{Error, Result};
 
@@ -62,7 +63,7 @@ impl<'a> Lock<'a> {
                 let unchanged = seen.get(&name).filter(|(earlier, _)| *earlier == bytes);
                 let since_ms = unchanged.map_or(waited_ms, |(_, since_ms)| *since_ms);
                 if has_expired || waited_ms - since_ms > EXPIRY_MS {
-                    store.delete(&name)?;
+                    discard(store, &name)?;
                 } else {
                     holder = Some(store.place(&name));
                     seen.insert(name, (bytes, since_ms));
@@ -71,7 +72,7 @@ impl<'a> Lock<'a> {
             let Some(holder) = holder else {
                 return Ok(lock);
             };
-            store.delete(&lock.name)?;
+            discard(store, &lock.name)?;
             if waited_ms > WAIT_MS {
                 return Err(Error::Unavailable(format!(
                     "another `backup create` or `backup prune` is running, and holds {holder}"
@@ -96,7 +97,8 @@ impl<'a> Lock<'a> {
             let number = name.get(LOCKS.len() + 1..).unwrap_or_default();
             number.len() == 16 && number.bytes().all(|it| it.is_ascii_hexdigit())
         };
-        let names = self.store.list(LOCKS)?.into_keys();
+        let files = self.store.list(LOCKS)?.into_iter();
+        let names = files.filter_map(|(name, bytes)| (bytes > 0).then_some(name));
         Ok(names.filter(|it| *it != self.name && is_lock(it)).collect())
     }
 
@@ -118,8 +120,8 @@ impl<'a> Lock<'a> {
     /// Checks that no other command has taken the lock over, and renews it.
     pub(super) fn renew(&mut self) -> Result<()> {
         match self.store.get(&self.name, 0..LOCK_BYTES_MAX)? {
-            Some(_) => self.write(),
-            None => Err(Error::Unavailable(format!(
+            Some(content) if !content.is_empty() => self.write(),
+            _ => Err(Error::Unavailable(format!(
                 "{} has expired, and another command has taken over",
                 self.store.place(&self.name)
             ))),
@@ -130,6 +132,6 @@ impl<'a> Lock<'a> {
 impl Drop for Lock<'_> {
     fn drop(&mut self) {
         // If this fails, the lock expires.
-        let _ = self.store.delete(&self.name);
+        let _ = discard(self.store, &self.name);
     }
 }

@@ -8,6 +8,10 @@ use mds_types::limits::SLOT_COUNT;
 use serde::{Deserialize, Serialize};
 
 use super::FILE_BYTES_MAX;
+use super::delta::Delta;
+use super::events::Outline;
+use super::mark::Mark;
+use super::tally::Tally;
 use crate::error::bad_input;
 use crate::value::Text;
 use crate::{Keyspace, Result, keyspace_name};
@@ -21,7 +25,7 @@ const TIME: &str = "%Y%m%dT%H%M%SZ";
 /// The name of the Cluster port's keyspace. A database is named by its number.
 const CLUSTER: &str = "cluster";
 
-/// One backup.
+/// One backup, or one instant of its chain.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Manifest {
     /// Its name: the time at which it began, and a random number.
@@ -37,6 +41,12 @@ pub struct Manifest {
     /// What it lacks or may lack, in sentences. Empty if it is complete.
     pub gaps: Vec<String>,
     pub(super) partitions: Vec<Partition>,
+    /// How long the deltas on top of it are kept. Zero unless it is the base of a chain.
+    #[serde(default)]
+    pub deltas_kept_ms: u64,
+    /// The deltas that a reader applies, the oldest first.
+    #[serde(skip)]
+    pub(super) deltas: Vec<Delta>,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -49,6 +59,17 @@ pub(super) struct Partition {
     pub(super) record_bytes: u64,
     /// The oldest layer is first. The files of a layer are in the order of their keys.
     pub(super) layers: Vec<Vec<DataFile>>,
+    /// Whether `keys` and `record_bytes` are estimates.
+    #[serde(default)]
+    pub(super) is_estimated: bool,
+    /// The timestamp of the last flush of each database.
+    #[serde(default)]
+    pub(super) flushes: BTreeMap<u8, u64>,
+    #[serde(default)]
+    pub(super) tally: Tally,
+    /// It belongs to exactly these layers.
+    #[serde(default)]
+    pub(super) mark: Option<Mark>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -61,6 +82,12 @@ pub(super) struct DataFile {
     pub(super) last_key: Text,
     /// The length of the keys and values in it.
     pub(super) record_bytes: u64,
+    /// When it was written or last read back.
+    #[serde(default)]
+    pub(super) checked_at_ms: u64,
+    /// Where it begins, if it follows the head of a delta.
+    #[serde(skip)]
+    pub(super) offset: u64,
 }
 
 /// A new ID, which sorts after `newest` even if the clock is behind.
@@ -116,6 +143,29 @@ impl Partition {
     }
 }
 
+/// Whether these files can be read as one layer.
+pub(super) fn is_layer(files: &[DataFile]) -> bool {
+    let fits = |it: &DataFile| it.values_at <= it.bytes && it.bytes <= FILE_BYTES_MAX;
+    files.is_sorted_by(|a, b| a.last_key < b.last_key) && files.iter().all(fits)
+}
+
+pub(super) fn outline_of(partitions: &[Partition], at_ms: u64, gaps: Vec<String>) -> Outline {
+    let mut outline = Outline {
+        at_ms,
+        gaps,
+        ..Outline::default()
+    };
+    for partition in partitions {
+        for (name, count) in &partition.keys {
+            let total = outline.keys.entry(name.clone()).or_default();
+            *total = total.saturating_add(*count);
+        }
+        outline.flushes.extend(&partition.flushes);
+        outline.is_estimated |= partition.is_estimated;
+    }
+    outline
+}
+
 /// Checks what readers rely on.
 pub(super) fn check_partitions(partitions: &[Partition]) -> Result<()> {
     if !partitions.len().is_power_of_two() || partitions.len() > SLOT_COUNT.into() {
@@ -126,13 +176,7 @@ pub(super) fn check_partitions(partitions: &[Partition]) -> Result<()> {
             let rest = writer_of(&file.name).map_or("", |(_, rest)| rest);
             !rest.is_empty() && rest.bytes().all(|it| it.is_ascii_digit() || it == b'-')
         };
-        let is_sorted = |it: &Vec<DataFile>| it.is_sorted_by(|a, b| a.last_key < b.last_key);
-        let layers = &partition.layers;
-        let fits = |it: &DataFile| it.values_at <= it.bytes && it.bytes <= FILE_BYTES_MAX;
-        if layers.len() > LAYERS_MAX
-            || !layers.iter().all(is_sorted)
-            || !partition.files().all(fits)
-        {
+        if partition.layers.len() > LAYERS_MAX || !partition.layers.iter().all(|it| is_layer(it)) {
             return bad_input(format!("the layers of partition {number} are malformed"));
         }
         if let Some(file) = partition.files().find(|file| !is_own(file)) {
@@ -145,6 +189,45 @@ pub(super) fn check_partitions(partitions: &[Partition]) -> Result<()> {
 impl Manifest {
     pub(super) fn files(&self) -> impl Iterator<Item = &DataFile> {
         self.partitions.iter().flat_map(Partition::files)
+    }
+
+    /// This backup at the instant that a path of deltas leads to.
+    pub(super) fn with(mut self, deltas: Vec<Delta>) -> Manifest {
+        if let Some(last) = deltas.last().cloned() {
+            self.id = format!("{}@{}", self.id, last.outline.at_ms);
+            self.partitions
+                .iter_mut()
+                .for_each(|it| it.taken_at_ms = last.outline.at_ms);
+            (self.feature_level, self.gaps) = (last.feature_level, last.outline.gaps);
+            (self.users, self.database_limits) = (last.users, last.database_limits);
+        }
+        Manifest { deltas, ..self }
+    }
+
+    pub(super) fn outline(&self) -> Outline {
+        match self.deltas.last() {
+            Some(last) => last.outline.clone(),
+            None => outline_of(&self.partitions, self.instant_ms(), self.gaps.clone()),
+        }
+    }
+
+    /// Whether a keyspace is left out, because it was closed.
+    pub(super) fn lacks(&self, keyspace: Keyspace) -> bool {
+        self.gaps.contains(&gap_of(keyspace))
+    }
+
+    /// Whether its numbers of keys are estimates.
+    pub fn is_estimated(&self) -> bool {
+        self.outline().is_estimated
+    }
+
+    /// The instant of its newest cut. It has no write that began later.
+    pub fn instant_ms(&self) -> u64 {
+        self.partitions
+            .iter()
+            .map(|it| it.taken_at_ms)
+            .max()
+            .unwrap_or_default()
     }
 
     /// The number of partitions.
@@ -160,11 +243,11 @@ impl Manifest {
 
     /// The number of keys in each keyspace that has any.
     pub fn keys(&self) -> BTreeMap<Keyspace, u64> {
-        let count = |keyspace| {
-            let (name, all) = (name_of(keyspace), self.partitions.iter());
-            sum(all.filter_map(|it| it.keys.get(&name).copied()))
-        };
-        let counts = all_keyspaces().map(|keyspace| (keyspace, count(keyspace)));
+        let (keys, keyspaces) = (
+            self.outline().keys,
+            all_keyspaces().filter(|it| !self.lacks(*it)),
+        );
+        let counts = keyspaces.filter_map(|it| Some((it, *keys.get(&name_of(it))?)));
         counts.filter(|(_, count)| *count > 0).collect()
     }
 

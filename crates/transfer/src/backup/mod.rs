@@ -9,7 +9,11 @@
 //! | `manifest.rs` | the document that makes files a backup |
 //! | `layers.rs` | a partition's full layer and its increments, read as one |
 //! | `repository.rs`, `lock.rs` | the backups in one location, and who may change them |
-//! | `create.rs`, `prune.rs` | the flows that change a location |
+//! | `diff.rs`, `mark.rs`, `tally.rs` | what has changed since the last cut |
+//! | `create.rs`, `scrub.rs`, `outbox.rs` | taking a backup |
+//! | `chain.rs`, `delta.rs`, `events.rs` | continuing one with deltas |
+//! | `prune.rs`, `retention.rs` | deleting backups |
+//! | `timeline.rs`, `time.rs`, `history.rs` | finding an instant |
 //! | `contents.rs`, `verify.rs`, `restore.rs` | the flows that read a backup |
 //! | `skipped.rs` | the keys that a restore leaves as the target has them |
 //!
@@ -23,33 +27,52 @@
 //!    declared length is compared with the bytes at hand, and never decides an allocation.
 
 mod block;
+mod chain;
 mod contents;
 mod create;
 mod data_file;
+mod delta;
+mod diff;
+mod events;
+mod history;
 mod layers;
 mod lock;
 mod manifest;
+mod mark;
+mod outbox;
 mod prune;
 mod repository;
 mod restore;
+mod retention;
+mod scrub;
 mod skipped;
+mod tally;
+pub mod time;
+mod timeline;
 mod verify;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use mds_types::changes::ChangePage;
 
 pub use self::block::SecretKey;
+pub use self::chain::{Chain, Merge};
 pub use self::contents::{Contents, Names};
 pub use self::create::{Create, Created};
+pub use self::delta::Delta;
+pub use self::events::{Event, EventKind, before_last_flush};
+pub use self::history::history;
 pub use self::manifest::Manifest;
 pub use self::prune::{Pruned, Retention, prune};
 pub use self::repository::Repository;
 pub use self::restore::{Existing, Restore, Restored, Settings};
+pub use self::retention::Keep;
 pub use self::skipped::{Skipped, SkippedKey};
+pub use self::timeline::{Span, Timeline};
 pub use self::verify::{Verified, verify};
-use crate::cut::{Cut, Source, Wanted};
+use crate::cut::{Cut, Query, Source, Wanted};
 use crate::{Page, Result};
 
 /// No file of a backup is longer.
@@ -109,6 +132,10 @@ pub trait Cuts {
 
     /// A partition's records behind a key. `None` if the cut can no longer be read.
     fn page(&self, token: &str, after: Option<Bytes>) -> Result<Option<Page>>;
+
+    /// For a cut that tracks changes, a page for each of the first queries, or `None` if the changes
+    /// are unknown. Empty if the cut can no longer be read.
+    fn changes(&self, queries: &[Query]) -> Result<Vec<Option<ChangePage>>>;
 
     /// Ends a cut. If that fails, the cut ends by itself.
     fn release(&self, id: &str);

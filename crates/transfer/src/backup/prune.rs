@@ -1,4 +1,4 @@
-//! `backup prune`: deletes manifests, and then the data files that no manifest names.
+//! `backup prune`: deletes manifests, and then the data files and deltas that no manifest needs.
 //!
 //! **Invariant**: nothing is deleted unless every manifest that stays could be read.
 
@@ -6,23 +6,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mds_types::planted;
 
+use super::delta::{DELTAS, owner_of};
 use super::lock::Lock;
 use super::manifest::{time_of, writer_of};
 use super::repository::{DATA, manifest_name};
+use super::retention::{Keep, Kept};
 use super::{Host, Repository};
 use crate::error::refuse;
 use crate::{Error, Result};
 
+/// The files that are deleted between two looks at the lock.
+const DELETED_AT_A_TIME: usize = 128;
+
 /// Which backups stay.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Retention {
-    /// Those that either rule keeps, and always the newest complete one of each cluster.
-    Newest {
-        /// The number of complete backups of each cluster. Incomplete ones among them stay too.
-        count: u32,
-        /// The age up to which backups stay.
-        within_ms: u64,
-    },
+    /// Those that the rules keep, and the bases of deltas that have not expired.
+    Newest(Keep),
     /// All but the one whose ID begins like this.
     AllBut(String),
 }
@@ -52,7 +52,7 @@ pub fn prune(
     // A location without backups is more likely a wrong one than garbage.
     let named = match retention {
         Retention::AllBut(wanted) => Some(repository.find(Some(wanted))?),
-        Retention::Newest { .. } => repository.find(None).map(|_| None)?,
+        Retention::Newest(_) => repository.find(None).map(|_| None)?,
     };
     let lock = (!is_dry_run).then(|| Lock::take(store, host, seed));
     let mut lock = lock.transpose()?;
@@ -61,7 +61,13 @@ pub fn prune(
         host.progress(work, (done as u64, total as u64), "files")
     };
     let (mut pruned, mut needed) = (Pruned::default(), BTreeSet::new());
-    let mut newer_complete = BTreeMap::<String, u32>::new();
+    let mut kept = BTreeMap::<String, Kept>::new();
+    // The last instant of each chain. Those that stay are taken out.
+    let (mut deltas, mut expired_chains) = (store.list(DELTAS)?, BTreeMap::<String, u64>::new());
+    for (base, (_, to_ms)) in deltas.keys().filter_map(|name| owner_of(name)) {
+        let last_ms = expired_chains.entry(base.to_owned()).or_default();
+        *last_ms = to_ms.max(*last_ms);
+    }
     let (ids, mut knows_all_files) = (repository.ids()?, true);
     for (done, id) in ids.iter().rev().enumerate() {
         tick("reading manifests", done, ids.len())?;
@@ -85,15 +91,25 @@ pub fn prune(
             }
             other => other?,
         };
-        let newer = newer_complete.entry(manifest.cluster.clone()).or_default();
-        let stays = match *retention {
-            Retention::AllBut(_) => named.as_ref() != Some(id),
-            Retention::Newest { count, within_ms } => {
-                let age_ms = host.now_ms().saturating_sub(time_of(id).unwrap_or(0));
-                *newer < count.max(1) || age_ms < within_ms
+        let kept = kept.entry(manifest.cluster.clone()).or_default();
+        let (began_ms, now_ms) = (time_of(id).unwrap_or(0), host.now_ms());
+        let (stays, keeps_deltas) = match retention {
+            Retention::AllBut(_) => [named.as_ref() != Some(id); 2].into(),
+            Retention::Newest(rules) => {
+                let last_ms = expired_chains
+                    .get(id)
+                    .copied()
+                    .unwrap_or(manifest.instant_ms());
+                let keeps_deltas =
+                    kept.is_empty() || now_ms.saturating_sub(last_ms) < manifest.deltas_kept_ms;
+                let is_kept = kept.keeps(rules, began_ms, manifest.gaps.is_empty(), now_ms);
+                let is_spared = rules.spares_others && manifest.deltas_kept_ms == 0;
+                (is_kept || is_spared || keeps_deltas, keeps_deltas)
             }
         };
-        *newer += u32::from(manifest.gaps.is_empty());
+        if keeps_deltas {
+            expired_chains.remove(id);
+        }
         let files = manifest.files().map(|file| file.name.clone());
         if stays {
             needed.extend(files);
@@ -111,17 +127,25 @@ pub fn prune(
         needed.extend(partition.files().map(|file| file.name.clone()));
     }
     let mut garbage = store.list(DATA)?;
-    garbage.retain(|name, _| knows_all_files && writer_of(name).is_some());
-    garbage.retain(|name, _| !needed.contains(name));
+    garbage.retain(|name, _| writer_of(name).is_some() && !needed.contains(name));
+    deltas.retain(|name, _| owner_of(name).is_some_and(|it| expired_chains.contains_key(it.0)));
+    garbage.append(&mut deltas);
+    garbage.retain(|_, _| knows_all_files);
     pruned.freed_bytes = garbage.values().sum();
     if is_dry_run {
         return Ok(pruned);
     }
     let total = pruned.deleted.len() + garbage.len();
-    let manifests = pruned.deleted.iter().map(|id| manifest_name(id));
-    for (done, name) in manifests.chain(garbage.into_keys()).enumerate() {
+    let manifests = Vec::from_iter(pruned.deleted.iter().map(|id| manifest_name(id)));
+    // From the end of each chain, so that an interruption leaves its beginning usable.
+    let (garbage, mut done) = (Vec::from_iter(garbage.into_keys().rev()), 0);
+    for names in manifests
+        .chunks(DELETED_AT_A_TIME)
+        .chain(garbage.chunks(DELETED_AT_A_TIME))
+    {
         tick("deleting", done, total)?;
-        store.delete(&name)?;
+        store.delete_all(names)?;
+        done += names.len();
     }
     Ok(pruned)
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! backups/ID                  a manifest
 //! data/ID/PARTITION-NUMBER    a data file, under the ID of the run that wrote it
+//! deltas/ID/FROM-TO           a delta on top of a backup
 //! unfinished                  the files of a run that has not ended
 //! locks/NUMBER                a command that is changing the location
 //! ```
@@ -10,10 +11,11 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use mds_types::FeatureLevel;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::block::Blocks;
+use super::block::{Blocks, FORMAT, FORMAT_1};
 use super::manifest::{Partition, check_partitions, time_of};
 use super::{FILE_BYTES_MAX, Manifest, SecretKey, Store};
 use crate::error::{bad_input, refuse};
@@ -31,6 +33,9 @@ const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub(super) struct Unfinished {
     /// Whether they share no file with a backup.
     pub(super) is_full: bool,
+    /// The cluster whose positions they have.
+    #[serde(default)]
+    pub(super) cluster: String,
     pub(super) partitions: Vec<Partition>,
 }
 
@@ -44,6 +49,15 @@ pub struct Repository<'a> {
 
 pub(super) fn manifest_name(id: &str) -> String {
     format!("{MANIFESTS}/{id}")
+}
+
+/// Deletes a lock or `unfinished`. Credentials that may not delete leave it empty, which counts as
+/// absent.
+pub(super) fn discard(store: &dyn Store, name: &str) -> Result<()> {
+    match store.delete(name) {
+        Err(Error::Refused(_)) => store.put(name, Vec::new()),
+        other => other,
+    }
 }
 
 impl Repository<'_> {
@@ -61,22 +75,53 @@ impl Repository<'_> {
         self.store.get(name, range)?.map_or_else(missing, Ok)
     }
 
-    pub(super) fn put_document(&self, name: &str, document: &impl Serialize) -> Result<()> {
+    /// Stores a document of a cluster with this feature level.
+    pub(super) fn put_document(
+        &self,
+        name: &str,
+        level: u32,
+        document: &impl Serialize,
+    ) -> Result<()> {
+        self.store
+            .put(name, self.encode_document(name, level, document)?)
+    }
+
+    pub(super) fn encode_document(
+        &self,
+        name: &str,
+        level: u32,
+        document: &impl Serialize,
+    ) -> Result<Vec<Bytes>> {
         let json = serde_json::to_vec(document).map_err(std::io::Error::from)?;
         if json.len() > DOCUMENT_BYTES_MAX {
             return refuse("the backup has more files than a manifest can name");
         }
-        let blocks = Blocks::new(name, self.key.as_ref())?;
+        let format = if level < FeatureLevel::DELTAS.0 {
+            FORMAT_1
+        } else {
+            FORMAT
+        };
+        let blocks = Blocks::new(name, format, self.key.as_ref())?;
         let block = blocks.write(0, &json)?;
-        self.store.put(name, vec![blocks.header, block])
+        Ok(vec![blocks.header, block])
     }
 
     fn document<T: DeserializeOwned>(&self, name: &str, mut file: Bytes) -> Result<T> {
-        let blocks = Blocks::open(name, &mut file, self.key.as_ref())?;
-        let json = blocks.read(0, &mut file, DOCUMENT_BYTES_MAX)?;
-        if !file.is_empty() {
-            return bad_input("the file is damaged: it has bytes behind its end");
+        let document = self.take_document(name, &mut file)?;
+        match file.is_empty() {
+            true => Ok(document),
+            false => bad_input("the file is damaged: it has bytes behind its end"),
         }
+    }
+
+    /// Takes a document from the start of a file.
+    pub(super) fn take_document<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        file: &mut Bytes,
+    ) -> Result<T> {
+        let json =
+            Blocks::open(name, file, self.key.as_ref())?.read(0, file, DOCUMENT_BYTES_MAX)?;
         serde_json::from_slice(&json).or_else(|why| bad_input(format!("it is malformed: {why}")))
     }
 

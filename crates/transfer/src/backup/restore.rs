@@ -5,7 +5,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. The cluster changes only after every file that the restore needs has matched its hash.
+//! 1. The cluster changes only after every file that the restore needs has matched its hash, or
+//!    the user has chosen to skip damage.
 //! 2. No page of the backup is stored. Its tree may be alive in the target, or declared garbage, so
 //!    a long value is built again by ordinary commands.
 //! 3. Only keys with the chosen prefix are written or deleted.
@@ -20,11 +21,11 @@ use mds_types::database::{LIBRARIES, client_key};
 use mds_types::slot::{slot_of, tag_of_slot};
 use mds_types::{Body, Record};
 
-use super::manifest::gap_of;
+use super::manifest::{all_keyspaces, gap_of};
 use super::{Contents, Host, Manifest, Skipped, data_file};
 use crate::builder::{BYTES_MAX, Builder, Command, word};
 use crate::cut::Source;
-use crate::error::refuse;
+use crate::error::{bad_input, refuse};
 use crate::export::Reader;
 use crate::value::Text;
 use crate::{
@@ -130,7 +131,9 @@ impl Restore {
         before_opening: &dyn Fn() -> Result<()>,
     ) -> Result<Restored> {
         let (targets, counts) = self.choose(contents)?;
-        self.check_files(contents, &targets, host)?;
+        if contents.losses().is_none() {
+            self.check_files(contents, &targets, host)?;
+        }
         let libraries = self.has_libraries.then(|| contents.libraries());
         let libraries = libraries.transpose()?.unwrap_or_default();
         let mut restored = Restored {
@@ -138,7 +141,7 @@ impl Restore {
             libraries: libraries.len(),
             ..Restored::default()
         };
-        let mut session = Session::begin(cluster, &self.plan(contents.manifest, &targets))?;
+        let mut session = Session::begin(cluster, &self.plan(contents, &targets))?;
         if session.is_resumed {
             host.note("resuming the restore that was interrupted");
         }
@@ -201,11 +204,12 @@ impl Restore {
             return not_named(&format!("is incomplete: {gap}"));
         }
         if targets.is_empty() {
-            targets = keys.keys().map(|it| (*it, *it)).collect();
+            targets = all_keyspaces().map(|it| (it, it)).collect();
         }
+        let is_counted = !manifest.is_estimated() && contents.losses().is_none();
         let mut counts = BTreeMap::new();
         for (&from, &into) in &targets {
-            let count = match self.prefix.is_empty() && from == into {
+            let count = match is_counted && self.prefix.is_empty() && from == into {
                 true => keys.get(&from).copied().unwrap_or(0),
                 false => self.count(contents, from, into)?,
             };
@@ -256,16 +260,17 @@ impl Restore {
         let partitions = BTreeSet::from_iter(needed.chain(libraries)).into_iter();
         let partitions = partitions.map(|it| &contents.manifest.partitions[usize::from(it)]);
         let files = Vec::from_iter(partitions.flat_map(|it| it.files()));
-        for (done, file) in (0..).zip(&files) {
-            host.progress("checking", (done, files.len() as u64), "files")?;
-            data_file::check(contents.repository, file)?;
-        }
-        Ok(())
+        data_file::check_each(contents.repository, files.iter().copied(), |done, fault| {
+            fault.map_or(Ok(()), bad_input)?;
+            host.progress("checking", (done as u64, files.len() as u64), "files")
+        })
     }
 
-    fn plan(&self, manifest: &Manifest, targets: &BTreeMap<Keyspace, Keyspace>) -> Plan {
-        let (id, keeps_existing) = (&manifest.id, self.existing == Existing::Kept);
-        let choices = format!("{targets:?} {:?} {keeps_existing}", self.prefix);
+    fn plan(&self, contents: &Contents<'_>, targets: &BTreeMap<Keyspace, Keyspace>) -> Plan {
+        let (id, keeps_existing) = (&contents.manifest.id, self.existing == Existing::Kept);
+        let mut choices = format!("{targets:?} {:?} {keeps_existing}", self.prefix);
+        // Other damage gives other commands.
+        choices.extend(contents.losses().into_iter().flatten());
         let choices = xxhash_rust::xxh3::xxh3_128(choices.as_bytes());
         let prefix = match keeps_existing {
             true => Bytes::from_static(SCRATCH),

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use mds_types::database::client_key;
-
-use super::create::keyspace_of;
+use super::contents::keyspace_of;
+use super::layers::Layers;
 use super::manifest::name_of;
 use super::{Contents, Host, data_file};
 use crate::error::{bad_input, shown};
-use crate::{Error, Piece, Result, Sink};
+use crate::{Error, Result};
 
 /// What a verification has found.
 #[derive(Clone, PartialEq, Eq, Default, Debug, serde::Serialize)]
@@ -32,14 +31,6 @@ impl Verified {
     }
 }
 
-struct Nowhere;
-
-impl Sink for Nowhere {
-    fn piece(&mut self, _: Piece) -> Result<()> {
-        Ok(())
-    }
-}
-
 /// Checks the hash of every file and value, decodes every collection with all its pages, and
 /// counts the keys.
 ///
@@ -50,19 +41,27 @@ pub fn verify(contents: &Contents<'_>, host: &dyn Host) -> Result<Verified> {
     let partitions = &contents.manifest.partitions;
     let total = partitions.iter().map(|it| it.record_bytes);
     let total = total.fold(0, u64::saturating_add);
+    // The hashes of deltas were checked when the instant was opened.
+    found.files = contents
+        .manifest
+        .deltas
+        .iter()
+        .map(|it| it.files.len() as u64)
+        .sum();
+    let mut layers = contents.layers();
     for (number, partition) in (0..).zip(partitions) {
         let faults = found.faults.len();
-        for file in partition.files() {
-            host.progress("verifying", (done, total), "bytes")?;
-            found.add(data_file::check(contents.repository, file))?;
+        data_file::check_each(contents.repository, partition.files(), |_, fault| {
+            found.faults.extend(fault);
             found.files += 1;
-        }
+            host.progress("verifying", (done, total), "bytes")
+        })?;
         if found.faults.len() == faults {
             let mut progress = |bytes| {
                 done += bytes;
                 host.progress("verifying", (done, total), "bytes")
             };
-            let keys = read_partition(contents, number, &mut progress);
+            let keys = read_partition(contents, &mut layers, number, &mut progress);
             let read = keys.map(|keys| found.keys += keys);
             found.add(read)?;
         }
@@ -74,12 +73,13 @@ pub fn verify(contents: &Contents<'_>, host: &dyn Host) -> Result<Verified> {
 }
 
 /// Returns the number of its keys.
-fn read_partition(
-    contents: &Contents<'_>,
+fn read_partition<'a>(
+    contents: &Contents<'a>,
+    layers: &mut Layers<'a>,
     number: u16,
     progress: &mut dyn FnMut(u64) -> Result<()>,
 ) -> Result<u64> {
-    let (mut layers, reader) = (contents.layers(number), contents.reader());
+    let (at_ms, reader) = (contents.enter(layers, number), contents.reader());
     let mut keys = BTreeMap::new();
     layers.seek(&[])?;
     while let Some((key, summary)) = layers.peek() {
@@ -87,17 +87,19 @@ fn read_partition(
             return bad_input(format!("{} is not a key of partition {number}", shown(key)));
         }
         progress((key.len() + summary.length) as u64)?;
-        if let (Some(keyspace), Some(record)) = (keyspace_of(key, summary), layers.record()?) {
-            *keys.entry(keyspace).or_insert(0) += 1;
-            if summary.collection.is_some() {
-                let name = client_key(&record.key);
-                contents.read(&reader, record, &name, &mut Nowhere)?;
+        match keyspace_of(key, summary, at_ms) {
+            Some(keyspace) => {
+                *keys.entry(keyspace).or_insert(0) += 1;
+                contents.check(&reader, layers)?;
             }
+            None => drop(layers.record()?),
         }
         layers.advance()?;
     }
     let keys = BTreeMap::from_iter(keys.into_iter().map(|(it, count)| (name_of(it), count)));
-    match keys == contents.manifest.partitions[usize::from(number)].keys {
+    let partition = &contents.manifest.partitions[usize::from(number)];
+    let is_counted = !partition.is_estimated && contents.manifest.deltas.is_empty();
+    match !is_counted || keys == partition.keys {
         true => Ok(keys.values().sum()),
         false => bad_input(format!(
             "partition {number} has another number of keys than its manifest says"

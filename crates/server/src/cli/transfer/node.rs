@@ -61,12 +61,16 @@ fn load_parameter(load: Option<u64>) -> String {
 
 impl Node {
     pub(super) fn connect(args: &NodeArgs) -> Result<Node, Failure> {
-        Ok(Node {
-            client: args.client()?,
+        args.client().map(Node::of)
+    }
+
+    pub(super) fn of(client: Client) -> Node {
+        Node {
+            client,
             has_answered: AtomicBool::new(false),
             rate: Rate::default(),
             is_interruptible: AtomicBool::new(false),
-        })
+        }
     }
 
     /// Makes one request fail after Ctrl-C. The later ones can then clean up.

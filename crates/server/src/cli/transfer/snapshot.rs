@@ -11,6 +11,7 @@ use mds_types::database::{LIBRARIES, prefix};
 use mds_types::slot::partition_of;
 use ureq::http::Method;
 
+use super::backup::cuts::{COMMAND, Snapshots};
 use super::node::{Node, now_ms, strange};
 use crate::client::Call;
 use crate::output;
@@ -93,7 +94,7 @@ pub(super) fn read_cut<T>(
         ..Wanted::default()
     };
     loop {
-        let (cut, is_lost) = (node.take(&wanted)?, Cell::new(false));
+        let (cut, is_lost) = (Snapshots(node, COMMAND).take(&wanted)?, Cell::new(false));
         let pins = NodePins { node, is_lost };
         let records = Pinned {
             pins: &pins,
@@ -105,7 +106,7 @@ pub(super) fn read_cut<T>(
             closed: cut.closed(),
             at_ms: Some(cut.at_ms),
         });
-        node.release(&cut.id);
+        Snapshots(node, COMMAND).release(&cut.id);
         match outcome {
             Err(error) if pins.is_lost.get() && restarts > 0 => {
                 output::note(format!("{error}; starting over"));

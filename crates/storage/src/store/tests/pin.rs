@@ -107,14 +107,98 @@ fn a_pin_has_what_is_flushed_while_it_is_taken() {
     });
 }
 
+fn tracked_pin(store: &mut Store, life: u64) -> (Pin, Since) {
+    store.track_changes(life).unwrap();
+    let (pin, partition) = (store.pin(&ALL).unwrap(), partition_of(b"{p}", 4));
+    let since = Since {
+        settled: pin.ledger().partition(partition).settled,
+        position: Some(pin.position(partition)),
+    };
+    (pin, since)
+}
+
+/// The changed keys, without their hash tag.
+fn changed(pin: &Pin, since: Since) -> Option<String> {
+    let page = pin.changes(
+        (partition_of(b"{p}", 4), &[]),
+        since,
+        (None, &[]),
+        limit(100),
+    );
+    Some(
+        page.unwrap()?
+            .records
+            .iter()
+            .map(|it| char::from(it.key[3]))
+            .collect(),
+    )
+}
+
+fn flush_all(store: &mut Store) {
+    store.freeze().unwrap();
+    while store.flusher().work().unwrap() {}
+}
+
 #[test]
-fn only_a_large_table_is_frozen_for_a_pin() {
-    let mut store = Bench::new().open();
-    let records = (0..5_000).map(|number| record(&format!("k{number}"), 1, "v"));
-    let records: Vec<Record> = records.collect();
-    for (part, frozen) in [(&records[..10], 0), (&records[10..], 1)] {
-        store.merge(part).unwrap();
-        store.prepare_pin().unwrap();
-        assert_eq!(store.reader().stats().frozen_tables, frozen);
+fn changes_are_exact_in_memory_and_by_segment_after_collection_and_a_restart() {
+    let bench = Bench::new();
+    let mut store = bench.open();
+    merge(&mut store, "{p}a", 100);
+    flush_all(&mut store);
+    merge(&mut store, "{p}b", 101);
+    merge(&mut store, "{p}c", 102);
+    let (_, since) = tracked_pin(&mut store, 1);
+    merge(&mut store, "{p}c", 103);
+    flush_all(&mut store);
+    merge(&mut store, "{p}d", 104);
+    let (pin, latest) = tracked_pin(&mut store, 1);
+    merge(&mut store, "{p}e", 105);
+    assert_eq!(changed(&pin, since).unwrap(), "cd");
+    assert_eq!(changed(&pin, latest).unwrap(), "");
+    settle_and_collect(&mut store, 5);
+    flush_all(&mut store);
+    store.reader().drop_collected_index().unwrap();
+    drop((pin, store));
+
+    let mut store = bench.open();
+    assert_eq!(
+        changed(&tracked_pin(&mut store, 2).0, since).unwrap(),
+        "bcde"
+    );
+    // Without a backup for so long, the rows go.
+    settle_and_collect(&mut store, 1_000);
+    store.reader().drop_collected_index().unwrap();
+    assert_eq!(store.reader().stats().run_files, 0);
+    let position = None;
+    assert_eq!(
+        changed(&tracked_pin(&mut store, 2).0, Since { position, ..since }),
+        None
+    );
+}
+
+#[test]
+fn changes_are_unknown_in_an_older_copy_of_the_store_and_after_a_wipe() {
+    let benches = [Bench::new(), Bench::new()];
+    let [mut store, copy] = benches.each_ref().map(|bench| {
+        let mut store = bench.open();
+        tracked_pin(&mut store, 1);
+        store
+    });
+    merge(&mut store, "{p}a", 100);
+    flush_all(&mut store);
+    let (_, since) = tracked_pin(&mut store, 1);
+    drop(copy);
+    for life in 2..4 {
+        let mut copy = benches[1].open();
+        merge(&mut copy, "{p}b", 100 + life);
+        flush_all(&mut copy);
+        assert_eq!(changed(&tracked_pin(&mut copy, life).0, since), None);
     }
+
+    store.begin_wipe(&ALL).unwrap();
+    while store.continue_wipe().unwrap() != WipeProgress::Done {
+        store.flusher().work().unwrap();
+    }
+    store.hold(&ALL).unwrap();
+    assert_eq!(changed(&tracked_pin(&mut store, 1).0, since), None);
 }

@@ -4,17 +4,19 @@ use mds_types::random::SplitMix64;
 
 use super::*;
 
-const KEEP_ONE: Retention = Retention::Newest {
+const KEEP_ONE: Retention = Retention::Newest(Keep {
     count: 1,
     within_ms: 0,
-};
+    periods: [0; 4],
+    spares_others: false,
+});
 
-fn change(cluster: &Fake, random: &mut SplitMix64) {
+pub(super) fn change(cluster: &Fake, random: &mut SplitMix64) {
     let (keyspace, name) = [(Some(1), "key"), (None, "c")][random.below(2) as usize];
     let (n, value) = (random.below(40), random.below(1_000));
     let command = match random.below(8) {
         0..3 => format!("DEL {name}:{n:03}"),
-        3 => format!("PEXPIREAT {name}:{n:03} {}", NOW_MS + 1 + value),
+        3 => format!("PEXPIREAT {name}:{n:03} {}", 2 * NOW_MS + value),
         4 => format!("RPUSH {name}:list{}", format!(" {value:0200}").repeat(4)),
         5 if n < 8 => format!("DEL {name}:list"),
         _ => format!("SET {name}:{n:03} {value}"),
@@ -92,7 +94,7 @@ fn layers_do_not_pile_up() {
 
 /// Lets the store fail from each of its writes on. Counts the backups that are visible but wrong.
 fn wrong_after_failures() -> usize {
-    let (cluster, mut wrong, mut resumed) = (strings(60), 0, 0);
+    let (cluster, mut wrong, mut resumed) = (strings(160), 0, 0);
     let whole = Memory::default().back_up(&cluster).bytes();
     for writes in 0.. {
         let (store, cutter) = (Memory::default(), Cutter::of(&cluster));
@@ -188,10 +190,12 @@ fn pruning_keeps_the_newest_complete_backups_of_each_cluster() {
     store
         .put("data/notes.txt", vec!["not ours".into()])
         .unwrap();
-    let within = Retention::Newest {
+    let within = Retention::Newest(Keep {
         count: 1,
         within_ms: 3_600_000,
-    };
+        periods: [0; 4],
+        spares_others: false,
+    });
     assert_eq!(store.prune(&within).unwrap().kept.len(), 5);
     let before = store.files.borrow().clone();
     let dry = prune(&store.repository(None), &store, &KEEP_ONE, (true, 1)).unwrap();

@@ -9,14 +9,64 @@ use mds_types::random::SplitMix64;
 use super::*;
 use crate::json_lines;
 
-fn key(digit: &str) -> Option<SecretKey> {
+pub(super) fn key(digit: &str) -> Option<SecretKey> {
     Some(SecretKey::parse(&digit.repeat(64)).unwrap())
 }
 
-fn edit(store: &Memory, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn edit(store: &Memory, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = store.files.borrow()[name].to_vec();
     change(&mut bytes);
     (store.files.borrow_mut()).insert(name.to_owned(), bytes.into());
+}
+
+/// Damages a file, or replaces it with another.
+pub(super) fn garble(store: &Memory, name: &str, other: &str, random: &mut SplitMix64) {
+    let other = store.files.borrow()[other].to_vec();
+    edit(store, name, |bytes| {
+        let within = [bytes.len().min(60), bytes.len()][random.below(2) as usize];
+        let at = random.below(within as u64) as usize;
+        match random.below(8) {
+            0 => bytes.truncate(at),
+            1 => bytes.push(0),
+            2 => *bytes = other,
+            3 => bytes.insert(at.max(10), u8::MAX),
+            _ => bytes[at] ^= 1 << random.below(8),
+        }
+    });
+}
+
+#[test]
+fn a_restore_that_skips_damage_loads_only_whole_and_current_keys_and_names_the_rest() {
+    let (cluster, intact) = (strings(60), Memory::default());
+    ask(
+        &cluster,
+        Some(1),
+        format!("RPUSH long{}", " element".repeat(300)),
+    );
+    intact.back_up(&cluster);
+    cluster.ask(Some(1), "SET key:003 new");
+    cluster.ask(Some(1), "DEL key:004");
+    let (manifest, expected) = (intact.back_up(&cluster), content(&cluster));
+    let names = Vec::from_iter(intact.list("data").unwrap().into_keys());
+    for seed in 0..60 {
+        let (store, target) = (intact.copy(), Fake::default());
+        let [name, other] = [0, 1].map(|it| &names[(seed + it) % names.len()]);
+        garble(&store, name, other, &mut SplitMix64::new(seed as u64));
+        assert!(store.restore(&Restore::default(), &target).is_err());
+        let repository = store.repository(None);
+        let mut contents = Contents::open(&repository, &manifest).unwrap();
+        contents.skip_damage();
+        let restored = Restore::default()
+            .run(&contents, &target, &store, &|| Ok(()))
+            .unwrap();
+        let (found, losses) = (content(&target), contents.losses().unwrap());
+        assert!(
+            found.iter().all(|it| expected.iter().any(|own| own == it)),
+            "seed {seed}"
+        );
+        assert_eq!(restored.keys.values().sum::<u64>(), found.len() as u64);
+        assert!(found.len() > expected.len() / 2 && (found == expected || !losses.is_empty()));
+    }
 }
 
 #[test]
@@ -35,18 +85,12 @@ fn any_damage_is_found_and_names_its_file() {
         for seed in 0..300 {
             let (mut random, store) = (SplitMix64::new(seed), intact.copy());
             let name = &names[seed as usize % names.len()];
-            let other = store.files.borrow()[&names[(seed as usize + 1) % names.len()]].to_vec();
-            edit(&store, name, |bytes| {
-                let within = [bytes.len().min(60), bytes.len()][random.below(2) as usize];
-                let at = random.below(within as u64) as usize;
-                match random.below(8) {
-                    0 => bytes.truncate(at),
-                    1 => bytes.push(0),
-                    2 => *bytes = other,
-                    3 => bytes.insert(at.max(10), u8::MAX),
-                    _ => bytes[at] ^= 1 << random.below(8),
-                }
-            });
+            garble(
+                &store,
+                name,
+                &names[(seed as usize + 1) % names.len()],
+                &mut random,
+            );
             match store.read(&manifest.id, key.clone()) {
                 Err(Error::Input(why)) if why.starts_with(&format!("memory/{name}: ")) => {}
                 other => panic!("seed {seed}, {name}: {other:?}"),
@@ -107,7 +151,7 @@ fn a_location_has_one_key_or_none() {
 fn a_newer_format_is_left_alone() {
     let (cluster, store) = (strings(5), Memory::default());
     let mut manifest = store.back_up(&cluster);
-    edit(&store, &format!("backups/{}", manifest.id), |it| it[9] = 2);
+    edit(&store, &format!("backups/{}", manifest.id), |it| it[9] = 7);
     let before = store.files.borrow().clone();
     let named = Retention::AllBut(manifest.id.clone());
     manifest.feature_level += 1;
@@ -137,10 +181,12 @@ fn a_backup_does_not_build_on_damage_and_pruning_does_not_guess() {
         let second = store.back_up(&cluster).id;
         assert!(store.notes.borrow().contains(name));
         assert_eq!(store.read(&second, None), Ok(content(&cluster)));
-        let all = Retention::Newest {
+        let all = Retention::Newest(Keep {
             count: 9,
             within_ms: 0,
-        };
+            periods: [0; 4],
+            spares_others: false,
+        });
         assert_eq!(store.prune(&all).is_err(), *name == manifest);
         store.prune(&Retention::AllBut(first.clone())).unwrap();
         assert_eq!(store.read(&second, None), Ok(content(&cluster)));
@@ -168,6 +214,10 @@ fn verification_follows_the_links_to_pages() {
 
         fn page(&self, token: &str, after: Option<Bytes>) -> Result<Option<Page>> {
             self.0.page(token, after)
+        }
+
+        fn changes(&self, queries: &[Query]) -> Result<Vec<Option<ChangePage>>> {
+            self.0.changes(queries)
         }
 
         fn release(&self, id: &str) {

@@ -2,6 +2,7 @@
 
 mod creating;
 mod damage;
+mod following;
 mod restoring;
 
 use std::cell::{Cell, RefCell};
@@ -10,13 +11,14 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use mds_commands::Reply;
+use mds_types::changes::ChangePage;
 use mds_types::slot::partition_of;
 use mds_types::{FeatureLevel, Record};
 
 use super::fake::{Fake, NOW_MS};
 use super::{COMMANDS, Content, NEWER, aof, content, content_of, imported, long_values};
 use crate::backup::*;
-use crate::cut::{Cut, CutPartition, Source, Wanted};
+use crate::cut::{Cut, CutPartition, Query, Source, Wanted};
 use crate::{Error, Keyspace, Page, Result};
 
 /// Twice those of the [`Fake`] that backups are restored into.
@@ -40,6 +42,8 @@ pub(crate) struct Memory {
     /// Whether reading data files is denied.
     denies_data: Cell<bool>,
     elapsed_ms: Cell<u64>,
+    requests: Cell<usize>,
+    is_append_only: bool,
     notes: RefCell<String>,
 }
 
@@ -56,6 +60,7 @@ impl Memory {
     }
 
     fn write(&self) -> Result<()> {
+        self.requests.update(|it| it + 1);
         let left = self.writes_left.get();
         self.writes_left.set(left.map(|it| it.saturating_sub(1)));
         self.pause(700);
@@ -85,7 +90,7 @@ impl Memory {
     /// The keys of a backup, if it verifies.
     fn read(&self, id: &str, key: Option<SecretKey>) -> Result<Content> {
         let repository = self.repository(key);
-        let manifest = repository.manifest(id)?;
+        let manifest = repository.open(id)?;
         let contents = Contents::open(&repository, &manifest)?;
         match verify(&contents, self)?.faults.pop() {
             Some(fault) => Err(Error::Input(fault)),
@@ -95,7 +100,7 @@ impl Memory {
 
     fn restore(&self, options: &Restore, into: &Fake) -> Result<Restored> {
         let repository = self.repository(None);
-        let manifest = repository.manifest(&repository.find(None)?)?;
+        let manifest = repository.open(&repository.last_until(None, self.now_ms())?)?;
         let contents = Contents::open(&repository, &manifest)?;
         options.run(&contents, into, self, &|| Ok(()))
     }
@@ -113,6 +118,7 @@ impl Store for Memory {
         if self.denies_data.get() && name.starts_with("data/") {
             return Err(Error::Refused("denied".to_owned()));
         }
+        self.requests.update(|it| it + 1);
         Ok(self.files.borrow().get(name).map(|file| {
             let within = |at: u64| file.len().min(at as usize);
             file.slice(within(range.start)..within(range.end))
@@ -120,12 +126,16 @@ impl Store for Memory {
     }
 
     fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>> {
+        self.requests.update(|it| it + 1);
         let files = self.files.borrow();
         let files = files.iter().filter(|(name, _)| name.starts_with(folder));
         Ok(files.map(|it| (it.0.clone(), it.1.len() as u64)).collect())
     }
 
     fn delete(&self, name: &str) -> Result<()> {
+        if self.is_append_only {
+            return Err(Error::Refused("access denied".to_owned()));
+        }
         self.write()?;
         self.files.borrow_mut().remove(name);
         Ok(())
@@ -202,6 +212,7 @@ impl Cuts for Cutter<'_> {
             partition: *it,
             token: it.to_string(),
             has_quorum: true,
+            tracking: None,
         });
         Ok(Cut {
             id: String::new(),
@@ -222,6 +233,10 @@ impl Cuts for Cutter<'_> {
         let next = records.get(PAGE_RECORDS - 1).map(|it| it.key.clone());
         records.retain(|it| it.visible_value(NOW_MS).is_some());
         Ok((self.before_page)(after.as_ref()).then_some(Page { records, next }))
+    }
+
+    fn changes(&self, _: &[Query]) -> Result<Vec<Option<ChangePage>>> {
+        unreachable!("its cuts do not track changes")
     }
 
     fn release(&self, _: &str) {

@@ -21,15 +21,17 @@ the Cluster port, is in it as it was at one instant. It also has the users, the 
 and the size limits of the databases.
 
 A location holds many backups. Each stores only what has changed since the one before, yet any of \
-them can be deleted.";
+them can be deleted. `follow` also stores the changes of each second.";
 
 pub(in crate::cli) const EXAMPLES: &str = "\
 Examples:
   mydatastore backup create /var/backups/mds --keep 24
   mydatastore backup create s3://bucket/mds --key-file backup.key
+  mydatastore backup follow s3://bucket/mds                       a delta each second
   mydatastore backup list /var/backups/mds
   mydatastore backup restore /var/backups/mds                     into a new cluster
-  mydatastore backup restore /var/backups/mds --keep-existing     undo a FLUSHALL
+  mydatastore backup restore /var/backups/mds --before-flush --keep-existing
+  mydatastore backup restore /var/backups/mds --at '10m ago' --replace
 
 Environment:
   MYDATASTORE_BACKUP_LOCATION                 the location, if no argument names one
@@ -41,13 +43,13 @@ Environment:
 
 docs/backups.md lists the other variables for S3.
 
-Exit codes: 0 success; 1 `verify` or `list` found damage, `cat` found no key, or `abort` found no \
+Exit codes: 0 success; 1 damage was found or skipped, there is no key, or there is no \
 restore; 2 usage error, wrong key, newer format, damaged backup, or a target that has keys; 3 the \
 cluster or the location is unavailable, so run the command again.";
 
 const CREATE_HELP: &str = "\
 The cluster keeps serving, and one node may be down. After an interruption, run the command again: \
-it reads all data again, but reuses the files that it has already written.
+it reuses the files that it has already written.
 
 Examples:
   mydatastore backup create /var/backups/mds
@@ -64,7 +66,8 @@ or `backup abort`. The cluster may have another size and partition count than th
 
 Examples:
   mydatastore backup restore DIR                                  the newest backup, all of it
-  mydatastore backup restore DIR --keep-existing                  undo a FLUSHALL, keep newer keys
+  mydatastore backup restore DIR --before-flush --keep-existing   undo a FLUSHALL, keep newer keys
+  mydatastore backup restore DIR --at '2026-12-28 14:05' --replace
   mydatastore backup restore DIR --db 3 --replace --backup 20261226T11
   mydatastore backup restore DIR --db 0 --prefix user:7: --into 9 beside the live keys";
 
@@ -77,10 +80,31 @@ pub(in crate::cli) struct BackupArgs {
 
 #[derive(Subcommand, Debug)]
 pub(super) enum Step {
-    /// Take a backup; it stores only what has changed since the last one
+    /// Take a backup; it reads and stores only what has changed since the last one
     #[command(after_help = CREATE_HELP)]
     Create(CreateArgs),
-    /// List the backups in a location; needs no cluster
+    /// Back up continuously, so that any second can be restored
+    #[command(after_help = "\
+It stores a delta each second in which something has changed, and a new base each hour. It deletes \
+old deltas and bases, but no backup of `create`. By default it keeps 24 hourly, 7 daily, 4 weekly \
+and 6 monthly bases. It outlasts failures of nodes and of the location, and `mydatastore status` \
+shows its lag. A second follower of the same location stands by.
+
+Examples:
+  mydatastore backup follow s3://bucket/mds --node db1:8101,db2:8101,db3:8101
+  mydatastore backup follow /mnt/backups --keep-deltas 7d
+  mydatastore start --backup s3://bucket/mds                      the same inside a node")]
+    Follow(FollowArgs),
+    /// End the warnings about a continuous backup that was stopped for good
+    Forget(ForgetArgs),
+    /// Show when a key has changed, and to what, the newest first; needs no cluster
+    #[command(after_help = "\
+It shows the start of each value. `backup cat --at TIME` prints all of it.
+
+Example:
+  mydatastore backup history DIR user:7 --limit 5")]
+    History(HistoryArgs),
+    /// List the backups, spans and flushes in a location; needs no cluster
     List(ListArgs),
     /// Read a whole backup and check every byte; needs no cluster
     #[command(after_help = "\
@@ -142,6 +166,41 @@ pub(super) struct KeepArgs {
     /// Keep all backups up to this age, such as 12h or 7d, and delete older ones beyond --keep
     #[arg(long, value_name = "AGE", value_parser = age)]
     pub(super) keep_within: Option<u64>,
+    #[command(flatten)]
+    pub(super) periods: PeriodArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct PeriodArgs {
+    /// Keep the last backup of each of this many hours
+    #[arg(long, value_name = "COUNT")]
+    keep_hourly: Option<u32>,
+    /// Keep the last backup of each of this many days
+    #[arg(long, value_name = "COUNT")]
+    keep_daily: Option<u32>,
+    /// Keep the last backup of each of this many weeks
+    #[arg(long, value_name = "COUNT")]
+    keep_weekly: Option<u32>,
+    /// Keep the last backup of each of this many months
+    #[arg(long, value_name = "COUNT")]
+    keep_monthly: Option<u32>,
+}
+
+impl PeriodArgs {
+    pub(super) fn counts(&self) -> [Option<u32>; 4] {
+        [
+            self.keep_hourly,
+            self.keep_daily,
+            self.keep_weekly,
+            self.keep_monthly,
+        ]
+    }
+}
+
+/// A shorter time could let `prune` delete the base of a running follower.
+fn delta_age(text: &str) -> Result<u64, String> {
+    let ms = Some(age(text)?).filter(|ms| *ms >= 3_600_000);
+    ms.ok_or_else(|| "deltas are kept for at least 1h".to_owned())
 }
 
 /// A bare number is refused: it would count milliseconds.
@@ -152,10 +211,60 @@ fn age(text: &str) -> Result<u64, String> {
 }
 
 #[derive(Args, Debug)]
+#[group(multiple = false)]
 pub(super) struct WhichArgs {
-    /// The ID of a backup, or its beginning [default: the newest]
+    /// The ID of a backup, or its beginning [default: the newest instant]
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub(super) backup: Option<String>,
+    /// The last instant up to this time, such as `2026-12-28 14:05`, `13:05:09Z` or `10m ago`;
+    /// without a zone it is this machine's
+    #[arg(long, value_name = "TIME", value_parser = super::instant::parse)]
+    pub(super) at: Option<u64>,
+    /// The last instant before the latest FLUSHDB or FLUSHALL
+    #[arg(long)]
+    pub(super) before_flush: bool,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct FollowArgs {
+    #[command(flatten)]
+    pub(super) place: LocationArgs,
+    /// How far back any second can be restored [default: 1d]
+    #[arg(long, value_name = "AGE", value_parser = delta_age)]
+    pub(super) keep_deltas: Option<u64>,
+    /// The time between two deltas, for measurements
+    #[arg(long, hide = true)]
+    pub(super) every_ms: Option<u64>,
+    #[command(flatten)]
+    pub(super) periods: PeriodArgs,
+    #[command(flatten)]
+    pub(super) node: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ForgetArgs {
+    /// The location, as `mydatastore status` shows it
+    pub(super) location: String,
+    #[command(flatten)]
+    pub(super) node: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct HistoryArgs {
+    #[command(flatten)]
+    pub(super) place: LocationArgs,
+    /// The key
+    pub(super) key: Option<OsString>,
+    /// The database, or `cluster` for the keys of the Cluster port
+    #[arg(long = "db", value_name = "DB", default_value = "0")]
+    pub(super) keyspace: Keyspace,
+    /// Show at most this many changes
+    #[arg(long, value_name = "COUNT", default_value = "20")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) limit: u32,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
 }
 
 #[derive(Args, Debug)]
@@ -212,6 +321,9 @@ pub(super) struct CatArgs {
     pub(super) keyspace: Keyspace,
     #[command(flatten)]
     pub(super) which: WhichArgs,
+    /// Print the keys that are intact, and name the others
+    #[arg(long, requires = "prefix")]
+    pub(super) skip_damaged: bool,
     /// Print JSON Lines, as without this option
     #[arg(long)]
     pub(super) json: bool,
@@ -255,6 +367,9 @@ pub(super) struct RestoreArgs {
     /// Keep the keys that the cluster has, and restore only the others
     #[arg(long, conflicts_with = "replace")]
     pub(super) keep_existing: bool,
+    /// Restore the keys that are intact, name the others, and then exit with 1
+    #[arg(long)]
+    pub(super) skip_damaged: bool,
     /// Also restore users, function libraries and size limits [default: only if the whole backup
     /// goes into another cluster]
     #[arg(long)]

@@ -1,15 +1,18 @@
 //! `backup list`, `backup verify` and `backup cat`. They only read, and need no cluster.
 
+use std::ffi::OsString;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::process::ExitCode;
 
-use mds_transfer::backup::{self, Contents, Manifest, Names, Verified};
+use bytes::Bytes;
+use mds_transfer::backup::{self, Contents, Manifest, Names, Timeline, Verified};
 use mds_transfer::{Error, Storage, json_lines, keyspace_name};
 use serde_json::json;
 
-use super::args::{CatArgs, ListArgs, VerifyArgs};
+use super::args::{CatArgs, ListArgs, LocationArgs, VerifyArgs};
+use super::instant::{describe, local};
 use super::terminal::Terminal;
-use super::{LOCATION_VARIABLE, Reads, bytes_of, document, gaps};
+use super::{LOCATION_VARIABLE, Reads, about, bytes_of, document, gaps, report_losses};
 use crate::cli::diagnostics::database_name;
 use crate::cli::transfer::summary::counted;
 use crate::client::environment;
@@ -29,7 +32,7 @@ fn row(manifest: &Manifest) -> Vec<String> {
     vec![
         manifest.id.clone(),
         age,
-        manifest.key_count().to_string(),
+        about(manifest) + &manifest.key_count().to_string(),
         mds_units::size_text(manifest.bytes()),
         mds_units::size_text(manifest.added_bytes()),
         state.to_owned(),
@@ -37,16 +40,47 @@ fn row(manifest: &Manifest) -> Vec<String> {
     ]
 }
 
+fn show_timeline(timeline: &Timeline) -> Result<(), Failure> {
+    let spans = timeline.spans.iter().map(|it| {
+        vec![
+            local(it.from_ms),
+            local(it.to_ms),
+            mds_units::size_text(it.bytes),
+        ]
+    });
+    let events = timeline
+        .events
+        .iter()
+        .map(|it| vec![describe(it), local(it.before_ms)]);
+    let tables: [(&[&str], Vec<_>); 2] = [
+        (&["any second from", "to", "deltas"], spans.collect()),
+        (&["event", "last instant before"], events.collect()),
+    ];
+    for (heads, rows) in tables.into_iter().filter(|it| !it.1.is_empty()) {
+        output::line("")?;
+        output::fitted(heads, rows)?;
+    }
+    Ok(())
+}
+
 pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
     let location = args.place.open(Reads::Keys)?;
     let repository = location.repository();
     let (mut rows, mut documents, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+    let place = repository.store.place("");
+    if !place.contains("://") && !std::path::Path::new(&place).exists() {
+        return Err(Failure::usage(format!(
+            "the directory {place} does not exist"
+        )));
+    }
+    let mut timeline = Timeline::default();
     for id in repository.ids()? {
         match repository.manifest(&id) {
             Ok(manifest) => {
                 if !manifest.gaps.is_empty() && !args.json {
                     output::note(format!("{id} is incomplete: {}", gaps(&manifest)));
                 }
+                timeline.add(&repository, &manifest)?;
                 rows.push(row(&manifest));
                 documents.push(document(&manifest));
             }
@@ -61,12 +95,15 @@ pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
         return Err(error.clone().into());
     }
     if args.json {
-        output::json(&json!({ "backups": documents }))?;
+        output::json(
+            &json!({ "backups": documents, "spans": timeline.spans, "events": timeline.events }),
+        )?;
     } else if documents.is_empty() {
-        output::line(format!("{} has no backup", repository.store.place("")))?;
+        output::line(format!("{place} has no backup"))?;
     } else {
         let heads = ["backup", "taken", "keys", "size", "new", "state", "cluster"];
         output::fitted(&heads, rows)?;
+        show_timeline(&timeline)?;
         errors.iter().for_each(output::note);
     }
     let is_damaged = errors.iter().any(|it| matches!(it, Error::Input(_)));
@@ -79,8 +116,8 @@ pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
 pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let location = args.place.open(Reads::Values)?;
     let repository = location.repository();
-    let id = repository.find(args.which.backup.as_deref())?;
-    let found = match repository.manifest(&id) {
+    let id = args.which.choose(&repository, &[])?;
+    let found = match repository.open(&id) {
         Err(Error::Input(why)) => Verified {
             faults: vec![why],
             ..Verified::default()
@@ -150,21 +187,37 @@ impl Storage for &mut Pipe {
     }
 }
 
+/// With the location in its variable, the only word of a command is the key.
+pub(super) fn place_and_key(
+    place: &LocationArgs,
+    key: Option<&OsString>,
+    usage: &str,
+) -> Result<(Option<String>, Bytes), Failure> {
+    let (word, variable) = (place.location.clone(), environment(LOCATION_VARIABLE));
+    match key {
+        Some(name) => Ok((word, bytes_of(name))),
+        None if variable.is_some() && word != variable => {
+            Ok((variable, word.unwrap_or_default().into()))
+        }
+        None => Err(Failure::usage(usage)),
+    }
+}
+
 pub(super) fn cat(args: &CatArgs) -> Result<(), Failure> {
-    let (word, variable) = (args.place.location.clone(), environment(LOCATION_VARIABLE));
-    let (place, name) = match (&args.key, &args.prefix) {
-        (Some(name), _) | (_, Some(name)) => (word, bytes_of(name)),
-        // With the location in its variable, the only word is the key.
-        _ if variable.is_some() && word != variable => (variable, word.unwrap_or_default().into()),
-        _ => return Err(Failure::usage("give the location, and a key or --prefix")),
-    };
-    let location = args.place.open_at(place.as_deref(), Reads::Values)?;
-    let repository = location.repository();
-    let manifest = repository.manifest(&repository.find(args.which.backup.as_deref())?)?;
-    let (contents, keyspace) = (
-        Contents::open(&repository, &manifest)?,
+    let (key, keyspace) = (
+        args.key.as_ref().or(args.prefix.as_ref()),
         args.keyspace.database(),
     );
+    let (place, name) =
+        place_and_key(&args.place, key, "give the location, and a key or --prefix")?;
+    let location = args.place.open_at(place.as_deref(), Reads::Values)?;
+    let repository = location.repository();
+    let manifest = repository.open(&args.which.choose(&repository, &[keyspace])?)?;
+    args.which.announce(&manifest);
+    let mut contents = Contents::open(&repository, &manifest)?;
+    if args.skip_damaged {
+        contents.skip_damage();
+    }
     let names = match args.prefix {
         Some(_) => Names::Prefixed(&name),
         None => Names::Exactly(&name),
@@ -173,6 +226,7 @@ pub(super) fn cat(args: &CatArgs) -> Result<(), Failure> {
     let mut writer = json_lines::Writer::new(&mut pipe);
     let count = contents.export(keyspace, names, &mut writer);
     let count = count.and_then(|count| writer.finish().map(|_| count));
+    report_losses(&contents)?;
     // A reader that went away, such as `head`, is no failure.
     if pipe.is_closed || count? > 0 {
         return Ok(());

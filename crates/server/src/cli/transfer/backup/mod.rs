@@ -4,14 +4,21 @@
 //! |---|---|
 //! | `args.rs` | the command line |
 //! | `create.rs`, `restore.rs` | the commands that talk to a cluster |
-//! | `inspect.rs` | `list`, `verify` and `cat` |
+//! | `follow/` | the continuous backup, as a command and inside a node |
+//! | `cuts.rs` | snapshots over HTTP |
+//! | `inspect.rs`, `history.rs` | `list`, `verify`, `cat` and `history` |
+//! | `instant.rs` | `--at` and `--before-flush` |
 //! | `directory.rs`, `s3/` | the two kinds of location |
 //! | `terminal.rs` | progress, notes and interruption |
 
 mod args;
 mod create;
+pub(super) mod cuts;
 mod directory;
+mod follow;
+mod history;
 mod inspect;
+mod instant;
 mod restore;
 #[cfg(feature = "s3")]
 mod s3;
@@ -23,7 +30,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use mds_transfer::backup::{Manifest, Repository, SecretKey, Store};
+use mds_transfer::backup::{Contents, Manifest, Repository, SecretKey, Store};
 use serde_json::{Map, Value, json};
 
 pub(in crate::cli) use self::args::{
@@ -31,9 +38,10 @@ pub(in crate::cli) use self::args::{
 };
 use self::args::{LocationArgs, Step};
 use self::directory::Directory;
+pub(crate) use self::follow::NodeBackup;
 use crate::cli::diagnostics::database_name;
 use crate::client::read_text;
-use crate::output::Failure;
+use crate::output::{self, Failure};
 
 /// A longer file is no key, and is not read.
 const KEY_FILE_BYTES_MAX: u64 = 1024;
@@ -41,6 +49,9 @@ const KEY_FILE_BYTES_MAX: u64 = 1024;
 pub(in crate::cli) fn backup(args: &BackupArgs) -> Result<ExitCode, Failure> {
     match &args.step {
         Step::Create(args) => create::create(args)?,
+        Step::Follow(args) => follow::follow(args)?,
+        Step::Forget(args) => follow::forget(args)?,
+        Step::History(args) => history::history(args)?,
         Step::List(args) => return inspect::list(args),
         Step::Verify(args) => return inspect::verify(args),
         Step::Cat(args) => inspect::cat(args)?,
@@ -62,7 +73,7 @@ enum Reads {
 
 /// An open location.
 struct Location {
-    store: Box<dyn Store>,
+    store: Box<dyn Store + Send + Sync>,
     key: Option<SecretKey>,
 }
 
@@ -122,7 +133,11 @@ impl LocationArgs {
 }
 
 #[cfg(feature = "s3")]
-fn bucket(path: &str, asks_metadata: bool, reads: Reads) -> Result<Box<dyn Store>, Failure> {
+fn bucket(
+    path: &str,
+    asks_metadata: bool,
+    reads: Reads,
+) -> Result<Box<dyn Store + Send + Sync>, Failure> {
     let bucket = s3::Bucket::at(path, asks_metadata)?;
     Ok(match reads {
         Reads::Keys => Box::new(bucket),
@@ -131,14 +146,44 @@ fn bucket(path: &str, asks_metadata: bool, reads: Reads) -> Result<Box<dyn Store
 }
 
 #[cfg(not(feature = "s3"))]
-fn bucket(_: &str, _: bool, _: Reads) -> Result<Box<dyn Store>, Failure> {
+fn bucket(_: &str, _: bool, _: Reads) -> Result<Box<dyn Store + Send + Sync>, Failure> {
     let why = "this binary was built without S3: build it with the Cargo feature `s3`";
     Err(Failure::usage(why))
 }
 
 /// The folder of a bucket that follows `s3://`, without a cache.
 pub(super) fn s3_folder(path: &str, asks_metadata: bool) -> Result<Box<dyn Store>, Failure> {
-    bucket(path, asks_metadata, Reads::Keys)
+    Ok(bucket(path, asks_metadata, Reads::Keys)?)
+}
+
+/// Lets a node on this machine serve its clients before the calling thread.
+fn lower_priority() {
+    const NICENESS: libc::c_int = 10;
+    // SAFETY: `nice` takes no pointer. On Linux it applies to one thread, and those that it starts.
+    unsafe { libc::nice(NICENESS) };
+}
+
+/// What stands before a backup's number of keys.
+fn about(manifest: &Manifest) -> String {
+    String::from(if manifest.is_estimated() {
+        "about "
+    } else {
+        ""
+    })
+}
+
+/// Names what `--skip-damaged` has left out, which makes the command fail.
+fn report_losses(contents: &Contents<'_>) -> Result<(), Failure> {
+    let losses = contents.losses().unwrap_or_default();
+    losses
+        .iter()
+        .for_each(|it| output::note(format!("damaged, and left out: {it}")));
+    match losses.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::not_found(
+            "the backup is damaged; an earlier one may have these keys",
+        )),
+    }
 }
 
 fn random() -> u64 {
@@ -166,6 +211,7 @@ fn document(manifest: &Manifest) -> Value {
         "feature_level": manifest.feature_level,
         "partitions": manifest.partition_count(),
         "keys": manifest.key_count(),
+        "keys_are_estimated": manifest.is_estimated(),
         "keys_by_database": by_keyspace(manifest.keys()),
         "bytes": manifest.bytes(),
         "added_bytes": manifest.added_bytes(),

@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
-use mds_transfer::backup::{Contents, Cuts, Existing, Restore, Restored, Settings, Skipped};
+use mds_transfer::backup::{Contents, Existing, Restore, Restored, Settings, Skipped};
 use mds_transfer::{Error, Result, Session};
 use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::args::RestoreArgs;
 use super::terminal::Terminal;
-use super::{Reads, by_keyspace, bytes_of, gaps, random};
+use super::{Reads, by_keyspace, bytes_of, gaps, instant, random, report_losses};
 use crate::cli::NodeArgs;
 use crate::cli::transfer::node::Node;
 use crate::cli::transfer::steps;
@@ -73,7 +73,7 @@ fn options(args: &RestoreArgs) -> Result<Restore, Failure> {
             _ => Existing::Refused,
         },
         has_libraries: false,
-        is_named: args.which.backup.is_some(),
+        is_named: args.which.is_given(),
         seed: random(),
     })
 }
@@ -100,6 +100,9 @@ fn with_advice(error: Error, node: &Node, id: &str) -> Error {
         Error::Input(why) | Error::Refused(why) if is_begun() => Error::Refused(format!(
             "{why}\nThe restore is unfinished, and its databases {advice}"
         )),
+        Error::Input(why) => Error::Input(format!(
+            "{why}\n--skip-damaged restores the keys that are intact."
+        )),
         other => other,
     }
 }
@@ -111,9 +114,19 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     // A newer backup may have been taken since a restore was interrupted.
     let begun = current(&node)?.map(|it| it.note().source.clone());
     let begun = begun.as_ref().and_then(|it| it.strip_prefix("backup "));
-    let id = repository.find(args.which.backup.as_deref().or(begun))?;
-    let manifest = repository.manifest(&id)?;
-    let contents = Contents::open(&repository, &manifest)?;
+    let from = Vec::from_iter(options.keyspaces.keys().copied());
+    let mut manifest = match begun.filter(|_| !args.which.is_given()) {
+        Some(begun) => repository.open(begun)?,
+        None => repository.open(&args.which.choose(&repository, &from)?)?,
+    };
+    if begun.is_none() && !args.which.is_given() {
+        manifest = instant::default_for(&repository, manifest, &target.cluster)?;
+    }
+    args.which.announce(&manifest);
+    let (id, mut contents) = (&manifest.id, Contents::open(&repository, &manifest)?);
+    if args.skip_damaged {
+        contents.skip_damage();
+    }
     if target.level < manifest.feature_level {
         return Err(Failure::usage(format!(
             "backup {id} needs feature level {}, and the cluster has {}: upgrade it first",
@@ -128,7 +141,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let settings = settings.unwrap_or_default();
     let before_opening = || node.add_settings(&settings);
     let restored = options.run(&contents, &node, &Terminal::default(), &before_opening);
-    let restored = restored.map_err(|error| with_advice(error, &node, &id))?;
+    let restored = restored.map_err(|error| with_advice(error, &node, id))?;
     if let Some(rules) = settings.users.get(DEFAULT_USER) {
         node.set_user(DEFAULT_USER, rules).map_err(|why| {
             Failure::unavailable(format!(
@@ -150,6 +163,8 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     );
     let document = json!({
         "id": id,
+        "at_ms": manifest.instant_ms(),
+        "damaged": contents.losses().unwrap_or_default(),
         "keys": keys,
         "keys_by_database": by_keyspace(restored.keys),
         "expired": restored.expired,
@@ -161,7 +176,8 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         "kept_users": settings.kept_users,
         "database_limits": settings.database_limits,
     });
-    output::json_or_line(args.node.json, &document, &text)
+    output::json_or_line(args.node.json, &document, &text)?;
+    report_losses(&contents)
 }
 
 fn remarks(restored: &Restored, settings: &Settings) -> String {

@@ -3,11 +3,11 @@
 //! The pages of a long collection are read in the order of its tree, not of their keys. A request
 //! for each would take hours for a large one.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{self, Write};
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use mds_transfer::Result;
@@ -32,18 +32,18 @@ struct Copy {
 pub(in crate::cli::transfer::backup) struct Cached {
     bucket: Bucket,
     /// The one that was used last is first.
-    copies: RefCell<VecDeque<Copy>>,
+    copies: Mutex<VecDeque<Copy>>,
 }
 
 impl Cached {
     pub(in crate::cli::transfer::backup) fn new(bucket: Bucket) -> Cached {
-        let copies = RefCell::default();
+        let copies = Mutex::default();
         Cached { bucket, copies }
     }
 
     /// Reads from the copy of a file, if there is one.
     fn read(&self, name: &str, range: Range<u64>) -> io::Result<Option<Bytes>> {
-        let mut copies = self.copies.borrow_mut();
+        let mut copies = self.copies.lock().unwrap_or_else(PoisonError::into_inner);
         let known = copies.iter().position(|copy| copy.name == name);
         let Some(copy) = known.and_then(|at| copies.remove(at)) else {
             return Ok(None);
@@ -54,7 +54,7 @@ impl Cached {
     }
 
     fn keep(&self, name: &str, whole: &[u8]) -> io::Result<()> {
-        let mut copies = self.copies.borrow_mut();
+        let mut copies = self.copies.lock().unwrap_or_else(PoisonError::into_inner);
         let (name, bytes) = (name.to_owned(), whole.len() as u64);
         let held = |copies: &VecDeque<Copy>| copies.iter().map(|it| it.bytes).sum::<u64>();
         while copies.len() >= FILES_MAX || held(&copies) + bytes > BYTES_MAX {

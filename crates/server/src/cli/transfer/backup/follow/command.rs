@@ -1,0 +1,103 @@
+//! `backup follow` and `backup forget`.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use mds_transfer::Error;
+use mds_transfer::backup::{Host, Keep, time};
+use serde_json::json;
+use ureq::http::Method;
+
+use super::super::Reads;
+use super::super::args::{FollowArgs, ForgetArgs};
+use super::super::terminal::{Terminal, catch_interrupts, check_interrupt};
+use super::{DELTA_EVERY, Follower, Lease, Surroundings, lease};
+use crate::cli::transfer::node::{Node, now_ms};
+use crate::client::Call;
+use crate::config::NodeConfig;
+use crate::http::percent_encode;
+use crate::output::{self, Failure};
+
+struct Console {
+    is_json: bool,
+    /// The progress bar, until the first line is printed.
+    terminal: Mutex<Option<Terminal>>,
+}
+
+impl Surroundings for Console {
+    fn say(&self, text: &str, is_warning: bool) {
+        drop(self.terminal.lock().map(|mut it| it.take()));
+        let document = json!({ "at_ms": now_ms(), "message": text, "warning": is_warning });
+        // The backup goes on if the reader of its output has gone.
+        let _ = output::line(match self.is_json {
+            true => document.to_string(),
+            false => format!("{} {text}", time::utc(now_ms())),
+        });
+    }
+
+    fn is_stopped(&self) -> bool {
+        check_interrupt().is_err()
+    }
+
+    fn show(&self, work: &str, done_of: (u64, u64), unit: &str) {
+        if let Ok(Some(terminal)) = self.terminal.lock().as_deref() {
+            let _ = terminal.progress(work, done_of, unit);
+        }
+    }
+}
+
+pub(in crate::cli::transfer::backup) fn follow(args: &FollowArgs) -> Result<(), Failure> {
+    let (location, node) = (args.place.open(Reads::Keys)?, Node::connect(&args.node)?);
+    // A wrong address, password or key ends the command. Later failures do not.
+    node.source()?;
+    let repository = location.repository();
+    if let Some(Err(error @ Error::Refused(_))) =
+        repository.ids()?.pop().map(|id| repository.manifest(&id))
+    {
+        return Err(error.into());
+    }
+    catch_interrupts();
+    let defaults = NodeConfig::default();
+    let mut periods = defaults.backup_periods();
+    for (count, given) in periods.iter_mut().zip(args.periods.counts()) {
+        *count = given.unwrap_or(*count);
+    }
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let follower = Follower {
+        node: &node,
+        location: &location,
+        keep: Keep {
+            periods,
+            ..Keep::default()
+        },
+        deltas_kept_ms: args.keep_deltas.unwrap_or(defaults.backup_keep_deltas_ms),
+        every: args.every_ms.map_or(DELTA_EVERY, Duration::from_millis),
+        lease: Lease::new(host, location.store.place("")),
+        surroundings: &Console {
+            is_json: args.node.json,
+            terminal: Mutex::new(Some(Terminal::default())),
+        },
+    };
+    follower.run();
+    Ok(())
+}
+
+pub(in crate::cli::transfer::backup) fn forget(args: &ForgetArgs) -> Result<(), Failure> {
+    let path = format!(
+        "{}?location={}",
+        lease::PATH,
+        percent_encode(args.location.as_bytes())
+    );
+    args.node
+        .client()?
+        .call(&Call::new(Method::DELETE, path))?
+        .success()?;
+    let text = format!(
+        "the cluster no longer expects a backup in {}; its files stay",
+        args.location
+    );
+    output::json_or_line(args.node.json, &json!({ "forgotten": args.location }), text)
+}

@@ -1,0 +1,207 @@
+//! The keys of a pin that were stored since an earlier pin.
+//!
+//! While the earlier pin's WAL segment is in memory, its table names them exactly. For flushed
+//! segments the epoch index names them, along with the earlier keys of the same segment.
+//!
+//! **Invariant**: a list has every key whose record was stored after the position, unless its epoch
+//! was settled at the earlier snapshot. If the store cannot be sure of that, there is no list.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mds_types::changes::{Position, absent};
+use mds_types::{Epoch, PartitionId, planted};
+
+use super::{PageLimit, Pin, PinnedPage};
+use crate::store::StoreError;
+use crate::store::tracking::Life;
+use crate::table::Entry;
+
+/// The memory of a listed key besides its bytes.
+const KEY_OVERHEAD_BYTES: usize = 64;
+
+/// A list from the epoch index may take this much memory, or as much as a WAL segment.
+const LIST_BYTES_MIN: usize = 1024 * 1024;
+
+/// What an earlier snapshot has seen of a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Since {
+    /// The watermark.
+    pub settled: Epoch,
+    /// This replica's position, if it has been a member.
+    pub position: Option<Position>,
+}
+
+/// The changed keys of the partition that is being read, in order.
+pub(super) struct Listed {
+    of: (PartitionId, Since),
+    keys: Arc<[Bytes]>,
+}
+
+impl Pin {
+    /// The position of this pin.
+    pub fn position(&self, partition: PartitionId) -> Position {
+        let Life {
+            id,
+            segment,
+            greatest,
+        } = self.life;
+        let wiped_at = self.ledger.partition(partition).wiped_at_segment;
+        [id, segment, greatest, self.active.puts.into(), wiped_at]
+    }
+
+    /// As [`Pin::get_all`] for the keys after `after` that have changed, are in a pending batch, or
+    /// are among `keys`. `None` if the changes are not known.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn changes(
+        &self,
+        (partition, pending): (PartitionId, &[u16]),
+        since: Since,
+        (after, keys): (Option<&[u8]>, &[Bytes]),
+        limit: PageLimit,
+    ) -> Result<Option<PinnedPage>, StoreError> {
+        let Some(changed) = self.changed_keys(partition, since) else {
+            return Ok(None);
+        };
+        let is_before = |key: &Bytes| after.is_some_and(|after| key <= after);
+        let changed = changed[changed.partition_point(is_before)..].iter();
+        let mut wanted = Vec::from_iter(changed.take(limit.records).cloned());
+        let pending_keys = self.pending(pending).flatten().map(|it| &it.key);
+        let others = pending_keys
+            .filter(|_| !planted!(DeltaLacksPending))
+            .chain(keys);
+        wanted.extend(others.filter(|it| !is_before(it)).cloned());
+        wanted.sort();
+        wanted.dedup();
+        self.get_all((partition, pending), &wanted, limit).map(Some)
+    }
+
+    /// As [`Pin::get`], but a key without a record is in the page too, as [`absent`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn get_all(
+        &self,
+        place: (PartitionId, &[u16]),
+        keys: &[Bytes],
+        limit: PageLimit,
+    ) -> Result<PinnedPage, StoreError> {
+        let PinnedPage { records, end } = self.get(place, keys, limit)?;
+        let mut found = records.into_iter().peekable();
+        let read = keys
+            .iter()
+            .take_while(|key| end.as_ref().is_none_or(|end| *key <= end));
+        let record = |key: &Bytes| {
+            found
+                .next_if(|it| it.key == key)
+                .unwrap_or_else(|| absent(key.clone()))
+        };
+        let records = read.map(record).collect();
+        Ok(PinnedPage { records, end })
+    }
+
+    /// Whether the pending batch of one of these slots writes a key.
+    pub fn is_pending(&self, slots: &[u16], key: &Bytes) -> bool {
+        let mut batches = self.pending(slots);
+        batches.any(|batch| batch.binary_search_by(|it| it.key.cmp(key)).is_ok())
+    }
+
+    fn changed_keys(&self, partition: PartitionId, since: Since) -> Option<Arc<[Bytes]>> {
+        let (mut listed, of) = (self.listed.lock(), (partition, since));
+        listed.take_if(|it| it.of != of);
+        if let Some(listed) = &*listed {
+            return Some(listed.keys.clone());
+        }
+        let from = self.start_of(partition, since.position)?;
+        let settled = planted!(DeltaSinceWatermark => self.ledger.partition(partition).settled, else since.settled);
+        let mut keys = Vec::from_iter(self.flushed_keys(partition, from.0, settled)?);
+        keys.extend(
+            self.entries_from(partition, from)
+                .iter()
+                .map(Entry::key_bytes),
+        );
+        crate::sort_by_key_bytes(&mut keys, |key| key);
+        keys.dedup();
+        Some(
+            listed
+                .insert(Listed {
+                    of,
+                    keys: keys.into(),
+                })
+                .keys
+                .clone(),
+        )
+    }
+
+    /// The segment and the put at which the changes begin.
+    fn start_of(&self, partition: PartitionId, position: Option<Position>) -> Option<(u64, u32)> {
+        let Some([id, segment, greatest, puts, wiped_at]) = position else {
+            return Some((0, 0));
+        };
+        if id == 0 || wiped_at != self.ledger.partition(partition).wiped_at_segment {
+            return None;
+        }
+        if id == self.life.id {
+            let is_earlier = (segment, puts) <= (self.life.segment, self.active.puts.into());
+            return is_earlier.then_some((segment, puts as u32));
+        }
+        // A replay may number the puts otherwise.
+        let point = Life {
+            id,
+            segment,
+            greatest,
+        };
+        let tracking = self.shared.tracking.lock();
+        tracking.as_ref()?.continues(point).then_some((segment, 0))
+    }
+
+    /// The keys in the run files of the segments from `first` on that are not in memory.
+    fn flushed_keys(
+        &self,
+        partition: PartitionId,
+        first: u64,
+        settled: Epoch,
+    ) -> Option<BTreeSet<Bytes>> {
+        let (shared, mut keys, mut bytes) = (&*self.shared, BTreeSet::new(), 0);
+        let segments = first
+            ..self
+                .frozen
+                .first()
+                .map_or(self.life.segment, |it| it.segment());
+        if segments.is_empty() || planted!(DeltaWithoutIndex) {
+            return Some(keys);
+        }
+        let has_all_rows = || {
+            let ledger = shared.ledger.get();
+            let kept_after = shared
+                .kept_after()?
+                .min(ledger.partition(partition).settled);
+            let wiped_at =
+                [&ledger, &self.ledger].map(|it| it.partition(partition).wiped_at_segment);
+            let is_here = wiped_at[0] == wiped_at[1] && ledger.partition(partition).is_indexed();
+            (is_here && kept_after.max(ledger.rows_lost(partition)) <= settled).then_some(())
+        };
+        has_all_rows()?;
+        let runs = shared.runs.list().into_iter();
+        for run in runs.filter(|it| it.epoch > settled && segments.contains(&it.segment)) {
+            for row in shared
+                .runs
+                .rows_of_file(&self.ledger, &run, partition)
+                .ok()?
+            {
+                // A slice would keep the whole block of the file.
+                if keys.insert(Bytes::copy_from_slice(&row.key)) {
+                    bytes += row.key.len() + KEY_OVERHEAD_BYTES;
+                }
+            }
+            if bytes > shared.options.segment_bytes_max.max(LIST_BYTES_MIN) {
+                return None;
+            }
+        }
+        // A file may have been dropped meanwhile.
+        has_all_rows().map(|()| keys)
+    }
+}

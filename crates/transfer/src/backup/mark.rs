@@ -1,0 +1,106 @@
+//! What a backup remembers of a partition, so that the next one reads only the changes.
+//!
+//! A snapshot can show a write that is still in flight. The cluster may drop that write without
+//! storing anything, or the next snapshot may have other members. Such a key is **open**: it is
+//! read again although no replica lists it as changed.
+//!
+//! **Invariant**: a key that is not open reads the same in every later snapshot, until a member of
+//! that snapshot lists it.
+
+use bytes::Bytes;
+use mds_types::changes::{Change, Frontier};
+use mds_types::{Epoch, Record, Version, planted};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::cut::Tracking;
+use crate::value::Text;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Mark {
+    /// The replicas and the flushes that it holds for.
+    pub(super) tracking: Tracking,
+    pub(super) frontier: Frontier,
+    /// In key order.
+    pub(super) open: Vec<OpenKey>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct OpenKey {
+    pub(super) key: Text,
+    /// The greatest version and the latest epoch that were read while it has been open.
+    greatest: Version,
+    epoch: Epoch,
+    /// A hash of what the backup has.
+    content: u64,
+}
+
+fn content_of(record: &Record) -> u64 {
+    let kind = record.collection().map_or(0, |it| it as u64);
+    let seed = record.expires_at_ms.unwrap_or(0) ^ kind.rotate_right(8);
+    record.value().map_or(0, |it| xxh3_64_with_seed(it, seed))
+}
+
+impl OpenKey {
+    /// The state of a key after a read. `None` if it is closed.
+    pub(super) fn after(
+        before: Option<&OpenKey>,
+        read: &Change,
+        tracking: &Tracking,
+        settled: Epoch,
+    ) -> Option<OpenKey> {
+        let (record, before) = (
+            &read.record,
+            before.filter(|_| !planted!(GreatestForgotten)),
+        );
+        let copies_needed = planted!(MinorityKeyClosed => 1, else tracking.copies);
+        // A replica that is no member may have that version, and will not list it again.
+        let is_outdated =
+            before.is_some_and(|it| it.greatest > record.version && it.epoch > settled);
+        (read.copies < copies_needed || is_outdated).then(|| OpenKey {
+            key: Text(Bytes::copy_from_slice(&record.key)),
+            greatest: before.map_or(record.version, |it| it.greatest.max(record.version)),
+            epoch: before.map_or(record.epoch, |it| it.epoch.max(record.epoch)),
+            content: content_of(record),
+        })
+    }
+
+    /// Whether the backup has this record already.
+    pub(super) fn has(&self, record: &Record) -> bool {
+        planted!(DeltaKeepsNewer => if self.greatest > record.version {
+            return true;
+        });
+        self.content == content_of(record)
+    }
+}
+
+impl Mark {
+    /// Whether the changes since this mark describe a partition of a later snapshot. A flush, and
+    /// the end of one that was only pending, change keys without storing them.
+    pub(super) fn holds_for(&self, now: &Tracking) -> bool {
+        planted!(DeltaIgnoresFlush => return self.tracking.replicas == now.replicas);
+        self.tracking == *now && self.open.is_sorted_by(|a, b| a.key < b.key)
+    }
+
+    pub(super) fn open_after(&self, after: Option<&Bytes>) -> &[OpenKey] {
+        &self.open[self.open.partition_point(|it| Some(&it.key.0) <= after)..]
+    }
+
+    pub(super) fn open_key(&self, key: &Bytes) -> Option<&OpenKey> {
+        let index = self.open.binary_search_by(|it| it.key.0.cmp(key));
+        index.ok().map(|it| &self.open[it])
+    }
+
+    /// The frontier after a read from some members. The other replicas keep their positions.
+    pub(super) fn advanced_to(&self, mut read: Frontier) -> Frontier {
+        read.settled = read.settled.max(self.frontier.settled);
+        for (node, position) in &self.frontier.positions {
+            let position = planted!(PositionWithoutMember => {
+                let [life, segment, greatest, puts, wiped] = *position;
+                [life, segment, greatest, puts + 1, wiped]
+            }, else *position);
+            read.positions.entry(*node).or_insert(position);
+        }
+        read
+    }
+}
