@@ -138,6 +138,9 @@ struct ClusterArgs {
     /// A client always takes backups. Default: in half of the seeds.
     #[arg(long)]
     backups: bool,
+    /// Three continuous backups run, and each delta is compared with a full read.
+    #[arg(long, conflicts_with_all = ["backups", "no_votes"])]
+    deltas: bool,
     /// The Raft leader always makes the ring changes automatically. Default: in some seeds.
     #[arg(long, conflicts_with_all = ["steady", "operator"])]
     auto: bool,
@@ -189,6 +192,7 @@ impl ClusterArgs {
         let flags = [
             (self.steady, " --steady"),
             (self.backups, " --backups"),
+            (self.deltas, " --deltas"),
             (self.auto, " --auto"),
             (self.operator, " --operator"),
             (self.votes, " --votes"),
@@ -324,6 +328,7 @@ fn settings(cluster: &ClusterArgs) -> Settings {
         rings: cluster.steady.then(RingConfig::none),
         is_auto,
         backups: cluster.backups.then_some(true),
+        has_followers: cluster.deltas,
         votes: votes.or(cluster.absence.then_some(true)).or(usual.votes),
         long_fault: cluster.absence.then_some(LongFault::ABSENCE),
         ..usual

@@ -111,16 +111,6 @@ fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::StoresWhileHeld
         | Mutation::CutOfOneRing
         | Mutation::IncrementLacksDeletion
-        | Mutation::DeltaOfOneMember
-        | Mutation::DeltaReadsListersOnly
-        | Mutation::DeltaKeepsNewer
-        | Mutation::DeltaWithoutIndex
-        | Mutation::DeltaSinceWatermark
-        | Mutation::DroppedRowsUnnoticed
-        | Mutation::MinorityKeyClosed
-        | Mutation::GreatestForgotten
-        | Mutation::PositionWithoutMember
-        | Mutation::PositionBeforeStore
         | Mutation::PruneTakesSharedFile
         | Mutation::CutDropsTombstones => with_backups(Settings {
             votes: Some(true),
@@ -132,14 +122,31 @@ fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::CutSkipsIntents
         | Mutation::CutLacksHead
         | Mutation::CutsMixed
-        | Mutation::DeltaLacksPending
-        | Mutation::PendingKeyClosed
-        | Mutation::DeltaIgnoresFlush
         | Mutation::ManifestFirst
         | Mutation::MarkerWrittenApart
         | Mutation::SweepWhileLoading
         | Mutation::ExpiryWhileLoading
         | Mutation::LoadKeepsOldEpochs => with_backups(Settings::resp()),
+        Mutation::DeltaOfOneMember
+        | Mutation::DeltaReadsListersOnly
+        | Mutation::DeltaKeepsNewer
+        | Mutation::DeltaWithoutIndex
+        | Mutation::DeltaSinceWatermark
+        | Mutation::DroppedRowsUnnoticed
+        | Mutation::MinorityKeyClosed
+        | Mutation::GreatestForgotten
+        | Mutation::PositionWithoutMember
+        | Mutation::PositionBeforeStore => Settings {
+            votes: Some(true),
+            has_followers: true,
+            ..Settings::default()
+        },
+        Mutation::DeltaLacksPending | Mutation::PendingKeyClosed | Mutation::DeltaIgnoresFlush => {
+            Settings {
+                has_followers: true,
+                ..Settings::resp()
+            }
+        }
         Mutation::SilentNodeIsWell => Settings::checking_health(),
         Mutation::FullRepairUnconfirmed => Settings {
             votes: Some(true),

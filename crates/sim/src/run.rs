@@ -106,6 +106,8 @@ pub struct Settings {
     /// Clients take backups, and these are checked. Beside Redis clients there may be an import.
     /// None: in a share of the runs whose schedule is drawn.
     pub backups: Option<bool>,
+    /// In their place, three continuous backups run side by side, each at its own pace.
+    pub has_followers: bool,
     /// How much of the run is written down.
     pub detail: Detail,
     /// What of it is told to programs.
@@ -196,6 +198,7 @@ impl Default for Settings {
             checks_health: false,
             has_damage: None,
             backups: None,
+            has_followers: false,
             detail: Detail::Nothing,
             focus: None,
         }
@@ -529,6 +532,10 @@ pub(crate) fn plan_faults(world: &mut World, drawn: Schedule, settings: &Setting
 
 /// Returns whether this run has backups.
 pub(crate) fn start_backups(world: &mut World, random: &Random, settings: &Settings) -> bool {
+    if settings.has_followers {
+        archive::start_followers(world, random);
+        return true;
+    }
     let is_drawn = random
         .part("takes backups", 0)
         .below(WITHOUT_BACKUPS_ONE_IN)

@@ -3,7 +3,8 @@
 //!
 //! - The coordinator's timers are late, and a member's disk is slow. Only the confirmation of the
 //!   holds then keeps the cut whole.
-//! - The memtable is frozen for the pin, as a large one is. The flusher moves it into the engine
+//! - A replica is too slow to become a member of a delta's snapshot, so the members keep changing.
+//! - The memtable is frozen for the pin, as a full one is. The flusher moves it into the engine
 //!   while the pin is being taken.
 
 use mds_node::store_io::{PinOp, StoreBatch};
@@ -20,6 +21,10 @@ const LATE_NS: u64 = 150 * MILLISECOND_NS;
 
 /// Meanwhile half of the pins take this much longer, which exceeds the first hold.
 const SLOW_PIN_NS: u64 = 80 * MILLISECOND_NS;
+
+/// A replica prepares one snapshot of a backup in this many late, and by so much.
+const LATE_MEMBER_ONE_IN: u64 = 3;
+const LATE_MEMBER_NS: u64 = 20 * MILLISECOND_NS;
 
 /// The flusher races with the pins of one cut in this many.
 const RACE_ONE_IN: u64 = 4;
@@ -53,6 +58,10 @@ pub(super) fn delay_timers(node: usize, env: &mut Env) {
 
 /// The time that a group takes besides its sync.
 pub(super) fn delay_of(group: &StoreBatch, env: &mut Env) -> u64 {
+    let is_tracked = |op: &_| matches!(op, PinOp::Prepare(_, it) if it.tracks_changes);
+    if group.pins.iter().any(is_tracked) && env.some_ns(1, LATE_MEMBER_ONE_IN) == 1 {
+        return LATE_MEMBER_NS;
+    }
     let has_pin = group.pins.iter().any(|op| matches!(op, PinOp::Take(..)));
     match has_pin && env.now_ns < env.late_timers.1 {
         true => env.some_ns(0, 1) * SLOW_PIN_NS,

@@ -46,22 +46,35 @@ const PAUSE_NS_MAX: u64 = SECOND_NS;
 const THINK_NS_MAX: u64 = 5 * MILLISECOND_NS;
 const ATTEMPTS_MAX: usize = 3;
 
-/// The most deltas of a chain, and the longest pause between them: from within one WAL segment to
-/// several epochs.
-const CHAINS: [(u64, u64); 4] = [
-    (1, 1),
-    (80, 30 * MILLISECOND_NS),
-    (24, SECOND_NS / 2),
-    (3, 12 * SECOND_NS),
+/// The most deltas of a chain, and the longest pause between them.
+type Pace = (u64, u64);
+const SHORT_CHAINS: Pace = (3, SECOND_NS / 4);
+
+/// From many deltas within one WAL segment to several epochs between two.
+const FOLLOWERS: [Pace; 3] = [
+    (400, 30 * MILLISECOND_NS),
+    (60, SECOND_NS),
+    (8, 15 * SECOND_NS),
 ];
 
 /// The full read of each partition, with its cut. A partition is missing if that read has failed.
 type Shown = BTreeMap<u16, (Rc<Cut>, Vec<Record>)>;
 
 pub(crate) fn start(world: &mut World, random: &Random) {
-    world.spawn(random.part("archive", 0), |link| {
+    spawn(world, random.part("archive", 0), SHORT_CHAINS);
+}
+
+pub(crate) fn start_followers(world: &mut World, random: &Random) {
+    for (number, pace) in FOLLOWERS.into_iter().enumerate() {
+        spawn(world, random.part("follower", number), pace);
+    }
+}
+
+fn spawn(world: &mut World, random: Random, pace: Pace) {
+    world.spawn(random, move |link| {
         let archive = Archive {
             link,
+            pace,
             location: Location::default(),
             shown: RefCell::default(),
             cut: RefCell::default(),
@@ -83,6 +96,7 @@ pub(crate) fn start(world: &mut World, random: &Random) {
 
 struct Archive<'a> {
     link: &'a Link,
+    pace: Pace,
     location: Location,
     shown: RefCell<Shown>,
     /// The open cut, and the tokens that the backup has used of it.
@@ -154,7 +168,7 @@ impl Archive<'_> {
     }
 
     fn follow(&self, mut chain: Chain) -> Result<()> {
-        let (deltas_max, pause_ns_max) = CHAINS[self.link.below(CHAINS.len() as u64) as usize];
+        let (deltas_max, pause_ns_max) = self.pace;
         let repository = self.repository();
         for _ in (0..self.link.below(deltas_max)).take_while(|_| self.link.is_working()) {
             self.link.sleep(self.link.below(pause_ns_max));
