@@ -24,6 +24,9 @@ use crate::wire::{PinnedAcceptor, SnapshotReply, SnapshotRequest, SnapshotStep, 
 /// After a pin could not be read, other replicas are preferred for so long.
 const DISTRUSTED_MS: u64 = 10 * 60 * 1_000;
 
+/// A backup's pin that was not read for so long may have to give way to a new one.
+const STALE_MS: u64 = 2_000;
+
 #[derive(Default)]
 pub(crate) struct Pins {
     hold: Option<Hold>,
@@ -47,12 +50,22 @@ struct Pinned {
     pin: SharedPin,
     /// Its hold has lasted until the release.
     is_confirmed: bool,
+    tracks_changes: bool,
     expires_ns: u64,
     /// The level of the disk when it was taken.
     disk: DiskLevel,
 }
 
 impl Pins {
+    /// The pin that gives way if there is no room for another. A follower takes one each second, so
+    /// a few lost releases would otherwise stop it for a minute.
+    fn in_the_way(&self, now: Now) -> Option<u64> {
+        let of_backups = self.pins.iter().filter(|(_, it)| it.tracks_changes);
+        let (snapshot, oldest) = of_backups.min_by_key(|(_, it)| it.expires_ns)?;
+        let is_stale = oldest.expires_ns + STALE_MS * NS_PER_MS <= expiry_ns(now);
+        (self.pins.len() >= PINS_MAX && is_stale).then_some(*snapshot)
+    }
+
     pub(super) fn hold_ends_ns(&self) -> Option<u64> {
         self.hold.as_ref().map(|hold| hold.ends_ns)
     }
@@ -113,7 +126,7 @@ impl Snapshots {
         request: SnapshotRequest,
     ) {
         let served = match SnapshotStep::try_from(request.step) {
-            Ok(SnapshotStep::Prepare) => self.may_pin(core, &request).map(|()| {
+            Ok(SnapshotStep::Prepare) => self.may_pin(core, now, &request).map(|()| {
                 let op = PinOp::Prepare(reply_to, request.clone());
                 core.store.batch.pins.push(op);
             }),
@@ -149,10 +162,18 @@ impl Snapshots {
         }
     }
 
-    fn may_pin(&self, core: &Core, request: &SnapshotRequest) -> Result<(), Status> {
+    fn may_pin(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        request: &SnapshotRequest,
+    ) -> Result<(), Status> {
         self.serves_ring_of(core, request)?;
         if partitions_of(request).any(|it| it.0 >= core.rings.partition_count()) {
             return Err(Status::Malformed);
+        }
+        if let Some(stale) = self.pins.in_the_way(now) {
+            self.drop_pins(core, |snapshot| snapshot == stale);
         }
         match self.pins.pins.len() >= PINS_MAX || self.is_short_of_memory(core) {
             true => Err(Status::Overloaded),
@@ -181,7 +202,7 @@ impl Snapshots {
         reply_to: ReplyTo,
         request: &SnapshotRequest,
     ) -> Result<(), Status> {
-        self.may_pin(core, request)?;
+        self.may_pin(core, now, request)?;
         if self.pins.hold.is_some() {
             return Err(Status::Overloaded);
         }
@@ -260,6 +281,7 @@ impl Snapshots {
                 let pinned = Pinned {
                     pin,
                     is_confirmed: false,
+                    tracks_changes: hold.request.tracks_changes,
                     expires_ns: expiry_ns(now),
                     disk: self.disk_level(core),
                 };

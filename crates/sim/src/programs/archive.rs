@@ -40,10 +40,10 @@ const FAILURE_ONE_IN: u64 = 4;
 const FAILURE_WRITES_MAX: u64 = 12;
 
 /// The pins of a cut are dropped before one page in this many.
-const LOST_PIN_ONE_IN: u64 = 40;
+const LOST_PIN_ONE_IN: u64 = 80;
 
 const PAUSE_NS_MAX: u64 = SECOND_NS;
-const THINK_NS_MAX: u64 = 5 * MILLISECOND_NS;
+const THINK_NS_MAX: u64 = MILLISECOND_NS;
 const ATTEMPTS_MAX: usize = 3;
 
 /// The most deltas of a chain, and the longest pause between them.
@@ -54,7 +54,7 @@ const SHORT_CHAINS: Pace = (3, SECOND_NS / 4);
 const FOLLOWERS: [Pace; 3] = [
     (400, 30 * MILLISECOND_NS),
     (60, SECOND_NS),
-    (8, 15 * SECOND_NS),
+    (20, 6 * SECOND_NS),
 ];
 
 /// The full read of each partition, with its cut. A partition is missing if that read has failed.
@@ -75,6 +75,7 @@ fn spawn(world: &mut World, random: Random, pace: Pace) {
         let archive = Archive {
             link,
             pace,
+            node: Cell::new(0),
             location: Location::default(),
             shown: RefCell::default(),
             cut: RefCell::default(),
@@ -97,6 +98,8 @@ fn spawn(world: &mut World, random: Random, pace: Pace) {
 struct Archive<'a> {
     link: &'a Link,
     pace: Pace,
+    /// The node that it asks until a request fails.
+    node: Cell<usize>,
     location: Location,
     shown: RefCell<Shown>,
     /// The open cut, and the tokens that the backup has used of it.
@@ -260,10 +263,13 @@ impl Archive<'_> {
         let mut why = "the faults have ended".to_owned();
         for _ in (0..ATTEMPTS_MAX).take_while(|_| self.link.is_working()) {
             self.link.sleep(self.link.below(THINK_NS_MAX));
-            match self.link.ask(Op::Snapshot(Box::new(op.clone())), None) {
+            let ops = vec![Op::Snapshot(Box::new(op.clone()))];
+            match self.link.ask_at(self.node.get(), ops, None).remove(0) {
                 Ok(Outcome::Snapshot(outcome)) => return Ok(*outcome),
                 other => why = format!("{other:?}"),
             }
+            self.node
+                .set(self.link.below(self.link.nodes as u64) as usize);
         }
         Err(Error::Unavailable(why))
     }

@@ -226,7 +226,11 @@ impl Link {
 
     /// Sends requests to a random node at once, and waits for all answers.
     fn ask_all(&self, ops: Vec<Op>, load: Option<u64>) -> Vec<Result<Outcome, String>> {
-        let (client, node) = (self.client, self.below(self.nodes as u64) as usize);
+        self.ask_at(self.below(self.nodes as u64) as usize, ops, load)
+    }
+
+    fn ask_at(&self, node: usize, ops: Vec<Op>, load: Option<u64>) -> Vec<Result<Outcome, String>> {
+        let client = self.client;
         let first = self.set_timer(u64::from(TIMEOUT_MS + 50) * MILLISECOND_NS, ops.len());
         let mut answers = vec![None; ops.len()];
         self.tell(move |world| {
