@@ -121,6 +121,8 @@ pub enum RingRequest {
     NoteFollower(crate::state::Follower),
     /// Forget the continuous backup with this location.
     ForgetFollower(String),
+    /// Begin a load that closes only the keys with these prefixes.
+    BeginPrefixLoad(crate::state::Load, Vec<Vec<u8>>),
 }
 
 /// The answer to an administrator.

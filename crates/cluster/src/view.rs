@@ -47,6 +47,8 @@ pub struct ClusterView {
     pub bounds: BTreeMap<u8, u64>,
     /// The keyspaces that are closed to clients while they are loaded.
     pub load: Option<crate::state::Load>,
+    /// The load closes only the keys with one of these prefixes. Empty if it closes all.
+    pub load_prefixes: Vec<Vec<u8>>,
     /// The last successful backup.
     pub last_backup: Option<crate::state::LastBackup>,
     /// The continuous backups, by location.
@@ -202,6 +204,7 @@ impl ClusterView {
             access: Arc::default(),
             bounds: BTreeMap::new(),
             load: None,
+            load_prefixes: Vec::new(),
             last_backup: None,
             followers: BTreeMap::new(),
             repairs: crate::state::Repairs::default(),

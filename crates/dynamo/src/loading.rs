@@ -1,15 +1,22 @@
 //! Keyspaces that an import is filling. Nothing expires there, and scans of clients skip them.
 
 use mds_cluster::ClusterView;
-use mds_types::database::{LIBRARIES, database_of};
+use mds_types::database::{LIBRARIES, PREFIX_BYTES, database_of};
 
 use crate::api::Now;
 
-/// Whether a stored key belongs to a keyspace that is being loaded.
+/// Whether a load has closed a stored key.
 #[inline]
 pub fn is_loading(view: &ClusterView, key: &[u8]) -> bool {
-    let load = view.load.as_ref();
-    load.is_some_and(|load| load.includes(database_of(key)) && key != LIBRARIES)
+    view.load.as_ref().is_some_and(|load| {
+        load.includes(database_of(key)) && key != LIBRARIES && covers(&view.load_prefixes, key)
+    })
+}
+
+/// Whether the prefixes of a load cover a stored key of one of its keyspaces.
+pub fn covers(prefixes: &[Vec<u8>], key: &[u8]) -> bool {
+    let name = database_of(key).map_or(key, |_| &key[PREFIX_BYTES..]);
+    prefixes.is_empty() || prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The time for a read that sees expired records too.

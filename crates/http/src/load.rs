@@ -110,6 +110,7 @@ pub(super) async fn show(State(app): Shared) -> Handled {
         value_bytes_max: app.settings.value_bytes_max,
         element_bytes_max: has_large_values.then(|| app.settings.memory.budget().element),
         has_cuts: app.database.view().level >= FeatureLevel::BACKUPS,
+        has_prefixes: app.database.view().level >= FeatureLevel::LOAD_PREFIXES,
     }))
 }
 
@@ -125,9 +126,15 @@ pub(super) async fn change(State(app): Shared, asker: Asker, body: Bytes) -> Han
             "an import needs feature level 11: finish the upgrade first",
         ));
     }
-    let request = RingRequest::SetLoad {
-        was,
-        becomes: becomes.clone(),
+    let has_prefixes = app.database.view().level >= FeatureLevel::LOAD_PREFIXES;
+    let request = match (was, becomes.clone()) {
+        (was, becomes) if change.prefixes.is_empty() => RingRequest::SetLoad { was, becomes },
+        (None, Some(load)) if has_prefixes => RingRequest::BeginPrefixLoad(load, change.prefixes),
+        _ => {
+            return Err(bad_request(
+                "prefixes need a new load, and feature level 13",
+            ));
+        }
     };
     app.database.change_ring(RequestId(0), request).await?;
     learns(&app, |view| view.load == becomes).await;

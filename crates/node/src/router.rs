@@ -253,7 +253,7 @@ impl Layers {
             deadline_ns: submission.deadline_ns,
             is_routed: true,
         };
-        let begun = match loading::refusal_to_write(&core.view, key, None) {
+        let begun = match loading::refusal_of_key(&core.view, key, None) {
             Some(error) => Err(error),
             None => core.begin_write(self, now, write),
         };

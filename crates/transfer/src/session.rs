@@ -125,6 +125,9 @@ pub struct Checkpoint {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Scope {
     pub(crate) prefix: Text,
+    /// The prefixes of all keys that it writes. Empty if it may write any key.
+    #[serde(default)]
+    pub(crate) closed: Vec<Text>,
 }
 
 fn prefix_of(scope: Option<&Scope>) -> Bytes {
@@ -284,7 +287,8 @@ impl<'a> Session<'a> {
     }
 
     fn close(cluster: &'a dyn Cluster, plan: &Plan) -> Result<Session<'a>> {
-        let partition_count = cluster.state()?.partition_count;
+        let state = cluster.state()?;
+        let partition_count = state.partition_count;
         let records = Live {
             cluster,
             load: None,
@@ -312,7 +316,16 @@ impl<'a> Session<'a> {
             note: note.text(),
         };
         let becomes = Some(load.clone());
-        cluster.change(&Change { was: None, becomes })?;
+        let scope = plan.scope.iter().filter(|_| state.has_prefixes);
+        let prefixes = scope
+            .flat_map(|it| &it.closed)
+            .map(|it| it.0.to_vec())
+            .collect();
+        cluster.change(&Change {
+            was: None,
+            becomes,
+            prefixes,
+        })?;
         Ok(Session {
             cluster,
             partition_count,
@@ -407,14 +420,22 @@ impl<'a> Session<'a> {
             ..self.load.clone()
         };
         let (was, becomes) = (Some(self.load.clone()), Some(load.clone()));
-        self.cluster.change(&Change { was, becomes })?;
+        self.cluster.change(&Change {
+            was,
+            becomes,
+            prefixes: Vec::new(),
+        })?;
         self.load = load;
         Ok(())
     }
 
     fn open(self) -> Result<()> {
         let (was, becomes) = (Some(self.load), None);
-        self.cluster.change(&Change { was, becomes })
+        self.cluster.change(&Change {
+            was,
+            becomes,
+            prefixes: Vec::new(),
+        })
     }
 
     fn empty(&self) -> Result<()> {

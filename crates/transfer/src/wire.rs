@@ -54,6 +54,9 @@ pub struct State {
     /// Whether the feature level allows cuts.
     #[serde(default)]
     pub has_cuts: bool,
+    /// Whether it allows [`Change::prefixes`].
+    #[serde(default)]
+    pub has_prefixes: bool,
 }
 
 /// The body of `PUT /v1/load`.
@@ -64,6 +67,9 @@ pub struct Change {
     pub was: Option<Load>,
     /// The load from now on.
     pub becomes: Option<Load>,
+    /// A load that begins with prefixes closes only the keys that have one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub prefixes: Vec<Vec<u8>>,
 }
 
 /// What became of one batch.

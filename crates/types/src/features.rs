@@ -120,6 +120,9 @@ impl FeatureLevel {
     /// Published messages are numbered, and are delivered in causal order.
     pub const NUMBERED_MESSAGES: FeatureLevel = FeatureLevel(13);
 
+    /// A load can close only the keys with certain prefixes.
+    pub const LOAD_PREFIXES: FeatureLevel = FeatureLevel(13);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(13);
 }

@@ -72,6 +72,7 @@ impl ViewPublisher {
             view.level = state.level;
             view.bounds = state.bounds.clone();
             view.load = state.load.clone();
+            view.load_prefixes.clone_from(&state.load_prefixes);
             view.last_backup = state.last_backup.clone();
             view.followers = state.followers.clone();
             view.repairs = state.repairs.clone();

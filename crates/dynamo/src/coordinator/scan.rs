@@ -382,7 +382,10 @@ impl Core {
         {
             self.cursors.issue(name, key);
         }
-        if let (Outcome::Page { records, .. }, false) = (&mut outcome, question.is_for_load) {
+        // A listing has no values. If it hid a closed prefix, a flush would skip that silently.
+        let shows_all = question.is_for_load
+            || matches!(question.subject, Subject::Keys(_)) && !self.view.load_prefixes.is_empty();
+        if let (Outcome::Page { records, .. }, false) = (&mut outcome, shows_all) {
             records.retain(|record| !is_loading(&self.view, &record.key));
         }
         self.finish(hooks, now, started_ns, OpKind::Scan, tag, Ok(outcome));

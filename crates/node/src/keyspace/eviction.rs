@@ -36,7 +36,7 @@ use mds_types::{FeatureLevel, Hlc};
 use super::gc::Flow;
 use super::{Context, Job};
 use crate::api::Now;
-use crate::loading::is_loading;
+use crate::loading::closed_in;
 use crate::paxos::{Caller, Completion};
 use crate::store_io::{CacheChange, CacheWatch, ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use crate::wire::{KeysRead, Message};
@@ -357,7 +357,7 @@ impl Evictor {
         let now_ns = cx.now.mono_ns;
         let is_current = it.cache.expire(cx.now.wall_ms());
         let is_paused = now_ns < self.paused_until_ns || cx.is_draining;
-        if !it.is_mine || is_paused || is_loading(cx.view, &prefix(number)) {
+        if !it.is_mine || is_paused || closed_in(cx.view, number).is_some() {
             return it.behind_since_ns = None;
         }
         let exceeds = |cache: &Cache| {

@@ -38,7 +38,7 @@ use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, PartitionId};
 
 use super::{Context, Job};
-use crate::loading::holds_load;
+use crate::loading::{holds_load, is_loading};
 use crate::paxos::{Caller, Completion, is_evictable};
 use crate::store_io::{
     Candidate, Cost, GarbageAnswer, GarbageQuery, ReadAnswer, ReadQuery, ReplyTo, Ticket,
@@ -300,7 +300,8 @@ impl Collector {
             taken.keys += 1;
             taken.bytes += bytes;
             let partition = cx.partition_of(&key);
-            if !is_collector_of(cx, partition) {
+            let is_closed = is_loading(cx.view, &key) && !mds_types::planted!(SweepWhileLoading);
+            if is_closed || !is_collector_of(cx, partition) {
                 self.scans.missed(partition, cx.now.mono_ns);
             } else if !reaches_all_replicas(cx, partition) && !is_evictable(cx.view, &key) {
                 self.scans.await_replicas(partition);

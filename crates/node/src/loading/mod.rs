@@ -8,10 +8,15 @@
 //! 3. The node assigns a version there only for a batch with the load's present ID. So it also
 //!    refuses a write that it had queued, or that a node without the load forwards to it.
 //!
+//! A load with prefixes closes only the keys that have one, and listings still show their names. A
+//! script that comes upon such a key is refused as a whole. What concerns the whole keyspace
+//! waits as for any load: a flush, a scan with values, a snapshot and eviction.
+//!
 //! A node that does not know the load is kept out by the [`Fence`].
 
 mod fence;
 
+use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_exec::Program;
 use mds_types::database::{DATABASE_COUNT, before_keys, database_of, prefix};
@@ -20,17 +25,24 @@ use mds_types::{PartitionId, planted};
 
 use crate::api::{Op, Request, RequestError};
 
-pub(crate) use mds_dynamo::loading::is_loading;
+pub(crate) use mds_dynamo::loading::{covers, is_loading};
 
 pub(crate) use self::fence::Fence;
 
-/// Whether a partition holds a part of such a keyspace.
+/// The prefixes that a load has closed in a database. Empty if it has closed all keys.
+pub(crate) fn closed_in(view: &ClusterView, database: u8) -> Option<&[Vec<u8>]> {
+    let load = view.load.as_ref()?;
+    load.includes(Some(database)).then_some(&view.load_prefixes)
+}
+
+/// Whether a partition holds a part of a keyspace that is closed as a whole.
 pub(crate) fn holds_load(view: &ClusterView, partition: PartitionId, count: u16) -> bool {
     let load = view.load.as_ref().filter(|_| !planted!(SweepWhileLoading));
-    load.is_some_and(|load| {
-        let mut loading = (0..DATABASE_COUNT).filter(|it| load.includes(Some(*it)));
-        load.includes(None) || loading.any(|it| partition_of(&prefix(it), count) == partition)
-    })
+    load.filter(|_| view.load_prefixes.is_empty())
+        .is_some_and(|load| {
+            let mut loading = (0..DATABASE_COUNT).filter(|it| load.includes(Some(*it)));
+            load.includes(None) || loading.any(|it| partition_of(&prefix(it), count) == partition)
+        })
 }
 
 fn unless_current(view: &ClusterView, id: u64) -> Option<RequestError> {
@@ -39,16 +51,17 @@ fn unless_current(view: &ClusterView, id: u64) -> Option<RequestError> {
     (!is_current).then(|| RequestError::NotReady(why.to_owned()))
 }
 
-/// Why this node assigns no version to a program on this key, or without one to a plain write.
+/// Why this node assigns no version to a program on these keys, or without one to a plain write.
 pub(crate) fn refusal_to_write(
     view: &ClusterView,
-    key: &[u8],
+    keys: &[Bytes],
     program: Option<&Program>,
 ) -> Option<RequestError> {
     match program.and_then(Program::load) {
         Some(batch) => unless_current(view, batch.load),
         None if planted!(SweepWhileLoading) && program?.maintenance().is_some() => None,
-        None => is_loading(view, key).then(|| closed(database_of(key))),
+        None if view.load.is_none() => None,
+        None => keys.iter().find_map(|key| refusal_of_key(view, key, None)),
     }
 }
 
@@ -60,7 +73,7 @@ pub(crate) fn refusal_of_key(
 ) -> Option<RequestError> {
     match load {
         Some(id) => unless_current(view, id),
-        None => is_loading(view, key).then(|| closed(database_of(key))),
+        None => is_loading(view, key).then(|| closed(database_of(key), &view.load_prefixes)),
     }
 }
 
@@ -84,17 +97,20 @@ pub(crate) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
             };
             load.includes(database).then_some(database)?
         }
+        Op::Keys(_) if !view.load_prefixes.is_empty() => return None,
         Op::Keys(listing) => load
             .includes(listing.database)
             .then_some(listing.database)?,
-        Op::Flush { database } => of_key(&prefix(*database))?,
+        Op::Flush { database } => closed_in(view, *database).map(|_| Some(*database))?,
         Op::Count { .. } | Op::Size { .. } | Op::StatusPoll(_) | Op::Snapshot(_) => return None,
     };
-    Some(closed(database))
+    Some(closed(database, &view.load_prefixes))
 }
 
-fn closed(database: Option<u8>) -> RequestError {
+/// The error for a client that needs a closed key.
+pub(crate) fn closed(database: Option<u8>, prefixes: &[Vec<u8>]) -> RequestError {
     let what = match database {
+        _ if !prefixes.is_empty() => "a key that this command needs is".to_owned(),
         Some(number) => format!("database {number} is"),
         None => "the keys of the Cluster port are".to_owned(),
     };

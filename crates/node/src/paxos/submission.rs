@@ -195,7 +195,7 @@ impl Queued {
 pub(super) fn refusal_by_load(cx: &Context<'_>, commands: &[Queued]) -> Option<RequestError> {
     let refusal = |it: &Queued| match it.submission.operation {
         Operation::Recover => None,
-        _ => refusal_to_write(cx.view, it.submission.keys.first()?, it.program()),
+        _ => refusal_to_write(cx.view, &it.submission.keys, it.program()),
     };
     commands.iter().find_map(refusal)
 }

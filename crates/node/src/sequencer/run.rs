@@ -29,7 +29,7 @@ use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Environment, Program};
 use mds_protocol::sequence::is_key;
 use mds_storage::store::StoreReader;
-use mds_types::database::{client_key, prefix, slot_of_database};
+use mds_types::database::{client_key, slot_of_database};
 use mds_types::{Body, Collection, Epoch, Hlc, NodeId, Record, Version, planted};
 
 use super::command::{Action, Answer, Command, Done, answer_to_wire};
@@ -38,7 +38,7 @@ use super::mailbox::Scope;
 use super::overlay::Overlay;
 use super::worker::Progress;
 use crate::api::RequestError;
-use crate::loading::is_loading;
+use crate::loading::closed_in;
 use crate::memory::Memory;
 use crate::store_io::ReplyTo;
 use crate::wire::ForwardReply;
@@ -157,8 +157,8 @@ pub(crate) struct Run {
     words: usize,
     /// Commands are executed one by one, because one in a group has to be refused.
     is_careful: bool,
-    /// An import fills the database, and nothing in it expires.
-    pub(super) is_loading: bool,
+    /// What [`closed_in`] said when it began. None of those keys expires.
+    pub(super) closed: Option<Vec<Vec<u8>>>,
     /// When it began or was resumed, by the monotonic clock.
     started_ns: u64,
     environment: Environment,
@@ -230,7 +230,7 @@ impl Run {
             scripts: 0,
             words: 0,
             is_careful: false,
-            is_loading: is_loading(cx.view, &prefix(cx.database)),
+            closed: closed_in(cx.view, cx.database).map(<[_]>::to_vec),
             started_ns: cx.now.mono_ns,
             environment,
             pages: cx.pages.clone(),
@@ -346,7 +346,13 @@ impl Run {
         let known = std::mem::take(&mut self.known);
         let worker = (!is_brief).then(|| self.progress.clone());
         let stores = (reader.cloned(), guesses.cloned());
-        let source = Rc::new(Source::new(self.database, known, stores, worker));
+        let source = Rc::new(Source::new(
+            self.database,
+            known,
+            stores,
+            worker,
+            self.closed.clone(),
+        ));
         let obstacle = match self.run_all(&source) {
             Ok(()) | Err(Obstacle::Stop(Stop::Finished)) => self.conclude(&source).err(),
             Err(obstacle) => Some(obstacle),
@@ -417,7 +423,7 @@ impl Run {
 
     /// The time by which keys have expired.
     fn now_ms(&self) -> u64 {
-        if self.is_loading {
+        if self.closed.as_ref().is_some_and(Vec::is_empty) {
             0
         } else {
             self.environment.now_ms
@@ -525,7 +531,11 @@ impl Run {
             }));
             return Ok(());
         }
-        let now_ms = self.now_ms();
+        let now_ms = if source.is_closed(key) {
+            0
+        } else {
+            self.now_ms()
+        };
         if let Some(record) = record
             .as_mut()
             .filter(|it| it.visible_value(now_ms).is_none())

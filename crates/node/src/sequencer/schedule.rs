@@ -29,7 +29,7 @@ use super::sessions::Verdict;
 use super::term::{End, Phase, Term, refuse};
 use crate::GATHERED_MAX;
 use crate::api::RequestError;
-use crate::loading::{is_loading, refusal_to_write};
+use crate::loading::{closed, closed_in, refusal_to_write};
 use crate::paxos::environment_at;
 
 /// The commands of one run, at most. Each may need a timestamp of the same microsecond.
@@ -52,10 +52,12 @@ fn refusal_by_load(cx: &Scope<'_>, command: &Command) -> Option<RequestError> {
     let program = match &command.action {
         Action::Run(program) => Some(program),
         Action::Write { .. } => None,
-        Action::Flush => return refusal_to_write(cx.view, &prefix(cx.database), None),
+        Action::Flush => {
+            return closed_in(cx.view, cx.database).map(|it| closed(Some(cx.database), it));
+        }
         Action::Get | Action::Touch | Action::Barrier | Action::Size => return None,
     };
-    refusal_to_write(cx.view, command.keys.first()?, program)
+    refusal_to_write(cx.view, &command.keys, program)
 }
 
 impl Term {
@@ -115,7 +117,7 @@ impl Term {
             && self.is_worth_a_run(cx)
             && self.running.0.len() < RUN_COMMANDS_MAX
             && run.has_room()
-            && run.is_loading == is_loading(cx.view, &prefix(cx.database))
+            && run.closed.as_deref() == closed_in(cx.view, cx.database)
             && (!self.sessions.has_new_attempt || planted!(ResentJoinsOpenRun))
             && self.successor.is_none()
             && self.ring == cx.rings.version();
@@ -254,7 +256,7 @@ impl Term {
         };
         if run.wants_stamp {
             // The run must not be stamped with an epoch in which its database is closed by a load.
-            if !run.is_loading && is_loading(cx.view, &prefix(cx.database)) {
+            if closed_in(cx.view, cx.database).is_some_and(|it| run.closed.as_deref() != Some(it)) {
                 return self.end = Some(End::Successor(cx.view.me));
             }
             if self.head.epoch.0 >= cx.view.epoch.0 + CLOSED_BEHIND {

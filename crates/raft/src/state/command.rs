@@ -225,6 +225,9 @@ pub enum Command {
     NoteFollower(Follower),
     /// Forgets the continuous backup with this location.
     ForgetFollower(String),
+    /// Begins a load that closes only the keys with these prefixes. Only once
+    /// [`FeatureLevel::LOAD_PREFIXES`] is in force.
+    BeginPrefixLoad(Load, Vec<Vec<u8>>),
 }
 
 impl fmt::Display for Command {
@@ -269,6 +272,9 @@ impl fmt::Display for Command {
                 Some(load) => write!(f, "close keyspaces for load {:016x}", load.id),
                 None => write!(f, "end the load"),
             },
+            Command::BeginPrefixLoad(load, _) => {
+                write!(f, "close prefixes for load {:016x}", load.id)
+            }
             Command::NoteBackup(backup) => write!(f, "note backup {}", backup.name.escape_debug()),
             Command::NoteFollower(it) => write!(f, "note the backup to {:?}", it.location),
             Command::ForgetFollower(location) => write!(f, "forget the backup to {location:?}"),

@@ -5,6 +5,7 @@
 //! 1. A cluster has at most one load.
 //! 2. It changes only by a command that names its present state, so of two programs that begin or
 //!    end a load at the same time, one is refused. Nothing ends it by itself.
+//! 3. Its prefixes are chosen when it begins, and never change.
 
 use mds_types::FeatureLevel;
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,9 @@ use super::{ClusterState, Response};
 
 /// The longest note of a load.
 pub const LOAD_NOTE_BYTES_MAX: usize = 32 * 1024;
+
+/// Each key of each request is compared with all prefixes of a load.
+const PREFIXES_MAX: usize = 8;
 
 /// Why a change of the load is refused if another came first.
 pub const LOAD_CHANGED: &str = "another program has begun, changed or ended an import";
@@ -56,7 +60,24 @@ impl ClusterState {
             return Response::Refused(why);
         }
         self.load = becomes.cloned();
+        if becomes.is_none() {
+            self.load_prefixes.clear();
+        }
         Response::Done
+    }
+
+    pub(super) fn begin_prefix_load(&mut self, load: &Load, prefixes: &[Vec<u8>]) -> Response {
+        let bytes: usize = prefixes.iter().map(Vec::len).sum();
+        if prefixes.len() > PREFIXES_MAX || bytes > LOAD_NOTE_BYTES_MAX {
+            return Response::Refused(format!(
+                "a load can have {PREFIXES_MAX} prefixes, of {LOAD_NOTE_BYTES_MAX} bytes together"
+            ));
+        }
+        let (is_new, response) = (self.load.is_none(), self.set_load(None, Some(load)));
+        if is_new && response == Response::Done {
+            self.load_prefixes = prefixes.to_vec();
+        }
+        response
     }
 }
 
@@ -89,6 +110,24 @@ mod tests {
         assert_eq!(ClusterState::decode(&bytes).as_ref(), Ok(&state));
         assert_eq!(state.set_load(Some(&one), None), Response::Done);
         assert!(state.encode().unwrap()[0] < bytes[0]);
+    }
+
+    #[test]
+    fn prefixes_last_as_long_as_their_load() {
+        let mut state = ClusterState {
+            level: FeatureLevel::LOAD_PREFIXES,
+            ..ClusterState::default()
+        };
+        state.begin_prefix_load(&load(1), &[b"a".to_vec()]);
+        state.begin_prefix_load(&load(7), &[b"b".to_vec()]);
+        state.set_load(Some(&load(1)), Some(&load(2)));
+        assert_eq!(state.load_prefixes, [b"a"]);
+        assert_eq!(
+            ClusterState::decode(&state.encode().unwrap()).as_ref(),
+            Ok(&state)
+        );
+        state.set_load(Some(&load(2)), None);
+        assert!(state.load_prefixes.is_empty());
     }
 
     #[test]

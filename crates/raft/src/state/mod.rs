@@ -103,6 +103,9 @@ pub struct ClusterState {
     /// The keyspaces that are being loaded. Encoded behind the others, if there are any.
     #[serde(skip)]
     pub load: Option<Load>,
+    /// The load closes only the keys with one of these prefixes. Empty if it closes all.
+    #[serde(skip)]
+    pub load_prefixes: Vec<Vec<u8>>,
     /// The last successful backup. Encoded behind the others, if there is one.
     #[serde(skip)]
     pub last_backup: Option<LastBackup>,
@@ -165,6 +168,7 @@ impl ClusterState {
                 Response::Done
             }
             Command::SetLoad { was, becomes } => self.set_load(was.as_ref(), becomes.as_ref()),
+            Command::BeginPrefixLoad(load, prefixes) => self.begin_prefix_load(load, prefixes),
             Command::NoteBackup(backup) => self.note_backup(backup),
             Command::NoteFollower(report) => self.note_follower(report),
             Command::ForgetFollower(location) => {

@@ -98,6 +98,8 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     );
     assert_eq!(client.call(&["LLEN", "list"]).unwrap(), ":900");
     assert_eq!(client.call(&["HGET", "hash", "field"]).unwrap(), "new");
+    shell.expect("backup restore b --prefix hash --replace", 0, "1 key");
+    assert_eq!(client.call(&["HGET", "hash", "field"]).unwrap(), "old");
     assert!(!shell.expect("user list", 0, "").contains("gone"));
 
     shell.expect(
@@ -121,6 +123,8 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     shell.expect("backup cat key:7", 1, "try --db cluster");
     shell.expect("backup cat b key:7 --db cluster", 0, "\"value 7\"");
     damage_changes_nothing(&shell);
+    let guarded = shell.with("MYDATASTORE_BACKUP_NO_LOCKOUT", "true");
+    guarded.expect("backup restore", 2, "--no-lockout");
     shell.expect("backup restore", 0, "users: app, default");
     shell.expect("get key:7", 2, "");
     let shell = shell.with("MYDATASTORE_PASSWORD", "secret");

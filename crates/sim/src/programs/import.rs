@@ -250,6 +250,7 @@ impl Cluster for Import<'_> {
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: None,
             has_cuts: true,
+            has_prefixes: false,
         })
     }
 

@@ -9,7 +9,7 @@
 //!    the user has chosen to skip damage.
 //! 2. No page of the backup is stored. Its tree may be alive in the target, or declared garbage, so
 //!    a long value is built again by ordinary commands.
-//! 3. Only keys with the chosen prefix are written or deleted.
+//! 3. Only keys with the chosen prefix are closed, written or deleted.
 //! 4. If existing keys stay, a value that takes several commands is built under a reserved name and
 //!    then renamed. So every key is whole, even after an abort.
 
@@ -285,6 +285,11 @@ impl Restore {
             seed: self.seed,
             scope: Some(Scope {
                 prefix: Text(prefix),
+                closed: match self.prefix.first() {
+                    // The pages of all long values have names that begin with a zero byte.
+                    None | Some(0) => Vec::new(),
+                    Some(_) => vec![Text(self.prefix.clone()), Text(SCRATCH.into())],
+                },
             }),
         }
     }

@@ -33,6 +33,8 @@ impl Default for Fake {
 pub(super) struct Inner {
     pub(super) db: MemoryDatabase,
     pub(super) load: Option<Load>,
+    /// The prefixes that loads have closed.
+    pub(super) prefixes: Vec<Vec<u8>>,
     pub(super) libraries: Vec<Bytes>,
     pub(super) rounds: u64,
     /// So many of the next batches are not answered.
@@ -188,6 +190,7 @@ impl Cluster for Fake {
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: Some(ELEMENT_BYTES_MAX),
             has_cuts: false,
+            has_prefixes: true,
         })
     }
 
@@ -199,6 +202,7 @@ impl Cluster for Fake {
         if change.becomes.as_ref().map(|it| it.id) != change.was.as_ref().map(|it| it.id) {
             inner.delayed.clear();
         }
+        inner.prefixes.extend_from_slice(&change.prefixes);
         inner.load.clone_from(&change.becomes);
         change
             .becomes

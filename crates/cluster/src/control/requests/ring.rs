@@ -316,6 +316,12 @@ fn command_for(
         RingRequest::ForgetFollower(location) => {
             return Ok(Command::ForgetFollower(location.clone()));
         }
+        RingRequest::BeginPrefixLoad(load, prefixes) => {
+            if state.level < FeatureLevel::LOAD_PREFIXES {
+                return Err("some members cannot close a prefix yet".to_owned());
+            }
+            return Ok(Command::BeginPrefixLoad(load.clone(), prefixes.clone()));
+        }
         RingRequest::NoteBackup(backup) => {
             if state.level < FeatureLevel::BACKUPS {
                 return Err("some members do not support backups yet".to_owned());

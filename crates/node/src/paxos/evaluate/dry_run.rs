@@ -92,7 +92,7 @@ impl Proposer {
             round.is_long = true;
             return Vec::new();
         };
-        let more = match ran.lacking(round) {
+        let more = match ran.lacking(cx, round) {
             Some(Decision::ReadPages(pages)) => return pages,
             _ if round.first_ballot.is_none() && ran.effects.names_trees => {
                 // The pages will have other names once the round has a ballot.

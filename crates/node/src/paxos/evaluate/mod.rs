@@ -32,6 +32,7 @@ use super::round::Round;
 use super::submission::{KEYS_MAX, Queued, too_many_keys};
 use super::{Context, Operation};
 use crate::api::RequestError;
+use crate::loading::{is_loading, refusal_to_write};
 use crate::memory::Memory;
 
 pub(super) use dry_run::DryRun;
@@ -139,10 +140,19 @@ pub(super) fn has_pages(record: &Record) -> bool {
     is_in_pages(&record.body)
 }
 
+/// Refuses a batch that may use a key of a closed prefix without naming it.
+fn refusal_of_found(cx: &Context<'_>, round: &Round, keys: &[Bytes]) -> Option<Decision> {
+    cx.view.load_prefixes.first()?;
+    let mut programs = round.batch().iter().filter_map(Queued::program);
+    programs.find(|it| it.load().is_none() && (it.has_scripts() || it.finds_keys()))?;
+    refusal_to_write(cx.view, keys, None).map(Decision::Refuse)
+}
+
 fn environment_of(cx: &Context<'_>, round: &Round) -> Environment {
+    let closed = round.keys.iter().find(|key| is_loading(cx.view, key));
     Environment {
         tree_name: round.first_ballot.unwrap_or_default(),
-        ..environment_at(cx, &round.keys[0], round.write_quorum())
+        ..environment_at(cx, closed.unwrap_or(&round.keys[0]), round.write_quorum())
     }
 }
 
@@ -166,7 +176,7 @@ pub(crate) fn environment_at(cx: &Context<'_>, key: &[u8], write_quorum: u8) -> 
         sizes,
         level: cx.view.level,
         // With `expired` events on, every round deletes the expired keys that it finds.
-        events: match crate::loading::is_loading(cx.view, key) {
+        events: match is_loading(cx.view, key) {
             true => Events::NONE,
             false => cx.events,
         },
@@ -272,7 +282,7 @@ impl Ran {
     }
 
     /// What the round has to do if the run lacked keys or pages. `None` if it had all of them.
-    fn lacking(&self, round: &Round) -> Option<Decision> {
+    fn lacking(&self, cx: &Context<'_>, round: &Round) -> Option<Decision> {
         let refuse = |why: &str| Some(Decision::Refuse(RequestError::BadRequest(why.to_owned())));
         let missing = &self.effects.missing;
         if self.effects.is_out_of_memory {
@@ -283,6 +293,9 @@ impl Ran {
         }
         if missing.is_empty() {
             return None;
+        }
+        if let Some(refusal) = refusal_of_found(cx, round, missing) {
+            return Some(refusal);
         }
         if self.effects.pages_lent >= LENT_PAGES_MAX {
             return refuse(TOO_MANY_PAGES);
@@ -325,6 +338,9 @@ impl Evaluator {
         earlier: &[Earlier],
         ran: Option<Ran>,
     ) -> Decision {
+        if let Some(refusal) = refusal_of_found(cx, round, &round.keys) {
+            return refusal;
+        }
         if let Some(evaluation) = round.reuse_dry_run(found) {
             return Decision::Accept(evaluation);
         }
@@ -334,7 +350,7 @@ impl Evaluator {
         if ran.effects.is_out_of_memory {
             cx.config.memory.count_refusal();
         }
-        match ran.lacking(round) {
+        match ran.lacking(cx, round) {
             None => Decision::Accept(ran.into_evaluation(&round.keys, found)),
             Some(Decision::AddKeys(keys, _)) => {
                 Decision::AddKeys(keys, DryRun::new(round, ran, found))

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use mds_commands::Reply;
+use mds_commands::{Events, Reply};
 use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Program};
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -11,6 +11,7 @@ use mds_types::{Body, Collection, Record, Version};
 
 use super::{Action, Command, Done, Obstacle, RUN_BYTES, Run, Source, Stop};
 use crate::api::RequestError;
+use crate::loading::closed;
 use crate::memory::LARGE_BYTES;
 use crate::paxos::{DAMAGED, script_bytes};
 use crate::sequencer::limits::Limits;
@@ -44,10 +45,24 @@ fn reply_bytes(reply: &Reply) -> usize {
     reply.approximate_bytes(size_of::<Reply>())
 }
 
+/// Whether a command may use closed keys. A client's command that names one never gets here.
+fn serves_load(source: &Source, command: &Command) -> bool {
+    command.keys.iter().any(|key| source.is_closed(key))
+}
+
 impl Run {
     /// Runs the first command that waits, and the programs behind it.
     pub(super) fn run_programs(&mut self, source: &Rc<Source>) -> Result<(), Obstacle> {
-        let (replies, effects, obstacle) = self.execute(source);
+        let first = self.entries.front().and_then(|it| it.work.as_ref().ok());
+        let is_for_load = first.is_some_and(|it| serves_load(source, it));
+        let (replies, effects, obstacle) = self.execute(source, is_for_load);
+        if source.has_found_closed.take() && !is_for_load {
+            if std::mem::replace(&mut self.is_careful, true) {
+                let prefixes = self.closed.as_deref().unwrap_or_default();
+                self.answer(Err(closed(Some(self.database), prefixes)), false);
+            }
+            return Ok(());
+        }
         if source.is_brief && effects.pages_lent >= BRIEF_PAGES_MAX {
             return Err(Obstacle::NeedsWorker);
         }
@@ -83,8 +98,16 @@ impl Run {
     }
 
     /// Also returns why the next program could not be run, if it was tried.
-    fn execute(&mut self, source: &Rc<Source>) -> (Replies, Effects, Option<Obstacle>) {
+    fn execute(
+        &mut self,
+        source: &Rc<Source>,
+        is_for_load: bool,
+    ) -> (Replies, Effects, Option<Obstacle>) {
         let mut environment = self.environment;
+        if is_for_load {
+            // With `expired` events on, an execution deletes the expired keys that it finds.
+            environment.events = Events::NONE;
+        }
         environment.tree_name = self.next_stamp().map_or(self.top, |(version, _)| version);
         environment.seed ^= (self.results.len() as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let pages_max = if source.is_brief {
@@ -106,6 +129,7 @@ impl Run {
         for command in commands
             .map(|it| &**it)
             .take_while(is_program)
+            .take_while(|it| serves_load(source, it) == is_for_load)
             .take(GROUP_MAX)
         {
             let program = command.program();

@@ -12,6 +12,7 @@ use mds_types::{Body, Hlc, Record, Version};
 
 use super::writes::Writes;
 use super::{Entry, Overlay, Progress};
+use crate::loading::covers;
 use crate::sequencer::count::{KeyCount, Step};
 use crate::sequencer::overlay::HashedKey;
 
@@ -70,6 +71,9 @@ pub(super) struct Source {
     bytes_read: Cell<usize>,
     /// The keys, without pages, that the current execution has asked for.
     pub keys_found: Cell<usize>,
+    /// The prefixes that a load has closed, and whether the execution has asked for such a key.
+    closed: Option<Vec<Vec<u8>>>,
+    pub has_found_closed: Cell<bool>,
     /// So many of the last commands have keys that were not prefetched.
     unprefetched: Cell<usize>,
     /// Memory for the stored form of a key.
@@ -82,6 +86,7 @@ impl Source {
         known: Known,
         (store, unverified): (Option<StoreReader>, Option<StoreReader>),
         worker: Option<Progress>,
+        closed: Option<Vec<Vec<u8>>>,
     ) -> Source {
         Source {
             database,
@@ -93,6 +98,8 @@ impl Source {
             worker,
             bytes_read: Cell::new(0),
             keys_found: Cell::new(0),
+            closed,
+            has_found_closed: Cell::new(false),
             unprefetched: Cell::new(usize::MAX),
             stored_key: RefCell::default(),
         }
@@ -117,6 +124,10 @@ impl Source {
             (record.body, record.expires_at_ms) = (Body::Tombstone, None);
         }
         Some(record)
+    }
+
+    pub(super) fn is_closed(&self, key: &[u8]) -> bool {
+        self.closed.as_ref().is_some_and(|it| covers(it, key))
     }
 
     fn get_stored(&self, key: &[u8]) -> Option<Option<Record>> {
@@ -272,6 +283,8 @@ impl mds_commands::Source for Source {
         let stored = &mut *self.stored_key.borrow_mut();
         stored.clear();
         put_key_in(self.database, key, stored);
+        self.has_found_closed
+            .update(|it| it || self.is_closed(stored));
         let guess = || self.guess(Bytes::copy_from_slice(stored));
         let record = self.get(stored).or_else(guess)?;
         Some(record.map(|record| Found {

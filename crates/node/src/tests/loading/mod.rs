@@ -18,6 +18,13 @@ use self::nodes::{Answer, Nodes, PARTITIONS, op_of, stored};
 const DATABASE: u8 = 3;
 const KEYSPACES: [Keyspace; 2] = [Some(DATABASE), None];
 
+/// Each keyspace, closed as a whole and by a prefix.
+fn scopes() -> impl Iterator<Item = (Keyspace, Option<&'static str>)> {
+    KEYSPACES
+        .into_iter()
+        .flat_map(|it| [(it, None), (it, Some("k"))])
+}
+
 fn begin(nodes: &Nodes, keyspace: Keyspace) -> mds_transfer::Result<Session<'_>> {
     let plan = Plan {
         source: "a file".to_owned(),
@@ -110,6 +117,38 @@ fn only_the_load_is_served_in_its_keyspaces() {
 }
 
 #[test]
+fn keys_beside_a_closed_prefix_are_served_and_expire() {
+    for keyspace in KEYSPACES {
+        let nodes = Nodes::closing(Some("k"));
+        let session = begin(&nodes, keyspace).unwrap();
+        load(&session, "SET k 1 PXAT 1").unwrap();
+        read(&nodes, keyspace, "SET brief 1 PX 100");
+        read(&nodes, keyspace, "RPUSH {k}list k");
+        // The second one finds the closed key by a pattern, in one batch with the others.
+        let ops = [
+            "RPUSH {k}list k",
+            "SORT {k}list BY {k} GET *{k} STORE {k}list",
+            "RPUSH {k}list k",
+        ];
+        let mut world = nodes.world();
+        let tags = ops.map(|it| world.submit(1, command(keyspace, it), None));
+        let answers = tags.map(|tag| world.trio.wait_for(tag, "a command"));
+        assert!(
+            matches!(answers, [Ok(_), Err(RequestError::NotReady(_)), Ok(_)]),
+            "{answers:?}"
+        );
+        assert!(world.ask(1, plain_write(keyspace), None).is_err());
+        let flush = world.ask(1, Op::Flush { database: DATABASE }, None);
+        assert_eq!(flush.is_err(), keyspace.is_some());
+        world.trio.pass_ms(10_000);
+        for (key, value) in [("brief", "(deleted)"), ("k", "1")] {
+            let name = String::from_utf8(stored(keyspace, key.as_bytes()).to_vec()).unwrap();
+            assert_eq!(world.trio.stored(&name), same(value), "{keyspace:?}");
+        }
+    }
+}
+
+#[test]
 fn a_single_command_of_a_load_can_write_the_largest_value() {
     let nodes = Nodes::new();
     let session = begin(&nodes, None).unwrap();
@@ -135,8 +174,8 @@ fn a_single_command_of_a_load_can_write_the_largest_value() {
 
 /// Counters that are wrong, because their keys expired or were evicted between two commands.
 fn expired_early() -> usize {
-    let is_wrong = |keyspace: &Keyspace| {
-        let nodes = Nodes::new();
+    let is_wrong = |(keyspace, prefix): &(Keyspace, Option<&str>)| {
+        let nodes = Nodes::closing(*prefix);
         let session = begin(&nodes, *keyspace).unwrap();
         let now = nodes.world().trio.time();
         for node in nodes.world().trio.nodes.values_mut() {
@@ -158,7 +197,7 @@ fn expired_early() -> usize {
         assert!(!is_right || nodes.world().trio.stored(&name) == same("(deleted)"));
         !is_right
     };
-    KEYSPACES.into_iter().filter(is_wrong).count()
+    scopes().filter(is_wrong).count()
 }
 
 #[test]
@@ -169,11 +208,8 @@ fn nothing_expires_or_is_evicted_until_the_load_ends() {
 /// Writes that a node takes which was cut off when the load began, and has not heard of it since.
 fn written_by_stale_nodes() -> usize {
     let mut harm = 0;
-    for (keyspace, stale) in KEYSPACES
-        .into_iter()
-        .flat_map(|it| [1, 2, 3].map(|n| (it, n)))
-    {
-        let nodes = Nodes::new();
+    for ((keyspace, prefix), stale) in scopes().flat_map(|it| [1, 2, 3].map(|n| (it, n))) {
+        let nodes = Nodes::closing(prefix);
         nodes.world().stale = Some(stale);
         nodes.world().trio.kill(stale);
         let session = begin(&nodes, keyspace).unwrap();

@@ -21,6 +21,8 @@ pub(super) struct Nodes(Mutex<World>);
 pub(super) struct World {
     pub(super) trio: Trio,
     pub(super) load: Option<wire::Load>,
+    /// The prefixes of every load.
+    pub(super) prefixes: Vec<Vec<u8>>,
     epoch: Epoch,
     wanted: Epoch,
     /// The node that hears nothing from Raft.
@@ -47,6 +49,7 @@ impl Nodes {
         Nodes(Mutex::new(World {
             trio: collections::knowing_all(),
             load: None,
+            prefixes: Vec::new(),
             epoch: Epoch(1),
             wanted: Epoch(0),
             stale: None,
@@ -54,6 +57,12 @@ impl Nodes {
             faults: None,
             crashes: 0,
         }))
+    }
+
+    pub(super) fn closing(prefix: Option<&str>) -> Nodes {
+        let nodes = Nodes::new();
+        nodes.world().prefixes.extend(prefix.map(Vec::from));
+        nodes
     }
 
     pub(super) fn world(&self) -> MutexGuard<'_, World> {
@@ -68,6 +77,11 @@ impl World {
             let mut view = ClusterView::clone(core.view());
             (view.level, view.epoch) = (FeatureLevel::KNOWN, self.epoch);
             view.raft.leader = Some(id(1));
+            view.load_prefixes = self
+                .load
+                .iter()
+                .flat_map(|_| self.prefixes.clone())
+                .collect();
             view.load = self.load.as_ref().map(|load| Load {
                 id: load.id,
                 databases: load.databases.iter().fold(0, |all, it| all | 1 << it),
@@ -156,6 +170,7 @@ impl Cluster for Nodes {
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: None,
             has_cuts: false,
+            has_prefixes: false,
         })
     }
 

@@ -113,6 +113,7 @@ fn a_prefix_is_restored_and_aborted_without_touching_other_keys() {
         .unwrap();
     let contents = Contents::open(&repository, &manifest).unwrap();
     assert!((options.run(&contents, &cluster, &store, &|| Err(Error::Ended))).is_err());
+    assert_eq!(cluster.lock().prefixes, [&b"key:01"[..], b"\0restoring"]);
     let note = cluster.lock().load.clone().unwrap().note;
     assert!(serde_json::from_str::<crate::Note>(&note).is_err());
     let session = Session::current(&cluster).unwrap().unwrap();

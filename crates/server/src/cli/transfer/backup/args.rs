@@ -358,7 +358,7 @@ pub(super) struct RestoreArgs {
     /// Put the keys of the one database of --db into this one
     #[arg(long, value_name = "DB", requires = "keyspaces")]
     pub(super) into: Option<Keyspace>,
-    /// Restore only the keys that begin with this, and leave all others alone
+    /// Restore only the keys that begin with this; all others keep serving
     #[arg(long)]
     pub(super) prefix: Option<OsString>,
     /// First delete the keys of the restored databases, or those with the prefix
@@ -377,6 +377,9 @@ pub(super) struct RestoreArgs {
     /// Restore only keys
     #[arg(long, conflicts_with = "settings")]
     pub(super) no_settings: bool,
+    /// Refuse a backup that would restrict the user `default`, for example by a password
+    #[arg(long, env = "MYDATASTORE_BACKUP_NO_LOCKOUT")]
+    pub(super) no_lockout: bool,
     #[command(flatten)]
     pub(super) node: NodeArgs,
 }

@@ -139,6 +139,11 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     options.has_libraries = args.settings || is_whole && is_new_cluster && !args.no_settings;
     let settings = (options.has_libraries).then(|| Settings::missing(&manifest, &target));
     let settings = settings.unwrap_or_default();
+    if args.no_lockout && settings.users.contains_key(DEFAULT_USER) {
+        return Err(Failure::usage(format!(
+            "backup {id} restricts the user `default`, and --no-lockout forbids that"
+        )));
+    }
     let before_opening = || node.add_settings(&settings);
     let restored = options.run(&contents, &node, &Terminal::default(), &before_opening);
     let restored = restored.map_err(|error| with_advice(error, &node, id))?;
