@@ -5,13 +5,14 @@ use serde::Deserialize;
 use crate::decide::Health;
 
 /// Kinds of findings that persist until a person acts, and that pods do not show.
-const PROBLEMS: [&str; 6] = [
+const PROBLEMS: [&str; 7] = [
     "verification_lag",
     "disk_low",
     "disk_space",
     "damage",
     "clock_offset",
     "repair_refused",
+    "backup_lag",
 ];
 
 /// `/v1/health`.

@@ -1,9 +1,10 @@
-//! The CronJob that takes backups and the Job that restores one, as plain documents.
+//! The CronJob that takes backups, the Job that restores one, and what nodes need for a continuous
+//! backup, as plain documents.
 //!
 //! **Invariants**
 //!
-//! 1. No backup runs before a requested restore is complete. It would store an empty cluster as the
-//!    newest backup, and could prune the one that is needed.
+//! 1. No backup reaches the location of a restore before that is complete. It would store an empty
+//!    cluster as the newest backup, and could prune the one that is needed.
 //! 2. A complete restore is not repeated, whatever becomes of its Job.
 //! 3. Their pods lack the labels of nodes, so no Service sends clients to them.
 
@@ -12,7 +13,9 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use crate::children::{self, Child, HTTP_PORT, kind, without_empty};
-use crate::crd::{BackupAccess, Backups, MyDataStore, RestoreFrom, RestoreState, SecretKey};
+use crate::crd::{
+    BackupAccess, BackupPlace, Backups, MyDataStore, RestoreFrom, RestoreState, SecretKey,
+};
 
 /// The nodes that a command tries in order.
 const NODES_MAX: u32 = 3;
@@ -27,9 +30,24 @@ const REFUSED: i32 = 2;
 /// The retries of a Job. Kubernetes doubles the pause between them, from 10 s.
 const RETRIES_MAX: u32 = 6;
 
+/// A backup that hangs is ended after this time, because it blocks all later ones.
+const DEADLINE_S: u32 = 24 * 60 * 60;
+
+/// The annotation with a hash of the template from which a backup's Job was made.
+pub(crate) const TEMPLATE: &str = "mydatastore.dev/template";
+
 /// The labels of the pods that back up or restore a resource.
 pub fn pod_labels(name: &str) -> Value {
     json!({"app.kubernetes.io/name": "mydatastore-backup", "app.kubernetes.io/instance": name})
+}
+
+/// [`pod_labels`] as a selector. It also selects the Jobs of the CronJob.
+pub(crate) fn selector_text(name: &str) -> String {
+    format!("app.kubernetes.io/name=mydatastore-backup,app.kubernetes.io/instance={name}")
+}
+
+fn hash(text: &str) -> String {
+    format!("{:06x}", xxhash_rust::xxh3::xxh3_64(text.as_bytes()) >> 40)
 }
 
 /// The name of a resource's CronJob.
@@ -48,11 +66,16 @@ pub fn cron_job(
     is_restored: bool,
 ) -> Result<Child, String> {
     let arguments = ["create", "--keep", &backups.keep.to_string()];
+    let mut job = job_spec(store, &backups.access, &arguments, has_tls)?;
+    job["activeDeadlineSeconds"] = json!(DEADLINE_S);
+    let metadata = json!({
+        "labels": pod_labels(&store.name_any()), "annotations": {TEMPLATE: hash(&job.to_string())},
+    });
     let mut body = json!({"spec": {
         "schedule": backups.schedule,
         "suspend": backups.suspend || !is_restored,
         "concurrencyPolicy": "Forbid",
-        "jobTemplate": {"spec": job_spec(store, &backups.access, &arguments, has_tls)?},
+        "jobTemplate": {"metadata": metadata, "spec": job},
     }});
     if let Some(zone) = &backups.time_zone {
         body["spec"]["timeZone"] = json!(zone);
@@ -68,27 +91,104 @@ pub fn cron_job(
 pub fn job(store: &MyDataStore, restore: &RestoreFrom, has_tls: bool) -> Result<Child, String> {
     let mut arguments = vec!["restore"];
     arguments.extend(restore.backup.iter().flat_map(|id| ["--backup", id]));
-    let body = json!({"spec": job_spec(store, &restore.access, &arguments, has_tls)?});
-    let hash = xxhash_rust::xxh3::xxh3_64(json!(restore).to_string().as_bytes());
-    let name = format!("{}-restore-{:06x}", store.name_any(), hash >> 40);
+    arguments.extend(restore.at.iter().flat_map(|time| ["--at", time]));
+    let mut body = json!({"spec": job_spec(store, &restore.access, &arguments, has_tls)?});
+    let mut identity = json!(restore).to_string();
+    if store.spec.credentials_secret_name.is_none() {
+        // The operator is the user `default`. An older image would reject the flag.
+        let guard = json!([children::variable("backup_no_lockout", "true")]);
+        identity += &guard.to_string();
+        body["spec"]["template"]["spec"]["containers"][0]["env"] = guard;
+    }
+    let name = format!("{}-restore-{}", store.name_any(), hash(&identity));
     Ok(children::owned(store, kind::<Job>(), name, body))
 }
 
-/// How far a Job is, by its status.
-pub fn state_of(status: &Value) -> RestoreState {
-    let conditions = || status["conditions"].as_array().into_iter().flatten();
-    let is = |type_: &str| conditions().any(|it| it["type"] == type_ && it["status"] == "True");
-    match (is("Complete"), is("Failed")) {
-        (true, _) => RestoreState::Complete,
-        (_, true) => RestoreState::Failed,
-        _ => RestoreState::Running,
+/// Adds the continuous backup to the spec of the nodes' pods.
+pub(crate) fn add_continuous(store: &MyDataStore, pod: &mut Value) -> Result<(), String> {
+    let Some(place) = &store.spec.continuous_backup else {
+        return Ok(());
+    };
+    let identity = |it: &BackupPlace| {
+        (
+            it.location.trim_matches('/').to_owned(),
+            it.claim_name.clone(),
+        )
+    };
+    let source = store.spec.restore_from.as_ref().filter(|_| {
+        let restore = store.status.as_ref().and_then(|it| it.restore.as_ref());
+        restore.is_none_or(|it| it.state != RestoreState::Complete)
+    });
+    if source.is_some_and(|it| identity(&it.access.place) == identity(place)) {
+        return Err(
+            "location must differ from that of restoreFrom until the restore is complete"
+                .to_owned(),
+        );
+    }
+    let mut settings = vec![children::variable("backup", &location(place)?)];
+    if place.key_secret_name.is_some() {
+        settings.push(children::variable(
+            "backup_key_file",
+            &format!("{SECRETS_DIRECTORY}/key-file"),
+        ));
+    }
+    if place.instance_credentials {
+        settings.push(children::variable("backup_instance_credentials", "true"));
+    }
+    append(&mut pod["containers"][0]["env"], settings);
+    attach(pod, place, key_file(place).as_slice());
+    Ok(())
+}
+
+fn append(list: &mut Value, more: impl IntoIterator<Item = Value>) {
+    let old = list.as_array().into_iter().flatten().cloned();
+    *list = old.chain(more).collect();
+}
+
+/// A flag, and the Secret and its entry that are the flag's file.
+type SecretFile<'a> = (&'a str, String, &'a str);
+
+fn key_file(place: &BackupPlace) -> Option<SecretFile<'_>> {
+    Some(("key-file", place.key_secret_name.clone()?, "key"))
+}
+
+/// Gives the first container of a pod its access to a location, and these files.
+fn attach(pod: &mut Value, place: &BackupPlace, files: &[SecretFile<'_>]) {
+    let mut mount = |name: &str, path: &str, mut volume: Value| {
+        volume["name"] = json!(name);
+        append(&mut pod["volumes"], [volume]);
+        let mount = json!({"name": name, "mountPath": path});
+        append(&mut pod["containers"][0]["volumeMounts"], [mount]);
+    };
+    mount("backup-tmp", "/tmp", json!({"emptyDir": {}}));
+    if !files.is_empty() {
+        let sources = files.iter().map(|(flag, secret, key)| {
+            let items = json!([{"key": key, "path": flag}]);
+            json!({"secret": {"name": secret, "items": items}})
+        });
+        let projected = json!({"defaultMode": 0o440, "sources": Vec::from_iter(sources)});
+        mount(
+            "backup-secrets",
+            SECRETS_DIRECTORY,
+            json!({"projected": projected}),
+        );
+    }
+    if let Some(claim) = &place.claim_name {
+        mount(
+            "backup-location",
+            VOLUME_DIRECTORY,
+            json!({"persistentVolumeClaim": {"claimName": claim}}),
+        );
+    }
+    if let Some(secret) = &place.secret_name {
+        pod["containers"][0]["envFrom"] = json!([{"secretRef": {"name": secret}}]);
     }
 }
 
-fn location(access: &BackupAccess) -> Result<String, String> {
-    let location = &access.location;
+fn location(place: &BackupPlace) -> Result<String, String> {
+    let location = &place.location;
     let is_directory = !location.contains("://") && location.split('/').all(|it| it != "..");
-    match &access.claim_name {
+    match &place.claim_name {
         None if location.starts_with("s3://") => Ok(location.clone()),
         Some(_) if is_directory => Ok(format!("{VOLUME_DIRECTORY}/{}", location.trim_matches('/'))),
         _ => Err(format!(
@@ -131,57 +231,49 @@ fn job_spec(
         .chain(arguments)
         .map(|it| (*it).to_owned())
         .collect();
-    words.extend([location(access)?, "--node".to_owned(), nodes.join(",")]);
+    words.extend([
+        location(&access.place)?,
+        "--node".to_owned(),
+        nodes.join(","),
+    ]);
     words.extend(
         access
+            .place
             .instance_credentials
             .then(|| "--instance-credentials".to_owned()),
     );
 
-    // Each is a flag, and the entry of a Secret that is its file.
-    let mut files: Vec<(&str, String, &str)> = Vec::new();
+    let mut files: Vec<SecretFile<'_>> = Vec::new();
     if let Some((user, password)) = login(store, access)? {
         words.push(format!("--user={user}"));
         files.push(("password-file", password.name.clone(), &password.key));
     }
     let authority = store.tls_secret_name().filter(|_| has_tls);
     files.extend(authority.map(|secret| ("ca", secret, "ca.crt")));
-    let key = access.key_secret_name.clone();
-    files.extend(key.map(|secret| ("key-file", secret, "key")));
-    let mut sources = Vec::new();
-    for (flag, secret, key) in files {
-        words.push(format!("--{flag}={SECRETS_DIRECTORY}/{flag}"));
-        sources.push(json!({"secret": {"name": secret, "items": [{"key": key, "path": flag}]}}));
-    }
+    files.extend(key_file(&access.place));
+    words.extend(
+        files
+            .iter()
+            .map(|(flag, ..)| format!("--{flag}={SECRETS_DIRECTORY}/{flag}")),
+    );
 
-    let mut volumes = vec![json!({"name": "tmp", "emptyDir": {}})];
-    let mut mounts = vec![json!({"name": "tmp", "mountPath": "/tmp"})];
-    if !sources.is_empty() {
-        let projected = json!({"defaultMode": 0o440, "sources": sources});
-        volumes.push(json!({"name": "secrets", "projected": projected}));
-        mounts.push(json!({"name": "secrets", "mountPath": SECRETS_DIRECTORY, "readOnly": true}));
-    }
-    if let Some(claim) = &access.claim_name {
-        volumes.push(json!({"name": "backups", "persistentVolumeClaim": {"claimName": claim}}));
-        mounts.push(json!({"name": "backups", "mountPath": VOLUME_DIRECTORY}));
-    }
     let container = json!({
         "name": "backup", "image": spec.image, "imagePullPolicy": spec.image_pull_policy,
-        "args": words, "volumeMounts": mounts, "resources": access.resources,
-        "envFrom": access.secret_name.as_ref().map(|it| json!([{"secretRef": {"name": it}}])),
+        "args": words, "resources": access.resources,
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "securityContext": children::container_security(),
     });
-    let pod = json!({
+    let mut pod = json!({
         "restartPolicy": "Never",
         "serviceAccountName": access.service_account_name.as_ref().unwrap_or(&name),
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         "securityContext": children::pod_security(),
-        "containers": [without_empty(container)], "volumes": volumes,
+        "containers": [without_empty(container)],
         "nodeSelector": spec.node_selector, "tolerations": spec.tolerations,
         "imagePullSecrets": children::pull_secrets(spec),
     });
+    attach(&mut pod, &access.place, &files);
     let refused = json!({"operator": "In", "values": [REFUSED]});
     Ok(json!({
         "backoffLimit": RETRIES_MAX,

@@ -82,6 +82,8 @@ pub struct Setting<'a> {
     pub replicas: Option<u32>,
     /// What the StatefulSet makes volumes of, if there is one: that cannot be changed.
     pub first_size: Option<&'a str>,
+    /// The last `restartedAt`. It stays when the field is removed, so that no pod is restarted.
+    pub restarted_at: Option<&'a str>,
     /// How nodes speak, by the present template.
     pub speech: Speech,
     /// Which objects keep the defaults of an earlier operator.
@@ -126,6 +128,9 @@ pub enum Invalid {
     /// What pods have besides would be taken for something of the node's.
     #[error("pods.{0}")]
     Pods(String),
+    /// Nodes cannot back up to that location.
+    #[error("continuousBackup: {0}")]
+    ContinuousBackup(String),
     /// Nodes still speak it.
     #[error(
         "tls cannot be removed while nodes use it: set tls.clients and tls.nodes to Disabled, and \
@@ -206,7 +211,10 @@ pub fn children(store: &MyDataStore, setting: &Setting<'_>) -> Result<Vec<Child>
     all.extend(setting.domains.map(|domains| hosts(&name, domains)));
     if let Some(replicas) = setting.replicas {
         let node = container(store, setting, settings, single);
-        all.push(stateful_set(store, replicas, setting, node));
+        let mut set = stateful_set(store, replicas, setting, node);
+        let pod = &mut set.body["spec"]["template"]["spec"];
+        backups::add_continuous(store, pod).map_err(Invalid::ContinuousBackup)?;
+        all.push(set);
     }
     let own = |it: Child| {
         let mut child = owned(store, it.resource, it.name, it.body);
@@ -497,7 +505,7 @@ fn stateful_set(store: &MyDataStore, replicas: u32, setting: &Setting<'_>, node:
     if !spec.pods.annotations.is_empty() {
         metadata["annotations"] = json!(spec.pods.annotations);
     }
-    if let Some(time) = &spec.restarted_at {
+    if let Some(time) = spec.restarted_at.as_deref().or(setting.restarted_at) {
         metadata["annotations"][RESTARTED_AT] = json!(time);
     }
     let mut body = json!({"spec": {
@@ -518,6 +526,12 @@ fn stateful_set(store: &MyDataStore, replicas: u32, setting: &Setting<'_>, node:
         body["metadata"]["annotations"][MARK.0] = json!(MARK.1);
     }
     child(kind::<StatefulSet>(), name, body)
+}
+
+/// The `restartedAt` in the template of a StatefulSet.
+pub(crate) fn restarted_at(set: &StatefulSet) -> Option<String> {
+    let metadata = set.spec.as_ref()?.template.metadata.as_ref()?;
+    metadata.annotations.as_ref()?.get(RESTARTED_AT).cloned()
 }
 
 fn pod(store: &MyDataStore, name: &str, setting: &Setting<'_>, node: Value) -> Value {
@@ -640,7 +654,7 @@ fn speech_environment(speech: Speech) -> Vec<Value> {
 }
 
 /// A setting as a variable.
-fn variable(setting: &str, value: &str) -> Value {
+pub(crate) fn variable(setting: &str, value: &str) -> Value {
     json!({"name": variable_name(setting), "value": value})
 }
 

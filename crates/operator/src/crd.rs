@@ -265,6 +265,11 @@ pub struct MyDataStoreSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<Backups>,
 
+    /// A continuous backup, which the nodes take themselves. All of them mount the volume of its
+    /// `claimName`. A change causes a rolling restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continuous_backup: Option<BackupPlace>,
+
     /// A backup that a Job restores once, as soon as the cluster is ready. The cluster must have no
     /// keys yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -299,6 +304,10 @@ pub struct RestoreFrom {
     /// The ID of the backup. Defaults to the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
+    /// The instant of a continuous backup to restore, such as `2026-12-26T11:03:00Z`.
+    #[schemars(extend("format" = "date-time"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
     /// Where it is stored.
     #[serde(flatten)]
     pub access: BackupAccess,
@@ -308,6 +317,25 @@ pub struct RestoreFrom {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupAccess {
+    /// Where they are stored.
+    #[serde(flatten)]
+    pub place: BackupPlace,
+    /// The entry of `users` to log in as, with its first password. Defaults to `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The service account of the pods, for workload identity. Defaults to that of the nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_account_name: Option<String>,
+    /// CPU and memory of the pods.
+    #[schemars(schema_with = "free_form")]
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub resources: Value,
+}
+
+/// Where backups are stored, and the Secrets for that.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupPlace {
     /// `s3://BUCKET/PATH`, or a directory in the volume of `claimName`.
     pub location: String,
     /// Name of a PersistentVolumeClaim that holds the backups.
@@ -320,19 +348,21 @@ pub struct BackupAccess {
     /// Name of a Secret with the encryption key in `key`, as 64 hexadecimal digits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_secret_name: Option<String>,
-    /// The entry of `users` to log in as, with its first password. Defaults to `default`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub user: Option<String>,
-    /// The service account of the pods, for workload identity. Defaults to that of the nodes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub service_account_name: Option<String>,
     /// If true, the credentials for S3 may come from the cloud's instance metadata service.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub instance_credentials: bool,
-    /// CPU and memory of the pods.
-    #[schemars(schema_with = "free_form")]
-    #[serde(default, skip_serializing_if = "Value::is_null")]
-    pub resources: Value,
+}
+
+/// The results of the scheduled backups.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupStatus {
+    /// When the last successful Job ended, in RFC 3339 format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_success_time: Option<String>,
+    /// Why a later Job has failed, or makes no progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
 }
 
 /// The restore of `restoreFrom`.
@@ -616,6 +646,9 @@ pub struct MyDataStoreStatus {
     /// The restore of `restoreFrom`, once it has begun.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreStatus>,
+    /// The results of the scheduled backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<BackupStatus>,
     /// `Ready`, `Available`, `Progressing`, `Degraded`.
     pub conditions: Vec<Condition>,
 }

@@ -245,6 +245,19 @@ impl Report {
     }
 }
 
+/// The cluster as the best informed node knows it. That node may have just started, and not have
+/// heard of the others yet. So a member is also alive if it answers, and most nodes say so.
+pub(crate) fn combined<'a>(reports: impl Iterator<Item = &'a Report> + Clone) -> Option<Cluster> {
+    let mut cluster = reports.clone().max_by_key(|it| it.rank())?.cluster()?;
+    let count = cluster.members.len();
+    for (id, member) in &mut cluster.members {
+        let answers = reports.clone().any(|it| it.status.node.id == *id);
+        let views = reports.clone().flat_map(|it| &it.status.members);
+        member.alive |= answers && 2 * views.filter(|it| it.id == *id && it.alive).count() > count;
+    }
+    Some(cluster)
+}
+
 /// The way to the nodes. There is one for HTTP, and one for tests.
 pub trait Database: Send + Sync + 'static {
     /// Asks a node for all that it tells.

@@ -33,7 +33,7 @@ use std::collections::BTreeSet;
 
 pub use health::Health;
 pub use observed::{Cluster, Member, Node, Observed, Pod, Quorums, Stage, Wanted, ordinal};
-pub use outage::{degraded, is_rolling, to_withdraw};
+pub use outage::{degraded, is_creating, is_rolling, to_withdraw};
 
 /// One thing to do.
 #[derive(Clone, PartialEq, Eq, Debug)]

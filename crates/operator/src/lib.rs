@@ -15,6 +15,7 @@ pub mod database;
 pub mod decide;
 pub mod defaults;
 pub mod hosts;
+mod jobs;
 pub mod lease;
 pub mod manifests;
 mod pods;

@@ -20,6 +20,9 @@ const OOM_REPORTED_S: i64 = 3_600;
 /// Time for the kubelet to remove a pod after its grace period, seconds.
 const REMOVAL_S: i64 = 10;
 
+/// How the trouble of a pod without a host begins.
+pub(crate) const UNSCHEDULED: &str = "cannot be scheduled";
+
 /// A pod as decisions see it. `revision` is that of the StatefulSet's current template.
 pub(crate) fn seen(
     pod: &KubePod,
@@ -60,7 +63,7 @@ pub(crate) fn is_ready(pod: &KubePod) -> bool {
 }
 
 /// Whether at most `seconds` have passed since `time`. An unknown time counts as recent.
-fn is_within(time: Option<&Time>, seconds: i64, now: Timestamp) -> bool {
+pub(crate) fn is_within(time: Option<&Time>, seconds: i64, now: Timestamp) -> bool {
     time.is_none_or(|time| now.as_second() - time.0.as_second() <= seconds)
 }
 
@@ -99,7 +102,7 @@ fn oom_kill(pod: &KubePod, now: Timestamp) -> Option<String> {
 }
 
 /// Why a pod does not serve, and whether it is stuck: it does not run, and will not by itself.
-fn trouble(pod: &KubePod, now: Timestamp) -> Option<(String, bool)> {
+pub(crate) fn trouble(pod: &KubePod, now: Timestamp) -> Option<(String, bool)> {
     if pod.metadata.deletion_timestamp.is_some() {
         return None;
     }
@@ -109,7 +112,7 @@ fn trouble(pod: &KubePod, now: Timestamp) -> Option<(String, bool)> {
     of_container.or_else(|| {
         let one = conditions.find(|one| one.type_ == "PodScheduled" && one.status == "False")?;
         let why = one.message.as_deref().unwrap_or("reason unknown");
-        Some((format!("cannot be scheduled: {why}"), true))
+        Some((format!("{UNSCHEDULED}: {why}"), true))
     })
 }
 

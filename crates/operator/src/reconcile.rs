@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use ureq::http::Method;
 
 use crate::children::{self, HTTP_PORT, Setting};
-use crate::crd::{MyDataStore, RestoreStatus, Retention, TlsMode, UserStatus};
+use crate::crd::{BackupStatus, MyDataStore, RestoreStatus, Retention, TlsMode, UserStatus};
 use crate::database::{self, Access, Address, Database, Report, Silence};
 use crate::decide::{self, Action, Change, Decision, Observed, Quorums, Wanted, ordinal};
 use crate::defaults::Inherited;
@@ -138,12 +138,13 @@ pub struct Context<D> {
 /// What was seen, with what only the status wants to know.
 struct Seen {
     observed: Observed,
-    /// The best informed node.
+    /// The node that is most likely to answer a request.
     address: Option<Address>,
     epoch: u64,
     /// Users that are as the resource describes them.
     users: Vec<UserStatus>,
     restore: Option<RestoreStatus>,
+    backups: Option<BackupStatus>,
     stateful_set: Option<StatefulSet>,
     /// By ordinal.
     pods: BTreeMap<u32, KubePod>,
@@ -193,6 +194,7 @@ impl<D: Database> Context<D> {
         }));
         let store = &mut store.clone();
         let first_size = seen.stateful_set.as_ref().and_then(volumes::first_size);
+        let restarted_at = seen.stateful_set.as_ref().and_then(children::restarted_at);
         let service: Option<Service> = self.api(store).get_opt(&store.name_any()).await?;
         let speeches: Vec<Speech> = seen.pods.values().map(children::speech_of).collect();
         let hosts = self.hosts.read(&self.client).await?;
@@ -203,6 +205,7 @@ impl<D: Database> Context<D> {
         let setting = Setting {
             replicas: seen.observed.replicas,
             first_size: first_size.as_deref(),
+            restarted_at: restarted_at.as_deref(),
             speech: secrets.speech.with(&speeches),
             inherited: Inherited::of(seen.stateful_set.as_ref(), service.as_ref()),
             operator_namespace: &self.namespace,
@@ -297,11 +300,17 @@ impl<D: Database> Context<D> {
                 Err(Silence::Down) => {}
             }
         }
-        let born = reports.values().filter_map(|(address, report)| {
-            let cluster = report.cluster()?;
-            Some((report.rank(), address, report, cluster))
-        });
-        let mut born: Vec<_> = born.collect();
+        // A node that is stopping, or has not heard of the others yet, is asked last.
+        let mut born = Vec::from_iter(reports.iter().filter_map(|(ordinal, (address, report))| {
+            let stays = pods[ordinal].metadata.deletion_timestamp.is_none();
+            let alive = report
+                .cluster()?
+                .members
+                .values()
+                .filter(|it| it.alive)
+                .count();
+            Some(((stays, alive, report.rank()), address, report))
+        }));
         born.sort_by_key(|(rank, ..)| *rank);
         // One assessment is enough, because its node asks all others. During an upgrade only some
         // nodes can make one.
@@ -312,8 +321,8 @@ impl<D: Database> Context<D> {
                 break;
             }
         }
-        let mut best = born.pop();
-        if let Some((.., cluster)) = &mut best {
+        let mut cluster = database::combined(born.iter().map(|(.., report)| *report));
+        if let Some(cluster) = &mut cluster {
             cluster.health = assessment.and_then(|assessment| assessment.health());
         }
 
@@ -347,25 +356,31 @@ impl<D: Database> Context<D> {
                     .and_then(|spec| spec.replicas)
                     .unwrap_or(1) as u32
             }),
+            was_creating: status::was_creating(store),
             was_rolling: status::was_rolling(store),
             pods: pods_seen.collect(),
             volumes: volumes.collect::<BTreeSet<u32>>(),
-            cluster: best.as_ref().map(|(.., cluster)| cluster.clone()),
+            cluster,
             name,
         };
         let someone = || reports.values().next().map(|(address, _)| address.clone());
         Ok(Seen {
-            address: best
-                .as_ref()
+            address: born
+                .last()
                 .map(|(_, address, ..)| (*address).clone())
                 .or_else(someone),
-            epoch: best.as_ref().map_or(0, |(_, _, report, _)| report.epoch()),
+            epoch: born
+                .iter()
+                .map(|(.., report)| report.epoch())
+                .max()
+                .unwrap_or(0),
             observed,
             stateful_set,
             pods,
             too_small,
             users: before.users,
             restore: before.restore,
+            backups: before.backups,
             uids,
         })
     }
@@ -495,7 +510,8 @@ impl<D: Database> Context<D> {
         if let Some(problem) = &secrets.users_problem {
             return Err(problem.clone());
         }
-        if secrets.users.is_empty() && seen.users.is_empty() {
+        let are_stopping = seen.observed.pods.values().all(|pod| pod.terminating);
+        if are_stopping || secrets.users.is_empty() && seen.users.is_empty() {
             return Ok(());
         }
         let answer = self

@@ -193,12 +193,26 @@ pub async fn read(
         Ok(own) => secrets.users.extend(own),
         Err(problem) => secrets.problem = secrets.problem.or(Some(problem)),
     }
+    let backup = reported("continuousBackup", continuous_backup(&reader, spec).await)?;
+    secrets.problem = secrets.problem.or(backup.err());
     match reported("users", users(&reader, spec, &secrets.users).await)? {
         Ok(users) => secrets.users.extend(users),
         Err(problem) => secrets.users_problem = Some(problem),
     }
     secrets.access = Arc::new(access);
     Ok(secrets)
+}
+
+/// A node would not start without these Secrets.
+async fn continuous_backup(reader: &Reader, spec: &MyDataStoreSpec) -> Result<(), Problem> {
+    let place = spec.continuous_backup.as_ref();
+    if let Some(name) = place.and_then(|it| it.secret_name.as_ref()) {
+        reader.read(name).await?;
+    }
+    if let Some(name) = place.and_then(|it| it.key_secret_name.as_ref()) {
+        reader.read(name).await?.line("key")?;
+    }
+    Ok(())
 }
 
 async fn tls(reader: &Reader, store: &MyDataStore, access: &mut Access) -> Result<Speech, Problem> {

@@ -5,7 +5,7 @@
 //! | `Ready` | all is as the resource asks for, and all nodes serve |
 //! | `Available` | every key can be read and written |
 //! | `Progressing` | the operator does something, or waits for the database to |
-//! | `Degraded` | a node is down or was OOM-killed, health reports a problem, or a change failed |
+//! | `Degraded` | a node is down or was OOM-killed, health is bad, or a change or a backup failed |
 //!
 //! Each holds for the generation that it names: `kubectl wait` goes by that.
 
@@ -25,6 +25,12 @@ pub(crate) const OOM_KILLED: &str = "OOMKilled";
 /// the only record that the restart was planned.
 const ROLLING: &str = "RollingUpdate";
 
+/// The reason of `Progressing` until all nodes of a new cluster have served.
+const CREATING: &str = "Creating";
+
+/// The reason of conditions and events about a scheduled backup.
+pub(crate) const BACKUP_FAILED: &str = "BackupFailed";
+
 fn earlier(store: &MyDataStore) -> impl Iterator<Item = &Condition> {
     store.status.iter().flat_map(|status| &status.conditions)
 }
@@ -32,6 +38,15 @@ fn earlier(store: &MyDataStore) -> impl Iterator<Item = &Condition> {
 /// Whether the last round saw a rolling update.
 pub(crate) fn was_rolling(store: &MyDataStore) -> bool {
     earlier(store).any(|it| it.reason == ROLLING)
+}
+
+/// Whether no round has seen all nodes serve.
+pub(crate) fn was_creating(store: &MyDataStore) -> bool {
+    let is_unborn = store
+        .status
+        .as_ref()
+        .is_none_or(|it| it.cluster_id.is_none());
+    is_unborn || earlier(store).any(|it| it.reason == CREATING)
 }
 
 /// The conditions after a round that ended early: readiness and availability are unknown.
@@ -108,6 +123,7 @@ pub(crate) fn status_of(
         members: members.unwrap_or(before.members),
         users: users.to_vec(),
         restore: before.restore,
+        backups: before.backups,
         conditions: conditions(store, observed, ready, round),
     }
 }
@@ -139,6 +155,9 @@ fn conditions(
     };
     let progressing = match is_done || round.failed || observed.wanted.paused {
         true => condition("Progressing", "False", round.reason, round.message.clone()),
+        false if decide::is_creating(observed) => {
+            condition("Progressing", "True", CREATING, round.message.clone())
+        }
         false if decide::is_rolling(observed) => {
             condition("Progressing", "True", ROLLING, round.message.clone())
         }
@@ -153,7 +172,10 @@ fn conditions(
         }
         _ => match decide::problem(observed) {
             Some(why) => condition("Degraded", "True", "Unhealthy", why),
-            None => condition("Degraded", "False", "AsExpected", String::new()),
+            None => match round.warnings.iter().find(|it| it.reason == BACKUP_FAILED) {
+                Some(it) => condition("Degraded", "True", it.reason, it.message.clone()),
+                None => condition("Degraded", "False", "AsExpected", String::new()),
+            },
         },
     };
     vec![ready, available, progressing, degraded]

@@ -163,6 +163,7 @@ impl World {
             name: "mds".to_owned(),
             was_born: self.was_born,
             was_rolling: false,
+            was_creating: false,
             replicas: self.replicas,
             pods: self.pods.iter().map(pod).collect(),
             volumes: self.volumes.keys().copied().collect(),

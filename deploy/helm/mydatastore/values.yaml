@@ -11,6 +11,10 @@ image: mydatastore:0.4.0
 # "1000"`. The operator validates them before it restarts any node.
 # config:
 
+# A continuous backup, which the nodes take themselves. All of them mount the volume of its
+# `claimName`. A change causes a rolling restart.
+# continuousBackup:
+
 # Name of a Secret with the `username` and `password` of the operator's database user. The
 # operator creates this user. To rotate the password, put the old one in `previous-password`.
 # credentialsSecretName:

@@ -42,6 +42,8 @@ pub struct Observed {
     pub was_born: bool,
     /// The status says that a rolling update is in progress.
     pub was_rolling: bool,
+    /// The status says that the nodes have never all served.
+    pub was_creating: bool,
     /// Pods that the StatefulSet is told to keep. None: there is no StatefulSet.
     pub replicas: Option<u32>,
     /// Pods by ordinal.

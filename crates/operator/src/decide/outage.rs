@@ -8,7 +8,8 @@
 //! 1. A pod is withdrawn only if the cluster considers its node dead and it does not answer the
 //!    operator either.
 //! 2. The opinion of a minority withdraws no pod, and the last ready pod is never withdrawn.
-//! 3. Only the one node that a rolling update is restarting may be down without [`degraded`].
+//! 3. Only the one node that a rolling update is restarting may be down without [`degraded`],
+//!    once all nodes have served.
 
 use std::collections::BTreeSet;
 
@@ -29,12 +30,23 @@ pub fn is_rolling(seen: &Observed) -> bool {
     seen.pods.values().any(|pod| !pod.up_to_date) || seen.was_rolling && !down(seen).is_empty()
 }
 
+/// Whether the nodes of a new cluster are starting, and none has failed or taken too long.
+pub fn is_creating(seen: &Observed) -> bool {
+    let is_starting = |name: &String| {
+        seen.pod(name)
+            .is_some_and(|it| it.is_in_transit && !it.terminating)
+    };
+    let down = down(seen);
+    seen.was_creating && !down.is_empty() && down.iter().all(is_starting)
+}
+
 /// Who is down, if that is more than the one node that is being restarted on purpose.
 pub fn degraded(seen: &Observed) -> Option<String> {
     let down = down(seen);
     let is_planned = |name: &String| seen.pod(name).is_none_or(|pod| pod.is_in_transit);
     let allowed = usize::from(is_rolling(seen) && down.iter().all(is_planned));
-    (down.len() > allowed).then(|| format!("down: {}", seen.with_troubles(&down)))
+    (down.len() > allowed && !is_creating(seen))
+        .then(|| format!("down: {}", seen.with_troubles(&down)))
 }
 
 /// The ordinals of pods that Kubernetes considers ready although their nodes are dead.

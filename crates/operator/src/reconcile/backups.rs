@@ -2,15 +2,18 @@
 //!
 //! A problem with either is reported in the status, and holds up nothing else.
 
-use k8s_openapi::api::batch::v1::CronJob;
-use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
+use kube::api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 
 use super::apply::REJECTIONS;
-use super::{Context, Error, MANAGER, Round, SOON, Seen, gone};
-use crate::backups;
+use super::{Context, Error, MANAGER, Round, SOON, Seen, Warning, gone};
 use crate::children::{self, Child, Setting};
-use crate::crd::{MyDataStore, RestoreFrom, RestoreState, RestoreStatus, TlsMode};
+use crate::crd::{BackupStatus, MyDataStore, RestoreFrom, RestoreState, RestoreStatus, TlsMode};
 use crate::problem::{Problem, reported};
+use crate::{backups, jobs, status};
 
 impl<D> Context<D> {
     /// A restore begins once `round` has found the cluster as the resource describes it, with its
@@ -39,14 +42,27 @@ impl<D> Context<D> {
                 let kept = self.keep_job(store, restore, has_tls, seen);
                 restored = reported("restoreFrom", kept.await)?;
                 let running = seen.restore.as_ref();
-                if let Some(running) = running.filter(|it| it.state == RestoreState::Running) {
+                if let Some(running) =
+                    running.filter(|it| it.state == RestoreState::Running && restored.is_ok())
+                {
                     let message = format!("the Job {} is restoring a backup", running.job);
                     (round.reason, round.message, round.again) = ("Restoring", message, SOON);
                 }
             }
         }
         let kept = self.keep_cron_job(store, has_tls, is_restored(seen));
-        Ok(restored.and(reported("backups", kept.await)?))
+        let kept = reported("backups", kept.await)?.map(|results| seen.backups = results);
+        let failure = seen.backups.iter().flat_map(|it| &it.failure);
+        round.warnings.extend(failure.map(|why| Warning {
+            reason: status::BACKUP_FAILED,
+            message: format!("backups: {why}"),
+        }));
+        Ok(restored.and(kept))
+    }
+
+    async fn pods_of_jobs(&self, store: &MyDataStore) -> Result<Vec<Pod>, kube::Error> {
+        let own = ListParams::default().labels(&backups::selector_text(&store.name_any()));
+        Ok(self.api(store).list(&own).await?.items)
     }
 
     async fn keep_job(
@@ -57,26 +73,32 @@ impl<D> Context<D> {
         seen: &mut Seen,
     ) -> Result<(), Problem> {
         let job = backups::job(store, restore, has_tls)?;
-        if let Some(earlier) = seen.restore.as_ref().filter(|it| it.job != job.name) {
-            let jobs = self.any(store, &job.resource);
-            gone(jobs.delete(&earlier.job, &DeleteParams::background()).await)?;
-        }
-        let state = match self.own(store, &job).await? {
-            Some(found) => backups::state_of(&found.data["status"]),
-            None => {
-                self.apply(store, &job, false).await?;
-                RestoreState::Running
-            }
-        };
-        let job = job.name;
-        let failure = format!(
-            "the Job {job} has failed: see `kubectl logs job/{job}`, and delete it to try again"
+        let (api, exists) = (
+            self.api::<Job>(store),
+            self.own(store, &job).await?.is_some(),
         );
-        seen.restore = Some(RestoreStatus { job, state });
-        match state {
-            RestoreState::Failed => Err(failure.into()),
-            RestoreState::Running | RestoreState::Complete => Ok(()),
+        if let Some(earlier) = seen.restore.as_mut().filter(|it| it.job != job.name) {
+            let found = api.get_opt(&earlier.job).await?;
+            if found.is_some_and(|it| jobs::state(&it) == RestoreState::Complete) {
+                earlier.state = RestoreState::Complete;
+                return Ok(());
+            }
+            gone(api.delete(&earlier.job, &DeleteParams::background()).await)?;
         }
+        if !exists {
+            self.apply(store, &job, false).await?;
+        }
+        let (found, pods) = (api.get(&job.name).await?, self.pods_of_jobs(store).await?);
+        let (job, state) = (job.name, jobs::state(&found));
+        seen.restore = Some(RestoreStatus { job, state });
+        let Some(why) = jobs::failure(&found, &pods, Timestamp::now()) else {
+            return Ok(());
+        };
+        let remedy = match why.contains("--no-lockout") {
+            true => "set credentialsSecretName, so that the operator has a user of its own",
+            false => "correct restoreFrom, or delete the Job, to try again",
+        };
+        Err(format!("{why}; {remedy}").into())
     }
 
     async fn keep_cron_job(
@@ -84,7 +106,7 @@ impl<D> Context<D> {
         store: &MyDataStore,
         has_tls: bool,
         is_restored: bool,
-    ) -> Result<(), Problem> {
+    ) -> Result<Option<BackupStatus>, Problem> {
         let Some(wanted) = &store.spec.backups else {
             let name = backups::cron_job_name(store);
             let api = self.any(store, &children::kind::<CronJob>());
@@ -96,11 +118,42 @@ impl<D> Context<D> {
                 }
                 found => drop(found?),
             }
-            return Ok(());
+            return Ok(None);
         };
         let cron_job = backups::cron_job(store, wanted, has_tls, is_restored)?;
         let found = self.own(store, &cron_job).await?;
-        self.apply(store, &cron_job, found.is_some()).await
+        self.apply(store, &cron_job, found.is_some()).await?;
+        Ok(Some(self.review_jobs(store, &cron_job).await?))
+    }
+
+    /// Deletes the waiting Jobs of an outdated template, which may never start and would block the
+    /// corrected one. Returns the results of the others.
+    async fn review_jobs(
+        &self,
+        store: &MyDataStore,
+        cron_job: &Child,
+    ) -> Result<BackupStatus, kube::Error> {
+        let own = ListParams::default().labels(&backups::selector_text(&store.name_any()));
+        let (api, pods) = (self.api::<Job>(store), self.pods_of_jobs(store).await?);
+        let mut found = api.list(&own).await?.items;
+        found.retain(|job| {
+            job.owner_references()
+                .iter()
+                .any(|it| it.name == cron_job.name)
+        });
+        let current = &cron_job.body["spec"]["jobTemplate"]["metadata"]["annotations"];
+        let (outdated, others): (Vec<_>, _) = found.into_iter().partition(|job| {
+            let template = job.annotations().get(backups::TEMPLATE);
+            jobs::is_waiting(job, &pods)
+                && template.is_none_or(|it| current[backups::TEMPLATE] != *it)
+        });
+        for job in outdated {
+            gone(
+                api.delete(&job.name_any(), &DeleteParams::background())
+                    .await,
+            )?;
+        }
+        Ok(jobs::summary(others, &pods, Timestamp::now()))
     }
 
     /// The existing object of a child, if there is one. Reports one that belongs to something

@@ -20,6 +20,7 @@ impl<D> Context<D> {
     ) -> Result<(), Error> {
         let mut status = status::status_of(store, &seen.observed, seen.epoch, &seen.users, round);
         status.restore.clone_from(&seen.restore);
+        status.backups.clone_from(&seen.backups);
         if store.status.as_ref() == Some(&status) {
             return Ok(());
         }

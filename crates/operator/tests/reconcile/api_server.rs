@@ -167,6 +167,10 @@ impl Objects {
                     if !version.is_null() {
                         after["metadata"]["resourceVersion"] = version.clone();
                     }
+                    if call.is_apply {
+                        // Its only manager removes the fields that it leaves out.
+                        after["status"] = json!({});
+                    }
                     patch = json!({"status": patch["status"]});
                 } else if let Some(patch) = patch.as_object_mut() {
                     patch.remove("status");

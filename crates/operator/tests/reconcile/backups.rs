@@ -129,6 +129,9 @@ fn a_restore_runs_once_and_no_backup_runs_before_it() {
         assert_eq!(world.store().unwrap().status.unwrap().ready_replicas, 3);
         assert!(condition(&world, "Ready").contains("is restoring a backup"));
 
+        let job = object(&world, "jobs", &jobs(&world)[0]).to_string();
+        assert!(job.contains("MYDATASTORE_BACKUP_NO_LOCKOUT"));
+
         end_job(&world, "Failed");
         rounds(&world, 2).await;
         assert!(condition(&world, "Degraded").contains("has failed"));
@@ -151,4 +154,68 @@ fn a_restore_runs_once_and_no_backup_runs_before_it() {
         settle(&world, "nothing to do").await;
         assert_eq!(jobs(&world), [""; 0]);
     });
+}
+
+/// Creates a Job as the CronJob does, on this day of a month long ago.
+fn schedule(world: &World, day: u8, status: Value) {
+    let mut job = object(world, "cronjobs", "shop-backup")["spec"]["jobTemplate"].take();
+    job["metadata"]["creationTimestamp"] = json!(format!("2020-01-{day:02}T03:00:00Z"));
+    job["metadata"]["ownerReferences"] = json!([{
+        "apiVersion": "batch/v1", "kind": "CronJob", "name": "shop-backup",
+        "uid": world.server.uid("cronjobs", "shop-backup"),
+    }]);
+    job["status"] = status;
+    world
+        .server
+        .objects()
+        .put("jobs", &format!("day-{day}"), job);
+}
+
+#[tokio::test]
+async fn a_stuck_or_failed_backup_is_reported_until_one_succeeds() {
+    let world = with(json!({"backups": {"location": "shop", "claimName": "wrong"}}));
+    settle(&world, "creation").await;
+    schedule(&world, 1, json!({}));
+    rounds(&world, 1).await;
+    assert!(condition(&world, "Degraded").contains("day-1 makes no progress"));
+    world.edit(|store| store["spec"]["backups"]["claimName"] = json!("right"));
+    rounds(&world, 1).await;
+    assert_eq!(jobs(&world), [""; 0]);
+
+    let ended = |type_| json!([{"type": type_, "status": "True"}]);
+    schedule(&world, 2, json!({"conditions": ended("Failed")}));
+    rounds(&world, 1).await;
+    assert!(condition(&world, "Degraded").contains("day-2 has failed"));
+    assert!(condition(&world, "Ready").starts_with("True"));
+
+    let time = "2020-01-03T03:01:00Z";
+    schedule(
+        &world,
+        3,
+        json!({"conditions": ended("Complete"), "completionTime": time}),
+    );
+    rounds(&world, 1).await;
+    assert_eq!(condition(&world, "Degraded"), "False: ");
+    let status = world.store().unwrap().status.unwrap();
+    assert_eq!(json!(status.backups), json!({"lastSuccessTime": time}));
+}
+
+#[tokio::test]
+async fn a_continuous_backup_needs_its_secret_and_a_location_that_is_not_being_restored() {
+    let world = with(json!({
+        "continuousBackup": {"location": "s3://b/old/", "secretName": "absent"},
+        "restoreFrom": {"location": "s3://b/old", "at": "2026-12-26T11:03:00Z"},
+    }));
+    assert!(rounds(&world, 2).await.contains("absent does not exist"));
+    world.edit(|store| store["spec"]["continuousBackup"]["secretName"] = Value::Null);
+    assert!(rounds(&world, 2).await.contains("must differ"));
+    world.edit(|store| store["spec"]["continuousBackup"]["location"] = json!("s3://b/new"));
+    rounds(&world, 20).await;
+    let pod = serde_json::from_value(object(&world, "pods", "shop-0")).unwrap();
+    assert_eq!(
+        mds_operator::children::setting_of(&pod, "backup"),
+        Some("s3://b/new")
+    );
+    let job = object(&world, "jobs", &jobs(&world)[0]);
+    assert!(arguments(&job).contains("--at 2026-12-26T11:03:00Z"));
 }

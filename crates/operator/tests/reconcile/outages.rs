@@ -42,6 +42,12 @@ fn ready_is_false_until_a_restart_has_replaced_every_pod_and_nothing_is_degraded
         for (pod, before) in pods.iter().zip(before) {
             assert_ne!(world.server.uid("pods", pod), before, "{pod}");
         }
+        world.edit(|store| store["spec"]["restartedAt"] = Value::Null);
+        assert_eq!(
+            rounds(&world, 2).await,
+            "",
+            "removing the field restarts nothing"
+        );
         // The restart excuses nothing that comes after it.
         world.lose(0, false);
         rounds(&world, 1).await;
@@ -142,4 +148,20 @@ async fn rounds_go_on_while_a_slow_api_server_lists_the_resources() {
     // A round has fewer than 30 calls.
     operate(&world, 40).await;
     assert_eq!(condition(&world, "Degraded"), "True: down: shop-1");
+}
+
+#[tokio::test]
+async fn nodes_that_have_just_started_degrade_nothing() {
+    let world = World::new(spec());
+    while !rounds(&world, 1).await.starts_with("initializing") {}
+    // No readiness probe has run since.
+    for _ in 0..2 {
+        let round = context(&world).round(&world.store().unwrap()).await;
+        assert!(round.unwrap().message.contains("not ready"));
+        assert_eq!(condition(&world, "Degraded"), "False: ");
+    }
+    settle(&world, "creation").await;
+    world.inner().newcomer = Some("shop-2".to_owned());
+    rounds(&world, 1).await;
+    assert_eq!(condition(&world, "Degraded"), "False: ");
 }

@@ -71,6 +71,8 @@ pub(crate) struct Inner {
     nodes: BTreeMap<String, String>,
     /// Address to pod uid.
     addresses: BTreeMap<String, String>,
+    /// The pod whose node has not heard of any other yet.
+    pub(crate) newcomer: Option<String>,
     /// The only pod whose node assesses health, and what it says.
     pub(crate) assessment: Option<(String, Value)>,
 }
@@ -546,7 +548,7 @@ impl Inner {
 
     fn report(&self, address: &str) -> Option<Report> {
         let node = self.up(self.addresses.get(address)?)?;
-        let up = self.all_up();
+        let mut up = self.all_up();
         let ring = &self.ring;
         let name = |node: &String| {
             ring.members
@@ -554,6 +556,7 @@ impl Inner {
                 .map_or("", |member| &member.name)
                 .to_owned()
         };
+        up.retain(|other| *other == node || self.newcomer != Some(name(&node)));
         let members = ring.members.iter().map(|(id, member)| {
             json!({"id": id, "name": member.name, "stage": member.stage, "alive": up.contains(id),
                 "zone": member.zone})

@@ -128,6 +128,35 @@ spec:
                   Additional node settings, named as in the configuration file, such as `request_timeout_ms:
                   "1000"`. The operator validates them before it restarts any node.
                 type: object
+              continuousBackup:
+                description: |-
+                  A continuous backup, which the nodes take themselves. All of them mount the volume of its
+                  `claimName`. A change causes a rolling restart.
+                nullable: true
+                properties:
+                  claimName:
+                    description: Name of a PersistentVolumeClaim that holds the backups.
+                    nullable: true
+                    type: string
+                  instanceCredentials:
+                    description: If true, the credentials for S3 may come from the cloud's instance metadata service.
+                    type: boolean
+                  keySecretName:
+                    description: Name of a Secret with the encryption key in `key`, as 64 hexadecimal digits.
+                    nullable: true
+                    type: string
+                  location:
+                    description: '`s3://BUCKET/PATH`, or a directory in the volume of `claimName`.'
+                    type: string
+                  secretName:
+                    description: |-
+                      Name of a Secret whose entries become environment variables, such as `AWS_ACCESS_KEY_ID`,
+                      `AWS_SECRET_ACCESS_KEY`, `AWS_REGION` and `AWS_ENDPOINT_URL`.
+                    nullable: true
+                    type: string
+                required:
+                - location
+                type: object
               credentialsSecretName:
                 description: |-
                   Name of a Secret with the `username` and `password` of the operator's database user. The
@@ -296,6 +325,11 @@ spec:
                   keys yet.
                 nullable: true
                 properties:
+                  at:
+                    description: The instant of a continuous backup to restore, such as `2026-12-26T11:03:00Z`.
+                    format: date-time
+                    nullable: true
+                    type: string
                   backup:
                     description: The ID of the backup. Defaults to the newest.
                     nullable: true
@@ -546,6 +580,19 @@ spec:
             description: The state that the operator last observed, and its current action.
             nullable: true
             properties:
+              backups:
+                description: The results of the scheduled backups.
+                nullable: true
+                properties:
+                  failure:
+                    description: Why a later Job has failed, or makes no progress.
+                    nullable: true
+                    type: string
+                  lastSuccessTime:
+                    description: When the last successful Job ended, in RFC 3339 format.
+                    nullable: true
+                    type: string
+                type: object
               blockedBy:
                 default: []
                 description: Nodes that block a ring change or anti-entropy.
