@@ -17,9 +17,10 @@ const ELEMENT_OVERHEAD_BYTES: usize = 256;
 const RESTORED_SHARE: usize = 8;
 
 impl WorkingSet {
-    /// Lets commands store and read large values, with elements of up to this size.
+    /// Lets commands store and read large values, with elements of up to this size. One that fits
+    /// into a record is refused only if memory is short at the time.
     pub fn allow_large_values(&mut self, element_bytes_max: usize) {
-        self.element_bytes_max = Some(element_bytes_max);
+        self.element_bytes_max = Some(element_bytes_max.max(VALUE_BYTES_MAX));
         self.assembled_bytes_max = COMMAND_BYTES_MAX;
     }
 

@@ -10,9 +10,7 @@
 
 use mds_storage::engine::EngineOptions;
 use mds_storage::store::StoreOptions;
-use mds_types::limits::{
-    COMMAND_BYTES_MAX, DATABASE_SCRIPT_BYTES_MAX, ELEMENT_BYTES_MAX, VALUE_BYTES_MAX,
-};
+use mds_types::limits::{COMMAND_BYTES_MAX, DATABASE_SCRIPT_BYTES_MAX, ELEMENT_BYTES_MAX};
 
 use crate::coordinator::hints::HINT_BACKLOG_BYTES_MAX;
 use crate::net::links::LINK_BACKLOG_BYTES_MAX;
@@ -115,7 +113,8 @@ impl Budget {
             tracking: share(64, 16 * MIB),
             pending: share(8, 256 * MIB),
             command: share(8, COMMAND_BYTES_MAX),
-            element: share(16, ELEMENT_BYTES_MAX).max(VALUE_BYTES_MAX),
+            // A sixteenth of what the first 128 MiB leave, which an idle node may use.
+            element: share(16, ELEMENT_BYTES_MAX + 8 * MIB).max(16 * MIB) - 8 * MIB,
             large_writes: share(32, 64 * MIB),
             link: share(16, LINK_BACKLOG_BYTES_MAX),
             store_queue: share(8, 128 * MIB),

@@ -116,7 +116,7 @@ impl Rules {
         let is_large = keyspace.is_some() && self.value_bytes_max >= VALUE_BYTES_MAX;
         match self.element_bytes_max.filter(|_| is_large) {
             Some(bytes @ ELEMENT_BYTES_MAX..) => (bytes, ""),
-            Some(bytes) => (bytes, " (a sixteenth of the node's memory_max)"),
+            Some(bytes) => (bytes, " (the node's memory_max allows no more)"),
             None => (self.value_bytes_max.min(SHORT_ELEMENT_BYTES_MAX), ""),
         }
     }
