@@ -292,6 +292,8 @@ impl Layers {
     ) -> Result<(), RequestError> {
         let timeout_ns = match (&request.op, request.options.timeout_ms) {
             (Op::Count { .. }, None) => COUNT_TIMEOUTS * core.config.timeout_ns(None),
+            // A read may wait while the store merges a large batch.
+            (Op::Get { .. }, None) => core.config.timeout_ns(None) + core.links.transfer_ns(),
             (_, timeout_ms) => core.config.timeout_ns(timeout_ms),
         };
         let deadline_ns = now.mono_ns + timeout_ns;

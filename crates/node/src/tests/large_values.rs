@@ -3,7 +3,7 @@
 use mds_commands::Reply;
 use mds_exec::Program;
 
-use super::sequencer::{ask, command, key, sequenced, wait};
+use super::sequencer::{ask, command, key, sequenced, text_of, wait};
 use super::*;
 use crate::memory::Budget;
 
@@ -83,4 +83,21 @@ fn a_root_that_exceeds_a_record_is_refused_before_it_is_proposed() {
     let create = command(&format!("XGROUP CREATE x {name} 0 MKSTREAM"));
     assert!(ask(&mut trio, first, create).contains("the index of the collection"));
     assert_eq!(ask(&mut trio, first, command("EXISTS x")), "0");
+}
+
+#[test]
+fn reads_and_commands_wait_for_nodes_that_are_busy_with_a_large_transfer() {
+    let (mut trio, [first, second, third]) = sequenced();
+    let now_ns = trio.time().mono_ns;
+    trio.node(second)
+        .core
+        .links
+        .announce_transfer(now_ns, 512 << 20);
+    trio.pass_ms(10);
+    trio.frozen.extend([first, third].map(id));
+    let ops = [Op::Get { key: key("warm") }, command("GET warm")];
+    let tags = ops.map(|op| trio.submit(second, op, RequestOptions::default()));
+    trio.pass_ms(3_000);
+    trio.frozen.clear();
+    assert_eq!(tags.map(|tag| text_of(wait(&mut trio, tag))), ["3", "3"]);
 }

@@ -43,9 +43,7 @@ impl RunningJob {
     pub(crate) fn new(conn: Key, slot: u64, space: Space, mut job: Job, core: &dyn Submit) -> Self {
         if let Job::Snapshot(snapshot) = &mut job {
             snapshot.pages = core.pages().cloned();
-            if space.database().is_some() {
-                snapshot.bytes_max = mds_types::limits::COMMAND_BYTES_MAX;
-            }
+            snapshot.is_in_database = space.database().is_some();
         }
         RunningJob {
             conn,

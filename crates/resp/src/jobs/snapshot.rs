@@ -16,7 +16,7 @@ use bytes::Bytes;
 use mds_commands::{Found, Handler, PageCache, Reply, WorkingSet, is_page};
 use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_types::limits::VALUE_BYTES_MAX;
+use mds_types::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::{Body, Version, planted};
 
 use super::failed;
@@ -69,8 +69,9 @@ pub(crate) struct Snapshot {
     running: usize,
     /// Of what this round has read.
     pub(crate) bytes: usize,
-    /// The limit of these bytes.
-    pub(crate) bytes_max: usize,
+    pub(crate) is_in_database: bool,
+    /// The sequencer runs the command once the reads in flight have ended.
+    needs_sequencer: bool,
     /// Set if the command needs no values, only whether its keys exist.
     valueless: Option<ReadWindow>,
     /// The pages of a large value could not all arrive within one timeout.
@@ -106,7 +107,8 @@ impl Snapshot {
             next: 0,
             running: 0,
             bytes: 0,
-            bytes_max: COMBINED_BYTES_MAX,
+            is_in_database: false,
+            needs_sequencer: false,
             now: Now::default(),
             is_voted: false,
             is_answered_from_read: false,
@@ -152,7 +154,7 @@ impl Snapshot {
     /// Begins with the record that the previous command on the same key was answered from, if any.
     pub(crate) fn follow(&mut self, previous: &Snapshot) {
         self.pages = previous.pages.clone();
-        (self.next, self.bytes_max) = (0, previous.bytes_max);
+        (self.next, self.is_in_database) = (0, previous.is_in_database);
         if previous.is_answered_from_read {
             self.found[0] = previous.found[0].clone();
             (self.versions[0], self.next) = (previous.versions[0], 1);
@@ -181,7 +183,18 @@ impl Snapshot {
         }
     }
 
+    fn bytes_max(&self) -> usize {
+        match self.is_in_database {
+            true => COMMAND_BYTES_MAX,
+            false => COMBINED_BYTES_MAX,
+        }
+    }
+
     fn end_round(&mut self, wanted: &mut Vec<(u32, Op)>) {
+        if self.needs_sequencer {
+            (self.found, self.bytes) = (Vec::new(), 0);
+            return self.vote(wanted);
+        }
         self.is_evaluation_due =
             self.named == 1 || self.before == self.versions[..self.named] || planted!(LooksOnce);
         if !self.is_evaluation_due {
@@ -204,7 +217,7 @@ impl Snapshot {
     pub(crate) fn evaluate(&self) -> Evaluated {
         let seed = self.now.mono_ns;
         let mut db = WorkingSet::new(self.now.wall_ms(), VALUE_BYTES_MAX, seed);
-        db.set_assembled_bytes_max(self.bytes_max);
+        db.set_assembled_bytes_max(self.bytes_max());
         for (key, found) in self.keys.iter().zip(&self.found) {
             db.place(key.clone(), found.clone());
         }
@@ -324,10 +337,10 @@ impl Snapshot {
                     self.page_window.note(bytes);
                 }
                 self.bytes += bytes;
-                if self.bytes > self.bytes_max {
+                if self.bytes > self.bytes_max() {
                     let text = format!(
                         "ERR the values of these keys are longer than {} bytes together",
-                        self.bytes_max
+                        self.bytes_max()
                     );
                     return self.fail(Reply::Error(text.into()));
                 }
@@ -336,6 +349,12 @@ impl Snapshot {
                     expires_at_ms,
                     version,
                 });
+            }
+            // One of many reads may meet a busy replica. The sequencer waits for it instead.
+            Err(RequestError::Unavailable { .. } | RequestError::TimedOut { .. })
+                if self.is_in_database && self.has_many_pages() && !self.is_voted =>
+            {
+                (self.needs_sequencer, self.next) = (true, self.keys.len());
             }
             result => self.fail(failed(result)),
         }
@@ -363,13 +382,36 @@ mod tests {
         words.collect()
     }
 
-    #[test]
-    fn the_pages_of_a_large_value_are_read_8_mib_at_a_time() {
+    fn reading_many_pages() -> (Snapshot, Vec<(u32, Op)>) {
         let mut job = Snapshot::new(vec!["k".into()], Program::builtin(words("GET k")));
         let page = |number| Bytes::from(format!("\0p{{{number:031}"));
         let (missing, is_torn, mut wanted) = ((0..800).map(page).collect(), false, Vec::new());
-        job.next = 1;
+        (job.next, job.is_in_database) = (1, true);
         job.on_evaluated(Evaluated::Incomplete { missing, is_torn }, &mut wanted);
+        (job, wanted)
+    }
+
+    #[test]
+    fn the_sequencer_reads_a_large_value_if_the_read_of_a_page_fails() {
+        let (mut job, mut wanted) = reading_many_pages();
+        let late = || {
+            Err(RequestError::TimedOut {
+                needed: 2,
+                got: 1,
+                of: 3,
+            })
+        };
+        for (part, _) in std::mem::take(&mut wanted) {
+            job.on_done(part, late(), &mut wanted);
+        }
+        assert!(matches!(wanted[..], [(0, Op::Update { .. })]));
+        job.on_done(0, late(), &mut wanted);
+        assert!(matches!(job.answer, Some(Reply::Error(_))));
+    }
+
+    #[test]
+    fn the_pages_of_a_large_value_are_read_8_mib_at_a_time() {
+        let (mut job, mut wanted) = reading_many_pages();
         let (value, mut most) = (Bytes::from(vec![0; 128 << 10]), 0);
         while let Some((part, _)) = wanted.pop() {
             let read = Outcome::Read {
