@@ -206,7 +206,7 @@ pub fn children(store: &MyDataStore, setting: &Setting<'_>) -> Result<Vec<Child>
         client_service(&name, &redis, &store.spec.service, setting.inherited),
         disruption_budget(&name, setting.evictable),
         network_policy(&name, &store.spec, &redis, setting.operator_namespace),
-        monitor(&name, store.tls_secret_name(), setting.speech),
+        monitor(&name, store, setting.speech),
     ];
     all.extend(setting.domains.map(|domains| hosts(&name, domains)));
     if let Some(replicas) = setting.replicas {
@@ -456,8 +456,13 @@ fn network_policy(
     child(kind::<NetworkPolicy>(), name.to_owned(), body)
 }
 
-fn monitor(name: &str, secret: Option<String>, speech: Speech) -> Child {
+fn monitor(name: &str, store: &MyDataStore, speech: Speech) -> Child {
     let mut endpoint = json!({"port": "http", "path": "/metrics"});
+    if let Some(secret) = &store.spec.metrics_secret_name {
+        let key = |key| json!({"name": secret, "key": key});
+        endpoint["basicAuth"] = json!({"username": key("username"), "password": key("password")});
+    }
+    let secret = store.tls_secret_name();
     if let Some(secret) = secret.filter(|_| speech.clients != TlsMode::Disabled) {
         endpoint["scheme"] = json!("https");
         endpoint["tlsConfig"] = json!({"serverName": NODE_NAME,

@@ -210,6 +210,11 @@ pub struct MyDataStoreSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_secret_name: Option<String>,
 
+    /// Name of a Secret with the `username` and `password` that the ServiceMonitor logs in with.
+    /// List that user in `users`, with the rule `+mds.metrics`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics_secret_name: Option<String>,
+
     /// Database users that the operator creates and keeps up to date. Other users are not changed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<User>,

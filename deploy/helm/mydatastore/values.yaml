@@ -35,6 +35,10 @@ image: mydatastore:0.4.0
 # Names of the Secrets used to pull the image.
 # imagePullSecrets:
 
+# Name of a Secret with the `username` and `password` that the ServiceMonitor logs in with.
+# List that user in `users`, with the rule `+mds.metrics`.
+# metricsSecretName:
+
 # Which pods may connect to the nodes. The peer port is only open to other nodes.
 # network:
 

@@ -17,6 +17,19 @@ fn uids(world: &World) -> Vec<Option<String>> {
 }
 
 #[test]
+fn the_service_monitor_logs_in_with_its_secret() {
+    run(async {
+        let mut spec = spec();
+        spec["metricsSecretName"] = json!("scraper");
+        let world = World::new(spec);
+        settle(&world, "the cluster runs").await;
+        let monitor = object(&world, "servicemonitors", "shop");
+        let password = &monitor["spec"]["endpoints"][0]["basicAuth"]["password"];
+        assert_eq!(*password, json!({"name": "scraper", "key": "password"}));
+    });
+}
+
+#[test]
 fn an_object_of_another_application_is_left_alone() {
     let of_another_database = json!({"app.kubernetes.io/name": "mydatastore",
         "app.kubernetes.io/instance": "shop-peers",

@@ -196,6 +196,12 @@ spec:
                 items:
                   type: string
                 type: array
+              metricsSecretName:
+                description: |-
+                  Name of a Secret with the `username` and `password` that the ServiceMonitor logs in with.
+                  List that user in `users`, with the rule `+mds.metrics`.
+                nullable: true
+                type: string
               'n':
                 default: 3
                 description: An alias of `replicationFactor`. Quote the key in YAML, where a bare `n` means `false`.
