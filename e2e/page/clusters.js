@@ -232,6 +232,15 @@ export const STATES = {
   well: {},
   'backed-up': {
     all: (document) => {
+      document.continuous_backups = [
+        {
+          location: 's3://shop-backups/live',
+          runner: 'node-2',
+          is_running: true,
+          stored_ms: 1,
+          lag_ms: 1200,
+        },
+      ]
       document.last_backup = {
         name: '20261217T145320Z',
         location: 's3://shop-backups/production',
@@ -417,4 +426,32 @@ export function disk(wanted) {
     count: { partitions, partitions_counted: partitions, counted_at_ms: null, counting: [] },
     missing: all.filter((m) => !m.alive).map(({ name, id }) => ({ node: name, id })),
   }
+}
+
+/** A day with one outage of ten minutes, as `GET /v1/history`. @returns {import('../../crates/http/page/js/history.js').Day} */
+export function day() {
+  const now = Date.now()
+  const at = (/** @type {number} */ minute) => now - (now % 60e3) - (1440 - minute) * 60e3
+  const points = Array.from({ length: 1440 }, (_, minute) => {
+    const load = 1.3 + Math.sin(minute / 230 + 3) + Math.sin(minute / 9) / 20
+    return {
+      at_ms: at(minute),
+      requests: load * 2e5,
+      errors: minute === 999 ? 42 : 0,
+      p99_us: minute === 999 ? 9000 : 1500 + load * 500,
+      clients: Math.round(load * 8) * 10,
+      memory_bytes: 9e8 + load * 1e8,
+      disk_free_bytes: 8e10 - minute * 4e6,
+    }
+  })
+  const events = [
+    {
+      at_ms: at(1400),
+      kind: 'backup',
+      text: 'Backup <img src=x> was stored in /backups',
+      seen_by: ['node-1'],
+    },
+    { at_ms: at(1000), kind: 'down', text: 'node-3 became unreachable', seen_by: ['node-2', 'node-1'] },
+  ]
+  return { at_ms: now, points: points.toSpliced(1000, 10), events, missing: [] }
 }

@@ -98,7 +98,7 @@ test('keys are found by their names, in a tree, by pattern, by type and by size'
     'ranking',
     'stock',
   ])
-  assert.match((await row('queue:mail').textContent()) ?? '', /list5\s000(2[4-9]\d)\sKB/)
+  assert.match((await row('queue:mail').textContent()) ?? '', /list5\s000(2[3-8]\d)\sKiB/)
   await press('session:')
   assert.match((await row('session:2').textContent()) ?? '', /string300\sB3\sh/)
   await press('Size')
@@ -112,6 +112,41 @@ test('keys are found by their names, in a tree, by pattern, by type and by size'
   await page.getByLabel('Key, prefix or pattern').fill('')
   await page.getByLabel('Keyspace').selectOption('3')
   await says('tbody th', 'cache:a')
+  quiet()
+  await close()
+})
+
+test('a large folder hides no other, and keys are deleted by pattern after a preview', async () => {
+  const names = [...numbers(3500).map((i) => `session:${i}`), 'user:1', 'user:2', 'session;']
+  await redis(
+    [['MSET', ...names.flatMap((name) => [name, 'x']), { base64: btoa('session:\xff7') }, 'x']],
+    '5',
+  )
+  const quick = await (await fetch(`${lab.url(1)}v1/tree?db=5&skip=true`)).json()
+  assert.ok(quick.has_skipped && quick.total.keys < 3500)
+  const { page, press, says, quiet, close } = await screen('db/5')
+  await says('tbody tr', /^session:3\s501 keys/)
+  assert.deepEqual(await page.locator('tbody th').allTextContents(), ['session:', 'user:', 'session;'])
+  await page.getByLabel('Key, prefix or pattern').fill('session:*[78]')
+  await press('Find')
+  await press('Delete these keys…')
+  await says('.purge', 'This deletes 701 keys')
+  assert.deepEqual(await barriers(page), [])
+  await press('Cancel')
+  assert.deepEqual(await redis([['DBSIZE']], '5'), [3504])
+  await press('Delete these keys…')
+  await press('Delete 701 keys')
+  await says('[role=alert]', /^Deleted 701 keys\.$/)
+  assert.deepEqual(await redis([['DBSIZE'], ['FLUSHDB']], '5'), [2803, { status: 'OK' }])
+
+  await redis(
+    numbers(20).map((i) => ['SET', `old:${i}`, 'x']),
+    'cluster',
+  )
+  await page.goto(`${lab.url(1)}#/db/cluster/keys/old:1`)
+  await press('Delete these keys…')
+  await press('Delete 11 keys')
+  await says('[role=alert]', /^Deleted 11 keys\.$/)
   quiet()
   await close()
 })

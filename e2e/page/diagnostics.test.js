@@ -68,13 +68,13 @@ after(async () => {
 
 test('the overview and a node show keys, memory, disk, clients and version', async () => {
   const { page, quiet, close } = await open(browser, lab.url(1))
-  await says(page, '.usage .figure', /^Keys72\d\d\sKB of data$/)
-  await says(page, '.usage .figure', /^Disk used[\d.]+\s[KM]B[\d.]+\s\wB free on the fullest node$/)
+  await says(page, '.usage .figure', /^Keys7(19|2\d)\d\sKiB of data$/)
+  await says(page, '.usage .figure', /^Disk used[\d.]+\s[KM]iB[\d.]+\s\wiB free on the fullest node$/)
   await says(page, '.usage .figure', /^Clients1Redis connections$/)
   await says(page, '.nodes td.version', /^\d+\.\d+\.\d+$/)
   await fits(page, 'overview')
   await page.locator('.nodes tbody a', { hasText: 'node-2' }).click()
-  for (const fact of [/^Keys7$/, /^Redis clients1$/, /^WAL[\d.]+\s[KM]B$/, /^Version\d/])
+  for (const fact of [/^Keys7$/, /^Redis clients1$/, /^WAL[\d.]+\s[KM]iB$/, /^Version\d/])
     await says(page, '.facts dl div', fact)
   await fits(page, 'node')
   quiet()
@@ -86,7 +86,7 @@ test('one node shows the keys, commands, clients and disks of all', async () => 
   await send([...Array(300).fill(['GET', MARKUP]), ...Array(100).fill(['LLEN', 'orders'])])
   for (const [tab, row] of /** @type {[string, RegExp][]} */ ([
     ['Hot keys', /^3<img src=x>\/\.\.\/é long/],
-    ['Big keys', /^3orderslist20\d\sKB$/],
+    ['Big keys', /^3orderslist(19|20)\d\sKiB$/],
     ['Slow commands', /3(get <img.*|llen orders)node-2127\.0\.0\.1:\d+ shop$/],
     ['Clients', /^node-2127\.0\.0\.1:\d+ shopdefault3echo/],
     ['Disk', /^32\d/],

@@ -12,7 +12,7 @@ import {
   unescaped,
 } from '../../crates/http/page/js/data/formats.js'
 import { linesOf, split } from '../../crates/http/page/js/data/line.js'
-import { level, sorted } from '../../crates/http/page/js/data/tree.js'
+import { sorted, Tally } from '../../crates/http/page/js/data/tree.js'
 import { bytesOf, textOf } from '../../crates/http/page/js/value.js'
 
 test('any bytes survive editing', () => {
@@ -56,16 +56,20 @@ test('lines are split and replies shown as in redis-cli', () => {
   ])
 })
 
-test('keys that share a part before a colon are a folder', () => {
-  const keys = ['a', 'a:', 'a:10', 'a:9', 'a:b:1', 'a:b:2', 'c:1'].map((key) => ({
-    key,
-    type: 'string',
-    value_bytes: 1,
-  }))
-  const names = (/** @type {typeof keys} */ some, /** @type {string} */ prefix) =>
-    sorted(level(some, prefix), 'name').map((item) => `${item.key}=${item.value_bytes}`)
-  assert.deepEqual(names(keys, ''), ['a:=5', 'a=1', 'c:1=1'])
-  assert.deepEqual(names(keys.slice(1, 6), 'a:'), ['a:b:=2', 'a:=1', 'a:9=1', 'a:10=1'])
+test('the responses of the tree add up, and a folder of one key is that key', () => {
+  const listed = (/** @type {string} */ key) => ({ key, type: 'string', value_bytes: 1 })
+  const totals = (/** @type {number} */ keys) => ({ keys, value_bytes: keys, expiring: 0 })
+  const folder = (/** @type {string} */ key) => ({ ...totals(1), first: listed(key) })
+  const tally = new Tally()
+  tally.take({ total: totals(5), folders: { 'c:': folder('c:1') }, records: [listed('a10')], next: '1' })
+  tally.take({
+    total: totals(3),
+    folders: { 'c:': folder('c:2'), 'b:': folder('b:1') },
+    records: [listed('a9')],
+    next: null,
+  })
+  const names = sorted(tally.items(), 'name').map((item) => `${item.key}=${item.value_bytes}`)
+  assert.deepEqual([names, tally.unlisted], [['c:=2', 'a9=1', 'a10=1', 'b:1=1'], 3])
 })
 
 test('an edited field keeps its TTL, unless the TTL is changed too', async () => {

@@ -91,6 +91,27 @@ test('a node that returns with an empty disk is told from its old self, and the 
   await close()
 })
 
+test('the history has these events once, and a node keeps it across a crash', async () => {
+  /** @type {() => Promise<import('../../crates/http/page/js/history.js').Entry[]>} */
+  const events = async () => (await (await fetch(`${lab.url(1)}v1/history`)).json()).events
+  await lab.lab('kill-node', '2')
+  await lab.lab('start-node', '2')
+  const { page, quiet, close } = await open(browser, lab.url(1))
+  await says(page, 'h1', /^All is well/)
+  await says(page, '.essentials code', new RegExp(`^redis://127.0.0.1:${lab.singlePort(1)}$`))
+  await page.getByRole('link', { name: 'History' }).click()
+  await says(page, '.timeline li', /node-2 restarted$/)
+  await says(page, '.timeline li', /A ring change finished: join node-5, remove node-5$/)
+  const restarts = (await events()).filter(({ text }) => text === 'node-4 restarted')
+  assert.deepEqual(
+    restarts.map(({ seen_by }) => seen_by.includes('node-2')),
+    [true],
+  )
+  assert.match(await (await fetch(`${lab.url(1)}metrics`)).text(), /disk_sync_duration_seconds_count [1-9]/)
+  quiet()
+  await close()
+})
+
 test('keys and values are text, whatever is in them', async () => {
   const key = '<img src=x onerror=document.title="hacked">/../?#%41\u202e'
   const value = '<script>document.title="hacked"</script>\u200b'

@@ -83,7 +83,7 @@ test('figures as people say them', () => {
     '3 h',
     '3 days',
   ])
-  assert.deepEqual([5, 1500, 67.1e6].map(bytes).map(said), ['5 B', '1.5 KB', '67.1 MB'])
+  assert.deepEqual([5, 1500, 67.1e6].map(bytes).map(said), ['5 B', '1.5 KiB', '64.0 MiB'])
   assert.deepEqual([7, 1234, 16384].map(about).map(said), ['7', 'about 1 200', 'about 16 000'])
   assert.equal(said(count(1234567)), '1 234 567')
   assert.deepEqual(

@@ -5,7 +5,7 @@ import { readFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import { extname, resolve, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { cluster, disk, STATES } from './clusters.js'
+import { cluster, day, disk, STATES } from './clusters.js'
 
 const PAGE = resolve(fileURLToPath(new URL('../../crates/http/page', import.meta.url)))
 /** What nodes send with the page. */
@@ -61,6 +61,8 @@ export async function serve(port = 0) {
     if (pathname === '/') return file(response, 'index.html')
     if (pathname.startsWith('/ui/')) return file(response, pathname.slice(4))
     if (pathname === '/v1/watch' && state in STATES) return watch(response, state)
+    if (pathname === '/v1/history')
+      return response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(day()))
     if (pathname === '/v1/disk' && state in STATES)
       return response
         .writeHead(200, { 'content-type': 'application/json' })

@@ -68,14 +68,20 @@ test('names of nodes stay text, in whatever they are written', async () => {
   await close()
 })
 
-test('the last backup is shown once there is one', async () => {
+test('the overview shows the backups, or that there is none', async () => {
   for (const [state, expected] of /** @type {const} */ ([
-    ['well', []],
-    ['backed-up', ['Last backup 3 h ago: 1 204 311 keys, 412 MB in s3://shop-backups/production']],
+    ['well', ['There is no backup. Deleted or lost data cannot be restored.']],
+    [
+      'backed-up',
+      [
+        'Continuous backup, 1.2 s behind: in s3://shop-backups/live, runs on node-2',
+        'Last backup 3 h ago: 1 204 311 keys, 393 MiB in s3://shop-backups/production',
+      ],
+    ],
   ])) {
     const { page, quiet, close } = await open(browser, server.url(state))
     await page.waitForSelector('.usage .figure')
-    const lines = await page.locator('.usage .backup').allTextContents()
+    const lines = await page.locator('.backup').allTextContents()
     assert.deepEqual(
       lines.map((line) => line.replace(/\s/g, ' ')),
       expected,
@@ -83,4 +89,43 @@ test('the last backup is shown once there is one', async () => {
     quiet()
     await close()
   }
+})
+
+test('the history shows a day with its gaps and events, on each screen', async () => {
+  const { page, quiet, close } = await open(browser, `${server.url('well')}/#/history`)
+  const errors = page.locator('.chart', { hasText: 'peak 42' })
+  assert.equal((await errors.locator('.line').getAttribute('d'))?.match(/M/g)?.length, 2)
+  assert.deepEqual(await page.locator('.timeline time + span').allTextContents(), [
+    'Backup <img src=x> was stored in /backups',
+    'node-3 became unreachable from node-1 and node-2',
+  ])
+  assert.deepEqual(await barriers(page), [])
+  for (const size of SIZES) {
+    await page.setViewportSize(size)
+    assert.equal(await overflow(page), 0, `wider than ${size.width} pixels`)
+    assert.ok(
+      await page.locator('.top').evaluate((top) => top.clientHeight < 120),
+      'the header has two rows at most',
+    )
+    if (process.env.SHOTS) await page.screenshot({ path: `${process.env.SHOTS}/history-${size.width}.png` })
+  }
+  await page.getByRole('link', { name: '1 hour' }).click()
+  await page.locator('.chart', { hasText: 'peak 0' }).waitFor()
+  assert.equal(await page.locator('.timeline li').count(), 1)
+  quiet()
+  await close()
+})
+
+test('without the simulator, each experiment that is listed opens', async () => {
+  const { page, quiet, close } = await open(browser, `${server.url('well')}/#/lab`)
+  await page.getByText('experiments need a lab').waitFor()
+  const links = await page.locator('.contents a').all()
+  assert.equal(links.length, 2)
+  for (const link of links) {
+    await link.click()
+    await page.waitForSelector('.page .intro')
+    await page.goBack()
+  }
+  quiet()
+  await close()
 })

@@ -111,10 +111,10 @@ export function span(ms) {
 
 /** @param {number} n */
 export function bytes(n) {
-  const units = ['B', 'KB', 'MB', 'GB', 'TB', 'PB']
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
   let i = 0
-  while (n >= 1000 && i < units.length - 1) {
-    n /= 1000
+  while (n >= 1024 && i < units.length - 1) {
+    n /= 1024
     i++
   }
   return measure(n >= 100 || i === 0 ? Math.round(n) : n.toFixed(1), units[i])

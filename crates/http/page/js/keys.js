@@ -2,13 +2,14 @@
 
 import { form } from './data/form.js'
 import { chooser, linkTo, nameOf, usual } from './data/keyspaces.js'
-import { level, sorted } from './data/tree.js'
+import { Level } from './data/level.js'
+import { purge } from './data/purge.js'
+import { sorted } from './data/tree.js'
 import { bytes, clock, count, h, plural, span } from './dom.js'
-import { kept, session } from './session.js'
+import { kept } from './session.js'
 import { decode, encode, keyText, kindOf, pathOf, textOf, TYPES } from './value.js'
 
-const LOADED = 2000 // keys that one click loads
-const ASKS = 8 // a page may be empty and not be the last: so many are requested for one click
+const OPENED_MAX = 4 // levels that open by themselves, each of which the node has to count
 const ROWS = 100 // rows that are added to a folder at a time
 
 /** @typedef {import('./data/tree.js').Listed} Listed @typedef {import('./data/tree.js').Folder} Folder */
@@ -49,7 +50,7 @@ export function keysScreen(db, address) {
     {
       onchange: () => {
         kept('localStorage', 'keys', view.value)
-        draw()
+        restart()
       },
     },
     h('option', { value: 'tree' }, 'Tree'),
@@ -59,65 +60,81 @@ export function keysScreen(db, address) {
   const rows = h('tbody')
   const table = h('table', { class: 'keylist', hidden: true }, h('thead', null, head), rows)
   const said = h('p', { class: 'dim', role: 'status' })
-  const more = h('button', { type: 'button', hidden: true, onclick: load })
+  const more = h('button', {
+    type: 'button',
+    hidden: true,
+    onclick: () => {
+      levelOf('').load()
+      draw()
+    },
+  })
+  const remove = h('button', { type: 'button', class: 'writes', onclick: preview }, 'Delete these keys…')
+  const result = h('strong', { role: 'alert' })
   const naming = h('div', { class: 'naming' })
   /** How many rows each folder shows, if more than at first. @type {Map<string, number>} */
   const shown = new Map()
   /** @type {import('./data/tree.js').Order} */
   let order = 'name'
-  /** @type {Listed[]} */
-  let found = []
-  /** @type {string | null} */
-  let cursor = ''
+  /** By the prefixes of their folders. The top level has none. @type {Map<string, Level>} */
+  const levels = new Map()
   let loading = new AbortController()
 
   function restart() {
     loading.abort()
     loading = new AbortController()
-    found = []
-    cursor = ''
-    load()
-  }
-
-  async function load() {
-    const { signal } = loading
-    more.hidden = true
-    said.textContent = 'Loading keys…'
-    const until = found.length + LOADED
-    try {
-      for (let asked = 0; asked < ASKS && found.length < until && cursor !== null; asked++) {
-        const query = new URLSearchParams({
-          db,
-          limit: '1000',
-          ...(cursor && { cursor }),
-          ...(type.value && { type: type.value }),
-        })
-        const filter = search && `&${isPattern ? 'match' : 'prefix'}=${search}`
-        const page = await (await session.ask(`/v1/list?${query}${filter}`, { signal })).json()
-        found.push(...page.records)
-        cursor = page.next
-      }
-      more.textContent = found.length < until ? 'Continue searching' : 'Load more keys'
-      said.textContent = summary()
-    } catch (error) {
-      if (signal.aborted) return
-      more.textContent = 'Try again'
-      said.textContent = `The request failed: ${/** @type {Error} */ (error).message}.`
-    }
-    more.hidden = cursor === null
+    levels.clear()
+    result.textContent = ''
     draw()
   }
 
-  function summary() {
-    const all = `${plural(found.length, 'key')}, ${bytes(found.reduce((sum, one) => sum + one.value_bytes, 0))}`
-    if (cursor !== null) return `${all} so far. The order and the totals cover only these keys.`
-    if (found.length) return `${all} in total.`
-    return `${nameOf(db)} has no ${search || type.value ? 'matching ' : ''}keys.`
+  /** The search within a folder, as a query. @param {string} folder @returns {string} */
+  function queryOf(folder) {
+    const fields = {
+      db,
+      type: type.value,
+      match: isPattern && search,
+      prefix: folder || (!isPattern && search),
+    }
+    return Object.entries(fields)
+      .flatMap(([name, value]) => (value ? `${name}=${value}` : []))
+      .join('&')
   }
 
-  /** @param {string} [focused] the button that keeps the focus */
-  function draw(focused) {
-    table.hidden = !found.length
+  /** Starts to load a level when it is first shown. @param {string} folder @returns {Level} */
+  function levelOf(folder) {
+    let level = levels.get(folder)
+    if (!level) {
+      level = new Level(view.value === 'tree', queryOf(folder), loading.signal, draw)
+      levels.set(folder, level)
+      level.load()
+    }
+    return level
+  }
+
+  /** @param {Level} level @returns {string} */
+  function summary({ shown: { total, isExact, cursor }, counting, isLoading, error }) {
+    if (error) return `The request failed: ${error}.`
+    const all = `${plural(total.keys, 'key')}, ${bytes(total.value_bytes)}`
+    if (isExact)
+      return total.keys
+        ? `${all} in total.`
+        : `${nameOf(db)} has no ${search || type.value ? 'matching ' : ''}keys.`
+    if (cursor === null) return `All folders are shown. Counted ${plural(counting.total.keys, 'key')} so far.`
+    return isLoading ? 'Loading keys…' : `${all} so far. The order and the totals cover only these keys.`
+  }
+
+  /** @param {Level} level @returns {string} the label of the button that continues it, if it has paused */
+  const resumption = ({ shown, isLoading, error }) =>
+    isLoading || shown.isExact ? '' : error ? 'Try again' : 'Continue'
+
+  /** @param {string | null} [focused] the button or link that keeps the focus */
+  function draw(focused = table.querySelector(':focus')?.getAttribute('name')) {
+    const top = levelOf('')
+    said.textContent = summary(top)
+    more.textContent = resumption(top)
+    more.hidden = !more.textContent
+    table.hidden = !top.shown.total.keys
+    remove.hidden = table.hidden || !search
     head.replaceChildren(
       sorter('Key', 'name'),
       h('th', { scope: 'col' }, 'Type'),
@@ -125,9 +142,10 @@ export function keysScreen(db, address) {
       sorter('Size', 'size'),
       sorter('TTL', 'ttl'),
     )
-    rows.replaceChildren(...below(found, '', 0))
-    for (const one of table.querySelectorAll('button'))
-      if (one.name === focused) one.focus({ preventScroll: true })
+    rows.replaceChildren(...below('', 0))
+    for (const one of table.querySelectorAll('[name]'))
+      if (one instanceof HTMLElement && one.getAttribute('name') === focused)
+        one.focus({ preventScroll: true })
   }
 
   /** A button that changes what the table shows. @param {string} name @param {() => void} change @param {import('./dom.js').Child} label */
@@ -159,35 +177,64 @@ export function keysScreen(db, address) {
       button(by, () => (order = by), label),
     )
 
-  /** @param {Listed[]} keys @param {string} prefix @param {number} depth @returns {HTMLElement[]} */
-  function below(keys, prefix, depth) {
-    const items = sorted(view.value === 'tree' ? level(keys, prefix) : keys, order)
+  /** @param {string} prefix @param {number} depth @returns {HTMLElement[]} */
+  function below(prefix, depth) {
+    const level = levelOf(prefix)
+    const { isExact, unlisted } = level.shown
+    const items = sorted(level.shown.items(), order)
     const limit = shown.get(prefix) ?? ROWS
     const made = items.slice(0, limit).flatMap((item) => {
       if (!('keys' in item))
         return [
           row(
             depth,
-            h('a', { href: linkTo(db, item.key) }, h('code', null, keyText(item.key) || '""')),
+            h(
+              'a',
+              { href: linkTo(db, item.key), name: `key ${item.key}` },
+              h('code', null, keyText(item.key) || '""'),
+            ),
             item,
           ),
         ]
       // A folder that stands alone is open at first.
       const id = `${db} ${search} ${item.key}`
-      const isOpen = toggled.has(id) !== (items.length === 1)
+      const isOpen =
+        toggled.has(id) !== (items.length === 1 && level.shown.cursor === null && depth < OPENED_MAX)
       const toggle = () => toggled.delete(id) || toggled.add(id)
       const name = button(id, toggle, h('code', null, keyText(item.key)), { 'aria-expanded': String(isOpen) })
-      return [row(depth, name, item), ...(isOpen ? below(item.keys, item.key, depth + 1) : [])]
+      return [row(depth, name, item, isExact), ...(isOpen ? below(item.key, depth + 1) : [])]
     })
-    if (items.length <= limit) return made
-    const label = `Show more (${count(items.length - limit)} left)`
-    return [
-      ...made,
-      row(
-        depth,
-        button(`more ${prefix}`, () => shown.set(prefix, limit + ROWS), label),
-      ),
-    ]
+    const note = (/** @type {import('./dom.js').Child[]} */ ...text) =>
+      made.push(row(depth, h('span', { class: 'dim' }, text)))
+    if (items.length > limit)
+      note(
+        button(
+          `more ${prefix}`,
+          () => shown.set(prefix, limit + ROWS),
+          `Show more (${count(items.length - limit)} left)`,
+        ),
+      )
+    if (unlisted)
+      note(
+        `${plural(unlisted, 'more key')} counted, but not listed or sorted: narrow the search, or use the list view.`,
+      )
+    if (prefix && !isExact)
+      note(
+        summary(level),
+        ' ',
+        resumption(level) && button(`load ${prefix}`, () => level.load(), resumption(level)),
+      )
+    return made
+  }
+
+  function preview() {
+    const which = `${type.value ? `${kindOf(type.value)} ` : ''}keys that ${isPattern ? 'match' : 'begin with'} `
+    const title = [`${nameOf(db)}: delete all ${which}`, h('code', null, keyText(search))]
+    const done = (/** @type {string} */ text) => {
+      restart()
+      result.textContent = text
+    }
+    purge(naming, { db, query: queryOf(''), title, signal: loading.signal, done })
   }
 
   function name() {
@@ -199,7 +246,7 @@ export function keysScreen(db, address) {
     form(naming, { fields: [{ label: 'Name of the new key' }], action: 'Continue', submit: open, close })
   }
 
-  load()
+  draw()
   return {
     root: h(
       'div',
@@ -230,7 +277,7 @@ export function keysScreen(db, address) {
           'Open the exact key: ',
           h('a', { href: linkTo(db, search) }, h('code', null, keyText(search))),
         ),
-      h('div', { class: 'controls' }, said, more),
+      h('div', { class: 'controls' }, said, more, remove, result),
       table,
     ),
     close: () => loading.abort(),
@@ -238,7 +285,7 @@ export function keysScreen(db, address) {
 }
 
 /** @param {number} depth @param {Element} name @param {Listed | Folder} [item] */
-function row(depth, name, item) {
+function row(depth, name, item, isExact = true) {
   const first = h('th', { scope: 'row', colspan: item ? null : 5 }, name)
   first.style.setProperty('--depth', String(Math.min(depth, 8)))
   if (!item) return h('tr', null, first)
@@ -248,14 +295,21 @@ function row(depth, name, item) {
     null,
     first,
     'keys' in item
-      ? h('td', { class: 'dim' }, plural(item.keys.length, 'key'))
+      ? h('td', { class: 'dim' }, !isExact && '≥ ', plural(item.keys, 'key'))
       : h('td', null, h('span', { class: 'type' }, kindOf(item.type))),
     h('td', { class: 'figure length' }, 'length' in item && count(item.length ?? 0)),
-    h('td', { class: 'figure' }, bytes(item.value_bytes)),
+    h('td', { class: 'figure' }, !isExact && '≥ ', bytes(item.value_bytes)),
     h(
       'td',
       { class: 'figure', title: at && `Expires ${clock(at)}` },
       at && span(Math.max(0, at - Date.now())),
+      'keys' in item &&
+        item.expiring > 0 &&
+        h(
+          'span',
+          { class: 'dim', title: 'Keys with a TTL' },
+          isExact && item.expiring === item.keys ? 'all' : 'some',
+        ),
     ),
   )
 }

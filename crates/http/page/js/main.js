@@ -15,6 +15,7 @@ import { Watch } from './watch.js'
 const ROUTES = {
   overview: '',
   node: '',
+  history: 'history',
   keys: 'keys',
   key: 'keys',
   db: 'keys',

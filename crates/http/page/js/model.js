@@ -59,6 +59,9 @@ const SAMPLES = 60 // kept for the small curves, one for each document
  * @property {string} cluster
  * @property {{partition_count: number, n: number, r: number, w: number} | null} config null before there is a cluster
  * @property {{name: string, location: string, at_ms: number, keys: number, bytes: number} | null} backup the last one
+ * @property {{location: string, runner: string, is_running: boolean, stored_ms: number, lag_ms?: number | null, error?: string | null}[]} followers continuous backups
+ * @property {{tls?: boolean, password?: boolean, master_name?: string}} clients what they need to connect
+ * @property {boolean} simulator whether this node runs experiments
  * @property {any} ring         as `GET /v1/ring`, with `next` while it changes
  * @property {Health | null} health as the node has assessed it
  * @property {Node[]} nodes     by zone and name
@@ -182,6 +185,9 @@ export function model(document, history) {
     cluster: document.cluster,
     config: document.config ?? null,
     backup: document.last_backup ?? null,
+    followers: document.continuous_backups ?? [],
+    clients: document.clients ?? {},
+    simulator: document.simulator ?? false,
     ring,
     health,
     nodes,

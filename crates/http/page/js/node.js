@@ -65,7 +65,7 @@ function facts(node, disk) {
         'Resources',
         fact('Redis clients', known(reported(node, 'redis_connections'), count)),
         fact('Memory', outOf(n.memory_used_bytes, n.memory_limit_bytes)),
-        fact('Disk free', outOf(n.disk_free_bytes, n.disk_total_bytes)),
+        fact('Disk free', outOf(disk?.free_bytes ?? n.disk_free_bytes, n.disk_total_bytes)),
         fact('On disk', known(disk?.used_bytes, bytes)),
         disk &&
           FILE_KINDS.map(([kind, title]) =>

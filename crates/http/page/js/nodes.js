@@ -112,13 +112,20 @@ export function nodes() {
     const [is, restart, keys, memory, free, clients, did, read, write, version] = cells
     const { kind, text } = state(node, model.at)
     is.className = `state ${kind}`
-    is.textContent = text
+    const runs = Object.keys(node.numbers).flatMap(
+      (name) => /^sequencer_leads database=(\d+)$/.exec(name)?.[1] ?? [],
+    )
+    const databases =
+      runs.length > 4
+        ? `${runs.length} databases`
+        : `db ${runs.sort((a, b) => Number(a) - Number(b)).join(', ')}`
+    is.textContent = runs.length && model.nodes.length > 1 ? `${text}, runs ${databases}` : text
     const { reads, writes } = node.did
     const says = node.here && !node.silent
-    const records = disk?.nodes.find(({ id }) => id === node.id)?.records
+    const { records, free_bytes } = disk?.nodes.find(({ id }) => id === node.id) ?? {}
     keys.textContent = says ? known(records?.keys, count) : ''
     memory.textContent = says ? known(node.numbers.memory_used_bytes, bytes) : ''
-    free.textContent = says ? known(node.numbers.disk_free_bytes, bytes) : ''
+    free.textContent = says ? known(free_bytes ?? node.numbers.disk_free_bytes, bytes) : ''
     clients.textContent = says ? known(reported(node, 'redis_connections'), count) : ''
     version.textContent = versionOf(node)
     const all = node.past.map((p) => p.reads.perSecond + p.writes.perSecond)

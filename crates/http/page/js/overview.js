@@ -1,6 +1,7 @@
 // The first screen: is all well, if not what, and what to do. Read from the top, and stop where you know enough.
 
 import { clock, command, count, h, list, part, plural, prose, write } from './dom.js'
+import { essentials } from './essentials.js'
 import { figures, kept } from './figures.js'
 import { changing, findings } from './health.js'
 import { grave, quorum, signs } from './marks.js'
@@ -179,14 +180,16 @@ export function overview() {
   const proved = part('section', { class: 'epochs' })
   const seen = part('section', { class: 'seen' })
   const used = part('section', { class: 'figures usage', 'aria-label': 'Data and resources' })
+  const basics = essentials()
   const map = h('figure', { class: 'map' }, circle.root, legend.root)
-  const rest = h(
-    'div',
-    { class: 'column' },
-    used.root,
-    table.root,
-    h('div', { class: 'evidence' }, h('div', { class: 'column' }, numbers, proved.root), map),
+  const internals = h(
+    'details',
+    { class: 'internals' },
+    h('summary', null, 'Partitions and anti-entropy'),
+    h('div', { class: 'evidence' }, proved.root, map),
   )
+  let wasWhole = true
+  const rest = h('div', { class: 'column' }, used.root, basics.root, table.root, numbers, internals)
   /** @type {import('./usage.js').Disk | null} */
   let disk = null
   /** @type {Model | null} */
@@ -228,6 +231,10 @@ export function overview() {
       if (!config || !model.ring) return
       circle.update(model)
       const found = census(model)
+      const isWhole = found.every(({ kind, many }) => kind === 'full' || !many)
+      if (wasWhole && !isWhole) internals.open = true
+      wasWhole = isWhole
+      basics.update(model)
       legend.say([found, config], () =>
         found.map(({ here, many, kind, words }) => [
           h(

@@ -1,7 +1,7 @@
 // What the cluster holds and uses: keys, memory, disk and clients. Keys and files come from `GET /v1/disk`, because the
 // nodes have to count them; the rest comes with the watch stream.
 
-import { bytes, count, h, list, moment, plural, prose, span } from './dom.js'
+import { bytes, count, h, list, moment, plural, prose } from './dom.js'
 import { poll } from './poll.js'
 
 /**
@@ -98,18 +98,8 @@ function space(disk) {
   return figure('Disk used', 'disk', bytes(used), note + without(disk.missing.map(({ node }) => node)))
 }
 
-/** @param {NonNullable<import('./model.js').Model['backup']>} last @param {number} at @returns {HTMLElement} */
-function backup(last, at) {
-  const age = at - last.at_ms < 120e3 ? 'just now' : `${span(at - last.at_ms)} ago`
-  return h('p', { class: 'backup dim' }, [
-    h('strong', null, `Last backup ${age}`),
-    `: ${plural(last.keys, 'key')}, ${bytes(last.bytes)} in `,
-    h('code', { title: last.name }, last.location),
-  ])
-}
-
 /** The figures of the whole cluster. @param {import('./model.js').Model} model @param {Disk | null} disk @returns {HTMLElement[]} */
-export function usage({ nodes, at, backup: last }, disk) {
+export function usage({ nodes, at }, disk) {
   const reporting = nodes.filter((node) => node.version)
   const absent = without(nodes.filter((node) => !node.version).map((node) => node.label))
   const sum = (/** @type {string} */ name) =>
@@ -121,6 +111,5 @@ export function usage({ nodes, at, backup: last }, disk) {
     figure('Memory', '', known(sum('memory_used_bytes') || null, bytes), limit + absent),
     space(disk),
     figure('Clients', 'clients', count(sum('redis_connections')), `Redis connections${absent}`),
-    ...(last ? [backup(last, at)] : []),
   ]
 }

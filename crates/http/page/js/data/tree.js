@@ -1,31 +1,70 @@
-// Keys in order, and grouped by the colons in their names. Pure.
+// One level of the key tree, added up from the responses of `GET /v1/tree`. Pure.
 
-/** @typedef {{key: string, type: string, length?: number, value_bytes: number, expires_at_ms?: number}} Listed as `/v1/list` gives it */
-/** @typedef {{key: string, value_bytes: number, expires_at_ms?: undefined, keys: Listed[]}} Folder `key` is the prefix of its keys */
-/** @typedef {'name' | 'size' | 'ttl'} Order */
+/**
+ * @typedef {{key: string, type: string, length?: number, value_bytes: number, expires_at_ms?: number}} Listed as `/v1/list` gives it
+ * @typedef {{keys: number, value_bytes: number, expiring: number}} Totals
+ * @typedef {Totals & {key: string, first: Listed, expires_at_ms?: undefined}} Folder `key` is the prefix of its keys
+ * @typedef {{total?: Totals, folders?: Record<string, Totals & {first: Listed}>, records: Listed[], has_skipped?: boolean, next: string | null}} Batch
+ * @typedef {'name' | 'size' | 'ttl'} Order
+ */
+
+/** Keys outside of folders that a level of the tree keeps. */
+const RECORDS_MAX = 2000
 
 const { compare } = new Intl.Collator('en', { numeric: true })
 
-/**
- * What is directly below a prefix: a folder for each next part that several keys share, and the other keys.
- * @param {Listed[]} keys all begin with the prefix @param {string} prefix @returns {(Listed | Folder)[]}
- */
-export function level(keys, prefix) {
-  /** @type {Map<string, Listed[]>} */
-  const groups = new Map()
-  const leaves = []
-  for (const one of keys) {
-    const end = one.key.indexOf(':', prefix.length) + 1
-    const name = one.key.slice(0, end)
-    if (!end) leaves.push(one)
-    else if (!groups.get(name)?.push(one)) groups.set(name, [one])
+/** @param {Totals} sum @param {Totals} more @returns {void} */
+function add(sum, more) {
+  sum.keys += more.keys
+  sum.value_bytes += more.value_bytes
+  sum.expiring += more.expiring
+}
+
+/** One pass over the keys. */
+export class Tally {
+  /** @type {Totals} */
+  total = { keys: 0, value_bytes: 0, expiring: 0 }
+  /** @type {Map<string, Folder>} */
+  folders = new Map()
+  /** @type {Listed[]} */
+  records = []
+  hasSkipped = false
+  /** Null at the end. @type {string | null} */
+  cursor = ''
+
+  /** @param {Batch} batch of the tree, or of a plain list, which has no totals @returns {void} */
+  take({ total, folders = {}, records, has_skipped = false, next }) {
+    const value_bytes = records.reduce((sum, one) => sum + one.value_bytes, 0)
+    add(this.total, total ?? { keys: records.length, value_bytes, expiring: 0 })
+    for (const [key, folder] of Object.entries(folders)) {
+      const known = this.folders.get(key)
+      if (known) add(known, folder)
+      else this.folders.set(key, { key, ...folder })
+    }
+    if (!total || this.records.length < RECORDS_MAX) this.records.push(...records)
+    this.hasSkipped ||= has_skipped
+    this.cursor = next
   }
-  const folders = [...groups].map(([key, keys]) =>
-    keys.length === 1
-      ? keys[0]
-      : { key, keys, value_bytes: keys.reduce((sum, one) => sum + one.value_bytes, 0) },
-  )
-  return [...folders, ...leaves]
+
+  get isExact() {
+    return this.cursor === null && !this.hasSkipped
+  }
+
+  /** Keys that are counted, but neither listed nor in a folder. */
+  get unlisted() {
+    return [...this.folders.values()].reduce(
+      (left, one) => left - one.keys,
+      this.total.keys - this.records.length,
+    )
+  }
+
+  /** A folder of one key is shown as that key. @returns {(Listed | Folder)[]} */
+  items() {
+    const folders = [...this.folders.values()].map((one) =>
+      this.isExact && one.keys === 1 ? one.first : one,
+    )
+    return [...folders, ...this.records]
+  }
 }
 
 /** By name with folders first, the largest first, or the next to expire first. @param {(Listed | Folder)[]} items @param {Order} order */

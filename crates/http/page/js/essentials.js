@@ -1,0 +1,104 @@
+// How applications connect, and whether the data is backed up.
+
+import { bytes, command, h, part, plural, span } from './dom.js'
+import { forHere } from './session.js'
+
+/** @typedef {import('./model.js').Model} Model @typedef {import('./dom.js').Child} Child */
+
+const ADDRESSES_MAX = 5
+
+/** @param {string[]} addresses @returns {Child} */
+const codes = (addresses) =>
+  addresses.slice(0, ADDRESSES_MAX).map((one, i) => [i > 0 && ', ', h('code', { class: 'whole' }, one)])
+
+/** @param {Model} model @returns {Child} */
+function connecting({ nodes, via, clients: { tls, password, master_name: master } }) {
+  const singles = [...new Set(nodes.flatMap((node) => node.single ?? []))]
+  const address = nodes.find((node) => node.name === via)?.single ?? singles[0]
+  if (!address)
+    return h('p', null, 'Give a Redis Cluster client ', codes(nodes.map((node) => node.resp)), '.')
+  return [
+    h('p', null, command(`${tls ? 'rediss' : 'redis'}://${password ? ':PASSWORD@' : ''}${address}`)),
+    h(
+      'p',
+      { class: 'dim' },
+      /^(127\.|\[::1\]|localhost:)/.test(address) && 'Only programs on the same host reach this address. ',
+      singles.length > 1 && [
+        'For failover, give a load balancer or a Sentinel client ',
+        codes(singles),
+        '.',
+        nodes.some((node) => !node.here) && ' Add the nodes that are down.',
+        master && [' The master name is ', h('code', null, master), '.'],
+        password && ' Sentinel needs the password too.',
+      ],
+    ),
+  ]
+}
+
+/** @param {Model['followers'][number]} follower @returns {HTMLElement} */
+function continuous({ location, runner, is_running, stored_ms, lag_ms, error }) {
+  const progress =
+    typeof lag_ms !== 'number'
+      ? 'taking its first base'
+      : stored_ms
+        ? `${span(lag_ms)} behind`
+        : 'nothing stored'
+  return h(
+    'p',
+    { class: 'backup dim' },
+    h('strong', null, `Continuous backup, ${progress}`),
+    ': in ',
+    h('code', null, location),
+    `, ${is_running ? 'runs' : 'last ran'} on ${runner}`,
+    error && ['. ', h('span', { class: 'error' }, error)],
+  )
+}
+
+/** @param {Model} model @returns {Child} */
+function backups({ backup: last, followers, at }) {
+  if (!last && !followers.length)
+    return [
+      h(
+        'p',
+        { class: 'backup none dim' },
+        h('strong', null, 'There is no backup.'),
+        ' Deleted or lost data cannot be restored.',
+      ),
+      h('p', null, command(forHere('mydatastore backup create LOCATION'))),
+    ]
+  return [
+    followers.map(continuous),
+    last &&
+      h(
+        'p',
+        { class: 'backup dim' },
+        h(
+          'strong',
+          null,
+          `Last backup ${at - last.at_ms < 120e3 ? 'just now' : `${span(at - last.at_ms)} ago`}`,
+        ),
+        `: ${plural(last.keys, 'key')}, ${bytes(last.bytes)} in `,
+        h('code', { title: last.name }, last.location),
+      ),
+  ]
+}
+
+/** @returns {{root: HTMLElement, update: (model: Model) => void}} */
+export function essentials() {
+  const boxes = Object.entries({ 'Applications connect to': connecting, Backups: backups }).map(
+    ([title, make]) => ({ title, make, box: part('section') }),
+  )
+  return {
+    root: h(
+      'div',
+      { class: 'essentials' },
+      boxes.map(({ box }) => box.root),
+    ),
+    update(model) {
+      for (const { title, make, box } of boxes) {
+        const made = h('div', null, make(model))
+        box.say(made.textContent, () => [h('h2', null, title), made])
+      }
+    },
+  }
+}
