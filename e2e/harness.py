@@ -29,9 +29,9 @@ class ReplyError(Exception):
     """An error reply."""
 
 
-def wait(what: str, holds: Callable[[], object], pause_s: float = 0.1) -> None:
+def wait(what: str, holds: Callable[[], object], pause_s: float = 0.1, patience_s: float = PATIENCE_S) -> None:
     """Polls until a condition holds. A node that does not answer yet counts as "no"."""
-    deadline, last_error = time.monotonic() + PATIENCE_S, ""
+    deadline, last_error = time.monotonic() + patience_s, ""
     while time.monotonic() < deadline:
         try:
             if holds():
@@ -39,14 +39,16 @@ def wait(what: str, holds: Callable[[], object], pause_s: float = 0.1) -> None:
         except (OSError, ReplyError) as error:
             last_error = f" ({error})"
         time.sleep(pause_s)
-    sys.exit(f"FAILED: not within {PATIENCE_S:.0f} s: {what}{last_error}")
+    sys.exit(f"FAILED: not within {patience_s:.0f} s: {what}{last_error}")
 
 
 class Client:
     """A connection that is logged in, unless `login` is empty."""
 
-    def __init__(self, port: int, login: Command = (PASSWORD,), tls: ssl.SSLContext | None = None) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=PATIENCE_S)
+    def __init__(
+        self, port: int, login: Command = (PASSWORD,), tls: ssl.SSLContext | None = None, host: str = "127.0.0.1"
+    ) -> None:
+        self.socket = socket.create_connection((host, port), timeout=PATIENCE_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")

@@ -123,6 +123,8 @@ pub enum RingRequest {
     ForgetFollower(String),
     /// Begin a load that closes only the keys with these prefixes.
     BeginPrefixLoad(crate::state::Load, Vec<Vec<u8>>),
+    /// Change the cluster's settings.
+    MergeSettings(crate::state::Settings),
 }
 
 /// The answer to an administrator.

@@ -15,6 +15,9 @@ pub const PROTOCOL_VERSION: u16 = 1;
 /// Bytes of an encoded [`Hello`]: always the same.
 pub const HELLO_BYTES: usize = 79;
 
+/// The start of the text of [`HelloRefusal::Cluster`]. The caller receives only that text.
+pub const OTHER_CLUSTER: &str = "wrong address";
+
 const MAGIC: [u8; 4] = *b"MDSH";
 
 /// How one side introduces itself.
@@ -58,7 +61,7 @@ pub enum HelloRefusal {
     #[error("this node has not received the cluster configuration yet")]
     NotReady,
     /// Another cluster.
-    #[error("wrong address: node {from} is in cluster {theirs}, this node in {ours}")]
+    #[error("{OTHER_CLUSTER}: node {from} is in cluster {theirs}, this node in {ours}")]
     Cluster {
         /// The speaker.
         from: NodeId,

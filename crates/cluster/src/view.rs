@@ -45,6 +45,8 @@ pub struct ClusterView {
     pub access: Arc<Access>,
     /// Bytes that databases may hold, by their numbers: these are caches.
     pub bounds: BTreeMap<u8, u64>,
+    /// The cluster's settings.
+    pub settings: crate::state::Settings,
     /// The keyspaces that are closed to clients while they are loaded.
     pub load: Option<crate::state::Load>,
     /// The load closes only the keys with one of these prefixes. Empty if it closes all.
@@ -203,6 +205,7 @@ impl ClusterView {
             level: FeatureLevel::default(),
             access: Arc::default(),
             bounds: BTreeMap::new(),
+            settings: crate::state::Settings::default(),
             load: None,
             load_prefixes: Vec::new(),
             last_backup: None,

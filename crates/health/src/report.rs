@@ -1,5 +1,6 @@
 //! The input of an assessment: what each node says about itself.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mds_types::NodeId;
@@ -36,6 +37,10 @@ pub struct Report {
     pub leader: Option<NodeId>,
     /// Members to which it has no working connection.
     pub unreachable: Vec<NodeId>,
+    /// Members at whose address it has found a node of another cluster.
+    pub foreign: Vec<NodeId>,
+    /// Its values of [`Report::COMPARED_SETTINGS`]. Older versions report none.
+    pub settings: BTreeMap<String, String>,
     /// The number of hints that it stores for each node.
     pub hints: Vec<(NodeId, u64)>,
     /// Partitions of which it has a complete replica.
@@ -85,6 +90,16 @@ const NO_REPLICA: [&str; 8] = [
 const READ_ONLY: [&str; 3] = ["store_hindered", "disk_low", "disk_stalled"];
 
 impl Report {
+    /// Settings of a node whose difference shows only after a failover.
+    pub const COMPARED_SETTINGS: [&str; 6] = [
+        "fsync",
+        "resp_connections_max",
+        "resp_idle_timeout_ms",
+        "ring_mode",
+        "sentinel_names",
+        "value_bytes_max",
+    ];
+
     pub(crate) fn has(&self, kind: &str) -> bool {
         self.troubles.iter().any(|trouble| trouble == kind)
     }

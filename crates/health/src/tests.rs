@@ -162,6 +162,64 @@ impl Scene {
 }
 
 #[test]
+fn a_node_of_another_cluster_is_not_taken_for_a_stopped_member() {
+    let scene = Scene::three()
+        .down(&[2])
+        .says(3, |it| it.foreign = vec![NodeId(2)]);
+    assert_eq!(scene.kinds()[..2], ["foreign_node", "nodes_down"]);
+    assert!(scene.summary().contains("--join"));
+    assert!(!format!("{:?}", scene.health()).contains("Start node-2"));
+}
+
+#[test]
+fn what_would_spoil_a_failover_is_noted() {
+    let fsync = |value: &str| BTreeMap::from([("fsync".to_owned(), value.to_owned())]);
+    let scene = Scene::three().says(1, |it| it.settings = fsync("os"));
+    assert_eq!(scene.kinds(), Scene::three().kinds());
+    let scene = scene.says(2, |it| it.settings = fsync("always"));
+    let why = r#"fsync is "always" on node-2 but "os" on node-1."#;
+    assert!(scene.health().findings.iter().any(|it| it.why == why));
+    let is_noted = |scene: Scene| {
+        let scene = scene.says(1, |it| it.single = Some("127.0.0.1:6379".to_owned()));
+        scene.kinds().contains(&"loopback_only".to_owned())
+    };
+    assert!(is_noted(Scene::three()) && !is_noted(Scene::new(1, (1, 1, 1))));
+}
+
+#[test]
+fn the_advice_works_when_both_new_nodes_die_while_one_grows_to_three() {
+    for (stage, voters, command) in [
+        (MemberStage::Waiting, 1, "remove node-2"),
+        (MemberStage::Waiting, 3, "reform"),
+        (MemberStage::Joining, 1, "transition abort"),
+        (MemberStage::Joining, 3, "reform"),
+    ] {
+        let mut scene = Scene::new(1, (1, 1, 1));
+        scene.view.raft.voters = (1..=voters).map(NodeId).collect();
+        for node in [2, 3].map(NodeId) {
+            scene.add(node.0, info(node.0), stage);
+            let waits_for = WaitsFor::Ack;
+            scene
+                .view
+                .transition
+                .blocked_by
+                .push(Blocker { node, waits_for });
+        }
+        if stage == MemberStage::Joining {
+            let rings = Arc::make_mut(&mut scene.view.rings);
+            (rings.stage, rings.next) = (RingStage::Stream, Some(ring(3, (3, 2, 2))));
+        }
+        let findings = scene.down(&[2, 3]).health().findings.into_iter();
+        let todo = findings
+            .filter(|it| it.level < Level::Well)
+            .flat_map(|it| it.todo);
+        let mut commands = Vec::from_iter(todo.filter_map(|it| it.command));
+        commands.dedup();
+        assert_eq!(commands, [format!("mydatastore {command}")]);
+    }
+}
+
+#[test]
 fn a_healthy_cluster_is_well_and_any_node_may_be_restarted() {
     let health = Scene::three().health();
     assert_eq!(health.level, Level::Well);

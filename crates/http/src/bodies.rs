@@ -379,7 +379,7 @@ pub struct RingChangeBody {
     /// `reweigh`: the new weight of each node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub weights: BTreeMap<String, u32>,
-    /// `quorums`: replicas.
+    /// `quorums`, `leave`: replicas. For `leave`, R and W then default to a majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub n: Option<u8>,
     /// `quorums`: read quorum.

@@ -70,6 +70,14 @@ pub async fn serve(
     }
 }
 
+/// The routes of a node that admits no clients yet. All but `/health` answer 503 with the reason.
+pub fn unavailable(reason: watch::Receiver<String>) -> Router {
+    let status = axum::http::StatusCode::SERVICE_UNAVAILABLE;
+    let refuse = move || std::future::ready(Refusal::new(status, reason.borrow().clone()));
+    let alive = axum::routing::get(crate::admin::health);
+    Router::new().route("/health", alive).fallback(refuse)
+}
+
 /// The next connection, once there is room for one.
 async fn accept(
     listener: &TcpListener,

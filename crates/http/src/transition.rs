@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use mds_cluster::state::{Quorums, WaitsFor};
+use mds_cluster::state::{Quorums, RingChange, WaitsFor};
 use mds_cluster::{ClusterView, RequestFate, RingRequest, TransitionView};
 use mds_types::{NodeId, RequestId};
 
@@ -87,7 +87,18 @@ fn change_of(view: &ClusterView, asked: &RingChangeBody) -> Result<RingRequest, 
     let forced = asked.force;
     Ok(match asked.action.as_str() {
         "join" => RingRequest::Join { nodes: nodes()? },
-        "leave" => RingRequest::Leave { nodes: nodes()? },
+        "leave" => match asked.n {
+            None => RingRequest::Leave { nodes: nodes()? },
+            Some(replicas) => RingRequest::Change(RingChange {
+                leave: nodes()?,
+                quorums: Some(Quorums {
+                    replicas,
+                    read: asked.r.unwrap_or(replicas / 2 + 1),
+                    write: asked.w.unwrap_or(replicas / 2 + 1),
+                }),
+                ..RingChange::default()
+            }),
+        },
         "replace" => {
             let with = asked.with.as_ref();
             let with = with.ok_or("`replace` needs the field with: the replacement node")?;
@@ -131,11 +142,12 @@ fn check_fields(asked: &RingChangeBody) -> Result<(), String> {
     let action = asked.action.as_str();
     let takes_nodes = !matches!(action, "reweigh" | "quorums" | "abort");
     let has_quorums = asked.n.is_some() || asked.r.is_some() || asked.w.is_some();
+    let takes_quorums = action == "quorums" || action == "leave" && asked.n.is_some();
     let unused = [
         ("nodes", !asked.nodes.is_empty() && !takes_nodes),
         ("with", asked.with.is_some() && action != "replace"),
         ("weights", !asked.weights.is_empty() && action != "reweigh"),
-        ("n, r and w", has_quorums && action != "quorums"),
+        ("n, r and w", has_quorums && !takes_quorums),
         (
             "force",
             asked.force && !matches!(action, "replace" | "remove" | "exclude"),

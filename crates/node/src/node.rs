@@ -63,9 +63,15 @@ impl Node {
                 layers.keyspace.pubsub.forget(&mut core.links, *node);
             }
         }
+        layers.keyspace.events.on_stored(view.settings.events);
         layers.fence = layers.fence.after(&view);
         layers.sequencers.wake();
         core.on_view(view);
+    }
+
+    /// The keyspace events that are enabled here. Raft may not have stored them yet.
+    pub fn event_setting(&self) -> mds_cluster::state::EventSetting {
+        self.layers.keyspace.events.to_store()
     }
 
     /// The store is open, with these promises, and with so many hints for each node.

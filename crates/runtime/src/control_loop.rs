@@ -62,6 +62,7 @@ pub(super) struct ControlLoopParts {
     pub(super) peers: mpsc::Sender<AcceptedPeer>,
     pub(super) view: watch::Sender<Arc<ClusterView>>,
     pub(super) fatal: watch::Sender<Option<String>>,
+    pub(super) foreign_calls: transport::ForeignCalls,
     pub(super) hello: HelloMaker,
     pub(super) tls: Tls,
     /// What the data thread has to report to those that lead a change of the ring.
@@ -105,6 +106,7 @@ pub(super) async fn run(parts: ControlLoopParts) -> std::io::Result<()> {
         parts.view.subscribe(),
         inbox_tx,
         parts.peers,
+        parts.foreign_calls,
         parts.tls.clone(),
     ));
     let control_loop = ControlLoop {
@@ -352,6 +354,7 @@ async fn accept_task(
     view: watch::Receiver<Arc<ClusterView>>,
     inbox: mpsc::Sender<Bytes>,
     peers: mpsc::Sender<AcceptedPeer>,
+    foreign_calls: transport::ForeignCalls,
     tls: Tls,
 ) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
@@ -370,8 +373,9 @@ async fn accept_task(
         };
         let (places, view) = (places.clone(), view.borrow().clone());
         let (inbox, peers, tls) = (inbox.clone(), peers.clone(), tls.clone());
+        let foreign_calls = foreign_calls.clone();
         spawn_local(async move {
-            let accepted = transport::accept(stream, view, &tls).await;
+            let accepted = transport::accept(stream, view, &tls, &foreign_calls).await;
             drop(handshake);
             let Some(accepted) = accepted else { return };
             let Ok(place) = places.try_acquire_owned() else {

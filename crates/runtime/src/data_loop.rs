@@ -146,6 +146,9 @@ pub(super) struct Health {
     pub(super) usable_peers: Vec<NodeId>,
     pub(super) hints: Vec<(NodeId, u64)>,
     pub(super) away: Vec<(NodeId, u64)>,
+    /// Members at whose address a node of another cluster answers.
+    pub(super) foreign: std::collections::BTreeSet<NodeId>,
+    pub(super) events: mds_cluster::state::EventSetting,
     /// Where each partition lives, by the present ring as the core knows it.
     pub(super) ring: Option<Arc<Placement>>,
     /// How the node is, by the core's judgement, and when it was made, monotonic nanoseconds.
@@ -198,7 +201,7 @@ pub(super) struct DataLoop {
     pub(super) tls: Tls,
     pub(super) protection: Protection,
     pub(super) shutdown: Arc<Notify>,
-    health: Arc<Mutex<Health>>,
+    pub(super) health: Arc<Mutex<Health>>,
     reports: watch::Sender<Option<RingReport>>,
     requests: Arc<RequestThreads>,
     inquiries: mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>,
@@ -364,6 +367,7 @@ impl DataLoop {
         health.usable_peers = core.usable_peers();
         health.hints = core.hints_pending();
         health.away = core.away(now);
+        health.events = core.event_setting();
         health.repair_step = core.repair_step(now);
         health.reason_to_exit = core.reason_to_exit(now).map(str::to_owned);
         health.ring = Some(core.ring().clone());

@@ -1,6 +1,7 @@
 //! How the rest of the process talks to a running node: from any thread, and without holding it up.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -44,6 +45,7 @@ pub struct NodeHandle {
     pub(super) admin: mpsc::Sender<control_loop::AdminCall>,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) fatal: watch::Receiver<Option<String>>,
+    pub(super) foreign_calls: watch::Receiver<Option<IpAddr>>,
     pub(super) health: Arc<Mutex<Health>>,
     pub(super) reader: Arc<OnceLock<StoreReader>>,
     pub(super) memory: Memory,
@@ -233,6 +235,22 @@ impl NodeHandle {
     /// Peers that can be asked now, at most a moment old.
     pub fn usable_peers(&self) -> Vec<NodeId> {
         self.health.lock().usable_peers.clone()
+    }
+
+    /// Members at whose address a node of another cluster answers.
+    pub fn foreign_peers(&self) -> Vec<NodeId> {
+        self.health.lock().foreign.iter().copied().collect()
+    }
+
+    /// Changes to the caller's address whenever a member of another cluster calls the peer port.
+    /// The caller is not authenticated.
+    pub fn foreign_calls(&self) -> watch::Receiver<Option<IpAddr>> {
+        self.foreign_calls.clone()
+    }
+
+    /// The keyspace events that are enabled here, at most a moment old.
+    pub fn event_setting(&self) -> mds_cluster::state::EventSetting {
+        self.health.lock().events
     }
 
     /// How many hints wait here for whom, at most a moment old.

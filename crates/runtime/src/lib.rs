@@ -21,6 +21,7 @@ mod connection;
 mod control_loop;
 mod data_loop;
 mod directory;
+mod foreign;
 mod gather;
 mod handle;
 mod io_threads;
@@ -65,11 +66,13 @@ use tokio::task::LocalSet;
 
 pub use clock::now;
 pub use directory::random_bytes;
+pub use foreign::begins_like_a_node;
 pub use handle::{Inquiries, NodeHandle, NodeStats};
 pub use io_threads::default_io_threads;
 pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
 pub use rdb::RdbCalls;
+pub use transport::is_other_cluster;
 pub use usage::{Count, Progress, Recount};
 pub use users::users_of;
 
@@ -305,7 +308,9 @@ impl Runtime {
             activity,
             stop: stopped.clone(),
         };
+        let (foreign_calls_tx, foreign_calls) = watch::channel(None);
         let control_parts = control_loop::ControlLoopParts {
+            foreign_calls: foreign_calls_tx,
             control,
             listener: peer,
             datagrams: gossip,
@@ -328,6 +333,7 @@ impl Runtime {
             shutdown,
             admin: admin_tx,
             view,
+            foreign_calls,
             fatal,
             health,
             reader,

@@ -134,6 +134,7 @@ pub(super) async fn view_task(shared: Rc<DataLoop>, mut views: watch::Receiver<A
             let is_member = view.members.contains_key(node);
             if !is_member {
                 task.abort();
+                shared.health.lock().foreign.remove(node);
             }
             is_member
         });
@@ -172,7 +173,12 @@ async fn dial_task(shared: Rc<DataLoop>, node: NodeId) {
     let mut backoff = transport::Backoff::default();
     loop {
         let view = shared.view.borrow().clone();
-        match transport::dial(&view, &shared.hello, node, &shared.tls).await {
+        let dialled = transport::dial(&view, &shared.hello, node, &shared.tls).await;
+        match dialled {
+            Err(transport::DialError::Foreign(_)) => shared.health.lock().foreign.insert(node),
+            _ => shared.health.lock().foreign.remove(&node),
+        };
+        match dialled {
             Ok((stream, input)) => {
                 let name = shared.view.borrow().info(node).map(|it| it.name.clone());
                 tracing::info!(peer = %node, name, "connected to a peer");

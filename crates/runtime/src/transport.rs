@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use mds_cluster::ClusterView;
-use mds_cluster::hello::Hello;
+use mds_cluster::hello::{Hello, OTHER_CLUSTER};
+use mds_cluster::{ClusterView, HelloRefusal};
 use mds_node::handshake::{
     Answer, Channel, FIRST_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check,
 };
 use mds_node::wire::{self, WireError};
 use mds_tls::{Mode, Stream, Tls};
-use mds_types::NodeId;
+use mds_types::{ClusterId, IncarnationId, MemberInfo, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::foreign;
 use super::peers::Start;
 
 /// A connection whose other side neither acknowledges bytes nor probes for this long is broken.
@@ -27,8 +28,18 @@ const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct DialError(String);
+pub(super) enum DialError {
+    #[error(
+        "the node at {0} has another cluster ID, join token or CA. If that member has lost its \
+         data directory, start it on an empty one, with --join and this cluster's token"
+    )]
+    Foreign(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Receives the address of each member of another cluster that calls the peer port.
+pub(super) type ForeignCalls = tokio::sync::watch::Sender<Option<std::net::IpAddr>>;
 
 /// Waits between tries to reach one peer, and says only new reasons aloud.
 #[derive(Debug, Default)]
@@ -63,7 +74,7 @@ pub(super) async fn dial(
     node: NodeId,
     tls: &Tls,
 ) -> Result<(Stream, BytesMut), DialError> {
-    let unknown = || DialError("its address is not known".to_owned());
+    let unknown = || DialError::Failed("its address is not known".to_owned());
     let addr = &view.info(node).ok_or_else(unknown)?.peer_addr;
     connect(addr, &maker.hello(view, node, Channel::Data), tls).await
 }
@@ -74,31 +85,55 @@ pub(super) async fn connect(
     hello: &Hello,
     tls: &Tls,
 ) -> Result<(Stream, BytesMut), DialError> {
-    let io = |error| format!("{addr}: {error}");
-    let not_a_node = |error| format!("{addr} does not speak the peer protocol: {error}");
+    let io = |error| DialError::Failed(format!("{addr}: {error}"));
+    let of_tls = |error| match mds_tls::is_untrusted(&error) {
+        true => DialError::Foreign(addr.to_owned()),
+        false => DialError::Failed(format!("the TLS handshake with {addr} failed: {error}")),
+    };
     let shake = async {
         let stream = TcpStream::connect(addr).await.map_err(io)?;
         tune(&stream).map_err(io)?;
         let mut stream = match tls.to_nodes() {
-            Some(config) => mds_tls::connect(stream, config)
-                .await
-                .map_err(|error| format!("the TLS handshake with {addr} failed: {error}"))?,
+            Some(config) => mds_tls::connect(stream, config).await.map_err(of_tls)?,
             None => Stream::Plain(stream),
         };
-        let mut out = BytesMut::new();
-        wire::encode_frame(&hello.encode(), &mut out);
-        stream.write_all(&out).await.map_err(io)?;
-        let mut input = BytesMut::new();
-        let answer = read_first_frame(&mut stream, &mut input).await;
-        let answer = answer.map_err(io)?.map_err(not_a_node)?;
-        match Answer::decode(&answer).map_err(not_a_node)? {
-            Answer::Welcome => Ok((stream, input)),
-            Answer::Refused(reason) => Err(format!("{addr} refused the connection: {reason}")),
-        }
+        let input = greet(&mut stream, addr, hello).await?;
+        Ok((stream, input))
     };
-    let late = |_| Err(format!("{addr} did not finish the handshake in time"));
+    let late = |_| DialError::Failed(format!("{addr} did not finish the handshake in time"));
     let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, shake).await;
-    shaken.unwrap_or_else(late).map_err(DialError)
+    shaken.map_err(late)?
+}
+
+/// Sends the hello. Returns what came behind the welcome.
+async fn greet(stream: &mut Stream, addr: &str, hello: &Hello) -> Result<BytesMut, DialError> {
+    use DialError::{Failed, Foreign};
+    let io = |error| Failed(format!("{addr}: {error}"));
+    let not_a_node = |error| Failed(format!("{addr} does not speak the peer protocol: {error}"));
+    let mut out = BytesMut::new();
+    wire::encode_frame(&hello.encode(), &mut out);
+    stream.write_all(&out).await.map_err(io)?;
+    let mut input = BytesMut::new();
+    let answer = read_first_frame(stream, &mut input).await;
+    let answer = answer.map_err(io)?.map_err(not_a_node)?;
+    match Answer::decode(&answer).map_err(not_a_node)? {
+        Answer::Welcome => Ok(input),
+        Answer::Refused(why) if why.starts_with(OTHER_CLUSTER) => Err(Foreign(addr.to_owned())),
+        Answer::Refused(why) => Err(Failed(format!("{addr} refused the connection: {why}"))),
+    }
+}
+
+/// Whether the node behind a new connection to a peer port says that it is in another cluster.
+pub async fn is_other_cluster(mut stream: Stream, cluster: ClusterId) -> bool {
+    let mut view = ClusterView::unborn(NodeId(0), MemberInfo::default(), 0);
+    view.cluster = cluster;
+    let anonymous = HelloMaker {
+        incarnation: IncarnationId(0),
+        boot_nonce: 0,
+    };
+    let hello = anonymous.hello(&view, NodeId(0), Channel::Control);
+    let answer = tokio::time::timeout(HANDSHAKE_TIMEOUT, greet(&mut stream, "", &hello)).await;
+    matches!(answer, Ok(Err(DialError::Foreign(_))))
 }
 
 /// A connection that has shaken hands.
@@ -118,18 +153,24 @@ pub(super) async fn accept(
     stream: TcpStream,
     view: Arc<ClusterView>,
     tls: &Tls,
+    foreign_calls: &ForeignCalls,
 ) -> Option<Accepted> {
-    let from = stream
-        .peer_addr()
-        .map(|addr| addr.to_string())
-        .unwrap_or_default();
+    let from = stream.peer_addr().ok()?;
+    let note_foreign = || foreign_calls.send_replace(Some(from.ip()));
     let shake = async {
         tune(&stream).ok()?;
+        let is_node = foreign::begins_like_a_node(&stream).await;
         let may_be_plain = tls.nodes != Mode::Required;
         let mut stream = match mds_tls::accept(stream, tls.for_nodes(), may_be_plain).await {
             Ok(stream) => stream,
             // A balancer that looks whether somebody is there, say.
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return None,
+            Err(error) if is_node && error.kind() != std::io::ErrorKind::ConnectionReset => {
+                note_foreign();
+                tracing::warn!(%from, %error,
+                    "refused a node with another join token or other TLS settings");
+                return None;
+            }
             Err(error) => {
                 tracing::warn!(%from, %error, "refused a connection to the peer port");
                 return None;
@@ -145,6 +186,11 @@ pub(super) async fn accept(
             }
         };
         let checked = check(&view, &frame);
+        if let Err(HelloRefusal::NotReady | HelloRefusal::Cluster { .. }) = checked
+            && foreign::asks_for_data(&frame)
+        {
+            note_foreign();
+        }
         let mut out = BytesMut::new();
         wire::encode_frame(&Answer::to(&checked).encode(), &mut out);
         stream.write_all(&out).await.ok()?;
@@ -261,7 +307,6 @@ impl Resolver {
 
 #[cfg(test)]
 mod tests {
-    use mds_types::{ClusterId, IncarnationId, MemberInfo};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -295,7 +340,13 @@ mod tests {
                 .unwrap();
             dialled.write_all(&bytes).await.unwrap();
             let (stream, _) = listener.accept().await.unwrap();
-            let accepted = accept(stream, Arc::new(view), &Tls::default()).await;
+            let accepted = accept(
+                stream,
+                Arc::new(view),
+                &Tls::default(),
+                &ForeignCalls::default(),
+            )
+            .await;
             let mut answer = BytesMut::new();
             let read = read_first_frame(&mut Stream::Plain(dialled), &mut answer).await;
             (

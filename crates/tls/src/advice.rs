@@ -6,6 +6,14 @@ use rustls::{AlertDescription, CertificateError};
 
 use crate::keyring::NODE_NAME;
 
+const UNTRUSTED: &str = "the certificate is not signed by a trusted CA: add its CA to the CA file, \
+    and put intermediate certificates after it in the certificate file";
+
+/// Whether an [`explained`] error says that the other side has another CA or join token.
+pub fn is_untrusted(error: &io::Error) -> bool {
+    error.to_string() == UNTRUSTED
+}
+
 /// An error of TLS in words. Those about certificates end with the remedy.
 pub(crate) fn of(error: &rustls::Error) -> String {
     use AlertDescription as Alert;
@@ -37,11 +45,7 @@ fn of_certificate(error: &CertificateError) -> String {
         _ => None,
     };
     match (error, inner) {
-        (Error::UnknownIssuer | Error::BadSignature, _) => {
-            "the certificate is not signed by a trusted CA: add its CA to the CA file, and put \
-            intermediate certificates after it in the certificate file"
-                .into()
-        }
+        (Error::UnknownIssuer | Error::BadSignature, _) => UNTRUSTED.into(),
         (Error::InvalidPurpose | Error::InvalidPurposeContext { .. }, _) => format!(
             "{error}. Reissue it: a node's certificate needs the extended key usages serverAuth \
             and clientAuth (cert-manager: `server auth`, `client auth`), a client's clientAuth"

@@ -33,7 +33,7 @@ pub mod stream;
 pub mod subject;
 pub mod token;
 
-pub use advice::explained;
+pub use advice::{explained, is_untrusted};
 pub use client::client_config;
 pub use keyring::{AmongNodes, Files, Keyring, NODE_NAME, TlsError};
 pub use mode::{Mode, Tls};

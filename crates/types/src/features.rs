@@ -99,6 +99,9 @@ impl FeatureLevel {
     /// Plain reads and writes travel in batches, and a script's text crosses a link once.
     pub const BATCHED_REQUESTS: FeatureLevel = FeatureLevel(12);
 
+    /// Raft stores which keyspace events are enabled.
+    pub const CLUSTER_SETTINGS: FeatureLevel = FeatureLevel(13);
+
     /// The replicas of a cache tell each other which keys were read.
     pub const SHARED_READS: FeatureLevel = FeatureLevel(13);
 

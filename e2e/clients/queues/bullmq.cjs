@@ -4,7 +4,8 @@ const { createInterface } = require("node:readline");
 const { Queue, Worker } = require("bullmq");
 
 const [role, port, path] = process.argv.slice(2);
-const connection = port ? { host: "127.0.0.1", port: Number(port), db: 2 } : {};
+const { JOBS_HOST: host = "127.0.0.1", JOBS_PASSWORD: password } = process.env;
+const connection = port ? { host, password, port: Number(port), db: 2 } : {};
 
 async function push() {
   const queue = new Queue("jobs", { connection }).on("error", console.error);

@@ -1,7 +1,9 @@
 //! Findings about Raft and about changes of the ring.
 
+use mds_cluster::MemberStage;
+
 use super::Draft;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Node};
 use crate::health::{Level, NodeState};
 use crate::words::{names, subject};
 
@@ -54,6 +56,29 @@ pub(super) fn blocked_change(cluster: &Cluster) -> Option<Draft> {
         .why("The change continues when every member has acknowledged the current stage.")
         .advise(format!("Start {}.", names(&down)))
         .remedy(format!("start {}", names(&down)));
-    let text = format!("If {} cannot return, continue without it:", first.label);
-    Some(draft.command(text, &format!("exclude {}", first.argument)))
+    Some(continue_without(cluster, draft, first))
+}
+
+/// Adds the command that gives up a member which is down, and which works in the present state.
+pub(super) fn continue_without(cluster: &Cluster, draft: Draft, node: &Node) -> Draft {
+    let (label, name) = (&node.label, &node.argument);
+    let may_abort = cluster.view.rings.stage.may_abort();
+    let (action, command) = if !cluster.is_majority(cluster.voters_up()) {
+        (
+            "let the running nodes form a new cluster",
+            "reform".to_owned(),
+        )
+    } else if node.stage == Some(MemberStage::Joining) && may_abort {
+        ("abort the ring change", "transition abort".to_owned())
+    } else if !node.holds_data {
+        ("remove it", format!("remove {name}"))
+    } else if cluster.is_changing() {
+        ("continue without it", format!("exclude {name}"))
+    } else {
+        (
+            "replace it with a new, empty node",
+            format!("replace {name} --with NEW --wait"),
+        )
+    };
+    draft.command(format!("If {label} cannot return, {action}:"), &command)
 }

@@ -2,6 +2,7 @@
 
 mod agreement;
 mod backups;
+mod hosts;
 mod nodes;
 mod redundancy;
 mod repairs;
@@ -106,7 +107,8 @@ pub(crate) fn of(cluster: &Cluster, restarts: &[Restart], now_ms: u64) -> Vec<Dr
     if cluster.view.config.is_none() {
         return vec![no_cluster(cluster)];
     }
-    let mut found = Vec::from_iter(redundancy::missing_replicas(cluster, restarts));
+    let mut found = Vec::from_iter(hosts::foreign_node(cluster));
+    found.extend(redundancy::missing_replicas(cluster, restarts));
     found.extend(repairs::of(cluster));
     found.extend(nodes::not_serving(cluster));
     let checks = [
@@ -124,6 +126,8 @@ pub(crate) fn of(cluster: &Cluster, restarts: &[Restart], now_ms: u64) -> Vec<Dr
         redundancy::gaps,
         nodes::down_without_data,
         redundancy::weak_quorums,
+        hosts::loopback_only,
+        hosts::settings_differ,
         redundancy::catching_up,
         nodes::undecided,
     ];

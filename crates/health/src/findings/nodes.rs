@@ -130,8 +130,7 @@ pub(super) fn down_without_data(cluster: &Cluster) -> Option<Draft> {
         .why("No data is affected, but ring changes and upgrades wait for every member.")
         .advise(format!("Start {}.", names(&nodes)))
         .remedy(format!("start or remove {}", names(&nodes)));
-    let text = format!("If {} cannot return, remove it:", first.label);
-    Some(draft.command(text, &format!("remove {}", first.argument)))
+    Some(super::agreement::continue_without(cluster, draft, first))
 }
 
 /// Nodes that run and cannot reach each other.

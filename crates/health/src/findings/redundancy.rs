@@ -3,6 +3,8 @@
 use mds_cluster::MemberStage;
 use mds_types::{ClusterConfig, MemberInfo, NodeId};
 
+use super::agreement::continue_without;
+use super::hosts::is_displaced;
 use super::{Draft, needed};
 use crate::cluster::{Cluster, Node};
 use crate::health::{Level, NodeState, Restart};
@@ -127,9 +129,10 @@ fn recovery(cluster: &Cluster, mut draft: Draft, down: &[&Node], holders: usize)
     let has_majority = cluster.is_majority(cluster.voters_up());
     let is_excluded = |node: &Node| cluster.view.rings.excluded.contains(&node.id);
     let (excluded, down): (Vec<&Node>, Vec<&Node>) = down.iter().partition(|it| is_excluded(it));
-    let (emptied, stopped): (Vec<&Node>, Vec<&Node>) = down
+    let (emptied, mut stopped): (Vec<&Node>, Vec<&Node>) = down
         .iter()
         .partition(|node| successor(cluster, node).is_some());
+    stopped.retain(|node| !is_displaced(cluster, node));
     if !stopped.is_empty() {
         let (all, one) = (names(&stopped), stopped.len() == 1);
         let check = match one {
@@ -157,14 +160,7 @@ fn recovery(cluster: &Cluster, mut draft: Draft, down: &[&Node], holders: usize)
         draft = draft.solve(text, &format!("replace {old} --with {new} --wait"));
     }
     if let Some(node) = stopped.first() {
-        let text = format!(
-            "If the disk of {} is lost, replace that node with a new, empty one:",
-            node.label
-        );
-        draft = draft.command(
-            text,
-            &format!("replace {} --with NEW --wait", node.argument),
-        );
+        draft = continue_without(cluster, draft, node);
     }
     if !excluded.is_empty() {
         let text = format!(
@@ -244,7 +240,8 @@ pub(super) fn too_few_replicas(cluster: &Cluster) -> Option<Draft> {
     ));
     if usize::from(config(cluster).replicas) >= wanted {
         let text = "A ring change is raising N. Wait for it:";
-        return Some(draft.solve(text, "transition status --wait"));
+        let can_finish = cluster.those(|it| it.holds_data && it.is_down()).is_empty();
+        return can_finish.then(|| draft.solve(text, "transition status --wait"));
     }
     let majority = wanted / 2 + 1;
     Some(draft.solve(

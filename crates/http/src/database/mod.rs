@@ -102,6 +102,11 @@ pub trait Database: Send + Sync + 'static {
     /// Whom this node cannot ask, and since when, milliseconds since 1970.
     fn away(&self) -> Vec<(NodeId, u64)>;
 
+    /// Members at whose address a node of another cluster answers.
+    fn foreign_peers(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
     /// The peers to which this node has a working connection.
     fn usable_peers(&self) -> Vec<NodeId>;
 

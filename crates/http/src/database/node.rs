@@ -219,6 +219,10 @@ impl Database for RunningNode {
         self.handle.away()
     }
 
+    fn foreign_peers(&self) -> Vec<NodeId> {
+        self.handle.foreign_peers()
+    }
+
     fn usable_peers(&self) -> Vec<NodeId> {
         self.handle.usable_peers()
     }

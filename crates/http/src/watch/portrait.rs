@@ -108,10 +108,20 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
         "epochs": epochs,
         "transition": transition::body(app, &view, &view.transition),
         "times": times.look(now_ms, &samples),
+        "foreign": Vec::from_iter(app.database.foreign_peers().iter().map(ToString::to_string)),
+        "settings": compared_settings(app),
         "hints": hints(app, |node| name(&view, node)),
         "hints_by_id": hints(app, |node| node.to_string()),
         "unreachable": unreachable.map(ToString::to_string).collect::<Vec<_>>(),
     }))
+}
+
+fn compared_settings(app: &App) -> BTreeMap<&str, &str> {
+    let fields = app.settings.fields.iter();
+    let fields = fields.map(|field| (field.name.as_str(), field.value.as_str()));
+    fields
+        .filter(|(name, _)| mds_health::Report::COMPARED_SETTINGS.contains(name))
+        .collect()
 }
 
 /// How many hints this node keeps for whom.

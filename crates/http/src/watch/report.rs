@@ -19,6 +19,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
     let id = |value: &Value| value.as_str()?.parse::<NodeId>().ok();
     let troubles = fields(numbers).filter_map(|(name, _)| name.strip_prefix("trouble kind="));
     let unreachable = portrait["unreachable"].as_array().into_iter().flatten();
+    let foreign = portrait["foreign"].as_array().into_iter().flatten();
     let clock_ahead_s = numbers["clock_ahead_seconds"].as_f64().unwrap_or(0.0);
     let undecided = whole(&numbers["scrub_undecided"]);
     Some(Report {
@@ -29,6 +30,8 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         ring_version: status["ring_version"].as_u64()?,
         leader: id(&status["raft"]["leader"]),
         unreachable: unreachable.filter_map(id).collect(),
+        foreign: foreign.filter_map(id).collect(),
+        settings: serde_json::from_value(portrait["settings"].clone()).unwrap_or_default(),
         hints: hints(view, portrait),
         partitions_held: whole(&epochs["partitions"]["held"]),
         partitions_to_copy: whole(&portrait["transition"]["copying"]["left"]),

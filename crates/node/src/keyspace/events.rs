@@ -11,13 +11,15 @@
 //! hash and for the last field of a long one, whose round publishes `hexpired`.
 //!
 //! The setting applies to the whole cluster. It starts as configured. A client's change is sent to
-//! all nodes, and to each that connects later; the latest change wins.
+//! all nodes, and to each that connects later; the latest change wins. Raft stores it a moment
+//! later, and the view brings it back after a restart.
 //!
 //! **Invariant**: an event is published at most once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use mds_cluster::state::EventSetting;
 use mds_commands::{Change, Events, FieldTimes, Published, is_in_pages};
 use mds_dynamo::rings::RingMap;
 use mds_types::database::{client_key, database_of};
@@ -138,6 +140,17 @@ impl KeyspaceEvents {
         if (setting.since_us, events) > (self.since_us, self.enabled) {
             self.set(events, setting.since_us);
         }
+    }
+
+    /// The setting as Raft stores it.
+    pub(crate) fn to_store(&self) -> EventSetting {
+        let (since_us, bits) = (self.since_us, self.enabled.bits());
+        EventSetting { since_us, bits }
+    }
+
+    pub(crate) fn on_stored(&mut self, stored: EventSetting) {
+        let (events, since_us) = (stored.bits.into(), stored.since_us);
+        self.on_setting(Telling { events, since_us });
     }
 
     /// The events of a plain write that has met its quorum.

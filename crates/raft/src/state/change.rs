@@ -143,7 +143,7 @@ impl ClusterState {
         if after < wanted && (after < before || next_config.replicas > had) {
             return Err(format!(
                 "only {after} members would hold data, and n is {wanted}: add more nodes in the \
-                 same change, or change n too"
+                 same change, or keep fewer copies with `leave --n {after}`"
             ));
         }
         Ok(())

@@ -228,6 +228,8 @@ pub enum Command {
     /// Begins a load that closes only the keys with these prefixes. Only once
     /// [`FeatureLevel::LOAD_PREFIXES`] is in force.
     BeginPrefixLoad(Load, Vec<Vec<u8>>),
+    /// Changes settings. Only once [`FeatureLevel::CLUSTER_SETTINGS`] is in force.
+    MergeSettings(super::Settings),
 }
 
 impl fmt::Display for Command {
@@ -280,6 +282,7 @@ impl fmt::Display for Command {
             Command::ForgetFollower(location) => write!(f, "forget the backup to {location:?}"),
             Command::ReportStore { member, .. } => write!(f, "{member} reports on its store"),
             Command::GrantRepair { member, .. } => write!(f, "grant a repair to {member}"),
+            Command::MergeSettings(_) => write!(f, "store the cluster's settings"),
             // What is kept of passwords is for no log.
             Command::SetUser { name, becomes, .. } => match becomes {
                 Some(_) => write!(f, "set user `{}`", name.escape_debug()),

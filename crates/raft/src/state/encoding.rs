@@ -38,8 +38,8 @@ pub(super) const STATE_FORMAT_7: u8 = 7;
 /// Only once there has been a backup or a repair.
 pub(super) const STATE_FORMAT_8: u8 = 8;
 
-/// Format 8 with the continuous backups and the prefixes of the load behind it. Only where there
-/// are any.
+/// Format 8 with the continuous backups, the prefixes of the load and the settings behind it. Only
+/// where there are any.
 pub(super) const STATE_FORMAT_9: u8 = 9;
 
 /// What format 1 held.
@@ -90,14 +90,20 @@ impl ClusterState {
             bytes = postcard::to_extend(&(&self.load, &self.last_backup, &self.repairs), bytes)?;
         }
         if format >= STATE_FORMAT_9 {
-            bytes = postcard::to_extend(&(&self.followers, &self.load_prefixes), bytes)?;
+            bytes = postcard::to_extend(
+                &(&self.followers, &self.load_prefixes, &self.settings),
+                bytes,
+            )?;
         }
         Ok(bytes)
     }
 
     /// The oldest format that holds all of this state.
     fn oldest_format(&self) -> u8 {
-        if !self.followers.is_empty() || !self.load_prefixes.is_empty() {
+        if !self.followers.is_empty()
+            || !self.load_prefixes.is_empty()
+            || self.settings != super::Settings::default()
+        {
             STATE_FORMAT_9
         } else if self.last_backup.is_some() || !self.repairs.is_empty() {
             STATE_FORMAT_8
@@ -149,7 +155,7 @@ impl ClusterState {
             (state.load, state.last_backup, state.repairs) = take(&mut rest)?;
         }
         if format >= STATE_FORMAT_9 {
-            (state.followers, state.load_prefixes) = take(&mut rest)?;
+            (state.followers, state.load_prefixes, state.settings) = take(&mut rest)?;
         }
         if !rest.is_empty() {
             return damaged("trailing bytes");

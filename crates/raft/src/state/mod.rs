@@ -28,6 +28,7 @@ mod load;
 mod member;
 mod past;
 mod repair;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod transition;
@@ -54,6 +55,7 @@ pub use past::{EPOCHS_SKIPPED, FORMER_MAX, Past};
 pub use repair::{
     Damage, Grant, Obstacle, REPAIR_INTERVAL_MS, Repair, RepairStage, Repairs, StoreReport,
 };
+pub use settings::{EventSetting, Settings};
 pub use transition::{
     Blocker, REMOVED_MAX, REQUESTS_MAX, RequestFate, RequestRecord, Transition, WaitsFor,
 };
@@ -100,6 +102,9 @@ pub struct ClusterState {
     /// any.
     #[serde(skip)]
     pub bounds: BTreeMap<u8, u64>,
+    /// The cluster's settings. Encoded behind the others, if there are any.
+    #[serde(skip)]
+    pub settings: Settings,
     /// The keyspaces that are being loaded. Encoded behind the others, if there are any.
     #[serde(skip)]
     pub load: Option<Load>,
@@ -181,6 +186,7 @@ impl ClusterState {
                 report,
             } => self.report_store(*member, *boot, report),
             Command::GrantRepair { member, at_ms } => self.grant_repair(*member, *at_ms),
+            Command::MergeSettings(change) => self.merge_settings(change),
             Command::SetUser { name, was, becomes } => {
                 self.set_user(name, was.as_deref(), becomes.as_deref())
             }

@@ -13,6 +13,7 @@ mod data;
 mod database;
 mod diagnostics;
 mod epochs;
+mod haproxy;
 mod healthcheck;
 mod help;
 mod incr;
@@ -89,6 +90,9 @@ enum Command {
     Start(Box<crate::start::StartArgs>),
     /// Print the token with which new nodes join the cluster of `start`
     Token(crate::start::TokenArgs),
+    /// Print a HAProxy configuration that gives applications one address for all nodes
+    #[command(after_help = haproxy::EXAMPLES)]
+    Haproxy(haproxy::HaproxyArgs),
     /// Run a node of a cluster that you form with `init`, until SIGTERM or Ctrl-C
     #[command(after_help = "\
 Examples:
@@ -201,9 +205,10 @@ Examples:
 Stop the node only after the ring change has finished. The cluster then removes it from the member \
 list. Its data directory cannot rejoin: delete the directory to use the machine as a new node.
 
-Example:
-  mydatastore leave node-2 --wait")]
-    Leave(ring::NodesArgs),
+Examples:
+  mydatastore leave node-2 --wait
+  mydatastore leave db2 db3 --n 1 --wait             go back from three nodes to one")]
+    Leave(ring::LeaveArgs),
     /// Replace a permanently failed node with a waiting node
     #[command(after_help = "\
 The new node copies the data from the other replicas. The ring change does not wait for the failed \
@@ -409,6 +414,7 @@ the user `default`, which has all permissions and initially no password.
 Examples:
   mydatastore user set --new-password admin '~*' '&*' +@all
   mydatastore user set --new-password-file pw.txt report '%R~shop:*' +@read +@connection
+  mydatastore user set --new-password default        change the password on all nodes
   mydatastore user set default off
   mydatastore --user admin user list")]
     User(user::UserArgs),
@@ -485,6 +491,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
             return crate::start::main(&args, settings::check_effect);
         }
         Command::Token(args) => crate::start::token(&args)?,
+        Command::Haproxy(args) => haproxy::haproxy(&args)?,
         Command::Serve(flags) => {
             let effective = settings::load(&flags)?;
             if environment(PASSWORD_VARIABLE).is_some() {
@@ -511,7 +518,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Bench(args) => bench::bench(&args)?,
         Command::Config(args) => settings::config(&args)?,
         Command::Join(args) => ring::join(&args)?,
-        Command::Leave(args) => ring::of_nodes("leave", &args)?,
+        Command::Leave(args) => ring::leave(&args)?,
         Command::Replace(args) => ring::replace(&args)?,
         Command::Remove(args) => ring::of_the_dead("remove", &args)?,
         Command::Reform(args) => return reform::reform(&args),

@@ -26,7 +26,7 @@ pub(super) struct AskArgs {
     node: NodeArgs,
 }
 
-/// Arguments of `join` and `leave`.
+/// Arguments of `join`.
 #[derive(Args, Debug)]
 pub(super) struct NodesArgs {
     /// Nodes, by name or ID
@@ -34,6 +34,17 @@ pub(super) struct NodesArgs {
     nodes: Vec<String>,
     #[command(flatten)]
     ask: AskArgs,
+}
+
+/// Arguments of `leave`.
+#[derive(Args, Debug)]
+pub(super) struct LeaveArgs {
+    /// Keep this many copies of each key afterwards, with majorities as R and W [default:
+    /// unchanged]
+    #[arg(long, value_name = "N")]
+    n: Option<u8>,
+    #[command(flatten)]
+    leaving: NodesArgs,
 }
 
 /// Arguments of `remove` and `exclude`.
@@ -129,15 +140,19 @@ fn weight_of(text: &str) -> Result<(String, u32), String> {
 }
 
 pub(super) fn join(args: &NodesArgs) -> Result<(), Failure> {
-    of_nodes("join", args)?;
+    of_nodes("join", args, None)?;
     super::status::note_too_few_replicas(&args.ask.node.client()?);
     Ok(())
 }
 
-/// `join` and `leave`.
-pub(super) fn of_nodes(action: &str, args: &NodesArgs) -> Result<(), Failure> {
+pub(super) fn leave(args: &LeaveArgs) -> Result<(), Failure> {
+    of_nodes("leave", &args.leaving, args.n)
+}
+
+fn of_nodes(action: &str, args: &NodesArgs, n: Option<u8>) -> Result<(), Failure> {
     let body = RingChangeBody {
         nodes: args.nodes.clone(),
+        n,
         ..asking(action)
     };
     run(body, &args.ask)

@@ -263,6 +263,11 @@ impl Client {
         })
     }
 
+    /// Whether it connects with TLS.
+    pub(crate) fn has_tls(&self) -> bool {
+        self.login.tls.is_some()
+    }
+
     /// Asks for a path and expects a document.
     ///
     /// # Errors

@@ -314,9 +314,9 @@ config_fields! {
          exhaust the memory.";
     notify_keyspace_events: Events = Events::NONE, "letters",
         "Which keyspace notifications are published, in the Redis flag syntax: `Ex` publishes \
-         expirations. `CONFIG SET` changes the value on all nodes.",
-        "If nodes have different values, some events are missed. Each published event costs a \
-         message to every node.";
+         expirations. The cluster stores the value: editing it on one node, or `CONFIG SET`, \
+         changes it on all.",
+        "Each published event costs a message to every node.";
     http_connections_max: u32 = 1_024, in 1..=1 << 20, "connections",
         "The maximum number of HTTP connections. Further connections wait to be accepted.",
         "Too low: keep-alive connections block other clients.";

@@ -9,6 +9,7 @@
 //!
 //! The main thread runs HTTP and waits for signals; the node's own threads do the rest.
 
+pub(crate) mod cluster_settings;
 mod leave;
 mod level;
 mod life;
@@ -22,7 +23,7 @@ mod slot;
 mod startup;
 mod supervisor;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod unused;
 mod usage;
 
@@ -94,7 +95,7 @@ pub fn main(effective: Effective) -> Result<ExitCode, ServeError> {
     Ok(match main_with(effective, None)? {
         Exit::Code(code) => code,
         // Only a `Startup` asks for that.
-        Exit::ForInit | Exit::ForSalvage => ExitCode::from(EXIT_FAILED),
+        Exit::ForInit | Exit::ForRestart => ExitCode::from(EXIT_FAILED),
     })
 }
 
@@ -140,7 +141,8 @@ fn live(mut effective: Effective, mut startup: Option<Startup>) -> Result<Exit, 
     let has_startup = startup.is_some();
     loop {
         match run(effective.clone(), roams, startup.take())? {
-            End::Salvage if has_startup => return Ok(Exit::ForSalvage),
+            End::Restart => return Ok(Exit::ForRestart),
+            End::Salvage if has_startup => return Ok(Exit::ForRestart),
             End::Removed | End::GoesOver | End::Salvage => {}
             End::Signal(_) | End::Left => return Ok(Exit::Code(ExitCode::SUCCESS)),
             End::ForInit => return Ok(Exit::ForInit),
@@ -180,7 +182,8 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let is_held = startup
         .as_ref()
         .is_some_and(|startup| startup.holds_clients);
-    let (gate, mut may_open) = watch::channel(!is_held);
+    let (is_open, mut may_open) = watch::channel(!is_held);
+    let (reason, why_closed) = watch::channel(String::new());
     let node = start(&effective, roams, clients, tls.clone(), may_open.clone())?;
     if config.profiling {
         profile::keep_samples_in(&config.data_dir);
@@ -204,6 +207,8 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let database = Arc::new(database.with_restart_for_init(yields.then(|| init.clone())));
     let openness = secrecy::warn_of_openness(config.clone(), handle.clone());
     let level = level::tell(config.clone(), handle.clone());
+    let events = cluster_settings::option(&effective);
+    runtime.spawn(cluster_settings::store(events, handle.clone()));
     let app = App::new(
         database,
         http::Settings {
@@ -223,8 +228,12 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let stop_backup = backup.map_err(|error| ServeError::new("cannot start the backup", error))?;
     let router = http::router(app);
     let ended = runtime.block_on(async {
-        let listener = tokio::net::TcpListener::from_std(listener)
-            .map_err(|error| ServeError::new("cannot serve HTTP", error))?;
+        let cannot_serve = |error| ServeError::new("cannot serve HTTP", error);
+        let early = listener
+            .try_clone()
+            .and_then(tokio::net::TcpListener::from_std);
+        let early = early.map_err(cannot_serve)?;
+        let listener = tokio::net::TcpListener::from_std(listener).map_err(cannot_serve)?;
         let life = tokio::spawn(life::tell(handle.clone(), !is_held));
         let openness = tokio::spawn(openness);
         let level = tokio::spawn(level);
@@ -236,6 +245,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             tokio::select! {
                 Ok(_) = may_open.wait_for(|may| *may) => {}
                 () = &mut until => return,
+                () = startup::refuse_http(early, why_closed, tls.clone()) => return,
             }
             drop(may_open);
             if !is_held {
@@ -244,21 +254,21 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             http::server::serve(listener, router, connections_max, tls, until).await;
         });
         let startup = async {
-            if let Some(startup) = startup {
-                (startup.task)(handle.clone(), ClientGate(gate)).await?;
+            match startup {
+                Some(it) => (it.task)(handle.clone(), ClientGate { is_open, reason }).await,
+                None => std::future::pending().await,
             }
-            std::future::pending::<Result<(), String>>().await
         };
         let end = tokio::select! {
             end = wait_for_end(signals, &node, &handle, (leaving, notice), (rejoin, repair)) => end,
             () = init.notified() => End::ForInit,
-            Err(reason) = startup => End::Failure(reason),
+            ended = startup => ended.map_or_else(End::Failure, |()| End::Restart),
             () = &mut serving => return Err(ServeError("the HTTP server failed".to_owned())),
         };
         // A service manager kills a process that says so and then runs on.
         if !matches!(
             end,
-            End::Removed | End::GoesOver | End::ForInit | End::Salvage
+            End::Removed | End::GoesOver | End::ForInit | End::Salvage | End::Restart
         ) {
             supervisor::stopping();
         }
@@ -290,7 +300,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             })?;
             stopped?;
         }
-        End::GoesOver | End::ForInit => stopped?,
+        End::GoesOver | End::ForInit | End::Restart => stopped?,
         End::Salvage => {
             // A damaged store may fail to close. If a thread hangs, the next start finds the
             // directory locked.
@@ -406,6 +416,8 @@ enum End {
     ForInit,
     /// The cluster has granted the repair of its store: the same node is to start again.
     Salvage,
+    /// Its [`Startup`] asks for a restart.
+    Restart,
     /// It cannot go on.
     Failure(String),
 }
@@ -459,7 +471,7 @@ async fn wait_for_end(
                 return End::Left;
             }
         }
-        End::Left | End::ForInit => {}
+        End::Left | End::ForInit | End::Restart => {}
         End::Removed => {
             tracing::info!("this node was removed from the ring: restarting as a new node")
         }

@@ -1,12 +1,20 @@
 //! How a caller acts on a node while it starts, before the node accepts clients.
 
+use std::future::pending;
 use std::pin::Pin;
 use std::process::ExitCode;
 
 use mds_runtime::NodeHandle;
+use mds_tls::Tls;
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// A task that runs beside a node. An error stops the node.
+use crate::http::server;
+
+/// HTTP connections of a node that admits no clients, at most.
+const REFUSED_CONNECTIONS_MAX: u32 = 64;
+
+/// A task that runs beside a node. An error stops the node, and `Ok` restarts it.
 pub(crate) type Task = Pin<Box<dyn Future<Output = Result<(), String>>>>;
 
 /// What a caller adds to the first run of a node.
@@ -27,18 +35,45 @@ pub(crate) enum Exit {
     Code(ExitCode),
     /// A client waits to run `init`: the caller is to start the node again, without its cluster.
     ForInit,
-    /// The caller is to start the node again, which then salvages its damaged store.
-    ForSalvage,
+    /// The caller is to start the node again, to salvage its store or because its task has ended.
+    ForRestart,
 }
 
 /// Lets the client ports open. Each port drops its receiver when it listens.
-pub(crate) struct ClientGate(pub(super) watch::Sender<bool>);
+pub(crate) struct ClientGate {
+    pub(super) is_open: watch::Sender<bool>,
+    /// Why it stays closed. While this is empty, HTTP clients wait.
+    pub(super) reason: watch::Sender<String>,
+}
 
 impl ClientGate {
+    /// Tells the log, HTTP clients and the service manager why the node admits no clients. The
+    /// service counts as started, since the wait may be for hosts that are started after it.
+    pub(crate) fn explain(&self, reason: &str) {
+        if self.reason.send_replace(reason.to_owned()) != reason {
+            tracing::warn!("{reason}");
+            super::supervisor::ready();
+            super::supervisor::status(reason);
+        }
+    }
+
     /// Returns when all ports accept clients, and tells the service manager then.
     pub(crate) async fn open(self) {
-        self.0.send_replace(true);
-        self.0.closed().await;
+        self.is_open.send_replace(true);
+        self.is_open.closed().await;
         super::supervisor::ready();
     }
+}
+
+/// Answers HTTP clients with the reason why the gate is closed, once there is one. Never returns.
+pub(super) async fn refuse_http(
+    listener: TcpListener,
+    mut reason: watch::Receiver<String>,
+    tls: Tls,
+) {
+    if reason.changed().await.is_ok() {
+        let router = server::unavailable(reason);
+        server::serve(listener, router, REFUSED_CONNECTIONS_MAX, tls, pending()).await;
+    }
+    pending().await
 }

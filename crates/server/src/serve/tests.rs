@@ -9,7 +9,7 @@ use mds_types::{
 };
 
 /// Three members, all alive and on the ring, seen from the first.
-pub(super) fn three_members() -> ClusterView {
+pub(crate) fn three_members() -> ClusterView {
     let info = |number: u64| MemberInfo {
         name: format!("node-{number}"),
         ..MemberInfo::default()

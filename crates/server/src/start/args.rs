@@ -35,6 +35,10 @@ Examples:
   mydatastore start /etc/redis/redis.conf --port 6380
   mydatastore start --backup s3://bucket/mds         back up each second
   mydatastore start --join db1 --token mds1-...      on two more machines: three copies
+  mydatastore start --join db1,db2,db3 --token-file token --bind 0.0.0.0 --password-file pw
+
+The last command is the same on all three hosts, at every start, and after the loss of a disk. \
+`mydatastore token --new` makes its token.
 
 Any directive of redis.conf can be given as an option, and so can any setting of `mydatastore \
 serve`. The Cluster, HTTP and peer ports are 7101, 8101 and 9101, and move with --port.";
@@ -83,7 +87,8 @@ pub(crate) struct StartArgs {
     tls_ca_cert_file: Option<String>,
     #[arg(long = DIRECTIVE_OPTION, hide = true, help = "Any other directive of redis.conf")]
     directives: Vec<String>,
-    /// Join the cluster of this member; needed only at the first start
+    /// Join the cluster of these hosts, with commas; three or more, this one among them, form a new
+    /// cluster if all are empty
     #[arg(long, env = "MYDATASTORE_JOIN", value_name = "HOST[:PORT]", help_heading = CLUSTER)]
     pub(super) join: Option<String>,
     /// The join token that the first node has printed; --token-file reads it from a file

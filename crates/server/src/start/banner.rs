@@ -1,18 +1,20 @@
 //! What `start` prints on standard output. This module does no I/O.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::net::SocketAddr;
 
-use mds_cluster::ClusterView;
+use mds_cluster::{ClusterView, MemberStage};
 use mds_runtime::users_of;
-use mds_types::ClusterConfig;
+use mds_types::{ClusterConfig, MemberInfo};
 
 use super::addresses::{host_of, host_port, is_loopback};
 use super::translation::REDIS_PORT;
 use crate::client::reachable;
-use crate::config::{NodeConfig, ProtectedMode, TlsMode};
+use crate::config::{Effective, FIELDS, NodeConfig, Origin, ProtectedMode, TlsMode};
 
 /// How to reach a node that is ready. The password is a placeholder.
-pub(super) fn ready(config: &NodeConfig, view: &ClusterView) -> String {
+pub(super) fn ready(config: &NodeConfig, view: &ClusterView, ignored: &[&str]) -> String {
     let tls = if config.tls_clients == TlsMode::Off {
         ""
     } else {
@@ -20,6 +22,13 @@ pub(super) fn ready(config: &NodeConfig, view: &ClusterView) -> String {
     };
     let is_open = users_of(view).is_open();
     let login = if is_open { "" } else { ":PASSWORD@" };
+    let own_host = host_of(&view.my_info.resp_addr);
+    // A container's own host name means nothing outside of it.
+    let is_shared = !is_open && !config.resp_advertise.contains("{host}");
+    let address = |listen: SocketAddr| match listen.ip().is_unspecified() && is_shared {
+        true => host_port(own_host, listen.port()),
+        false => reachable(listen).to_string(),
+    };
     let mut text = "MyDataStore is ready.\n\n".to_owned();
     let mut line = |label: &str, value: String| {
         let _ = writeln!(text, "  {label}{value}");
@@ -29,20 +38,26 @@ pub(super) fn ready(config: &NodeConfig, view: &ClusterView) -> String {
     match (config.single_listen, &socket) {
         (Some(single), _) => line(
             "REDIS_URL=",
-            format!("redis{tls}://{login}{}", reachable(single)),
+            format!("redis{tls}://{login}{}", address(single)),
         ),
         (None, Some(path)) => line("REDIS_URL=", format!("unix://{login}{}", path.display())),
         (None, None) => {}
     }
     line(
         "Web page:  ",
-        format!("http{tls}://{}/", reachable(config.http_listen)),
+        format!("http{tls}://{}/", address(config.http_listen)),
     );
+    if !node_option(config).is_empty() {
+        line(
+            "Commands:  ",
+            format!("mydatastore status{}", node_option(config)),
+        );
+    }
     if let Some(path) = socket {
         line("Socket:    ", path.display().to_string());
     }
     let listen = config.single_listen.unwrap_or(config.resp_listen);
-    let outside = host_port(host_of(&view.my_info.resp_addr), listen.port());
+    let outside = host_port(own_host, listen.port());
     let clients = match (listen.ip().is_loopback(), is_open) {
         (true, true) => "this machine only (--bind and --requirepass admit others)".to_owned(),
         (true, false) => "this machine only, with the password (--bind admits others)".to_owned(),
@@ -61,13 +76,61 @@ pub(super) fn ready(config: &NodeConfig, view: &ClusterView) -> String {
         line("Eviction:  ", limits);
     }
     line("Cluster:   ", copies(view));
+    for why in ignored {
+        line("WARNING:   ", (*why).to_owned());
+    }
     text
+}
+
+/// What commands on this machine need in order to find the node.
+pub(super) fn node_option(config: &NodeConfig) -> String {
+    match reachable(config.http_listen) {
+        usual if usual == NodeConfig::default().http_listen => String::new(),
+        other => format!(" --node {other}"),
+    }
+}
+
+/// The settings that belong to each node, and that clients would miss after a failover.
+pub(super) fn options_to_repeat(effective: &Effective) -> String {
+    let names = mds_health::Report::COMPARED_SETTINGS;
+    let mut options = String::new();
+    for field in FIELDS
+        .iter()
+        .filter(|it| names.contains(&it.name) || it.name == "memory_max")
+    {
+        let value = field.text(&effective.config);
+        if effective.origin(field.name) != Origin::Default && value != field.default_text() {
+            let (name, value) = (field.name.replace('_', "-"), value.replace('\'', r"'\''"));
+            let _ = write!(options, " --{name} '{value}'");
+        }
+    }
+    options
+}
+
+/// The members that have not left.
+fn members(view: &ClusterView) -> Vec<&MemberInfo> {
+    let members = view
+        .members
+        .values()
+        .filter(|it| it.stage != MemberStage::Left);
+    let mut members = Vec::from_iter(members.map(|member| &member.info));
+    members.sort_by_key(|info| &info.peer_addr);
+    members
+}
+
+/// Whether a new member has the address of another, whose directory is therefore lost.
+fn is_replacing(members: &[&MemberInfo]) -> bool {
+    members
+        .windows(2)
+        .any(|it| it[0].peer_addr == it[1].peer_addr)
 }
 
 /// How many nodes and copies there are.
 pub(super) fn copies(view: &ClusterView) -> String {
     let replicas = view.config.as_ref().map_or(0, |config| config.replicas);
-    match (view.members.len(), replicas) {
+    let members = members(view);
+    match (members.len(), replicas) {
+        _ if is_replacing(&members) => "replacing a node that has lost its data".to_owned(),
         (1, _) => "1 node, 1 copy of each key".to_owned(),
         (2, 1) => "2 nodes, 1 copy of each key until a third node joins".to_owned(),
         (nodes, 1) => format!("{nodes} nodes, 1 copy of each key"),
@@ -75,9 +138,79 @@ pub(super) fn copies(view: &ClusterView) -> String {
     }
 }
 
+/// How applications connect so that they survive the loss of a node, once the cluster does.
+pub(super) fn failover(config: &NodeConfig, view: &ClusterView, is_listed: bool) -> Option<String> {
+    let (members, copies) = (members(view), ClusterConfig::default().replicas);
+    if view.config.as_ref()?.replicas < copies
+        || members.len() < copies.into()
+        || is_replacing(&members)
+    {
+        return None;
+    }
+    let hosts = BTreeSet::from_iter(members.iter().map(|it| host_of(&it.peer_addr)));
+    let is_local = |it: &&MemberInfo| {
+        is_loopback(host_of(&it.resp_addr)) && !is_loopback(host_of(&it.peer_addr))
+    };
+    let mut text = match hosts.len() > 1 && members.iter().any(is_local) {
+        true => {
+            "Applications cannot fail over yet, because some nodes accept only local clients.\n\
+                 Restart them one at a time with --bind 0.0.0.0 and a password.\n"
+                .to_owned()
+        }
+        false => connections(config, view, &members).unwrap_or_default(),
+    };
+    if !is_listed {
+        let all = Vec::from_iter(members.iter().map(|it| join_address(&it.peer_addr)));
+        let _ = write!(
+            text,
+            "\nFrom now on, start every node with these options, so that it rejoins if its disk is \
+             lost:\n\n  --join {} --token-file FILE\n",
+            all.join(",")
+        );
+    }
+    Some(text)
+}
+
+/// None if this node has no single-Redis port.
+fn connections(config: &NodeConfig, view: &ClusterView, members: &[&MemberInfo]) -> Option<String> {
+    // The view has only the Cluster ports, but the ports of `start` move together.
+    let port = |address: &str| address.rsplit_once(':')?.1.parse::<u16>().ok();
+    let distance = port(&view.my_info.resp_addr)?.wrapping_sub(port(&config.single_addr()?)?);
+    let sentinels = members.iter().filter_map(|it| {
+        let single = port(&it.resp_addr)?.wrapping_sub(distance);
+        Some(host_port(host_of(&it.resp_addr), single))
+    });
+    let passwords = match users_of(view).is_open() {
+        true => "",
+        false => "  Passwords: give the password twice, for the master and for the Sentinels\n",
+    };
+    Some(format!(
+        "To survive the loss of a node, applications connect through HAProxy or as Sentinel \
+         clients:\n\n  HAProxy:   mydatastore haproxy --node {}\n  Sentinels: {}\n  Master:    \
+         {}\n{passwords}",
+        view.my_info.http_addr,
+        Vec::from_iter(sentinels).join(", "),
+        config
+            .sentinel_names
+            .first()
+            .map_or("mymaster", String::as_str),
+    ))
+}
+
+/// A peer address as `--join` takes it.
+fn join_address(peer: &str) -> &str {
+    let usual = format!(":{}", NodeConfig::default().peer_listen.port());
+    peer.strip_suffix(&usual).unwrap_or(peer)
+}
+
 /// How to add nodes, while the cluster is too small for three copies. Without `token`, the text
 /// says where to find it.
-pub(super) fn invitation(config: &NodeConfig, members: usize, token: Option<&str>) -> String {
+pub(super) fn invitation(
+    config: &NodeConfig,
+    members: usize,
+    token: Option<&str>,
+    options: &str,
+) -> String {
     let machines = match usize::from(ClusterConfig::default().replicas).saturating_sub(members) {
         0 => return String::new(),
         1 => "one more machine",
@@ -90,10 +223,9 @@ pub(super) fn invitation(config: &NodeConfig, members: usize, token: Option<&str
              with\n--advertise HOST. `mydatastore token --dir {dir}` prints the join token.\n"
         );
     }
-    let usual = format!(":{}", NodeConfig::default().peer_listen.port());
     let mut command = format!(
         "mydatastore start --join {} --token {}",
-        peer.strip_suffix(&usual).unwrap_or(&peer),
+        join_address(&peer),
         token.unwrap_or("TOKEN")
     );
     if let Some(single) = config.single_listen {
@@ -110,8 +242,12 @@ pub(super) fn invitation(config: &NodeConfig, members: usize, token: Option<&str
     if config.tls_client_cert_required {
         command.push_str(" --tls-ca-cert-file FILE");
     }
+    command.push_str(options);
     let about = match token {
-        Some(_) => "Keep the token secret. To see it again, run",
+        Some(_) => {
+            "Keep the token secret: other local users can see arguments, but not a --token-file.\n\
+             To see it again, run"
+        }
         None => "To see the token, run",
     };
     format!(
@@ -131,6 +267,7 @@ mod tests {
     fn config() -> NodeConfig {
         NodeConfig {
             single_listen: "0.0.0.0:6379".parse().ok(),
+            resp_advertise: "db1:7101".to_owned(),
             peer_advertise: "db1:9101".to_owned(),
             ..NodeConfig::default()
         }
@@ -140,7 +277,7 @@ mod tests {
     fn the_url_says_whether_tls_and_a_password_are_needed() {
         let mut config = config();
         let mut view = ClusterView::unborn(NodeId(1), config.member_info(), 1);
-        let plain = ready(&config, &view);
+        let plain = ready(&config, &view, &[]);
         assert!(
             plain.contains("REDIS_URL=redis://127.0.0.1:6379\n"),
             "{plain}"
@@ -149,20 +286,56 @@ mod tests {
         config.tls_clients = TlsMode::Required;
         let users = &mut Arc::make_mut(&mut view.access).users;
         users.insert("default".into(), "on ~* +@all".into());
-        let secure = ready(&config, &view);
-        assert!(
-            secure.contains("=rediss://:PASSWORD@127.0.0.1:6379"),
-            "{secure}"
+        let secure = ready(&config, &view, &[]);
+        assert!(secure.contains("=rediss://:PASSWORD@db1:6379"), "{secure}");
+    }
+
+    #[test]
+    fn three_nodes_say_how_applications_fail_over() {
+        let mut view = crate::serve::tests::three_members();
+        view.my_info = config().member_info();
+        for (node, member) in &mut view.members {
+            member.info.peer_addr = format!("db{}:9101", node.0);
+            member.info.resp_addr = format!("db{}:7101", node.0);
+        }
+        let users = &mut Arc::make_mut(&mut view.access).users;
+        users.insert("default".into(), "on ~* +@all".into());
+        let text = failover(&config(), &view, false).unwrap();
+        for part in [
+            "db1:6379, db2:6379, db3:6379",
+            "twice",
+            "--join db1,db2,db3 ",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+        let second = view.members.get_mut(&NodeId(2)).unwrap();
+        second.info.resp_addr = "127.0.0.1:7101".to_owned();
+        let successor = second.clone();
+        assert!(failover(&config(), &view, true).unwrap().contains("--bind"));
+        view.members.insert(NodeId(4), successor);
+        assert!(copies(&view).starts_with("replacing"));
+    }
+
+    #[test]
+    fn further_nodes_are_given_the_limits_of_the_first() {
+        let env = |name: &str| {
+            name.ends_with("RESP_CONNECTIONS_MAX")
+                .then(|| "50".to_owned())
+        };
+        let effective = Effective::unchecked(&Default::default(), &env).unwrap();
+        assert_eq!(
+            options_to_repeat(&effective),
+            " --resp-connections-max '50'"
         );
     }
 
     #[test]
     fn the_invitation_is_a_command_that_works_on_another_machine() {
         let command = "mydatastore start --join db1 --token mds1-a --bind 0.0.0.0\n";
-        assert!(invitation(&config(), 1, Some("mds1-a")).contains(command));
-        assert!(invitation(&config(), 2, None).contains("--token TOKEN"));
-        assert_eq!(invitation(&config(), 3, Some("mds1-a")), "");
-        let local = invitation(&NodeConfig::default(), 1, Some("mds1-a"));
+        assert!(invitation(&config(), 1, Some("mds1-a"), "").contains(command));
+        assert!(invitation(&config(), 2, None, "").contains("--token TOKEN"));
+        assert_eq!(invitation(&config(), 3, Some("mds1-a"), ""), "");
+        let local = invitation(&NodeConfig::default(), 1, Some("mds1-a"), "");
         assert!(local.contains("--advertise HOST"), "{local}");
     }
 }

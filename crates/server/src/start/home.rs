@@ -4,9 +4,11 @@
 //! **Invariants**
 //!
 //! 1. The token is durable before the node first uses the network, and only its owner can read it.
-//! 2. A node that was told to join has that on disk before its token. It never creates a cluster.
+//! 2. A node that was told to join has that on disk before its token. It never creates a cluster
+//!    alone.
 
 use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -15,7 +17,7 @@ use mds_disk::datadir::{DataDir, DirLock};
 use mds_disk::{RealDisk, datadir};
 use mds_runtime::random_bytes;
 use mds_tls::Token;
-use mds_types::{IncarnationId, NodeId};
+use mds_types::{ClusterId, IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::atomic_file;
@@ -25,6 +27,9 @@ pub(super) const TOKEN_FILE: &str = "token";
 
 /// The [`Membership`], as JSON.
 const MEMBERSHIP_FILE: &str = "membership.json";
+
+/// The [`Probation`]: empty, or the word `called`. Absent when it is over.
+const PROBATION_FILE: &str = "probation";
 
 /// The data directory inside a directory that has other files.
 const SUBDIRECTORY: &str = "mydatastore-data";
@@ -45,11 +50,44 @@ pub(super) struct Membership {
 pub(super) struct Stored {
     /// None if the directory is empty.
     pub(super) node: Option<NodeId>,
-    /// Whether the node belongs to a cluster.
-    pub(super) has_cluster: bool,
+    pub(super) cluster: ClusterId,
     pub(super) tokens: Vec<Token>,
     /// None if the node has never had peers.
     pub(super) membership: Option<Membership>,
+}
+
+impl Stored {
+    pub(super) fn has_cluster(&self) -> bool {
+        !self.cluster.is_none()
+    }
+}
+
+/// Whether a node that has created a cluster of its own still heeds [callers](super::callers).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Probation {
+    Running,
+    /// Members of another cluster have called.
+    Called,
+    Over,
+}
+
+impl Probation {
+    pub(super) fn read(dir: &Path) -> Result<Probation, String> {
+        Ok(match contents(dir, PROBATION_FILE)?.as_deref() {
+            Some([]) => Probation::Running,
+            Some(_) => Probation::Called,
+            None => Probation::Over,
+        })
+    }
+
+    pub(super) fn store(self, dir: &Path) -> Result<(), String> {
+        match self {
+            Probation::Running => replace(dir, PROBATION_FILE, b""),
+            Probation::Called => replace(dir, PROBATION_FILE, b"called\n"),
+            Probation::Over => fs::remove_file(dir.join(PROBATION_FILE))
+                .map_err(|error| failed(dir, PROBATION_FILE, error)),
+        }
+    }
 }
 
 /// The data directory for `dir`. Redis' directory often has other files, such as dump.rdb, and a
@@ -80,7 +118,7 @@ pub(super) fn read(dir: &Path, engine: &str) -> Result<Stored, String> {
     let membership = contents(dir, MEMBERSHIP_FILE)?.map(|bytes| serde_json::from_slice(&bytes));
     Ok(Stored {
         node: Some(opened.identity().node_id()),
-        has_cluster: !opened.identity().cluster.is_none(),
+        cluster: opened.identity().cluster,
         tokens: tokens(dir)?,
         membership: membership
             .transpose()
@@ -101,6 +139,9 @@ pub(super) fn store(
     tokens: &[Token],
     membership: Option<&Membership>,
 ) -> Result<(), String> {
+    // Only the owner may read a new directory. If it cannot be created, `open` says why.
+    let _ = dir.parent().map(fs::create_dir_all);
+    let _ = fs::DirBuilder::new().mode(0o700).create(dir);
     let _opened = open(dir, engine)?;
     if let Some(membership) = membership {
         store_membership(dir, membership)?;
@@ -170,5 +211,7 @@ mod tests {
         assert_eq!(stored.membership, Some(membership));
         let file = fs::metadata(dir.join(TOKEN_FILE)).unwrap();
         assert_eq!(file.permissions().mode() & 0o777, 0o600);
+        let mode = fs::metadata(&dir).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o700);
     }
 }

@@ -1,28 +1,42 @@
 //! What `start` does while its node runs: it creates or joins the cluster, sets it up, admits
 //! clients and prints the banner.
 
+use std::future::pending;
 use std::time::Duration;
 
-use mds_cluster::{AdminError, AdminRequest, ClusterView, MemberState};
+use mds_cluster::state::EventSetting;
+use mds_cluster::{ClusterView, MemberState};
 use mds_runtime::NodeHandle;
-use mds_types::{ClusterConfig, FeatureLevel, RingStage};
+use mds_types::{FeatureLevel, RingStage};
+use tokio::time::timeout;
 
-use super::home::Membership;
+use super::callers::{Callers, PROBATION};
+use super::home::{Membership, Probation};
+use super::probe::Probe;
 use super::role::Role;
 use super::setup::ClusterSetup;
-use super::{banner, growth, home};
+use super::{banner, founding, growth, home};
 use crate::config::NodeConfig;
 use crate::output;
-use crate::serve::ClientGate;
+use crate::serve::{ClientGate, cluster_settings};
 
 /// A joining node that has not been admitted after this time logs the probable cause.
 const ADMISSION_EXPECTED_WITHIN: Duration = Duration::from_secs(15);
+
+/// How long clients are kept waiting for a step of the setup that other members can delay.
+const SETUP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// All that was decided before the node started.
 pub(super) struct Launch {
     pub(super) role: Role,
     pub(super) config: NodeConfig,
     pub(super) setup: ClusterSetup,
+    /// The option `notify-keyspace-events`.
+    pub(super) events: Option<EventSetting>,
+    /// The options that further nodes should be given too.
+    pub(super) options: String,
+    /// Whether `--join` lists this node, so that its command works on every host.
+    pub(super) is_listed: bool,
     /// To be stored when the node has its first peer; none if it is stored already.
     pub(super) membership: Option<Membership>,
     /// The token, if standard output is a place to show it.
@@ -30,53 +44,141 @@ pub(super) struct Launch {
 }
 
 impl Launch {
-    /// Runs beside the node. An error stops the node.
+    /// Runs beside the node. An error stops the node, and `Ok` restarts it.
     pub(super) async fn run(self, mut handle: NodeHandle, gate: ClientGate) -> Result<(), String> {
-        match self.role {
-            Role::Create(_) => create_cluster(&handle).await?,
-            Role::Join(..) => await_admission(&mut handle).await,
-            Role::Resume(_) | Role::Serve => {}
-        }
+        self.find_cluster(&mut handle, &gate).await?;
         // A new cluster enables users and Paxos a moment after its creation.
         let level = self.config.level_max().min(FeatureLevel::KNOWN);
         let is_ready = |view: &ClusterView| {
             is_admitted(view) && (view.members.len() > 1 || view.level >= level)
         };
         until(&mut handle, is_ready).await;
-        self.setup.apply(&handle, &self.config.data_dir).await?;
+        let view = handle.view();
+        let is_founder = matches!(self.role, Role::Create(_) | Role::JoinOrForm(..))
+            && view.topology.version.0 == 1
+            && view.standing == MemberState::Active;
+        if is_founder {
+            let _ = timeout(SETUP_PATIENCE, until(&mut handle, |it| it.level >= level)).await;
+        }
+        let mut ignored = self
+            .setup
+            .apply(&handle, &self.config.data_dir, is_founder)
+            .await?;
+        ignored.extend(self.await_events(&mut handle).await);
+        ignored.iter().for_each(|why| tracing::warn!("{why}"));
         gate.open().await;
         if self.role == Role::Serve {
-            return Ok(());
+            return pending().await;
         }
         let view = handle.view();
-        let token = self.shown_token.as_deref();
-        output::progress(format!(
-            "\n{}\n{}",
-            banner::ready(&self.config, &view),
-            banner::invitation(&self.config, view.members.len(), token)
-        ));
-        let (is_first, node) = (matches!(self.role, Role::Create(_)), handle.clone());
+        let ready = banner::ready(&self.config, &view, &ignored);
+        output::progress(format!("\n{ready}\n{}", self.next_steps(&view)));
         let entering = async {
-            match is_first {
-                true => growth::replicate_first_ring(node).await,
-                false => growth::enter_ring(node).await,
+            match is_founder {
+                true => growth::replicate_first_ring(handle.clone()).await,
+                false => growth::enter_ring(handle.clone()).await,
+            }
+            pending().await
+        };
+        tokio::select! {
+            never = entering => never,
+            Err(why) = self.follow(handle.clone(), &view) => Err(why),
+            called = self.heed_callers(handle.clone()) => called,
+        }
+    }
+
+    /// Returns when the node has a cluster that it may serve.
+    async fn find_cluster(&self, handle: &mut NodeHandle, gate: &ClientGate) -> Result<(), String> {
+        let (dir, node) = (&self.config.data_dir, handle.clone());
+        let mut callers = Callers(handle.foreign_calls());
+        let is_called = self.membership.is_some() && Probation::read(dir)? == Probation::Called;
+        let listed = match &self.role {
+            Role::Create(_) => None,
+            Role::JoinOrForm(tokens, hosts) => Some((hosts, Probe::new(tokens)?)),
+            Role::Join(..) => {
+                await_admission(handle).await;
+                return Ok(());
+            }
+            Role::Resume(_) if is_called => {
+                callers.await_silence(gate, dir, true).await;
+                return Ok(());
+            }
+            Role::Resume(_) | Role::Serve => return Ok(()),
+        };
+        let create = async {
+            loop {
+                if let Some((hosts, probe)) = &listed {
+                    founding::await_hosts(hosts, probe, &node, gate).await;
+                }
+                // The list may lack members, which then call.
+                if is_called || listed.is_some() {
+                    callers.await_silence(gate, dir, false).await;
+                }
+                founding::init(&node, listed.as_ref().map_or(1, |it| it.0.len())).await;
             }
         };
-        let ((), followed) = tokio::join!(entering, self.follow(handle, &view));
-        followed
+        tokio::select! {
+            () = until(handle, |view| !view.cluster.is_none()) => {}
+            () = create => {}
+        }
+        await_admission(handle).await;
+        Ok(())
+    }
+
+    /// Waits until the cluster has taken note of the option. Says so if it keeps another value.
+    async fn await_events(&self, handle: &mut NodeHandle) -> Option<&'static str> {
+        let option = self.events?;
+        let is_noted = |view: &ClusterView| cluster_settings::change_by(option, view).is_none();
+        timeout(SETUP_PATIENCE, until(handle, is_noted))
+            .await
+            .ok()?;
+        let stored = handle.view().settings.events;
+        (stored.since_us > 0 && stored.bits != option.bits).then_some(
+            "the cluster keeps its notify-keyspace-events, which differs from the value given to \
+             this node: change it with CONFIG SET",
+        )
+    }
+
+    /// Returns only if members of another cluster keep calling during the probation.
+    async fn heed_callers(&self, mut handle: NodeHandle) -> Result<(), String> {
+        let (dir, mut callers) = (&self.config.data_dir, Callers(handle.foreign_calls()));
+        if Probation::read(dir)? != Probation::Over {
+            tokio::select! {
+                () = callers.appear() => return Probation::Called.store(dir),
+                _ = timeout(PROBATION, until(&mut handle, |view| view.members.len() > 1)) => {}
+            }
+            if let Err(why) = Probation::Over.store(dir) {
+                tracing::warn!("{why}");
+            }
+        }
+        pending().await
+    }
+
+    fn next_steps(&self, view: &ClusterView) -> String {
+        let token = self.shown_token.as_deref();
+        match banner::failover(&self.config, view, self.is_listed) {
+            Some(text) => text,
+            None if self.is_listed && view.members.len() < 3 => {
+                "To add the other hosts, run the same command there.\n".to_owned()
+            }
+            None => banner::invitation(&self.config, view.members.len(), token, &self.options),
+        }
     }
 
     /// Records that the node has peers, and prints each change of the cluster's size.
-    async fn follow(mut self, mut handle: NodeHandle, shown: &ClusterView) -> Result<(), String> {
-        let mut said = banner::copies(shown);
+    async fn follow(&self, mut handle: NodeHandle, shown: &ClusterView) -> Result<(), String> {
+        let (mut said, mut unstored) = (banner::copies(shown), self.membership.as_ref());
         loop {
             let view = handle.view();
-            if let Some(membership) = self.membership.take_if(|_| view.members.len() > 1) {
-                home::store_membership(&self.config.data_dir, &membership)?;
+            if let Some(membership) = unstored.take_if(|_| view.members.len() > 1) {
+                home::store_membership(&self.config.data_dir, membership)?;
             }
             let copies = banner::copies(&view);
             if copies != said && view.rings.stage == RingStage::Stable {
                 output::progress(format!("Cluster: {copies}"));
+                if let Some(text) = banner::failover(&self.config, &view, self.is_listed) {
+                    output::progress(format!("\n{text}"));
+                }
                 said = copies;
             }
             if !handle.view_changed().await {
@@ -94,33 +196,13 @@ fn is_admitted(view: &ClusterView) -> bool {
 async fn until(handle: &mut NodeHandle, holds: impl Fn(&ClusterView) -> bool) {
     while !holds(&handle.view()) {
         if !handle.view_changed().await {
-            std::future::pending::<()>().await;
+            pending::<()>().await;
         }
-    }
-}
-
-async fn create_cluster(handle: &NodeHandle) -> Result<(), String> {
-    let config = ClusterConfig {
-        replicas: 1,
-        read_quorum: 1,
-        write_quorum: 1,
-        ..ClusterConfig::default()
-    };
-    let init = AdminRequest::Init {
-        config,
-        expected_nodes: 1,
-    };
-    match handle.admin(init).await {
-        // An earlier start has begun it, or this node is stopping.
-        Some(Ok(_) | Err(AdminError::AlreadyFormed(_) | AdminError::StillForming(_))) | None => {
-            Ok(())
-        }
-        Some(Err(error)) => Err(format!("cannot create the cluster: {error}")),
     }
 }
 
 async fn await_admission(handle: &mut NodeHandle) {
-    let admitted = tokio::time::timeout(ADMISSION_EXPECTED_WITHIN, until(handle, is_admitted));
+    let admitted = timeout(ADMISSION_EXPECTED_WITHIN, until(handle, is_admitted));
     if admitted.await.is_err() {
         tracing::warn!(
             "the cluster has not admitted this node yet. A majority of its nodes must be running, \

@@ -7,8 +7,9 @@
 //! **Invariants**
 //!
 //! 1. A cluster is created only in a data directory that has none, by a node that was never told to
-//!    join one and has no seeds.
+//!    join one and has no seeds and no [callers], or by [all hosts of `--join` together](founding).
 //! 2. A wrong token, or a member that cannot be reached, is reported before anything is written.
+//!    Only a node that may form a cluster waits instead.
 //! 3. A new node, and a node without peers, accepts no client before its password is in force.
 //! 4. No password is printed, and no token is logged. The token goes to standard output, unless a
 //!    service manager or a container runtime collects that as a log.
@@ -19,7 +20,9 @@
 mod addresses;
 mod args;
 mod banner;
+mod callers;
 mod declared;
+mod founding;
 mod growth;
 mod home;
 mod ignored;
@@ -33,18 +36,20 @@ mod translation;
 mod unused;
 
 use std::io::{ErrorKind, IsTerminal};
-use std::net::TcpListener;
-use std::path::Path;
+use std::net::{IpAddr, TcpListener};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use mds_runtime::random_bytes;
 use mds_tls::Token;
 
+pub(crate) use self::addresses::{host_of, is_loopback};
 pub(crate) use self::args::{StartArgs, TOKEN_VARIABLE, TokenArgs, wrap_directives};
+pub(crate) use self::probe::is_host;
 pub(crate) use self::translation::is_directive;
 
-use self::addresses::{Listeners, Network, host_of};
-use self::home::{Membership, Stored};
+use self::addresses::{Listeners, Network};
+use self::home::{Membership, Probation, Stored};
 use self::launch::Launch;
 use self::role::{Request, Role};
 use crate::client::environment;
@@ -63,7 +68,7 @@ pub(crate) fn main(args: &StartArgs, check: Check) -> Result<ExitCode, Failure> 
         match run(args, check, is_init_pending)? {
             Exit::Code(code) => return Ok(code),
             Exit::ForInit => is_init_pending = true,
-            Exit::ForSalvage => is_init_pending = false,
+            Exit::ForRestart => is_init_pending = false,
         }
     }
 }
@@ -79,9 +84,11 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         output::note(format!("Redis options: {line}"));
     }
     let mut request = request(args, &effective.config)?;
+    request.listed_as = listed_as(args, &request.join, &translation.listeners, &effective);
+    let mut dump = None;
     // A node keeps the directory that an earlier start has chosen for it.
     if !request.has_cluster_settings || home::has_subdirectory(&effective.config.data_dir) {
-        choose_data_dir(&mut effective.config);
+        dump = choose_data_dir(&mut effective.config);
     }
     request.has_cluster_settings |= is_init_pending;
     let (dir, engine) = (
@@ -92,6 +99,9 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     let stored = unused::make_way(stored, &request, &effective)?;
     let role = role::decide(&stored, &request);
     let role = role.map_err(|why| Failure::usage(format!("{}: {why}", dir.display())))?;
+    if matches!(role, Role::Resume(_)) && stored.membership.is_none() {
+        probe::check_same_cluster(&request.join, &stored.tokens, stored.cluster)?;
+    }
     let password = args::password(translation.password, &environment, role != Role::Serve)?;
     if let Some((password, source)) = password {
         if source != "requirepass" {
@@ -108,12 +118,15 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
             Vec::new(),
             configure_serve(args, listeners, &mut effective)?,
         ),
-        Role::Create(tokens) | Role::Join(tokens, _) | Role::Resume(tokens) => {
+        Role::Create(tokens)
+        | Role::Join(tokens, _)
+        | Role::JoinOrForm(tokens, _)
+        | Role::Resume(tokens) => {
             let tokens = match tokens.is_empty() {
                 true => vec![Token::new(random_bytes()?)],
                 false => tokens.clone(),
             };
-            let membership = configure(args, &role, &stored, listeners, &mut effective)?;
+            let membership = configure(args, &request, &role, &stored, listeners, &mut effective)?;
             (tokens, Some(membership))
         }
     };
@@ -121,10 +134,19 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     let problems = |problems: Vec<String>| Failure::usage(problems.join("\n"));
     effective.config.validate().map_err(problems)?;
     check(&effective, &flags)?;
-    if !stored.has_cluster {
+    if !stored.has_cluster() {
         check_port_is_free(&effective.config)?;
     }
-    let has_peers = stored.membership.is_some() || matches!(role, Role::Join(..));
+    if let Some(file) = dump {
+        output::note(format!(
+            "{0} is not loaded. To import it, run `mydatastore import {0}{1}` once the node is \
+             ready",
+            file.display(),
+            banner::node_option(&effective.config)
+        ));
+    }
+    let joins = matches!(role, Role::Join(..) | Role::JoinOrForm(..));
+    let has_peers = stored.membership.is_some() || joins;
     if role != Role::Serve {
         let stored = home::store(
             &dir,
@@ -134,12 +156,22 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         );
         stored.map_err(Failure::unavailable)?;
     }
+    if matches!(role, Role::Create(_)) {
+        let probation = match callers::is_called(effective.config.peer_listen)? {
+            true => Probation::Called,
+            false => Probation::Running,
+        };
+        probation.store(&dir).map_err(Failure::unavailable)?;
+    }
     let is_alone = role != Role::Serve && !has_peers;
-    let holds_clients = is_alone || matches!(role, Role::Join(..));
+    let holds_clients = is_alone || joins;
     let launch = Launch {
         role,
         config: effective.config.clone(),
         setup: translation.setup,
+        events: serve::cluster_settings::option(&effective),
+        options: banner::options_to_repeat(&effective),
+        is_listed: request.listed_as.is_some(),
         membership: membership.filter(|_| !has_peers),
         shown_token: tokens.first().filter(|_| !is_logged()).map(Token::reveal),
     };
@@ -218,6 +250,7 @@ fn request(args: &StartArgs, config: &NodeConfig) -> Result<Request, Failure> {
     }
     Ok(Request {
         join: join.map_err(Failure::usage)?.unwrap_or_default(),
+        listed_as: None,
         tokens,
         has_token_option: given(&args.token).is_some(),
         has_cluster_settings: !config.seeds.is_empty()
@@ -226,16 +259,32 @@ fn request(args: &StartArgs, config: &NodeConfig) -> Result<Request, Failure> {
     })
 }
 
-fn choose_data_dir(config: &mut NodeConfig) {
+/// See [`Request::listed_as`]. Errors in the addresses are left to [`configure`].
+fn listed_as(
+    args: &StartArgs,
+    join: &[String],
+    listeners: &Listeners,
+    effective: &Effective,
+) -> Option<IpAddr> {
+    let network = Network {
+        interfaces: interfaces::addresses(),
+        advertise: given(&args.advertise).map(str::to_owned),
+        known: None,
+    };
+    let mut placed = effective.clone();
+    listeners
+        .place_single(&mut placed, &network.interfaces)
+        .ok()?;
+    listeners.place_others(&mut placed, &network).ok()?;
+    founding::own_ip(join, &placed.config, &network.interfaces)
+}
+
+/// Returns the data of Redis that the configured directory has.
+fn choose_data_dir(config: &mut NodeConfig) -> Option<PathBuf> {
     let files = ["dump.rdb", "appendonlydir", "appendonly.aof"];
-    let mut files = files.iter().map(|name| config.data_dir.join(name));
-    if let Some(file) = files.find(|path| Path::exists(path)) {
-        output::note(format!(
-            "{0} is not loaded. To import it, run `mydatastore import {0}` once the node is ready",
-            file.display()
-        ));
-    }
+    let files = files.map(|name| config.data_dir.join(name));
     config.data_dir = home::data_dir_in(&config.data_dir);
+    files.into_iter().find(|path| path.exists())
 }
 
 /// Completes the settings of a node that runs like `serve`, which has no membership to store.
@@ -264,6 +313,7 @@ fn configure_serve(
 /// Completes the settings of a node with a join token. A joining node contacts its cluster here.
 fn configure(
     args: &StartArgs,
+    request: &Request,
     role: &Role,
     stored: &Stored,
     listeners: &Listeners,
@@ -282,6 +332,8 @@ fn configure(
     if let Role::Join(tokens, members) = role {
         membership.ip = Some(probe::reach(members, tokens)?);
         membership.joined = members.clone();
+    } else if let Role::JoinOrForm(_, hosts) = role {
+        (membership.ip, membership.joined) = (request.listed_as, hosts.clone());
     } else if stored.membership.is_none() && !effective.config.seeds.is_empty() {
         output::note(
             "this node has created a cluster of its own, and seeds do not merge clusters. To join \
@@ -291,7 +343,7 @@ fn configure(
     let network = Network {
         interfaces: interfaces::addresses(),
         advertise: membership.advertise.clone(),
-        known: membership.ip,
+        known: membership.ip.or(request.listed_as),
     };
     let placed = listeners.place_single(effective, &network.interfaces);
     let placed = placed.and_then(|()| listeners.place_others(effective, &network));

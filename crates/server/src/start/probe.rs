@@ -5,9 +5,11 @@
 
 use std::io::ErrorKind;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mds_tls::{AmongNodes, Token};
+use mds_tls::{AmongNodes, Stream, Token};
+use mds_types::ClusterId;
 use tokio::net::TcpStream;
 
 use super::addresses::{host_of, host_port};
@@ -43,7 +45,7 @@ pub(super) fn peer_addresses(join: &str) -> Result<Vec<String>, String> {
 }
 
 /// Whether a text is an IP address or a DNS name.
-pub(super) fn is_host(text: &str) -> bool {
+pub(crate) fn is_host(text: &str) -> bool {
     let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     let is_label = |label: &str| (1..64).contains(&label.len()) && label.bytes().all(is_letter);
     match text.parse::<IpAddr>() {
@@ -59,18 +61,67 @@ enum Refusal {
     NotAPeerPort,
 }
 
+/// Makes handshakes with other nodes.
+pub(super) struct Probe(AmongNodes);
+
+impl Probe {
+    pub(super) fn new(tokens: &[Token]) -> Result<Probe, String> {
+        let tls = mds_tls::token::node_tls(tokens, "joining node");
+        let mut tls = tls.map_err(|error| error.to_string())?;
+        // With the server name, a wrong token would look like a member of another cluster.
+        Arc::make_mut(&mut tls.dialling).enable_sni = false;
+        Ok(Probe(tls))
+    }
+
+    /// The advertised address of the node at `host`, or why there is no node with this token.
+    pub(super) async fn advertised_by(&self, host: &str) -> Result<String, String> {
+        match handshake(host, &self.0).await {
+            Ok((_, stream)) => Ok(stream.subject().unwrap_or_default()),
+            Err(Refusal::Unreachable(why)) => Err(format!("cannot reach {host} ({why})")),
+            Err(Refusal::OtherToken) => Err(format!("{host} has another join token")),
+            Err(Refusal::NotAPeerPort) => Err(format!("{host} is not a peer port")),
+        }
+    }
+}
+
+pub(super) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+}
+
+/// Fails if one of these hosts has the token, and another cluster than this one.
+pub(super) fn check_same_cluster(
+    hosts: &[String],
+    tokens: &[Token],
+    cluster: ClusterId,
+) -> Result<(), Failure> {
+    let Probe(tls) = Probe::new(tokens).map_err(Failure::unavailable)?;
+    runtime()?.block_on(async {
+        for host in hosts {
+            if let Ok((_, stream)) = handshake(host, &tls).await
+                && mds_runtime::is_other_cluster(stream, cluster).await
+            {
+                let why = super::role::OWN_CLUSTER;
+                return Err(Failure::usage(format!(
+                    "{host} is in another cluster: {why}"
+                )));
+            }
+        }
+        Ok(())
+    })
+}
+
 /// Returns this machine's address on the route to the first member that answers.
 pub(super) fn reach(members: &[String], tokens: &[Token]) -> Result<IpAddr, Failure> {
-    let tls = mds_tls::token::node_tls(tokens, "joining node");
-    let tls = tls.map_err(Failure::unavailable)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let Probe(tls) = Probe::new(tokens).map_err(Failure::unavailable)?;
+    let runtime = runtime()?;
     let until = Instant::now() + RETRY_FOR;
     let mut last = String::new();
     for (attempt, member) in members.iter().cycle().enumerate() {
         match runtime.block_on(handshake(member, &tls)) {
-            Ok((_, advertised)) => {
+            Ok((_, stream)) => {
+                let advertised = stream.subject().unwrap_or_default();
                 return runtime.block_on(reach_advertised(member, &advertised, &tls));
             }
             Err(Refusal::OtherToken) => {
@@ -97,7 +148,8 @@ pub(super) fn reach(members: &[String], tokens: &[Token]) -> Result<IpAddr, Fail
     }
     Err(Failure::unavailable(format!(
         "{last}. Check that the node is running, and that firewalls allow TCP and UDP on that \
-         port. If its `bind` is a loopback address, restart it with --advertise HOST"
+         port. If its `bind` is a loopback address, restart it with --advertise HOST. To form a \
+         new cluster, list this host and at least two others"
     )))
 }
 
@@ -108,7 +160,7 @@ async fn reach_advertised(
     tls: &AmongNodes,
 ) -> Result<IpAddr, Failure> {
     match handshake(advertised, tls).await {
-        Ok((own, name)) if name == advertised => Ok(own),
+        Ok((own, stream)) if stream.subject().as_deref() == Some(advertised) => Ok(own),
         _ => Err(Failure::unavailable(format!(
             "the node at {member} advertises the address {advertised}, where this machine cannot \
              reach it: restart that node with --advertise {}",
@@ -117,8 +169,8 @@ async fn reach_advertised(
     }
 }
 
-/// This machine's address on the connection, and the other node's advertised address.
-async fn handshake(address: &str, tls: &AmongNodes) -> Result<(IpAddr, String), Refusal> {
+/// This machine's address, and the connection.
+async fn handshake(address: &str, tls: &AmongNodes) -> Result<(IpAddr, Stream), Refusal> {
     let unreachable = |error: &dyn std::fmt::Display| Refusal::Unreachable(error.to_string());
     let connected = tokio::time::timeout(ATTEMPT_TIMEOUT, TcpStream::connect(address)).await;
     let socket = connected.map_err(|_| unreachable(&"timed out"))?;
@@ -126,7 +178,7 @@ async fn handshake(address: &str, tls: &AmongNodes) -> Result<(IpAddr, String), 
     let own = socket.local_addr().map_err(|error| unreachable(&error))?;
     let encrypted = mds_tls::connect(socket, tls.dialling.clone());
     match tokio::time::timeout(ATTEMPT_TIMEOUT, encrypted).await {
-        Ok(Ok(stream)) => Ok((own.ip(), stream.subject().unwrap_or_default())),
+        Ok(Ok(stream)) => Ok((own.ip(), stream)),
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
             match error.to_string().contains("certificate") {
                 true => Err(Refusal::OtherToken),

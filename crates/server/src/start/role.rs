@@ -1,5 +1,7 @@
 //! What `start` does with a data directory. This module does no I/O.
 
+use std::net::IpAddr;
+
 use mds_tls::Token;
 
 use super::home::Stored;
@@ -11,6 +13,8 @@ pub(super) enum Role {
     Create(Vec<Token>),
     /// Joins the cluster of the nodes at these peer addresses.
     Join(Vec<Token>, Vec<String>),
+    /// Joins too, but [forms a cluster](super::founding) with these nodes if all are empty.
+    JoinOrForm(Vec<Token>, Vec<String>),
     /// Continues in its cluster.
     Resume(Vec<Token>),
     /// Runs like `serve`, because the cluster is formed by `init` and `join`.
@@ -22,6 +26,8 @@ pub(super) enum Role {
 pub(super) struct Request {
     /// The peer addresses of `--join`.
     pub(super) join: Vec<String>,
+    /// This node's IP address, if `--join` lists it with at least two others.
+    pub(super) listed_as: Option<IpAddr>,
     /// From `--token`, or else from the setting `token_file`.
     pub(super) tokens: Vec<Token>,
     /// Whether `--token` was given.
@@ -40,12 +46,12 @@ impl Request {
             true => self.has_cluster_settings && !self.has_token_option,
             false => !self.tokens.is_empty(),
         };
-        stored.has_cluster && is_alone && wants_other
+        stored.has_cluster() && is_alone && wants_other
     }
 }
 
-const OWN_CLUSTER: &str = "--join cannot merge two clusters, and this data directory already holds \
-    one. Use an empty --dir, or delete this one if you do not need its data";
+pub(super) const OWN_CLUSTER: &str = "--join cannot merge two clusters, and this data directory \
+    already holds one. Use an empty --dir, or delete this one if you do not need its data";
 
 const NO_TOKEN: &str = "the cluster's join token is missing: run `mydatastore token` on a member, \
     and give its output with --token, --token-file or MYDATASTORE_TOKEN";
@@ -64,27 +70,33 @@ pub(super) fn decide(stored: &Stored, request: &Request) -> Result<Role, &'stati
     };
     let is_ours = !stored.tokens.is_empty() || stored.membership.is_some();
     let joins = !request.join.is_empty();
-    if joins && stored.has_cluster && stored.membership.is_none() {
+    // A single node is given the common command before the other hosts have started.
+    let has_own_token = tokens.iter().any(|token| stored.tokens.contains(token));
+    let awaits_peers = request.listed_as.is_some() && has_own_token;
+    if joins && stored.has_cluster() && stored.membership.is_none() && !awaits_peers {
         return Err(OWN_CLUSTER);
     }
-    if !is_ours && !joins && (stored.has_cluster || request.has_cluster_settings) {
+    if !is_ours && !joins && (stored.has_cluster() || request.has_cluster_settings) {
         return match request.has_token_option {
             true => Err(MANUAL_CLUSTER),
             false => Ok(Role::Serve),
         };
     }
-    if !stored.has_cluster && !joins && stored.membership.is_none() {
+    if !stored.has_cluster() && !joins && stored.membership.is_none() {
         return Ok(Role::Create(tokens));
     }
     if tokens.is_empty() {
         return Err(NO_TOKEN);
     }
-    if stored.has_cluster {
+    if stored.has_cluster() {
         let is_known = |token| stored.tokens.is_empty() || stored.tokens.contains(token);
         return match tokens.iter().any(is_known) {
             true => Ok(Role::Resume(tokens)),
             false => Err(OTHER_TOKEN),
         };
+    }
+    if request.listed_as.is_some() {
+        return Ok(Role::JoinOrForm(tokens, request.join.clone()));
     }
     let earlier = stored.membership.as_ref().filter(|_| !joins);
     let join = earlier.map_or(&request.join, |membership| &membership.joined);
@@ -103,7 +115,7 @@ mod tests {
     fn stored(has_cluster: bool, seeds: &[u8], has_peers: bool) -> Stored {
         Stored {
             node: None,
-            has_cluster,
+            cluster: mds_types::ClusterId(has_cluster.into()),
             tokens: tokens(seeds),
             membership: has_peers.then(|| Membership {
                 joined: vec!["a:9101".to_owned()],
@@ -116,6 +128,7 @@ mod tests {
         Request {
             join: Vec::from_iter(joins.then(|| "b:9101".to_owned())),
             tokens: tokens(seeds),
+            listed_as: None,
             has_token_option: !seeds.is_empty(),
             has_cluster_settings: false,
         }
@@ -151,7 +164,17 @@ mod tests {
             has_cluster_settings: true,
             ..plain.clone()
         };
+        let listed = |seed| Request {
+            listed_as: Some([192, 0, 2, 1].into()),
+            ..request(true, &[seed])
+        };
+        let form = Ok(Role::JoinOrForm(tokens(&[1]), listed(1).join));
         for (stored, request, outcome) in [
+            (&empty, &listed(1), form.clone()),
+            (&joining, &listed(1), form),
+            (&alone, &listed(1), resume(&[1])),
+            (&alone, &listed(2), Err(OWN_CLUSTER)),
+            (&member, &listed(1), resume(&[1])),
             (&empty, &plain, Ok(Role::Create(Vec::new()))),
             (
                 &empty,

@@ -2,7 +2,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. While a node is the only member, its options apply at every start, as in Redis.
+//! 1. While a node is the only member, its options apply at every start, as in Redis. So do
+//!    those of the nodes that form a cluster together, once.
 //! 2. In a larger cluster they only add what is missing, so a joining or restarted node never
 //!    changes a password and never makes a database evict keys.
 //! 3. An option that is left out changes nothing: a password stays until it is replaced.
@@ -44,8 +45,12 @@ pub(super) struct ClusterSetup {
 
 impl ClusterSetup {
     /// The users to change, each with its rules.
-    fn user_changes(&self, view: &ClusterView, edited: &[String]) -> BTreeMap<String, Vec<String>> {
-        let is_alone = view.members.len() == 1;
+    fn user_changes(
+        &self,
+        view: &ClusterView,
+        edited: &[String],
+        is_alone: bool,
+    ) -> BTreeMap<String, Vec<String>> {
         let mut changes = self.users.clone();
         changes.retain(|name, _| {
             is_alone || edited.contains(name) || !view.access.users.contains_key(name)
@@ -83,8 +88,13 @@ impl ClusterSetup {
             .collect()
     }
 
-    /// Applies the options through a node that serves.
-    pub(super) async fn apply(&self, handle: &NodeHandle, dir: &Path) -> Result<(), String> {
+    /// Applies the options through a node that serves. Returns a sentence for each ignored one.
+    pub(super) async fn apply(
+        &self,
+        handle: &NodeHandle,
+        dir: &Path,
+        is_founder: bool,
+    ) -> Result<Vec<&'static str>, String> {
         let view = handle.view();
         let declared = self
             .has_file
@@ -92,7 +102,8 @@ impl ClusterSetup {
         let edited = declared
             .as_ref()
             .map_or(Ok(Vec::new()), |it| it.edited(dir))?;
-        let changes = self.user_changes(&view, &edited);
+        let (is_alone, mut ignored) = (is_founder || view.members.len() == 1, Vec::new());
+        let changes = self.user_changes(&view, &edited, is_alone);
         for (name, rules) in &changes {
             let errand = Errand::SetUser {
                 name: name.clone().into(),
@@ -116,17 +127,17 @@ impl ClusterSetup {
             let (name, password) = (DEFAULT.into(), password.into());
             let login = handle.run_errand(Errand::LogIn { name, password }).await;
             if matches!(login, Err(ErrandError::WrongPassword)) {
-                tracing::warn!(
+                ignored.push(
                     "the cluster keeps its password, which differs from the one given to this \
-                     node: change it with `mydatastore user set --new-password default`"
+                     node: change it with `mydatastore user set --new-password default`",
                 );
             }
         }
         for (database, bytes_max) in self.differing_databases(&view) {
-            if view.members.len() > 1 {
-                tracing::warn!(
+            if !is_alone {
+                ignored.push(
                     "the cluster keeps the size limits of its databases, which differ from \
-                     maxmemory and maxmemory-policy: change them with `mydatastore database`"
+                     maxmemory and maxmemory-policy: change them with `mydatastore database`",
                 );
                 break;
             }
@@ -137,7 +148,7 @@ impl ClusterSetup {
             let done = handle.run_errand(errand).await;
             done.map_err(|error| format!("cannot limit database {database}: {error}"))?;
         }
-        Ok(())
+        Ok(ignored)
     }
 }
 
@@ -181,7 +192,12 @@ mod tests {
             let users = &mut Arc::make_mut(&mut view.access).users;
             users.insert(DEFAULT.to_owned(), "on ~* +@all".to_owned());
         }
-        Some(setup.user_changes(&view, &[]).get(DEFAULT)?.join(" "))
+        Some(
+            setup
+                .user_changes(&view, &[], members == 1)
+                .get(DEFAULT)?
+                .join(" "),
+        )
     }
 
     #[test]

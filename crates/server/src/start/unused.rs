@@ -32,7 +32,7 @@ pub(super) fn make_way(
     let Some(node) = stored.node.filter(|_| request.replaces(&stored)) else {
         return Ok(stored);
     };
-    if !request.join.is_empty() {
+    if !request.join.is_empty() && request.listed_as.is_none() {
         probe::reach(&request.join, &request.tokens)?;
     }
     let is_unused = serve::is_unused(secluded(effective.clone()));

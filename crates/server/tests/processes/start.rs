@@ -133,7 +133,7 @@ fn read(client: &mut Client, words: &[&str]) -> String {
 fn one_node_grows_to_three_under_writes_and_loses_nothing_with_the_first() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();
-    let conf = format!("requirepass \"{PASSWORD}\"\r\nappendonly yes\r\n");
+    let conf = format!("requirepass \"{PASSWORD}\"\r\nappendonly yes\r\nnotify-keyspace-events Ex");
     fs::write(root.join("redis.conf"), conf).unwrap();
     let first = Node::start(root, 0, &["redis.conf"]);
     let url = first.says("REDIS_URL=");
@@ -196,6 +196,89 @@ fn one_node_grows_to_three_under_writes_and_loses_nothing_with_the_first() {
     assert!(code == 0 && status.contains("N=3 R=2 W=2"), "{status}");
     let got = mydatastore(&["get", "after", "--node", &url]);
     assert_eq!(got, (0, "1".to_owned()));
+    let events = ["CONFIG", "GET", "notify-keyspace-events"];
+    assert!(read(&mut logged_in(2), &events).ends_with(" xE"));
+
+    // Its old command does not serve an empty database, and --join brings it back.
+    fs::remove_dir_all(&dir).unwrap();
+    let empty = Node::start(root, 0, &["redis.conf"]);
+    eventually(|| empty.logged().contains("admits no clients"));
+    assert!(Client::connect(PORT).is_err());
+    let status = || mydatastore(&["status", "--node", &url]).1;
+    eventually(|| status().contains("a node of another cluster"));
+    drop(empty);
+    fs::remove_dir_all(&dir).unwrap();
+    let back = Node::start(root, 0, &["--join", &address(1, 9101), "--token", &token]);
+    back.says("3 nodes, 3 copies");
+    assert_eq!(read(&mut logged_in(0), &["GET", "after"]), "1");
+}
+
+#[track_caller]
+fn eventually(holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + 2 * PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline);
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+}
+
+/// The reply of a node without a password, or an empty text.
+fn reply(node: u16, command: &str) -> String {
+    let words = Vec::from_iter(command.split(' '));
+    let reply = Client::connect(PORT + node).and_then(|mut it| it.call(&words));
+    reply.unwrap_or_default()
+}
+
+#[test]
+fn the_same_command_forms_a_cluster_once_and_one_command_shrinks_it() {
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path();
+    let (_, token) = mydatastore(&["token", "--new"]);
+    let all = [40, 41, 42].map(|node| address(node, 9101)).join(",");
+    let start = |node: u16| {
+        let name = format!("db{node}");
+        Node::start(
+            root,
+            node,
+            &["--join", &all, "--token", &token, "--name", &name],
+        )
+    };
+    let (first, second) = (start(40), start(41));
+    eventually(|| first.logged().contains("waiting for a member"));
+    assert_eq!(reply(40, "PING"), "");
+    let nodes = [first, second, start(42)];
+    nodes.iter().for_each(|it| drop(it.says("Sentinels:")));
+    eventually(|| reply(40, "SET kept 1") == "+OK");
+    assert_eq!(reply(41, "CONFIG SET notify-keyspace-events Kg"), "+OK");
+    eventually(|| {
+        nodes
+            .iter()
+            .any(|it| it.logged().contains("cluster's settings"))
+    });
+    drop(nodes);
+
+    // After a power failure the first host is up early, without its disk and without --join.
+    let dir = root.join((PORT + 40).to_string());
+    fs::remove_dir_all(&dir).unwrap();
+    let stray = Node::start(root, 40, &["--token", &token]);
+    stray.says("1 node, 1 copy");
+    assert_eq!(reply(40, "SET stray 1"), "+OK");
+    let others = [41, 42].map(start);
+    eventually(|| stray.logged().contains("move this directory aside"));
+    assert_eq!(reply(40, "PING"), "");
+    drop(stray);
+    assert_eq!(start(40).child.wait().unwrap().code(), Some(2));
+    fs::remove_dir_all(&dir).unwrap();
+    let first = start(40);
+    first.says("3 nodes, 3 copies");
+
+    let (code, said) = ask(40, &["leave", "db41", "db42", "--n", "1", "--wait"]);
+    assert_eq!(code, 0, "{said}");
+    drop((first, others));
+    let first = start(40);
+    first.says("1 node, 1 copy");
+    eventually(|| reply(40, "GET kept") == "1");
+    assert!(reply(40, "CONFIG GET notify-keyspace-events").ends_with(" gK"));
 }
 
 /// The address of the port that would be `usual` if the node's Redis port were 6379.

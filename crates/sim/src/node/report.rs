@@ -29,6 +29,8 @@ pub(super) fn report(
         ready: condition.is_ready(),
         reason: condition.to_string(),
         single: None,
+        foreign: Vec::new(),
+        settings: Default::default(),
         troubles: troubles.map(|it| it.kind().to_owned()).collect(),
         ring_version: view.topology.version.0,
         leader: view.raft.leader,

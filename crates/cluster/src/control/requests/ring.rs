@@ -300,6 +300,12 @@ fn command_for(
                 bytes_max,
             });
         }
+        RingRequest::MergeSettings(change) => {
+            if state.level < FeatureLevel::CLUSTER_SETTINGS {
+                return Err("some members do not support cluster settings yet".to_owned());
+            }
+            return Ok(Command::MergeSettings(change.clone()));
+        }
         RingRequest::SetLoad { was, becomes } => {
             if state.level < FeatureLevel::LOADING {
                 return Err("some members do not support imports yet".to_owned());

@@ -1,0 +1,85 @@
+//! Findings about the way in which the nodes were started.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use super::Draft;
+use crate::cluster::{Cluster, Node};
+use crate::health::Level;
+use crate::report::Report;
+use crate::words::{list, names, subject};
+
+/// Whether a node of another cluster answers at this member's address.
+pub(super) fn is_displaced(cluster: &Cluster, node: &Node) -> bool {
+    node.is_down()
+        && !cluster
+            .reporting(|it| it.foreign.contains(&node.id))
+            .is_empty()
+}
+
+/// Members that were started without their data directory and without `--join`.
+pub(super) fn foreign_node(cluster: &Cluster) -> Option<Draft> {
+    let nodes = cluster.those(|node| is_displaced(cluster, node));
+    let clause = format!(
+        "a node of another cluster runs in place of {}",
+        names(&nodes)
+    );
+    (!nodes.is_empty()).then(|| {
+        Draft::new("foreign_node", Level::Warning, clause)
+            .about(&nodes)
+            .why(
+                "It has another cluster ID, join token or CA, and was probably started without its \
+                 data directory. What clients write there does not reach this cluster.",
+            )
+            .advise("Stop it. If its data directory still exists, start it on that directory.")
+            .advise("Otherwise start it on an empty one, with --join and this cluster's token.")
+            .remedy("restart it on its own data directory, or with --join")
+    })
+}
+
+/// Members on different machines that serve only local clients. That may be intended.
+pub(super) fn loopback_only(cluster: &Cluster) -> Option<Draft> {
+    let is_loopback = |addr: &str| {
+        addr.parse()
+            .is_ok_and(|it: SocketAddr| it.ip().is_loopback())
+    };
+    let mut nodes = cluster.reporting(|it| it.single.as_deref().is_some_and(is_loopback));
+    let info = |node: &Node| cluster.view.info(node.id);
+    nodes.retain(|node| info(node).is_some_and(|it| !is_loopback(&it.peer_addr)));
+    let clause = format!(
+        "{} only local clients",
+        subject(&nodes, "accepts", "accept")
+    );
+    (!nodes.is_empty() && cluster.those(Node::is_in_service).len() > 1).then(|| {
+        Draft::new("loopback_only", Level::Note, clause)
+            .about(&nodes)
+            .why("Applications on other machines cannot fail over to a loopback address.")
+            .advise("Set a password, and restart one node at a time with --bind 0.0.0.0.")
+    })
+}
+
+/// Settings that differ between nodes. That is normal while a change is rolled out.
+pub(super) fn settings_differ(cluster: &Cluster) -> Option<Draft> {
+    let nodes = cluster.reporting(|_| true);
+    let difference = |name: &str| {
+        let mut by_value = BTreeMap::<&String, Vec<&Node>>::new();
+        for node in &nodes {
+            if let Some(value) = node.report().and_then(|it| it.settings.get(name)) {
+                by_value.entry(value).or_default().push(node);
+            }
+        }
+        let values = by_value.iter();
+        let values = values.map(|(value, nodes)| format!("{value:?} on {}", names(nodes)));
+        (by_value.len() > 1).then(|| format!("{name} is {}.", list(values.collect(), "but")))
+    };
+    let all = Vec::from_iter(Report::COMPARED_SETTINGS.into_iter().filter_map(difference));
+    (!all.is_empty()).then(|| {
+        Draft::new(
+            "settings_differ",
+            Level::Note,
+            "settings differ between nodes",
+        )
+        .why(all.join(" "))
+        .advise("Give all nodes the same options, so that a failover changes nothing.")
+    })
+}

@@ -1,0 +1,103 @@
+#!/usr/bin/env python3
+"""Behind the generated HAProxy, a kill, a freeze or a cut of a node costs a client at most 3 seconds.
+
+    python3 e2e/haproxy.py BINARY
+
+Three hosts form a cluster with the README's command. The client has no timeout of its own, like most libraries by
+default, and reconnects only when its connection ends. It needs HAProxy, and what hosts.py needs.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import re
+import signal
+import sys
+import time
+from pathlib import Path
+
+from harness import PASSWORD, Client, wait
+from hosts import network
+
+README = Path(__file__).resolve().parents[1] / "README.md"
+#: Longer than all failure detectors need, so that a second interruption is seen too.
+FAULT_S = 5.0
+
+
+def connect_to_first() -> Client:
+    """Waits until HAProxy prefers db1 again."""
+
+    def is_first() -> bool:
+        with contextlib.closing(Client(6379)) as proxied, contextlib.closing(Client(6379, host="db1")) as direct:
+            proxied.pipeline([("CLIENT", "SETNAME", "proxied"), ("SET", "up", 1)])
+            return "name=proxied" in direct.pipeline([("CLIENT", "LIST")])[0]
+
+    wait("HAProxy leads to db1", is_first)
+    return Client(6379)
+
+
+def longest_gap_s(client: Client | None, acknowledged: set[str]) -> float:
+    """Writes until a write succeeds after FAULT_S. Returns the longest time without a success."""
+    began = last = time.monotonic()
+    longest = 0.0
+
+    def write() -> bool:
+        nonlocal client, last, longest
+        member = str(time.monotonic_ns())
+        try:
+            client = client or Client(6379)
+            client.pipeline([("SADD", "written", member)])
+        except OSError:
+            client = None
+            raise
+        acknowledged.add(member)
+        longest, last = max(longest, time.monotonic() - last), time.monotonic()
+        return last > began + FAULT_S
+
+    wait("writes succeed again", write, pause_s=0.02)
+    return longest
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("--gap-s", type=float, default=3.0, help="the longest interruption that passes")
+    args = parser.parse_args()
+    (start,) = re.findall(r"^mydatastore start --join db1.*", README.read_text(), re.MULTILINE)
+    with network(args.binary) as (app, hosts):
+        token = app.run("mydatastore token --new")
+        for host in hosts:
+            (host.root / "token").write_text(token)
+            (host.root / "password").write_text(PASSWORD)
+        node, *_ = [host.spawn(start) for host in hosts]
+        first, *others = hosts
+        first.await_three_sound_nodes()
+        app.run("mydatastore haproxy --node db1:8101 > haproxy.cfg")
+        app.spawn("haproxy -f haproxy.cfg")
+        acknowledged: set[str] = set()
+        gaps = {}
+
+        client = connect_to_first()
+        node.send_signal(signal.SIGSTOP)
+        gaps["freeze"] = longest_gap_s(client, acknowledged)
+        node.send_signal(signal.SIGCONT)
+
+        first.await_three_sound_nodes()
+        client = connect_to_first()
+        with first.cut_off_from(others):
+            gaps["cut"] = longest_gap_s(client, acknowledged)
+
+        first.await_three_sound_nodes()
+        client = connect_to_first()
+        node.kill()
+        gaps["kill"] = longest_gap_s(client, acknowledged)
+
+        lost = acknowledged - set(Client(6379).pipeline([("SMEMBERS", "written")])[0])
+        print(*(f"{fault}: {gap:.1f} s;" for fault, gap in gaps.items()), f"{len(lost)} of {len(acknowledged)} lost")
+        if lost or max(gaps.values()) > args.gap_s:
+            sys.exit("FAILED")
+
+
+if __name__ == "__main__":
+    main()
