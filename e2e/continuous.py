@@ -260,7 +260,7 @@ class Scenarios:
 
     def deltas(self) -> None:
         chain, base, count = self.home / "chain", self.home / "base", self.args.count or 86_400
-        with self.cluster(1, "--partition-count", "16") as [node]:
+        with self.cluster(1) as [node]:
             fill(node.port, range(300_000))
             command = [str(node.binary), "backup", "follow", str(chain), "--every-ms", "0"]
             with subprocess.Popen(command, env=node.environment) as follower:

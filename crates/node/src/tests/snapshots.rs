@@ -326,12 +326,30 @@ fn a_hold_ends_by_itself_when_its_coordinator_stops() {
 }
 
 #[test]
+fn the_abandoned_pins_of_a_follower_give_way_and_that_of_an_export_does_not() {
+    let mut trio = knowing_all();
+    let export = take(&mut trio, 1).unwrap();
+    for _ in 0..6 {
+        let op = SnapshotOp::Take {
+            partitions: vec![PartitionId(0)],
+            whatever_is_left: false,
+            tracks_changes: true,
+        };
+        let delta = cut_of(ask(&mut trio, 1, Op::Snapshot(Box::new(op)))).unwrap();
+        assert_eq!(delta.partitions[0].0.members.len(), 3);
+        trio.pass_ms(1_000);
+    }
+    let read = page(&mut trio, 1, &export.partitions[0].0, None);
+    assert!(matches!(read, SnapshotOutcome::Page { .. }));
+}
+
+#[test]
 fn pins_are_few_and_end_unless_their_cut_is_read() {
     let mut trio = knowing_all();
-    let [read, idle] = [(); 2].map(|()| take(&mut trio, 1).unwrap());
+    let [read, idle, ..] = [(); 4].map(|()| take(&mut trio, 1).unwrap());
     // Node 3 has no pins, and is no majority.
     let error = take(&mut trio, 1).unwrap_err().to_string();
-    assert!(error.contains("2 other backups are running"), "{error}");
+    assert!(error.contains("4 other backups are running"), "{error}");
     let is_gone = |trio: &mut Trio, snapshot: &Snapshot| {
         matches!(
             page(trio, 3, &snapshot.partitions[0].0, None),

@@ -92,7 +92,7 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     client.call(&["HSET", "hash", "field", "new"]).unwrap();
     shell.expect("backup restore b", 2, "has keys");
     shell.expect(
-        "backup restore b --keep-existing",
+        "backup restore b --before-flush --keep-existing",
         0,
         "`hash` of database 2",
     );

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mds_types::Hlc;
 use serde::{Deserialize, Serialize};
 
 use super::manifest::{all_keyspaces, gap_of, name_of};
@@ -103,7 +104,9 @@ impl Watch {
             peaks.clear();
             return Some(event(EventKind::Gap, last));
         }
-        if flushes[0] < flushes[1] {
+        // A backup of format 1 names no flushes, so their time has to tell.
+        let is_recent = |at: &u64| Hlc(*at).physical_us() / 1_000 + WINDOW_MS >= last.0;
+        if flushes[0] < flushes[1] && flushes[1].is_some_and(is_recent) {
             peaks.clear();
             return (keys[0] > 0).then(|| event(EventKind::Flush, last));
         }

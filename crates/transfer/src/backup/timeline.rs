@@ -9,9 +9,10 @@ use serde::Serialize;
 
 use super::delta::{DELTAS, Delta, Edge, name_of, owner_of};
 use super::events::{Event, Outline, Watch};
-use super::manifest::time_of;
+use super::manifest::{gap_of, time_of};
 use super::time::utc;
 use super::{Manifest, Repository, data_file};
+use crate::cut::Cut;
 use crate::error::{bad_input, refuse};
 use crate::{Error, Result};
 
@@ -216,6 +217,22 @@ pub struct Timeline {
 }
 
 impl Timeline {
+    /// Adds the flushes that a cluster has had since its last backup, from a cut of it.
+    pub fn add_present(&mut self, cluster: &str, cut: &Cut) {
+        let Some(latest) = self.latest.get(cluster) else {
+            return;
+        };
+        let tracked = cut.partitions.iter().flat_map(|it| &it.tracking);
+        let mut watch = Watch::new(latest.clone());
+        watch.see(&Outline {
+            at_ms: cut.at_ms,
+            flushes: tracked.flat_map(|it| it.flushes.clone()).collect(),
+            gaps: cut.closed().into_iter().map(gap_of).collect(),
+            ..latest.clone()
+        });
+        self.events.extend(watch.events);
+    }
+
     /// The last instant of any cluster but this one.
     pub fn last_of_others(&self, cluster: &str) -> Option<u64> {
         let others = self.latest.iter().filter(|(id, _)| *id != cluster);

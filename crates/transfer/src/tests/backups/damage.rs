@@ -286,3 +286,27 @@ fn backups_of_format_1_are_read_and_restored() {
         assert!(expected.windows(line.len()).any(|it| it == line));
     }
 }
+
+/// An encrypted chain of `start --backup`. Its files must never be written again either.
+#[test]
+fn a_chain_of_format_2_is_read() {
+    let (root, store) = (Path::new(env!("CARGO_MANIFEST_DIR")), Memory::default());
+    load(&store, &root.join("src/tests/fixtures/backup-2"), "");
+    let (repository, mut timeline) = (store.repository(key("5")), Timeline::default());
+    let base = repository.open("20261228T143002Z").unwrap();
+    timeline.add(&repository, &base).unwrap();
+    let before_flush = before_last_flush(timeline.events.iter());
+    for (at_ms, keys, greeting, fields) in
+        [(before_flush, 6, "hello", 1_000), (None, 5, "bye", 999)]
+    {
+        let name = repository.last_until(at_ms, NOW_MS).unwrap();
+        let (manifest, target) = (repository.open(&name).unwrap(), Fake::default());
+        let contents = Contents::open(&repository, &manifest).unwrap();
+        Restore::default()
+            .run(&contents, &target, &store, &|| Ok(()))
+            .unwrap();
+        assert_eq!(content(&target).len(), keys);
+        assert_eq!(target.ask(Some(0), "GET greeting").text(), greeting);
+        assert_eq!(target.ask(Some(0), "HLEN h"), Reply::Integer(fields));
+    }
+}

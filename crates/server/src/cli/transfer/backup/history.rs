@@ -19,7 +19,7 @@ const ELEMENTS_MAX: usize = 100;
 const BYTES_MAX: usize = 64 * 1024;
 
 /// The characters of a value in the table.
-const SHOWN_MAX: usize = 200;
+const SHOWN_MAX: usize = 60;
 
 /// Takes the start of a value, and then stops its reader.
 struct Preview {
@@ -71,7 +71,7 @@ fn shortened(document: &Value) -> String {
         .unwrap_or_default();
     let start = &text[..text.floor_char_boundary(SHOWN_MAX)];
     let has_more = start.len() < text.len() || document["more"] == true;
-    start.to_owned() + if has_more { "..." } else { "" }
+    output::harmless(start) + if has_more { "..." } else { "" }
 }
 
 pub(super) fn history(args: &HistoryArgs) -> Result<(), Failure> {

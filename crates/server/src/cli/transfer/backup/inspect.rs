@@ -116,7 +116,7 @@ pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
 pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let location = args.place.open(Reads::Values)?;
     let repository = location.repository();
-    let id = args.which.choose(&repository, &[])?;
+    let id = args.which.choose(&repository, &[], None)?;
     let found = match repository.open(&id) {
         Err(Error::Input(why)) => Verified {
             faults: vec![why],
@@ -212,7 +212,7 @@ pub(super) fn cat(args: &CatArgs) -> Result<(), Failure> {
         place_and_key(&args.place, key, "give the location, and a key or --prefix")?;
     let location = args.place.open_at(place.as_deref(), Reads::Values)?;
     let repository = location.repository();
-    let manifest = repository.open(&args.which.choose(&repository, &[keyspace])?)?;
+    let manifest = repository.open(&args.which.choose(&repository, &[keyspace], None)?)?;
     args.which.announce(&manifest);
     let mut contents = Contents::open(&repository, &manifest)?;
     if args.skip_damaged {

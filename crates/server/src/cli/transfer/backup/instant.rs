@@ -2,12 +2,15 @@
 
 use chrono::{DateTime, Local};
 use mds_transfer::backup::{
-    Event, EventKind, Manifest, Repository, Timeline, before_last_flush, time,
+    Cuts, Event, EventKind, Manifest, Repository, Timeline, before_last_flush, time,
 };
+use mds_transfer::cut::Wanted;
 use mds_transfer::{Error, Keyspace, Result, keyspace_name};
 
 use super::args::WhichArgs;
-use crate::cli::transfer::node::now_ms;
+use super::cuts::{COMMAND, Snapshots};
+use crate::cli::transfer::node::{Node, now_ms};
+use crate::cli::transfer::summary::counted;
 use crate::output;
 
 /// A time may be this far ahead of the command's clock.
@@ -34,9 +37,9 @@ pub(super) fn local(ms: u64) -> String {
 pub(super) fn describe(event: &Event) -> String {
     let (name, [before, after]) = (keyspace_name(event.database), event.keys);
     match event.kind {
-        EventKind::Flush => format!("flush of {name}, about {before} keys"),
+        EventKind::Flush => format!("flush of {name}, about {}", counted(before, "key", "keys")),
         EventKind::MassDeletion => {
-            format!("mass deletion in {name}, about {before} to {after} keys")
+            format!("mass deletion in {name}, about {before} keys to {after}")
         }
         EventKind::Gap => format!("{name} closed until {}", local(event.at_ms)),
     }
@@ -54,9 +57,23 @@ fn timeline(repository: &Repository<'_>) -> Result<Timeline> {
     Ok(timeline)
 }
 
-fn before_flush(repository: &Repository<'_>, keyspaces: &[Keyspace]) -> Result<u64> {
-    let events = timeline(repository)?.events;
-    let events = events
+fn before_flush(
+    repository: &Repository<'_>,
+    keyspaces: &[Keyspace],
+    node: Option<&Node>,
+) -> Result<u64> {
+    let mut timeline = timeline(repository)?;
+    // The latest flush may be in no backup yet, and an earlier one must not be taken for it.
+    if let Some(cuts) = node.map(|it| Snapshots(it, COMMAND)) {
+        let cut = cuts.take(&Wanted {
+            tracks_changes: true,
+            ..Wanted::default()
+        })?;
+        cuts.release(&cut.id);
+        timeline.add_present(&cuts.source()?.cluster, &cut);
+    }
+    let events = timeline
+        .events
         .iter()
         .filter(|it| keyspaces.is_empty() || keyspaces.contains(&it.database));
     before_last_flush(events).ok_or_else(|| {
@@ -78,10 +95,11 @@ impl WhichArgs {
         &self,
         repository: &Repository<'_>,
         keyspaces: &[Keyspace],
+        node: Option<&Node>,
     ) -> Result<String> {
         let flush_ms = self
             .before_flush
-            .then(|| before_flush(repository, keyspaces));
+            .then(|| before_flush(repository, keyspaces, node));
         match &self.backup {
             Some(name) if name.contains('@') => Ok(name.clone()),
             Some(start) => repository.find(Some(start)),

@@ -78,6 +78,15 @@ struct Location {
 }
 
 impl Location {
+    /// Its URL or absolute path, under which the cluster knows it.
+    fn name(&self) -> String {
+        let place = self.store.place("");
+        match std::path::absolute(&place) {
+            Ok(path) if !place.contains("://") => path.display().to_string(),
+            _ => place,
+        }
+    }
+
     fn repository(&self) -> Repository<'_> {
         Repository {
             store: &*self.store,

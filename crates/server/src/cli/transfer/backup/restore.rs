@@ -117,7 +117,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let from = Vec::from_iter(options.keyspaces.keys().copied());
     let mut manifest = match begun.filter(|_| !args.which.is_given()) {
         Some(begun) => repository.open(begun)?,
-        None => repository.open(&args.which.choose(&repository, &from)?)?,
+        None => repository.open(&args.which.choose(&repository, &from, Some(&node))?)?,
     };
     if begun.is_none() && !args.which.is_given() {
         manifest = instant::default_for(&repository, manifest, &target.cluster)?;

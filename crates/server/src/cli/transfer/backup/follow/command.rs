@@ -75,7 +75,7 @@ pub(in crate::cli::transfer::backup) fn follow(args: &FollowArgs) -> Result<(), 
         },
         deltas_kept_ms: args.keep_deltas.unwrap_or(defaults.backup_keep_deltas_ms),
         every: args.every_ms.map_or(DELTA_EVERY, Duration::from_millis),
-        lease: Lease::new(host, location.store.place("")),
+        lease: Lease::new(host, location.name()),
         surroundings: &Console {
             is_json: args.node.json,
             terminal: Mutex::new(Some(Terminal::default())),

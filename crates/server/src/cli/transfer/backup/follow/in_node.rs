@@ -72,7 +72,7 @@ impl NodeBackup {
                 },
                 deltas_kept_ms: config.backup_keep_deltas_ms,
                 every: DELTA_EVERY,
-                lease: Lease::new(config.node_name(), location.store.place("")),
+                lease: Lease::new(config.node_name(), location.name()),
                 surroundings: &Log(is_stopped),
             };
             follower.run();
