@@ -2,13 +2,14 @@
 
 use mds_exec::{Program, Transaction};
 use mds_storage::store::Settlement;
+use mds_types::changes::{ChangePage, Frontier, absent};
 use mds_types::database::{client_key, key_in};
 use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::{Collection, Record, RingStage};
 
 use super::collections::{fill, knowing_all};
 use super::*;
-use crate::snapshot::{Snapshot, SnapshotOp, SnapshotOutcome, Token};
+use crate::snapshot::{ChangeQuery, Snapshot, SnapshotOp, SnapshotOutcome, Token};
 
 fn take_op(whatever_is_left: bool) -> Op {
     Op::Snapshot(Box::new(SnapshotOp::Take {
@@ -483,4 +484,108 @@ fn a_cut_needs_its_feature_level() {
     let mut trio = Trio::knowing(FeatureLevel(FeatureLevel::BACKUPS.0 - 1));
     let error = take(&mut trio, 1).unwrap_err().to_string();
     assert!(error.contains("feature level 11"), "{error}");
+}
+
+/// Takes a snapshot of a key's partition, and reads its changes.
+fn changes(
+    trio: &mut Trio,
+    node: u64,
+    key: &[u8],
+    since: Option<Frontier>,
+) -> (Snapshot, ChangePage) {
+    let partitions = vec![trio.node(node).core.partition_of(key)];
+    let take = SnapshotOp::Take {
+        partitions,
+        whatever_is_left: false,
+        tracks_changes: true,
+    };
+    let snapshot = cut_of(ask(trio, node, Op::Snapshot(Box::new(take)))).unwrap();
+    let query = ChangeQuery {
+        token: snapshot.partitions[0].0.clone(),
+        after: None,
+        since,
+        keys: Vec::new(),
+    };
+    match ask(
+        trio,
+        node,
+        Op::Snapshot(Box::new(SnapshotOp::Changes(vec![query]))),
+    ) {
+        Ok(Outcome::Snapshot(ref it)) if let SnapshotOutcome::Changes(pages) = &**it => {
+            (snapshot, pages[0].clone().unwrap())
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_key_that_any_member_lists_is_read_from_all() {
+    let store = |trio: &mut Trio, node, name: &str, version| {
+        let mut record = absent(format!("{{t}}{name}").into());
+        (record.version.hlc.0, record.epoch) = (version, Epoch(1));
+        trio.node(node).io.store().merge(&[record]).unwrap();
+    };
+    for bug in [Mutation::DeltaOfOneMember, Mutation::DeltaReadsListersOnly] {
+        assert_noticed(bug, || {
+            let mut trio = knowing_all();
+            for node in [1, 2] {
+                store(&mut trio, node, "late", 9);
+                store(&mut trio, node, "unchanged", 8);
+            }
+            let since = changes(&mut trio, 1, b"{t}", None).1.frontier;
+            for (node, name) in [(1, "a"), (2, "b"), (3, "late")] {
+                store(&mut trio, node, name, node);
+            }
+            let read = changes(&mut trio, 1, b"{t}", Some(since)).1.changes;
+            usize::from(
+                read.iter()
+                    .map(|it| (it.record.version.hlc.0, it.copies))
+                    .ne([(1, 1), (2, 1), (9, 2)]),
+            )
+        });
+    }
+}
+
+#[test]
+fn a_pending_batch_is_among_the_changes_and_counts_as_no_copy() {
+    let key = key_in(0, b"k");
+    let is_wrong = |steps: &usize| {
+        let mut trio = knowing_all();
+        ask(
+            &mut trio,
+            2,
+            transaction(&[key_in(0, b"warm")], "SET warm 1"),
+        )
+        .unwrap();
+        let since = changes(&mut trio, 1, &key, None).1.frontier;
+        submit(
+            &mut trio,
+            2,
+            transaction(std::slice::from_ref(&key), "SET k 1"),
+        );
+        for _ in 0..steps / 3 {
+            trio.step();
+        }
+        let frozen = *steps as u64 % 3 + 1;
+        trio.frozen.insert(id(frozen));
+        let (snapshot, page) = changes(&mut trio, frozen % 3 + 1, &key, Some(since));
+        let stored = (1..=3)
+            .filter(|it| {
+                trio.node(*it)
+                    .io
+                    .store()
+                    .reader()
+                    .get(&key)
+                    .unwrap()
+                    .is_some()
+            })
+            .count();
+        match page.changes.iter().find(|it| it.record.key == key) {
+            Some(change) => usize::from(change.copies) > stored,
+            None => shown(&mut trio, frozen % 3 + 1, &snapshot).len() > 1,
+        }
+    };
+    for bug in [Mutation::DeltaLacksPending, Mutation::PendingKeyClosed] {
+        assert_noticed(bug, || (0..24).filter(is_wrong).count());
+    }
 }

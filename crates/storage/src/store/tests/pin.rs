@@ -141,6 +141,13 @@ fn flush_all(store: &mut Store) {
 
 #[test]
 fn changes_are_exact_in_memory_and_by_segment_after_collection_and_a_restart() {
+    use Mutation::{DeltaSinceWatermark, DeltaWithoutIndex, DroppedRowsUnnoticed};
+    for bug in [DeltaWithoutIndex, DeltaSinceWatermark, DroppedRowsUnnoticed] {
+        assert_noticed(bug, wrong_lists_after_a_restart);
+    }
+}
+
+fn wrong_lists_after_a_restart() -> usize {
     let bench = Bench::new();
     let mut store = bench.open();
     merge(&mut store, "{p}a", 100);
@@ -161,10 +168,9 @@ fn changes_are_exact_in_memory_and_by_segment_after_collection_and_a_restart() {
     drop((pin, store));
 
     let mut store = bench.open();
-    assert_eq!(
-        changed(&tracked_pin(&mut store, 2).0, since).unwrap(),
-        "bcde"
-    );
+    if changed(&tracked_pin(&mut store, 2).0, since).unwrap() != "bcde" {
+        return 1;
+    }
     // Without a backup for so long, the rows go.
     settle_and_collect(&mut store, 1_000);
     store.reader().drop_collected_index().unwrap();
@@ -174,6 +180,7 @@ fn changes_are_exact_in_memory_and_by_segment_after_collection_and_a_restart() {
         changed(&tracked_pin(&mut store, 2).0, Since { position, ..since }),
         None
     );
+    0
 }
 
 #[test]

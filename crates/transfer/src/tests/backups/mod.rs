@@ -3,6 +3,7 @@
 mod creating;
 mod damage;
 mod following;
+mod open_keys;
 mod restoring;
 
 use std::cell::{Cell, RefCell};
