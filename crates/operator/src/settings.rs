@@ -71,6 +71,11 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("on_removed", Ruled(&["stop"])),
     ("max_clock_skew_ms", Number(100..=CLOCK_SKEW_US_MAX / 1_000)),
     ("feature_level_max", Number(0..=u32::MAX as u64)),
+    ("backup_keep_deltas_ms", Number(3_600_000..=31_536_000_000)),
+    ("backup_keep_hourly", Number(0..=u32::MAX as u64)),
+    ("backup_keep_daily", Number(0..=u32::MAX as u64)),
+    ("backup_keep_weekly", Number(0..=u32::MAX as u64)),
+    ("backup_keep_monthly", Number(0..=u32::MAX as u64)),
     ("votes", Truth),
     ("profiling", Truth),
     ("simulator", Truth),
@@ -80,7 +85,8 @@ const SETTINGS: &[(&str, Kind)] = &[
 
 /// Settings that follow from the resource and the pod.
 #[rustfmt::skip]
-const RESERVED: [&str; 29] = [
+const RESERVED: [&str; 32] = [
+    "backup", "backup_key_file", "backup_instance_credentials",
     "single_listen_extra", "token_file", "tls_client_cert_required", "sentinel_listen",
     "name", "data_dir", "fsync", "zone", "weight", "resp_listen", "http_listen", "peer_listen",
     "resp_advertise", "http_advertise", "peer_advertise", "moved_from", "seeds",
