@@ -193,7 +193,7 @@ impl Bucket {
             )
         };
         let arguments = arguments.into_iter().take_while(|_| !has_failed.get());
-        let requests = stream::iter(arguments.enumerate().map(|it| ask(it)));
+        let requests = stream::iter(arguments.enumerate().map(ask));
         let outcomes = requests.buffer_unordered(REQUESTS_MAX);
         let outcomes: BTreeMap<_, _> = self.runtime.block_on(outcomes.collect());
         outcomes.into_values().collect()
