@@ -223,7 +223,10 @@ impl Part {
         let (_, page) = &mut self.pages[member];
         page.records.extend(read::records_of(reply.records)?);
         page.records.sort_by(|a, b| a.key.cmp(&b.key));
-        planted!(DeltaOfOneMember => if member > 0 && self.query.since.is_some() && !self.frontier.positions.contains_key(&node) {
+        planted!(DeltaOfOneMember => if member > 0
+            && self.query.since.is_some()
+            && !self.frontier.positions.contains_key(&node)
+        {
             page.records.clear();
         });
         page.end = page.end.take().into_iter().chain(reply.end).min();

@@ -133,8 +133,8 @@ pub trait Cuts {
     /// A partition's records behind a key. `None` if the cut can no longer be read.
     fn page(&self, token: &str, after: Option<Bytes>) -> Result<Option<Page>>;
 
-    /// For a cut that tracks changes, a page for each of the first queries, or `None` if the changes
-    /// are unknown. Empty if the cut can no longer be read.
+    /// For a cut that tracks changes, a page for each of the first queries, or `None` if the
+    /// changes are unknown. Empty if the cut can no longer be read.
     fn changes(&self, queries: &[Query]) -> Result<Vec<Option<ChangePage>>>;
 
     /// Ends a cut. If that fails, the cut ends by itself.

@@ -116,7 +116,8 @@ impl Pin {
             return Some(listed.keys.clone());
         }
         let from = self.start_of(partition, since.position)?;
-        let settled = planted!(DeltaSinceWatermark => self.ledger.partition(partition).settled, else since.settled);
+        let settled = planted!(DeltaSinceWatermark => self.ledger.partition(partition).settled,
+            else since.settled);
         let mut keys = Vec::from_iter(self.flushed_keys(partition, from.0, settled)?);
         keys.extend(
             self.entries_from(partition, from)

@@ -306,7 +306,10 @@ fn a_chain_of_format_2_is_read() {
             .run(&contents, &target, &store, &|| Ok(()))
             .unwrap();
         assert_eq!(content(&target).len(), keys);
-        assert_eq!(target.ask(Some(0), "GET greeting").text(), greeting);
+        assert_eq!(
+            target.ask(Some(0), "GET greeting"),
+            Reply::Text(greeting.into())
+        );
         assert_eq!(target.ask(Some(0), "HLEN h"), Reply::Integer(fields));
     }
 }
