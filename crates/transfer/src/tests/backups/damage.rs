@@ -308,7 +308,7 @@ fn a_chain_of_format_2_is_read() {
         assert_eq!(content(&target).len(), keys);
         assert_eq!(
             target.ask(Some(0), "GET greeting"),
-            Reply::Text(greeting.into())
+            Reply::Bulk(greeting.into())
         );
         assert_eq!(target.ask(Some(0), "HLEN h"), Reply::Integer(fields));
     }
