@@ -32,7 +32,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from harness import CLUSTER_OFFSET, PASSWORD, Client, Node, ReplyError, start_cluster, wait
+from harness import CLUSTER_OFFSET, HTTP_OFFSET, PASSWORD, PEER_OFFSET, Client, Node, ReplyError, start_cluster, wait
 
 BUCKET = "s3://bucket/mds"
 ACCOUNTS = 400
@@ -260,15 +260,25 @@ class Scenarios:
 
     def deltas(self) -> None:
         chain, base, count = self.home / "chain", self.home / "base", self.args.count or 86_400
-        with self.cluster(1) as [node]:
+        with contextlib.ExitStack() as stack:
+            # With few partitions, the deltas of a day take minutes. With seeds, a node waits for `init`.
+            offsets = {"seeds": PEER_OFFSET, "peer-listen": PEER_OFFSET}
+            offsets |= {"http-listen": HTTP_OFFSET, "resp-listen": CLUSTER_OFFSET}
+            options = [f"--{name}=127.0.0.1:{self.args.port + it}" for name, it in offsets.items()]
+            node = Node(self.args.binary, self.home, self.args.port, [*options, "--requirepass", PASSWORD])
+            stack.callback(node.stop)
+            wait("the node listens", lambda: node.get("/v1/status"))
+            node.cli("init", "--nodes=1", "--n=1", "--r=1", "--w=1", "--partitions=4")
+            node.await_write()
             fill(node.port, range(300_000))
             command = [str(node.binary), "backup", "follow", str(chain), "--every-ms", "0"]
             with subprocess.Popen(command, env=node.environment) as follower:
                 client = Client(node.port)
                 # One file in sixteen is a merge.
                 while sum(len(names) for _, _, names in os.walk(chain / "deltas")) < count * 16 / 15:
-                    for number in random.sample(range(300_000), 5000):
+                    for number in random.sample(range(300_000), 10_000):
                         client.pipeline([("SET", f"key:{number:012}", random.randbytes(50).hex())])
+                        time.sleep(0.0003)
                 caught_up(node)
                 follower.terminate()
             node.cli("backup", "create", str(base))

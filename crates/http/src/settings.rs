@@ -47,7 +47,7 @@ impl Default for Settings {
             info: MemberInfo::default(),
             single_addr: None,
             serves_tls: false,
-            sentinel_name: None,
+            sentinel_name: Some("mymaster".to_owned()),
             seeds: Vec::new(),
             further_names: Vec::new(),
             request_timeout_ms: 2_000,

@@ -228,7 +228,7 @@ impl Pin {
         self.shared.check_sound()?;
         let mut ahead = VecDeque::new();
         let read = |(at, key): (usize, &Bytes)| {
-            let entry = self.entry(key);
+            let entry = self.entry(key).filter(|it| it.partition == partition);
             if entry.is_none() && ahead.is_empty() {
                 ahead = self.sweep_engine(partition, &keys[at..], limit)?;
             }

@@ -8,6 +8,7 @@ const LOGIN: [&str; 5] = ["user", "password-file", "ca", "cert", "cert-key"];
 const COMMANDS: &[(&str, &str, &[&str])] = &[
     ("start", "", &["password-file"]),
     ("token", "", &[]),
+    ("haproxy", "", &LOGIN),
     ("serve", "", &[]),
     ("init", "", &LOGIN),
     ("healthcheck", "", &["ca"]),
@@ -64,6 +65,9 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
     ("import abort", "", &LOGIN),
     ("export", "f", &LOGIN),
     ("backup create", "d", &LOGIN),
+    ("backup follow", "d", &LOGIN),
+    ("backup forget", "d", &LOGIN),
+    ("backup history", "d k", &[]),
     ("backup list", "d", &[]),
     ("backup verify", "d", &[]),
     ("backup cat", "d k", &[]),
