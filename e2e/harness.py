@@ -149,11 +149,13 @@ class Node:
     def descriptors(self) -> int:
         return len(os.listdir(f"/proc/{self.process.pid}/fd"))
 
-    def file_sizes(self) -> list[int]:
-        """The bytes that each file of the data directory takes on the disk."""
+    def file_sizes(self, without_epochs: range = range(0)) -> list[int]:
+        """The bytes that each file of the data directory takes on the disk, except the index of these epochs."""
         sizes = []
         for folder, _, names in os.walk(self.directory):
             for name in names:
+                if name.endswith(".run") and int(name.partition("-")[0]) in without_epochs:
+                    continue
                 with contextlib.suppress(FileNotFoundError):
                     sizes.append(Path(folder, name).stat().st_blocks * 512)
         return sizes

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import random
 import signal
 import statistics
@@ -35,6 +36,8 @@ STEP_MS = 100
 PERIODS = 10
 RESTARTED_AFTER = (1, 2, 3, PERIODS)
 GROWTH_MAX = 1.3
+#: The limit of the nodes.
+KEPT_EPOCHS_MAX = 768
 LONG_RUN_EPOCHS = 10_000
 SAMPLE_EVERY_S = 0.5
 MIB = 1 << 20
@@ -153,6 +156,7 @@ REMOVALS = (("HDEL", "hash"), ("SREM", "set"), ("ZREM", "zset"))
 class Soak:
     def __init__(self, nodes: list[Node], backups: Path, load: Load) -> None:
         self.nodes, self.backups, self.load = nodes, backups, load
+        self.backup_epochs: list[int] = []
 
     def epoch(self) -> int:
         return int(self.nodes[0].get("/v1/epochs?limit=1")["epoch"])
@@ -176,12 +180,22 @@ class Soak:
         with contextlib.ExitStack() as stack:
             self.load.fill(*self.clients(self.nodes[0], stack))
 
+    def kept_for_backups(self) -> range:
+        """The epochs whose index an increment may need. The first period has none, so their files are not counted."""
+        if not self.backup_epochs:
+            return range(0)
+        now = self.epoch()
+        longest = max(later - it for it, later in itertools.pairwise([*self.backup_epochs, now]))
+        collected = now - 4
+        return range(collected - min(longest * 5 // 4 + 10, KEPT_EPOCHS_MAX), collected)
+
     def sample(self) -> dict[Figure, float]:
         """Of each figure, that of the worst node."""
         health = self.nodes[0].get("/v1/health")
         if health["level"] != "well":
             sys.exit(f"FAILED: status warns in epoch {self.epoch()}: {health['summary']}")
-        sizes = [node.file_sizes() for node in self.nodes]
+        kept = self.kept_for_backups()
+        sizes = [node.file_sizes(kept) for node in self.nodes]
         return {
             DISK: max(map(sum, sizes)) / MIB,
             MEMORY: max(node.memory_bytes() for node in self.nodes) / MIB,
@@ -221,6 +235,7 @@ class Soak:
         self.serve(node, first + epochs // 2)
         figures = self.serve(node, first + epochs)
         node.cli("backup", "create", str(self.backups), "--keep", "2")
+        self.backup_epochs.append(self.epoch())
         node.cli("backup", "verify", str(self.backups))
         return {**figures, START: self.restart()} if number in RESTARTED_AFTER else figures
 

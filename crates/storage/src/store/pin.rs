@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use mds_protocol::sequence::Acceptor;
-use mds_types::{PartitionId, Record, planted};
+use mds_types::{Epoch, PartitionId, Record, planted};
 use parking_lot::Mutex;
 
 pub use self::changes::Since;
@@ -50,6 +50,7 @@ pub struct Pin {
     ledger: Arc<Ledger>,
     acceptors: Acceptors,
     life: Life,
+    lowest_watermark: Epoch,
     listed: Mutex<Option<changes::Listed>>,
 }
 
@@ -128,6 +129,7 @@ impl Store {
             active,
             frozen,
             life,
+            lowest_watermark: shared.ledger.get().settled_everywhere().unwrap_or_default(),
             listed: Mutex::default(),
             engine: early.map_or_else(|| shared.engine.snapshot(), Ok)?,
             ledger: shared.ledger.get(),

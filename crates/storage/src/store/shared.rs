@@ -45,6 +45,7 @@ pub(super) struct Shared {
     pub(super) damaged: Mutex<Option<std::collections::BTreeSet<PartitionId>>>,
     /// Present while the store is being backed up.
     pub(super) tracking: Mutex<Option<super::tracking::Tracking>>,
+    pub(super) demand: Mutex<Option<super::tracking::Demand>>,
     poison: OnceLock<Arc<str>>,
     epoch: AtomicU64,
     counters: [AtomicU64; Counter::COUNT],
@@ -164,6 +165,7 @@ impl Shared {
             chores: Mutex::default(),
             damaged: Mutex::default(),
             tracking: Mutex::default(),
+            demand: Mutex::default(),
             poison: OnceLock::new(),
             epoch: AtomicU64::new(0),
             counters: std::array::from_fn(|_| AtomicU64::new(0)),

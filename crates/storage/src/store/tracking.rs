@@ -25,14 +25,17 @@ use crate::runs::{RunInfo, TRACKING};
 
 const FORMAT: u8 = 1;
 
-/// Rows are kept for this many epochs, and tracking ends so long after the last backup. It is eight
-/// days by default, which is enough for a weekly backup.
+/// Rows are kept for at most this many epochs, and tracking ends so long after the last backup. It
+/// is eight days by default, which is enough for a weekly backup.
 const KEPT_EPOCHS_MAX: u64 = 768;
 
 /// The rows take at most this part of the engine's size, or else [`KEPT_BYTES_MIN`]. With more
 /// changes, a full read costs no more than a read of each changed key.
 const KEPT_PART: u64 = 4;
 const KEPT_BYTES_MIN: u64 = 16 * 1024 * 1024;
+
+/// Enough for the hourly base of a follower, before the first has asked.
+const SPARE_EPOCHS: u64 = 6;
 
 const LIVES_MAX: usize = 8;
 
@@ -93,12 +96,30 @@ impl Tracking {
     }
 }
 
-/// The newest of the collected epochs whose rows do not fit the limits.
-fn newest_excess(runs: &[RunInfo], collected: Epoch, bytes_max: u64) -> Epoch {
+/// What the backups of this life have asked for. A store does not know their locations, so it
+/// learns from their requests how far back the least frequent one reaches.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Demand {
+    /// The lowest watermark at the latest one.
+    latest: Epoch,
+    /// The most epochs that one has reached back.
+    span: u64,
+}
+
+impl Demand {
+    /// No backup needs the rows up to this epoch, even if it is a little late.
+    fn needless(self, collected: Epoch) -> Epoch {
+        let reach = self.span + self.span / 4 + SPARE_EPOCHS;
+        self.latest.min(Epoch(collected.0.saturating_sub(reach)))
+    }
+}
+
+/// The newest of the collected epochs whose rows are needless, or do not fit.
+fn newest_excess(runs: &[RunInfo], [needless, collected]: [Epoch; 2], bytes_max: u64) -> Epoch {
     let (mut kept, mut bytes) = (runs.iter().rev().filter(|it| it.epoch <= collected), 0);
     let excess = kept.find(|it| {
         bytes += it.bytes;
-        bytes > bytes_max || it.epoch.0 + KEPT_EPOCHS_MAX <= collected.0
+        bytes > bytes_max || it.epoch <= needless
     });
     excess.map_or(Epoch(0), |it| it.epoch)
 }
@@ -130,6 +151,13 @@ impl Shared {
             .map_err(|error| self.poison(format!("cannot remove {TRACKING}: {error}")))
     }
 
+    /// Notes a backup at this watermark, which reaches so many epochs back.
+    pub(super) fn note_demand(&self, latest: Epoch, span: u64) {
+        let mut demand = self.demand.lock();
+        let span = demand.map_or(span, |it| it.span.max(span));
+        *demand = Some(Demand { latest, span });
+    }
+
     /// Records that the rows up to an epoch are about to be dropped.
     pub(super) fn give_up_rows(&self, epoch: Epoch) -> Result<(), StoreError> {
         self.change_tracking(|tracking| {
@@ -146,7 +174,17 @@ impl Shared {
         }
         self.change_tracking(|tracking| drop(tracking.take_if(|it| it.until <= collected)))?;
         let bytes_max = KEPT_BYTES_MIN.max(self.engine.disk_bytes() / KEPT_PART);
-        self.give_up_rows(newest_excess(&self.runs.list(), collected, bytes_max))?;
+        let needless = self
+            .demand
+            .lock()
+            .map(|it| it.needless(collected))
+            .unwrap_or_default();
+        let needless = needless.max(Epoch(collected.0.saturating_sub(KEPT_EPOCHS_MAX)));
+        self.give_up_rows(newest_excess(
+            &self.runs.list(),
+            [needless, collected],
+            bytes_max,
+        ))?;
         Ok(self.kept_after().map_or(collected, |it| it.min(collected)))
     }
 }

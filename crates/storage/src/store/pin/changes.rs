@@ -115,6 +115,13 @@ impl Pin {
         if let Some(listed) = &*listed {
             return Some(listed.keys.clone());
         }
+        let span = self
+            .ledger
+            .partition(partition)
+            .settled
+            .0
+            .saturating_sub(since.settled.0);
+        self.shared.note_demand(self.lowest_watermark, span);
         let from = self.start_of(partition, since.position)?;
         let settled = planted!(DeltaSinceWatermark => self.ledger.partition(partition).settled,
             else since.settled);

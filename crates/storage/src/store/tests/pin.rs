@@ -209,3 +209,31 @@ fn changes_are_unknown_in_an_older_copy_of_the_store_and_after_a_wipe() {
     store.hold(&ALL).unwrap();
     assert_eq!(changed(&tracked_pin(&mut store, 1).0, since), None);
 }
+
+#[test]
+fn rows_are_kept_only_as_far_back_as_the_least_frequent_backup_reaches() {
+    let mut store = Bench::new().open();
+    let (mut marks, mut full_reads) = ([tracked_pin(&mut store, 1).1; 2], Vec::new());
+    for epoch in 1..=100 {
+        merge(&mut store, "{p}a", 100 * epoch);
+        flush_all(&mut store);
+        settle_and_collect(&mut store, epoch);
+        store.reader().drop_collected_index().unwrap();
+        for (mark, _) in marks
+            .iter_mut()
+            .zip([1, 20])
+            .filter(|(_, every)| epoch % every == 0)
+        {
+            let (pin, next) = tracked_pin(&mut store, 1);
+            full_reads.extend(
+                changed(&pin, std::mem::replace(mark, next))
+                    .is_none()
+                    .then_some(epoch),
+            );
+        }
+    }
+    assert_eq!(
+        (full_reads, store.reader().stats().run_files),
+        (vec![20], 31)
+    );
+}
