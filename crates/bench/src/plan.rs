@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mds_types::Quorum;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
@@ -118,9 +119,9 @@ pub struct Plan {
     /// The least and the greatest length of a value.
     pub value_bytes: (usize, usize),
     /// Replicas that must answer a read; none: the target's own setting.
-    pub r: Option<u8>,
+    pub r: Option<Quorum>,
     /// Replicas that must have a write on disk; none: the target's own setting.
-    pub w: Option<u8>,
+    pub w: Option<Quorum>,
     /// Fill all keys first.
     pub loads: bool,
     /// How long is sent before what is sent counts.

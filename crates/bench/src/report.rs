@@ -5,7 +5,8 @@
 //! milliseconds with `_ms`, seconds with `_s`; rates are a second. Fields may be added; those that
 //! are there keep their meaning while `format` stays the same.
 
-use serde::Serialize;
+use mds_types::Quorum;
+use serde::{Serialize, Serializer};
 
 use super::processes::Why;
 use super::tally::Connections;
@@ -42,13 +43,22 @@ pub(super) struct PlanBody {
     pub(super) key_bytes: usize,
     pub(super) value_bytes_min: usize,
     pub(super) value_bytes_max: usize,
-    pub(super) read_quorum: Option<u8>,
-    pub(super) write_quorum: Option<u8>,
+    #[serde(serialize_with = "number_or_name")]
+    pub(super) read_quorum: Option<Quorum>,
+    #[serde(serialize_with = "number_or_name")]
+    pub(super) write_quorum: Option<Quorum>,
     pub(super) warmup_s: f64,
     pub(super) seconds: Option<f64>,
     pub(super) requests: Option<u64>,
     pub(super) verify: bool,
     pub(super) seed: u64,
+}
+
+fn number_or_name<S: Serializer>(quorum: &Option<Quorum>, to: S) -> Result<S::Ok, S::Error> {
+    match quorum {
+        Some(Quorum::Count(count)) => count.serialize(to),
+        named => named.map(|it| it.to_string()).serialize(to),
+    }
 }
 
 /// The load phase.

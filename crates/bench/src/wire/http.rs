@@ -5,6 +5,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use mds_types::Quorum;
 
 use crate::plan::Login;
 
@@ -22,8 +23,13 @@ pub(crate) struct Http {
 
 impl Http {
     /// To this host, as this user; with quorums of its own, if it is to choose some.
-    pub(crate) fn new(host: &str, login: Option<&Login>, r: Option<u8>, w: Option<u8>) -> Http {
-        let query = |quorums: &[(&str, Option<u8>)]| {
+    pub(crate) fn new(
+        host: &str,
+        login: Option<&Login>,
+        r: Option<Quorum>,
+        w: Option<Quorum>,
+    ) -> Http {
+        let query = |quorums: &[(&str, Option<Quorum>)]| {
             let chosen = quorums
                 .iter()
                 .filter_map(|(name, quorum)| quorum.map(|quorum| format!("{name}={quorum}")));
@@ -126,13 +132,14 @@ mod tests {
     #[test]
     fn requests_name_key_quorums_and_length() {
         let mut out = Vec::new();
-        Http::new("a:1", None, Some(1), None).get(b"key:1", &mut out);
+        Http::new("a:1", None, Some(Quorum::Count(1)), None).get(b"key:1", &mut out);
         assert_eq!(out, b"GET /v1/kv/key:1?r=1 HTTP/1.1\r\nHost: a:1\r\n\r\n");
         out.clear();
-        Http::new("a:1", None, Some(1), Some(3)).set(b"key:1", 100, &mut out);
+        Http::new("a:1", None, Some(Quorum::Local), Some(Quorum::Each))
+            .set(b"key:1", 100, &mut out);
         assert_eq!(
             out,
-            b"PUT /v1/kv/key:1?w=3 HTTP/1.1\r\nHost: a:1\r\nContent-Length: 100\r\n\r\n"
+            b"PUT /v1/kv/key:1?w=each HTTP/1.1\r\nHost: a:1\r\nContent-Length: 100\r\n\r\n"
         );
         out.clear();
         let login = Login {

@@ -4,6 +4,8 @@
 //! answers, simple strings, errors, numbers, bulk strings and both forms of nil are understood.
 //! Whoever answers anything else is no key-value store.
 
+use mds_types::Quorum;
+
 use crate::plan::Login;
 
 use super::{Answer, Kind, Parsed, Strange, decimal, put_decimal};
@@ -25,8 +27,8 @@ impl Resp {
     pub(crate) fn new(
         key_bytes: usize,
         login: Option<&Login>,
-        r: Option<u8>,
-        w: Option<u8>,
+        r: Option<Quorum>,
+        w: Option<Quorum>,
     ) -> Resp {
         let mut words = vec!["MDS.CONSISTENCY".to_owned()];
         for (name, quorum) in [("R", r), ("W", w)] {
@@ -156,7 +158,7 @@ mod tests {
             user: "shop".to_owned(),
             password: "secret".to_owned(),
         };
-        let resp = Resp::new(3, Some(&login), Some(1), Some(3));
+        let resp = Resp::new(3, Some(&login), Some(Quorum::Count(1)), Some(Quorum::Local));
         assert_eq!(resp.greet(&mut out), 2);
         resp.get(b"key", &mut out);
         resp.set(b"key", 12, &mut out);
@@ -174,7 +176,7 @@ mod tests {
             parsed(&out),
             [
                 words("AUTH shop secret"),
-                words("MDS.CONSISTENCY R 1 W 3 SESSION NO"),
+                words("MDS.CONSISTENCY R 1 W local SESSION NO"),
                 words("GET key"),
                 set,
                 words("PING")

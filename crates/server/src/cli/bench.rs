@@ -10,6 +10,7 @@ use mds_bench::{
     Arrivals, Distribution, Login, Named, Pace, Plan, Protocol, Report, Target, Until, Verify,
     Workload, svg, table,
 };
+use mds_types::Quorum;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 use crate::client;
@@ -119,13 +120,13 @@ pub(super) struct BenchArgs {
     /// Value length in bytes, or a range MIN-MAX
     #[arg(long, default_value = "100", value_name = "BYTES")]
     value_bytes: ByteRange,
-    /// Read from exactly this many replicas (R), regardless of what the connection has seen;
-    /// MyDataStore only
-    #[arg(long, value_name = "R", value_parser = clap::value_parser!(u8).range(1..))]
-    read_quorum: Option<u8>,
-    /// Number of replicas that must store a write (W); MyDataStore only
-    #[arg(long, value_name = "W", value_parser = clap::value_parser!(u8).range(1..))]
-    write_quorum: Option<u8>,
+    /// Read from exactly this many replicas (R), or `local` or `each`, regardless of what the
+    /// connection has seen; MyDataStore only
+    #[arg(long, value_name = "R", value_parser = parse_quorum)]
+    read_quorum: Option<Quorum>,
+    /// Number of replicas that must store a write (W), or `local` or `each`; MyDataStore only
+    #[arg(long, value_name = "W", value_parser = parse_quorum)]
+    write_quorum: Option<Quorum>,
     /// Write all keys before measuring
     #[arg(long)]
     load: bool,
@@ -255,6 +256,13 @@ pub(super) fn bench(args: &BenchArgs) -> Result<(), Failure> {
             .map_err(|error| Failure::usage(format!("cannot write {}: {error}", path.display())))?;
     }
     exit_code(&report)
+}
+
+fn parse_quorum(text: &str) -> Result<Quorum, String> {
+    match text.parse()? {
+        Quorum::Count(0) => Err("it must be at least 1".to_owned()),
+        quorum => Ok(quorum),
+    }
 }
 
 fn exit_code(report: &Report) -> Result<(), Failure> {

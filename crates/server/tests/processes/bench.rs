@@ -131,11 +131,15 @@ fn a_cluster_is_loaded_measured_and_verified() {
                 "--verify",
                 "--read-quorum",
                 "2",
+                "--write-quorum",
+                "local",
             ],
         ]
         .concat(),
     );
     assert_clean(&http);
+    assert_eq!(http["plan"]["read_quorum"], 2);
+    assert_eq!(http["plan"]["write_quorum"], "local");
     assert_eq!(http["plan"]["protocol"], "http");
     for report in [&closed, &counted, &open, &http] {
         assert_is_described(report);
