@@ -337,7 +337,26 @@ impl Parser {
     }
 
     /// Reads `?123\r\n` at the present place, whatever its first character is.
+    #[inline]
     fn length(
+        &mut self,
+        input: &[u8],
+        what: &'static str,
+        bad: ProtocolError,
+    ) -> Result<Option<i64>, ProtocolError> {
+        // Nearly all lengths have one or two digits.
+        let (digits, number) = match input[self.at + 1..] {
+            [ones @ b'0'..=b'9', b'\r', b'\n', ..] => (1, ones - b'0'),
+            [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+                (2, (tens - b'0') * 10 + (ones - b'0'))
+            }
+            _ => return self.any_length(input, what, bad),
+        };
+        self.at += 1 + digits + 2;
+        Ok(Some(number.into()))
+    }
+
+    fn any_length(
         &mut self,
         input: &[u8],
         what: &'static str,

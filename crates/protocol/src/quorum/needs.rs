@@ -91,13 +91,17 @@ impl Need {
     /// count.
     #[inline]
     fn unmet_part(&self, replicas: ReplicaSet) -> Option<Need> {
-        let is_short = |it: &Need| it.got(replicas) < it.needed;
-        if self.regions != 0
-            && let Some(region) = self.regions().find(is_short)
-        {
-            return Some(region);
+        let count = || Some(*self).filter(|it| it.got(replicas) < it.needed);
+        self.unmet_region(replicas).or_else(count)
+    }
+
+    #[inline]
+    fn unmet_region(&self, replicas: ReplicaSet) -> Option<Need> {
+        #[cold]
+        fn search(need: Need, replicas: ReplicaSet) -> Option<Need> {
+            need.regions().find(|it| it.got(replicas) < it.needed)
         }
-        Some(*self).filter(is_short)
+        (self.regions != 0).then(|| search(*self, replicas))?
     }
 
     /// Whether `replica` brings `replicas` closer to this need.
@@ -113,7 +117,7 @@ impl Need {
 
     #[inline]
     fn is_met_by(&self, replicas: ReplicaSet) -> bool {
-        self.unmet_part(replicas).is_none()
+        self.got(replicas) >= self.needed && self.unmet_region(replicas).is_none()
     }
 }
 
@@ -158,6 +162,7 @@ impl Needs {
     }
 
     /// Whether these replicas are a quorum in each ring.
+    #[inline]
     pub fn are_met_by(&self, replicas: ReplicaSet) -> bool {
         self.current.is_met_by(replicas) && self.next.is_met_by(replicas)
     }
@@ -170,6 +175,7 @@ impl Needs {
     }
 
     /// The first ring in which these replicas are no quorum.
+    #[inline]
     pub fn unmet_by(&self, replicas: ReplicaSet) -> Option<Shortfall> {
         if !self.current.is_met_by(replicas) {
             Some(self.short(RingSide::Current, replicas))

@@ -116,9 +116,13 @@ pub(super) fn moved(call: &mut Call<'_>, spec: &Spec) -> Option<Cow<'static, str
     if placement.partition_count() == 0 {
         return None;
     }
+    let own_bits = call.shared.map.own_bits(&placement, me);
+    // A node that comes first for all keys, as a single one does, learns nothing from them.
+    if is_serving && own_bits == 0.0 && matches!(call.conn.routing, Routing::Watched { .. }) {
+        return None;
+    }
     let slot = slot_of(call.arg(1));
     let partition = partition_of_slot(slot, placement.partition_count());
-    let own_bits = call.shared.map.own_bits(&placement, me);
     call.conn.routing.note(partition, &placement, me, own_bits);
     // Among others some libraries do not follow it.
     if !call.conn.is_alone() {
