@@ -1,7 +1,7 @@
 //! Sorting by keys that lie scattered in memory.
 
 /// Sorts by key. Keys tend to begin alike, so it sorts by a copy of the eight bytes after their
-/// common prefix, and compares whole keys only where those are equal.
+/// common prefix, and compares whole keys only where those are equal. The sort is stable.
 pub fn sort_by_key_bytes<T>(items: &mut [T], key_of: impl Fn(&T) -> &[u8]) {
     let [first, _, ..] = &*items else { return };
     let mut common = key_of(first);
@@ -17,6 +17,6 @@ pub fn sort_by_key_bytes<T>(items: &mut [T], key_of: impl Fn(&T) -> &[u8]) {
     };
     items.sort_by_cached_key(head);
     for alike in items.chunk_by_mut(|a, b| head(a) == head(b)) {
-        alike.sort_unstable_by(|a, b| key_of(a).cmp(key_of(b)));
+        alike.sort_by(|a, b| key_of(a).cmp(key_of(b)));
     }
 }

@@ -141,17 +141,14 @@ fn answer_part(
         None => Some(pin.get_all(place, &part.keys, *limit)?),
     };
     let (is_unknown, page) = (page.is_none(), page.unwrap_or_default());
-    let (records, keys) = (encode(&page.records), page.records.iter().map(|it| &it.key));
+    let records = encode(&page.records);
     limit.records = limit.records.saturating_sub(page.records.len());
     limit.bytes = limit.bytes.saturating_sub(records.len());
     Ok(PartReply {
         records,
         settled: pin.ledger().partition(partition).settled.0,
         position: pin.position(partition).into(),
-        pending_keys: keys
-            .filter(|key| pin.is_pending(&pending, key))
-            .cloned()
-            .collect(),
+        pending_keys: pin.pending_keys(&pending, &page),
         end: page.end,
         is_unknown,
     })

@@ -12,6 +12,7 @@
 
 mod changes;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
@@ -51,7 +52,7 @@ pub struct Pin {
     acceptors: Acceptors,
     life: Life,
     lowest_watermark: Epoch,
-    listed: Mutex<Option<changes::Listed>>,
+    listed: Mutex<Option<Arc<changes::Listed>>>,
 }
 
 /// Keeps the table that was active at the last pin for a few seconds, even if it is flushed. A
@@ -223,14 +224,28 @@ impl Pin {
     /// As there.
     pub fn get(
         &self,
+        place: (PartitionId, &[u16]),
+        keys: &[Bytes],
+        limit: PageLimit,
+    ) -> Result<PinnedPage, StoreError> {
+        self.get_knowing(&[], place, keys, limit)
+    }
+
+    /// As [`Pin::get`]. `known` has the entries of some keys, in order, which saves their lookups.
+    fn get_knowing(
+        &self,
+        known: &[Entry],
         (partition, pending): (PartitionId, &[u16]),
         keys: &[Bytes],
         limit: PageLimit,
     ) -> Result<PinnedPage, StoreError> {
         self.shared.check_sound()?;
-        let mut ahead = VecDeque::new();
+        let (mut known, mut ahead) = (known.iter().peekable(), VecDeque::new());
+        let mut batches = Vec::from_iter(self.pending(pending));
         let read = |(at, key): (usize, &Bytes)| {
-            let entry = self.entry(key).filter(|it| it.partition == partition);
+            let entry = known.next_if(|it| it.key() == key).map(Cow::Borrowed);
+            let entry = entry.or_else(|| self.entry(key).map(Cow::Owned));
+            let entry = entry.filter(|it| it.partition == partition);
             if entry.is_none() && ahead.is_empty() {
                 ahead = self.sweep_engine(partition, &keys[at..], limit)?;
             }
@@ -240,9 +255,9 @@ impl Pin {
                     .map(|it| self.shared.decode_engine(key, it))
                     .transpose()?,
             };
-            for batch in self.pending(pending) {
-                if let Ok(index) = batch.binary_search_by(|it| it.key.cmp(key)) {
-                    record = newer(record, &batch[index]);
+            for batch in &mut batches {
+                if let Some(pending) = seek(batch, key) {
+                    record = newer(record, pending);
                 }
             }
             Ok((key.clone(), record))
@@ -287,7 +302,7 @@ impl Pin {
         active.or_else(|| self.frozen.iter().rev().find_map(|it| it.get(key).cloned()))
     }
 
-    /// The entries that were put from a segment and a put on, those of the newest table first.
+    /// The newest entry of each key that was put from a segment and a put on, in key order.
     fn entries_from(&self, partition: PartitionId, (segment, put): (u64, u32)) -> Vec<Entry> {
         let mut entries = Vec::new();
         for frozen in [None].into_iter().chain(self.frozen.iter().rev().map(Some)) {
@@ -306,12 +321,16 @@ impl Pin {
             }
             indexes.sort_unstable();
             indexes.dedup();
+            entries.reserve(indexes.len());
             for indexes in indexes.chunks(ENTRIES_AT_A_TIME) {
                 self.with_table(frozen, |table| {
-                    entries.extend(indexes.iter().map(|it| table.entry_in(view, *it)));
+                    entries.extend(table.entries_in(view, indexes));
                 });
             }
         }
+        // The sort is stable, so the entry of the newest table stays the first of its key.
+        crate::sort_by_key_bytes(&mut entries, Entry::key);
+        entries.dedup_by(|a, b| a.key() == b.key());
         entries
     }
 
@@ -319,13 +338,7 @@ impl Pin {
         let Some(sorted) = self.partitions.get(&partition) else {
             return &[];
         };
-        sorted.get_or_init(|| {
-            let mut entries = self.entries_from(partition, (0, 0));
-            // The sort is stable, so the newest entry of a key stays the first.
-            entries.sort_by(|a, b| a.key().cmp(b.key()));
-            entries.dedup_by(|a, b| a.key() == b.key());
-            entries
-        })
+        sorted.get_or_init(|| self.entries_from(partition, (0, 0)))
     }
 
     /// The records of the pending batch of each of these slots.
@@ -366,6 +379,15 @@ impl Pin {
         }
         Ok(values)
     }
+}
+
+/// Moves sorted records on to a key, and returns its record if they have one.
+fn seek<'a>(records: &mut &'a [Record], key: &Bytes) -> Option<&'a Record> {
+    if records.first()?.key > key {
+        return None;
+    }
+    *records = &records[records.partition_point(|it| it.key < key)..];
+    records.first().filter(|it| it.key == key)
 }
 
 fn newer(stored: Option<Record>, pending: &Record) -> Option<Record> {

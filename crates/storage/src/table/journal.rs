@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 
+use mds_disk::prefetch;
 use mds_types::PartitionId;
 use parking_lot::Mutex;
 
@@ -92,12 +93,25 @@ impl Table {
     /// The entry that a key had at the instant of one of this table's views.
     pub(crate) fn get_in(&self, view: &View, key: &[u8]) -> Option<Entry> {
         let index = self.find(self.hashing.of(key), key);
-        Some(self.entry_in(Some(view), index.filter(|it| *it < view.entries)?))
+        let index = index.filter(|it| *it < view.entries)?;
+        self.entries_in(Some(view), &[index]).next()
     }
 
-    pub(crate) fn entry_in(&self, view: Option<&View>, index: u32) -> Entry {
-        let replaced = view.and_then(|it| it.replaced.lock().get(&index).cloned());
-        replaced.unwrap_or_else(|| self.entries[index as usize].clone())
+    /// The entries with these indexes, as of a view or of now. It prefetches their keys.
+    pub(crate) fn entries_in(
+        &self,
+        view: Option<&View>,
+        indexes: &[u32],
+    ) -> impl Iterator<Item = Entry> {
+        let present = |index: &u32| &self.entries[*index as usize];
+        indexes.iter().map(present).for_each(prefetch);
+        let replaced = view.map(|it| it.replaced.lock());
+        indexes.iter().map(move |index| {
+            let replaced = replaced.as_ref().and_then(|it| it.get(index));
+            let entry = replaced.unwrap_or_else(|| present(index));
+            prefetch(entry.key());
+            entry.clone()
+        })
     }
 
     /// The puts of a partition from the one with the number `first` on, up to a view or the end.

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_disk::prefetch;
 use mds_types::changes::{Position, absent};
 use mds_types::{Epoch, PartitionId, planted};
 
@@ -36,7 +37,10 @@ pub struct Since {
 /// The changed keys of the partition that is being read, in order.
 pub(super) struct Listed {
     of: (PartitionId, Since),
-    keys: Arc<[Bytes]>,
+    /// Those in the tables.
+    entries: Vec<Entry>,
+    /// Those of flushed segments. The tables may have them too.
+    flushed: Vec<Bytes>,
 }
 
 impl Pin {
@@ -63,12 +67,16 @@ impl Pin {
         (after, keys): (Option<&[u8]>, &[Bytes]),
         limit: PageLimit,
     ) -> Result<Option<PinnedPage>, StoreError> {
-        let Some(changed) = self.changed_keys(partition, since) else {
+        let Some(listed) = self.listed(partition, since) else {
             return Ok(None);
         };
-        let is_before = |key: &Bytes| after.is_some_and(|after| key <= after);
-        let changed = changed[changed.partition_point(is_before)..].iter();
-        let mut wanted = Vec::from_iter(changed.take(limit.records).cloned());
+        let is_before = |key: &[u8]| after.is_some_and(|after| key <= after);
+        let entries = &listed.entries[listed.entries.partition_point(|it| is_before(it.key()))..];
+        let flushed = &listed.flushed[listed.flushed.partition_point(|it| is_before(it))..];
+        let entries = &entries[..entries.len().min(limit.records)];
+        entries.iter().for_each(|it| prefetch(&it.encoded[..]));
+        let mut wanted = Vec::from_iter(entries.iter().map(Entry::key_bytes));
+        wanted.extend(flushed.iter().take(limit.records).cloned());
         let pending_keys = self.pending(pending).flatten().map(|it| &it.key);
         let others = pending_keys
             .filter(|_| !planted!(DeltaLacksPending))
@@ -76,7 +84,8 @@ impl Pin {
         wanted.extend(others.filter(|it| !is_before(it)).cloned());
         wanted.sort();
         wanted.dedup();
-        self.get_all((partition, pending), &wanted, limit).map(Some)
+        let page = self.get_knowing(entries, (partition, pending), &wanted, limit)?;
+        Ok(Some(with_absent(page, &wanted)))
     }
 
     /// As [`Pin::get`], but a key without a record is in the page too, as [`absent`].
@@ -89,31 +98,21 @@ impl Pin {
         keys: &[Bytes],
         limit: PageLimit,
     ) -> Result<PinnedPage, StoreError> {
-        let PinnedPage { records, end } = self.get(place, keys, limit)?;
-        let mut found = records.into_iter().peekable();
-        let read = keys
-            .iter()
-            .take_while(|key| end.as_ref().is_none_or(|end| *key <= end));
-        let record = |key: &Bytes| {
-            found
-                .next_if(|it| it.key == key)
-                .unwrap_or_else(|| absent(key.clone()))
-        };
-        let records = read.map(record).collect();
-        Ok(PinnedPage { records, end })
+        Ok(with_absent(self.get(place, keys, limit)?, keys))
     }
 
-    /// Whether the pending batch of one of these slots writes a key.
-    pub fn is_pending(&self, slots: &[u16], key: &Bytes) -> bool {
-        let mut batches = self.pending(slots);
-        batches.any(|batch| batch.binary_search_by(|it| it.key.cmp(key)).is_ok())
+    /// The keys of a page that the pending batch of one of these slots writes.
+    pub fn pending_keys(&self, slots: &[u16], page: &PinnedPage) -> Vec<Bytes> {
+        let is_in_page = |key: &&Bytes| page.records.binary_search_by(|it| it.key.cmp(key)).is_ok();
+        let keys = self.pending(slots).flatten().map(|it| &it.key);
+        keys.filter(is_in_page).cloned().collect()
     }
 
-    fn changed_keys(&self, partition: PartitionId, since: Since) -> Option<Arc<[Bytes]>> {
+    fn listed(&self, partition: PartitionId, since: Since) -> Option<Arc<Listed>> {
         let (mut listed, of) = (self.listed.lock(), (partition, since));
         listed.take_if(|it| it.of != of);
-        if let Some(listed) = &*listed {
-            return Some(listed.keys.clone());
+        if listed.is_some() {
+            return listed.clone();
         }
         let span = self
             .ledger
@@ -125,23 +124,14 @@ impl Pin {
         let from = self.start_of(partition, since.position)?;
         let settled = planted!(DeltaSinceWatermark => self.ledger.partition(partition).settled,
             else since.settled);
-        let mut keys = Vec::from_iter(self.flushed_keys(partition, from.0, settled)?);
-        keys.extend(
-            self.entries_from(partition, from)
-                .iter()
-                .map(Entry::key_bytes),
-        );
-        crate::sort_by_key_bytes(&mut keys, |key| key);
-        keys.dedup();
-        Some(
-            listed
-                .insert(Listed {
-                    of,
-                    keys: keys.into(),
-                })
-                .keys
-                .clone(),
-        )
+        let flushed = Vec::from_iter(self.flushed_keys(partition, from.0, settled)?);
+        let entries = self.entries_from(partition, from);
+        *listed = Some(Arc::new(Listed {
+            of,
+            entries,
+            flushed,
+        }));
+        listed.clone()
     }
 
     /// The segment and the put at which the changes begin.
@@ -212,4 +202,20 @@ impl Pin {
         // A file may have been dropped meanwhile.
         has_all_rows().map(|()| keys)
     }
+}
+
+/// Adds the keys of a page's range that have no record.
+fn with_absent(PinnedPage { records, end }: PinnedPage, keys: &[Bytes]) -> PinnedPage {
+    let read = keys.partition_point(|key| end.as_ref().is_none_or(|end| key <= end));
+    if records.len() == read {
+        return PinnedPage { records, end };
+    }
+    let mut found = records.into_iter().peekable();
+    let record = |key: &Bytes| {
+        found
+            .next_if(|it| it.key == key)
+            .unwrap_or_else(|| absent(key.clone()))
+    };
+    let records = keys[..read].iter().map(record).collect();
+    PinnedPage { records, end }
 }
