@@ -15,11 +15,10 @@ use std::sync::Arc;
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::rejection::ExtensionRejection;
-use axum::extract::{Extension, FromRequestParts, Request, State};
+use axum::extract::{Extension, FromRequestParts, Request};
 use axum::http::header::{AUTHORIZATION, HeaderValue};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
-use axum::middleware::Next;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -30,10 +29,11 @@ use mds_runtime::{PROTECTED, users_of};
 use tokio::sync::oneshot;
 
 use super::keyspace::Keyspace;
+use super::middleware::Next;
 use super::query::Query;
 use super::reply::{Handled, Refusal};
 use super::server::Peer;
-use super::{App, Shared, commands, followers, key};
+use super::{App, commands, followers, key};
 
 const REVOKED: &str = "nothing was done: the permission was revoked while the body was sent";
 
@@ -74,7 +74,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Asker {
 }
 
 /// Refuses what whoever asks may not do.
-pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) -> Handled {
+pub(super) async fn guard(app: &Arc<App>, mut request: Request, next: impl Next) -> Handled {
     if is_public(request.uri().path()) {
         return Ok(next.run(request).await);
     }
@@ -85,7 +85,7 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
     if peer.is_some_and(is_refused) {
         return Err(Refusal::new(StatusCode::FORBIDDEN, PROTECTED));
     }
-    let user = who(&app, request.headers(), peer).await?;
+    let user = who(app, request.headers(), peer).await?;
     check(&user, asked.as_ref())?;
     let is_administrative = asked.as_ref().is_some_and(is_administrative);
     let (method, path) = (request.method(), request.uri().path());
@@ -106,16 +106,16 @@ pub(super) async fn guard(State(app): Shared, mut request: Request, next: Next) 
 /// Runs a request that was allowed when its head arrived. The client decides how long the body
 /// takes, so the permission is checked again at its end.
 async fn run_while_allowed(
-    app: Arc<App>,
+    app: &Arc<App>,
     asker: Asker,
     asked: Option<Asked>,
     request: Request,
-    next: Next,
+    next: impl Next,
 ) -> Handled {
     if request.body().is_end_stream() {
         return Ok(next.run(request).await);
     }
-    let (revoked, mut was_revoked) = oneshot::channel();
+    let ((revoked, mut was_revoked), app) = (oneshot::channel(), app.clone());
     let at_end = stream::once(async move {
         let is_allowed = asker
             .now(&app)

@@ -69,6 +69,7 @@ mod kv;
 pub mod limits;
 mod load;
 mod metrics;
+mod middleware;
 mod names;
 mod original;
 pub mod page;
@@ -99,7 +100,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::routing::{get, post, put};
 use bytes::Bytes;
 use mds_commands::{OUT_OF_SPACE, Reply};
@@ -290,11 +291,7 @@ pub fn router(app: Arc<App>) -> Router {
         .merge(page)
         .fallback(reply::no_such_path)
         .method_not_allowed_fallback(reply::no_such_method)
-        .layer(from_fn(unsupported::refuse))
-        .layer(from_fn_with_state(app.clone(), access::guard))
-        .layer(from_fn_with_state(app.clone(), site::guard))
-        .layer(from_fn(unread::read))
-        .layer(from_fn_with_state(app.clone(), metrics::measure))
+        .layer(from_fn_with_state(app.clone(), middleware::run))
         .with_state(app)
 }
 

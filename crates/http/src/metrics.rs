@@ -9,7 +9,6 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
@@ -21,8 +20,9 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-use super::Shared;
+use super::middleware::Next;
 use super::reply::{Handled, Refusal};
+use super::{App, Shared};
 use crate::database::{Database, Reading};
 
 /// The route of a path, as a label: one of these words whatever a client asks for.
@@ -136,7 +136,7 @@ impl Metrics {
 }
 
 /// Counts and times every request.
-pub(super) async fn measure(State(app): Shared, request: Request, next: Next) -> Response {
+pub(super) async fn measure(app: &App, request: Request, next: impl Next) -> Response {
     let route = route_label(request.uri().path());
     let method = method_label(request.method());
     let start = Instant::now();

@@ -11,15 +11,15 @@
 //! What it does not do: let pages of chosen sites in. Nothing here answers with
 //! `Access-Control-...`.
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::header::{
     ACCEPT_LANGUAGE, HOST, HeaderName, ORIGIN, USER_AGENT, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use super::Shared;
+use super::App;
+use super::middleware::Next;
 use super::names::Names;
 use super::reply::Refusal;
 
@@ -77,7 +77,7 @@ enum Objection {
 }
 
 /// Refuses what pages of other sites ask for, and has browsers keep answers from them.
-pub(super) async fn guard(State(app): Shared, request: Request, next: Next) -> Response {
+pub(super) async fn guard(app: &App, request: Request, next: impl Next) -> Response {
     let effect = Effect::of(request.method(), request.uri());
     let hosts = hosts(request.uri(), request.headers());
     match judge(effect, &hosts, request.headers(), &app.names) {

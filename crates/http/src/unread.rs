@@ -11,11 +11,12 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::header::EXPECT;
-use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio::sync::oneshot;
+
+use super::middleware::Next;
 
 /// A body is read up to this length for the sake of its connection.
 const BYTES_MAX: usize = 64 * 1024;
@@ -60,7 +61,7 @@ impl Drop for Lent {
 }
 
 /// Answers a request, and reads its body if nobody has.
-pub(super) async fn read(request: Request, next: Next) -> Response {
+pub(super) async fn read(request: Request, next: impl Next) -> Response {
     let length = request.body().size_hint().upper();
     let is_short = length.is_none_or(|length| length <= BYTES_MAX as u64);
     // Who waits for a word has not sent it yet.

@@ -7,14 +7,14 @@
 use axum::extract::Request;
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use axum::middleware::Next;
 
 use super::kv::KEY_PATH;
+use super::middleware::Next;
 use super::reply::{Handled, Refusal};
 use super::site::Effect;
 
 /// Refuses writes with headers that would have to change what they mean.
-pub(super) async fn refuse(request: Request, next: Next) -> Handled {
+pub(super) async fn refuse(request: Request, next: impl Next) -> Handled {
     if Effect::of(request.method(), request.uri()) != Effect::Reads
         && let Some((status, why)) = objection(request.headers(), takes_conditions(&request))
     {
