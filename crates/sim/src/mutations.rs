@@ -136,18 +136,15 @@ fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::DroppedRowsUnnoticed
         | Mutation::MinorityKeyClosed
         | Mutation::GreatestForgotten
+        | Mutation::DeltaLacksPending
+        | Mutation::PendingKeyClosed
+        | Mutation::DeltaIgnoresFlush
         | Mutation::PositionWithoutMember
         | Mutation::PositionBeforeStore => Settings {
             votes: Some(true),
             has_followers: true,
             ..Settings::default()
         },
-        Mutation::DeltaLacksPending | Mutation::PendingKeyClosed | Mutation::DeltaIgnoresFlush => {
-            Settings {
-                has_followers: true,
-                ..Settings::resp()
-            }
-        }
         Mutation::LocalCountsAnyRegion | Mutation::LocalReadUnrepaired => {
             Settings::default().in_regions(RegionTrial::RandomFaults)
         }
@@ -252,7 +249,7 @@ impl Hunter {
     }
 }
 
-/// The bugs that only the simulator catches, each with a seed that does.
+/// Bugs that the simulator catches, each with a seed that does.
 pub struct Recorded(Vec<(Mutation, Option<u64>)>);
 
 impl Recorded {
@@ -297,7 +294,7 @@ impl fmt::Display for Recorded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "# The planted bugs without a targeted test, each with a seed that catches it."
+            "# Planted bugs, each with a seed that catches it. All without a targeted test are here."
         )?;
         writeln!(
             f,

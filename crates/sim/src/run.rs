@@ -27,7 +27,7 @@ use crate::faults::{
 use crate::node::Process;
 use crate::oracle::Violation;
 use crate::play::{self, Focus, Tape};
-use crate::programs::archive;
+use crate::programs::{archive, stray_writes};
 use crate::random::Random;
 use crate::redis::{self, progress};
 use crate::regions::{self, Layout, RegionTrial};
@@ -577,6 +577,7 @@ pub(crate) fn plan_faults(world: &mut World, drawn: Schedule, settings: &Setting
 pub(crate) fn start_backups(world: &mut World, random: &Random, settings: &Settings) -> bool {
     if settings.has_followers {
         archive::start_followers(world, random);
+        stray_writes::start(world, random);
         return true;
     }
     let is_drawn = random

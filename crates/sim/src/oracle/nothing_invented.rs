@@ -4,6 +4,7 @@ use mds_types::{Collection, Record};
 
 use super::Broken;
 use crate::history::{Ending, History};
+use crate::programs::stray_writes;
 use crate::{counters, lists};
 
 const INVARIANT: &str = "every value was written by a client";
@@ -15,6 +16,7 @@ pub(super) fn check(replicas: &[Vec<Record>], history: &History) -> Vec<Broken> 
             // What the clients of counters and lists are told is looked at by itself.
             let is_other = counters::is_one(&record.key)
                 || lists::is_one(&record.key)
+                || stray_writes::is_one(record)
                 || record.collection() == Some(Collection::Page);
             let Some(value) = record.value().filter(|_| !is_other) else {
                 continue;

@@ -5,6 +5,7 @@
 //!
 //! - [`archive`] runs `backup create`, `prune` and `verify` on a [`location`] that fails.
 //! - [`import`] loads a keyspace, crashes and resumes, while another client tries to write there.
+//! - [`stray_writes`] leaves writes on one replica while deltas are taken.
 //! - [`witness`] writes keys that depend on a replica, and then damages it.
 //!
 //! **Invariant**: only one of these threads runs at a time, and no program reads a real clock. So a
@@ -13,6 +14,7 @@
 pub(crate) mod archive;
 pub(crate) mod import;
 mod location;
+pub(crate) mod stray_writes;
 pub(crate) mod witness;
 
 use std::panic::resume_unwind;
