@@ -294,7 +294,7 @@ impl fmt::Display for Recorded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "# Planted bugs, each with a seed that catches it. All without a targeted test are here."
+            "# Planted bugs, each with a seed that catches it. Those without a test must be here."
         )?;
         writeln!(
             f,
