@@ -18,7 +18,6 @@ import csv
 import json
 import os
 import random
-import shutil
 import signal
 import statistics
 import subprocess
@@ -36,6 +35,8 @@ from harness import CLUSTER_OFFSET, HTTP_OFFSET, PASSWORD, PEER_OFFSET, Client, 
 
 BUCKET = "s3://bucket/mds"
 ACCOUNTS = 400
+SPEED_PAIRS = 15
+SPEED_REST_S = 1.5
 TRANSFER = """
 redis.call('HINCRBY', KEYS[1], ARGV[1], -ARGV[3])
 redis.call('HINCRBY', KEYS[1], ARGV[2], ARGV[3])
@@ -161,10 +162,10 @@ class Scenarios:
         self.args, self.home, self.stack = args, home, stack
 
     @contextlib.contextmanager
-    def cluster(self, count: int, *options: str) -> Iterator[list[Node]]:
-        """Its nodes are killed and deleted at the end."""
+    def cluster(self, count: int, *options: str, shift: int = 0) -> Iterator[list[Node]]:
+        """Its nodes are killed and deleted at the end. `shift` is added to their ports."""
         with tempfile.TemporaryDirectory(dir=self.home) as home, contextlib.ExitStack() as stack:
-            yield start_cluster(self.args.binary, Path(home), self.args.port, count, options, stack)
+            yield start_cluster(self.args.binary, Path(home), self.args.port + shift, count, options, stack)
 
     def minio(self) -> Minio:
         minio = Minio(self.home, self.args.port + 9)
@@ -225,24 +226,34 @@ class Scenarios:
             check(bank.age_s(node, began) == 0, "it has all writes of the outage")
 
     def speed(self) -> None:
+        """Two clusters take the load in turns, so that a drift of the machine's speed affects both alike."""
         for name, offset in [("database 0", 0), ("Cluster port", CLUSTER_OFFSET)]:
-            rounds = []
-            for _ in range(3):
-                place = self.home / "backups"
-                rounds.append([self.rate_and_p99(offset), self.rate_and_p99(offset, "--backup", str(place))])
-                shutil.rmtree(place)
-            rate, p99 = (statistics.median(it[1][at] / it[0][at] for it in rounds) for at in (0, 1))
-            print(f"{name}: throughput {rate:.2f}, p99 {p99:.2f} times; SET/s and ms without and with: {rounds}")
+            with (
+                self.cluster(self.args.nodes) as [plain, *_],
+                self.cluster(self.args.nodes, "--backup", str(self.home / str(offset)), shift=3) as [followed, *_],
+            ):
+                caught_up(followed)
+                runs = []
+                for node in [plain, followed] * SPEED_PAIRS:
+                    # Meanwhile the other cluster finishes the flushes of its run.
+                    time.sleep(SPEED_REST_S)
+                    runs.append(self.rate_and_p99(node.port + offset))
+                caught_up(followed)
+            pairs = list(zip(runs[::2], runs[1::2], strict=True))
+            rates, p99s = (sorted(it[1][at] / it[0][at] for it in pairs) for at in (0, 1))
+            rate, p99 = statistics.median(rates), statistics.median(p99s)
+            check(
+                rate >= 0.9 and p99 <= 1.3,
+                f"{name}: throughput {rate:.2f} ({rates[0]:.2f} to {rates[-1]:.2f}), "
+                f"p99 {p99:.2f} ({p99s[0]:.2f} to {p99s[-1]:.2f}) times",
+            )
 
-    def rate_and_p99(self, offset: int, *options: str) -> tuple[float, float]:
-        with self.cluster(self.args.nodes, *options) as [node, *_]:
-            if options:
-                caught_up(node)
-            load = ["redis-benchmark", "-p", str(node.port + offset), "-a", PASSWORD, "--csv", "-t", "set"]
-            load += ["-r", "100000", "-d", "100", "-n", str(self.args.count or 1_000_000)]
-            # It ends with an error at the first request that fails.
-            [row] = csv.DictReader(subprocess.check_output(load, text=True).splitlines())
-            return float(row["rps"]), float(row["p99_latency_ms"])
+    def rate_and_p99(self, port: int) -> tuple[float, float]:
+        load = ["redis-benchmark", "-p", str(port), "-a", PASSWORD, "--csv", "-t", "set"]
+        load += ["-r", "100000", "-d", "100", "-n", str(self.args.count or 200_000)]
+        # It ends with an error at the first request that fails.
+        [row] = csv.DictReader(subprocess.check_output(load, text=True).splitlines())
+        return float(row["rps"]), float(row["p99_latency_ms"])
 
     def increment(self) -> None:
         for name, offset in [("database 0", 0), ("Cluster port", CLUSTER_OFFSET)]:
@@ -297,7 +308,7 @@ def main() -> None:
     parser.add_argument("scenario", choices=["destroy", "outage", "speed", "increment", "deltas"])
     parser.add_argument("--nodes", type=int, default=1, choices=[1, 3])
     parser.add_argument("--seconds", type=int, help="of the load (40), or of idling and of the outage (600)")
-    parser.add_argument("--count", type=int, help="of the requests (1,000,000) or deltas (86,400)")
+    parser.add_argument("--count", type=int, help="of the requests in a run (200,000) or deltas (86,400)")
     parser.add_argument("--port", type=int, default=16479)
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as home, contextlib.ExitStack() as stack:
