@@ -135,6 +135,13 @@ mod tests {
         Http::new("a:1", None, Some(Quorum::Count(1)), None).get(b"key:1", &mut out);
         assert_eq!(out, b"GET /v1/kv/key:1?r=1 HTTP/1.1\r\nHost: a:1\r\n\r\n");
         out.clear();
+        Http::new("a:1", None, Some(Quorum::Count(1)), Some(Quorum::Count(3)))
+            .set(b"key:1", 100, &mut out);
+        assert_eq!(
+            out,
+            b"PUT /v1/kv/key:1?w=3 HTTP/1.1\r\nHost: a:1\r\nContent-Length: 100\r\n\r\n"
+        );
+        out.clear();
         Http::new("a:1", None, Some(Quorum::Local), Some(Quorum::Each))
             .set(b"key:1", 100, &mut out);
         assert_eq!(

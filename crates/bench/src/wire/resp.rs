@@ -152,13 +152,28 @@ mod tests {
     }
 
     #[test]
+    fn quorums_of_regions_are_sent_by_name() {
+        let mut out = Vec::new();
+        Resp::new(3, None, Some(Quorum::Local), Some(Quorum::Each)).greet(&mut out);
+        assert_eq!(
+            parsed(&out)[0].join(&b' '),
+            b"MDS.CONSISTENCY R local W each SESSION NO"
+        );
+    }
+
+    #[test]
     fn the_server_understands_what_is_sent() {
         let mut out = Vec::new();
         let login = Login {
             user: "shop".to_owned(),
             password: "secret".to_owned(),
         };
-        let resp = Resp::new(3, Some(&login), Some(Quorum::Count(1)), Some(Quorum::Local));
+        let resp = Resp::new(
+            3,
+            Some(&login),
+            Some(Quorum::Count(1)),
+            Some(Quorum::Count(3)),
+        );
         assert_eq!(resp.greet(&mut out), 2);
         resp.get(b"key", &mut out);
         resp.set(b"key", 12, &mut out);
@@ -176,7 +191,7 @@ mod tests {
             parsed(&out),
             [
                 words("AUTH shop secret"),
-                words("MDS.CONSISTENCY R 1 W local SESSION NO"),
+                words("MDS.CONSISTENCY R 1 W 3 SESSION NO"),
                 words("GET key"),
                 set,
                 words("PING")
