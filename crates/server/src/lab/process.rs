@@ -13,6 +13,14 @@ use rustix::process::Signal;
 #[cfg(target_os = "linux")]
 use rustix::process::pidfd_send_signal;
 
+use crate::wait;
+
+/// How long `spawn` waits for the kernel to show the command line of a new process.
+const EXEC_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause between two reads of that command line.
+const EXEC_PAUSE: Duration = Duration::from_millis(1);
+
 /// A process that was running when it was found.
 #[derive(Debug)]
 pub(super) struct Process {
@@ -39,14 +47,15 @@ impl Process {
             pid,
             fd: open(pid)?,
         };
+        (process.has_arguments(arguments) && !process.wait(Duration::ZERO)).then_some(process)
+    }
+
+    fn has_arguments(&self, arguments: &[String]) -> bool {
         // Empty for a process that has ended and is not yet collected by its parent.
-        let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+        let line = std::fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
         let words: Vec<&[u8]> = line.split(|&byte| byte == 0).collect();
-        let found = words.windows(arguments.len()).any(|window| {
-            let mut pairs = window.iter().zip(arguments);
-            pairs.all(|(word, argument)| *word == argument.as_bytes())
-        });
-        (found && !process.wait(Duration::ZERO)).then_some(process)
+        let arguments: Vec<&[u8]> = arguments.iter().map(String::as_bytes).collect();
+        (0..words.len()).any(|start| words[start..].starts_with(&arguments))
     }
 
     /// The process' number.
@@ -121,7 +130,8 @@ fn pidfd_send_signal(_: &OwnedFd, _: Signal) -> rustix::io::Result<()> {
 }
 
 /// Starts a process in a session of its own, so that neither Ctrl-C nor the end of a terminal or of
-/// this process reaches it. What it prints is added to the log.
+/// this process reaches it. What it prints is added to the log. Returns once [`Process::find`]
+/// finds the process by the command's arguments, or the process has ended.
 pub(super) fn spawn(mut command: Command, log: &Path) -> io::Result<i32> {
     let log = OpenOptions::new().create(true).append(true).open(log)?;
     command
@@ -131,7 +141,18 @@ pub(super) fn spawn(mut command: Command, log: &Path) -> io::Result<i32> {
     // SAFETY: setsid is async-signal-safe and touches no memory of ours.
     unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
     // The handle that is dropped here neither kills nor waits; `collect` does the latter.
-    Ok(command.spawn()?.id() as i32)
+    let pid = command.spawn()?.id() as i32;
+    // `Command::spawn` can return in the middle of `exec`, while the command line is still empty.
+    let arguments = command.get_args().map(|it| it.to_string_lossy().into());
+    let arguments: Vec<String> = arguments.collect();
+    if let Some(fd) = open(pid) {
+        let process = Process { pid, fd };
+        let is_past_exec = || process.has_arguments(&arguments) || process.wait(Duration::ZERO);
+        wait::until(wait::every(EXEC_PAUSE, EXEC_TIMEOUT), is_past_exec, |&it| {
+            it
+        });
+    }
+    Ok(pid)
 }
 
 /// An exit status in words.
@@ -189,6 +210,38 @@ mod tests {
         );
         assert_eq!(in_words(Process::collect(pid)), "on signal 9 (SIGKILL)");
         assert!(process.signal(Signal::KILL).is_err());
+    }
+
+    #[test]
+    fn a_process_is_found_as_soon_as_it_is_spawned() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = Command::new("/bin/sleep");
+        command.arg("1004");
+        // Widens the race: the pipe by which `Command::spawn` waits closes long before `exec` ends.
+        let slow_exec = || {
+            // SAFETY: the forked child uses none of these descriptors again.
+            unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
+            std::thread::sleep(Duration::from_millis(200));
+            Ok(())
+        };
+        // SAFETY: the closure makes only system calls that are async-signal-safe.
+        unsafe { command.pre_exec(slow_exec) };
+        let pid = spawn(command, &dir.path().join("log")).unwrap();
+        let found = Process::find(pid, &["1004".to_owned()]).is_some();
+        let fd = open(pid).unwrap();
+        Process { pid, fd }.signal(Signal::KILL).unwrap();
+        assert!(found);
+    }
+
+    #[test]
+    fn a_process_that_ends_at_once_can_be_collected() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", "exit 3"]);
+        let pid = spawn(command, &dir.path().join("log")).unwrap();
+        let fd = open(pid).unwrap();
+        assert!(Process { pid, fd }.wait(LONG));
+        assert_eq!(in_words(Process::collect(pid)), "with exit code 3");
     }
 
     #[test]
