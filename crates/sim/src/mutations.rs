@@ -137,10 +137,19 @@ fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::MinorityKeyClosed
         | Mutation::GreatestForgotten
         | Mutation::DeltaLacksPending
-        | Mutation::PendingKeyClosed
+        | Mutation::PendingCountsAsStored
         | Mutation::DeltaIgnoresFlush
-        | Mutation::PositionWithoutMember
         | Mutation::PositionBeforeStore => Settings {
+            votes: Some(true),
+            has_followers: true,
+            ..Settings::default()
+        },
+        // These need a write that the followers' node sees without being its replica. Other faults
+        // leave too few deltas for that.
+        Mutation::PendingKeyClosed | Mutation::PositionWithoutMember => Settings {
+            nodes: Some(5),
+            schedule: Some(Schedule::new()),
+            faults: Some(FaultConfig::none()),
             votes: Some(true),
             has_followers: true,
             ..Settings::default()

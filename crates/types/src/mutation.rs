@@ -339,6 +339,8 @@ mutations! {
     MinorityKeyClosed,
     /// A key of a pending batch is not read again.
     PendingKeyClosed,
+    /// A member that has a record only in its pending batch counts as having stored it.
+    PendingCountsAsStored,
     /// A backup forgets that it has seen a greater version of a key.
     GreatestForgotten,
     /// The position of a replica that was no member moves on with those of the members.
@@ -457,6 +459,9 @@ impl Mutation {
                 // `crates/node/src/tests/refill.rs` has this one. It needs a
                 // batch that stays pending at its only other replica for as long as a refill takes.
                 | Mutation::CopyIgnoresPending
+                // `crates/node/src/tests/snapshots.rs` has this one. It needs a batch that is
+                // pending on a majority and is still replaced.
+                | Mutation::PendingCountsAsStored
                 // `crates/node/src/tests/sequencer.rs` has these.
                 | Mutation::ReadReplyNotKept
                 | Mutation::ReadsUnconfirmed

@@ -289,7 +289,10 @@ impl Part {
             false => self.rule().newest(answers).ok().flatten(),
         };
         let has_stored = |(held, pending): &(Option<&Record>, &Vec<Bytes>)| {
-            let is_pending = pending.binary_search(key).is_ok() && !planted!(PendingKeyClosed);
+            planted!(PendingKeyClosed => if self.pending.iter().any(|it| it.contains(key)) {
+                return true;
+            });
+            let is_pending = pending.binary_search(key).is_ok() && !planted!(PendingCountsAsStored);
             // Members collect a settled tombstone at different times.
             let is_collected = newest.is_none() && held.and_then(Record::value).is_none();
             !is_pending && (is_agreed || is_collected || *held == newest)

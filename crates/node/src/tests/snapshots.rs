@@ -585,7 +585,11 @@ fn a_pending_batch_is_among_the_changes_and_counts_as_no_copy() {
             None => shown(&mut trio, frozen % 3 + 1, &snapshot).len() > 1,
         }
     };
-    for bug in [Mutation::DeltaLacksPending, Mutation::PendingKeyClosed] {
+    for bug in [
+        Mutation::DeltaLacksPending,
+        Mutation::PendingKeyClosed,
+        Mutation::PendingCountsAsStored,
+    ] {
         assert_noticed(bug, || (0..24).filter(is_wrong).count());
     }
 }

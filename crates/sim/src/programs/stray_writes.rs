@@ -2,8 +2,9 @@
 //! does not. Each key is written once. Other clients overwrite their keys so soon that a delta
 //! could be wrong unnoticed.
 //!
-//! It cuts a node off from all but the followers' node, and writes through it. Then it cuts that
-//! last link too, for a while.
+//! It cuts a node off from all but the followers' node, and writes through it. It cuts that last
+//! link too, for a while: either after some snapshots have seen the writes, or before the writes,
+//! so that the first snapshot to see them is one to which the node returns.
 
 use bytes::Bytes;
 use mds_node::api::Op;
@@ -66,7 +67,7 @@ pub(crate) fn start(world: &mut World, random: &Random) {
 
 /// Returns how long the cuts last.
 fn isolate(link: &Link, node: usize) -> u64 {
-    let unseen_ns = link.below(UNSEEN_NS_MAX);
+    let (seen_first_ns, unseen_ns) = (link.below(2) * SEEN_NS, link.below(UNSEEN_NS_MAX));
     let is_observed = |pair: &(usize, usize)| pair.0 == OBSERVER || pair.1 == OBSERVER;
     let (last, others) = around(node, link.nodes).into_iter().partition(is_observed);
     let cut = |pairs, for_ns| Action::Cut {
@@ -79,7 +80,9 @@ fn isolate(link: &Link, node: usize) -> u64 {
     if link.is_working() {
         link.tell(move |world| {
             world.act(cut(others, apart_ns));
-            world.env.after(SEEN_NS, Event::Act(cut(last, unseen_ns)));
+            world
+                .env
+                .after(seen_first_ns, Event::Act(cut(last, unseen_ns)));
         });
     }
     apart_ns
