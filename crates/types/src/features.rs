@@ -136,7 +136,7 @@ impl FeatureLevel {
     pub const REGIONS: FeatureLevel = FeatureLevel(13);
 
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel(13);
+    pub const KNOWN: FeatureLevel = FeatureLevel(14);
 }
 
 impl fmt::Display for FeatureLevel {
