@@ -18,7 +18,9 @@ use mds_sim::coverage::SEEDS_MIN;
 use mds_sim::faults::{Counts, LongFault, SECOND_NS};
 use mds_sim::mutations::{CARGO_RUN, Hunter, Recorded, named};
 use mds_sim::rings::RingConfig;
-use mds_sim::{Coverage, Detail, RegionTrial, Report, Settings, Trial, cores, run, shrink};
+use mds_sim::{
+    Coverage, Destroyed, Detail, RegionTrial, Report, Settings, Trial, cores, run, shrink,
+};
 use mds_types::mutation::{ARE_PLANTED, Mutation, switch};
 use tracing_subscriber::EnvFilter;
 
@@ -188,6 +190,11 @@ struct ClusterArgs {
     #[arg(long, conflicts_with_all = NOT_WITH_DRAWN, conflicts_with_all = NOT_WITH_REGIONS)]
     #[arg(conflicts_with_all = ["regions", "resp"])]
     region_cut: bool,
+    /// Destroys a node, several nodes or a region under load, and follows the manual: `replace`,
+    /// `remove` or `reform`. There are no other faults. May be combined with --regions.
+    #[arg(long, conflicts_with_all = NOT_WITH_REGIONS)]
+    #[arg(conflicts_with_all = ["backups", "no_votes", "health", "absence", "damage", "region_cut"])]
+    recipes: bool,
 }
 
 /// The options that choose something which a drawn configuration decides.
@@ -217,6 +224,7 @@ impl ClusterArgs {
             (self.progress, " --progress"),
             (self.regions, " --regions"),
             (self.region_cut, " --region-cut"),
+            (self.recipes, " --recipes"),
         ];
         let cargo = bug.map_or("cargo run --release -p mds-sim", |_| CARGO_RUN);
         let mut command = format!("{cargo} -- replay {seed}");
@@ -347,12 +355,16 @@ fn settings(cluster: &ClusterArgs) -> Settings {
         long_fault: cluster.absence.then_some(LongFault::ABSENCE),
         ..usual
     };
-    match cluster.damage {
+    let settings = match cluster.damage {
         _ if cluster.regions => settings.in_regions(RegionTrial::RandomFaults),
         _ if cluster.region_cut => settings.in_regions(RegionTrial::CutOff),
         true => settings.damaging(),
         false => settings,
+    };
+    if cluster.recipes {
+        return settings.only_destroying(Destroyed::Drawn);
     }
+    settings
 }
 
 fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, cluster: &ClusterArgs) -> bool {

@@ -298,6 +298,17 @@ impl World {
         }
     }
 
+    /// The administrator looks after the ring from now on, also in a run without ring changes.
+    pub(crate) fn begin_administration(&mut self) {
+        self.administrator.is_at_work = true;
+        self.look_after_ring();
+    }
+
+    /// The administrator stops looking.
+    pub(crate) fn end_administration(&mut self) {
+        self.administrator.is_at_work = false;
+    }
+
     /// Something in the schedule that concerns the ring.
     pub(crate) fn act_on_ring(&mut self, act: RingAct) {
         self.env
@@ -377,6 +388,9 @@ impl World {
 
     /// The administrator looks at the cluster, and asks for what there is to ask for.
     pub(crate) fn administer(&mut self) {
+        if !self.administrator.is_at_work {
+            return;
+        }
         self.env.after(LOOK_EVERY_NS, Event::Administer);
         self.administrator.looks += 1;
         let Some(view) = self.newest_view() else {
@@ -391,7 +405,7 @@ impl World {
     }
 
     /// Who has come onto the ring on a disk that replaces a lost one is a replica like any other.
-    fn receive_members(&mut self, view: &ClusterView) {
+    pub(crate) fn receive_members(&mut self, view: &ClusterView) {
         if view.transition.stage != RingStage::Stable {
             return;
         }

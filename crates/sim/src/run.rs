@@ -29,6 +29,7 @@ use crate::oracle::Violation;
 use crate::play::{self, Focus, Tape};
 use crate::programs::{archive, stray_writes};
 use crate::random::Random;
+use crate::recipes::{self, Destroyed};
 use crate::redis::{self, progress};
 use crate::regions::{self, Layout, RegionTrial};
 use crate::rings::RingConfig;
@@ -114,6 +115,8 @@ pub struct Settings {
     pub backups: Option<bool>,
     /// In their place, three continuous backups run side by side, each at its own pace.
     pub has_followers: bool,
+    /// At the end this is destroyed, and the administrator follows the manual.
+    pub recipe: Option<Destroyed>,
     /// How much of the run is written down.
     pub detail: Detail,
     /// What of it is told to programs.
@@ -191,6 +194,22 @@ impl Settings {
         }
     }
 
+    /// These settings, with nothing but a disaster and the manual's recipe for it.
+    #[must_use]
+    pub fn only_destroying(self, destroyed: Destroyed) -> Settings {
+        Settings {
+            recipe: Some(destroyed),
+            is_resp: true,
+            votes: Some(true),
+            faults_ns: SECOND_NS / 2,
+            schedule: Some(Schedule::new()),
+            faults: Some(FaultConfig::none()),
+            is_birth_hard: false,
+            backups: Some(false),
+            ..self
+        }
+    }
+
     /// Nothing goes wrong: a good network, good disks, an empty schedule.
     pub fn in_peace() -> Settings {
         Settings {
@@ -225,6 +244,7 @@ impl Default for Settings {
             has_damage: None,
             backups: None,
             has_followers: false,
+            recipe: None,
             detail: Detail::Nothing,
             focus: None,
         }
@@ -398,6 +418,9 @@ fn live(seed: u64, settings: &Settings) -> Report {
     }
     if settings.checks_health {
         health::check_healed(&mut world);
+    }
+    if let Some(destroyed) = settings.recipe.filter(|_| world.env.violations.is_empty()) {
+        recipes::follow(&mut world, &random, destroyed);
     }
     report(seed, world)
 }

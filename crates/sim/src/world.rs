@@ -21,6 +21,7 @@ use crate::oracle::settled_is_equal::{self, Held};
 use crate::play;
 use crate::programs::{self, Programs};
 use crate::random::Random;
+use crate::recipes::{self, Writers};
 use crate::redis::progress::{self, Probes};
 use crate::redis::{ClientInput, RedisClients, ServerInput};
 use crate::rings::{Administrator, RingConfig};
@@ -44,6 +45,7 @@ pub(crate) struct World {
     pub(crate) lists: Lists,
     pub(crate) redis: RedisClients,
     pub(crate) probes: Probes,
+    pub(crate) writers: Writers,
     pub(crate) backups: Backups,
     pub(crate) programs: Programs,
     pub(crate) config: ClusterConfig,
@@ -85,6 +87,7 @@ impl World {
             lists: Lists::new(random, nodes),
             redis: RedisClients::new(random, nodes),
             probes: Probes::new(random),
+            writers: Writers::default(),
             backups: Backups::new(random, nodes, PARTITION_COUNT),
             programs: Programs::default(),
             config,
@@ -189,6 +192,9 @@ impl World {
                         connection.reply(ClientInput::Closed(connection.id), &mut self.env)
                     }
                 }
+            }
+            Event::RedisClient(client, input) if client >= recipes::FIRST_CLIENT => {
+                self.on_writer_input(client, &input);
             }
             Event::RedisClient(client, input) if client >= progress::FIRST_CLIENT => {
                 self.probes.on_input(client, &input, &mut self.env);

@@ -14,7 +14,7 @@ use mds_types::{NodeId, TopologyVersion};
 use super::{Origin, Process};
 use crate::env::Env;
 use crate::event::{Event, NodeEvent};
-use crate::faults::{Action, Traffic};
+use crate::faults::{Action, MILLISECOND_NS, SECOND_NS, Traffic};
 use crate::stalls::Work;
 
 /// Something for the control part.
@@ -193,6 +193,14 @@ impl Process {
     fn look_at_standing(&mut self, standing: &MemberState, env: &mut Env) {
         let node = self.node + 1;
         match (self.origin, standing) {
+            // The real shell starts the node again within its process.
+            _ if standing.goes_over() => {
+                let restart = Action::Kill {
+                    node: self.node,
+                    down_ns: env.some_ns(MILLISECOND_NS, SECOND_NS),
+                };
+                env.after(MILLISECOND_NS, Event::Act(restart));
+            }
             (Origin::Copy, MemberState::Refused(reason)) => {
                 env.counts.count("restored copy refused");
                 env.line(|| format!("node {node} is refused, as expected: {reason}"));

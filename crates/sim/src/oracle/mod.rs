@@ -60,7 +60,7 @@ use agreed_only_grows::AgreedOnlyGrows;
 use agreed_rings::AgreedRings;
 use collected_stays_gone::CollectedStaysGone;
 use election_safety::ElectionSafety;
-use one_cluster::OneCluster;
+use one_cluster::{Generation, OneCluster};
 use one_record_per_version::OneRecordPerVersion;
 use one_version_per_write::OneVersionPerWrite;
 use promises_only_grow::PromisesOnlyGrow;
@@ -124,7 +124,7 @@ pub(crate) struct Watch {
     pub(crate) cuts: cuts_are_of_one_instant::Cuts,
     /// What clients were told: the world's to look at, with all replicas in view.
     pub(crate) told: Vec<Told>,
-    /// The answer to the last `init`.
+    /// The answer to the administrator's last request.
     pub(crate) init: Option<Result<AdminReply, AdminError>>,
     /// Members that a change of the ring did not wait for.
     left_out: BTreeSet<NodeId>,
@@ -331,6 +331,17 @@ impl Watch {
         is_copy: bool,
         view: &ClusterView,
     ) -> Option<Broken> {
+        match self.cluster.generation(node, view) {
+            Generation::Former => return None,
+            // Its Raft log continues that of a survivor, which may lack committed entries.
+            Generation::New => {
+                self.elections = ElectionSafety::default();
+                self.machines = StateMachineSafety::default();
+                self.agreed = AgreedOnlyGrows::default();
+                self.stages.begin_anew(view);
+            }
+            Generation::Current => {}
+        }
         let stages = match is_copy {
             true => None,
             false => {
@@ -349,6 +360,11 @@ impl Watch {
             .or_else(|| self.elections.shown(view, is_copy))
             .or_else(|| self.machines.shown(node, view))
             .or_else(|| self.agreed.shown(node, life, view))
+    }
+
+    /// An administrator forces a new cluster.
+    pub(crate) fn expect_successor(&mut self) {
+        self.cluster.expect_successor();
     }
 
     /// The greatest index of Raft's log that any node has ever shown as applied.

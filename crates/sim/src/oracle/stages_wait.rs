@@ -31,6 +31,13 @@ impl StagesWait {
         *known = acked.max(*known);
     }
 
+    /// A forced new cluster ends all earlier ring versions without waiting.
+    pub(super) fn begin_anew(&mut self, view: &ClusterView) {
+        self.applied = 0;
+        self.accepted_from = view.rings.accepted_from;
+        self.members.clear();
+    }
+
     /// What a node shows.
     pub(super) fn shown(&mut self, view: &ClusterView) -> Option<Broken> {
         if view.raft.applied <= self.applied {

@@ -32,4 +32,6 @@ mod search;
 mod workload;
 
 pub(crate) use clients::{ClientInput, Connection, RedisClients, ServerInput};
+pub(crate) use progress::Keyspace;
+pub(crate) use reply::Reply;
 pub(crate) use run::{await_feature_level, draw_nodes, heal, suffer};

@@ -2,7 +2,7 @@
 
 /// A reply. Simple and bulk strings are both text, and both kinds of null are nil.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     Nil,
     Integer(i64),
     Text(String),

@@ -32,6 +32,7 @@ use crate::run::{bounded, health};
 use crate::world::World;
 use probes::Demand;
 pub(crate) use probes::{FIRST_CLIENT, Probes};
+pub(crate) use sessions::{Keyspace, Sessions};
 
 /// The longest wait of a client while a majority is healthy.
 const WAIT_NS_MAX: u64 = SECOND_NS;

@@ -76,7 +76,7 @@ struct Probe {
 /// All probes of a run, and the connections of the checks.
 pub(crate) struct Probes {
     random: Random,
-    pub(super) sessions: Sessions,
+    pub(crate) sessions: Sessions,
     all: Vec<Probe>,
     is_stopped: bool,
     /// Keys that expire, and keys of the cache, are written until this time.

@@ -23,7 +23,7 @@ const RETRY_NS: u64 = 200 * MILLISECOND_NS;
 const INSIST_NS_MAX: u64 = 60 * SECOND_NS;
 
 /// A database, or none for the keys of the Cluster port.
-pub(super) type Keyspace = Option<u8>;
+pub(crate) type Keyspace = Option<u8>;
 
 struct Session {
     connection: Connection,
@@ -35,13 +35,13 @@ struct Session {
 
 /// The open connections, by their IDs.
 #[derive(Default)]
-pub(super) struct Sessions {
+pub(crate) struct Sessions {
     open: BTreeMap<u64, Session>,
     opened: u64,
 }
 
 impl Sessions {
-    pub(super) fn open(
+    pub(crate) fn open(
         &mut self,
         client: usize,
         node: usize,
@@ -71,7 +71,7 @@ impl Sessions {
     }
 
     /// Sends commands in one write. Spaces separate their words.
-    pub(super) fn send(&self, id: u64, commands: &[impl AsRef<str>], env: &mut Env) {
+    pub(crate) fn send(&self, id: u64, commands: &[impl AsRef<str>], env: &mut Env) {
         let mut bytes = Vec::new();
         for command in commands {
             encode_words(&Vec::from_iter(command.as_ref().split(' ')), &mut bytes);
@@ -86,13 +86,13 @@ impl Sessions {
         }
     }
 
-    pub(super) fn close(&mut self, id: u64, env: &mut Env) {
+    pub(crate) fn close(&mut self, id: u64, env: &mut Env) {
         if let Some(session) = self.open.remove(&id) {
             session.connection.send(0, ServerInput::Close, env);
         }
     }
 
-    pub(super) fn on_input(&mut self, input: &ClientInput) {
+    pub(crate) fn on_input(&mut self, input: &ClientInput) {
         match input {
             ClientInput::Bytes(id, bytes) => {
                 let Some(session) = self.open.get_mut(id) else {
@@ -113,11 +113,11 @@ impl Sessions {
     }
 
     /// The replies that have not been taken. None if the connection has ended.
-    pub(super) fn replies(&self, id: u64) -> Option<&[Reply]> {
+    pub(crate) fn replies(&self, id: u64) -> Option<&[Reply]> {
         Some(&self.open.get(&id)?.replies)
     }
 
-    pub(super) fn take_replies(&mut self, id: u64) -> Vec<Reply> {
+    pub(crate) fn take_replies(&mut self, id: u64) -> Vec<Reply> {
         let session = self.open.get_mut(&id);
         session.map_or_else(Vec::new, |it| std::mem::take(&mut it.replies))
     }
