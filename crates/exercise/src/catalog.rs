@@ -76,7 +76,7 @@ result. When a member joins, few partitions may move.
             "placement::tests::the_guarantees",
             "placement::tests::placement_stays",
         ],
-        simulator: &[],
+        simulator: &["--classic"],
     },
     Exercise {
         name: "write-quorum",

@@ -4,7 +4,7 @@ mod regions;
 
 use std::sync::Arc;
 
-use mds_cluster::state::{Blocker, Follower, WaitsFor};
+use mds_cluster::state::{Blocker, Follower, Load, WaitsFor};
 use mds_cluster::{MemberStage, MemberView, PeerView};
 use mds_types::{
     ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, Ring, RingStage, RingUse,
@@ -575,6 +575,31 @@ fn a_damaged_store_is_being_repaired_unless_another_replica_is_damaged_too() {
     assert_eq!(scene.kinds(), ["repairing"]);
     scene.view.repairs.open.insert(NodeId(3), repair);
     assert_eq!(scene.kinds(), ["repair_refused"; 2]);
+}
+
+#[test]
+fn an_unfinished_import_is_not_well() {
+    let mut scene = Scene::three();
+    scene.view.load = Some(Load {
+        id: 1,
+        databases: 0b1001,
+        has_cluster_keys: false,
+        note: String::new(),
+    });
+    assert_eq!(scene.kinds(), ["loading"]);
+    assert!(scene.summary().contains("closed databases 0 and 3;"));
+    assert_eq!(scene.restarts(), [Yes; 3]);
+    scene.view.load_prefixes = vec![b"user:".to_vec()];
+    assert!(scene.summary().contains("closed some keys of databases"));
+}
+
+#[test]
+fn a_node_that_is_still_joining_allows_no_restart_of_another() {
+    let mut scene = Scene::three();
+    scene.add(4, info(4), MemberStage::Waiting);
+    scene.view.me = NodeId(4);
+    let scene = scene.troubled(4, "joining", false, "its start is not acknowledged");
+    assert_eq!(scene.restarts(), [Later, Later, Later, Yes]);
 }
 
 #[test]

@@ -271,7 +271,9 @@ impl Backup {
 
     /// Adds each partition to the history as one page of a scan, which the oracle then judges.
     pub(crate) fn add_to(&self, history: &mut History, env: &mut Env) {
-        let values = self.records.values().filter_map(Record::value);
+        let mut own = self.records.clone();
+        own.retain(|key, _| !history.is_foreign(key));
+        let values = own.values().filter_map(Record::value);
         let writers = values.filter_map(|value| history.writer_of(value));
         // The instant of the cut is later than the start of every write in it.
         let invoked_ns = writers
@@ -284,7 +286,7 @@ impl Backup {
         }
         let count = self.cut.partitions.len() as u16;
         for (token, _) in &self.cut.partitions {
-            let records = self.records.values().filter(|it| {
+            let records = own.values().filter(|it| {
                 partition_of(&it.key, count) == token.partition()
                     && it.collection() != Some(Collection::Page)
             });

@@ -6,6 +6,7 @@ use crate::faults::Counts;
 use crate::regions::RegionTrial;
 use crate::rings::RingConfig;
 use crate::run::{Report, Settings};
+use crate::swarm::{Features, Pairs};
 
 /// Faults that every batch of [`SEEDS_MIN`] seeds has.
 const FAULTS: [&str; 59] = [
@@ -242,6 +243,14 @@ const CUT_OFF_STATES: [&str; 4] = [
     "local request served",
 ];
 
+/// What every batch of a swarm reaches, whichever features it has.
+const SWARM_STATES: [&str; 4] = [
+    "health: well",
+    "health: well after the faults",
+    "keys listed",
+    "all stores emptied",
+];
+
 /// What a batch has been through, all runs together.
 #[derive(Clone, Debug, Default)]
 pub struct Coverage {
@@ -249,6 +258,8 @@ pub struct Coverage {
     pub faults: Counts,
     /// What the nodes came to do.
     pub reached: Counts,
+    /// The features that have met.
+    pub pairs: Pairs,
 }
 
 impl Coverage {
@@ -256,6 +267,7 @@ impl Coverage {
     pub fn add(&mut self, report: &Report) {
         self.faults.add_all(&report.faults);
         self.reached.add_all(&report.reached);
+        self.pairs.add(Features::of_run(report));
     }
 
     fn missing_in_regions(&self, trial: RegionTrial) -> Vec<&'static str> {
@@ -275,6 +287,10 @@ impl Coverage {
 
     /// What should have been reached and never was, by runs of these settings.
     pub fn missing(&self, settings: &Settings) -> Vec<&'static str> {
+        if settings.swarm.is_some() {
+            let never = |name: &&str| !self.reached.0.contains_key(name);
+            return SWARM_STATES.into_iter().filter(never).collect();
+        }
         if let Some(trial) = settings.regions {
             return self.missing_in_regions(trial);
         }

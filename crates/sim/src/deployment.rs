@@ -4,6 +4,8 @@
 //! It has generators of its own, so runs without it are not changed by it. R and W are always
 //! majorities of N, so that every history has to be serializable.
 
+mod swarm;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -15,13 +17,14 @@ use mds_types::limits::VALUE_BYTES_MAX;
 use crate::faults::{Action, Counts, SECOND_NS, Schedule, sickness};
 use crate::random::Random;
 use crate::rings::{RingAct, RingConfig};
+pub(crate) use swarm::Shape;
 
 /// The size of a disk that is not low, and its reserve.
 pub(crate) const DISK_BYTES: u64 = 1 << 30;
 pub(crate) const RESERVE_BYTES: u64 = 8 << 20;
 
 /// `value_bytes_max` of the nodes that have a low one.
-const LOW_VALUE_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const LOW_VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// A node with a low `value_bytes_max` or with little free memory refuses a value of this size.
 pub(crate) const OVERSIZED_BYTES: usize = 70_000;

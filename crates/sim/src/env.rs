@@ -20,7 +20,9 @@ use crate::queue::Queue;
 use crate::random::Random;
 use crate::regions::Layout;
 use crate::regions::crossings::Crossings;
+use crate::run::health::backup::StalledBackup;
 use crate::stalls::{Stalls, Work};
+use crate::swarm::Features;
 use crate::trace::Trace;
 use crate::tuning::Tuning;
 use crate::under_hood::Loss;
@@ -54,6 +56,11 @@ pub(crate) struct Env {
     pub(crate) low_disks: BTreeSet<usize>,
     /// When a process last died, nanoseconds.
     pub(crate) last_death_ns: u64,
+    /// When the process of each machine last died, nanoseconds.
+    pub(crate) deaths_ns: BTreeMap<usize, u64>,
+    /// The features that a swarm has drawn. A preset has none.
+    pub(crate) features: Option<Features>,
+    pub(crate) stalled_backup: Option<StalledBackup>,
     /// The configuration of the cluster, if it is drawn.
     pub(crate) deployment: Option<Deployment>,
     /// The regions of the cluster, if they are drawn.

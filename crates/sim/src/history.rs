@@ -162,9 +162,16 @@ pub(crate) struct History {
     pub(crate) operations: Vec<Operation>,
     pub(crate) pages: Vec<Page>,
     pub(crate) counts: Vec<Count>,
+    /// Redis clients use the same stores. Their keys have checks of their own.
+    pub(crate) shares_stores: bool,
 }
 
 impl History {
+    /// Whether a key is one of the Redis clients that work beside those of this history.
+    pub(crate) fn is_foreign(&self, key: &[u8]) -> bool {
+        self.shares_stores && !key.starts_with(b"key-")
+    }
+
     pub(crate) fn begin(&mut self, operation: Operation) -> usize {
         self.operations.push(operation);
         self.operations.len() - 1

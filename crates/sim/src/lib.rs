@@ -23,6 +23,7 @@ pub mod play;
 pub mod rings;
 pub mod run;
 pub mod shrink;
+pub mod swarm;
 pub mod sweep;
 
 mod acts;

@@ -2,6 +2,8 @@
 
 #[path = "main/page.rs"]
 mod page;
+#[path = "main/presets.rs"]
+mod presets;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -12,12 +14,14 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Args as ClapArgs, Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::{Args as ClapArgs, CommandFactory, Parser, Subcommand};
 use mds_sim::batch::{Stopwatch, cores as machine_cores, for_each_seed};
 use mds_sim::coverage::SEEDS_MIN;
 use mds_sim::faults::{Counts, LongFault, SECOND_NS};
-use mds_sim::mutations::{CARGO_RUN, Hunter, Recorded, named};
+use mds_sim::mutations::{CARGO_RUN, Hunter, Recorded, named, settings_for};
 use mds_sim::rings::RingConfig;
+use mds_sim::swarm::{Feature, Features, PAIRS_SEEDS_MIN, Pairs, Swarm, all_pairs, exclusion};
 use mds_sim::{
     Coverage, Destroyed, Detail, RegionTrial, Report, Settings, Trial, cores, run, shrink,
 };
@@ -89,7 +93,8 @@ enum Command {
         /// Searches for a smaller fault schedule that fails in the same way, and replays that.
         #[arg(long)]
         shrink: bool,
-        /// Enables the planted bug of this name. Needs `--features mds-types/mutations`.
+        /// Enables the planted bug of this name. Needs `--features mds-types/mutations`. Without
+        /// further options, the run is the one that `mutations` makes for this bug.
         #[arg(long)]
         bug: Option<String>,
         /// Also prints the nodes' logs, with a filter such as `info` or `mds_cluster=debug`.
@@ -124,7 +129,10 @@ enum Command {
         #[arg(long)]
         record: bool,
     },
-    /// Runs one seed and prints a hash of all its events. Identical runs have the same hash.
+    /// Lists the features that a seed can switch on, and the pairs that are never drawn together.
+    Features,
+    /// Runs one seed of the preset --classic, and prints a hash of all its events. Identical runs
+    /// have the same hash.
     Trace {
         /// The seed.
         seed: u64,
@@ -134,17 +142,30 @@ enum Command {
 /// What the cluster of each seed is like.
 #[derive(ClapArgs, Default, PartialEq, Debug)]
 struct ClusterArgs {
+    /// The seed switches each feature and each kind of fault on or off. This is the default.
+    #[arg(long)]
+    swarm: bool,
+    /// Every run has these features, separated by commas. `mds-sim features` lists them.
+    #[arg(long, value_name = "FEATURES", value_delimiter = ',')]
+    with: Vec<Feature>,
+    /// No run has these features.
+    #[arg(long, value_name = "FEATURES", value_delimiter = ',')]
+    without: Vec<Feature>,
+    /// Selects the preset whose clients send requests to the core, under all kinds of fault. Each
+    /// of the following options selects a preset too.
+    #[arg(long)]
+    classic: bool,
     /// Runs without ring changes.
     #[arg(long)]
     steady: bool,
-    /// A client always takes backups. Default: in half of the seeds.
+    /// A client always takes backups; implies --votes. Default: in half of the seeds.
     #[arg(long)]
     backups: bool,
-    /// Three continuous backups run, and each delta is compared with a full read.
-    #[arg(long, conflicts_with_all = ["backups", "no_votes"])]
+    /// Three continuous backups run, and each delta is compared with a full read; implies --votes.
+    #[arg(long)]
     deltas: bool,
     /// The Raft leader always makes the ring changes automatically. Default: in some seeds.
-    #[arg(long, conflicts_with_all = ["steady", "operator"])]
+    #[arg(long)]
     auto: bool,
     /// Only the simulated administrator makes ring changes.
     #[arg(long)]
@@ -156,80 +177,112 @@ struct ClusterArgs {
     #[arg(long)]
     votes: bool,
     /// Disables Paxos, as the node setting `votes = false` does.
-    #[arg(long, conflicts_with = "votes")]
+    #[arg(long)]
     no_votes: bool,
     /// The clients speak RESP on both ports: pipelines, transactions, scripts and blocking
     /// commands, on three to five nodes.
-    #[arg(long, conflicts_with = "no_votes")]
+    #[arg(long)]
     resp: bool,
     /// Checks the nodes' health reports against the true state of the cluster.
-    #[arg(long, conflicts_with_all = ["no_votes", "resp"])]
+    #[arg(long)]
     health: bool,
     /// Always keeps one node down until the epoch index overflows; implies --votes. Default: in
     /// some seeds.
-    #[arg(long, conflicts_with_all = ["no_votes", "resp"])]
+    #[arg(long)]
     absence: bool,
     /// Always damages one node's store, which has to repair itself; implies --votes and --operator.
     /// Default: in some seeds.
-    #[arg(long, conflicts_with_all = ["no_votes", "auto", "health", "absence"])]
+    #[arg(long)]
     damage: bool,
     /// Draws the configuration: one to five nodes, changes of N, limits and a cache. Redis clients
     /// work under random faults.
-    #[arg(long, conflicts_with_all = NOT_WITH_DRAWN)]
+    #[arg(long)]
     drawn: bool,
     /// Draws the configuration as --drawn does, makes one node sick, and checks that the clients of
     /// the others are served in time.
-    #[arg(long, conflicts_with_all = NOT_WITH_DRAWN, conflicts_with = "drawn")]
+    #[arg(long)]
     progress: bool,
     /// Draws regions and the distances between them. Under random faults, a region is also cut off,
     /// added or removed. May be combined with --resp.
-    #[arg(long, conflicts_with_all = NOT_WITH_DRAWN, conflicts_with_all = NOT_WITH_REGIONS)]
+    #[arg(long)]
     regions: bool,
     /// Draws regions as --regions does, cuts one off for many epochs, and checks that no local
     /// request fails.
-    #[arg(long, conflicts_with_all = NOT_WITH_DRAWN, conflicts_with_all = NOT_WITH_REGIONS)]
-    #[arg(conflicts_with_all = ["regions", "resp"])]
+    #[arg(long)]
     region_cut: bool,
     /// Destroys a node, several nodes or a region under load, and follows the manual: `replace`,
     /// `remove` or `reform`. There are no other faults. May be combined with --regions.
-    #[arg(long, conflicts_with_all = NOT_WITH_REGIONS)]
-    #[arg(conflicts_with_all = ["backups", "no_votes", "health", "absence", "damage", "region_cut"])]
+    #[arg(long)]
     recipes: bool,
 }
 
-/// The options that choose something which a drawn configuration decides.
-const NOT_WITH_DRAWN: [&str; 9] = [
-    "steady", "backups", "auto", "operator", "nodes", "no_votes", "health", "absence", "damage",
-];
-
-/// Further options that runs in several regions do not have.
-const NOT_WITH_REGIONS: [&str; 3] = ["deltas", "drawn", "progress"];
-
 impl ClusterArgs {
+    /// The names of the given options that select a preset.
+    fn preset_options(&self) -> Vec<&'static str> {
+        let flags = [
+            (self.classic, "classic"),
+            (self.nodes.is_some(), "nodes"),
+            (self.steady, "steady"),
+            (self.backups, "backups"),
+            (self.deltas, "deltas"),
+            (self.auto, "auto"),
+            (self.operator, "operator"),
+            (self.votes, "votes"),
+            (self.no_votes, "no-votes"),
+            (self.resp, "resp"),
+            (self.health, "health"),
+            (self.absence, "absence"),
+            (self.damage, "damage"),
+            (self.drawn, "drawn"),
+            (self.progress, "progress"),
+            (self.regions, "regions"),
+            (self.region_cut, "region-cut"),
+            (self.recipes, "recipes"),
+        ];
+        let given = flags.into_iter().filter(|(is_set, _)| *is_set);
+        given.map(|(_, name)| name).collect()
+    }
+
+    /// # Errors
+    /// Why the options cannot be combined.
+    fn settings(&self) -> Result<Settings, String> {
+        let options = self.preset_options();
+        let chooses_swarm = self.swarm || !self.with.is_empty() || !self.without.is_empty();
+        match options.first() {
+            None => {
+                let set = |features: &[Feature]| features.iter().copied().collect();
+                Swarm::new(set(&self.with), set(&self.without)).map(Settings::of_swarm)
+            }
+            Some(option) if chooses_swarm => Err(format!(
+                "--{option} selects a preset, whose features cannot be chosen"
+            )),
+            Some(_) => presets::check(&options).map(|()| preset(self)),
+        }
+    }
+
+    /// Exits as for any other wrong argument if the options cannot be combined.
+    fn settings_or_exit(&self) -> Settings {
+        let refuse = |why| {
+            Args::command()
+                .error(ErrorKind::ArgumentConflict, why)
+                .exit()
+        };
+        self.settings().unwrap_or_else(refuse)
+    }
+
     /// The command that replays a seed on such a cluster, with the planted bug if there is one.
     fn replay_command(&self, seed: u64, bug: Option<&str>) -> String {
-        let flags = [
-            (self.steady, " --steady"),
-            (self.backups, " --backups"),
-            (self.deltas, " --deltas"),
-            (self.auto, " --auto"),
-            (self.operator, " --operator"),
-            (self.votes, " --votes"),
-            (self.no_votes, " --no-votes"),
-            (self.resp, " --resp"),
-            (self.health, " --health"),
-            (self.absence, " --absence"),
-            (self.damage, " --damage"),
-            (self.drawn, " --drawn"),
-            (self.progress, " --progress"),
-            (self.regions, " --regions"),
-            (self.region_cut, " --region-cut"),
-            (self.recipes, " --recipes"),
-        ];
         let cargo = bug.map_or("cargo run --release -p mds-sim", |_| CARGO_RUN);
         let mut command = format!("{cargo} -- replay {seed}");
-        command.extend(flags.iter().filter(|(is_set, _)| *is_set).map(|it| it.1));
-        command.extend(self.nodes.map(|nodes| format!(" --nodes {nodes}")));
+        command.extend(self.swarm.then_some(" --swarm"));
+        for (option, features) in [("with", &self.with), ("without", &self.without)] {
+            command.extend(features.iter().map(|name| format!(" --{option} {name}")));
+        }
+        for option in self.preset_options() {
+            command += &format!(" --{option}");
+            let value = self.nodes.filter(|_| option == "nodes");
+            command.extend(value.map(|nodes| format!(" {nodes}")));
+        }
         command.extend(bug.map(|bug| format!(" --bug {bug}")));
         command
     }
@@ -257,6 +310,10 @@ fn run_command(command: Command) -> Result<bool, Box<dyn Error>> {
         } => run_many(start, seeds, jobs, &cluster),
         Command::Cores { seeds, start, jobs } => run_cores(start, seeds, jobs),
         Command::Speed { seeds } => run_speed(seeds),
+        Command::Features => {
+            print_features();
+            true
+        }
         Command::Play { address } => perform(&address),
         Command::Mutations {
             seeds,
@@ -274,9 +331,13 @@ fn run_command(command: Command) -> Result<bool, Box<dyn Error>> {
             page,
             cluster,
         } => {
+            let mut chosen = cluster.settings_or_exit();
             if let Some(name) = &bug {
                 require_planted()?;
                 switch(Some(named(name)?));
+                if cluster == ClusterArgs::default() {
+                    chosen = settings_for(named(name)?);
+                }
             }
             if let Some(filter) = logs {
                 let filter = EnvFilter::new(filter);
@@ -293,7 +354,7 @@ fn run_command(command: Command) -> Result<bool, Box<dyn Error>> {
             let settings = Settings {
                 detail,
                 focus: page.focus(),
-                ..settings(&cluster)
+                ..chosen
             };
             let report = match shrink {
                 true => shrunk(seed, &settings),
@@ -311,7 +372,11 @@ fn run_command(command: Command) -> Result<bool, Box<dyn Error>> {
         Command::Trace { seed } => {
             let report = run(seed, &Settings::default());
             println!("{:016x}", report.trace_hash);
-            print_failure(&report, Some((&ClusterArgs::default(), None)));
+            let classic = ClusterArgs {
+                classic: true,
+                ..ClusterArgs::default()
+            };
+            print_failure(&report, Some((&classic, None)));
             report.violations.is_empty()
         }
     })
@@ -333,9 +398,8 @@ fn shrunk(seed: u64, settings: &Settings) -> Report {
     shrunk.report
 }
 
-/// Everything is drawn from the seed; changes of the ring can be left out, who looks after it and
-/// the number of nodes can be said.
-fn settings(cluster: &ClusterArgs) -> Settings {
+/// The settings of the preset that these options select.
+fn preset(cluster: &ClusterArgs) -> Settings {
     let is_auto = (cluster.auto || cluster.operator).then_some(cluster.auto);
     let usual = match cluster.resp {
         _ if cluster.drawn => return Settings::drawn(Trial::RandomFaults),
@@ -345,13 +409,14 @@ fn settings(cluster: &ClusterArgs) -> Settings {
         false => Settings::default(),
     };
     let votes = (cluster.votes || cluster.no_votes).then_some(cluster.votes);
+    let needs_votes = cluster.absence || cluster.backups || cluster.deltas;
     let settings = Settings {
         nodes: cluster.nodes.map(|nodes| nodes as usize),
         rings: cluster.steady.then(RingConfig::none),
         is_auto,
         backups: cluster.backups.then_some(true),
         has_followers: cluster.deltas,
-        votes: votes.or(cluster.absence.then_some(true)).or(usual.votes),
+        votes: votes.or(needs_votes.then_some(true)).or(usual.votes),
         long_fault: cluster.absence.then_some(LongFault::ABSENCE),
         ..usual
     };
@@ -368,7 +433,7 @@ fn settings(cluster: &ClusterArgs) -> Settings {
 }
 
 fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, cluster: &ClusterArgs) -> bool {
-    let settings = &settings(cluster);
+    let settings = &cluster.settings_or_exit();
     let watch = Stopwatch::start();
     let mut failed = 0;
     let mut sim_s = 0.0;
@@ -386,7 +451,38 @@ fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, cluster: &Cluste
     print_speed(sim_s, &watch);
     print_counts("faults", &coverage.faults.0);
     print_counts("reached", &coverage.reached.0);
+    let unmet = (settings.swarm).map_or(0, |swarm| print_pairs(&coverage.pairs, swarm));
     conclude(seeds, failed, &coverage.missing(settings), SEEDS_MIN)
+        && (unmet == 0 || seeds < PAIRS_SEEDS_MIN)
+}
+
+/// Prints the pairs of features that could have met and have not. Returns their number.
+fn print_pairs(pairs: &Pairs, swarm: Swarm) -> usize {
+    let unmet = pairs.never_met(swarm);
+    for of_one in unmet.chunk_by(|one, other| one.0 == other.0) {
+        let others = Features::from_iter(of_one.iter().map(|(_, other)| *other));
+        println!("{} never met: {others}", of_one[0].0);
+    }
+    let excluded = all_pairs().filter(|&(one, other)| exclusion(one, other).is_some());
+    println!(
+        "{} pairs of features, {} excluded (see `mds-sim features`), {} never met",
+        all_pairs().count(),
+        excluded.count(),
+        unmet.len()
+    );
+    unmet.len()
+}
+
+fn print_features() {
+    println!(
+        "features: {}",
+        Features::from_iter(Feature::ALL.iter().copied())
+    );
+    for (one, other) in all_pairs() {
+        if let Some(reason) = exclusion(one, other) {
+            println!("{one} excludes {other}: {reason}");
+        }
+    }
 }
 
 /// Prints the result of a batch. It is good if no seed has failed and, from `seeds_min` seeds on,
@@ -574,12 +670,50 @@ mod tests {
         Args::parse_from(["mds-sim"].into_iter().chain(line.split(' '))).command
     }
 
+    fn settings_of(options: &str) -> Result<Settings, String> {
+        let Command::Run { cluster, .. } = parse(format!("run {options}").trim()) else {
+            panic!("{options}");
+        };
+        cluster.settings()
+    }
+
+    #[test]
+    fn the_swarm_is_the_default_and_any_other_option_selects_a_preset() {
+        assert_eq!(settings_of("").unwrap().swarm, Some(Swarm::default()));
+        for options in [
+            "--classic",
+            "--nodes 4",
+            "--regions --resp",
+            "--deltas --votes",
+        ] {
+            assert_eq!(settings_of(options).unwrap().swarm, None, "{options}");
+        }
+    }
+
+    #[test]
+    fn an_option_that_cannot_apply_is_refused() {
+        for options in [
+            "--drawn --deltas",
+            "--progress --deltas",
+            "--backups --no-votes",
+            "--regions --region-cut",
+            "--resp --with cache",
+            "--with damage,lost-disk",
+        ] {
+            assert!(settings_of(options).is_err(), "{options}");
+        }
+    }
+
     #[test]
     fn the_replay_command_repeats_every_cluster_option() {
         let all = ClusterArgs::augment_args(clap::Command::new("cluster"));
         for option in all.get_arguments() {
             let takes_value = option.get_action().takes_values();
-            let value = if takes_value { " 4" } else { "" };
+            let value = match option.get_long() {
+                Some("with" | "without") => " cache,damage",
+                _ if takes_value => " 4",
+                _ => "",
+            };
             let line = format!("run --{}{value}", option.get_long().unwrap());
             let Command::Run { cluster: ran, .. } = parse(&line) else {
                 panic!("{line}");

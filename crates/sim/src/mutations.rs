@@ -49,7 +49,7 @@ pub(crate) fn switched_on() -> Option<Mutation> {
 }
 
 /// How the runs of a bug are made. Those of the changes of the ring are drawn with such changes.
-fn settings_for(mutation: Mutation) -> Settings {
+pub fn settings_for(mutation: Mutation) -> Settings {
     let is_of_rings = matches!(
         mutation,
         Mutation::UnionQuorum

@@ -33,11 +33,11 @@ use crate::recipes::{self, Destroyed};
 use crate::redis::{self, progress};
 use crate::regions::{self, Layout, RegionTrial};
 use crate::rings::RingConfig;
+use crate::swarm::{self, Swarm};
 use crate::trace::Detail;
 use crate::upgrade::Upgrade;
 use crate::world::{INIT_AGAIN_NS, World};
-use healing::heal;
-pub(crate) use healing::{RING_ENDS, RING_NS_MAX, bounded};
+pub(crate) use healing::{RING_ENDS, RING_NS_MAX, bounded, heal};
 
 /// The cluster has to be born and complete within this time, nanoseconds.
 const BIRTH_NS_MAX: u64 = 30 * SECOND_NS;
@@ -72,6 +72,9 @@ const REGION_FAULTS_NS: u64 = 4 * SECOND_NS;
 /// How a run is made.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// The seed draws the features of the run, which decide most of the other settings. None: the
+    /// run is a preset.
+    pub swarm: Option<Swarm>,
     /// Nodes of the cluster. None: three, or five in a share of the runs.
     pub nodes: Option<usize>,
     /// Clients that work at a time.
@@ -127,6 +130,14 @@ impl Settings {
     /// Whether the seed chooses the long fault.
     pub(crate) fn draws_long_fault(&self) -> bool {
         self.long_fault.is_none() && self.schedule.is_none() && !self.is_resp && !self.checks_health
+    }
+
+    /// The seed switches each feature on or off, as far as `swarm` leaves that open.
+    pub fn of_swarm(swarm: Swarm) -> Settings {
+        Settings {
+            swarm: Some(swarm),
+            ..Settings::default()
+        }
     }
 
     /// Redis clients work, on three to five nodes. Such a run is shorter, with denser races.
@@ -225,6 +236,7 @@ impl Settings {
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
+            swarm: None,
             nodes: None,
             clients: 5,
             workload: None,
@@ -319,6 +331,9 @@ fn count_panics() {
 
 fn live(seed: u64, settings: &Settings) -> Report {
     let random = Random::new(seed);
+    let features = settings.swarm.map(|swarm| swarm.draw(seed));
+    let of_features = features.map(|features| swarm::settings(features, &random, settings));
+    let settings = of_features.as_ref().unwrap_or(settings);
     let drawn_faults = FaultConfig::draw(&mut random.part("rates", 0));
     let faults = settings.faults.clone().unwrap_or(drawn_faults);
     let drawn_rings = RingConfig::draw(&mut random.part("rings", 0));
@@ -327,6 +342,11 @@ fn live(seed: u64, settings: &Settings) -> Report {
     let drawn_rings = deployment.as_ref().map_or(drawn_rings, Deployment::rings);
     let layout = settings.regions.map(|it| Layout::draw(&random, it));
     let drawn_rings = layout.as_ref().map_or(drawn_rings, Layout::rings);
+    let cluster = features.map(|features| swarm::cluster::Cluster::draw(features, &random));
+    let (deployment, layout, drawn_rings) = match cluster {
+        Some(cluster) => (Some(cluster.deployment), cluster.layout, cluster.rings),
+        None => (deployment, layout, drawn_rings),
+    };
     // Five: more than replicas, so that no node holds everything.
     let drawn = match random.part("nodes", 0).below(4) {
         _ if settings.is_resp => redis::draw_nodes(&random),
@@ -360,6 +380,10 @@ fn live(seed: u64, settings: &Settings) -> Report {
         let tape = Tape::new(focus.clone(), world.config.partition_count);
         world.env.tape = Some(Box::new(tape));
     }
+    if let Some(features) = features {
+        world.env.line(|| format!("features: {features}"));
+    }
+    world.env.features = features;
     world.env.scrubs = random.part("scrubs", 0).below(UNSCRUBBED_ONE_IN) != 0;
     let is_short = matches!(settings.long_fault, None | Some(LongFault::None));
     let may_damage = is_drawn && is_short && votes && !rings.is_auto() && !settings.checks_health;
@@ -367,6 +391,7 @@ fn live(seed: u64, settings: &Settings) -> Report {
     world.env.repairs.are_drawn = settings.has_damage.unwrap_or(is_damaged);
     prepare_for_long_fault(&mut world, settings.long_fault);
     world.env.upgrade = match settings.trial {
+        _ if let Some(features) = features => swarm::cluster::draw_upgrade(features, &random),
         Some(Trial::OneSickNode) => None,
         _ if layout.is_some() => None,
         _ if settings.is_resp => Upgrade::draw_later(&random),
@@ -405,11 +430,13 @@ fn live(seed: u64, settings: &Settings) -> Report {
     }
     if world.env.violations.is_empty() && one_sick_node.is_none() {
         match settings.is_resp {
+            _ if features.is_some() => swarm::phases::heal(&mut world, &random),
             true => redis::heal(&mut world, &random),
             false => heal(&mut world),
         }
     }
-    if let Some(deployment) = deployment.filter(|_| world.env.violations.is_empty()) {
+    let is_preset = features.is_none();
+    if let Some(deployment) = deployment.filter(|_| is_preset && world.env.violations.is_empty()) {
         progress::check_recovered(&mut world, &random, &deployment);
     }
     if let Some(layout) = &layout {
@@ -561,8 +588,11 @@ pub(crate) fn draw_faults(
     let mut absence = random.part("absence", 0);
     let mut damage = random.part("damage", 1);
     let mut of_regions = random.part("regions", 1);
-    let mut random = random.part("schedule", 0);
-    let mut drawn = draw_schedule(&mut random, world.machines.len(), faults_ns);
+    let nodes = world.machines.len();
+    let mut drawn = match world.env.features {
+        Some(features) => swarm::faults::draw(features, random, nodes, faults_ns),
+        None => draw_schedule(&mut random.part("schedule", 0), nodes, faults_ns),
+    };
     drawn.extend(rings.draw_acts(&mut on_ring, world.founders, faults_ns));
     drawn.extend(rings.draw_absence(&mut absence, world.founders, faults_ns));
     if world.env.repairs.are_drawn {
@@ -601,7 +631,9 @@ pub(crate) fn start_backups(world: &mut World, random: &Random, settings: &Setti
     if settings.has_followers {
         archive::start_followers(world, random);
         stray_writes::start(world, random);
-        return true;
+        if settings.backups != Some(true) {
+            return true;
+        }
     }
     let is_drawn = random
         .part("takes backups", 0)

@@ -22,6 +22,9 @@ const LATER: [Upgrade; 2] = [
     Upgrade::of_release(12, "upgraded from level 12"),
 ];
 
+/// The latest release. Only a swarm draws it.
+const LATEST: Upgrade = Upgrade::of_release(13, "upgraded from level 13");
+
 /// The upgrade of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Upgrade {
@@ -45,6 +48,14 @@ impl Upgrade {
     /// For a run that begins without Paxos.
     pub(crate) fn draw_first(random: &Random) -> Option<Upgrade> {
         (random.part("upgrade", 0).below(FIRST_ONE_IN) == 0).then_some(FIRST)
+    }
+
+    /// From a release that has at least this level.
+    pub(crate) fn draw_from(least: FeatureLevel, random: &Random) -> Upgrade {
+        let mut releases = Vec::from(LATER);
+        releases.retain(|release| release.from >= least);
+        releases.push(LATEST);
+        releases[random.part("upgrade", 2).index(releases.len())]
     }
 
     /// For a run with Redis clients.

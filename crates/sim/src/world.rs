@@ -22,6 +22,7 @@ use crate::play;
 use crate::programs::{self, Programs};
 use crate::random::Random;
 use crate::recipes::{self, Writers};
+use crate::redis::progress::pubsub::{self, PubSub};
 use crate::redis::progress::{self, Probes};
 use crate::redis::{ClientInput, RedisClients, ServerInput};
 use crate::rings::{Administrator, RingConfig};
@@ -46,6 +47,7 @@ pub(crate) struct World {
     pub(crate) redis: RedisClients,
     pub(crate) probes: Probes,
     pub(crate) writers: Writers,
+    pub(crate) pubsub: PubSub,
     pub(crate) backups: Backups,
     pub(crate) programs: Programs,
     pub(crate) config: ClusterConfig,
@@ -88,6 +90,7 @@ impl World {
             redis: RedisClients::new(random, nodes),
             probes: Probes::new(random),
             writers: Writers::default(),
+            pubsub: PubSub::new(random),
             backups: Backups::new(random, nodes, PARTITION_COUNT),
             programs: Programs::default(),
             config,
@@ -195,6 +198,9 @@ impl World {
             }
             Event::RedisClient(client, input) if client >= recipes::FIRST_CLIENT => {
                 self.on_writer_input(client, &input);
+            }
+            Event::RedisClient(client, input) if client >= pubsub::FIRST_CLIENT => {
+                self.pubsub.on_input(client, &input, &mut self.env);
             }
             Event::RedisClient(client, input) if client >= progress::FIRST_CLIENT => {
                 self.probes.on_input(client, &input, &mut self.env);

@@ -3,6 +3,7 @@
 mod agreement;
 mod backups;
 mod hosts;
+mod loading;
 mod nodes;
 mod redundancy;
 mod regions;
@@ -135,6 +136,7 @@ pub(crate) fn of(
         redundancy::gaps,
         nodes::down_without_data,
         redundancy::weak_quorums,
+        loading::closed_keyspaces,
         hosts::loopback_only,
         hosts::settings_differ,
         redundancy::catching_up,

@@ -6,6 +6,7 @@ use super::{Attempt, Clients, KEYS, Task, Workload, key};
 use crate::clock::true_wall_us;
 use crate::env::Env;
 use crate::history::{Ending, Kind, Operation, Regional};
+use crate::swarm::Feature;
 
 /// The key that everybody wants when there is a hot one.
 const HOT_KEY: u64 = 6;
@@ -145,7 +146,7 @@ impl Clients {
         };
         let is_put = matches!(kind, Kind::Put { .. });
         let expires_at_ms = match random.below(10) {
-            _ if !is_put => None,
+            _ if !is_put || env.lacks(Feature::Expiry) => None,
             0 => Some(EXPIRES_AT_MS),
             1..7 if number % EXPIRING_KEY_EVERY == EXPIRING_KEY_EVERY - 1 => {
                 env.reached.count("value expires within the run");

@@ -476,6 +476,7 @@ impl Process {
     /// Ends without a word.
     fn die(self, env: &mut Env) {
         env.last_death_ns = env.now_ns;
+        env.deaths_ns.insert(self.node, env.now_ns);
         self.tally(env);
         self.control.control.kill();
     }

@@ -137,6 +137,10 @@ impl Driver for Outputs<'_> {
         }
     }
 
+    fn report_lost_messages(&mut self) {
+        self.front.on_messages_lost();
+    }
+
     fn wants_changes(&self) -> bool {
         self.front.wants_changes()
     }

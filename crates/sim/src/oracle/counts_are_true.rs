@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_types::database::database_of;
+use mds_types::database::{LIBRARIES, database_of};
 use mds_types::slot::partition_of;
 use mds_types::{Body, ClusterConfig, Record, Version};
 
@@ -33,9 +33,11 @@ pub(super) fn check(
     config: &ClusterConfig,
 ) -> Vec<Broken> {
     let mut newest: BTreeMap<&Bytes, &Record> = BTreeMap::new();
-    // A partition's count leaves out the keys of databases.
+    // A partition's count leaves out the keys of databases, and the libraries of functions.
     let records = replicas.iter().flatten();
-    for record in records.filter(|record| database_of(&record.key).is_none()) {
+    for record in
+        records.filter(|record| database_of(&record.key).is_none() && record.key != LIBRARIES)
+    {
         let held = newest.entry(&record.key).or_insert(record);
         if record.version > held.version {
             *held = record;

@@ -17,6 +17,7 @@ pub(super) fn check(replicas: &[Vec<Record>], history: &History) -> Vec<Broken> 
             let is_other = counters::is_one(&record.key)
                 || lists::is_one(&record.key)
                 || stray_writes::is_one(record)
+                || history.is_foreign(&record.key)
                 || record.collection() == Some(Collection::Page);
             let Some(value) = record.value().filter(|_| !is_other) else {
                 continue;

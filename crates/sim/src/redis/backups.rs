@@ -103,6 +103,7 @@ fn reduced(reply: &mds_commands::Reply) -> Reply {
     use mds_commands::Reply as Full;
     match reply {
         Full::Nil | Full::NilArray => Reply::Nil,
+        Full::Integer(number) => Reply::Integer(*number),
         Full::Bulk(bytes) => Reply::Text(String::from_utf8_lossy(bytes).into_owned()),
         Full::Array(all) => Reply::Array(all.iter().map(reduced).collect()),
         Full::Error(why) => Reply::Error(why.to_string()),

@@ -17,6 +17,7 @@ use crate::env::Env;
 use crate::event::Event;
 use crate::faults::{MILLISECOND_NS, SECOND_NS};
 use crate::random::Random;
+use crate::swarm::Feature;
 
 const CLIENTS: usize = 6;
 
@@ -226,10 +227,16 @@ impl RedisClients {
         if self.groups.last().is_none_or(is_full) {
             let number = self.groups.len();
             let mut group = draw_group(&mut self.random, number, self.duel, self.is_wide);
-            if self.avoids_cluster_port {
+            if self.avoids_cluster_port || env.lacks(Feature::ClusterPort) {
                 group.port = Port::Single;
+            } else if env.lacks(Feature::SinglePort) {
+                group.port = Port::Cluster;
             }
-            let database = own_database(self.groups.len()).filter(|_| self.has_databases);
+            if env.lacks(Feature::Expiry) {
+                group.expiring = None;
+            }
+            let has_databases = self.has_databases && !env.lacks(Feature::SinglePort);
+            let database = own_database(self.groups.len()).filter(|_| has_databases);
             self.groups
                 .push(database.into_iter().fold(group, in_database));
             self.begins_ns = env.now_ns + self.random.below(PAUSE_NS_MAX);

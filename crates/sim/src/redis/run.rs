@@ -21,7 +21,8 @@ use crate::node::Process;
 use crate::programs::import;
 use crate::random::Random;
 use crate::rings::RingConfig;
-use crate::run::{Settings, bounded, draw_faults, plan_faults, start_backups};
+use crate::run::{Settings, bounded, draw_faults, health, plan_faults, start_backups};
+use crate::swarm::{self, Feature};
 use crate::world::World;
 
 const SERIALIZABLE: &str =
@@ -85,7 +86,7 @@ fn draw_duel(world: &World, random: &mut Random) -> Option<Duel> {
 /// Faults that last as long as the clients work.
 fn draw_lasting_faults(world: &mut World, random: &mut Random, for_ns: u64) -> Schedule {
     let (mut schedule, nodes) = (Schedule::new(), world.founders);
-    if random.below(DUEL_ONE_IN) == 0 {
+    if random.below(DUEL_ONE_IN) == 0 && !world.env.lacks(Feature::Partitions) {
         world.redis.duel = draw_duel(world, random);
     }
     if let Some([one, other]) = world.redis.duel.map(|duel| duel.nodes) {
@@ -157,7 +158,9 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
     drawn.retain(|(_, action)| !matches!(action, Action::Ring(act) if act.ends_majorities()));
     let mut lasting = random.part("lasting faults", 0);
     drawn.extend(draw_lasting_faults(world, &mut lasting, settings.faults_ns));
-    if let Some(deployment) = &deployment {
+    if world.env.features.is_some() {
+        swarm::faults::adapt(world, &mut drawn, random, settings.faults_ns);
+    } else if let Some(deployment) = &deployment {
         deployment.adapt(
             &mut drawn,
             &mut random.part("deployment", 0),
@@ -169,15 +172,25 @@ pub(crate) fn suffer(world: &mut World, random: &Random, settings: &Settings, ri
     let mut repair = random.part("repair", 0);
     world.env.repairs.witness = (repair.below(WITNESS_ONE_IN) == 0).then_some(repair);
     let mut imports = random.part("imports", 0);
-    if start_backups(world, random, settings)
+    let is_drawn = start_backups(world, random, settings)
         && world.redis.has_databases
-        && imports.below(IMPORT_ONE_IN) == 0
-    {
-        let keyspace = [None, Some(OWN_DATABASES + 1)][imports.index(2)];
-        world.redis.avoids_cluster_port = keyspace.is_none();
+        && imports.below(IMPORT_ONE_IN) == 0;
+    let env = &world.env;
+    if env.has(Feature::Import) || is_drawn && !env.lacks(Feature::Import) {
+        // An import replaces all keys of its keyspace, and these clients have no other.
+        let is_port_needed = env.has(Feature::WeakQuorums) || env.lacks(Feature::SinglePort);
+        let is_database = imports.index(2) == 1 || is_port_needed;
+        let keyspace = is_database.then_some(OWN_DATABASES + 1);
+        world.redis.avoids_cluster_port |= keyspace.is_none();
         import::start(world, random, keyspace);
     }
-    world.run(world.env.now_ns + settings.faults_ns, |_| false);
+    let until_ns = world.env.now_ns + settings.faults_ns;
+    if world.env.features.is_some() {
+        swarm::phases::start_clients(world, random);
+        health::check_until(world, until_ns);
+    } else {
+        world.run(until_ns, |_| false);
+    }
 }
 
 /// The faults end, all keys are read, and the histories are checked.
@@ -187,6 +200,9 @@ pub(crate) fn heal(world: &mut World, random: &Random) {
     world.redis.stop();
     world.backups.rest();
     world.await_repair();
+    if world.env.features.is_some() {
+        health::check_until_served(world);
+    }
     bounded(world, READ_NS_MAX, "every request ends", are_idle);
     bounded(
         world,

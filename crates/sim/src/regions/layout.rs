@@ -120,12 +120,26 @@ impl Layout {
         self.shape[region].1
     }
 
-    fn nodes(&self) -> usize {
+    /// Whether the last region is added or removed during the run.
+    pub(crate) fn changes_regions(&self) -> bool {
+        self.change != Change::None
+    }
+
+    pub(crate) fn is_local_by_default(&self) -> bool {
+        self.defaults.0.is_some()
+    }
+
+    /// Whether some region has a single replica.
+    pub(crate) fn has_lone_replica(&self) -> bool {
+        self.shape.iter().any(|(_, replicas)| *replicas == 1)
+    }
+
+    pub(crate) fn nodes(&self) -> usize {
         self.shape.iter().map(|it| it.0).sum()
     }
 
     /// The longest round trip, milliseconds.
-    pub(super) fn farthest_ms(&self) -> u64 {
+    pub(crate) fn farthest_ms(&self) -> u64 {
         let all = self.round_trips_ms.iter();
         all.map(|it| it.2).max().unwrap_or(0)
     }
@@ -227,7 +241,7 @@ impl Layout {
     /// Adds what happens to whole regions to a schedule of random faults.
     pub(crate) fn adapt(&self, schedule: &mut Schedule, random: &mut Random, lasts_ns: u64) {
         // The only replica of a region may hold the only copy of a `local` write.
-        if self.shape.iter().any(|it| it.1 == 1) {
+        if self.has_lone_replica() {
             schedule.retain(|it| !matches!(it.1, Action::Wipe { .. } | Action::RestoreCopy { .. }));
         }
         if random.below(UNCUT_ONE_IN) > 0 {

@@ -64,7 +64,7 @@ const HEALTHY_ANSWERS: &str = "a healthy cluster answers";
 /// Placements per key that are tried to find out whether a history happens to be linearizable.
 const COUNTING_EFFORT: u64 = 20_000;
 
-pub(super) fn heal(world: &mut World) {
+pub(crate) fn heal(world: &mut World) {
     world.heal();
     world.await_repair();
     world.clients.forget_successes();
@@ -288,6 +288,7 @@ fn sweep(world: &mut World) {
         difference = differ(&replicas);
         for records in &mut replicas {
             records.retain(|record| !counters::is_one(&record.key) && !lists::is_one(&record.key));
+            records.retain(|record| !world.clients.history.is_foreign(&record.key));
         }
         if differ(&replicas).is_some() || world.env.now_ns >= until_ns {
             return world.env.violated("replicas converge", found);

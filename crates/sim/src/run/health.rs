@@ -3,7 +3,17 @@
 //! A few times a second one node, each in turn, asks all members for their reports over the
 //! simulated network and assesses them, as `GET /v1/health` does. An assessment takes time, so it
 //! is held only to defects that lasted throughout it ([`truth`]).
+//!
+//! **Invariants**
+//!
+//! 1. No node says `well` while redundancy is missing, or another defect has had time to show.
+//! 2. The nodes do not say `well` for [`UNSERVED_NS_MAX`] while all reads or all writes of one
+//!    client fail, whatever the cause is.
+//! 3. A stalled continuous backup is reported ([`backup`]).
+//! 4. No node allows a restart that would cost a quorum.
+//! 5. After the faults every node says `well`, unless something is still wrong.
 
+pub(crate) mod backup;
 mod truth;
 
 use std::cell::RefCell;
@@ -22,6 +32,7 @@ use crate::world::World;
 use truth::{Evident, Truth};
 
 const NEVER_FALSELY_WELL: &str = "a cluster is reported healthy only if it is healthy";
+const WELL_MEANS_SERVED: &str = "a cluster is reported healthy only if its clients are served";
 const RESTARTS_ARE_SAFE: &str = "a node may be restarted only if the others keep all quorums";
 const WELL_WHEN_HEALED: &str = "a recovered cluster is reported healthy";
 
@@ -34,26 +45,67 @@ const ANSWER_MS_MAX: u32 = 700;
 /// Each node of a healed cluster calls it well within this time, nanoseconds.
 const WELL_NS_MAX: u64 = 30 * SECOND_NS;
 
+/// Health notices within this time that a client is not served, nanoseconds.
+const UNSERVED_NS_MAX: u64 = 5 * SECOND_NS;
+
 /// Clocks that no fault has touched may drift apart by this much and be reported, microseconds.
 const DRIFT_REPORTED_US: u64 = 400_000;
 
 /// Lets the world run until this time, and checks assessments meanwhile.
 pub(crate) fn check_until(world: &mut World, until_ns: u64) {
-    let truth = RefCell::new(Truth::default());
+    check_while(world, |world| world.env.now_ns < until_ns);
+}
+
+/// After the faults: checks assessments until every probe has been served again. The time limit
+/// for that has a check of its own.
+pub(crate) fn check_until_served(world: &mut World) {
+    let since_ns = world.env.now_ns;
+    check_while(world, |world| {
+        let mut unserved = world.probes.unserved_since(since_ns);
+        world.env.now_ns < since_ns + WELL_NS_MAX
+            && unserved.any(|node| !world.machines[node].is_bare)
+    });
+}
+
+fn check_while(world: &mut World, goes_on: impl Fn(&World) -> bool) {
+    let truth = Truth::shared();
+    // Since when all assessments have said `well`.
+    let mut well_since_ns = None;
     for machine in (0..world.machines.len()).cycle() {
-        if world.env.now_ns >= until_ns || !world.env.violations.is_empty() {
+        if !goes_on(world) || !world.env.violations.is_empty() {
             return;
         }
-        checked(world, &truth, machine);
+        let Some((health, _)) = checked(world, &truth, machine) else {
+            continue;
+        };
+        if health.level == Level::Well {
+            judge_service(world, *well_since_ns.get_or_insert(world.env.now_ns));
+        } else {
+            well_since_ns = None;
+        }
+    }
+}
+
+/// Invariant 2. The clients of a machine whose node has left the cluster expect nothing.
+fn judge_service(world: &mut World, well_since_ns: u64) {
+    let is_in_use = |(node, _): &(usize, String)| !world.machines[*node].is_bare;
+    let failing = (world.probes.failing(well_since_ns, UNSERVED_NS_MAX)).find(is_in_use);
+    if let Some((node, what)) = failing {
+        let detail = format!(
+            "all is well since {well_since_ns} ns, but {what} fail on node {}",
+            node + 1
+        );
+        world.env.violated(WELL_MEANS_SERVED, detail);
     }
 }
 
 /// After the faults: every node says that all is well, unless something really is not.
 pub(crate) fn check_healed(world: &mut World) {
-    let truth = RefCell::new(Truth::default());
+    let truth = Truth::shared();
     for machine in 0..world.machines.len() {
         let until_ns = world.env.now_ns + WELL_NS_MAX;
         while world.env.violations.is_empty() && world.machines[machine].process.is_some() {
+            backup::forget_all(world);
             let Some((health, evident)) = checked(world, &truth, machine) else {
                 break;
             };
@@ -102,6 +154,7 @@ fn checked(world: &mut World, truth: &RefCell<Truth>, machine: usize) -> Option<
             until_answered && world.env.surveyed.is_some()
         })
     };
+    backup::report(world);
     run(world, PAUSE_NS, false);
     let (began_ns, before) = (world.env.now_ns, world.newest_view()?);
     let asked = &world.machines[machine];
@@ -120,11 +173,13 @@ fn checked(world: &mut World, truth: &RefCell<Truth>, machine: usize) -> Option<
     let own = Arc::new(process.report(world.env.now_ns));
     answers.insert(process.node_id(), Answer::Report(own));
     let view = process.view();
-    let now_ms = view.floors.latest().physical_us() / 1_000;
+    let now_ms = process.wall_us(world.env.now_ns) / 1_000;
     let health = assess(view, &Layout::new(&view.rings), &answers, now_ms);
+    truth.borrow_mut().observe_now(world);
     let evident = truth.borrow().evident_from(began_ns);
     let after = world.newest_view()?;
     judge(world, machine, &health, &evident, [&before, &after]);
+    backup::judge(world, machine, &health);
     Some((health, evident))
 }
 

@@ -136,7 +136,7 @@ pub(super) fn check_listings(world: &mut World) {
     world.env.reached.count("keys listed");
 }
 
-pub(super) fn flush_and_await_empty_stores(world: &mut World) {
+pub(crate) fn flush_and_await_empty_stores(world: &mut World) {
     // Future timestamps are collected only when their time has come. They are issued if most clocks
     // are wrong, or by a sole replica that serves while it reaches no other clock.
     let env = &world.env;

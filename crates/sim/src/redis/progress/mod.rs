@@ -13,12 +13,14 @@
 //! 5. A write through any node wakes a blocked client and notifies subscribers. A client that has
 //!    left takes nothing ([`waiting`]).
 //! 6. Health is true ([`crate::run::health`]).
+//! 7. A subscriber gets every message in order, or is disconnected ([`pubsub`]).
 //!
 //! [`sessions`] has the connections of all these clients. This file has the phases of a run.
 
 mod cache;
 mod contents;
 mod probes;
+pub(crate) mod pubsub;
 mod sessions;
 mod waiting;
 
@@ -30,6 +32,7 @@ use crate::faults::sickness::Sickness;
 use crate::random::Random;
 use crate::run::{bounded, health};
 use crate::world::World;
+pub(crate) use contents::flush_and_await_empty_stores;
 use probes::Demand;
 pub(crate) use probes::{FIRST_CLIENT, Probes};
 pub(crate) use sessions::{Keyspace, Sessions};
@@ -171,20 +174,30 @@ pub(crate) fn check_recovered(world: &mut World, random: &Random, deployment: &D
         // The oracle would take minutes to watch so many tombstones leave.
         return;
     }
+    end_probes(world);
+    check_contents(world, random);
+    flush_and_await_empty_stores(world);
+}
+
+/// After the faults, every probe is served once more, and stops.
+pub(crate) fn end_probes(world: &mut World) {
     world.probes.context = "the faults have ended".to_owned();
     world.probes.fills_until_ns = 0;
     await_service(world);
     world.probes.stop();
     bounded(world, RING_NS_MAX, RING_ENDS, World::is_ring_at_rest);
     world.probes.context = format!("N is {}, and the faults have ended", replicas(world));
+}
+
+/// Checks what a cluster at rest holds and shows, and that it calls itself well.
+pub(crate) fn check_contents(world: &mut World, random: &Random) {
     let mut random = random.part("recovered", 0);
     contents::await_agreement(world);
-    if let Some(cache) = deployment.cache {
+    if let Some(cache) = world.env.deployment.as_ref().and_then(|drawn| drawn.cache) {
         cache::check_recovered(world, cache);
     }
     contents::check_listings(world);
     waiting::check_workers(world, &mut random);
     waiting::check_notifications(world);
     health::check_healed(world);
-    contents::flush_and_await_empty_stores(world);
 }

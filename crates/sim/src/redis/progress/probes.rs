@@ -14,6 +14,7 @@ use crate::env::Env;
 use crate::event::Event;
 use crate::faults::{MILLISECOND_NS, SECOND_NS};
 use crate::random::Random;
+use crate::swarm::Feature;
 
 const SERVED: &str = "while a majority is healthy, its clients are served";
 
@@ -58,6 +59,7 @@ enum Role {
 struct Pipeline {
     commands: Vec<String>,
     sent_ns: u64,
+    is_read: bool,
     is_demanded: bool,
 }
 
@@ -71,6 +73,8 @@ struct Probe {
     pipelines: u64,
     /// When the latest pipeline without an error was sent.
     served_ns: u64,
+    /// While all its writes, or all its reads, fail: when the first was sent, and the last ended.
+    outages_ns: [Option<(u64, u64)>; 2],
 }
 
 /// All probes of a run, and the connections of the checks.
@@ -110,7 +114,12 @@ impl Probes {
         if deployment.limits(node).is_short_of_memory {
             return;
         }
-        for keyspace in DATABASES.map(Some).into_iter().chain([None, None]) {
+        let is_used = |keyspace: &Keyspace| match keyspace {
+            Some(_) => !env.lacks(Feature::SinglePort),
+            None => !env.lacks(Feature::ClusterPort),
+        };
+        let keyspaces = DATABASES.map(Some).into_iter().chain([None, None]);
+        for keyspace in Vec::from_iter(keyspaces.filter(is_used)) {
             self.add(node, keyspace, Role::Mixed, Demand::Nothing, env);
         }
         if let Some(cache) = deployment.cache.filter(|it| !it.is_large) {
@@ -143,6 +152,7 @@ impl Probes {
             pipeline: None,
             pipelines: 0,
             served_ns: 0,
+            outages_ns: [None; 2],
         });
         self.pause(self.all.len() - 1, env);
     }
@@ -158,11 +168,32 @@ impl Probes {
     }
 
     /// The nodes of the probes that have not been served since this time.
-    pub(super) fn unserved_since(&self, since_ns: u64) -> impl Iterator<Item = usize> {
+    pub(crate) fn unserved_since(&self, since_ns: u64) -> impl Iterator<Item = usize> {
         let mixed = self.all.iter().filter(|it| it.role == Role::Mixed);
         mixed
             .filter(move |it| it.served_ns < since_ns)
             .map(|it| it.node)
+    }
+
+    /// The probes whose reads or writes have all failed for so long, after this time. Each is its
+    /// node, and a description.
+    pub(crate) fn failing(
+        &self,
+        since_ns: u64,
+        for_ns: u64,
+    ) -> impl Iterator<Item = (usize, String)> {
+        let mixed = self.all.iter().filter(|probe| probe.role == Role::Mixed);
+        mixed.filter_map(move |probe| {
+            let is_long = |(from_ns, to_ns): (u64, u64)| to_ns >= from_ns.max(since_ns) + for_ns;
+            let mut outages = probe.outages_ns.iter();
+            let kind = outages.position(|outage| outage.is_some_and(is_long))?;
+            let what = format!(
+                "{} in database {:?}",
+                ["writes", "reads"][kind],
+                probe.keyspace
+            );
+            Some((probe.node, what))
+        })
     }
 
     /// The probes send no further pipeline.
@@ -213,7 +244,10 @@ impl Probes {
     fn send(&mut self, index: usize, env: &mut Env) {
         let may_fill = env.now_ns < self.fills_until_ns;
         let (commands, is_read) = match self.all[index].role {
-            Role::Mixed if self.random.below(2) == 0 => (self.draw_writes(index, may_fill), false),
+            Role::Mixed if self.random.below(2) == 0 => {
+                let may_expire = may_fill && !env.lacks(Feature::Expiry);
+                (self.draw_writes(index, may_expire), false)
+            }
             Role::CacheWriter(cache) if may_fill => {
                 self.cache_keys += 1;
                 let (name, value) = cache::entry(cache, self.cache_keys);
@@ -245,18 +279,19 @@ impl Probes {
         probe.pipeline = Some(Pipeline {
             commands,
             sent_ns: env.now_ns,
+            is_read,
             is_demanded: wait_ns_max.is_some(),
         });
         let timeout = Event::RedisClient(client, ClientInput::Timeout(probe.pipelines));
         env.after(wait_ns_max.unwrap_or(PATIENCE_NS), timeout);
     }
 
-    fn draw_writes(&mut self, index: usize, may_fill: bool) -> Vec<String> {
+    fn draw_writes(&mut self, index: usize, may_expire: bool) -> Vec<String> {
         let (counter, cold) = (self.random.below(COUNTERS), self.random.below(COLD_KEYS));
         match self.random.below(5) {
             0 => vec![format!("SET own-{index} v"), format!("GET own-{index}")],
             1 => vec![format!("APPEND cold-{cold} v")],
-            2 if may_fill => {
+            2 if may_expire => {
                 let (number, ttl_ms) = (self.all[index].pipelines, contents::TTL_MS);
                 vec![format!("SET lease-{index}-{number} v PX {ttl_ms}")]
             }
@@ -284,6 +319,9 @@ impl Probes {
         let Some(pipeline) = probe.pipeline.take() else {
             return;
         };
+        let outage_ns = &mut probe.outages_ns[usize::from(pipeline.is_read)];
+        let from_ns = outage_ns.map_or(pipeline.sent_ns, |(from_ns, _)| from_ns);
+        *outage_ns = failure.is_some().then_some((from_ns, env.now_ns));
         let describe = |result: &str| {
             let commands = pipeline.commands.join("; ");
             let keyspace = probe.keyspace.map(|it| format!("database {it}"));

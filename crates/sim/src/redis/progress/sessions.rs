@@ -41,6 +41,12 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
+    /// Connections whose IDs differ from those of a default set, which has fewer than so many.
+    pub(super) fn numbered_from(opened: u64) -> Sessions {
+        let open = BTreeMap::new();
+        Sessions { open, opened }
+    }
+
     pub(crate) fn open(
         &mut self,
         client: usize,

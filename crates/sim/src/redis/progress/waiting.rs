@@ -8,11 +8,11 @@
 //!    tracks it.
 
 use super::super::reply::Reply;
-use super::WAIT_NS_MAX;
 use super::probes::DATABASES;
 use super::sessions::{ask, connect, connect_beside, insist};
 use crate::faults::{MILLISECOND_NS, SECOND_NS};
 use crate::random::Random;
+use crate::regions::Layout;
 use crate::world::World;
 
 const WOKEN: &str = "an element goes to a blocked client that is still connected";
@@ -37,6 +37,14 @@ const LEAVE_NS_MAX: u64 = 100 * MILLISECOND_NS;
 /// All nodes know of a new setting and of a tracking client after this time.
 const SPREAD_NS: u64 = 2 * SECOND_NS;
 
+/// Across regions, a wake-up and its command may take this many round trips more.
+const ROUND_TRIPS_MAX: u64 = 8;
+
+fn wait_ns_max(world: &World) -> u64 {
+    let farthest_ms = world.env.layout.as_ref().map_or(0, Layout::farthest_ms);
+    super::WAIT_NS_MAX + ROUND_TRIPS_MAX * farthest_ms * MILLISECOND_NS
+}
+
 pub(super) fn check_workers(world: &mut World, random: &mut Random) {
     let keyspace = [None, Some(DATABASES[1])][random.index(2)];
     let (block, push) = BLOCKING[random.index(BLOCKING.len())];
@@ -52,7 +60,7 @@ pub(super) fn check_workers(world: &mut World, random: &mut Random) {
     world.run_for(LEAVE_NS_MAX);
 
     insist(world, keyspace, push);
-    let is_woken = world.run(world.env.now_ns + WAIT_NS_MAX, |world| {
+    let is_woken = world.run(world.env.now_ns + wait_ns_max(world), |world| {
         let replies = world.probes.sessions.replies(staying);
         matches!(replies, Some([Reply::Array(_) | Reply::Text(_)]))
     });
@@ -86,7 +94,7 @@ pub(super) fn check_notifications(world: &mut World) {
     world.probes.sessions.take_replies(subscriber);
 
     insist(world, keyspace, "SET watched v");
-    let has_heard_all = world.run(world.env.now_ns + WAIT_NS_MAX, |world| {
+    let has_heard_all = world.run(world.env.now_ns + wait_ns_max(world), |world| {
         let messages = world.probes.sessions.replies(subscriber).unwrap_or(&[]);
         channels.iter().all(|channel| {
             let channel = Reply::text(channel);

@@ -1,6 +1,7 @@
 //! What is really wrong with a simulated cluster, read from the machines, the network and the
 //! stores. Nothing here uses a node's report or code of `mds-health`.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mds_cluster::{ClusterView, MemberState};
@@ -8,12 +9,15 @@ use mds_protocol::Placement;
 use mds_storage::store::PartitionState;
 use mds_types::{NodeId, PartitionId, RingUse};
 
-use crate::faults::{SECOND_NS, Traffic};
+use crate::faults::{MILLISECOND_NS, SECOND_NS, Traffic};
 use crate::node::Process;
 use crate::world::World;
 
 /// Clocks this far apart are wrong, microseconds.
 const CLOCKS_APART_US: u64 = 2_000_000;
+
+/// The world is observed this often. No defect ends and begins again within that time.
+const OBSERVE_EVERY_NS: u64 = 2 * MILLISECOND_NS;
 
 /// Something that is wrong.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -30,6 +34,8 @@ pub(super) enum Defect {
     Stuck(NodeId),
     /// The node's disk is below its reserve.
     DiskLow(NodeId),
+    /// A read of the node's store has met damage, and no salvage has removed it.
+    Damaged(NodeId),
 }
 
 impl Defect {
@@ -40,7 +46,7 @@ impl Defect {
             Defect::Down(_) | Defect::Lacks(..) => 0,
             Defect::Cut(..) => 3 * SECOND_NS,
             Defect::ClocksApart(..) | Defect::Stuck(_) => 5 * SECOND_NS,
-            Defect::DiskLow(_) => 2 * SECOND_NS,
+            Defect::DiskLow(_) | Defect::Damaged(_) => 2 * SECOND_NS,
         }
     }
 }
@@ -49,11 +55,24 @@ impl Defect {
 #[derive(Default)]
 pub(super) struct Truth {
     since_ns: BTreeMap<Defect, u64>,
+    next_observation_ns: u64,
 }
 
 impl Truth {
-    /// Looks at the world. To be called after each event.
+    /// One that knows of no defect yet, for the conditions of `World::run`.
+    pub(super) fn shared() -> RefCell<Truth> {
+        RefCell::default()
+    }
+
+    /// Looks at the world, unless it has just done so. To be called after each event.
     pub(super) fn observe(&mut self, world: &World) {
+        if world.env.now_ns >= self.next_observation_ns {
+            self.observe_now(world);
+        }
+    }
+
+    pub(super) fn observe_now(&mut self, world: &World) {
+        self.next_observation_ns = world.env.now_ns + OBSERVE_EVERY_NS;
         let mut defects = defects(world);
         defects.sort_unstable();
         defects.dedup();
@@ -97,6 +116,9 @@ fn defects(world: &World) -> Vec<Defect> {
         }
         if world.env.low_disks.contains(&machine) {
             found.push(Defect::DiskLow(id));
+        }
+        if world.env.is_damaged(machine) && process.has_met_damage() {
+            found.push(Defect::Damaged(id));
         }
         let ledger = process.ledger();
         let entries = ledger.iter().flat_map(|ledger| ledger.partitions());
@@ -150,6 +172,7 @@ impl Evident {
         };
         self.0.iter().copied().find(|defect| match *defect {
             Defect::Down(node) | Defect::Stuck(node) | Defect::DiskLow(node) => holds(node),
+            Defect::Damaged(node) => holds(node),
             Defect::Cut(one, other) | Defect::ClocksApart(one, other) => holds(one) && holds(other),
             Defect::Lacks(node, partition) => is_read_at(node, partition),
         })

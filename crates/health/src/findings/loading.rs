@@ -1,0 +1,41 @@
+//! The finding about keyspaces that an import or a restore has closed.
+
+use mds_types::database::DATABASE_COUNT;
+
+use super::Draft;
+use crate::cluster::Cluster;
+use crate::health::Level;
+use crate::words::list;
+
+/// A load never ends by itself, so one whose command has died fails requests until a person acts.
+pub(super) fn closed_keyspaces(cluster: &Cluster) -> Option<Draft> {
+    let load = cluster.view.load.as_ref()?;
+    let databases = (0..DATABASE_COUNT).filter(|number| load.includes(Some(*number)));
+    let numbers: Vec<String> = databases.map(|number| number.to_string()).collect();
+    let mut closed = match numbers.len() {
+        0 => Vec::new(),
+        1 => vec![format!("database {}", numbers[0])],
+        _ => vec![format!("databases {}", list(numbers, "and"))],
+    };
+    closed.extend(load.includes(None).then(|| "the Cluster port".to_owned()));
+    if closed.is_empty() {
+        return None;
+    }
+    let part = if cluster.view.load_prefixes.is_empty() {
+        ""
+    } else {
+        "some keys of "
+    };
+    let closed = list(closed, "and");
+    let clause = format!("an import or a restore has closed {part}{closed}");
+    let draft = Draft::new("loading", Level::Warning, clause)
+        .why("Requests for these keys get LOADING until it is complete or aborted.")
+        .solve("See what is being loaded:", "import status")
+        .advise("If its command has died, run the same command again to resume it.")
+        .command(
+            "To give up an import, and delete what it has loaded:",
+            "import abort",
+        )
+        .command("To give up a restore:", "backup abort");
+    Some(draft)
+}

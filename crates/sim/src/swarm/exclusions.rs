@@ -1,0 +1,58 @@
+//! The pairs of features that no run has together, each with its reason.
+
+use super::Feature::{self, *};
+
+/// A feature, the features that it excludes, and why. A reason that begins with "not built yet"
+/// is a gap of the simulator. The others follow from the product or from what the oracle can know.
+const EXCLUSIONS: &[(Feature, &[Feature], &str)] = &[
+    (
+        OneNode,
+        &[FewReplicas, ManyNodes, Regions],
+        "these clusters begin with several nodes",
+    ),
+    (
+        OneNode,
+        &[WeakQuorums],
+        "with one replica, every quorum is all replicas",
+    ),
+    (
+        OneNode,
+        &[Damage, LostDisk],
+        "the only copy is lost, and the remedy is a new cluster from a backup",
+    ),
+    (
+        FewReplicas,
+        &[LostDisk],
+        "the directory may hold the only copy, or a vote that Raft cannot do without",
+    ),
+    (
+        Damage,
+        &[LostDisk],
+        "two lost copies may be all that an acknowledged write had",
+    ),
+    (
+        AutoRing,
+        &[Damage],
+        "a node that is removed for being away and a damaged one may be all that an acknowledged \
+         write had",
+    ),
+    (
+        AutoRing,
+        &[OneNode, FewReplicas, Regions],
+        "not built yet: the simulated administrator makes all changes of N and of regions",
+    ),
+    (
+        FewReplicas,
+        &[Regions, WeakQuorums],
+        "not built yet: the layouts of regions, and the oracle of weak quorums, assume an N of \
+         at least 3",
+    ),
+];
+
+/// Why no run has both features, if that is so.
+pub fn exclusion(one: Feature, other: Feature) -> Option<&'static str> {
+    EXCLUSIONS.iter().find_map(|&(first, others, reason)| {
+        let is_listed = |left, right| first == left && others.contains(&right);
+        (is_listed(one, other) || is_listed(other, one)).then_some(reason)
+    })
+}
