@@ -141,15 +141,28 @@ impl Crowd {
 
     /// A member asks the question of this number, through any node.
     pub(crate) fn ask(&mut self, index: usize, question: usize, op: Op, env: &mut Env) {
+        let node = self.members[index].random.index(self.nodes);
+        self.ask_node(index, question, node, op, RequestOptions::default(), env);
+    }
+
+    /// A member asks the question of this number, through this node and with these options.
+    pub(crate) fn ask_node(
+        &mut self,
+        index: usize,
+        question: usize,
+        node: usize,
+        op: Op,
+        options: RequestOptions,
+        env: &mut Env,
+    ) {
         let member = &mut self.members[index];
         member.attempts += 1;
         let attempt = member.attempts;
         member.waits_for = Some((attempt, question));
         let options = RequestOptions {
             timeout_ms: Some(TIMEOUT_MS),
-            ..RequestOptions::default()
+            ..options
         };
-        let node = member.random.index(self.nodes);
         let delay_ns = member.random.between(20_000, 200_000);
         let client = self.first + index;
         let from = Asker { client, attempt };

@@ -54,6 +54,7 @@ mod trace;
 mod tuning;
 mod under_hood;
 mod upgrade;
+mod weak_writers;
 mod world;
 
 pub use client::Workload;

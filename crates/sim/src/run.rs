@@ -670,6 +670,9 @@ fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingC
         world.lists.crowd.begin(&mut world.env);
         start_backups(world, random, settings);
     }
+    if world.env.layout.is_some() && world.env.votes_from_start {
+        world.weak_writers.begin(&mut world.env);
+    }
     let until_ns = world.env.now_ns + settings.faults_ns;
     if settings.checks_health {
         health::check_until(world, until_ns);

@@ -27,6 +27,7 @@ use crate::redis::progress::{self, Probes};
 use crate::redis::{ClientInput, RedisClients, ServerInput};
 use crate::rings::{Administrator, RingConfig};
 use crate::trace::{Detail, Trace};
+use crate::weak_writers::{self, WeakWriters};
 
 /// Partitions of the simulated cluster: few, so that each holds several keys.
 pub(crate) const PARTITION_COUNT: u16 = 8;
@@ -44,6 +45,7 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) counters: Counters,
     pub(crate) lists: Lists,
+    pub(crate) weak_writers: WeakWriters,
     pub(crate) redis: RedisClients,
     pub(crate) probes: Probes,
     pub(crate) writers: Writers,
@@ -87,6 +89,7 @@ impl World {
             clients: Clients::new(random, nodes, clients, &config, workload),
             counters: Counters::new(random, nodes),
             lists: Lists::new(random, nodes),
+            weak_writers: WeakWriters::new(random, nodes),
             redis: RedisClients::new(random, nodes),
             probes: Probes::new(random),
             writers: Writers::default(),
@@ -178,6 +181,9 @@ impl World {
             }
             Event::Client { client, event } if client >= lists::FIRST => {
                 self.lists.on_event(client, event, &mut self.env);
+            }
+            Event::Client { client, event } if client >= weak_writers::FIRST => {
+                self.weak_writers.on_event(client, event, &mut self.env);
             }
             Event::Client { client, event } if client >= counters::FIRST => {
                 self.counters.on_event(client, event, &mut self.env);

@@ -128,6 +128,7 @@ pub(crate) struct Watch {
     pub(crate) init: Option<Result<AdminReply, AdminError>>,
     /// Members that a change of the ring did not wait for.
     left_out: BTreeSet<NodeId>,
+    is_any_disk_lost: bool,
 }
 
 impl Watch {
@@ -382,6 +383,16 @@ impl Watch {
         self.records.from(key, version)
     }
 
+    /// The newest record of a key that any replica has ever shown.
+    pub(crate) fn newest_record(&self, key: &Bytes) -> Option<&Record> {
+        self.records_from(key, Version::default()).last()
+    }
+
+    /// Whether a disk was lost, or a ring change did not wait for a member.
+    pub(crate) fn has_lost_a_replica(&self) -> bool {
+        self.is_any_disk_lost || !self.left_out.is_empty()
+    }
+
     /// Keys are voted on.
     pub(crate) fn expect_votes(&mut self) {
         self.writes.expect_votes();
@@ -394,6 +405,7 @@ impl Watch {
 
     /// A replica's disk is lost: it has promised nothing any more.
     pub(crate) fn node_wiped(&mut self, node: usize) {
+        self.is_any_disk_lost = true;
         self.versions.forget(node);
         self.collected.forget(node);
         self.promises.forget(node);

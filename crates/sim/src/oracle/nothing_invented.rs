@@ -5,7 +5,7 @@ use mds_types::{Collection, Record};
 use super::Broken;
 use crate::history::{Ending, History};
 use crate::programs::stray_writes;
-use crate::{counters, lists};
+use crate::{counters, lists, weak_writers};
 
 const INVARIANT: &str = "every value was written by a client";
 
@@ -16,6 +16,7 @@ pub(super) fn check(replicas: &[Vec<Record>], history: &History) -> Vec<Broken> 
             // What the clients of counters and lists are told is looked at by itself.
             let is_other = counters::is_one(&record.key)
                 || lists::is_one(&record.key)
+                || weak_writers::is_one(&record.key)
                 || stray_writes::is_one(record)
                 || history.is_foreign(&record.key)
                 || record.collection() == Some(Collection::Page);

@@ -62,6 +62,7 @@ pub(crate) fn suffer(world: &mut World, random: &Random, layout: &Layout) {
     let first = world.clients.history.operations.len();
     world.clients.work(&mut world.env);
     world.counters.crowd.begin(&mut world.env);
+    world.weak_writers.begin(&mut world.env);
     world.run_for(random.between(SECOND_NS, 2 * SECOND_NS));
     let cut_ns = CUT_EPOCHS * layout.epoch_ms * MILLISECOND_NS;
     for cut in layout.cut(random.index(layout.regions().len()), cut_ns, random) {

@@ -106,6 +106,12 @@ impl Layout {
         layout
     }
 
+    /// The nodes of each region that is neither added nor removed during the run.
+    pub(crate) fn lasting_regions(&self) -> Vec<Range<usize>> {
+        let count = self.shape.len() - usize::from(self.change != Change::None);
+        (0..count).map(|region| self.nodes_of(region)).collect()
+    }
+
     pub(super) fn regions(&self) -> Range<usize> {
         0..self.shape.len()
     }

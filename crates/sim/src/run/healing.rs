@@ -15,7 +15,7 @@ use crate::history::{Ending, Operation};
 use crate::node::Process;
 use crate::oracle::{self, Violation, settles_in_time};
 use crate::world::World;
-use crate::{counters, lists, under_hood};
+use crate::{counters, lists, under_hood, weak_writers};
 
 /// After the faults, every client has to succeed again within this time, nanoseconds.
 const PROGRESS_NS_MAX: u64 = 20 * SECOND_NS;
@@ -85,9 +85,13 @@ pub(crate) fn heal(world: &mut World) {
     world.clients.rest();
     world.counters.crowd.rest();
     world.lists.crowd.rest();
+    world.weak_writers.crowd.rest();
     world.backups.rest();
     bounded(world, PROGRESS_NS_MAX, "every request ends", |world| {
-        world.clients.are_idle() && world.counters.crowd.are_idle() && world.lists.crowd.are_idle()
+        world.clients.are_idle()
+            && world.counters.crowd.are_idle()
+            && world.lists.crowd.are_idle()
+            && world.weak_writers.crowd.are_idle()
     });
     for backup in std::mem::take(&mut world.backups.complete) {
         backup.add_to(&mut world.clients.history, &mut world.env);
@@ -132,6 +136,9 @@ pub(crate) fn heal(world: &mut World) {
         under_hood::lose_and_find(world);
     }
     judge_lists(world);
+    if world.env.violations.is_empty() {
+        world.weak_writers.check_all(&mut world.env);
+    }
     sweep(world);
     census(world);
     if world.env.violations.is_empty()
@@ -287,7 +294,11 @@ fn sweep(world: &mut World) {
         };
         difference = differ(&replicas);
         for records in &mut replicas {
-            records.retain(|record| !counters::is_one(&record.key) && !lists::is_one(&record.key));
+            records.retain(|record| {
+                !counters::is_one(&record.key)
+                    && !lists::is_one(&record.key)
+                    && !weak_writers::is_one(&record.key)
+            });
             records.retain(|record| !world.clients.history.is_foreign(&record.key));
         }
         if differ(&replicas).is_some() || world.env.now_ns >= until_ns {

@@ -1,5 +1,7 @@
 //! The steps that a run with features adds to a run with Redis clients.
 
+use mds_types::FeatureLevel;
+
 use super::Feature;
 use crate::history::Ending;
 use crate::random::Random;
@@ -22,6 +24,10 @@ pub(crate) fn start_clients(world: &mut World, random: &Random) {
         world.env.votes_from_start = true;
         world.clients.history.shares_stores = true;
         world.clients.work(&mut world.env);
+        // Below that level, the result of a round can supersede a weak write that races with it.
+        if !world.env.begins_below(FeatureLevel::MARKED_WRITES) {
+            world.weak_writers.begin(&mut world.env);
+        }
     }
     if world.env.has(Feature::PubSub) {
         world.pubsub.start(world.founders, &mut world.env);
@@ -34,6 +40,7 @@ pub(crate) fn start_clients(world: &mut World, random: &Random) {
 /// The faults end, and each kind of client has its checks.
 pub(crate) fn heal(world: &mut World, random: &Random) {
     world.clients.rest();
+    world.weak_writers.crowd.rest();
     redis::heal(world, random);
     progress::pubsub::check_delivered(world);
     health::backup::check_reported(world);
