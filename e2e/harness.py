@@ -58,16 +58,19 @@ class Client:
 
     def pipeline(self, commands: Sequence[Command]) -> list[Any]:
         """The replies, with strings as text. The first error reply is raised."""
-        parts = []
-        for command in commands:
-            words = [str(word).encode(errors="surrogateescape") for word in command]
-            parts += [b"*%d\r\n" % len(words), *(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)]
-        self.socket.sendall(b"".join(parts))
+        self.send(commands)
         replies = [self.reply() for _ in commands]
         for command, reply in zip(commands, replies, strict=True):
             if isinstance(reply, ReplyError):
                 raise ReplyError(f"{command[0]}: {reply}")
         return replies
+
+    def send(self, commands: Sequence[Command]) -> None:
+        parts = []
+        for command in commands:
+            words = [str(word).encode(errors="surrogateescape") for word in command]
+            parts += [b"*%d\r\n" % len(words), *(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)]
+        self.socket.sendall(b"".join(parts))
 
     def reply(self) -> Any:
         line = self.input.readline().decode(errors="replace")

@@ -15,31 +15,15 @@ import random
 import re
 import socket
 import sys
-from dataclasses import dataclass
 from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).parent.parent))
+from random_commands import Command, draw, templates_for
 
 DATABASE = "12"
 PIPELINE = 20
 #: So often all begins anew, in pipelines: else most keys would end up with a wrong type.
 EMPTIED_EVERY = 60
-KEYS = {kind: [f"{kind}1", f"{kind}1", f"{kind}2"] for kind in "khlszx"}
-WORDS = {
-    **KEYS,
-    "any": [key for keys in KEYS.values() for key in keys],
-    "m": ["a", "b", "c", "d", "1", ""],
-    "v": ["a", "hello", "0", "7", "-3", "1.5", ""],
-    "g": ["g1", "g1", "g2"],
-    "n": ["0", "1", "2", "3", "5"],
-    "i": ["0", "1", "2", "-1", "-2", "5", "-100", "100"],
-    "f": ["0", "1", "2", "-1.5", "0.1", "3.25", "1e17", "1.5e-7", "inf", "-inf"],
-    "half": ["0.5", "-2", "1e2", "x", "inf"],
-    "score": ["-inf", "+inf", "0", "1", "(1", "2", "(3.25"],
-    "lex": ["-", "+", "[a", "(a", "[c", "(d"],
-    "id": ["0", "1", "1-1", "2-0", "3-0", "3-1", "5-0", "5-1", "5-2"],
-    "at": ["4102444800000", "4102444801500", "1"],
-    "wait": ["0.002", "0.002", "-1", "x"],
-}
-WRONG = ["x", "", "-1", "0", "2", "1.5", "nan", "99999999999999999999", "NX", "COUNT", "LIMIT", "WITHSCORES"]
 SCRIPTS = [
     "return redis.call(unpack(ARGV))",
     "return {redis.pcall(unpack(ARGV))}",
@@ -63,12 +47,6 @@ UNUSED = {
 }
 #: A pending entry ends with its idle time and its delivery count.
 IDLE = re.compile(rb"(\*4\r\n\$\d+\r\n\d+-\d+\r\n(?:\*2\r\n\$\d+\r\n.*\r\n)?\$\d+\r\n.*\r\n:)\d+")
-
-
-@dataclass
-class Command:
-    words: list[str]
-    is_unordered: bool = False
 
 
 class Connection:
@@ -112,23 +90,7 @@ def templates(server: Connection) -> list[str]:
     """Those that this server knows: a line that begins with `@redis7`, `@redis8` or `@valkey` is only for that one."""
     info = server.ask([Command(["INFO", "server"])])[0]
     kind = "@valkey" if b"valkey_version" in info else "@redis8" if b"redis_version:8" in info else "@redis7"
-    lines = Path(__file__).with_name("commands.txt").read_text(encoding="utf-8").splitlines()
-    lines = [line.removeprefix(kind) for line in lines]
-    return [one.strip() for line in lines if line and line[0] not in "#@" for one in line.split(";")]
-
-
-def draw(template: str, lot: random.Random) -> Command:
-    text = re.sub(r"\[(.*?)\]", lambda part: lot.choice([part[1], ""]), template.lstrip("!~"))
-    text = re.sub(r"\((.*?)\)", lambda part: lot.choice(part[1].split("|")), text)
-
-    def filled(kind: re.Match[str]) -> str:
-        return lot.choice(WORDS["any" if kind[1] in KEYS and lot.random() < 0.03 else kind[1]])
-
-    words = [re.sub(r"<(\w+)>", filled, word) for word in text.split()]
-    if not template.startswith("!") and lot.random() < 0.15:
-        place = lot.randint(1, len(words))
-        words[place : place + lot.randint(0, 1)] = lot.sample(WRONG, lot.randint(0, 1))
-    return Command(words, "~" in template[:2])
+    return templates_for(kind)
 
 
 def step(known: list[str], lot: random.Random) -> list[Command]:
