@@ -148,6 +148,8 @@ pub struct RejectedWrite {
     pub ring: TopologyVersion,
     /// The request's own W.
     pub asked_w: Option<u8>,
+    /// Whether its W is `local`.
+    pub is_local: bool,
     /// When it times out, monotonic nanoseconds.
     pub deadline_ns: u64,
 }

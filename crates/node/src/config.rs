@@ -57,7 +57,7 @@ impl Default for GcConfig {
             retry_ms: 5_000,
             scan_interval_ms: 600_000,
             scan_rows_per_s: 50_000,
-            rounds_max: 512,
+            rounds_max: 1_024,
             index_bytes_max: Budget::default().gc_index,
         }
     }

@@ -19,7 +19,9 @@ use crate::api::{Now, Outcome, RequestError, Tag};
 use crate::codec::publish_of;
 use crate::keyspace::{Keyspace, Source, WaitId};
 use crate::loading::{Fence, is_loading};
-use crate::paxos::{Attempt, Caller, Operation, Proposer, Submission, reply_to_peer};
+use crate::paxos::{
+    Attempt, Caller, Cause, Operation, Proposer, Sender, Submission, reply_to_peer,
+};
 use crate::sequencer::{Action, Command, Origin, Sequencers, sequenced};
 use crate::snapshot::Snapshots;
 use crate::store_io::{ReadQuery, ReplyTo, Ticket};
@@ -147,6 +149,10 @@ impl Hooks for Layers {
         let record = write.record;
         let submission = Submission {
             caller: write.writer.into(),
+            sender: Sender::Client {
+                node: None,
+                writes_locally: write.is_local,
+            },
             operation: Operation::Write(PlainWrite {
                 value: record.value().cloned(),
                 expires_at_ms: record.expires_at_ms,
@@ -206,7 +212,9 @@ impl Hooks for Layers {
     }
 
     fn finish_round(&mut self, core: &mut Core, now: Now, key: Bytes) {
-        self.with_proposer(core, now, |it, cx| it.repair(cx, key));
+        self.with_proposer(core, now, |proposer, cx| {
+            proposer.repair(cx, key, Cause::StuckRead)
+        });
     }
 
     fn has_expiring_parts(&self, record: &Record) -> bool {

@@ -136,7 +136,7 @@ impl Node {
         let cleanup = &mut layers.proposer.cleanup;
         cleanup.on_blocked(now, std::mem::take(&mut done.kept_out));
         if let Some(left_over) = done.left_over.take() {
-            cleanup.on_unfinished(now, left_over);
+            cleanup.on_unfinished(now, left_over, done.are_promises_crowded);
         }
         layers
             .snapshots

@@ -24,7 +24,7 @@ use mds_types::{FeatureLevel, NodeId, Quorum, planted};
 use crate::api::{FRONT_RESP, Load, Now, Op, Request, RequestError, RequestOptions, Submit, Tag};
 use crate::keyspace::{Wait, WaitId};
 use crate::layers::Layers;
-use crate::paxos::{Operation, Submission, check_keys};
+use crate::paxos::{Operation, Sender, Submission, check_keys};
 use crate::sequencer::{sequenced, sequencer_of};
 use crate::wire::Publish;
 use crate::{LARGE_WRITE_WAIT_MS_MAX, Node, loading};
@@ -310,8 +310,9 @@ impl Layers {
                 let partitions = program.load().map(|_| core.rings.partition_count());
                 let keys = check_keys(&keys, level, partitions)?;
                 core.coordinating()?;
-                self.with_proposer(core, now, |it, cx| {
-                    it.submit_for_client(cx, keys, &program, tag, deadline_ns)
+                let sender = Sender::with_quorum(options.write_quorum);
+                self.with_proposer(core, now, |proposer, cx| {
+                    proposer.submit_for_client(cx, keys, &program, tag, sender, deadline_ns)
                 })
             }
             Op::Await {

@@ -167,6 +167,7 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::RelayAcksForAll
         | Mutation::SilentRelayAwaited
         | Mutation::RelayedAndSent
+        | Mutation::UnchosenRecordSkipped
         | Mutation::ReunionClosesAtOnce => Settings::default().in_regions(RegionTrial::CutOff),
         Mutation::SilentNodeIsWell => Settings::checking_health(),
         Mutation::FullRepairUnconfirmed => Settings {

@@ -135,6 +135,9 @@ impl FeatureLevel {
     /// Replicas are placed by region, and one replica of a distant region relays a write.
     pub const REGIONS: FeatureLevel = FeatureLevel(13);
 
+    /// The version of a plain write differs from that of a Paxos result in its counter.
+    pub const MARKED_WRITES: FeatureLevel = FeatureLevel(14);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(14);
 }

@@ -6,7 +6,8 @@
 //! within one through two coordinators could see its later write lose.
 //!
 //! A clock gives out whole microseconds, one after the other while others are ahead of it. The
-//! counter is for those who go on from a stamp that they were given ([`Hlc::successor`]).
+//! counter is for those who go on from a stamp that they were given ([`Hlc::successor`]). Its
+//! highest values say what a stamp of the Cluster port is used for ([`StampKind`]).
 //!
 //! **Invariants**
 //!
@@ -43,7 +44,36 @@ pub const MARK_LEAD_AHEAD_US: u64 = 20_000;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Hlc(pub u64);
 
+/// A use of a stamp that other nodes can tell from its counter. The Paxos fast path stays below
+/// these counters, so such a stamp differs from every other one of its node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum StampKind {
+    /// The ballot of a deletion that directly follows the expired record.
+    AdjacentBallot = 4093,
+    /// The ballot of a round of garbage collection, which lies slightly in the past.
+    BackdatedBallot = 4094,
+    /// The version of a plain write, from feature level 14 on.
+    PlainWrite = 4095,
+}
+
 impl Hlc {
+    /// The stamp of this kind in the same microsecond.
+    #[must_use]
+    pub fn with_kind(self, kind: StampKind) -> Hlc {
+        Hlc(Hlc::from_physical_us(self.physical_us()).0 | kind as u64)
+    }
+
+    /// Whether its counter is that of this kind.
+    pub fn is(self, kind: StampKind) -> bool {
+        self.counter() == kind as u16
+    }
+
+    /// The successor, unless its counter belongs to a [`StampKind`].
+    pub fn successor_without_kind(self) -> Option<Hlc> {
+        self.successor()
+            .filter(|next| next.counter() < StampKind::AdjacentBallot as u16)
+    }
+
     /// The earliest stamp of this physical microsecond.
     pub fn from_physical_us(physical_us: u64) -> Hlc {
         Hlc(physical_us.min(u64::MAX >> COUNTER_BITS) << COUNTER_BITS)

@@ -45,7 +45,7 @@ pub use census::Census;
 pub use epochs::EpochFloors;
 pub use features::FeatureLevel;
 pub use fifo::FifoMap;
-pub use hlc::{Hlc, HlcClock, HlcError};
+pub use hlc::{Hlc, HlcClock, HlcError, StampKind};
 pub use ids::{ClusterId, Epoch, IncarnationId, NodeId, PartitionId, RequestId, TopologyVersion};
 pub use lineage::Descent;
 pub use quorums::{Quorum, Quorums, Regions, Replication};

@@ -157,6 +157,14 @@ mutations! {
     BuiltUponForgotten,
     /// A vote passes over what one replica has, although another is silent.
     MinorityIgnored,
+    /// A round builds on an older record if the newest one cannot be on a majority.
+    UnchosenRecordSkipped,
+    /// A round in the background writes a key although a replica has not promised.
+    BackgroundIgnoresSilent,
+    /// A command does not wait for the replicas in its client's region.
+    LocalWritesUnread,
+    /// A write with a weak W counts as done where the result of a round has superseded it.
+    ResultSupersedesWeakWrite,
     /// A command that changes nothing leaves what it has found on a minority.
     UnmetNotStored,
     /// What a command would have come to is believed although its node is gone.
@@ -192,9 +200,6 @@ mutations! {
     // Collections, transactions and scripts.
     /// A page is used whatever its hash is.
     PageBelieved,
-    /// Of what an undecided vote on several keys has stored, each key is taken up or passed over by
-    /// itself.
-    PassedOverByKey,
     /// Several keys are read once, each at a moment of its own, and taken for a snapshot.
     LooksOnce,
     /// What a script publishes goes out before its result is stored.
@@ -425,7 +430,11 @@ impl Mutation {
                 | Mutation::WrongClockBelieved
                 | Mutation::DraftBelieved
                 | Mutation::DraftNotAwaited
-                | Mutation::PassedOverByKey
+                // `crates/node/src/tests/weak_writes.rs` has these.
+                | Mutation::BackgroundIgnoresSilent
+                | Mutation::LocalWritesUnread
+                | Mutation::ResultSupersedesWeakWrite
+                // `crates/node/src/tests/planted.rs` has these.
                 | Mutation::PageBelieved
                 | Mutation::PagesLeftOut
                 | Mutation::TrialBelieved

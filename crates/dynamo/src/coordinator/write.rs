@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use mds_protocol::quorum::{ReplicaSet, WriteQuorum, check_quorum};
-use mds_types::{Body, Epoch, FeatureLevel, Hlc, HlcError, Record, Version, planted};
+use mds_types::{Body, Epoch, FeatureLevel, Hlc, HlcError, Record, StampKind, Version, planted};
 
 use super::large_writes::LARGE_VALUE_BYTES;
 use super::write_acks::{Refusals, WriteOp, WriteState};
@@ -332,7 +332,15 @@ impl Core {
         let (clock, mark) = (&mut self.clock, &mut self.store.batch.mark);
         let drawn = (self.time).draw_stamp(now, Hlc(0), clock, &self.view, &self.links, mark);
         let drawn = drawn.inspect_err(|_| self.stats.clock_skew_refusals += 1)?;
-        Ok(drawn.map(|(version, epoch)| Stamped {
+        let Some((mut version, epoch)) = drawn else {
+            return Ok(None);
+        };
+        if self.view.level >= FeatureLevel::MARKED_WRITES {
+            version.hlc = version.hlc.with_kind(StampKind::PlainWrite);
+            // The clock has just issued this microsecond, so it is not too far ahead.
+            let _ = self.clock.observe(self.time.stamping_us(now), version.hlc);
+        }
+        Ok(Some(Stamped {
             version,
             epoch,
             expires_at_ms: write.content.expires_at_ms,

@@ -10,11 +10,12 @@
 //! | Unknown | Fewer than W have acknowledged it. It may become visible at any time, or never. |
 //!
 //! A replica *rejects* a write if it has promised a higher ballot to a Paxos round. It also rejects
-//! a [strict](super::write::Admitted::is_strict) write if it has a newer record. A write that
-//! misses its quorum for these reasons goes to [`Hooks::take_write`].
+//! a [strict](super::write::Admitted::is_strict) write if it has a newer record, and any other
+//! write if that record is the result of a round. A write that misses its quorum for these reasons
+//! goes to [`Hooks::take_write`].
 
 use mds_protocol::quorum::{InDoubt, Outcome as Quorum, ReplicaSet, WriteQuorum};
-use mds_types::{Hlc, NodeId, Record, TopologyVersion, planted};
+use mds_types::{FeatureLevel, Hlc, NodeId, Record, StampKind, TopologyVersion, planted};
 
 use super::Pending;
 use super::hints::keep_hint;
@@ -70,6 +71,18 @@ pub(super) enum WriteState {
     Answered,
     /// A Paxos round decides the write and answers the client.
     InRound,
+}
+
+/// What becomes of a write that replicas have rejected, so that it cannot meet its quorum.
+enum Rejected {
+    /// A majority has stored it, and this many replicas have it or a newer record.
+    Chosen {
+        acked: u8,
+    },
+    /// A majority may still store it. The remaining answers say so, or help a round to prove that
+    /// it is lost.
+    AwaitsReplicas,
+    NeedsRound,
 }
 
 /// What is known about the replicas that have not acknowledged a write.
@@ -207,10 +220,17 @@ impl Core {
                     let (version, acked) = (op.record.version, op.quorum.acked_count());
                     self.answer_write(hooks, now, id, Ok(Outcome::Written { version, acked }));
                 }
-                Quorum::Impossible { .. } if op.suits_round() => {
-                    self.hand_to_round(hooks, now, id);
-                    return self.settle_write(hooks, now, id);
-                }
+                Quorum::Impossible { .. } if op.suits_round() => match self.judge_rejected(op) {
+                    Rejected::Chosen { acked } => {
+                        let version = op.record.version;
+                        self.answer_write(hooks, now, id, Ok(Outcome::Written { version, acked }));
+                    }
+                    Rejected::AwaitsReplicas => {}
+                    Rejected::NeedsRound => {
+                        self.hand_to_round(hooks, now, id);
+                        return self.settle_write(hooks, now, id);
+                    }
+                },
                 Quorum::Impossible { .. } => {
                     if let Some(error) = op.error() {
                         self.answer_write(hooks, now, id, Err(error));
@@ -221,6 +241,27 @@ impl Core {
         if is_over {
             self.end_write(id);
         }
+    }
+
+    /// If W is a majority, the write always needs a round. With another W, the quorum becomes
+    /// impossible before it is known what a majority says.
+    fn judge_rejected(&self, op: &WriteOp) -> Rejected {
+        if op.ring != self.rings.version() {
+            return Rejected::NeedsRound;
+        }
+        let majority = self.rings.round_needs(&op.replicas);
+        let stored = op.quorum.acked();
+        let stored_or_newer = stored.union(op.refusals.have_newer);
+        let write_quorum = self.rings.write_needs(&op.replicas, op.asked_w);
+        if op.is_strict && majority.are_met_by(stored) && write_quorum.are_met_by(stored_or_newer) {
+            let acked = stored_or_newer.len();
+            return Rejected::Chosen { acked };
+        }
+        let outstanding = op.quorum.outstanding();
+        if !outstanding.is_empty() && majority.are_met_by(stored.union(outstanding)) {
+            return Rejected::AwaitsReplicas;
+        }
+        Rejected::NeedsRound
     }
 
     fn answer_write(
@@ -335,6 +376,7 @@ impl Core {
     ///
     /// For other writes the last writer wins, and the replica counts as an acknowledgement. But if
     /// its record lies in the future, the clocks disagree and no client would ever read this write.
+    /// And the result of a round was computed without this write, so it does not stand for it.
     pub(super) fn on_write_superseded(
         &mut self,
         hooks: &mut dyn Hooks,
@@ -357,6 +399,11 @@ impl Core {
         let now_us = self.time.stamping_us(now);
         let _ = self.clock.observe(now_us, newer);
         if is_concurrent(newer, now_us) {
+            let is_result =
+                self.view.level >= FeatureLevel::MARKED_WRITES && !newer.is(StampKind::PlainWrite);
+            if is_result && op.is_new && !op.is_strict && !planted!(ResultSupersedesWeakWrite) {
+                return self.on_write_rejected(hooks, now, id, from, newer, never);
+            }
             return self.on_write_reply(hooks, now, id, from, Status::Ok);
         }
         op.refusals.is_clock_behind = true;
@@ -419,6 +466,7 @@ impl Core {
             },
             ring: op.ring,
             asked_w: own_w.map(|w| self.rings.count_for(w)),
+            is_local: own_w == Some(mds_types::Quorum::Local),
             deadline_ns: op.deadline_ns,
         };
         hooks.take_write(self, now, write);

@@ -18,6 +18,7 @@
 mod demand;
 #[cfg(test)]
 mod region_tests;
+mod weak_writes;
 
 use std::sync::Arc;
 

@@ -222,6 +222,8 @@ pub struct StoreDone {
     /// Rounds that may have been cut short, each with one of its keys: those on several keys that
     /// are not known to be decided, and where promises take much room, those with the oldest.
     pub left_over: Option<Vec<(Version, Bytes)>>,
+    /// The promises take so much room that `left_over` lists the oldest.
+    pub are_promises_crowded: bool,
     /// Keys of records that other replicas have, and that a promise keeps out here.
     pub kept_out: Vec<Bytes>,
     /// What the merged records mean for garbage collection, in the order of their merges.

@@ -261,7 +261,9 @@ impl StoreIo {
         self.end_rounds(std::mem::take(&mut group.ended_since));
         if std::mem::take(&mut group.asks_for_left_over) {
             let mut left = self.store.intents();
-            left.extend(self.store.oldest_promises());
+            let oldest = self.store.oldest_promises();
+            done.are_promises_crowded = !oldest.is_empty();
+            left.extend(oldest);
             done.left_over = Some(left);
         }
         // The merges have made the promises durable as well, if there were any.

@@ -298,6 +298,12 @@ pub struct Forward {
     /// The receiver was chosen for being near. It refuses if distant nodes use one of the keys.
     #[prost(bool, tag = "30")]
     pub is_shortcut: bool,
+    /// The client has chosen `local` as its W.
+    #[prost(bool, tag = "31")]
+    pub writes_locally: bool,
+    /// No client has sent it: a read only waits for the earlier commands on its key.
+    #[prost(bool, tag = "32")]
+    pub is_background: bool,
 }
 
 /// The queue in which a blocked client waits, and its place there.

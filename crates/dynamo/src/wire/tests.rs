@@ -441,6 +441,8 @@ fn one_of_each() -> Vec<Message> {
             wants_provisional: true,
             acks_provisional: false,
             is_shortcut: false,
+            writes_locally: false,
+            is_background: false,
             scripts: Vec::new(),
         }),
         Message::Provisional(Provisional {

@@ -140,11 +140,33 @@ fn reaches_all_replicas(cx: &Context<'_>, partition: PartitionId) -> bool {
 }
 
 /// Expired keys with the same value here may share a round.
-fn group_of(cx: &Context<'_>, key: &[u8]) -> (u16, Option<u8>) {
-    match cx.view.level >= FeatureLevel::EXPIRY_ACROSS_SLOTS {
-        true => (cx.partition_of(key).0, database_of(key)),
-        false => (slot_of(key), database_of(key)),
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Group {
+    /// Those of a partition, or below [`FeatureLevel::EXPIRY_ACROSS_SLOTS`] of a slot.
+    Shared {
+        place: u16,
+        database: Option<u8>,
+    },
+    Alone(Bytes),
+}
+
+/// A round on several keys leaves a write intent. That would reject `local` writes of all these
+/// keys, and if the round is interrupted, a command on one of them would rewrite the others with
+/// only a majority. So keys share a round only where no write can be missed.
+fn group_of(cx: &Context<'_>, key: &Bytes, cost: Cost) -> Group {
+    let partition = cx.partition_of(key);
+    let has_one_replica = || cx.rings.write_replicas(partition).nodes().len() == 1;
+    // A round can add pages only to the slot of its first key, so a long hash has its own.
+    if cost.has_pages || !(is_evictable(cx.view, key) || has_one_replica()) {
+        return Group::Alone(key.clone());
     }
+    let place = if cx.view.level >= FeatureLevel::EXPIRY_ACROSS_SLOTS {
+        partition.0
+    } else {
+        slot_of(key)
+    };
+    let database = database_of(key);
+    Group::Shared { place, database }
 }
 
 fn ask_store(cx: &mut Context<'_>, id: u64, query: GarbageQuery) {
@@ -286,8 +308,7 @@ impl Collector {
         let mut groups: BTreeMap<_, Vec<(Bytes, usize)>> = BTreeMap::new();
         let mut taken = Load::default();
         while let Some((at_ms, key, cost)) = self.expiring.first(by_ms) {
-            // A round can add pages only to the slot of its first key, so a long hash has its own.
-            let group = (group_of(cx, &key), cost.has_pages.then(|| key.clone()));
+            let group = group_of(cx, &key, cost);
             let bytes = cost.bytes + usize::from(cost.has_pages) * READING.bytes;
             let in_group = groups.get(&group).map_or(0, Vec::len);
             let is_new_round = in_group.is_multiple_of(ROUND_KEYS_MAX);

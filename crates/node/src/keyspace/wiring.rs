@@ -64,7 +64,9 @@ impl Layers {
         match job {
             Job::Repair(key) => match sequenced(&core.view, &key) {
                 Some(database) => self.touch(core, now, database, key),
-                None => self.with_proposer(core, now, |proposer, cx| proposer.repair(cx, key)),
+                None => self.with_proposer(core, now, |proposer, cx| {
+                    proposer.repair(cx, key, paxos::Cause::ExpiryEvent)
+                }),
             },
             Job::Run {
                 caller,

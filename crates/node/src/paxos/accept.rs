@@ -9,11 +9,12 @@ use mds_dynamo::coordinator::hints::keep_hint;
 use mds_dynamo::coordinator::{is_concurrent, unavailable};
 use mds_dynamo::net::exchange::{ReplicaReply, ReplicaRequest};
 use mds_protocol::quorum::{InDoubt, Needs, Outcome as Quorum, ReplicaSet, WriteQuorum};
-use mds_types::{Epoch, NodeId, Record, Version, planted};
+use mds_types::{Epoch, Hlc, NodeId, Record, Version, planted};
 
 use super::affinity::sole_origin;
 use super::decide::{MULTI_KEY_BYTES_MAX, too_large};
 use super::evaluate::{Evaluation, Replies, is_page};
+use super::local_writes::{Answers, LocalWrites};
 use super::round::{Phase, Round};
 use super::{Attempt, Context, Operation, Output, Proposer};
 use crate::api::RequestError;
@@ -58,6 +59,18 @@ impl Round {
         let keys = self.keys.iter();
         let only_read = keys.filter(|key| written.binary_search(key).is_err());
         only_read.cloned().collect()
+    }
+
+    /// Without a prepare, the accepts have to show that no `local` write is newer than the base.
+    fn local_writes_on_fast_path(&self, cx: &Context<'_>) -> LocalWrites {
+        let (Phase::Accepting(accepting), None) = (&self.phase, self.first_ballot) else {
+            return LocalWrites::Heard;
+        };
+        let answers = Answers {
+            heard: accepting.quorum.acked(),
+            outstanding: accepting.quorum.outstanding(),
+        };
+        self.local_writes(cx, answers)
     }
 
     /// Ends a committed round. Acceptors that have not stored its result get hints.
@@ -107,9 +120,7 @@ impl Proposer {
             true => cx.rings.round_needs(acceptors),
             false => cx.rings.result_needs(acceptors, round.write_quorum()),
         };
-        let nodes = acceptors.nodes().iter().enumerate();
-        let usable = nodes.filter(|(_, node)| cx.is_usable(**node));
-        let usable: ReplicaSet = usable.map(|(index, _)| index).collect();
+        let usable = cx.usable(acceptors);
         if round.attempts.is_empty() && !needs.are_met_by(usable) {
             // If W is more than a majority, this is known before anything is written.
             return self.give_up(cx, round, unavailable(needs.shortfall(usable)));
@@ -231,14 +242,22 @@ impl Proposer {
             }
             _ => return,
         };
-        if outcome == Quorum::Pending {
-            return;
-        }
+        let is_committed = match outcome {
+            Quorum::Pending => return,
+            Quorum::Impossible { .. } => false,
+            Quorum::Met => match round.local_writes_on_fast_path(cx) {
+                LocalWrites::Heard => true,
+                LocalWrites::Awaited => return,
+                // A replica may have rejected the result because it has such a write.
+                LocalWrites::Dispensable => round.preempted_by == Hlc(0),
+                LocalWrites::Unheard(_) => false,
+            },
+        };
         let Phase::Accepting(accepting) = std::mem::replace(&mut round.phase, Phase::Waiting)
         else {
             return;
         };
-        if outcome == Quorum::Met {
+        if is_committed {
             return self.commit(cx, round, accepting);
         }
         let first = &accepting.records[0];

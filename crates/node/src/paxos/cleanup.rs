@@ -3,15 +3,17 @@
 //! Their promises block the records that repair brings from other replicas, and their write intents
 //! block plain writes. A new round on the keys replaces both.
 //!
-//! **Invariant**: a write intent that remains is resolved by a round. So are abandoned promises,
-//! before they leave no room for others.
+//! **Invariant**: a write intent that remains is resolved by a round once all replicas can be
+//! reached, or earlier if a request needs one of its keys. Abandoned promises are ended before they
+//! leave no room for others.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_types::{Hlc, Version};
 
-use super::{Context, Output, Proposer};
+use super::background::{Cause, can_hear_all};
+use super::{Context, Proposer};
 use crate::api::Now;
 
 /// A blocked record waits until there has been no round on its key for this long. A round of this
@@ -48,6 +50,8 @@ pub(crate) struct Cleanup {
     blocked: BTreeMap<Bytes, Blocked>,
     /// Rounds that may be abandoned, by ballot: one of the keys, and since when the round is known.
     unfinished: BTreeMap<Version, (Bytes, u64)>,
+    /// The store is short of room for promises.
+    are_promises_crowded: bool,
     /// The store may know of others.
     needs_poll: bool,
     next_poll_ns: u64,
@@ -87,7 +91,13 @@ impl Cleanup {
     }
 
     /// The store reports the rounds that may be abandoned.
-    pub(crate) fn on_unfinished(&mut self, now: Now, rounds: Vec<(Version, Bytes)>) {
+    pub(crate) fn on_unfinished(
+        &mut self,
+        now: Now,
+        rounds: Vec<(Version, Bytes)>,
+        are_promises_crowded: bool,
+    ) {
+        self.are_promises_crowded = are_promises_crowded;
         let before = std::mem::take(&mut self.unfinished);
         self.needs_poll |= !rounds.is_empty();
         for (ballot, key) in rounds {
@@ -142,6 +152,7 @@ impl Proposer {
     /// Does the periodic work. The store must be open, and the feature level must allow Paxos.
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         self.cleanup.poll_store(cx);
+        self.backdating.begin(cx.clock.last());
         self.contention.forget_old_races(cx.now);
         let farthest_ns = cx.links.round_trips().farthest().as_nanos() as u64;
         self.contention.farthest_ns = farthest_ns;
@@ -152,15 +163,22 @@ impl Proposer {
             .cleanup
             .take_blocked(cx.now, LONG_ROUND_TRIPS * farthest_ns)
         {
-            self.repair(cx, key);
+            self.clean_up(cx, key, Cause::BlockedRepair);
         }
+        let cause = if self.cleanup.are_promises_crowded {
+            Cause::CrowdedPromises
+        } else {
+            Cause::AbandonedRound
+        };
         for key in self.cleanup.abandoned(cx, LONG_ROUND_TRIPS * farthest_ns) {
-            // Writing the key again under a new ballot ends all earlier promises.
-            if let Some(database) = cx.sequenced(&key) {
-                self.outputs.push(Output::Sequenced(database));
-            } else if self.queue.hold(&key) {
-                self.start(cx, vec![key], Vec::new(), true);
-            }
+            self.clean_up(cx, key, cause);
+        }
+    }
+
+    /// Starts the round unless it could not write. The key is then reported again later.
+    fn clean_up(&mut self, cx: &mut Context<'_>, key: Bytes, cause: Cause) {
+        if !cause.is_background() || can_hear_all(cx, &key) {
+            self.repair(cx, key, cause);
         }
     }
 }

@@ -106,6 +106,13 @@ impl Context<'_> {
         }
     }
 
+    /// Those of these replicas that can be asked now.
+    pub(super) fn usable(&self, replicas: &Replicas) -> ReplicaSet {
+        let nodes = replicas.nodes().iter().enumerate();
+        let usable = nodes.filter(|(_, node)| self.is_usable(**node));
+        usable.map(|(index, _)| index).collect()
+    }
+
     pub(crate) fn ranking(&self) -> Ranking<'_> {
         Ranking {
             view: self.view,

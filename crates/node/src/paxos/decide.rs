@@ -80,7 +80,7 @@ impl Round {
         let version = found.iter().flatten().map(|found| found.version).max();
         let is_replicated = |quorum: &PrepareQuorum| match self.commands.is_empty() {
             // The round was started because the replicas differ.
-            true => quorum.is_on_all() && !self.is_rewrite,
+            true => quorum.is_on_all() && !self.cause.is_rewrite(),
             false => quorum.is_on_majority() && self.write_quorum() <= quorum.shortfall().needed,
         };
         let is_taken_over = |it: &Queued| it.program().is_some() && !it.submission.is_new();
@@ -117,6 +117,9 @@ impl Round {
             copied.map(copy).collect::<Vec<Change>>()
         };
         let unchanged = |replies| {
+            if self.cause.may_leave_differences() && !copies_all && !was_chosen {
+                return Decision::Reply(replies, version);
+            }
             let changes = copies(&[]);
             match changes.is_empty() {
                 true => Decision::Reply(replies, version),

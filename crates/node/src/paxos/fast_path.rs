@@ -17,9 +17,11 @@
 
 use bytes::Bytes;
 use foldhash::HashMap;
+use mds_protocol::quorum::ReplicaSet;
 use mds_types::{Body, NodeId, Record, TopologyVersion, Version};
 
 use super::evaluate::has_pages;
+use super::local_writes::{Answers, LocalWrites};
 use super::round::Round;
 use super::submission::{Queued, refusal_by_load};
 use super::{Context, Proposer};
@@ -197,10 +199,26 @@ impl Proposer {
         // A record belongs to the epoch of its timestamp, which stays open during the next one.
         let (ring, epoch) = (cx.rings.version(), last.record.epoch);
         let is_current = last.ring == ring && epoch.0 + 1 >= cx.view.epoch.0;
-        let Some(hlc) = last.record.version.hlc.successor() else {
+        let Some(hlc) = last.record.version.hlc.successor_without_kind() else {
             return false;
         };
-        if !may_stamp || !is_current || !are_new || refusal_by_load(cx, &round.commands).is_some() {
+        // A round in the background has to hear all replicas before it writes.
+        if round.cause.is_background()
+            || !may_stamp
+            || !is_current
+            || !are_new
+            || refusal_by_load(cx, &round.commands).is_some()
+        {
+            return false;
+        }
+        round.acceptors = cx.acceptors(&last.record.key);
+        round.ring = ring;
+        // A prepare refuses such a command. After an accept its outcome would be unknown.
+        let answers = Answers {
+            heard: ReplicaSet::EMPTY,
+            outstanding: cx.usable(&round.acceptors),
+        };
+        if let LocalWrites::Unheard(_) = round.local_writes(cx, answers) {
             return false;
         }
         // A batch that changes nothing needs a prepare, to read what a majority holds now.
@@ -208,7 +226,6 @@ impl Proposer {
         let Some(evaluation) = evaluation.filter(|it| !it.changes.is_empty()) else {
             return false;
         };
-        (round.acceptors, round.ring) = (cx.acceptors(&last.record.key), ring);
         round.previous_origin = last.origin;
         let node = cx.view.me;
         self.propose(cx, round, (Version { hlc, node }, epoch), evaluation);

@@ -2,7 +2,7 @@
 //!
 //! The protocol is CASPaxos (Rystsov, 2018), and the acceptors of a key are its replicas. In a
 //! *round*, the proposer asks them to promise a ballot and to return their newest records
-//! ([`prepare`]). It runs a batch of commands on the records that a majority may hold
+//! ([`prepare`]). It runs a batch of commands on the newest of these records
 //! ([`evaluate`], [`decide`]), and sends the result with the ballot as its version ([`accept`]).
 //! The result is committed when a majority, and at least W replicas, in each ring have accepted it.
 //! Any node may start a round at any time: concurrent rounds slow each other down, but are safe.
@@ -23,11 +23,13 @@
 //! - [`routing`] and [`affinity`]: which node proposes; [`provisional`]: what if that node fails;
 //! - [`fast_path`]: skipping the prepare phase; [`contention`]: backoff among proposers;
 //! - [`distance`]: the round trips to replicas; [`shortcut`]: a proposer in the client's region;
+//! - [`background`] and [`local_writes`]: rounds beside writes that no majority has;
 //! - [`slow_disks`]: rounds that would wait for a slow disk;
 //! - [`cleanup`]: promises and write intents of rounds that never ended.
 
 mod accept;
 mod affinity;
+mod background;
 mod cleanup;
 mod contention;
 mod context;
@@ -35,6 +37,7 @@ mod decide;
 mod distance;
 mod evaluate;
 mod fast_path;
+mod local_writes;
 mod lossy_cache;
 mod prepare;
 mod proposer;
@@ -50,6 +53,7 @@ mod submission;
 mod table;
 mod wiring;
 
+pub(crate) use background::Cause;
 pub(crate) use context::{Context, Output};
 pub(crate) use evaluate::{DAMAGED, environment_at, is_evictable, script_bytes};
 pub(crate) use evaluate::{LongRun, LongRunDone};
@@ -57,4 +61,4 @@ pub(crate) use lossy_cache::LossyCache;
 pub(crate) use proposer::Proposer;
 pub(crate) use recover::Attempt;
 pub(crate) use routing::{completion_of, forward_reply, reply_to_peer};
-pub(crate) use submission::{Caller, Completion, Operation, Submission, check_keys};
+pub(crate) use submission::{Caller, Completion, Operation, Sender, Submission, check_keys};

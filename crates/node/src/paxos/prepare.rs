@@ -7,20 +7,23 @@
 use bytes::Bytes;
 use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::net::exchange::{Promises, Rejection, ReplicaRequest};
+use mds_dynamo::observe::ability::RECHECK_NS;
 use mds_protocol::quorum::{Outcome as Quorum, PrepareQuorum};
-use mds_types::{Epoch, NodeId, Version, planted};
+use mds_types::{Epoch, NodeId, Version};
 
+use super::background::Clearance;
 use super::decide::Decision;
 use super::evaluate::{Change, Evaluation, Ran};
+use super::local_writes::{Answers, LocalWrites, local_writes_of};
 use super::round::{Phase, Round};
-use super::submission::{bytes_of, refusal_by_load};
+use super::submission::{Queued, bytes_of, refusal_by_load};
 use super::{Context, Proposer};
 use crate::api::RequestError;
 use crate::wire::{BallotAction, Status};
 
 /// How long a round waits for the other promises if a majority does not agree on the newest record.
-/// Without them it may adopt a record that only one replica has, and the writer of a concurrent
-/// value may then never learn whether its write took effect. Their round trip is added.
+/// They may have a newer one, and without them the writer of a concurrent value may never learn
+/// whether its write took effect. Their round trip is added.
 const STRAGGLER_WAIT_NS: u64 = 10_000_000;
 
 /// How much longer a round waits for the other acceptors after one has rejected its ballot. One of
@@ -30,10 +33,13 @@ const PREEMPTED_WAIT_NS: u64 = 100_000_000;
 /// The error for keys whose records do not fit into one promise.
 const TOO_LARGE: &str = "the values at these keys are too large to be used in one command";
 
+/// Why a round in the background has written nothing.
+const REPLICA_UNHEARD: &str = "not all replicas of the key have answered";
+
 /// The promises for one ballot.
 pub(super) struct Preparing {
-    ballot: Version,
-    epoch: Epoch,
+    pub(super) ballot: Version,
+    pub(super) epoch: Epoch,
     /// One for each key. The same acceptors have answered in all of them.
     pub(super) quorums: Vec<PrepareQuorum>,
     /// An acceptor had a write intent of an earlier round on some of the keys.
@@ -104,6 +110,13 @@ impl Proposer {
             Ok(None) => return self.back_off(cx, round),
             Err(error) => return self.finish(cx, round, Err(error)),
         };
+        let (ballot, epoch) = match round.adjacent_ballot.take() {
+            Some(adjacent) => adjacent,
+            None if round.cause.is_backdated() => {
+                (self.backdating.ballot(cx, ballot, epoch, above), epoch)
+            }
+            None => (ballot, epoch),
+        };
         if round.first_ballot.is_none() {
             round.first_ballot = Some(ballot);
             if !round.had_dry_run && round.attempts.is_empty() {
@@ -163,9 +176,6 @@ impl Proposer {
                     if let Some(record) = &held.record {
                         // A record from the future is still valid: the clocks have changed since.
                         let _ = cx.observe(record.version.hlc);
-                    }
-                    if promises.had_intent && !planted!(PassedOverByKey) {
-                        quorum.adopt_newest();
                     }
                     quorum.promise(index, held);
                 }
@@ -240,6 +250,25 @@ impl Proposer {
             round.abort_if_single_key(cx);
             return self.finish(cx, round, Err(unavailable(short)));
         }
+        let answers = Answers {
+            heard: quorum.promised(),
+            outstanding: quorum.outstanding(),
+        };
+        match round.local_writes(cx, answers) {
+            LocalWrites::Heard => {}
+            LocalWrites::Awaited => {
+                return (self.table.wakeups).insert(cx.now.mono_ns + RECHECK_NS, round.id);
+            }
+            // A replica may have rejected the ballot because it has such a write.
+            _ if preparing.is_preempted => return self.on_preempted(cx, round),
+            LocalWrites::Dispensable => {}
+            LocalWrites::Unheard(_) if !round.attempts.is_empty() => {
+                return self.back_off(cx, round);
+            }
+            LocalWrites::Unheard(short) => {
+                return self.refuse_unheard(cx, round, answers, unavailable(short));
+            }
+        }
         // If the records differ, the acceptor that has not answered may settle the question.
         let is_agreed = preparing.quorums.iter().all(PrepareQuorum::is_on_majority)
             && !round.commands.is_empty();
@@ -261,7 +290,27 @@ impl Proposer {
                 round.abort(cx);
                 self.finish(cx, round, Ok((replies, found.unwrap_or(ballot))));
             }
-            Decision::Accept(evaluation) => self.propose(cx, round, (ballot, epoch), evaluation),
+            Decision::Accept(evaluation) => {
+                match round.clearance(cx, preparing, &evaluation.changes) {
+                    Clearance::Propose => self.propose(cx, round, (ballot, epoch), evaluation),
+                    Clearance::Wait { until_ns } => self.table.wakeups.insert(until_ns, round.id),
+                    // The acceptor that has rejected this ballot may promise a greater one.
+                    _ if preparing.is_preempted => {
+                        round.abort_if_single_key(cx);
+                        self.on_preempted(cx, round);
+                    }
+                    Clearance::UseAdjacent(ballot, epoch) => {
+                        round.abort(cx);
+                        round.adjacent_ballot = Some((ballot, epoch));
+                        round.has_tried_adjacent = true;
+                        self.back_off(cx, round);
+                    }
+                    Clearance::Refuse => {
+                        let error = RequestError::NotReady(REPLICA_UNHEARD.to_owned());
+                        self.finish_unwritten(cx, round, error);
+                    }
+                }
+            }
             Decision::AddKeys(keys, dry_run) => {
                 // No other proposer was in the way, so the next try needs no backoff.
                 self.add_keys(round, keys);
@@ -273,6 +322,39 @@ impl Proposer {
             Decision::RunOnWorker => self.evaluator.run_on_worker(cx, round),
             Decision::Refuse(error) => self.halve_batch(cx, round, error),
         }
+    }
+
+    /// Ends a round that must not write with these promises. A write intent that it has met stays
+    /// for a later round.
+    fn finish_unwritten(&mut self, cx: &mut Context<'_>, round: &mut Round, error: RequestError) {
+        if matches!(&round.phase, Phase::Preparing(preparing) if !preparing.had_intent) {
+            round.abort(cx);
+        }
+        self.finish(cx, round, Err(error));
+    }
+
+    /// Fails the commands whose region has too few replicas among the promises. The others go on.
+    fn refuse_unheard(
+        &mut self,
+        cx: &mut Context<'_>,
+        round: &mut Round,
+        answers: Answers,
+        error: RequestError,
+    ) {
+        let is_unheard = |queued: &Queued| {
+            let sender = queued.submission.sender;
+            let local_writes = local_writes_of(cx, sender, &round.acceptors, answers);
+            matches!(local_writes, LocalWrites::Unheard(_))
+        };
+        if round.commands.iter().all(is_unheard) {
+            return self.finish_unwritten(cx, round, error);
+        }
+        let refused: Vec<Queued> = (round.commands)
+            .extract_if(.., |queued| is_unheard(queued))
+            .collect();
+        self.fail(cx, &refused, &error);
+        round.dry_run = None;
+        self.check_promises(cx, round, None);
     }
 
     /// The commands cannot run together. A command must not fail because of the others in its

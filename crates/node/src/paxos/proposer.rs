@@ -9,6 +9,7 @@ use mds_dynamo::observe::ability::RECHECK_NS;
 use mds_types::{NodeId, Record, TopologyVersion, Version};
 
 use super::affinity::Affinity;
+use super::background::Backdating;
 use super::cleanup::Cleanup;
 use super::contention::Contention;
 use super::evaluate::Evaluator;
@@ -28,6 +29,7 @@ pub(crate) struct Proposer {
     pub(super) queue: Queue<Queued>,
     pub(super) recent: RecentResults,
     pub(super) affinity: Affinity,
+    pub(super) backdating: Backdating,
     pub(super) used_elsewhere: UsedElsewhere,
     pub(crate) contention: Contention,
     pub(crate) cleanup: Cleanup,
@@ -43,6 +45,7 @@ impl Proposer {
             queue: Queue::default(),
             recent: RecentResults::new(memory.budget().recent_results),
             affinity: Affinity::default(),
+            backdating: Backdating::default(),
             used_elsewhere: UsedElsewhere::default(),
             contention: Contention::default(),
             cleanup: Cleanup::default(),

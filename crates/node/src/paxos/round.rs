@@ -12,9 +12,10 @@ use bytes::Bytes;
 use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
-use mds_types::{Hlc, NodeId, TopologyVersion, Version};
+use mds_types::{Epoch, Hlc, NodeId, TopologyVersion, Version};
 
 use super::accept::{Accepting, Committed};
+use super::background::Cause;
 use super::cleanup::LONG_ROUND_TRIPS;
 use super::evaluate::{DryRun, Maintenance, Replies};
 use super::prepare::Preparing;
@@ -75,8 +76,10 @@ pub(super) struct Round {
     pub(super) pages_read: BTreeSet<Bytes>,
     /// How many answers from other threads are outstanding.
     pub(super) awaited: usize,
-    /// The round writes its key again even if all acceptors have the same record.
-    pub(super) is_rewrite: bool,
+    pub(super) cause: Cause,
+    /// The [adjacent](super::background) ballot of its next try, and that ballot's epoch.
+    pub(super) adjacent_ballot: Option<(Version, Epoch)>,
+    pub(super) has_tried_adjacent: bool,
     /// The one other node that all commands of the previous round came from.
     pub(super) previous_origin: Option<NodeId>,
 }
@@ -129,12 +132,12 @@ impl Proposer {
         self.enqueue(cx, submission);
     }
 
-    /// Brings all replicas of a key to the same record, unless a round on it is in flight anyway.
-    pub(crate) fn repair(&mut self, cx: &mut Context<'_>, key: Bytes) {
+    /// Starts a round without commands, unless a round on the key is in flight anyway.
+    pub(crate) fn repair(&mut self, cx: &mut Context<'_>, key: Bytes, cause: Cause) {
         if let Some(database) = cx.sequenced(&key) {
             self.outputs.push(Output::Sequenced(database));
         } else if self.queue.hold(&key) {
-            self.start(cx, vec![key], Vec::new(), false);
+            self.start_for(cx, vec![key], Vec::new(), cause);
         }
     }
 
@@ -153,17 +156,22 @@ impl Proposer {
         let keys = submission.keys.clone();
         let queued = Queued { submission, bytes };
         if let Some(Start { keys, commands }) = self.queue.enter(&keys, queued) {
-            self.start(cx, keys, commands, false);
+            self.start(cx, keys, commands);
         }
     }
 
     /// Starts a round on keys that the queue holds for it.
-    pub(super) fn start(
+    fn start(&mut self, cx: &mut Context<'_>, keys: Vec<Bytes>, commands: Vec<Queued>) {
+        let cause = Cause::of(&commands);
+        self.start_for(cx, keys, commands, cause);
+    }
+
+    fn start_for(
         &mut self,
         cx: &mut Context<'_>,
         keys: Vec<Bytes>,
         commands: Vec<Queued>,
-        is_rewrite: bool,
+        cause: Cause,
     ) {
         let deadline_ns = commands.iter().map(|it| it.submission.deadline_ns).max();
         let deadline_ns = deadline_ns.unwrap_or(cx.now.mono_ns + cx.config.timeout_ns(None));
@@ -187,7 +195,9 @@ impl Proposer {
             is_long: false,
             pages_read: BTreeSet::new(),
             awaited: 0,
-            is_rewrite,
+            cause,
+            adjacent_ballot: None,
+            has_tried_adjacent: false,
             previous_origin: None,
         });
         cx.stats.votes += 1;
@@ -339,7 +349,7 @@ impl Proposer {
         let named: BTreeSet<Bytes> = named.cloned().collect();
         let found = held.into_iter().filter(|key| !named.contains(key));
         self.free_keys(cx, found.collect());
-        self.start(cx, named.into_iter().collect(), others, false);
+        self.start(cx, named.into_iter().collect(), others);
     }
 
     /// Frees the keys of a round, and starts rounds for the commands that wait for them.
@@ -352,7 +362,7 @@ impl Proposer {
             self.fail(cx, &late, &RequestError::Overloaded(why));
             let is_plain = |it: &Queued| it.program().is_none() && it.submission.is_new();
             if !commands.iter().all(is_plain) {
-                self.start(cx, keys, commands, false);
+                self.start(cx, keys, commands);
                 continue;
             }
             // Plain writes from one coordinator do not race, so they need no round.

@@ -39,7 +39,9 @@ use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, TopologyVersion, Version};
 use super::evaluate::{Program, Reply};
 use super::provisional::ProvisionalReplies;
 use super::table::Entry;
-use super::{Attempt, Caller, Completion, Context, Operation, Output, Proposer, Submission};
+use super::{
+    Attempt, Caller, Completion, Context, Operation, Output, Proposer, Sender, Submission,
+};
 use crate::api::{Now, RequestError, Tag};
 use crate::codec::{decode_reply, encode_reply};
 use crate::keyspace::Wait;
@@ -93,6 +95,7 @@ impl Proposer {
         keys: Vec<Bytes>,
         program: &Program,
         tag: Tag,
+        sender: Sender,
         deadline_ns: u64,
     ) -> Result<(), RequestError> {
         let bytes = program.bytes() + program.words().len() * WORD_OVERHEAD_BYTES;
@@ -107,7 +110,10 @@ impl Proposer {
         if !cx.has_room_for(operation.bytes()) {
             return Err(cx.config.too_many_bytes());
         }
-        let submission = Submission::of_client(cx.now, tag, keys, operation, deadline_ns);
+        let submission = Submission {
+            sender,
+            ..Submission::of_client(cx.now, tag, keys, operation, deadline_ns)
+        };
         match self.has_affinity(cx, &submission.keys, program) {
             true => self.enqueue(cx, submission),
             false => self.route(cx, submission),
@@ -271,7 +277,8 @@ impl Proposer {
             acks_provisional: message.acks_provisional,
         };
         let id = message.id;
-        match from_wire(cx.now, caller, message) {
+        let peer = cx.links.peer(link).map(|(node, _)| node);
+        match from_wire(cx.now, caller, peer, message) {
             Ok(submission) => self.run_here(cx, submission),
             Err(error) => reply_to_peer(cx.links, link, id, Err(error)),
         }
@@ -431,6 +438,10 @@ fn to_wire(now: Now, submission: &Submission) -> Forward {
         wants_provisional: true,
         ..Forward::default()
     };
+    match submission.sender {
+        Sender::Client { writes_locally, .. } => message.writes_locally = writes_locally,
+        Sender::Background => message.is_background = true,
+    }
     match &submission.operation {
         Operation::Run(program) => message.words = program.words().to_vec(),
         Operation::Block(wait) => {
@@ -449,7 +460,20 @@ fn to_wire(now: Now, submission: &Submission) -> Forward {
     message
 }
 
-fn from_wire(now: Now, caller: Caller, message: Forward) -> Result<Submission, RequestError> {
+fn from_wire(
+    now: Now,
+    caller: Caller,
+    peer: Option<NodeId>,
+    message: Forward,
+) -> Result<Submission, RequestError> {
+    let sender = if message.is_background {
+        Sender::Background
+    } else {
+        Sender::Client {
+            node: peer,
+            writes_locally: message.writes_locally,
+        }
+    };
     let result = InDoubt {
         version: version_of(message.tried_hlc, message.tried_node),
         epoch: Epoch(message.tried_epoch),
@@ -466,6 +490,7 @@ fn from_wire(now: Now, caller: Caller, message: Forward) -> Result<Submission, R
     let attempt = key.map(|key| Attempt::of_write(key, result, TopologyVersion(message.topology)));
     Ok(Submission {
         caller,
+        sender,
         operation,
         deadline_ns: now.mono_ns + u64::from(message.timeout_ms.max(1)) * 1_000_000,
         write_quorum: message.write_quorum.min(u8::MAX.into()) as u8,
@@ -540,6 +565,7 @@ mod tests {
             let attempt = result.map(|it| Attempt::of_write(&key, it, TopologyVersion(8)));
             let submission = Submission {
                 write_quorum: 3,
+                sender: Sender::with_quorum(result.map(|_| mds_types::Quorum::Local)),
                 attempts: attempt.into_iter().collect(),
                 ..Submission::new(caller, vec![key], operation, 12_000_000)
             };
@@ -547,7 +573,7 @@ mod tests {
                 timeout_ms: 7,
                 ..to_wire(now, &submission)
             };
-            let arrived = from_wire(now, caller, message).unwrap();
+            let arrived = from_wire(now, caller, None, message).unwrap();
             assert_eq!(format!("{arrived:?}"), format!("{submission:?}"));
         }
     }

@@ -23,8 +23,7 @@ impl Round {
     }
 
     pub(super) fn may_be_given_back(&self) -> bool {
-        let is_maintenance =
-            |it: &Queued| matches!(it.submission.caller, Caller::Gc(_) | Caller::Eviction(_));
+        let is_maintenance = |queued: &Queued| queued.submission.caller.is_maintenance();
         self.is_first_attempt() && !self.commands.iter().any(is_maintenance)
     }
 }

@@ -6,7 +6,7 @@ use mds_dynamo::coordinator::write::{PlainWrite, Write, WriteClient, Writer};
 use mds_dynamo::net::links::LinkId;
 use mds_types::limits::SLOT_COUNT;
 use mds_types::slot::partition_of;
-use mds_types::{FeatureLevel, Version};
+use mds_types::{FeatureLevel, NodeId, Version};
 
 use super::evaluate::{Program, Reply};
 use super::{Attempt, Context, Output, Proposer, reply_to_peer};
@@ -53,6 +53,11 @@ impl Caller {
         }
     }
 
+    /// Whether it is garbage collection or eviction.
+    pub(super) fn is_maintenance(self) -> bool {
+        matches!(self, Caller::Gc(_) | Caller::Eviction(_))
+    }
+
     /// This caller as the store names it. `None` if it makes no plain writes.
     pub(crate) fn writer(self) -> Option<Writer> {
         match self {
@@ -86,6 +91,35 @@ impl From<Writer> for Caller {
     }
 }
 
+/// Where a submission comes from. Unlike its [`Caller`], this stays the same when it is forwarded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Sender {
+    Client {
+        /// The node that the client is connected to, if that is another one.
+        node: Option<NodeId>,
+        /// The client has chosen `local` as its W.
+        writes_locally: bool,
+    },
+    /// A node's own work.
+    Background,
+}
+
+impl Sender {
+    /// A client of this node that has the cluster's W.
+    pub(super) const OWN_CLIENT: Sender = Sender::Client {
+        node: None,
+        writes_locally: false,
+    };
+
+    /// A client of this node with this W of its own.
+    pub(crate) fn with_quorum(write_quorum: Option<mds_types::Quorum>) -> Sender {
+        Sender::Client {
+            node: None,
+            writes_locally: write_quorum == Some(mds_types::Quorum::Local),
+        }
+    }
+}
+
 /// What is to be done.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Operation {
@@ -114,6 +148,7 @@ impl Operation {
 #[derive(Clone, Debug)]
 pub(crate) struct Submission {
     pub caller: Caller,
+    pub sender: Sender,
     /// Sorted, without duplicates.
     pub keys: Vec<Bytes>,
     pub operation: Operation,
@@ -132,8 +167,13 @@ impl Submission {
         operation: Operation,
         deadline_ns: u64,
     ) -> Submission {
+        let sender = match caller {
+            Caller::Client { .. } | Caller::Writer(_) | Caller::Peer { .. } => Sender::OWN_CLIENT,
+            Caller::Read(_) | Caller::Eviction(_) | Caller::Gc(_) => Sender::Background,
+        };
         Submission {
             caller,
+            sender,
             keys,
             operation,
             deadline_ns,

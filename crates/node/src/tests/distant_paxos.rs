@@ -83,7 +83,8 @@ fn plain_writes_stop_racing_between_regions_after_their_first_race() {
         let key = key_proposed_at(&mut world, ASIA);
         let write = |_, _| (put(&key, "v"), RequestOptions::default());
         // A write that another has overwritten in that race has an unknown outcome.
-        let calls = world.load(&[1, 2, 3], 12_000, write);
-        longest_ms(&calls[3..]);
+        let race = world.load(&[1, 2, 3], 2_000, write);
+        assert!(race.iter().filter(|call| call.result.is_err()).count() <= 3);
+        longest_ms(&world.load(&[1, 2, 3], 10_000, write));
     }
 }

@@ -1,7 +1,7 @@
 //! Garbage collection through three cores, with its default timings.
 
-use mds_commands::Reply;
-use mds_exec::Program;
+use mds_commands::{Expiry, Reply};
+use mds_exec::{Maintenance, Program};
 use mds_types::database::{client_key, key_in};
 use mds_types::slot::slot_of;
 use mds_types::{Body, FeatureLevel};
@@ -10,6 +10,7 @@ use super::collections::knowing_all;
 use super::pages::{pages, with_small_pages};
 use super::paxos::replicas;
 use super::*;
+use crate::paxos::Caller;
 
 /// The cluster's keys, and those of a database.
 const PORTS: [Option<u8>; 2] = [None, Some(3)];
@@ -137,7 +138,8 @@ fn expired_keys_go_and_those_whose_expiry_was_changed_stay() {
         }
         assert_eq!(total(&mut trio, |stats| stats.gc_expired_keys), 3_000);
         let votes = total(&mut trio, |stats| stats.votes) - votes;
-        assert!(votes < 50, "{votes} votes in {database:?}");
+        // On the Cluster port each key has its own round, which leaves no write intent.
+        assert_eq!(votes, if database.is_some() { 0 } else { 3_000 });
     }
 }
 
@@ -278,7 +280,8 @@ fn nothing_is_deleted_while_one_clock_says_that_it_lives() {
     assert_eq!(counts(&mut trio), [0; 3]);
 }
 
-/// The command meets the keys of an expiry vote tied together, and has to vote on all of them.
+/// The command meets the keys of an expiry round tied together, as a node of an older release leaves
+/// them, and has to run on all of them.
 #[test]
 fn a_command_that_takes_over_the_expiry_of_other_slots_can_still_write_pages() {
     let mut trio = knowing_all();
@@ -288,8 +291,18 @@ fn a_command_that_takes_over_the_expiry_of_other_slots_can_still_write_pages() {
     let neighbour = names.find(|name| core.partition_of(name) == core.partition_of(b"{t}k"));
     let neighbour = neighbour.unwrap();
     assert_ne!(slot_of(&neighbour), slot_of(b"{t}k"));
-    set(&mut trio, first, neighbour, 100);
+    set(&mut trio, first, neighbour.clone(), 100);
     set(&mut trio, first, "{t}k".into(), 100);
+    trio.pass_ms(200);
+    let now = trio.time();
+    let keys = vec![neighbour, "{t}k".into()];
+    let expiry = Maintenance::Expiry(Expiry {
+        keys: keys.clone(),
+        by_ms: now.wall_ms(),
+    });
+    trio.node(first).core.with_proposer(now, |proposer, cx| {
+        proposer.submit(cx, Caller::Gc(0), keys, expiry, now.mono_ns + 1_000_000_000)
+    });
     let is_tied = (0..3_000).any(|_| {
         trio.step_for_us(500);
         trio.node(second).io.store().reader().is_tied(b"{t}k")

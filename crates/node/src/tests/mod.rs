@@ -40,6 +40,7 @@ mod snapshots;
 mod space;
 mod trace;
 pub(crate) mod trio;
+mod weak_writes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

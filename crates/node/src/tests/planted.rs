@@ -262,7 +262,7 @@ fn pages_that_only_seemed_to_be_dead_stay() {
 /// One replica has the result of a vote on both keys, another one something newer at one of them.
 #[test]
 fn what_one_replica_has_of_an_undecided_vote_counts_for_all_keys_or_none() {
-    assert_noticed(Mutation::PassedOverByKey, || {
+    assert_noticed(Mutation::UnchosenRecordSkipped, || {
         let is_torn = |steps: &usize| {
             let mut trio = voting();
             trio.ask_for(1, transaction(&KEYS, "SET {t}a 1;SET {t}b 1"))

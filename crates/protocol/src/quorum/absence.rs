@@ -250,9 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn a_round_counts_an_unfinished_write_for_the_record_beneath_it() {
-        let [.., round] = conclusions(3, "-vn");
-        assert_eq!(round, Some(record('v')));
+    fn a_write_of_an_unsettled_epoch_counts_on_one_replica() {
+        assert_all(3, &["-vn"], Some('n'));
     }
 
     proptest! {

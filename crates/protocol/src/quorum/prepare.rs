@@ -1,15 +1,12 @@
 //! The promises of a Paxos prepare for one key, and what the proposer may conclude from them.
 //!
-//! With promises from a majority in each ring that is written to, the proposer knows which record
-//! to build on ([`PrepareQuorum::found`]). Whatever was acknowledged or read is on a majority, so
-//! at least one acceptor that has promised holds it, or something newer.
+//! With promises from a majority in each ring that is written to, the proposer builds on the newest
+//! record that any acceptor has returned ([`PrepareQuorum::found`]). Whatever a majority has
+//! acknowledged or read is that record, or older.
 //!
-//! A record that only a minority has returned is different. If it could be on a majority together
-//! with the silent acceptors, the proposer adopts it. Otherwise the proposer ignores it, and its
-//! writer learns that from the replicas that reject it.
-//!
-//! Under a write intent, the record of a minority may be one part of a result on several keys. The
-//! proposer then adopts the newest record in any case ([`PrepareQuorum::adopt_newest`]).
+//! That record counts even if only a minority can hold it. It may be a write that `w=1` or `local`
+//! has acknowledged, it may hide such a write, or it may be one part of a result on several keys.
+//! The tests have a model of these cases.
 //!
 //! A proposer whose accept has failed does not know whether the result took effect, and resolves
 //! that before it tries again ([`PrepareQuorum::resolve`]). The result is *chosen* if the found
@@ -73,7 +70,6 @@ pub enum Resolution {
 pub struct PrepareQuorum {
     tally: Tally,
     promised: Vec<(usize, Promised)>,
-    adopts_newest: bool,
     /// See [`PrepareQuorum::find_hidden`].
     hidden: Option<Version>,
     /// The time by which values have expired.
@@ -87,7 +83,6 @@ impl PrepareQuorum {
         PrepareQuorum {
             tally: Tally::over(needs, of),
             promised: Vec::new(),
-            adopts_newest: false,
             hidden: None,
             now_ms: 0,
         }
@@ -107,11 +102,6 @@ impl PrepareQuorum {
             self.tally.answer(replica);
         }
         self.tally.outcome
-    }
-
-    /// An acceptor had a write intent: the newest record counts, however few acceptors hold it.
-    pub fn adopt_newest(&mut self) {
-        self.adopts_newest = true;
     }
 
     /// Finds the keys at which a newer write hides a result that the round adopts at another key.
@@ -151,6 +141,17 @@ impl PrepareQuorum {
         self.tally.outstanding()
     }
 
+    /// The replicas that have promised.
+    pub fn promised(&self) -> ReplicaSet {
+        self.tally.answered
+    }
+
+    /// The highest watermark among them. All replicas have the same records up to that epoch.
+    pub fn settled(&self) -> Epoch {
+        let watermarks = self.answers().map(|answer| answer.settled);
+        watermarks.max().unwrap_or_default()
+    }
+
     /// What the promises so far lack, in the ring that lacks most.
     pub fn shortfall(&self) -> Shortfall {
         self.dispute().unwrap_or_else(|| self.tally.shortfall())
@@ -185,22 +186,17 @@ impl PrepareQuorum {
     /// tell whether it was deleted. The proposer must conclude nothing meanwhile.
     pub fn dispute(&self) -> Option<Shortfall> {
         let mut records = self.answers().filter_map(|answer| answer.record);
-        // This is the common case, and `found` allocates.
+        // This is the common case.
         if !records.any(|record| self.is_denied(record)) {
             return None;
         }
         self.verdict(self.found()?).dispute()
     }
 
-    /// The records that count, newest first.
-    fn records(&self) -> Vec<(&Record, &Promised)> {
-        let held = self.promised.iter().filter_map(|(_, promised)| {
-            let record = promised.record.as_ref()?;
-            (!self.is_obsolete(record)).then_some((record, promised))
-        });
-        let mut records: Vec<_> = held.collect();
-        records.sort_by(|(one, _), (other, _)| other.merge_order(one));
-        records
+    /// The records that count.
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        let records = self.answers().filter_map(|answer| answer.record);
+        records.filter(|record| !self.is_obsolete(record))
     }
 
     fn acceptors_where(&self, is_so: impl Fn(&Promised) -> bool) -> ReplicaSet {
@@ -208,21 +204,24 @@ impl PrepareQuorum {
         promised.map(|(replica, _)| *replica).collect()
     }
 
-    /// The newest record that a majority may hold. The next value is computed from it. `None` if no
-    /// record can be on a majority.
+    /// The newest record among the promises. The next value is computed from it.
     pub fn found(&self) -> Option<&Record> {
-        let silent = planted!(MinorityIgnored => ReplicaSet::EMPTY, else self.tally.unanswered());
-        let may_be_on_majority = |record: &Record| {
-            let version = Some(record.version);
-            let have =
-                self.acceptors_where(|one| one.record.as_ref().map(|it| it.version) >= version);
-            self.adopts_newest || self.tally.needs.is_any_met_by(have.union(silent))
-        };
         let records = self.records();
-        let found = records
-            .iter()
-            .find(|(record, _)| may_be_on_majority(record));
-        found.map(|(record, _)| *record)
+        planted!(MinorityIgnored => return self.newest_on_majority(ReplicaSet::EMPTY));
+        planted!(UnchosenRecordSkipped => return self.newest_on_majority(self.tally.unanswered()));
+        records.max_by(|one, other| one.merge_order(other))
+    }
+
+    /// For planted bugs: the newest record whose holders are a majority together with `assumed`.
+    fn newest_on_majority(&self, assumed: ReplicaSet) -> Option<&Record> {
+        let is_on_majority = |record: &&Record| {
+            let version = Some(record.version);
+            let holders =
+                self.acceptors_where(|one| one.record.as_ref().map(|held| held.version) >= version);
+            self.tally.needs.is_any_met_by(holders.union(assumed))
+        };
+        let records = self.records().filter(is_on_majority);
+        records.max_by(|one, other| one.merge_order(other))
     }
 
     /// Whether a majority is known to hold exactly what was found.
@@ -339,11 +338,15 @@ impl PrepareQuorum {
             is_certain && (newest < Some(attempt.version) || was_refused)
         });
         let never: ReplicaSet = never.map(|(replica, _)| *replica).collect();
-        // Under a write intent, the found record may have been computed from one that only a
-        // minority had. Its holders have then had that one too, or are not certain.
-        let is_later = found > Some(attempt.version);
+        // The found record may have been computed from one that only a minority had. Its holders
+        // have then had that one too, or are not certain.
+        let holders = self.holders();
+        let name_a_base = holders.intersection(self.acceptors_where(|one| one.base.is_some()));
+        let may_descend = found > Some(attempt.version)
+            && !name_a_base.is_empty()
+            && never.intersection(holders).is_empty();
         let may_be_read = self.hidden > Some(attempt.version);
-        if may_be_read || is_later && never.without(self.holders()) == never {
+        if may_be_read || may_descend {
             return Resolution::Unknown;
         }
         match self

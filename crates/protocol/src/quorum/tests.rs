@@ -14,6 +14,7 @@ use crate::golden;
 
 mod rings;
 mod votes;
+mod weak_writes;
 
 /// The record that a test calls `v`: its version is `v`; versions divisible by 5 are tombstones.
 fn record(v: u64) -> Record {

@@ -42,7 +42,9 @@ use mds_disk::prefetch;
 use mds_types::database::database_of;
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::slot::{partition_of, slot_of};
-use mds_types::{Body, Collection, Epoch, Hlc, Kind, PartitionId, Record, Version, planted};
+use mds_types::{
+    Body, Collection, Epoch, Hlc, Kind, PartitionId, Record, StampKind, Version, planted,
+};
 
 use super::acceptor::intents::Intent;
 use super::shared::Shared;
@@ -415,8 +417,12 @@ impl<'a> Judged<'a> {
 
 /// Whether a version lies between the present one and its successor. That place is kept: a vote
 /// whose result is on a majority may store its next one there without asking for promises, because
-/// each of that majority has given them with this rule.
+/// each of that majority has given them with this rule. No round continues from a plain write, so
+/// nothing is reserved behind one.
 pub(super) fn is_reserved(present: Version, version: Version) -> bool {
+    if present.hlc.is(StampKind::PlainWrite) {
+        return false;
+    }
     let successor = Version {
         hlc: Hlc(present.hlc.0.saturating_add(1)),
         node: present.node,

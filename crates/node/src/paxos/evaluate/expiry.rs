@@ -13,10 +13,6 @@ use super::{Context, Maintenance, Operation, Program, Queued, Round};
 use crate::paxos::round::Phase;
 use crate::paxos::{Output, Proposer};
 
-/// Commands of clients may be queued behind the round, so it waits for the last replica only for
-/// this fraction of their timeout.
-const TIMEOUT_PARTS: u64 = 4;
-
 /// Whether an expired key may be deleted without all of its replicas.
 pub(crate) fn is_evictable(view: &ClusterView, key: &[u8]) -> bool {
     let is_sequenced = view.level >= FeatureLevel::SEQUENCER;
@@ -45,7 +41,7 @@ impl Proposer {
         {
             return true;
         }
-        let until_ns = preparing.wait_until_ns + cx.config.timeout_ns(None) / TIMEOUT_PARTS;
+        let until_ns = preparing.last_promise_due_ns(cx);
         if !quorum.outstanding().is_empty() && cx.now.mono_ns < until_ns {
             self.table.wakeups.insert(until_ns, round.id);
             return false;

@@ -36,7 +36,7 @@ fn found(quorum: &PrepareQuorum) -> Option<Version> {
 }
 
 #[test]
-fn what_one_replica_alone_has_is_taken_up_only_if_another_one_is_silent() {
+fn the_newest_record_is_adopted_however_few_replicas_have_it() {
     let silent = vote(&[(0, Some(21), None), (1, Some(12), None)]);
     assert_eq!(found(&silent), Some(version(21)));
     assert!(!silent.is_on_majority());
@@ -45,12 +45,12 @@ fn what_one_replica_alone_has_is_taken_up_only_if_another_one_is_silent() {
         (1, Some(12), None),
         (2, Some(12), None),
     ]);
-    assert_eq!(found(&all), Some(version(12)));
-    assert!(all.is_on_majority() && !all.is_on_all());
+    assert_eq!(found(&all), Some(version(21)));
+    assert!(!all.is_on_majority());
     let two = vote(&[(1, Some(12), None), (2, Some(12), None)]);
     assert!(two.is_on_majority() && two.is_on_all());
-    let none = vote(&[(0, Some(21), None), (1, None, None), (2, None, None)]);
-    assert_eq!((found(&none), none.is_on_all()), (None, false));
+    let most = vote(&[(0, Some(21), None), (1, Some(21), None), (2, None, None)]);
+    assert!(most.is_on_majority() && !most.is_on_all());
 }
 
 #[test]
@@ -141,20 +141,20 @@ fn a_try_that_may_be_part_of_what_was_found_is_not_dead() {
         epoch: Epoch(1),
         never: [1, 2].into_iter().collect(),
     };
-    let promises = [
-        (0, Some(41), Some(31)),
-        (1, Some(12), None),
-        (2, Some(12), None),
-    ];
-    let mut taken_up = vote(&promises);
+    let resolve_beside = |base: Option<u64>| {
+        let promises = [
+            (0, Some(41), base),
+            (1, Some(12), None),
+            (2, Some(12), None),
+        ];
+        vote(&promises).resolve(&tried)
+    };
+    assert_eq!(resolve_beside(Some(31)), Resolution::Unknown);
     assert_eq!(
-        taken_up.resolve(&tried),
+        resolve_beside(None),
         Resolution::Lost,
-        "so is what was found"
+        "a plain write has read nothing"
     );
-    taken_up.adopt_newest();
-    assert_eq!(found(&taken_up), Some(version(41)));
-    assert_eq!(taken_up.resolve(&tried), Resolution::Unknown);
 }
 
 /// A transaction at 20 has written a flag and a list. Replicas 1 and 2 have refused it.
@@ -167,9 +167,7 @@ fn a_result_on_several_keys_is_dead_only_if_it_is_dead_on_all() {
     };
     let key = |records: [(u64, Option<u64>); 3]| {
         let promises = [0, 1, 2].map(|at| (at, Some(records[at].0), records[at].1));
-        let mut quorum = vote(&promises);
-        quorum.adopt_newest();
-        quorum
+        vote(&promises)
     };
     let old = (12, None);
     // A plain write at 30 hides it at the flag.
@@ -214,7 +212,6 @@ fn a_write_that_a_hidden_result_has_read_is_not_lost() {
         ];
         let other = [0, 1, 2].map(|at| (at, Some(other[at]), None));
         let mut all = [vote(&hiding), vote(&other)];
-        all.iter_mut().for_each(PrepareQuorum::adopt_newest);
         PrepareQuorum::find_hidden(&mut all);
         assert!(!all[1].hides_adopted());
         (all[0].hides_adopted(), all[0].resolve(&set))

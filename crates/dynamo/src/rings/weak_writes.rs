@@ -1,0 +1,44 @@
+//! The replicas that a Paxos round has to hear so that it misses no write with a weak W.
+//!
+//! A member that a ring change has excluded, or that a forced new cluster has given up, counts as a
+//! lost disk. No round waits for it.
+
+use mds_protocol::Placement;
+use mds_protocol::quorum::{Need, Needs, ReplicaSet};
+use mds_types::quorums::majority;
+
+use super::demand::split_by_region;
+use super::{Replicas, RingMap};
+
+impl RingMap {
+    /// The replicas that may hold the only copy of an acknowledged write.
+    pub fn possible_holders(&self, replicas: &Replicas) -> ReplicaSet {
+        let all = ReplicaSet::all(replicas.len);
+        let left = self.left_of(replicas, all);
+        left.iter()
+            .filter(|index| !self.rings.excluded.contains(&replicas.nodes[*index]))
+            .collect()
+    }
+
+    /// What meets the quorum of every `local` write of a coordinator in `region`. In a region
+    /// without replicas that quorum is a majority of all, so nothing more is needed.
+    pub fn local_read_needs(&self, replicas: &Replicas, region: &str) -> Needs {
+        let holders = self.possible_holders(replicas);
+        let need_in = |placement: &Placement| {
+            let number = placement.region_number(region)?;
+            let regions = split_by_region(placement, replicas.partition, replicas.nodes());
+            let home = regions[usize::from(number)];
+            let left = home.intersection(holders);
+            let write_quorum = majority(home.len()).min(left.len());
+            let needed = (left.len() + 1 - write_quorum).min(left.len());
+            Some(Need::of(needed, left))
+        };
+        let current = need_in(&self.current);
+        let next = self.next.as_deref().and_then(need_in);
+        Needs::used(
+            self.rings.stage.writes(),
+            current.unwrap_or(Need::NONE),
+            next.unwrap_or(Need::NONE),
+        )
+    }
+}
