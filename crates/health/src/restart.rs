@@ -117,7 +117,7 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
     let is_joining = |node: &&Node| node.report().is_some_and(|report| report.has("joining"));
     if let Some(me) = me.filter(|me| is_joining(me) || me.lacks_entry(overdue)) {
         let reason = format!("{} may have an outdated view of the cluster", me.label);
-        add(Some(me.id), false, reason);
+        add(None, false, reason);
     }
     if leader.is_none() {
         add(None, false, "Raft has no leader".to_owned());

@@ -594,12 +594,12 @@ fn an_unfinished_import_is_not_well() {
 }
 
 #[test]
-fn a_node_that_is_still_joining_allows_no_restart_of_another() {
+fn a_node_that_is_still_joining_allows_no_restart() {
     let mut scene = Scene::three();
     scene.add(4, info(4), MemberStage::Waiting);
     scene.view.me = NodeId(4);
     let scene = scene.troubled(4, "joining", false, "its start is not acknowledged");
-    assert_eq!(scene.restarts(), [Later, Later, Later, Yes]);
+    assert_eq!(scene.restarts(), [Later; 4]);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use crate::faults::{Action, FaultConfig, LongFault, SECOND_NS, Schedule, Traffic
 use crate::regions::RegionTrial;
 use crate::rings::RingConfig;
 use crate::run::{Settings, run};
+use crate::swarm::{Feature, Swarm};
 
 /// The command that runs a simulator with planted bugs.
 pub const CARGO_RUN: &str = "cargo run --release -p mds-sim --features mds-types/mutations";
@@ -61,6 +62,7 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         backups: Some(true),
         ..settings
     };
+    let with_only = |features: &[Feature]| Settings::of_swarm(Swarm::only(features));
     match mutation {
         Mutation::FloorIgnored => Settings {
             schedule: Some(slow_clocks_out_of_sight()),
@@ -169,6 +171,16 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::RelayedAndSent
         | Mutation::UnchosenRecordSkipped
         | Mutation::ReunionClosesAtOnce => Settings::default().in_regions(RegionTrial::CutOff),
+        Mutation::StalledBackupIsWell => with_only(&[Feature::SinglePort, Feature::StalledBackup]),
+        Mutation::ClosedKeyspaceIsWell => {
+            with_only(&[Feature::SinglePort, Feature::ClusterPort, Feature::Import])
+        }
+        Mutation::LostMessagesUnreported => {
+            with_only(&[Feature::SinglePort, Feature::PubSub, Feature::Partitions])
+        }
+        Mutation::EarlyMessagesUncounted => {
+            with_only(&[Feature::SinglePort, Feature::PubSub, Feature::LostDisk])
+        }
         Mutation::SilentNodeIsWell => Settings::checking_health(),
         Mutation::FullRepairUnconfirmed => Settings {
             votes: Some(true),

@@ -236,6 +236,16 @@ mutations! {
     // Health.
     /// A node that does not answer is counted as serving.
     SilentNodeIsWell,
+    /// A continuous backup that lags is no finding.
+    StalledBackupIsWell,
+    /// A keyspace that an import has closed is no finding.
+    ClosedKeyspaceIsWell,
+
+    // Pub/sub.
+    /// A node that has missed messages keeps its subscribers.
+    LostMessagesUnreported,
+    /// A node that does not know the feature level yet publishes without counting its messages.
+    EarlyMessagesUncounted,
 
     // The sequencer.
     /// An acceptor accepts a batch below its promise.

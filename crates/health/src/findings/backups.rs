@@ -1,6 +1,7 @@
 //! Findings about continuous backups.
 
 use mds_cluster::state::Follower;
+use mds_types::planted;
 
 use super::Draft;
 use crate::health::Level;
@@ -10,6 +11,9 @@ use crate::words::{duration, shell_word};
 const LAG_MS_MAX: u64 = 60_000;
 
 pub(super) fn lag(follower: &Follower, now_ms: u64) -> Option<Draft> {
+    if planted!(StalledBackupIsWell) {
+        return None;
+    }
     let lag = duration(follower.lag_ms(now_ms).filter(|lag| *lag > LAG_MS_MAX)?);
     let (location, runner) = (&follower.location, &follower.runner);
     let clause = match follower.stored_ms {

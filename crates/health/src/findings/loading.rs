@@ -1,6 +1,7 @@
 //! The finding about keyspaces that an import or a restore has closed.
 
 use mds_types::database::DATABASE_COUNT;
+use mds_types::planted;
 
 use super::Draft;
 use crate::cluster::Cluster;
@@ -18,7 +19,7 @@ pub(super) fn closed_keyspaces(cluster: &Cluster) -> Option<Draft> {
         _ => vec![format!("databases {}", list(numbers, "and"))],
     };
     closed.extend(load.includes(None).then(|| "the Cluster port".to_owned()));
-    if closed.is_empty() {
+    if closed.is_empty() || planted!(ClosedKeyspaceIsWell) {
         return None;
     }
     let part = if cluster.view.load_prefixes.is_empty() {

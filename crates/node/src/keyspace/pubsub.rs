@@ -23,10 +23,10 @@ mod inbox;
 
 use std::collections::BTreeSet;
 
-use mds_cluster::ClusterView;
+use mds_cluster::{ClusterView, MemberState};
 use mds_dynamo::net::links::{Links, Position};
 use mds_dynamo::ticker::QUIET_TICK_NS;
-use mds_types::{FeatureLevel, NodeId};
+use mds_types::{FeatureLevel, NodeId, planted};
 
 use super::Context;
 use crate::Driver;
@@ -76,7 +76,17 @@ impl PubSub {
     ) {
         let peers: Vec<NodeId> = links.connected().collect();
         if view.level < FeatureLevel::NUMBERED_MESSAGES {
-            self.inbox.released.push(message.clone());
+            let is_admitted = matches!(view.standing, MemberState::Active | MemberState::Waiting);
+            if is_admitted || planted!(EarlyMessagesUncounted) {
+                self.inbox.released.push(message.clone());
+            } else {
+                // The cluster's level may be higher than this node knows. The message is counted,
+                // so the others see a gap when they are told this node's position.
+                self.number += 1;
+                self.published_ns = now_ns;
+                let own = (view.me, self.position(view));
+                self.inbox.receive(own, Vec::new(), message.clone());
+            }
             let message = Message::Publish(message);
             for peer in peers {
                 links.tell_connected(peer, &message);
@@ -228,7 +238,7 @@ impl PubSub {
     ) {
         self.started_ns.get_or_insert(now_ns);
         self.resume_peers(now_ns, view, links);
-        if std::mem::take(&mut self.inbox.has_gap) {
+        if std::mem::take(&mut self.inbox.has_gap) && !planted!(LostMessagesUnreported) {
             driver.report_lost_messages();
         }
         if !self.inbox.released.is_empty() {

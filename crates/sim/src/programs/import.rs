@@ -29,6 +29,7 @@ use super::Link;
 use crate::faults::{Action, MILLISECOND_NS, SECOND_NS, Traffic, around};
 use crate::node::ControlInput;
 use crate::random::Random;
+use crate::swarm::Feature;
 use crate::world::{PARTITION_COUNT, World};
 
 const EXACTLY_ONCE: &str = "each command of an import takes effect once, and nothing expires";
@@ -41,6 +42,9 @@ const ROUND_PAUSE_NS_MAX: u64 = 800 * MILLISECOND_NS;
 /// The loader crashes after one request in this many, so often at most.
 const CRASH_ONE_IN: u64 = 6;
 const CRASHES_MAX: u64 = 3;
+
+/// An abandoned import is resumed this long after its first crash.
+const ABANDONED_NS: u64 = 9 * SECOND_NS;
 
 /// After so many failures in a row the program starts again.
 const ATTEMPTS_MAX: u32 = 20;
@@ -61,6 +65,8 @@ pub(crate) fn start(world: &mut World, random: &Random, keyspace: Keyspace) {
     world.spawn(random.part("intruder", 0), move |link| {
         intrude(link, keyspace, &shared);
     });
+    // The probes of a swarm use the Cluster port, so health has to report that it stays closed.
+    let mut is_abandoned = keyspace.is_none() && world.env.has(Feature::ClusterPort);
     world.spawn(random.part("import", 0), move |link| {
         link.sleep(link.below(SECOND_NS));
         if link.below(2) == 0 {
@@ -75,8 +81,16 @@ pub(crate) fn start(world: &mut World, random: &Random, keyspace: Keyspace) {
         };
         while let Err(error) = import.load().and_then(|()| import.check()) {
             link.say(format!("the import starts again: {error}"));
-            if let Error::Input(why) | Error::Refused(why) = error {
+            // After a refusal for lack of disk space, a user makes room and resumes the import.
+            if let Error::Input(why) | Error::Refused(why) = error
+                && !why.contains("OOM command not allowed")
+            {
                 return link.violated(EXACTLY_ONCE, why);
+            }
+            let has_crashed = import.crashes.load(Relaxed) > 0;
+            if has_crashed && std::mem::take(&mut is_abandoned) {
+                link.reached("import abandoned for a while");
+                link.sleep(ABANDONED_NS);
             }
             link.sleep(RETRY_NS);
         }

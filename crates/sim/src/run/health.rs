@@ -140,6 +140,8 @@ fn is_justified(world: &World, evident: &Evident, kind: &str) -> bool {
             config.replicas < 3 && view.members.len() > config.replicas.into()
         }),
         "member_down" => members.any(|(id, it)| it.stage != MemberStage::Left && !runs(id)),
+        // It lasts until the next start, also if a full repair has replaced a damaged run file.
+        "damage" => world.env.repairs.node.is_some() && !world.env.repairs.is_salvaged,
         // In some runs no administrator replaces a lost disk.
         _ => evident.against_well(&view).is_some(),
     }

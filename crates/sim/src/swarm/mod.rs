@@ -73,6 +73,18 @@ impl Swarm {
         Ok(Swarm { with, without })
     }
 
+    /// Every run has these features and no others, so a new feature does not change it. They must
+    /// include a port, and must not exclude each other.
+    pub fn only(features: &[Feature]) -> Swarm {
+        let others = Feature::ALL
+            .iter()
+            .filter(|other| !features.contains(other));
+        Swarm {
+            with: features.iter().copied().collect(),
+            without: others.copied().collect(),
+        }
+    }
+
     /// The features of a seed.
     pub fn draw(self, seed: u64) -> Features {
         // A generator for each name, so that a new feature changes few of the other draws.

@@ -45,6 +45,11 @@ pub(crate) fn heal(world: &mut World, random: &Random) {
     progress::pubsub::check_delivered(world);
     health::backup::check_reported(world);
     progress::end_probes(world);
+    // This comes before the record that the core's checks remove from an engine. A cache counts
+    // that record twice once the scrub has restored it.
+    if world.env.violations.is_empty() {
+        progress::check_contents(world, random);
+    }
     if world.env.has(Feature::WeakQuorums) && world.env.violations.is_empty() {
         world.clients.work(&mut world.env);
         run::heal(world);
@@ -54,9 +59,6 @@ pub(crate) fn heal(world: &mut World, random: &Random) {
         });
         let count = weak.count() as u64;
         world.env.reached.add("weak write acknowledged", count);
-    }
-    if world.env.violations.is_empty() {
-        progress::check_contents(world, random);
     }
     if world.env.violations.is_empty() && random.part("flush", 0).below(FLUSHED_ONE_IN) == 0 {
         progress::flush_and_await_empty_stores(world);

@@ -15,3 +15,4 @@ mod redis;
 mod regions;
 mod regressions;
 mod schedules;
+mod swarm;

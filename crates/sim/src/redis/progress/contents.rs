@@ -143,6 +143,10 @@ pub(crate) fn flush_and_await_empty_stores(world: &mut World) {
     if !env.is_time_agreed || env.had_single_replicas && !env.far_clocks.is_empty() {
         return;
     }
+    // Collection passes over a damaged run file. Only a scrub finds the tombstones that it listed.
+    if !env.scrubs && env.counts.0.contains_key("run file damaged") {
+        return;
+    }
     for keyspace in [None, Some(0)] {
         insist(world, keyspace, "FLUSHALL");
     }

@@ -114,12 +114,14 @@ impl Probes {
         if deployment.limits(node).is_short_of_memory {
             return;
         }
-        let is_used = |keyspace: &Keyspace| match keyspace {
-            Some(_) => !env.lacks(Feature::SinglePort),
-            None => !env.lacks(Feature::ClusterPort),
-        };
-        let keyspaces = DATABASES.map(Some).into_iter().chain([None, None]);
-        for keyspace in Vec::from_iter(keyspaces.filter(is_used)) {
+        let mut keyspaces = Vec::from_iter(DATABASES.map(Some).into_iter().chain([None, None]));
+        if env.features.is_some() {
+            // One for each port is enough beside the other clients of a swarm.
+            let database = Some(DATABASES[node % 2]);
+            keyspaces = Vec::from_iter(env.has(Feature::SinglePort).then_some(database));
+            keyspaces.extend(env.has(Feature::ClusterPort).then_some(None));
+        }
+        for keyspace in keyspaces {
             self.add(node, keyspace, Role::Mixed, Demand::Nothing, env);
         }
         if let Some(cache) = deployment.cache.filter(|it| !it.is_large) {

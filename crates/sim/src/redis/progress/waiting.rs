@@ -8,6 +8,7 @@
 //!    tracks it.
 
 use super::super::reply::Reply;
+use super::WAIT_NS_MAX;
 use super::probes::DATABASES;
 use super::sessions::{ask, connect, connect_beside, insist};
 use crate::faults::{MILLISECOND_NS, SECOND_NS};
@@ -37,12 +38,12 @@ const LEAVE_NS_MAX: u64 = 100 * MILLISECOND_NS;
 /// All nodes know of a new setting and of a tracking client after this time.
 const SPREAD_NS: u64 = 2 * SECOND_NS;
 
-/// Across regions, a wake-up and its command may take this many round trips more.
+/// Across regions, a command may take this many round trips more.
 const ROUND_TRIPS_MAX: u64 = 8;
 
-fn wait_ns_max(world: &World) -> u64 {
+fn distance_ns(world: &World) -> u64 {
     let farthest_ms = world.env.layout.as_ref().map_or(0, Layout::farthest_ms);
-    super::WAIT_NS_MAX + ROUND_TRIPS_MAX * farthest_ms * MILLISECOND_NS
+    ROUND_TRIPS_MAX * farthest_ms * MILLISECOND_NS
 }
 
 pub(super) fn check_workers(world: &mut World, random: &mut Random) {
@@ -57,13 +58,17 @@ pub(super) fn check_workers(world: &mut World, random: &mut Random) {
     world.run_for(random.below(LEAVE_NS_MAX));
     (world.probes.sessions).send(staying, &[block], &mut world.env);
     world.probes.sessions.close(leaving, &mut world.env);
-    world.run_for(LEAVE_NS_MAX);
+    // The first attempt of its command may still be running, and would take an element.
+    world.run_for(LEAVE_NS_MAX + distance_ns(world));
 
     insist(world, keyspace, push);
-    let is_woken = world.run(world.env.now_ns + wait_ns_max(world), |world| {
-        let replies = world.probes.sessions.replies(staying);
-        matches!(replies, Some([Reply::Array(_) | Reply::Text(_)]))
-    });
+    let is_woken = world.run(
+        world.env.now_ns + WAIT_NS_MAX + distance_ns(world),
+        |world| {
+            let replies = world.probes.sessions.replies(staying);
+            matches!(replies, Some([Reply::Array(_) | Reply::Text(_)]))
+        },
+    );
     if !is_woken {
         let replies = world.probes.sessions.take_replies(staying);
         let detail = format!("{block} got {replies:?} after another one and {behind:?} had left");
@@ -94,14 +99,18 @@ pub(super) fn check_notifications(world: &mut World) {
     world.probes.sessions.take_replies(subscriber);
 
     insist(world, keyspace, "SET watched v");
-    let has_heard_all = world.run(world.env.now_ns + wait_ns_max(world), |world| {
-        let messages = world.probes.sessions.replies(subscriber).unwrap_or(&[]);
-        channels.iter().all(|channel| {
-            let channel = Reply::text(channel);
-            let is_of_it = |it: &Reply| matches!(it, Reply::Array(all) if all.contains(&channel));
-            messages.iter().any(is_of_it)
-        })
-    });
+    let has_heard_all = world.run(
+        world.env.now_ns + WAIT_NS_MAX + distance_ns(world),
+        |world| {
+            let messages = world.probes.sessions.replies(subscriber).unwrap_or(&[]);
+            channels.iter().all(|channel| {
+                let channel = Reply::text(channel);
+                let is_of_it =
+                    |it: &Reply| matches!(it, Reply::Array(all) if all.contains(&channel));
+                messages.iter().any(is_of_it)
+            })
+        },
+    );
     if !has_heard_all {
         let messages = world.probes.sessions.take_replies(subscriber);
         world.violated_progress(NOTIFIED, &format!("the subscriber got {messages:?}"));

@@ -187,6 +187,10 @@ impl Evident {
         {
             return Some("Raft would have no majority".to_owned());
         }
+        if self.has(Defect::Down(node)) {
+            // It is in no quorum now, so its restart costs none.
+            return None;
+        }
         let sets = replica_sets(view, view.rings.stage.writes());
         for (partition, replicas, quorum) in sets.iter().filter(|set| set.1.contains(&node)) {
             let holders = view.members.keys().filter(|it| view.rings.holds_data(**it));

@@ -1,0 +1,41 @@
+//! Runs whose features the seed draws. Longer batches are for the binary.
+
+use mds_sim::swarm::{Feature, Features, Swarm};
+use mds_sim::{Settings, run};
+
+#[test]
+fn the_first_seeds_pass() {
+    let settings = Settings::of_swarm(Swarm::default());
+    for seed in 1..=12 {
+        assert_eq!(run(seed, &settings).violations, [], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_seed_is_the_same_run_each_time() {
+    let settings = Settings::of_swarm(Swarm::default());
+    let [first, second] = [(); 2].map(|()| run(13, &settings).trace_hash);
+    assert_eq!(first, second);
+}
+
+#[test]
+fn a_run_has_no_feature_that_is_off() {
+    let on = [Feature::SinglePort, Feature::PubSub, Feature::Pauses];
+    let report = run(1, &Settings::of_swarm(Swarm::only(&on)));
+    assert_eq!(report.violations, []);
+    assert_eq!(Features::of_run(&report), Features::from_iter(on));
+}
+
+/// Otherwise its pairs would never meet, because a counter is misspelt or nothing switches it on.
+#[test]
+fn each_feature_shows_in_the_counters_of_a_run() {
+    for &feature in Feature::ALL {
+        let settings = Settings::of_swarm(Swarm::only(&[Feature::SinglePort, feature]));
+        let has_occurred = |seed| {
+            let report = run(seed, &settings);
+            assert_eq!(report.violations, [], "{feature}, seed {seed}");
+            feature.has_occurred(&report)
+        };
+        assert!((1..=8).any(has_occurred), "{feature}");
+    }
+}
