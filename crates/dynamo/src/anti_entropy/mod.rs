@@ -305,10 +305,15 @@ impl AntiEntropy {
         answer: Option<SyncAnswer>,
     ) {
         if let ReplyTo::Link(link) = ticket.reply_to {
-            let (status, answer) = match answer {
+            let (status, mut answer) = match answer {
                 Some(answer) => (Status::Ok, answer),
                 None => (Status::StorageFailed, failed_answer(question)),
             };
+            if let (SyncQuery::Compare(roots), SyncAnswer::Compared(answers)) =
+                (question, &mut answer)
+            {
+                self.withhold_confirmations(cx.now.mono_ns, roots, answers);
+            }
             return self.answer(cx, link, ticket.id, status, answer);
         }
         let id = ticket.id;

@@ -23,14 +23,16 @@
 //! pass to find.
 //!
 //! **The same past** is a matter of moments, because watermarks rise several times an hour and not
-//! everywhere at once. A page that meets another past is read anew a little later; after
-//! [`TRIES_MAX`] times the rest of the partition is left to the next pass.
+//! everywhere at once. A page that meets another past is read anew a little later, and the
+//! partition's watermarks stand still meanwhile ([`standstill`]). After [`TRIES_MAX`] times the
+//! rest of the partition is left to the next pass.
 //!
 //! [`SCRUB_LOOKS_MAX`]: crate::sync_io::SCRUB_LOOKS_MAX
 
 mod compare;
 mod fetch;
 mod schedule;
+mod standstill;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,6 +51,7 @@ use crate::wire::{Message, encoded_len};
 
 use compare::Difference;
 use schedule::Schedule;
+use standstill::Standstill;
 
 /// The first pass begins this long after the start, or after the interval if that is shorter,
 /// nanoseconds.
@@ -109,6 +112,7 @@ pub(super) struct Scrubbing {
     pass: Option<Pass>,
     /// Up to when what was read so far uses up the rate.
     paced_until_ns: u64,
+    standstill: Option<Standstill>,
     pub(super) stats: ScrubStats,
 }
 
@@ -282,6 +286,7 @@ impl AntiEntropy {
         let schedule = self.scrub.pass.as_ref().map(|pass| pass.schedule);
         let next = schedule.and_then(|schedule| self.next_scrubbed(schedule, Some(partition)));
         let scrub = &mut self.scrub;
+        scrub.standstill = None;
         let Some(pass) = &mut scrub.pass else { return };
         pass.step = None;
         pass.tries = 0;
@@ -322,6 +327,9 @@ impl AntiEntropy {
         let Some(SyncOp::Scrub(op)) = self.ops.remove(id) else {
             return;
         };
+        if op.range.is_some() {
+            self.begin_standstill(cx.now.mono_ns, op.partition);
+        }
         let scrub = &mut self.scrub;
         let Some(pass) = &mut scrub.pass else { return };
         pass.step = None;

@@ -37,7 +37,8 @@ impl AntiEntropy {
                 continue;
             }
             let settled = ledger.partition(partition).settled;
-            let verified = progress.verified(settled, ledger.closed);
+            let last = self.standstill_at(cx.now.mono_ns, partition);
+            let verified = progress.verified(settled, last.unwrap_or(ledger.closed));
             roots.extend(verified.into_iter().map(|(epoch, root)| RootOf {
                 partition,
                 epoch,

@@ -304,3 +304,29 @@ fn a_pass_that_began_while_all_clocks_were_ahead_takes_nothing_that_is_alive_aga
     assert!(trio.scrubbed(1).passes >= 1);
     assert_eq!(left(&mut trio), alive);
 }
+
+#[test]
+fn a_lost_record_is_brought_back_although_epochs_are_as_short_as_round_trips() {
+    let mut world = sites::Sites::three(sites::FARTHEST);
+    let write = put("key", "v");
+    world.trio.submit(1, write, RequestOptions::default());
+    world.pass_ms(1_000);
+    let mut epoch = 2;
+    let mut pass_epochs = |world: &mut sites::Sites, count: u64| {
+        for _ in 0..count {
+            epoch += 1;
+            world.trio.enter(epoch);
+            world.pass_ms(500);
+        }
+    };
+    pass_epochs(&mut world, 4);
+    world.trio.uncover();
+    world.trio.tamper(3, "key", None);
+    assert_eq!(world.trio.record(3, "key"), None);
+    world.trio.scrub_every_ms(1_000);
+    pass_epochs(&mut world, 80);
+    assert_eq!(world.trio.scrubbed(3).rebuilt, 1);
+    // The scrubs of all three nodes have delayed settling, and not stopped it.
+    let settled = world.trio.settled();
+    assert!(settled.iter().all(|epoch| epoch.0 > 60), "{settled:?}");
+}

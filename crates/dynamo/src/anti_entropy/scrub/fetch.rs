@@ -102,10 +102,13 @@ impl AntiEntropy {
         };
         *left = left.saturating_sub(1);
         let is_last = *left == 0;
+        if is_below && status == Status::Settled {
+            // The watermark has risen since the page was read.
+            return self.on_scrub_failed(cx, id);
+        }
         let stats = &mut self.scrub.stats;
-        // Refused: the watermark has risen, or there is no room. The next pass finds it again. What
-        // came back below the watermark is counted by the store, which knows it from what was there
-        // meanwhile.
+        // The next pass finds a record again for which there is no room. What came back below the
+        // watermark is counted by the store, which knows it from what was there meanwhile.
         stats.restored += u64::from(status == Status::Ok && !is_below);
         if is_last {
             self.after_merges(cx, id, None);
