@@ -320,9 +320,17 @@ fn census(world: &mut World) {
             .env
             .line(|| format!("all partitions are counted through node {}", node + 1));
         world.clients.census(node, &mut world.env);
-        bounded(world, SWEEP_NS_MAX, "a healthy cluster answers", |world| {
-            !world.clients.is_sweeping()
-        });
+        // Each page takes a round trip, and may hold a single record. So the limit is per answer.
+        let answers = |world: &World| {
+            let history = &world.clients.history;
+            history.pages.len() + history.counts.len()
+        };
+        while world.clients.is_sweeping() && world.env.violations.is_empty() {
+            let before = answers(world);
+            bounded(world, SWEEP_NS_MAX, HEALTHY_ANSWERS, |world| {
+                !world.clients.is_sweeping() || answers(world) > before
+            });
+        }
     }
 }
 
