@@ -11,7 +11,7 @@ use mds_node::CLOSED_BEHIND;
 
 use super::crossings::Crossings;
 use super::layout::RETURN_NS_MAX;
-use super::{Layout, voters};
+use super::{Layout, restarts, voters};
 use crate::client::is_local_key;
 use crate::faults::{Action, MILLISECOND_NS, SECOND_NS, Traffic, around};
 use crate::history::{Ending, Operation};
@@ -73,6 +73,9 @@ pub(crate) fn suffer(world: &mut World, random: &Random, layout: &Layout) {
     world.run_for(RETURN_NS_MAX + REUNITED_NS);
     if world.env.violations.is_empty() {
         check_served(world, layout, first);
+    }
+    if world.env.violations.is_empty() {
+        restarts::restart_during_cut(world, layout, random);
     }
 }
 

@@ -7,6 +7,7 @@
 pub(crate) mod crossings;
 pub(crate) mod cut_off;
 mod layout;
+mod restarts;
 pub(crate) mod voters;
 
 pub(crate) use layout::Layout;
