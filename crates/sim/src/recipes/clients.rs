@@ -1,5 +1,6 @@
 //! Redis clients that write through a disaster, and the checks of what is left afterwards.
 
+use bytes::Bytes;
 use mds_types::database::key_in;
 
 use super::bank::{ACCOUNTS, Bank};
@@ -28,6 +29,7 @@ const WRITERS: usize = BANK_WRITERS + 2;
 
 /// The longest pause after a success.
 const PAUSE_NS_MAX: u64 = 200 * MILLISECOND_NS;
+const HURRIED_PAUSE_NS_MAX: u64 = 20 * MILLISECOND_NS;
 
 /// The pause after a failure.
 const RETRY_NS: u64 = 200 * MILLISECOND_NS;
@@ -65,6 +67,8 @@ pub(crate) struct Writers {
     all: Vec<Writer>,
     banks: Vec<Bank>,
     plain: Vec<PlainWrite>,
+    /// The writers of databases hardly pause after a success.
+    pub(super) is_hurried: bool,
     is_stopped: bool,
 }
 
@@ -81,13 +85,25 @@ impl Writers {
         }
     }
 
+    /// The stored keys of the journals in databases. Every transaction there writes one.
+    pub(super) fn database_journals(&self) -> Vec<Bytes> {
+        let key_of = |bank: &Bank| Some(key_in(bank.keyspace?, bank.key("journal").as_bytes()));
+        self.banks.iter().filter_map(key_of).collect()
+    }
+
     /// The writers send nothing more.
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;
     }
 
     fn pause(&mut self, index: usize, least_ns: u64, env: &mut Env) {
-        let pause_ns = least_ns + self.random.below(PAUSE_NS_MAX);
+        let is_database = Writers::bank_of(index).is_some_and(|bank| KEYSPACES[bank].is_some());
+        let spread_ns = if self.is_hurried && is_database {
+            HURRIED_PAUSE_NS_MAX
+        } else {
+            PAUSE_NS_MAX
+        };
+        let pause_ns = least_ns + self.random.below(spread_ns);
         env.after(
             pause_ns,
             Event::RedisClient(FIRST_CLIENT + index, ClientInput::Wake),

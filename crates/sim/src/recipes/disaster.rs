@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use mds_cluster::Quorums;
 use mds_types::quorums::majority;
 use mds_types::slot::partition_of;
-use mds_types::{NodeId, PartitionId, Quorum};
+use mds_types::{NodeId, PartitionId, Quorum, Version};
 
 use super::Destroyed;
 use crate::event::Event;
@@ -21,7 +21,10 @@ const SPREAD_NS: u64 = 3 * SECOND_NS / 2;
 const CUT_NS: (u64, u64) = (300 * MILLISECOND_NS, 4 * SECOND_NS);
 
 /// The victims are destroyed within this time after a cut has ended.
-const CATCHING_UP_NS_MAX: u64 = 3 * SECOND_NS / 2;
+const CATCHING_UP_NS_MAX: u64 = 3 * SECOND_NS;
+
+/// In one case of this many they are destroyed at any moment of that time.
+const UNAIMED_ONE_IN: u64 = 4;
 
 /// Links lose packets for this long, in gaps of up to `GAP_NS_MAX`.
 const LOSS_NS: u64 = 700 * MILLISECOND_NS;
@@ -123,7 +126,7 @@ impl Disaster {
         match random.below(5) {
             0 => {}
             1 | 2 => lose_packets(world, random, &pairs),
-            _ => cut_and_mend(world, random, pairs),
+            _ => cut_and_mend(world, random, pairs, &self.victims),
         }
         self.destroyed_ns = world.env.now_ns;
         for &node in &self.victims {
@@ -202,8 +205,14 @@ fn lose_packets(world: &mut World, random: &mut Random, pairs: &[(usize, usize)]
     world.run_for(LOSS_NS);
 }
 
-/// The survivors miss writes, and may still be catching up when this returns.
-fn cut_and_mend(world: &mut World, random: &mut Random, pairs: Vec<(usize, usize)>) {
+/// The survivors miss writes. A simulated backlog is delivered within milliseconds, so this
+/// usually returns just after a survivor has stored its first record of a database again.
+fn cut_and_mend(
+    world: &mut World,
+    random: &mut Random,
+    pairs: Vec<(usize, usize)>,
+    victims: &[usize],
+) {
     let for_ns = random.between(CUT_NS.0, CUT_NS.1);
     world.act(Action::Cut {
         name: "cut before a disaster",
@@ -211,5 +220,20 @@ fn cut_and_mend(world: &mut World, random: &mut Random, pairs: Vec<(usize, usize
         pairs,
         for_ns,
     });
-    world.run_for(for_ns + random.below(CATCHING_UP_NS_MAX));
+    world.run_for(for_ns);
+    let until_ns = world.env.now_ns + CATCHING_UP_NS_MAX;
+    if random.below(UNAIMED_ONE_IN) == 0 {
+        return world.run_for(random.below(CATCHING_UP_NS_MAX));
+    }
+    let journals = world.writers.database_journals();
+    let versions = |world: &World| -> Vec<Option<Version>> {
+        let survivors = world.machines.iter().filter(|m| !victims.contains(&m.node));
+        let processes = survivors.filter_map(|machine| machine.process.as_ref());
+        let records = processes.flat_map(|process| journals.iter().map(|key| process.record(key)));
+        records.map(|record| Some(record?.version)).collect()
+    };
+    let before = versions(world);
+    world.writers.is_hurried = true;
+    world.run(until_ns, |world| versions(world) != before);
+    world.writers.is_hurried = false;
 }
