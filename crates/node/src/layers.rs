@@ -9,6 +9,7 @@ use mds_dynamo::coordinator::write::{Admitted, PlainWrite, Write};
 use mds_dynamo::hooks::{EndedWrite, RejectedWrite, UndecidedRead};
 use mds_dynamo::net::exchange::{ReplicaReply, ReplicaRequest};
 use mds_dynamo::net::links::Links;
+use mds_dynamo::rings::RingMap;
 use mds_dynamo::{Core, Hooks};
 use mds_exec::{DATABASE_TIME_MAX, Program};
 use mds_types::database::{client_key, database_of};
@@ -121,9 +122,10 @@ impl Hooks for Layers {
         admitted: &Admitted,
     ) -> bool {
         // A retry has to keep its version, and a large value its share of the window.
-        let is_movable = !write.is_routed && !write.may_be_retry() && write.window_bytes() == 0
-            // Only a number can be forwarded as its W.
-            && (write.options.write_quorum).is_none_or(|w| w.count().is_some());
+        let is_movable = !write.is_routed
+            && !write.may_be_retry()
+            && write.window_bytes() == 0
+            && RingMap::can_forward(write.options.write_quorum);
         // The expiry was computed here, and the replica that stamps the write cannot check it.
         let mut has_right_clock =
             || core.time.may_stamp(&core.links) == Ok(true) || planted!(FrontOnMachineClock);

@@ -181,6 +181,9 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         Mutation::EarlyMessagesUncounted => {
             with_only(&[Feature::SinglePort, Feature::PubSub, Feature::LostDisk])
         }
+        Mutation::RoundsAwaitExcluded => Settings::resp()
+            .in_regions(RegionTrial::RandomFaults)
+            .only_destroying(crate::Destroyed::Drawn),
         Mutation::SilentNodeIsWell => Settings::checking_health(),
         Mutation::FullRepairUnconfirmed => Settings {
             votes: Some(true),

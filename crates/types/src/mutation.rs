@@ -400,6 +400,8 @@ mutations! {
     SilentRelayAwaited,
     /// A write is sent to the replicas behind a relay as well.
     RelayedAndSent,
+    /// A round that resolves a write intent waits for the members that a ring change has excluded.
+    RoundsAwaitExcluded,
     /// Raft's voters are chosen without regard to regions.
     VotersIgnoreRegions,
     /// A region that was cut off closes its old epoch as soon as it learns of a later one.

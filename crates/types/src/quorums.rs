@@ -157,6 +157,18 @@ impl Regions {
     pub fn is_empty(&self) -> bool {
         self.replicas.is_empty()
     }
+
+    /// The default R of plain reads, in a cluster whose R as a number is `count`.
+    #[inline]
+    pub(crate) fn r(&self, count: u8) -> Quorum {
+        self.read.unwrap_or(Quorum::Count(count))
+    }
+
+    /// The default W of plain writes, in a cluster whose W as a number is `count`.
+    #[inline]
+    pub(crate) fn w(&self, count: u8) -> Quorum {
+        self.write.unwrap_or(Quorum::Count(count))
+    }
 }
 
 /// N, R and W.
@@ -226,12 +238,12 @@ impl Quorums {
 
     /// The default R of plain reads.
     pub fn r(&self) -> Quorum {
-        self.regions.read.unwrap_or(Quorum::Count(self.read))
+        self.regions.r(self.read)
     }
 
     /// The default W of plain writes.
     pub fn w(&self) -> Quorum {
-        self.regions.write.unwrap_or(Quorum::Count(self.write))
+        self.regions.w(self.write)
     }
 
     /// Checks what concerns regions.

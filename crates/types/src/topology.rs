@@ -155,13 +155,13 @@ impl ClusterConfig {
     /// The default R of plain reads.
     #[inline]
     pub fn r(&self) -> Quorum {
-        self.regions.read.unwrap_or(Quorum::Count(self.read_quorum))
+        self.regions.r(self.read_quorum)
     }
 
     /// The default W of plain writes.
     #[inline]
     pub fn w(&self) -> Quorum {
-        (self.regions.write).unwrap_or(Quorum::Count(self.write_quorum))
+        self.regions.w(self.write_quorum)
     }
 
     /// Checks every field against its range.

@@ -35,16 +35,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use mds_protocol::quorum::{Outcome as Quorum, ReadQuorum, ReplicaSet, check_quorum};
 use mds_protocol::sequence::is_flushed;
-use mds_types::{
-    ClusterConfig, FeatureLevel, Hlc, NodeId, Record, TopologyVersion, Version, planted,
-};
+use mds_types::{FeatureLevel, Hlc, NodeId, Record, TopologyVersion, Version, planted};
 
 use super::{OpKind, Pending, backoff_ns_max, unavailable};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag, check_key};
 use crate::hooks::UndecidedRead;
 use crate::loading::{before_any_expiry, is_loading};
 use crate::net::exchange::{Encoded, Reading, ReplicaRequest};
-use crate::rings::{Demand, Replicas};
+use crate::rings::{ReadDemand, Replicas};
 use crate::slab::Deadlines;
 use crate::wire::{Purpose, Status, TracedOp};
 use crate::{Core, Hooks};
@@ -225,28 +223,16 @@ impl Core {
         // What is read may have to be written back to replicas that are not read: they are on the
         // list.
         let replicas = self.rings.write_replicas(self.partition_of(&key));
-        let has_token = options.seen.is_some();
-        let (asked_r, asked_w) = (options.read_quorum, options.write_quorum);
-        let is_internal = is_internal(&key);
-        let r = |config: &ClusterConfig| asked_r.unwrap_or(default_r(config, is_internal));
-        let w = |config: &ClusterConfig| asked_w.unwrap_or(config.w());
-        // What a sequencer or a Paxos round has stored is written back to a majority of all.
-        let config = self.rings.config();
-        let is_overruled = is_internal && asked_w.is_none() && config.regions.write.is_some();
-        let majority = is_overruled.then_some(mds_types::Quorum::Count(config.write_quorum));
-        let asked_w = asked_w.or(majority);
-        let demand = |config: &ClusterConfig| match has_token {
-            true if is_overruled => Demand::from(r(config)).at_least(config.write_quorum),
-            true => Demand::from(r(config)).meeting_writes(config, asked_w),
-            false => r(config).into(),
+        let reading = ReadDemand {
+            r: options.read_quorum,
+            w: options.write_quorum,
+            is_internal: is_internal(&key),
+            has_token: options.seen.is_some(),
         };
         let shown_from = self.rings.rings().shown_after_write_back_from(self.epoch());
-        let quorum = self
-            .rings
-            .read_quorum(&replicas, demand, asked_r, asked_w, shown_from)
-            .at_time(now.wall_ms());
-        // Only a plain number is looked at. Any other W is part of the quorum.
-        let write_quorum = self.rings.stable_w(&replicas, asked_w).unwrap_or_default();
+        let quorum = self.rings.read_quorum(&replicas, reading, shown_from);
+        let quorum = quorum.at_time(now.wall_ms());
+        let write_quorum = self.rings.write_back_count(&replicas, reading).unwrap_or(0);
         let readable = quorum.readable();
         ReadOp {
             tag,
@@ -266,8 +252,8 @@ impl Core {
             flushed: Hlc(0),
             passes_future_over: false,
             is_strict: self.view.level >= FeatureLevel::VOTES
-                && self.rings.is_majority(r)
-                && (is_overruled || self.rings.is_majority(w)),
+                && self.rings.is_majority(|config| reading.r(config))
+                && self.rings.is_majority(|config| reading.write_back(config)),
             renewals: Renewals::Unchecked,
             ring: self.rings.version(),
             started: now,
@@ -915,15 +901,6 @@ impl Core {
 #[inline]
 pub(super) fn is_internal(key: &[u8]) -> bool {
     key.starts_with(b"\0{")
-}
-
-/// The cluster's R. Databases are strictly serializable, so `local` is no default for their keys.
-#[inline]
-pub(super) fn default_r(config: &ClusterConfig, is_internal: bool) -> mds_types::Quorum {
-    match is_internal && !planted!(DatabaseReadsLocal) {
-        true => mds_types::Quorum::Count(config.read_quorum),
-        false => config.r(),
-    }
 }
 
 /// Whether what a client sees of a record depends on the time.

@@ -15,18 +15,18 @@ use bytes::Bytes;
 use mds_protocol::quorum::{
     AbsenceRule, Outcome as Quorum, ReadQuorum, ReplicaSet, Shortfall, check_quorum,
 };
-use mds_types::{Census, ClusterConfig, NodeId, PartitionId, TopologyVersion};
+use mds_types::{Census, NodeId, PartitionId, TopologyVersion};
 
 use super::listing::Listing;
 use super::merge::PageMerge;
-use super::read::{default_r, has_expiry, is_internal};
+use super::read::{has_expiry, is_internal};
 use super::{OpKind, Pending, unavailable};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag};
 use crate::listing::{Goal, KeyListing};
 use crate::loading::{before_any_expiry, is_loading};
 use crate::net::exchange::{ReplicaPage, ReplicaRequest};
 use crate::replica::PAGE_RECORDS_MAX;
-use crate::rings::Replicas;
+use crate::rings::{ReadDemand, Replicas};
 use crate::wire::Status;
 use crate::{Core, Hooks};
 
@@ -216,10 +216,14 @@ impl Core {
             Subject::Keys(listing) => listing.is_of_database(),
             Subject::Count { prefix } => is_internal(prefix),
         };
-        let r = |it: &ClusterConfig| read_quorum.unwrap_or(default_r(it, is_internal)).into();
+        let reading = ReadDemand {
+            r: read_quorum,
+            is_internal,
+            ..ReadDemand::default()
+        };
         let mut quorum = self
             .rings
-            .read_quorum(&replicas, r, read_quorum, None, None)
+            .read_quorum(&replicas, reading, None)
             .at_time(now.wall_ms());
         self.admit_quorum(&replicas, replicas.of(reads), &mut quorum)?;
         let op = ScanOp {

@@ -16,7 +16,7 @@ use super::{OpKind, Pending, unavailable};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag, check_key};
 use crate::net::exchange::Encoded;
 use crate::net::links::LinkId;
-use crate::rings::Replicas;
+use crate::rings::{Demand, Replicas};
 use crate::wire::{Purpose, TracedOp};
 use crate::{Core, Hooks};
 
@@ -186,7 +186,7 @@ impl Core {
         let adds_data = write.content.value.is_some();
         self.disks.check(&replicas, is_usable, needs, adds_data)?;
         let is_strict = self.view.level >= FeatureLevel::VOTES
-            && (self.rings).is_majority(|config| asked_w.unwrap_or(config.w()));
+            && (self.rings).is_majority(|config| Demand::write(config, asked_w));
         Ok(Admitted {
             replicas,
             quorum,

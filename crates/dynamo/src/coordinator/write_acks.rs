@@ -451,11 +451,6 @@ impl Core {
             self.config.default_timeout_ms(),
             true,
         );
-        // A majority of all replicas would not be enough for readers with `local`.
-        let default_w = self.rings.config().regions.write;
-        let own_w = op
-            .asked_w
-            .or(default_w.filter(|it| *it == mds_types::Quorum::Local));
         let write = RejectedWrite {
             writer: op.writer,
             record: op.record.clone(),
@@ -465,8 +460,8 @@ impl Core {
                 never: op.refusals.never_stored,
             },
             ring: op.ring,
-            asked_w: own_w.map(|w| self.rings.count_for(w)),
-            is_local: own_w == Some(mds_types::Quorum::Local),
+            asked_w: self.rings.w_of_round(op.asked_w),
+            is_local: self.rings.is_local_write(op.asked_w),
             deadline_ns: op.deadline_ns,
         };
         hooks.take_write(self, now, write);

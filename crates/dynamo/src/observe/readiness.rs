@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 
 use mds_storage::space::DiskSpace;
-use mds_types::{ClusterConfig, Epoch, NodeId, PartitionId, Quorum, TopologyVersion};
+use mds_types::{Epoch, NodeId, PartitionId, Quorum, TopologyVersion};
 
 use super::condition::{Condition, Trouble, Unserved, standing_trouble};
 use crate::api::{MachineTime, Now};
 use crate::net::links::{LinkId, Links};
-use crate::rings::RingMap;
+use crate::rings::{ReadDemand, RingMap};
 use crate::wire::{Message, Pong};
 use crate::{CLOSED_BEHIND, Core};
 
@@ -171,8 +171,11 @@ fn unserved(rings: &RingMap, reaches: &[(NodeId, Reach)], asked: Option<Quorum>)
             }
         }
         unserved.writes += u16::from(writes.hopeless().is_some());
-        let r = |config: &ClusterConfig| asked.unwrap_or(config.r()).into();
-        let mut reads = rings.read_quorum(&replicas, r, None, None, None);
+        let reading = ReadDemand {
+            r: asked,
+            ..ReadDemand::default()
+        };
+        let mut reads = rings.read_quorum(&replicas, reading, None);
         for index in replicas.of(rings.stage().reads()).iter() {
             if replicas.node(index).map_or(Reach::None, reach) == Reach::None {
                 reads.fail(index);

@@ -3,19 +3,14 @@
 //! Placement is computed once per ring, not per request. While the ring changes, the replicas of a
 //! request are one list, the current ring's first and then those that are only in the next one, and
 //! two sets of indexes say who belongs to which. A quorum is counted in each ring by itself
-//! ([`Needs`]); which of them a read or a write needs follows from the stage (`mds_types::ring`).
+//! (`Needs`); which of them a read or a write needs follows from the stage (`mds_types::ring`).
 //!
-//! In a cluster that was formed anew from what was left of another, a replica set may lack members:
-//! those that were given up, and those that a ring of fewer than N members never had. There the
-//! cluster's R and W mean all that are there, if these are fewer ([`RingMap::quorum_in`]). Nothing
-//! that any of them has is missed by that: two quorums that shared a replica share one of those
-//! that are left, or are all of them. What a request asks for by itself is never lowered.
-//!
-//! R and W may refer to regions ([`demand`]).
+//! [`demand`] says what each kind of request asks for, and [`quorums`] which replicas meet that.
 //!
 //! What it does not do: know who can be reached.
 
 mod demand;
+mod quorums;
 #[cfg(test)]
 mod region_tests;
 mod weak_writes;
@@ -23,15 +18,13 @@ mod weak_writes;
 use std::sync::Arc;
 
 use mds_protocol::Placement;
-use mds_protocol::quorum::{Need, Needs, REPLICAS_JOINT_MAX, ReadQuorum, ReplicaSet, WriteQuorum};
+use mds_protocol::quorum::{REPLICAS_JOINT_MAX, ReplicaSet};
 use mds_types::limits::REGIONS_MAX;
-use mds_types::quorums::majority;
 use mds_types::{
-    ClusterConfig, NodeId, PartitionId, Quorum, Ring, RingStage, RingUse, Rings, TopologyVersion,
-    planted,
+    ClusterConfig, NodeId, PartitionId, Ring, RingStage, RingUse, Rings, TopologyVersion,
 };
 
-pub(crate) use self::demand::{Demand, Scope};
+pub(crate) use self::demand::{Demand, ReadDemand};
 
 /// The agreed rings, with placement.
 #[derive(Debug)]
@@ -176,96 +169,6 @@ impl RingMap {
         }
     }
 
-    /// W in each ring that writes go to. `asked` is the request's own W.
-    pub(crate) fn write_needs(&self, replicas: &Replicas, asked: Option<Quorum>) -> Needs {
-        let w = |config: &ClusterConfig| asked.unwrap_or(config.w()).into();
-        self.needs(replicas, self.rings.stage.writes(), asked, w)
-    }
-
-    /// W, if it is a number and the present ring is the only one. `asked` is the request's own W.
-    #[inline]
-    pub(crate) fn stable_w(&self, replicas: &Replicas, asked: Option<Quorum>) -> Option<u8> {
-        let ring = &self.rings.current;
-        let w = asked.unwrap_or(ring.config.w()).count();
-        let w = w.filter(|_| self.rings.stage == RingStage::Stable)?;
-        Some(self.quorum_in(ring, replicas, replicas.current, asked, w))
-    }
-
-    /// Of the replicas `of`, those that a forced new cluster has not given up.
-    fn left_of(&self, replicas: &Replicas, of: ReplicaSet) -> ReplicaSet {
-        let Some(lost) = &self.rings.lost else {
-            return of;
-        };
-        let is_left = |index: &usize| !lost.contains(&replicas.nodes[*index]);
-        of.iter().filter(is_left).collect()
-    }
-
-    /// A quorum in one ring, of which `of` are the replicas: `needed`, or all that are left, if
-    /// these are fewer; at least `asked`, which is the request's own.
-    #[inline]
-    fn quorum_in(
-        &self,
-        ring: &Ring,
-        replicas: &Replicas,
-        of: ReplicaSet,
-        asked: Option<Quorum>,
-        needed: u8,
-    ) -> u8 {
-        let needed = needed.min(ring.config.replicas);
-        if self.rings.lost.is_none() {
-            return needed;
-        }
-        // Where none is left, nothing can be said: that is no quorum of none.
-        let there = self.left_of(replicas, of).len().max(1);
-        let asked = asked.and_then(Quorum::count).unwrap_or(0);
-        needed.min(there).max(asked.min(ring.config.replicas))
-    }
-
-    fn needs(
-        &self,
-        replicas: &Replicas,
-        rings: RingUse,
-        asked: Option<Quorum>,
-        demand: impl Fn(&ClusterConfig) -> Demand,
-    ) -> Needs {
-        let need = |ring: Option<(&Ring, &Arc<Placement>)>, of: ReplicaSet| {
-            let Some((ring, placement)) = ring else {
-                return Need::NONE;
-            };
-            let demand = demand(&ring.config);
-            let mut need = match demand.scope {
-                Scope::None => Need::of(demand.count, of),
-                Scope::Home | Scope::All => {
-                    let regions =
-                        demand::split_by_region(placement, replicas.partition, replicas.nodes());
-                    let home = placement.region_number(&self.home);
-                    let left = self.left_of(replicas, of);
-                    demand.by_region(&ring.config, (of, left), &regions, home)
-                }
-            };
-            need.needed = self.quorum_in(ring, replicas, need.replicas, asked, need.needed);
-            need
-        };
-        let current = Some((&self.rings.current, &self.current)).filter(|_| rings.current);
-        let next = self.rings.next.as_ref().zip(self.next.as_ref());
-        Needs {
-            current: need(current, replicas.current),
-            next: need(next.filter(|_| rings.next), replicas.next),
-        }
-    }
-
-    /// Whether such a quorum is a majority, in each ring that is written to.
-    #[inline]
-    pub(crate) fn is_majority(&self, quorum: impl Fn(&ClusterConfig) -> Quorum) -> bool {
-        let next = self
-            .rings
-            .next
-            .iter()
-            .filter(|_| self.rings.stage.writes().next);
-        let mut rings = next.chain([&self.rings.current]);
-        rings.all(|ring| Demand::from(quorum(&ring.config)).is_majority(&ring.config))
-    }
-
     /// The replicas of each region other than this node's, in the ring that is written to last.
     pub fn distant_regions(&self, replicas: &Replicas) -> [ReplicaSet; REGIONS_MAX] {
         let next = self
@@ -278,119 +181,6 @@ impl RingMap {
             regions[usize::from(home)] = ReplicaSet::EMPTY;
         }
         regions
-    }
-
-    /// The fewest replicas that meet this W, whichever they are. Paxos rounds and sequencers take a
-    /// request's W as a number. Zero if a majority is enough.
-    pub fn count_for(&self, w: Quorum) -> u8 {
-        let placements = self.next.iter().chain([&self.current]);
-        let counts =
-            placements.map(|it| Demand::from(w).as_count(it, it.region_number(&self.home)));
-        counts.max().unwrap_or_default()
-    }
-
-    /// What a round needs in each ring that writes go to: the promises of a majority.
-    pub fn round_needs(&self, replicas: &Replicas) -> Needs {
-        self.needs(replicas, self.rings.stage.writes(), None, majority_of)
-    }
-
-    /// What a cut needs in each of these rings: a majority, and enough to meet every quorum of W.
-    pub fn snapshot_needs(&self, replicas: &Replicas, rings: RingUse) -> Needs {
-        let needed = |config: &ClusterConfig| {
-            let (n, w) = (config.replicas, config.write_quorum);
-            Demand {
-                count: (n / 2).max(n.saturating_sub(w)) + 1,
-                scope: all_regions_if(config.w() == Quorum::Local),
-            }
-        };
-        self.needs(replicas, rings, None, needed)
-    }
-
-    /// What a sequencer needs in each ring that writes go to.
-    pub fn sequence_needs(&self, replicas: &Replicas) -> Needs {
-        self.majority_of_remaining(replicas, self.rings.stage.writes())
-    }
-
-    /// What its fetch needs in each ring that is read.
-    pub fn fetch_needs(&self, replicas: &Replicas) -> Needs {
-        self.majority_of_remaining(replicas, self.rings.stage.reads())
-    }
-
-    /// A majority in each of these rings. Where a ring change has excluded too many for one, it is
-    /// all the others: their pending batches would else block that change for good.
-    fn majority_of_remaining(&self, replicas: &Replicas, rings: RingUse) -> Needs {
-        let mut needs = self.needs(replicas, rings, None, majority_of);
-        if !self.rings.excluded.is_empty() {
-            let is_left = |index: &usize| !self.rings.excluded.contains(&replicas.nodes[*index]);
-            for need in [&mut needs.current, &mut needs.next] {
-                need.needed = need
-                    .needed
-                    .min(need.replicas.iter().filter(is_left).count() as u8);
-            }
-        }
-        needs
-    }
-
-    /// What the result of a round needs in each ring that writes go to: a majority, and W. `asked`
-    /// is the greatest W that a request asked for; one below the majority has no effect.
-    pub fn result_needs(&self, replicas: &Replicas, asked: u8) -> Needs {
-        let needed = |config: &ClusterConfig| Demand {
-            count: majority(config.replicas)
-                .max(config.write_quorum)
-                .max(asked),
-            scope: all_regions_if(config.w() == Quorum::Each),
-        };
-        self.needs(replicas, self.rings.stage.writes(), None, needed)
-    }
-
-    /// The bookkeeping of a write to these replicas.
-    #[inline]
-    pub(crate) fn write_quorum(&self, replicas: &Replicas, asked: Option<Quorum>) -> WriteQuorum {
-        match self.stable_w(replicas, asked) {
-            Some(w) => WriteQuorum::new(w, replicas.len),
-            None => WriteQuorum::joint(self.write_needs(replicas, asked), replicas.len),
-        }
-    }
-
-    /// The bookkeeping of a read of these replicas: `r` says what R is, given a ring's
-    /// configuration. `asked_r` is the request's own R, and `asked_w` its own W, for what is
-    /// written back.
-    pub(crate) fn read_quorum(
-        &self,
-        replicas: &Replicas,
-        r: impl Fn(&ClusterConfig) -> Demand,
-        asked_r: Option<Quorum>,
-        asked_w: Option<Quorum>,
-        shown_after_write_back_from: Option<mds_types::Epoch>,
-    ) -> ReadQuorum {
-        let ring = &self.rings.current;
-        let demand = r(&ring.config);
-        if demand.scope == Scope::None && self.stable_w(replicas, asked_w).is_some() {
-            let needed = self.quorum_in(ring, replicas, replicas.current, asked_r, demand.count);
-            return ReadQuorum::new(needed, replicas.len);
-        }
-        let (reads, write_back) = (
-            self.needs(replicas, self.rings.stage.reads(), asked_r, r),
-            self.write_needs(replicas, asked_w),
-        );
-        let skips_repair = planted!(LocalReadUnrepaired) && demand.scope == Scope::Home;
-        let write_back = if skips_repair {
-            Needs::default()
-        } else {
-            write_back
-        };
-        ReadQuorum::joint(reads, write_back, replicas.len, shown_after_write_back_from)
-    }
-}
-
-fn majority_of(config: &ClusterConfig) -> Demand {
-    Demand::of(majority(config.replicas))
-}
-
-fn all_regions_if(is_needed: bool) -> Scope {
-    match is_needed {
-        true => Scope::All,
-        false => Scope::None,
     }
 }
 
@@ -464,7 +254,7 @@ impl Replicas {
 
 #[cfg(test)]
 mod tests {
-    use mds_types::{Topology, TopologyMember};
+    use mds_types::{Quorum, Topology, TopologyMember};
 
     use super::*;
 
@@ -526,9 +316,6 @@ mod tests {
 
     #[test]
     fn in_a_cluster_formed_anew_all_that_are_left_are_a_quorum_unless_a_request_asks_for_more() {
-        let usual = |config: &ClusterConfig| config.read_quorum;
-        // With a token: enough to meet every quorum of W.
-        let meeting = |config: &ClusterConfig| config.replicas - config.write_quorum + 1;
         let needs = |members: &[u64], lost: Option<&[u64]>| {
             let lost = lost.map(|lost| lost.iter().map(|&node| NodeId(node)).collect());
             let map = RingMap::new(
@@ -540,22 +327,17 @@ mod tests {
                 "",
             );
             let replicas = map.write_replicas(PartitionId(0));
-            let read = |r: &dyn Fn(&ClusterConfig) -> u8, asked: Option<u8>| {
-                let (r, asked) = (
-                    |it: &ClusterConfig| Demand::of(r(it)),
-                    asked.map(Quorum::Count),
-                );
-                map.read_quorum(&replicas, r, asked, None, None).needed()
+            let read = |r: Option<Quorum>, has_token: bool| {
+                let reading = ReadDemand {
+                    r,
+                    has_token,
+                    ..ReadDemand::default()
+                };
+                map.read_quorum(&replicas, reading, None).needed()
             };
-            let w = [None, Some(Quorum::Count(2))].map(|it| map.stable_w(&replicas, it).unwrap());
-            (
-                w,
-                [
-                    read(&usual, None),
-                    read(&meeting, None),
-                    read(&usual, Some(2)),
-                ],
-            )
+            let two = Some(Quorum::Count(2));
+            let w = [None, two].map(|w| map.write_quorum(&replicas, w).needed());
+            (w, [read(None, false), read(None, true), read(two, false)])
         };
         assert_eq!(needs(&[1, 2, 3], None), ([2, 2], [2, 2, 2]));
         assert_eq!(

@@ -1,7 +1,9 @@
 //! Quorums by region, checked for every set of replicas.
 
+use mds_protocol::quorum::Needs;
 use mds_types::Quorum::{Count, Each, Local};
-use mds_types::{Quorums, Topology, TopologyMember};
+use mds_types::quorums::majority;
+use mds_types::{Quorum, Quorums, Topology, TopologyMember};
 
 use super::*;
 
@@ -102,10 +104,67 @@ fn a_snapshot_meets_the_local_writes_of_every_region() {
 #[test]
 fn a_local_read_with_a_version_token_stays_in_its_region() {
     let (map, replicas) = seen_from("eu", "us=3,eu=3", Count(4));
-    let r = |config: &ClusterConfig| Demand::from(Local).meeting_writes(config, Some(Local));
-    let read = map.read_quorum(&replicas, r, Some(Local), Some(Local), None);
+    let reading = ReadDemand {
+        r: Some(Local),
+        w: Some(Local),
+        is_internal: false,
+        has_token: true,
+    };
+    let read = map.read_quorum(&replicas, reading, None);
     for asked in [read.readable(), read.repairable(0)] {
         let nodes = asked.iter().map(|index| replicas.nodes()[index].0 % 3);
         assert_eq!(nodes.collect::<Vec<_>>(), [1, 1, 1]);
+    }
+}
+
+/// As [`seen_from`] us, while a ring change has excluded the nodes of eu.
+fn without_eu(n: &str) -> (RingMap, Replicas) {
+    let (map, replicas) = seen_from("us", n, Local);
+    let rings = Rings {
+        excluded: [1, 4, 7].map(NodeId).into(),
+        ..Rings::clone(map.rings())
+    };
+    (RingMap::new(Arc::new(rings), "us"), replicas)
+}
+
+#[test]
+fn a_recovery_does_without_an_excluded_region_and_meets_every_majority() {
+    let (map, replicas) = without_eu("us=3,eu=3");
+    let is_left = |index: &usize| replicas.nodes()[*index].0 % 3 == 0;
+    let left: ReplicaSet = (0..replicas.nodes().len()).filter(is_left).collect();
+    let majorities = quorums_of(&replicas, map.round_needs(&replicas));
+    assert!(!majorities.contains(&left), "clients keep their quorum");
+    for needs in [map.recovery_needs(&replicas), map.sequence_needs(&replicas)] {
+        let recoveries = quorums_of(&replicas, needs);
+        assert!(recoveries.contains(&left));
+        assert!(always_meet(&recoveries, &majorities));
+        assert!(always_meet(&recoveries, &recoveries));
+        let one = ReplicaSet::from_iter(left.iter().take(1));
+        assert!(needs.is_any_met_by(one), "its record may have been chosen");
+    }
+}
+
+#[test]
+fn a_recovery_needs_a_majority_while_one_is_left() {
+    let (map, replicas) = without_eu("us=3,eu=2");
+    assert_eq!(map.recovery_needs(&replicas), map.round_needs(&replicas));
+}
+
+#[test]
+fn a_forced_new_cluster_reads_a_database_from_the_remaining_region() {
+    let (map, replicas) = seen_from("us", "us=3,eu=3", Local);
+    let rings = Rings {
+        lost: Some([1, 4, 7].map(NodeId).into()),
+        ..Rings::clone(map.rings())
+    };
+    let map = RingMap::new(Arc::new(rings), "us");
+    let reading = ReadDemand {
+        is_internal: true,
+        ..ReadDemand::default()
+    };
+    let read = map.read_quorum(&replicas, reading, None);
+    for asked in [read.readable(), read.repairable(0)] {
+        let nodes = asked.iter().map(|index| replicas.nodes()[index].0 % 3);
+        assert_eq!(nodes.collect::<Vec<_>>(), [0, 0, 0]);
     }
 }

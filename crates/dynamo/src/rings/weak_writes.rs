@@ -7,17 +7,15 @@ use mds_protocol::Placement;
 use mds_protocol::quorum::{Need, Needs, ReplicaSet};
 use mds_types::quorums::majority;
 
-use super::demand::split_by_region;
+use super::demand::{Purpose, split_by_region};
 use super::{Replicas, RingMap};
 
 impl RingMap {
     /// The replicas that may hold the only copy of an acknowledged write.
     pub fn possible_holders(&self, replicas: &Replicas) -> ReplicaSet {
         let all = ReplicaSet::all(replicas.len);
-        let left = self.left_of(replicas, all);
-        left.iter()
-            .filter(|index| !self.rings.excluded.contains(&replicas.nodes[*index]))
-            .collect()
+        self.remaining(replicas, all, Purpose::Recovery)
+            .unwrap_or(all)
     }
 
     /// What meets the quorum of every `local` write of a coordinator in `region`. In a region
@@ -29,8 +27,8 @@ impl RingMap {
             let regions = split_by_region(placement, replicas.partition, replicas.nodes());
             let home = regions[usize::from(number)];
             let left = home.intersection(holders);
-            let write_quorum = majority(home.len()).min(left.len());
-            let needed = (left.len() + 1 - write_quorum).min(left.len());
+            // An excluded replica may have been part of the write's quorum.
+            let needed = (home.len() + 1 - majority(home.len())).min(left.len());
             Some(Need::of(needed, left))
         };
         let current = need_in(&self.current);

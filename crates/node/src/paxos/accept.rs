@@ -117,7 +117,7 @@ impl Proposer {
         let needs = match round.commands.is_empty() {
             // No client is told that W replicas have it. And if the round waited for a dead node,
             // it could block the replacement of that node.
-            true => cx.rings.round_needs(acceptors),
+            true => cx.rings.recovery_needs(acceptors),
             false => cx.rings.result_needs(acceptors, round.write_quorum()),
         };
         let usable = cx.usable(acceptors);

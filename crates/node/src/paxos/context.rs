@@ -170,7 +170,8 @@ impl Context<'_> {
         // A node that has been alone since its start may have a wrong clock. Its ballot could not
         // succeed, but the other members would later follow its timestamp.
         let of = self.rings.config().replicas;
-        if of > 1 && !self.time.knows_other_clocks() && self.links.usable().next().is_none() {
+        let is_alone = !self.time.knows_other_clocks() && self.links.usable().next().is_none();
+        if of > 1 && is_alone && !self.rings.is_last_survivor(self.view.me) {
             let (needed, got) = (of / 2 + 1, 1);
             return Err(RequestError::Unavailable { needed, got, of });
         }

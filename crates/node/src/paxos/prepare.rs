@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::net::exchange::{Promises, Rejection, ReplicaRequest};
 use mds_dynamo::observe::ability::RECHECK_NS;
-use mds_protocol::quorum::{Outcome as Quorum, PrepareQuorum};
+use mds_protocol::quorum::{Outcome as Quorum, PrepareQuorum, ReplicaSet};
 use mds_types::{Epoch, NodeId, Version};
 
 use super::background::Clearance;
@@ -128,7 +128,11 @@ impl Proposer {
             round.keys.iter().for_each(|key| self.recent.retire(key));
         }
         (round.acceptors, round.ring) = (cx.acceptors(&round.keys[0]), cx.rings.version());
-        let needs = cx.rings.round_needs(&round.acceptors);
+        let needs = if round.commands.is_empty() {
+            cx.rings.recovery_needs(&round.acceptors)
+        } else {
+            cx.rings.round_needs(&round.acceptors)
+        };
         let quorum = PrepareQuorum::new(needs, round.acceptors.nodes().len() as u8);
         let quorum = quorum.at_time(cx.now.wall_ms());
         let mut preparing = Box::new(Preparing {
@@ -148,7 +152,14 @@ impl Proposer {
             epoch,
             action: BallotAction::Prepare { wants_lineage },
         };
-        let unsent = cx.broadcast(round.id, &round.acceptors, request);
+        // A prepare that cannot succeed would only leave write intents. Those of clients that keep
+        // trying would replace each other before cleanup takes any of them for abandoned.
+        let usable = cx.usable(&round.acceptors);
+        let unsent = if needs.are_met_by(usable) {
+            cx.broadcast(round.id, &round.acceptors, request)
+        } else {
+            ReplicaSet::all(round.acceptors.nodes().len() as u8).without(usable)
+        };
         unsent.iter().for_each(|index| preparing.fail(index));
         round.phase = Phase::Preparing(preparing);
         self.check_promises(cx, round, None);

@@ -70,7 +70,6 @@ impl Proposer {
         !cx.config.farthest.is_zero()
             && (round.preempted_by.0 > 0 || self.contention.is_contended(cx.now, key))
             && self.used_elsewhere.contains_any(cx.now, &round.keys)
-            && !round.commands.is_empty()
             && round.may_be_given_back()
             && nearer_proposer(cx, &cx.proposers(key)).is_some()
     }

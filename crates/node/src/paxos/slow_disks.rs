@@ -22,9 +22,12 @@ impl Round {
         (cx.ranking()).should_step_aside(|| cx.proposers(&self.keys[0])) && self.may_be_given_back()
     }
 
+    /// A round without commands stays: no other replica may know of the intent that it resolves.
     pub(super) fn may_be_given_back(&self) -> bool {
         let is_maintenance = |queued: &Queued| queued.submission.caller.is_maintenance();
-        self.is_first_attempt() && !self.commands.iter().any(is_maintenance)
+        !self.commands.is_empty()
+            && self.is_first_attempt()
+            && !self.commands.iter().any(is_maintenance)
     }
 }
 

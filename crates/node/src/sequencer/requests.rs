@@ -116,11 +116,7 @@ impl Layers {
             retry_of,
         };
         let mut command = client_command(vec![write.key], action, options);
-        // `local` is weaker than the majority that every batch needs.
-        let asked_w = options
-            .write_quorum
-            .filter(|w| *w != mds_types::Quorum::Local);
-        command.write_quorum = asked_w.map_or(0, |w| core.rings.count_for(w));
+        command.write_quorum = core.rings.w_of_batch(options.write_quorum);
         command.has_ttl = options.has_ttl;
         let request = (database, Origin::Caller(caller, token), command);
         self.sequence(

@@ -5,6 +5,7 @@ mod anti_entropy;
 mod batched;
 mod blocking;
 mod bounds;
+mod cleanup;
 mod clocks;
 mod collections;
 mod condition;

@@ -36,6 +36,9 @@ pub struct Need {
     /// The regions that need a majority of their own: for each of `replicas` in turn, the number of
     /// its region from 1, or 0. They are packed, because every request in flight has several needs.
     regions: u32,
+    /// The ring has further replicas, which no longer count. They may have been part of an earlier
+    /// quorum.
+    has_absent: bool,
 }
 
 const REGION_BITS: usize = 3;
@@ -52,6 +55,15 @@ impl Need {
             needed,
             replicas,
             regions: 0,
+            has_absent: false,
+        }
+    }
+
+    /// All of the replicas that are left of a ring, because they are too few for its usual quorum.
+    pub fn all_remaining(remaining: ReplicaSet) -> Need {
+        Need {
+            has_absent: true,
+            ..Need::of(remaining.len(), remaining)
         }
     }
 
@@ -167,11 +179,12 @@ impl Needs {
         self.current.is_met_by(replicas) && self.next.is_met_by(replicas)
     }
 
-    /// Whether these replicas are a quorum in one of the rings that need any.
+    /// Whether these replicas are a quorum in one of the rings that need any, or may have been one
+    /// together with replicas that no longer count.
     pub fn is_any_met_by(&self, replicas: ReplicaSet) -> bool {
         let both = [&self.current, &self.next];
         let mut needs = both.into_iter().filter(|need| need.needed > 0);
-        needs.any(|need| need.is_met_by(replicas))
+        needs.any(|need| need.has_absent || need.is_met_by(replicas))
     }
 
     /// The first ring in which these replicas are no quorum.

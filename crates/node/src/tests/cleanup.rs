@@ -1,0 +1,58 @@
+//! Write intents that a failed proposer has left on one replica.
+
+use mds_storage::store::Prepare;
+use mds_types::mutation::{Mutation, assert_noticed};
+
+use super::paxos::{KEYS, replicas, transaction, voting};
+use super::*;
+
+/// A trio in which only the last replica of [`KEYS`] has a write intent, and these replicas.
+fn with_intent() -> (Trio, [u64; 3]) {
+    let mut trio = voting();
+    let nodes = replicas(&mut trio, KEYS[0]);
+    let prepare = Prepare {
+        keys: KEYS.map(Bytes::from).to_vec(),
+        ballot: Version {
+            hlc: Hlc::from_physical_us(trio.now.wall_us),
+            node: id(nodes[0]),
+        },
+        epoch: Epoch(1),
+        wants_lineage: false,
+    };
+    trio.node(nodes[2]).io.store().prepare(&[prepare]).unwrap();
+    // Any round makes the replicas look for intents.
+    trio.command(nodes[0], "INCR other").unwrap();
+    assert_eq!(intents(&mut trio, nodes[2]), 1);
+    (trio, nodes)
+}
+
+fn intents(trio: &mut Trio, node: u64) -> usize {
+    trio.node(node).io.store().intents().len()
+}
+
+#[test]
+fn a_replica_that_is_not_ready_resolves_the_intent_that_only_it_has() {
+    let (mut trio, [.., last]) = with_intent();
+    let now = trio.now;
+    trio.node(last).core.begin_leaving(now);
+    trio.pass_ms(5_000);
+    assert_eq!(intents(&mut trio, last), 0);
+}
+
+#[test]
+fn an_intent_is_resolved_without_excluded_replicas_while_clients_keep_trying() {
+    assert_noticed(Mutation::RoundsAwaitExcluded, || {
+        let (mut trio, [first, second, last]) = with_intent();
+        trio.kill(first);
+        trio.kill(second);
+        let mut view = ClusterView::clone(&trio.node(last).core.view);
+        Arc::make_mut(&mut view.rings).excluded = [id(first), id(second)].into();
+        trio.node(last).core.on_view(Arc::new(view));
+        for _ in 0..50 {
+            let refused = trio.ask_for(last, transaction(&KEYS, "INCR {t}a;INCR {t}b"));
+            assert!(matches!(refused, Err(RequestError::Unavailable { .. })));
+            trio.pass_ms(100);
+        }
+        intents(&mut trio, last)
+    });
+}
