@@ -87,6 +87,12 @@ const PATCHES: &[Patch] = &[
         new: "luaC_checkGC(L);
     luaD_callhook(L, LUA_HOOKCOUNT, -1);",
     },
+    // Lua and mlua turn a failed allocation into various errors, which a script could catch.
+    Patch {
+        file: "lmem.c",
+        old: "luaD_throw(L, LUA_ERRMEM);",
+        new: "{ extern void mds_lua_refused(void); mds_lua_refused(); luaD_throw(L, LUA_ERRMEM); }",
+    },
     // mlua keeps every value that Rust refers to on one stack of this size. It has to hold the
     // 8,000 arguments that Redis allows, and the engine's own references. The limit must stay
     // below 10,000, where Lua's pseudo-indices begin.

@@ -42,9 +42,6 @@ const STATE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// string takes a protected call.
 const UNCOUNTED_BYTES_MAX: usize = 4 * 1024;
 
-/// Lua's message when it is out of memory. It calls no error handler then.
-const NO_MEMORY: &str = "not enough memory";
-
 const TEXT_TOO_LONG: &str = "the text is longer than a script may be";
 
 const PRELUDE: &str = include_str!("prelude.lua");
@@ -190,25 +187,19 @@ impl Engine {
 
     /// What the client hears, or why nothing was done.
     fn returned(&self, script: Function, task: &Task<'_>) -> Result<Reply, String> {
-        let out_of_memory = |error: Error| {
-            if matches!(error, Error::MemoryError(_)) {
-                self.host.meter.exhaust();
-            }
-            format!("ERR {}", text_of(&error))
-        };
-        let (keys, arguments) = self.given(task).map_err(out_of_memory)?;
+        let failed = |error: Error| format!("ERR {}", text_of(&error));
+        let (keys, arguments) = self.given(task).map_err(failed)?;
         let returned = match task.function {
             Some(name) => {
-                let name = self.lua.create_string(name).map_err(out_of_memory)?;
+                let name = self.lua.create_string(name).map_err(failed)?;
                 let given = (script, keys, arguments, name);
                 self.start_function.call::<MultiValue>(given)
             }
             None => self.start.call::<MultiValue>((script, keys, arguments)),
         };
-        let returned = returned.map_err(out_of_memory)?;
+        let returned = returned.map_err(failed)?;
         // Looking at what it has returned must not fail for want of the last few bytes.
-        self.limit_memory(Allowance::MODEST)
-            .map_err(out_of_memory)?;
+        self.limit_memory(Allowance::MODEST).map_err(failed)?;
         let mut room = Room {
             meter: &self.host.meter,
             items: self.host.meter.rest().reply_items,
@@ -220,13 +211,9 @@ impl Engine {
         match returned.front() {
             Some(Value::Boolean(true)) => room.reply_of(value, 0).map_err(|why| match why {
                 Unfit::Limit(why) => self.host.meter.over_limit(why).to_owned(),
-                Unfit::Lua(error) => out_of_memory(error),
+                Unfit::Lua(error) => failed(error),
             }),
             _ => Err(match value {
-                why if is_no_memory(why) => {
-                    self.host.meter.exhaust();
-                    NO_MEMORY.to_owned()
-                }
                 Value::String(why) => why.to_string_lossy(),
                 _ => "ERR the script has failed".to_owned(),
             }),
@@ -399,35 +386,16 @@ fn host_functions(lua: &Lua, host: &Host) -> mlua::Result<mlua::Table> {
     let too_long = move |_: &Lua, ()| Ok(meter.over_limit(TEXT_TOO_LONG));
     table.raw_set("text_too_long", lua.create_function(too_long)?)?;
     text::add_gmatch_steps(lua, &table, &host.meter)?;
-    let meter = host.meter.clone();
-    // Every error that a script catches passes here: no script continues without memory.
-    let caught = move |lua: &Lua, problem: Value| {
-        let problem = plain(lua, problem);
-        if problem.as_ref().map_or(true, is_no_memory) {
-            meter.exhaust();
-        }
-        problem
-    };
-    table.raw_set("caught", lua.create_function(caught)?)?;
+    table.raw_set("caught", lua.create_function(plain)?)?;
     let own = host.clone();
-    let report = move |lua: &Lua, problem: Value| {
-        let report = plain(lua, problem).ok().filter(|it| !is_no_memory(it));
-        let report = report.and_then(|problem| last_words(lua, &own.name.borrow(), problem).ok());
-        if report.is_none() {
-            own.meter.exhaust();
-        }
-        Ok(report)
-    };
+    let report =
+        move |lua: &Lua, problem: Value| Ok(last_words(lua, &own.name.borrow(), problem).ok());
     table.raw_set("report", lua.create_function(report)?)?;
     let explain = |lua: &Lua, problem: Value| lua.create_string(explained(lua, problem)?);
     table.raw_set("explain", lua.create_function(explain)?)?;
     let is_valid = |_: &Lua, name: LuaString| Ok(is_name(&name.as_bytes()));
     table.raw_set("is_name", lua.create_function(is_valid)?)?;
     Ok(table)
-}
-
-fn is_no_memory(problem: &Value) -> bool {
-    matches!(problem, Value::String(why) if *why == NO_MEMORY)
 }
 
 /// What an error says.

@@ -6,13 +6,16 @@
 //!
 //! A script has no effect but on its working set. So it is tried with a [brief](Allowance::BRIEF)
 //! allowance where others wait for the thread, and if that is too little it starts again elsewhere.
+//!
+//! **Invariant**: a script never sees a limit. The first limit that it meets, or the first
+//! allocation that fails, stops the attempt, whatever error Lua makes of that.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use mds_commands::Refusal;
 
-use super::patches::GARBAGE_BYTES_MAX;
+use super::patches::{GARBAGE_BYTES_MAX, take_refused_allocation};
 use super::values::{REPLY_BYTES_MAX, REPLY_ITEMS_MAX};
 
 /// Steps of a script: its instructions, and what library functions count for.
@@ -172,6 +175,7 @@ impl Meter {
         self.left.set(allowance.steps);
         self.look_later();
         self.stop.set(None);
+        take_refused_allocation();
     }
 
     /// What it has left over.
@@ -265,17 +269,24 @@ impl Meter {
     }
 
     fn end_for(&self, reason: Reason) {
-        self.stop.set(self.stop.get().or(Some(reason)));
+        self.stop.set(self.reason().or(Some(reason)));
+    }
+
+    fn reason(&self) -> Option<Reason> {
+        if self.stop.get().is_none() && take_refused_allocation() {
+            self.stop.set(Some(Reason::Memory));
+        }
+        self.stop.get()
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        self.stop.get().is_some()
+        self.reason().is_some()
     }
 
     /// What the client hears if the script was stopped.
     pub(crate) fn why_stopped(&self) -> Option<Refusal> {
         let limit = self.limit.borrow();
-        let (code, why) = match self.stop.get()? {
+        let (code, why) = match self.reason()? {
             Reason::Steps => ("ERR", "it takes too many steps"),
             Reason::Time => ("ERR", "it takes too long"),
             Reason::Memory if self.allowance.get().is_reduced => {

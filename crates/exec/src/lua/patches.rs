@@ -1,5 +1,6 @@
 //! The Rust side of the changes that `build.rs` makes to Lua.
 
+use std::cell::Cell;
 use std::ffi::c_uint;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -19,4 +20,19 @@ pub(crate) const GARBAGE_BYTES_MAX: usize =
 unsafe extern "C" fn mds_lua_hash(bytes: *const u8, length: usize) -> c_uint {
     // SAFETY: as the caller promises.
     xxh3_64(unsafe { std::slice::from_raw_parts(bytes, length) }) as c_uint
+}
+
+thread_local! {
+    static WAS_REFUSED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Lua calls this function when the allocator has refused memory.
+#[unsafe(no_mangle)]
+extern "C" fn mds_lua_refused() {
+    WAS_REFUSED.set(true);
+}
+
+/// Whether the allocator has refused memory on this thread since the last call.
+pub(super) fn take_refused_allocation() -> bool {
+    WAS_REFUSED.take()
 }

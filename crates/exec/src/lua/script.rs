@@ -351,6 +351,12 @@ pub(crate) fn with_engine<T>(task: impl FnOnce(&mut Engine) -> T) -> Result<T, S
     Ok(outcome)
 }
 
+/// Has the next script of this thread run in a new state.
+#[cfg(test)]
+pub(super) fn forget_engine() {
+    ENGINE.take();
+}
+
 /// What the first line says, if it is one like `#!lua flags=no-writes`.
 fn is_without_writes(text: &[u8]) -> Result<bool, String> {
     let Some(line) = text.strip_prefix(b"#!") else {

@@ -440,6 +440,51 @@ fn no_script_sees_that_a_brief_allowance_is_too_little() {
     }
 }
 
+/// Each script meets the brief allowance at another allocation, or at another step.
+#[test]
+fn no_limit_of_an_attempt_is_visible_to_a_script() {
+    let works = [
+        "return select('#', unpack(list))",
+        "return select('#', held:byte(1, 1000))",
+        "return select('#', coroutine.wrap(function() return unpack(list) end)()) ",
+        "return 25 * #cjson.decode(cjson.encode({unpack(list, 1, 40)}))",
+        "return 25 * #cmsgpack.unpack(cmsgpack.pack({unpack(list, 1, 40)}))",
+        "for _ = 1, #held / 20 do end return 1000",
+    ];
+    let guards = [
+        "work()",
+        "select(2, pcall(work))",
+        "select(2, xpcall(work, function() return 0 end))",
+        "select(2, coroutine.resume(coroutine.create(work)))",
+    ];
+    for work in works {
+        for guard in guards {
+            let text = format!(
+                "local list = {{}} for i = 1, 1000 do list[i] = i end
+                local held = redis.call('get', KEYS[1])
+                local function work() {work} end
+                return {guard}"
+            );
+            let mut outcomes = Vec::new();
+            for bytes in (300_000..540_000).step_by(4_000) {
+                let mut db = WorkingSet::new(NOW_MS, BYTES_MAX, 0);
+                db.place("key".into(), Some(value(&"x".repeat(bytes)).found(None)));
+                // The stack and the strings of an earlier script would need no allocation.
+                super::script::forget_engine();
+                outcomes.push(script(&text, &[]).run_within(&mut db, &mut { Allowance::BRIEF }));
+            }
+            outcomes.dedup();
+            assert_eq!(outcomes, [Some(Reply::Integer(1000)), None], "{text}");
+        }
+    }
+}
+
+#[test]
+fn the_text_of_an_error_stops_no_script() {
+    let text = "return select(2, pcall(error, 'not enough memory', 0))";
+    assert_eq!(reply(text), bulk("not enough memory"));
+}
+
 #[test]
 fn the_scripts_of_a_transaction_share_one_allowance() {
     let count = script(
