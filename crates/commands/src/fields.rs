@@ -114,6 +114,12 @@ fn is_intset(few: &IndexMap<Bytes, Bytes, RandomState>) -> bool {
     few.len() <= NUMBERS_MAX && few.iter().all(is_number)
 }
 
+/// The lengths of all names and values.
+fn lengths(few: &IndexMap<Bytes, Bytes, RandomState>) -> impl Iterator<Item = usize> {
+    few.iter()
+        .flat_map(|(name, value)| [name.len(), value.len()])
+}
+
 /// See the module's chapter.
 #[derive(Clone, Debug)]
 pub(crate) enum Fields {
@@ -151,7 +157,7 @@ impl Fields {
 
     /// The form that records have.
     pub(crate) fn encode(&mut self, writer: &mut PageWriter<'_>, has_values: bool) -> Bytes {
-        self.pack(writer);
+        self.pack(writer, has_values);
         let mut out = match self {
             Fields::Few(_, bytes) => whole(*bytes),
             Fields::Many(tree) => paged(tree.location().as_slice()),
@@ -165,7 +171,7 @@ impl Fields {
         &mut self,
         writer: &mut PageWriter<'_>,
     ) -> (Option<&Location>, BytesMut) {
-        self.pack(writer);
+        self.pack(writer, true);
         let mut out = BytesMut::new();
         self.put(&mut out, true);
         match self {
@@ -175,10 +181,11 @@ impl Fields {
     }
 
     /// Afterwards it is a tree exactly if it has pages.
-    fn pack(&mut self, writer: &mut PageWriter<'_>) {
+    fn pack(&mut self, writer: &mut PageWriter<'_>, has_values: bool) {
         if let Fields::Few(few, bytes) = self
             && !writer.is_whole(Field::PROFILE, (few.len(), *bytes), false)
             && !(is_intset(few) && writer.is_whole(Profile::Usual, (few.len(), *bytes), false))
+            && !(has_values && writer.keeps_hash_whole((few.len(), *bytes), lengths(few)))
         {
             self.make_tree();
         }

@@ -34,7 +34,7 @@ pub use super::cache::PageCache;
 pub(crate) use super::orphans::Dropped;
 pub use super::orphans::OrphanList;
 pub(crate) use super::reader::PageReader;
-use crate::types::keys::PACKED_MAX;
+use crate::types::keys::{PACKED_FIELDS_MAX, PACKED_MAX};
 use crate::{FieldTimes, WorkingSet};
 
 const WHOLE: u8 = 0;
@@ -344,6 +344,10 @@ pub(crate) struct PageWriter<'a> {
     pub(crate) written: &'a mut Vec<(Bytes, Option<Bytes>)>,
 }
 
+/// Redis packs names and values of up to 64 bytes, which is this fraction of the default size of a
+/// collection in one record.
+const PACKED_PARTS: usize = 256;
+
 impl PageWriter<'_> {
     /// Whether a collection of this size belongs in its own record. The threshold is lower for one
     /// that has pages, so that it does not switch back and forth.
@@ -358,7 +362,7 @@ impl PageWriter<'_> {
             false => self.keeps_records_short() && bytes > REWRITE_FACTOR * self.argument_bytes,
         };
         let (mut most, mut few) = (self.sizes.whole_bytes_max, FEW);
-        // Redis keeps the order of a hash only while it is packed.
+        // Redis keeps the order of a set only while it is packed. See also `keeps_hash_whole`.
         let is_many = elements > PACKED_MAX / (1 + usize::from(has_pages));
         match profile {
             Profile::Even | Profile::Uneven if is_strict && is_many => most /= 8,
@@ -370,6 +374,19 @@ impl PageWriter<'_> {
             most /= 4;
         }
         bytes <= most || elements <= few && bytes <= self.bytes_max
+    }
+
+    /// Whether a hash without pages stays in its record to keep its order, although pages would
+    /// make its changes cheaper. `lengths` are those of its names and values.
+    pub(crate) fn keeps_hash_whole(
+        &self,
+        (fields, bytes): (usize, usize),
+        mut lengths: impl Iterator<Item = usize>,
+    ) -> bool {
+        let whole_bytes_max = self.sizes.whole_bytes_max;
+        let is_packed = |length| length <= whole_bytes_max / PACKED_PARTS;
+        fields <= PACKED_FIELDS_MAX
+            && (bytes <= whole_bytes_max || bytes <= self.bytes_max && lengths.all(is_packed))
     }
 
     /// Whether pages are written early, so that the next changes rewrite shorter records.

@@ -60,7 +60,8 @@ fn an_element_costs_little_among_hundreds_or_thousands() {
         ("SADD", " file.mdtest.0.xxxxxxxxx.#", 1_500),
         ("ZADD", " # file.mdtest.0.#", 2_200),
     ] {
-        for length in [200, 2_000] {
+        // A hash keeps its order, and one record, up to 512 fields.
+        for length in [if name == "HSET" { 600 } else { 200 }, 2_000] {
             let element = |number: usize| element.replace('#', &number.to_string());
             let (mut bench, all) = (
                 Bench::default(),
@@ -79,17 +80,25 @@ fn an_element_costs_little_among_hundreds_or_thousands() {
 fn a_field_that_keeps_its_value_soon_writes_only_a_short_record() {
     let mut bench = Bench::default();
     let set = |bench: &mut Bench, field| drop(run(bench, &format!("HSET h {field} {field:030}")));
-    let costs = [(); 3].map(|()| cost(&mut bench, 300, set));
+    let costs = [(); 3].map(|()| cost(&mut bench, 600, set));
     assert!((1..800).contains(&costs[2]), "{costs:?}");
 }
 
 #[test]
 fn what_redis_keeps_packed_keeps_its_order() {
     let mut bench = Bench::default();
-    (0..128).for_each(|it| drop(run(&mut bench, &format!("HSET h {it} {it:064}"))));
+    for field in 0..512 {
+        run(&mut bench, &format!("HSET h {field:064} {field:064}"));
+        run(&mut bench, &format!("HSETEX e EX 99 FIELDS 1 {field} v"));
+    }
+    let names = (0..512).map(|field| Reply::Bulk(format!("{field:064}").into()));
+    assert_eq!(run(&mut bench, "HKEYS h"), Reply::Array(names.collect()));
+    let (encoding, _) = bench.vote(|db| db.encoding(&"h".into()));
+    assert_eq!(encoding, Some("listpack"));
+    assert_eq!(bench.trees_of("e"), 0);
     (0..512).for_each(|it| drop(run(&mut bench, &format!("SADD s {it}"))));
     assert_eq!([bench.trees_of("h"), bench.trees_of("s")], [0, 0]);
-    check_on(&mut bench, "HSET h 128 x -> 1\nSADD s 512 -> 1");
+    check_on(&mut bench, "HSET h 512 x -> 1\nSADD s 512 -> 1");
     assert_eq!([bench.trees_of("h"), bench.trees_of("s")], [1, 1]);
 }
 

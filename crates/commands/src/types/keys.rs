@@ -25,6 +25,9 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 pub(crate) const PACKED_MAX: usize = 128;
 const PACKED_BYTES_MAX: usize = 64;
 
+/// The most fields of a hash in a `listpack`.
+pub(crate) const PACKED_FIELDS_MAX: usize = 512;
+
 /// The most members of an `intset`.
 pub(crate) const NUMBERS_MAX: usize = 512;
 
@@ -283,10 +286,10 @@ impl WorkingSet {
             },
             Some(Collection::Hash) => {
                 let hash = self.see::<Hash>(key).ok()??;
-                let (count, longest) = hash.extent();
-                match packed(count, longest, "hashtable") {
-                    "listpack" if hash.expiring_len() > 0 => "listpackex",
-                    encoding => encoding,
+                match (hash.extent(), hash.expiring_len()) {
+                    ((..=PACKED_FIELDS_MAX, ..=PACKED_BYTES_MAX), 0) => "listpack",
+                    ((..=PACKED_FIELDS_MAX, ..=PACKED_BYTES_MAX), _) => "listpackex",
+                    _ => "hashtable",
                 }
             }
             Some(Collection::List) => match self.see::<List>(key).ok()??.extent() {

@@ -152,7 +152,12 @@ impl Expiring {
         writer: &mut PageWriter<'_>,
         out: &mut BytesMut,
     ) -> Vec<Location> {
-        if self.entries.pack(writer) {
+        let stays_whole = self.entries.location().is_none() && {
+            let fields = self.entries.iter();
+            let lengths = fields.flat_map(|field| [field.name.len(), field.value.len()]);
+            writer.keeps_hash_whole((self.entries.len(), self.entries.bytes()), lengths)
+        };
+        if stays_whole || self.entries.pack(writer) {
             let mut whole = BytesMut::with_capacity(self.entries.bytes());
             self.entries.put_whole(&mut whole);
             put_part(out, &whole);

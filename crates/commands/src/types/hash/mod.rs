@@ -34,7 +34,7 @@ use self::expiring::{Expiring, Timed};
 use self::times::FieldTimes;
 use crate::btree::pages::{Opened, PageWriter, paged, whole};
 use crate::fields::{Fields, cursor_of};
-use crate::types::keys::PACKED_MAX;
+use crate::types::keys::PACKED_FIELDS_MAX;
 use crate::value::{Data, Form, within_data};
 
 /// An upper bound of what the header and the locations of three trees add to a record.
@@ -251,7 +251,10 @@ impl Hash {
 
     /// The number of fields and, in a small hash, the length of the longest field or value.
     pub(crate) fn extent(&self) -> (usize, usize) {
-        let lengths = self.iter().take(PACKED_MAX + 1);
+        if self.len() > PACKED_FIELDS_MAX {
+            return (self.len(), 0);
+        }
+        let lengths = self.iter();
         let longest = lengths.map(|(field, value, _)| field.len().max(value.len()));
         (self.len(), longest.max().unwrap_or(0))
     }
