@@ -8,9 +8,10 @@
 //!     cargo test -p mds-storage --test released_data -- --ignored make_the_files
 //! ```
 //!
-//! The folders `cbd6f49` and `08e0fad4` have all types, functions, users and Paxos promises, and
-//! the second also batches of sequencers and a flush. The server's test `released` also starts them
-//! and reads them as clients do. To make one again, build that commit, install `faketime`, and run:
+//! The folders `cbd6f49`, `08e0fad4` and `4b0fa3ad` have all types, functions, users and Paxos
+//! promises, and the last two also batches of sequencers and a flush. The server's test `released`
+//! also starts them and reads them as clients do. To make one again, build that commit, install
+//! `faketime`, and run:
 //!
 //! ```text
 //! MDS_RELEASE=08e0fad4 MDS_PROGRAM=PATH/OF/mydatastore \

@@ -114,6 +114,11 @@ fn all_that_08e0fad4_has_stored_is_served_and_can_be_changed() {
     serve_and_change(&RELEASES[1]);
 }
 
+#[test]
+fn all_that_4b0fa3ad_has_stored_is_served_and_can_be_changed() {
+    serve_and_change(&RELEASES[2]);
+}
+
 fn serve_and_change(release: &Release) {
     let packed = std::fs::read(folder().join(release.folder).join(PACK)).unwrap();
     let temp = tempfile::tempdir().unwrap();

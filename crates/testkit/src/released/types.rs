@@ -15,7 +15,7 @@ pub struct Release {
 }
 
 /// Oldest first.
-pub const RELEASES: [Release; 2] = [
+pub const RELEASES: [Release; 3] = [
     Release {
         folder: "cbd6f49",
         offset: 12_900,
@@ -26,6 +26,12 @@ pub const RELEASES: [Release; 2] = [
         folder: "08e0fad4",
         offset: 12_910,
         level: 12,
+        has_sequencers: true,
+    },
+    Release {
+        folder: "4b0fa3ad",
+        offset: 12_920,
+        level: 13,
         has_sequencers: true,
     },
 ];
@@ -266,6 +272,15 @@ pub fn keys(release: &Release) -> Vec<Key> {
             let key = Key::new(None, &name, "string");
             keys.push(key.early("SET KEY 5").reads("GET KEY", "5"));
         }
+    }
+    if release.level == 13 {
+        // That release gives pages to a hash of this size, at its first small change.
+        let fields = each(0..300, |number| format!("field-{number} {number}"));
+        let hash = Key::new(Some(0), "paged-hash", "hash");
+        let hash = hash.early(format!("HSET KEY {fields}"));
+        let hash = hash.early("HDEL KEY field-0").late("HSET KEY field-1 new");
+        let hash = hash.reads("HMGET KEY field-1 field-299", "new 299");
+        keys.push(hash.reads("HLEN KEY", ":299"));
     }
     if release.has_sequencers {
         keys.push(Key::new(Some(FLUSHED), "before-flush", "none").early("SET KEY v"));

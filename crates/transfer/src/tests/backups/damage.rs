@@ -313,3 +313,39 @@ fn a_chain_of_format_2_is_read() {
         assert_eq!(target.ask(Some(0), "HLEN h"), Reply::Integer(fields));
     }
 }
+
+/// A plain chain of `start --backup`, with a hash of 300 fields in pages.
+#[test]
+fn the_continuous_backup_of_4b0fa3ad_is_restored() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let store = Memory::default();
+    load(&store, &root.join("src/tests/fixtures/backup-4b0fa3ad"), "");
+    let repository = store.repository(None);
+    let mut timeline = Timeline::default();
+    let base = repository.open("20261229T114752Z").unwrap();
+    timeline.add(&repository, &base).unwrap();
+    let before_flush = before_last_flush(timeline.events.iter());
+    for (at_ms, keys, greeting, fields, in_flushed) in [
+        (before_flush, 7, "hello", 300, "flushed"),
+        (None, 6, "bye", 299, "after"),
+    ] {
+        let name = repository.last_until(at_ms, NOW_MS).unwrap();
+        let manifest = repository.open(&name).unwrap();
+        let contents = Contents::open(&repository, &manifest).unwrap();
+        let target = Fake::default();
+        let restored = Restore::default().run(&contents, &target, &store, &|| Ok(()));
+        restored.unwrap();
+        assert_eq!(content(&target).len(), keys);
+        for (database, command, reply) in [
+            (0, "GET greeting", Reply::Bulk(greeting.into())),
+            (0, "HLEN paged", Reply::Integer(fields)),
+            (0, "HGET paged field:299", Reply::Bulk("value".into())),
+            (0, "LLEN list", Reply::Integer(800)),
+            (0, "XLEN stream", Reply::Integer(1)),
+            (0, "EXPIRETIME expiring", Reply::Integer(4_102_444_800)),
+            (3, &format!("EXISTS {in_flushed}"), Reply::Integer(1)),
+        ] {
+            assert_eq!(target.ask(Some(database), command), reply, "{command}");
+        }
+    }
+}
