@@ -126,7 +126,7 @@ impl Abandoned {
     pub(crate) fn clear_the_rest(disk: &dyn Disk) -> io::Result<()> {
         for name in disk.list(RAFT_DIR)? {
             if name != ABANDONED_FILE {
-                disk.remove(&format!("{RAFT_DIR}/{name}"))?;
+                mds_disk::remove_unless_directory(disk, &format!("{RAFT_DIR}/{name}"))?;
             }
         }
         disk.sync_dir(RAFT_DIR)

@@ -18,6 +18,7 @@
 //! 4. Boot numbers of a directory never repeat; the clock's mark never goes back.
 //! 5. A copy of a directory in use does not start beside its original (`place`).
 
+mod foreign;
 mod place;
 mod removed;
 
@@ -31,6 +32,7 @@ use bytes::{Buf, BufMut, Bytes};
 use mds_types::format::NEWER;
 use mds_types::{ClusterId, Hlc, IncarnationId, NodeId};
 
+use self::foreign::is_system_file;
 pub use self::place::{PLACE, Place, SystemFile, note_closed};
 use self::removed::ASIDE_PREFIX;
 pub use self::removed::{is_inhabited, note_removal, set_aside_removed};
@@ -68,9 +70,6 @@ pub const HINTS_DIR: &str = "hints";
 
 /// Where Linux tells the number that it draws when it is booted.
 const SYSTEM_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-
-/// What file systems put into a directory of their own accord.
-const LOST_AND_FOUND: &str = "lost+found";
 
 /// The directories that every data directory has.
 const DIRECTORIES: [&str; 5] = [LOG_DIR, RUNS_DIR, ENGINE_DIR, RAFT_DIR, HINTS_DIR];
@@ -462,11 +461,12 @@ fn create(
     if incarnation.node_id() == NodeId(0) {
         return Err(DataDirError::Invalid("node id 0 is not valid"));
     }
-    // Left by a creation that was cut short; made by the file system itself.
+    // Left by a creation that was cut short.
     let unfinished = format!("{IDENTITY}{TEMPORARY_SUFFIX}");
-    let harmless = [LOCK, &unfinished, LOST_AND_FOUND];
+    let harmless = [LOCK, &unfinished];
     let mut found = disk.list("")?;
     found.retain(|name| !harmless.contains(&&**name) && !name.starts_with(ASIDE_PREFIX));
+    found.retain(|name| !is_system_file(name));
     if !found.is_empty() {
         return Err(DataDirError::Damaged(format!(
             "it has no {IDENTITY} file but contains {}",

@@ -174,6 +174,18 @@ pub fn remove_durably(disk: &dyn Disk, path: &str) -> io::Result<()> {
     }
 }
 
+/// Removes a file that a listing has found. A directory of that name is another program's, and
+/// stays.
+///
+/// # Errors
+/// If the disk fails.
+pub fn remove_unless_directory(disk: &dyn Disk, path: &str) -> io::Result<()> {
+    match disk.remove(path) {
+        Err(_) if disk.list(path).is_ok() => Ok(()),
+        removed => removed,
+    }
+}
+
 /// The directory that holds `path`.
 fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(dir, _)| dir)

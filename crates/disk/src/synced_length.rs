@@ -73,14 +73,19 @@ impl SyncedLength {
         }
     }
 
+    /// The last position in the side file at `path`, if it has one.
+    pub fn read(disk: &dyn Disk, path: &str) -> Option<LogPosition> {
+        let bytes = disk.read(path).unwrap_or_default();
+        let mut entries = bytes.chunks_exact(ENTRY_BYTES).rev();
+        entries.find_map(LogPosition::decode)
+    }
+
     /// Checks a log that is intact up to `end` against its side file at `path`.
     ///
     /// # Errors
     /// What is missing, if the log was durable beyond `end`.
     pub fn check(disk: &dyn Disk, path: &str, end: LogPosition) -> Result<(), String> {
-        let bytes = disk.read(path).unwrap_or_default();
-        let mut entries = bytes.chunks_exact(ENTRY_BYTES).rev();
-        match entries.find_map(LogPosition::decode) {
+        match SyncedLength::read(disk, path) {
             Some(synced) if synced.number > end.number => Err(format!(
                 "its successor with the number {} is missing",
                 synced.number

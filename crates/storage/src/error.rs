@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mds_disk::frame::HeaderError;
 use mds_disk::{Shortage, is_media_error};
-use mds_types::DecodeError;
+use mds_types::{DecodeError, planted};
 
 use crate::engine::EngineError;
 
@@ -62,6 +62,18 @@ pub enum StoreError {
         /// What is wrong.
         what: String,
     },
+    /// A part of the store is intact, but shows an earlier state than the rest.
+    #[error(
+        "{part} is older than the rest of the store: {evidence}. A part of the data directory was \
+         restored, or the disk has lost writes. Put the current files back, or restore the whole \
+         directory from one copy, or restore a backup into a new cluster"
+    )]
+    RolledBack {
+        /// Its path within the data directory.
+        part: &'static str,
+        /// What shows that.
+        evidence: String,
+    },
     /// The engine failed.
     #[error(transparent)]
     Engine(EngineError),
@@ -116,7 +128,7 @@ impl StoreError {
     /// them again will not help.
     pub fn is_damage(&self) -> bool {
         match self {
-            StoreError::Corrupt { .. } => true,
+            StoreError::Corrupt { .. } | StoreError::RolledBack { .. } => true,
             StoreError::Engine(error) => error.is_damage(),
             _ => false,
         }
@@ -142,6 +154,12 @@ impl StoreError {
             offset: offset as u64,
             what: what.into(),
         }
+    }
+
+    /// Refuses a store of which this part has gone back in time.
+    pub(crate) fn refuse_rollback(part: &'static str, evidence: String) -> Result<(), StoreError> {
+        planted!(RollbackUnnoticed => return Ok(()));
+        Err(StoreError::RolledBack { part, evidence })
     }
 
     /// The error for a file with a bad header.

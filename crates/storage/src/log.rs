@@ -34,6 +34,10 @@ pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 /// releases, which would leave it outdated, delete it at startup.
 pub(crate) const SYNCED_LENGTH: &str = "log/synced.tmp";
 
+/// A second synced length of the ledger, in another directory than the ledger. Older releases
+/// delete it too.
+pub(crate) const LEDGER_WITNESS: &str = "log/epochs.tmp";
+
 /// The kind of a frame that holds a record that won its merge; it is also the record's epoch row.
 pub(crate) const RECORD_FRAME: u8 = 1;
 
@@ -70,6 +74,12 @@ pub(crate) fn segment_path(id: u64) -> String {
     format!("{LOG_DIR}/{id:010}{SUFFIX}")
 }
 
+/// The number of the segment that a file in the WAL directory is, if it is one.
+pub(crate) fn segment_of(name: &str) -> Option<u64> {
+    let id = name.strip_suffix(SUFFIX)?.parse().ok()?;
+    (segment_path(id) == format!("{LOG_DIR}/{name}")).then_some(id)
+}
+
 /// The segments on disk, ascending.
 pub(crate) fn list_segments(disk: &dyn Disk) -> Result<Vec<u64>, StoreError> {
     let names = disk
@@ -77,7 +87,7 @@ pub(crate) fn list_segments(disk: &dyn Disk) -> Result<Vec<u64>, StoreError> {
         .map_err(|error| StoreError::io("list the WAL segments", error))?;
     let mut ids = Vec::new();
     for name in names {
-        match name.strip_suffix(SUFFIX).and_then(|id| id.parse().ok()) {
+        match segment_of(&name) {
             Some(id) => ids.push(id),
             None if name.contains(TEMPORARY_SUFFIX) => {}
             None => tracing::warn!(name, "ignoring an unknown file in the WAL directory"),
@@ -92,8 +102,10 @@ pub(crate) fn remove_temporaries(disk: &dyn Disk, dir: &str) -> Result<(), Store
     let doing = || format!("clean up {dir}");
     for name in disk.list(dir).map_err(|e| StoreError::io(doing(), e))? {
         let path = format!("{dir}/{name}");
-        if name.ends_with(TEMPORARY_SUFFIX) && path != MANIFEST && path != SYNCED_LENGTH {
-            disk.remove(&path).map_err(|e| StoreError::io(doing(), e))?;
+        let is_kept = [MANIFEST, SYNCED_LENGTH, LEDGER_WITNESS].contains(&&*path);
+        if name.ends_with(TEMPORARY_SUFFIX) && !is_kept {
+            mds_disk::remove_unless_directory(disk, &path)
+                .map_err(|e| StoreError::io(doing(), e))?;
         }
     }
     Ok(())

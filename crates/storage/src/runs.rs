@@ -112,7 +112,9 @@ fn run_path(epoch: Epoch, segment: u64) -> String {
 
 fn parse_name(name: &str) -> Option<(Epoch, u64)> {
     let (epoch, segment) = name.strip_suffix(SUFFIX)?.split_once('-')?;
-    Some((Epoch(epoch.parse().ok()?), segment.parse().ok()?))
+    let epoch = Epoch(epoch.parse().ok()?);
+    let segment = segment.parse().ok()?;
+    (run_path(epoch, segment) == format!("{RUNS_DIR}/{name}")).then_some((epoch, segment))
 }
 
 impl Runs {

@@ -48,6 +48,7 @@ mod pin;
 mod reader;
 mod recover;
 mod replaced;
+mod rollback;
 pub mod salvage;
 mod scan;
 mod scrub;
@@ -199,7 +200,7 @@ const SYNCED_LENGTH_EVERY_NS: u64 = 10_000_000;
 pub struct Store {
     shared: Arc<Shared>,
     log: FramedWriter,
-    synced_length: SyncedLength,
+    synced_lengths: [SyncedLength; 2],
     /// When [`Store::tick`] may record the synced length again, nanoseconds.
     synced_length_due_ns: u64,
     /// The epoch changed while no table could be frozen: cut as soon as one can.
@@ -704,7 +705,9 @@ impl Store {
     /// False if the length has not changed.
     fn note_synced_length(&mut self) -> bool {
         let end = self.log.synced_end();
-        self.synced_length.note(&*self.shared.disk, end)
+        let disk = &*self.shared.disk;
+        let [own, witness] = &mut self.synced_lengths;
+        own.note(disk, end) | witness.note(disk, end)
     }
 
     /// A handle for reading, for any thread.

@@ -386,6 +386,10 @@ mutations! {
     SwapBeforeMark,
     /// Recovery skips a damaged WAL frame.
     DamagedFrameSkipped,
+    /// A store opens although a part of it is older than the rest.
+    RollbackUnnoticed,
+    /// A replica that has missed batches evicts by the size of its own store.
+    GapEvicts,
     /// A local quorum counts the replicas of other regions.
     LocalCountsAnyRegion,
     /// A local read answers before what it saw is on a majority of its region.

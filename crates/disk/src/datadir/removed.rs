@@ -21,7 +21,7 @@ use std::{fs, io};
 
 use mds_types::NodeId;
 
-use super::{DataDirError, IDENTITY, Identity, LOCK, LOST_AND_FOUND};
+use super::{DataDirError, IDENTITY, Identity, LOCK, is_system_file};
 use crate::cell::{DurableCell, TEMPORARY_SUFFIX};
 use crate::{Disk, RealDisk};
 
@@ -92,8 +92,8 @@ fn move_into(disk: &dyn Disk, aside: &str) -> io::Result<()> {
 /// Whether a file or directory belongs to the node that lives there, and not to the place.
 fn is_residents(name: &str) -> bool {
     let note_unfinished = format!("{REMOVED}{TEMPORARY_SUFFIX}");
-    let of_the_place = [LOCK, LOST_AND_FOUND, REMOVED, &note_unfinished];
-    !of_the_place.contains(&name) && !name.starts_with(ASIDE_PREFIX)
+    let of_the_place = [LOCK, REMOVED, &note_unfinished];
+    !of_the_place.contains(&name) && !name.starts_with(ASIDE_PREFIX) && !is_system_file(name)
 }
 
 fn remove_older(root: &Path, disk: &dyn Disk, latest: &str) -> io::Result<()> {
@@ -151,7 +151,7 @@ mod tests {
         let root = root.path();
         open(root, FIRST);
         fs::write(root.join("log/1"), "records").unwrap();
-        fs::create_dir(root.join(LOST_AND_FOUND)).unwrap();
+        fs::create_dir(root.join("lost+found")).unwrap();
         fs::write(root.join(LOCK), "").unwrap();
         note_removal(root, FIRST.node_id()).unwrap();
         assert!(!is_inhabited(root));
@@ -160,7 +160,7 @@ mod tests {
             fs::read(aside(root, FIRST).join("log/1")).unwrap(),
             b"records"
         );
-        assert!(root.join(LOST_AND_FOUND).is_dir() && root.join(LOCK).is_file());
+        assert!(root.join("lost+found").is_dir() && root.join(LOCK).is_file());
 
         assert_eq!(open(root, SECOND), SECOND);
         assert!(!root.join("log/1").exists());

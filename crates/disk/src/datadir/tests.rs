@@ -74,6 +74,8 @@ fn a_lock_and_a_mount_point_are_a_fresh_directory() {
     let disk = FaultyDisk::new(1);
     disk.create(LOCK).unwrap();
     disk.create_dir("lost+found").unwrap();
+    disk.create_dir("@eaDir").unwrap();
+    disk.create(".nfs00000000012a4b5c00000001").unwrap();
     open(&disk, "fjall", ME).unwrap();
 }
 

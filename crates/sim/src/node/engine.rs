@@ -15,7 +15,7 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use mds_disk::{Disk, FaultyDisk};
 use mds_storage::engine::{
-    Engine, EngineError, KeyRange, MemoryEngine, RunItem, Snapshot, Visitor,
+    Engine, EngineError, KeyRange, Mark, MemoryEngine, RunItem, Snapshot, Visitor,
 };
 use mds_storage::store::Flusher;
 
@@ -108,6 +108,15 @@ impl Engine for EngineOnDisk {
 
     fn is_behind(&self) -> bool {
         self.engine.is_behind()
+    }
+
+    fn mark(&self) -> Result<Option<Mark>, EngineError> {
+        self.engine.mark()
+    }
+
+    fn set_mark(&self, mark: Mark) -> Result<(), EngineError> {
+        self.write_run()?;
+        self.engine.set_mark(mark)
     }
 
     fn disk_bytes(&self) -> u64 {

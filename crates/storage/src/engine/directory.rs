@@ -26,3 +26,17 @@ pub(super) fn entries(directory: &Path) -> io::Result<Vec<std::path::PathBuf>> {
         entries => entries?.map(|entry| Ok(entry?.path())).collect(),
     }
 }
+
+/// Moves another program's file or directory into `directory`, under a name that no engine uses.
+pub(super) fn set_aside(stray: &Path, directory: &Path) -> io::Result<()> {
+    let name = stray.file_name().unwrap_or_default().to_string_lossy();
+    // The precision keeps the name within the limit of file systems.
+    let numbered = |number: u64| directory.join(format!("{name:.50}.{number}.stray"));
+    let mut number = 1;
+    while fs::symlink_metadata(numbered(number)).is_ok() {
+        number += 1;
+    }
+    let target = numbered(number);
+    tracing::warn!(from = ?stray, to = ?target, "moving an unknown file out of the engine's way");
+    fs::rename(stray, target)
+}

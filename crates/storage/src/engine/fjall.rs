@@ -42,13 +42,14 @@ mod merge;
 mod purge;
 mod snapshot;
 mod stepwise;
+mod strays;
 mod tables;
 mod versions;
 mod write_behind;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -75,8 +76,9 @@ pub(super) use self::versions::is_created;
 use self::write_behind::WriteBehind;
 use super::directory::{entries, sync_directory, sync_parent};
 use super::kind::EngineOptions;
+use super::mark::MarkFile;
 use super::reopen::Failure;
-use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot, Visitor};
+use super::{Engine, EngineError, KeyRange, Mark, RunItem, RunOrder, Snapshot, Visitor};
 use crate::open_files;
 use crate::pace::Pace;
 
@@ -210,8 +212,12 @@ impl FjallEngine {
         options: &EngineOptions,
         in_background: bool,
     ) -> Result<FjallEngine, EngineError> {
+        // A later version may have other files, which must stay where they are.
+        if has_version(path)? {
+            check_version(path)?;
+        }
+        strays::set_all_aside(path)?;
         remove_unfinished_creation(path)?;
-        check_version(path)?;
         versions::check_all(path)?;
         archives::check_all(&path.join(KEYSPACES_DIRECTORY))?;
         let free_bytes = Arc::new(|path: &Path| Ok(Capacity::of(path)?.free_bytes));
@@ -408,6 +414,17 @@ impl Engine for FjallEngine {
         self.health.has_met_damage.load(Ordering::Relaxed)
     }
 
+    fn mark(&self) -> Result<Option<Mark>, EngineError> {
+        self.call(|open| Ok(MarkFile::read(open.records.path())?.map(|file| file.mark)))
+    }
+
+    fn set_mark(&self, mark: Mark) -> Result<(), EngineError> {
+        self.call(|open| {
+            let version = open.records.tree.current_version().id();
+            MarkFile { mark, version }.write(open.records.path())
+        })
+    }
+
     fn disk_bytes(&self) -> u64 {
         // Without fjall's journal: ingestion bypasses it, so it is an empty sparse file.
         self.call(|open| Ok(open.records.disk_space())).unwrap_or(0)
@@ -520,8 +537,7 @@ fn open_database(
 /// journal fjall would not recover its sequence number, and would hide all tables from scans.
 fn restore_empty_files(path: &Path) -> io::Result<()> {
     let found = entries(path)?;
-    let is_journal = |file: &PathBuf| file.extension().is_some_and(|it| it == "jnl");
-    if !found.iter().any(is_journal) {
+    if !found.iter().any(|file| strays::is_journal(file)) {
         fs::File::create(path.join(FIRST_JOURNAL))?;
     }
     if !found.contains(&path.join(LOCK)) {
@@ -533,11 +549,7 @@ fn restore_empty_files(path: &Path) -> io::Result<()> {
 /// Refuses what a later fjall has written: it would say no more than that it cannot read the
 /// number.
 fn check_version(path: &Path) -> Result<(), EngineError> {
-    let marker = match fs::read(path.join(VERSION_MARKER)) {
-        Ok(marker) => marker,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error.into()),
-    };
+    let marker = fs::read(path.join(VERSION_MARKER))?;
     match marker.strip_prefix(VERSION_MAGIC) {
         Some([VERSION_MAX, ..]) => Ok(()),
         Some([version, ..]) if *version > VERSION_MAX => Err(EngineError::newer()),
@@ -551,43 +563,37 @@ fn check_version(path: &Path) -> Result<(), EngineError> {
 /// Removes what a crash within the creation of a database left: files, but no version marker and
 /// no keyspace, hence no data. fjall itself would refuse to open or to create over them.
 fn remove_unfinished_creation(path: &Path) -> Result<(), EngineError> {
-    let entries = match fs::read_dir(path) {
-        Ok(entries) => entries.collect::<io::Result<Vec<_>>>()?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error.into()),
-    };
-    let has_version = match fs::metadata(path.join(VERSION_MARKER)) {
-        Ok(marker) => marker.len() > 0,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-        Err(error) => return Err(error.into()),
-    };
-    if has_version || entries.is_empty() {
+    if has_version(path)? {
         return Ok(());
     }
-    for entry in &entries {
-        let name = entry.file_name();
-        let is_leftover = if name == KEYSPACES_DIRECTORY {
-            fs::read_dir(entry.path())?.next().is_none()
-        } else {
-            name == VERSION_MARKER || name == LOCK || name == FIRST_JOURNAL
-        };
-        if !is_leftover {
-            return Err(EngineError::Corrupt(format!(
-                "{} contains `{}` but no readable `{VERSION_MARKER}` file: restore the directory, \
-                 or remove the node's data and let it join as a new node",
-                path.display(),
-                name.display()
-            )));
-        }
+    let keyspaces = path.join(KEYSPACES_DIRECTORY);
+    let mut used = entries(path)?;
+    used.retain(|entry| strays::is_journal(entry) && !entry.ends_with(FIRST_JOURNAL));
+    used.extend(entries(&keyspaces)?);
+    if let Some(entry) = used.first() {
+        return Err(EngineError::Corrupt(format!(
+            "{} contains `{}` but no readable `{VERSION_MARKER}` file: restore the directory, or \
+             remove the node's data and let it join as a new node",
+            path.display(),
+            entry.strip_prefix(path).unwrap_or(entry).display()
+        )));
     }
-    for entry in &entries {
-        if entry.file_type()?.is_dir() {
-            fs::remove_dir(entry.path())?;
-        } else {
-            fs::remove_file(entry.path())?;
+    let files = [VERSION_MARKER, LOCK, FIRST_JOURNAL].map(|name| fs::remove_file(path.join(name)));
+    for removed in files.into_iter().chain([fs::remove_dir(keyspaces)]) {
+        match removed {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
         }
     }
     Ok(())
+}
+
+fn has_version(path: &Path) -> io::Result<bool> {
+    match fs::metadata(path.join(VERSION_MARKER)) {
+        Ok(marker) => Ok(marker.len() > 0),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Ingests items, ascending. An error among them ends the ingestion before anything is visible.

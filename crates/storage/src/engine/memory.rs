@@ -22,7 +22,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::directory::sync_directory;
-use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot, Visitor};
+use super::{Engine, EngineError, KeyRange, Mark, RunItem, RunOrder, Snapshot, Visitor};
 
 /// Says that a process has used the directory: whatever it held is gone.
 const USED_MARKER: &str = "MEMORY-ENGINE-WAS-HERE";
@@ -33,6 +33,7 @@ struct Content {
     map: RwLock<Arc<BTreeMap<Bytes, Bytes>>>,
     /// Sum of key and value lengths, in bytes.
     bytes: AtomicU64,
+    mark: Mutex<Mark>,
     faults: Mutex<Faults>,
     behind: AtomicBool,
     /// What a salvage has copied so far.
@@ -198,6 +199,7 @@ impl crate::store::salvage::Engines for MemoryEngine {
             self.content
                 .bytes
                 .store(copy.disk_bytes(), Ordering::Relaxed);
+            *self.content.mark.lock() = *copy.content.mark.lock();
             self.undo_damage();
         }
         Ok(())
@@ -312,6 +314,17 @@ impl Engine for MemoryEngine {
 
     fn is_behind(&self) -> bool {
         self.content.behind.load(Ordering::SeqCst)
+    }
+
+    fn mark(&self) -> Result<Option<Mark>, EngineError> {
+        self.check_open()?;
+        Ok(Some(*self.content.mark.lock()))
+    }
+
+    fn set_mark(&self, mark: Mark) -> Result<(), EngineError> {
+        self.check_open()?;
+        *self.content.mark.lock() = mark;
+        Ok(())
     }
 
     fn disk_bytes(&self) -> u64 {

@@ -24,6 +24,8 @@
 //! 6. A [`Snapshot`] shows what a visit would have shown when it was taken, whatever is ingested,
 //!    dropped or compacted later. It does not keep the engine open: after a closing or a reopening
 //!    it fails.
+//! 7. The [`Mark`] is kept with the content: files that show an earlier content show an earlier
+//!    mark, or do not open.
 //!
 //! While an ingestion is running, a reader may see any part of its run already, key by key whole:
 //! for each key the old value or the new one, never anything else.
@@ -33,6 +35,7 @@ pub mod fjall;
 mod kind;
 #[cfg(feature = "engine-leveldb")]
 pub mod leveldb;
+mod mark;
 pub mod memory;
 mod on_disk;
 mod purging;
@@ -55,6 +58,7 @@ pub use self::kind::{
 };
 #[cfg(feature = "engine-leveldb")]
 pub use self::leveldb::LevelDbEngine;
+pub use self::mark::Mark;
 pub use self::memory::MemoryEngine;
 pub use self::on_disk::EnginesOnDisk;
 pub use self::reopen::{Opener, ReopeningEngine};
@@ -245,6 +249,12 @@ pub trait Engine: Send + Sync + 'static {
     /// ascending and do not overlap. As with a run, a crash in the middle may leave any subset
     /// removed.
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError>;
+
+    /// The mark that was set last: the default if there is none, and `None` if it is damaged.
+    fn mark(&self) -> Result<Option<Mark>, EngineError>;
+
+    /// Marks the present content, durably.
+    fn set_mark(&self, mark: Mark) -> Result<(), EngineError>;
 
     /// The last run replaced values of about this many bytes with tombstones. To the engine a
     /// tombstone is an ordinary value, so only the caller knows that a purge would free space.

@@ -6,8 +6,9 @@ use std::{fs, io};
 
 use mds_disk::datadir::{ENGINE_DIR, LOG_DIR};
 
-use super::directory::{entries, sync_directory};
+use super::directory::{entries, set_aside, sync_directory};
 use super::{Engine, EngineError, EngineKind, EngineOptions, open_with};
+use crate::log::segment_of;
 use crate::store::salvage::Engines;
 
 const COPY_DIR: &str = "engine.copy";
@@ -32,7 +33,9 @@ impl Engines for EnginesOnDisk {
             EngineKind::Memory => true,
         };
         // The engine is created before the WAL. A new one would serve an empty store.
-        if !is_created && !entries(&self.root.join(LOG_DIR))?.is_empty() {
+        let number = |file: &PathBuf| segment_of(file.file_name()?.to_str()?);
+        let wal = entries(&self.root.join(LOG_DIR))?;
+        if !is_created && wal.iter().find_map(number).is_some() {
             return Err(EngineError::Corrupt(format!(
                 "{} has lost its list of tables, or all its files",
                 path.display()
@@ -62,6 +65,9 @@ impl Engines for EnginesOnDisk {
             sync_directory(&aside)?;
             sync_directory(&self.root)?;
             // A start after a crash here has created an empty directory, which this replaces.
+            for stray in entries(&engine)? {
+                set_aside(&stray, &aside)?;
+            }
             fs::rename(&copy, &engine)?;
         }
         sync_directory(&self.root)

@@ -31,7 +31,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::{LEDGER_BYTES_MAX, Ledger};
 use crate::error::StoreError;
-use crate::log::{AppendError, FramedWriter};
+use crate::log::{AppendError, FramedWriter, LEDGER_WITNESS};
 
 /// The file's name, in the data directory.
 pub(super) const LEDGER: &str = mds_disk::datadir::EPOCHS;
@@ -50,7 +50,7 @@ pub(crate) struct LedgerFile {
     secret: u64,
     current: RwLock<Arc<Ledger>>,
     /// Held by the one that changes the ledger.
-    written: Mutex<(Written, SyncedLength)>,
+    written: Mutex<(Written, [SyncedLength; 2])>,
 }
 
 struct Written {
@@ -76,12 +76,12 @@ impl LedgerFile {
         secret: u64,
         is_new: bool,
     ) -> Result<LedgerFile, StoreError> {
-        let mut synced = SyncedLength::new(SYNCED_LENGTH);
+        let mut synced = [SYNCED_LENGTH, LEDGER_WITNESS].map(SyncedLength::new);
         let (ledger, id) = match read(disk)? {
             Some(found) => found,
             None if is_new => {
-                // A salvage leaves that of the old ledger.
-                let forgotten = synced.forget(disk);
+                // A salvage leaves that of the old ledger. It moves the witness with the WAL.
+                let forgotten = synced[0].forget(disk);
                 forgotten.map_err(|error| StoreError::io("create the ledger", error))?;
                 (Ledger::new(partition_count), 0)
             }
@@ -99,6 +99,11 @@ impl LedgerFile {
             return Err(StoreError::corrupt(LEDGER, 0, what));
         }
         let written = write_whole(disk, id, secret, &ledger)?;
+        if !is_new {
+            // A crash may have come between the last change and its entries.
+            let [_, witness] = &mut synced;
+            witness.note(disk, written.file.synced_end());
+        }
         Ok(LedgerFile {
             secret,
             current: RwLock::new(Arc::new(ledger)),
@@ -139,7 +144,9 @@ impl LedgerFile {
         } else {
             written.append(&change)?;
         }
-        synced.note(disk, written.file.synced_end());
+        for side_file in synced {
+            side_file.note(disk, written.file.synced_end());
+        }
         *self.current.write() = Arc::new(next);
         Ok(())
     }
@@ -218,6 +225,10 @@ fn read(disk: &dyn Disk) -> Result<Option<(Ledger, u64)>, StoreError> {
     };
     SyncedLength::check(disk, SYNCED_LENGTH, position)
         .map_err(|what| StoreError::corrupt(LEDGER, intact, what))?;
+    if SyncedLength::read(disk, LEDGER_WITNESS).is_some_and(|synced| position < synced) {
+        let evidence = format!("it lacks changes that {LEDGER_WITNESS} knows of");
+        StoreError::refuse_rollback(LEDGER, evidence)?;
+    }
     // The salt follows from the number: changes never pass for those of another file.
     let id = header.id + u64::from(frames.len() > 1 || end != End::Clean);
     let mut frames = frames.iter();

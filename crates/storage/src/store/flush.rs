@@ -3,7 +3,7 @@
 //! **The order is law**, because the engine keeps what arrives last, not what is newest: replaying
 //! segment n over n+1 would bring old values back. So, for segment n:
 //!
-//! 1. the engine ingests its records, durably;
+//! 1. the engine ingests its records and gets its [mark](super::rollback), durably;
 //! 2. its run files are written, durably; the last one is the *commit point*;
 //! 3. the manifest is replaced, and the segment's file is deleted, durably;
 //! 4. only then is n+1 handed over.
@@ -220,6 +220,7 @@ impl Flusher {
             self.ingest(table, &mut rows)?;
             flushing.ingested = Some(table.segment());
         }
+        shared.mark_flush(table.segment())?;
         let rows = rows.finish(self, table)?;
         let hashes = self.hashes(&rows);
         shared

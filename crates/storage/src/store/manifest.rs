@@ -1,11 +1,14 @@
-//! The manifest: the oldest WAL segment and the run files that a store must find when it opens.
+//! The manifest: the oldest WAL segment, the run files and the engine's mark that a store must
+//! find when it opens.
 //!
 //! Without it, a deleted segment would look flushed, and a deleted run file like an epoch without
 //! writes. The newest segment is vouched for by its [synced length](mds_disk::synced_length).
 //!
 //! ```text
-//! cell of: oldest segment 8 | (epoch 8 | segment 8)*
+//! cell of: oldest segment 8 | (epoch 8 | segment 8)* | format 1 | mark 12
 //! ```
+//!
+//! Older releases ignore the last two fields, which are shorter than a run, and do not write them.
 //!
 //! **Invariants**
 //!
@@ -24,7 +27,10 @@ use mds_types::Epoch;
 
 use super::StoreError;
 use super::shared::Shared;
+use crate::engine::Mark;
 use crate::runs::RunInfo;
+
+const MARK_FORMAT_1: u8 = 1;
 
 /// The files that a store has had.
 #[derive(PartialEq, Eq, Debug)]
@@ -32,6 +38,8 @@ pub(super) struct Manifest {
     pub(super) oldest_segment: u64,
     /// The epoch and the segment of each run file.
     pub(super) runs: Vec<(Epoch, u64)>,
+    /// The engine has reached at least this mark.
+    pub(super) mark: Option<Mark>,
 }
 
 /// The limit on run files bounds its size.
@@ -48,17 +56,24 @@ impl Manifest {
         let mut rest = &bytes[..];
         let oldest_segment = rest.try_get_u64_le().ok()?;
         let run = |mut entry: &[u8]| (Epoch(entry.get_u64_le()), entry.get_u64_le());
+        let runs = rest.chunks_exact(16);
+        let mark = runs.remainder().strip_prefix(&[MARK_FORMAT_1]);
         Some(Manifest {
             oldest_segment,
-            runs: rest.chunks_exact(16).map(run).collect(),
+            runs: runs.map(run).collect(),
+            mark: mark.and_then(|mut bytes| Mark::take(&mut bytes)),
         })
     }
 
-    fn write(&self, disk: &dyn Disk) -> io::Result<()> {
+    pub(super) fn write(&self, disk: &dyn Disk) -> io::Result<()> {
         let mut bytes = self.oldest_segment.to_le_bytes().to_vec();
         for (epoch, segment) in &self.runs {
             bytes.put_u64_le(epoch.0);
             bytes.put_u64_le(*segment);
+        }
+        if let Some(mark) = self.mark {
+            bytes.put_u8(MARK_FORMAT_1);
+            mark.put(&mut bytes);
         }
         match cell().write(disk, &bytes) {
             Err(CellError::Io { source, .. }) if Shortage::of(&source).is_some() => {
@@ -72,6 +87,13 @@ impl Manifest {
 }
 
 impl Shared {
+    /// The first segment that is not flushed.
+    pub(super) fn oldest_segment(&self) -> u64 {
+        let tables = self.tables.read();
+        let oldest = tables.frozen.front().map(|table| &**table);
+        oldest.unwrap_or(&tables.active).segment()
+    }
+
     /// Records the segments of the memtables, and the run files that `is_kept` chooses.
     ///
     /// # Errors
@@ -80,15 +102,12 @@ impl Shared {
         &self,
         is_kept: impl Fn(&RunInfo) -> bool,
     ) -> Result<(), StoreError> {
-        let oldest_segment = {
-            let tables = self.tables.read();
-            let oldest = tables.frozen.front().map(|table| &**table);
-            oldest.unwrap_or(&tables.active).segment()
-        };
+        let oldest_segment = self.oldest_segment();
         let kept = self.runs.list().into_iter().filter(is_kept);
         let manifest = Manifest {
             oldest_segment,
             runs: kept.map(|info| (info.epoch, info.segment)).collect(),
+            mark: Some(*self.mark.lock()),
         };
         let doing = format!("write {MANIFEST}");
         let written = manifest.write(&*self.disk);

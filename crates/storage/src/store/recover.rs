@@ -12,7 +12,8 @@
 //!    the end of that is lost, and it is written afresh and goes on as the active segment.
 //!
 //! The [manifest](super::manifest) tells whether the oldest segment or a run file is missing, and
-//! the [synced length](mds_disk::synced_length) whether the end of the WAL is.
+//! the [synced length](mds_disk::synced_length) whether the end of the WAL is. Neither may
+//! the engine, the WAL or the ledger be [older than the rest](super::rollback).
 //!
 //! The ledger is read first; it says which rows are void. A wipe that was cut short goes on when
 //! asked to (see the `wipe` module).
@@ -38,6 +39,7 @@ use super::acceptor::promises::{Promise, Promises};
 use super::acceptor::{history, intents, promises};
 use super::manifest::Manifest;
 use super::replaced::Replaced;
+use super::rollback::{Marks, WAL_WITNESS};
 use super::sequence::Replay;
 use super::shared::Shared;
 use super::{Store, StoreError, StoreOptions, Tables, replaced};
@@ -73,8 +75,11 @@ pub(super) fn open(
     )?;
     let manifest = Manifest::read(&*disk);
     runs.expect(manifest.as_ref().map_or(&[], |it| &it.runs));
-    let oldest = manifest.map(|it| it.oldest_segment);
-    let segments = finish_flushes(&*disk, &runs, oldest)?;
+    let marks = Marks {
+        in_engine: engine.mark()?,
+        in_manifest: manifest.as_ref().and_then(|manifest| manifest.mark),
+    };
+    let segments = finish_flushes(&*disk, &runs, manifest, marks)?;
     let mut votes = Votes::new(&options);
     let (log, active, frozen) = match segments.split_last() {
         None => {
@@ -92,7 +97,7 @@ pub(super) fn open(
                 frozen.push_back(Arc::new(table));
             }
             // It began with all promises that were in force.
-            let (log, mut active) = replay_newest(&*disk, newest, &options, &mut votes)?;
+            let (log, mut active) = replay_newest(&*disk, newest, marks, &options, &mut votes)?;
             replaced::estimate_after_replay(&mut active, &options);
             (log, active, frozen)
         }
@@ -110,6 +115,7 @@ pub(super) fn open(
     };
     let shared = Shared::new(disk, engine, options, tables, runs, ledger);
     let history = History::new(shared.hashing(), votes.greatest, !segments.is_empty());
+    shared.adopt_marks(marks, is_new)?;
     shared.write_manifest(|_| true)?;
     let mut store = Store {
         promises: votes.promises,
@@ -121,7 +127,7 @@ pub(super) fn open(
         history,
         shared: Arc::new(shared),
         log,
-        synced_length: SyncedLength::new(SYNCED_LENGTH),
+        synced_lengths: [SYNCED_LENGTH, WAL_WITNESS].map(SyncedLength::new),
         synced_length_due_ns: 0,
         cut_pending: false,
         synced_at_ns: None,
@@ -206,12 +212,12 @@ fn prepare_dirs(disk: &dyn Disk) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Finishes or undoes what a flush had begun, and returns the segments to replay. `oldest`: the
-/// first segment that the manifest does not know to be flushed.
+/// Finishes or undoes what a flush had begun, and returns the segments to replay.
 fn finish_flushes(
     disk: &dyn Disk,
     runs: &Runs,
-    oldest: Option<u64>,
+    manifest: Option<Manifest>,
+    marks: Marks,
 ) -> Result<Vec<u64>, StoreError> {
     let found = list_segments(disk)?;
     let list = runs.list();
@@ -221,6 +227,7 @@ fn finish_flushes(
         let what = format!("WAL segment {run} was flushed, but no later segment exists");
         return Err(StoreError::corrupt(LOG_DIR, 0, what));
     }
+    let oldest = manifest.as_ref().map(|manifest| manifest.oldest_segment);
     if let Some(oldest) = oldest.filter(|id| !found.contains(id)) {
         let what = "the segment is missing, and was not flushed";
         return Err(StoreError::corrupt(segment_path(oldest), 0, what));
@@ -240,10 +247,18 @@ fn finish_flushes(
         let what = format!("the segment is missing, but segment {} exists", pair[1]);
         return Err(StoreError::corrupt(segment_path(pair[0] + 1), 0, what));
     }
+    marks.check_engine(&rest)?;
     if !done.is_empty() {
         // It may still name them.
-        remove_durably(disk, MANIFEST)
-            .map_err(|error| StoreError::io("remove the manifest", error))?;
+        let replaced = match (manifest, rest.first()) {
+            (Some(mut manifest), Some(&oldest_segment)) => {
+                manifest.oldest_segment = oldest_segment;
+                manifest.runs.retain(|(_, segment)| !rest.contains(segment));
+                manifest.write(disk)
+            }
+            _ => remove_durably(disk, MANIFEST),
+        };
+        replaced.map_err(|error| StoreError::io("replace the manifest", error))?;
     }
     for id in done {
         let path = segment_path(id);
@@ -274,6 +289,7 @@ fn replay_sealed(disk: &dyn Disk, id: u64, options: &StoreOptions) -> Result<Tab
 fn replay_newest(
     disk: &dyn Disk,
     id: u64,
+    marks: Marks,
     options: &StoreOptions,
     votes: &mut Votes,
 ) -> Result<(FramedWriter, Table), StoreError> {
@@ -306,6 +322,9 @@ fn replay_newest(
             return Err(StoreError::corrupt(segment.path, at, what));
         }
     };
+    if !planted!(DamagedFrameSkipped) {
+        marks.check_wal(disk, intact)?;
+    }
     let (whole, valid) = match first_of_half(&segment, &frames)? {
         Some(first) if !planted!(BatchTorn) => (&frames[..first], frames[first].offset),
         _ => (&frames[..], valid),

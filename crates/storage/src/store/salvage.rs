@@ -28,14 +28,16 @@ use bytes::{Buf, BufMut, Bytes};
 use mds_disk::Disk;
 use mds_disk::cell::DurableCell;
 use mds_disk::datadir::{EPOCHS, LOG_DIR, RUNS_DIR};
+use mds_disk::synced_length::SyncedLength;
 use mds_types::format::NEWER;
 use mds_types::{Epoch, PartitionId, Record, TopologyVersion, planted};
 
+use super::rollback::WAL_WITNESS;
 use super::{Store, StoreError, StoreOptions};
 use crate::engine::{Engine, EngineError, RunItem};
 use crate::keys::{Keyspace, engine_range, user_key};
 use crate::ledger::LedgerFile;
-use crate::log::FramedWriter;
+use crate::log::{FramedWriter, TEMPORARY_SUFFIX, segment_of};
 use crate::space::Reserve;
 
 const CELL: &str = "salvage";
@@ -213,7 +215,8 @@ impl Salvage<'_> {
         });
         let copy = self.engines.open_copy()?;
         let ingested = copy.ingest(&mut pages.fuse().flatten());
-        ingested.and(copy.close())?;
+        let marked = ingested.and_then(|()| copy.set_mark(*store.shared.mark.lock()));
+        marked.and(copy.close())?;
         failure.map_or(Ok(walk.lost), Err)
     }
 
@@ -253,8 +256,12 @@ impl Salvage<'_> {
         // The number of a segment salts its checksums, so no number is used twice.
         let old = disk.list(&format!("{}/{LOG_DIR}", aside_name(order.grant)));
         let old = old.map_err(failed("list the damaged WAL"))?;
-        let number = |name: &String| name.split('.').next()?.parse::<u64>().ok();
-        let last = old.iter().filter_map(number).max().unwrap_or(0);
+        let number = |name: &String| segment_of(name.trim_end_matches(TEMPORARY_SUFFIX));
+        // A WAL that has gone back in time lacks its latest numbers.
+        let witness = format!("{}/{WAL_WITNESS}", aside_name(order.grant));
+        let witnessed = SyncedLength::read(disk, &witness).map(|end| end.number);
+        let last = old.iter().filter_map(number).chain(witnessed).max();
+        let last = last.unwrap_or(0);
         LedgerFile::open(disk, options.partition_count, options.secret, true)?;
         FramedWriter::create(disk, last.saturating_add(1), options.secret)?;
 
@@ -317,11 +324,13 @@ impl Walk<'_> {
 /// The paths of the WAL segments, the run files and the ledger.
 fn files_of_store(disk: &dyn Disk) -> io::Result<Vec<String>> {
     let mut paths = disk.list("")?;
-    paths.retain(|name| name == EPOCHS);
+    paths.retain(|name| name == EPOCHS || name == WAL_WITNESS);
     for directory in [LOG_DIR, RUNS_DIR] {
         let names = disk.list(directory)?.into_iter();
         paths.extend(names.map(|name| format!("{directory}/{name}")));
     }
+    // The store makes no directories there.
+    paths.retain(|path| disk.list(path).is_err());
     Ok(paths)
 }
 

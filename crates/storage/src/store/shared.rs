@@ -15,7 +15,7 @@ use super::flush::Flushing;
 use super::skips::SkipCache;
 use super::{Merged, StoreError, StoreOptions, Tables};
 use crate::cache::{RecordCache, Ticket};
-use crate::engine::Engine;
+use crate::engine::{Engine, Mark};
 use crate::keys::{Keyspace, with_engine_key};
 use crate::ledger::{ChangeError, Ledger, LedgerFile};
 use crate::log::segment_path;
@@ -28,6 +28,8 @@ use crate::table::{Entry, KeyHashing, Table};
 pub(super) struct Shared {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) engine: Arc<dyn Engine>,
+    /// The engine's durable mark.
+    pub(super) mark: Mutex<Mark>,
     pub(super) options: StoreOptions,
     /// Held for moments only: lookups, and the change of one batch.
     pub(super) tables: RwLock<Tables>,
@@ -161,6 +163,7 @@ impl Shared {
             tables: RwLock::new(tables),
             runs,
             ledger,
+            mark: Mutex::default(),
             flushing: Mutex::default(),
             chores: Mutex::default(),
             damaged: Mutex::default(),

@@ -8,6 +8,7 @@ use mds_types::slot::partition_of;
 use mds_types::{Body, Collection, Hlc, NodeId, PartitionId, Version};
 
 mod damage;
+mod directory;
 mod epochs;
 mod faults;
 mod hashes;
@@ -18,10 +19,12 @@ mod model;
 mod order;
 mod pin;
 mod replaced;
+mod rollback;
 mod salvage;
 mod scan;
 mod scrub;
 mod sequence;
+mod strays;
 mod ties;
 mod votes;
 mod watched;
@@ -495,9 +498,13 @@ fn a_closed_store_leaves_an_empty_log_and_opens_the_same() {
 fn opening_again_changes_nothing() {
     let bench = crashed();
     let contents = |bench: &Bench| -> Vec<_> {
-        // That one is never synced.
+        let never_synced = [
+            crate::log::SYNCED_LENGTH,
+            crate::log::LEDGER_WITNESS,
+            super::rollback::WAL_WITNESS,
+        ];
         let files = bench.disk.files().into_iter();
-        let files = files.filter(|(path, _)| path != crate::log::SYNCED_LENGTH);
+        let files = files.filter(|(path, _)| !never_synced.contains(&&**path));
         let read = |path: &str| bench.disk.read(path).unwrap();
         files.map(|(path, _)| (read(&path), path)).collect()
     };

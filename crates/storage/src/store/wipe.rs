@@ -187,6 +187,9 @@ impl Flusher {
             dropped.map_err(|error| shared.poison_unless_short(error))?;
             shared.cache.forget_partitions(&wanted);
             shared.skips.lock().clear();
+            let marked = shared.mark_step();
+            let recorded = marked.and_then(|()| shared.write_manifest(|_| true));
+            recorded.map_err(|error| shared.poison(error.to_string()))?;
         }
         shared.chores.lock().are_empty(emptied);
         Ok(true)

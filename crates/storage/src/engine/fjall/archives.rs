@@ -13,6 +13,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use super::strays::has_number_as_name;
+use super::{BLOBS_DIRECTORY, TABLES_DIRECTORY};
 use crate::engine::EngineError;
 
 const TRAILER_BYTES: u64 = 38;
@@ -29,7 +31,11 @@ pub(super) fn check_all(directory: &Path) -> Result<(), EngineError> {
         let entry = entry?;
         let path = entry.path();
         if entry.file_type()?.is_dir() {
-            check_all(&path)?;
+            // Another program's directory may not be readable.
+            let name = entry.file_name();
+            if name == TABLES_DIRECTORY || name == BLOBS_DIRECTORY || has_number_as_name(&path) {
+                check_all(&path)?;
+            }
         } else if declared(&path).is_some_and(|(entries, bytes)| u64::from(entries) > bytes) {
             return Err(EngineError::Corrupt(format!(
                 "the table of contents of {} is damaged",

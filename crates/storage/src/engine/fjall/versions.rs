@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{BLOBS_DIRECTORY, EngineError, KEYSPACES_DIRECTORY, TABLES_DIRECTORY};
 use crate::engine::directory::entries;
+use crate::engine::mark::MarkFile;
 
 const CURRENT: &str = "current";
 
@@ -67,6 +68,10 @@ pub(super) fn current(keyspace: &Path) -> Result<(u64, u128), EngineError> {
 fn check(keyspace: &Path) -> Result<(), EngineError> {
     let (number, checksum) = current(keyspace)?;
     let path = keyspace.join(format!("v{number}"));
+    if MarkFile::read(keyspace)?.is_some_and(|marked| number < marked.version) {
+        let what = "is older than the other files of the engine, as after a partial restore";
+        return Err(damaged(&keyspace.join(CURRENT), what));
+    }
     match xxh3_128(&read(&path)?) == checksum {
         true => Ok(()),
         false => Err(damaged(&path, "does not match its checksum in `current`")),

@@ -36,8 +36,9 @@ use self::handle::{Batch, Cursor, Handle};
 use self::purge::Purger;
 use super::directory::{sync_directory, sync_parent};
 use super::kind::EngineOptions;
+use super::mark::MarkFile;
 use super::reopen::Failure;
-use super::{Engine, EngineError, KeyRange, RunItem, RunOrder, Snapshot, Visitor};
+use super::{Engine, EngineError, KeyRange, Mark, RunItem, RunOrder, Snapshot, Visitor};
 
 /// Bytes of keys and values from which on a batch is written, each at the price of one sync. A
 /// batch exceeds this by one pair at most.
@@ -226,6 +227,14 @@ impl Engine for LevelDbEngine {
             Ok(behind)
         });
         probed.unwrap_or(false)
+    }
+
+    fn mark(&self) -> Result<Option<Mark>, EngineError> {
+        self.call(|_| Ok(MarkFile::read(&self.path)?.map(|file| file.mark)))
+    }
+
+    fn set_mark(&self, mark: Mark) -> Result<(), EngineError> {
+        self.call(|_| MarkFile { mark, version: 0 }.write(&self.path))
     }
 
     fn disk_bytes(&self) -> u64 {

@@ -737,6 +737,14 @@ impl Engine for Cramped {
         self.engine.drop_ranges(ranges)
     }
 
+    fn mark(&self) -> Result<Option<Mark>, EngineError> {
+        self.engine.mark()
+    }
+
+    fn set_mark(&self, mark: Mark) -> Result<(), EngineError> {
+        self.engine.set_mark(mark)
+    }
+
     fn disk_bytes(&self) -> u64 {
         self.engine.disk_bytes()
     }

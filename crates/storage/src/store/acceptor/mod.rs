@@ -476,7 +476,8 @@ impl Store {
 
     /// Replaces the newest segment, which holds no records, with an empty one.
     fn replace_segment(&mut self) -> Result<(), StoreError> {
-        let forgotten = self.synced_length.forget(&*self.shared.disk);
+        let mut side_files = self.synced_lengths.iter_mut();
+        let forgotten = side_files.try_for_each(|file| file.forget(&*self.shared.disk));
         forgotten.map_err(|error| {
             let error = StoreError::io("remove the synced length of the WAL", error);
             self.shared.poison_unless_short(error)

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use super::*;
-use crate::engine::{EngineError, KeyRange, RunItem, Snapshot};
+use crate::engine::{EngineError, KeyRange, Mark, RunItem, Snapshot};
 
 /// When the watcher is called.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,6 +78,14 @@ impl Engine for Watched {
 
     fn drop_ranges(&self, ranges: &[KeyRange]) -> Result<(), EngineError> {
         self.engine.drop_ranges(ranges)
+    }
+
+    fn mark(&self) -> Result<Option<Mark>, EngineError> {
+        self.engine.mark()
+    }
+
+    fn set_mark(&self, mark: Mark) -> Result<(), EngineError> {
+        self.engine.set_mark(mark)
     }
 
     fn disk_bytes(&self) -> u64 {
