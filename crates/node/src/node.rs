@@ -234,6 +234,7 @@ impl Node {
         layers.tick_sequencers(core, now);
         layers.with_keyspace(core, now, Keyspace::tick);
         let eviction = &mut layers.keyspace.eviction;
+        core.abilities.own_cache_gaps = eviction.gaps();
         eviction.share_reads(core.view.level, &core.rings, &mut core.links);
         core.tick_anti_entropy(layers, now);
         let is_idle = layers.operations(core) == 0

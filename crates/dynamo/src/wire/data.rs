@@ -332,6 +332,9 @@ pub struct Pong {
     /// The members that are distant from it. On a LAN there are none.
     #[prost(message, repeated, tag = "30")]
     pub distances: Vec<Distance>,
+    /// The databases with a size limit of which it has missed batches, one bit for each.
+    #[prost(uint32, tag = "40")]
+    pub cache_gaps: u32,
 }
 
 /// The round trip from the sender of a [`Pong`] to another member.

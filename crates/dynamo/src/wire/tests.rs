@@ -153,6 +153,7 @@ fn a_message_of_a_newer_node_is_skipped() {
         unreachable: vec![3],
         batch_bytes_max: Some(8),
         distances: vec![Distance { node: 3, us: 9 }],
+        cache_gaps: 5,
     };
     encode(&Message::Pong(pong.clone()), &mut stream);
     assert_eq!(decode_all(&mut stream).unwrap(), [Message::Pong(pong)]);

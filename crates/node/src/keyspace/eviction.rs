@@ -14,8 +14,11 @@
 //!    write faster than the evictor deletes, backpressure delays their replies.
 //! 4. Memory is bounded by the node's budget. The budget affects which keys are evicted, but never
 //!    how many.
+//! 5. A replica evicts, and reports a size, only if it is [complete](completeness). The others know
+//!    of its gap from its pongs, and the next of them takes over.
 
 mod cache;
+mod completeness;
 mod page;
 mod pool;
 mod ranges;
@@ -42,6 +45,7 @@ use crate::store_io::{CacheChange, CacheWatch, ReadAnswer, ReadQuery, ReplyTo, T
 use crate::wire::{KeysRead, Message};
 
 use cache::Cache;
+use completeness::{Freshness, has_missed_batches};
 use pool::{Pool, Victim};
 use reads::ReadTimes;
 
@@ -102,6 +106,11 @@ struct Database {
     cache: Cache,
     /// Whether this node is its evictor.
     is_mine: bool,
+    /// This replica has missed batches.
+    has_gap: bool,
+    freshness: Freshness,
+    /// When the evictor may ask for a batch again, to prove that it has no gap.
+    next_request_ns: u64,
     /// The watch that the store has to return before the cache goes on reading.
     watch_id: Option<u64>,
     read_id: Option<u64>,
@@ -127,9 +136,17 @@ impl Evictor {
         mine.filter_map(|it| it.cache.bytes()).sum()
     }
 
-    /// The size of a database with a limit, if this node is a replica and has counted it.
+    /// The size of a database with a limit, if this node is a replica without a gap and has counted
+    /// it.
     pub(crate) fn bytes_of(&self, database: u8) -> Option<u64> {
-        self.databases.get(&database)?.cache.bytes()
+        let database = self.databases.get(&database)?;
+        database.cache.bytes().filter(|_| !database.has_gap)
+    }
+
+    /// The databases with a limit in which this replica has a gap, one bit for each.
+    pub(crate) fn gaps(&self) -> u32 {
+        let with_gap = self.databases.iter().filter(|(_, state)| state.has_gap);
+        with_gap.map(|(number, _)| 1 << number).sum()
     }
 
     /// What was written and evicted since the last call.
@@ -188,6 +205,9 @@ impl Evictor {
                 } else {
                     CONTACT_NS
                 };
+            for (number, database) in &mut self.databases {
+                database.freshness.doubt(cx.sequencers.acceptor(*number));
+            }
         }
         self.ticked_ns = now_ns;
         self.dropped.free(2 * KEYS_PER_EVENT);
@@ -209,8 +229,8 @@ impl Evictor {
         !self.databases.is_empty()
     }
 
-    /// Keeps a cache for each database with a limit that the store holds, and tells it of flushes
-    /// and gaps.
+    /// Keeps a cache for each database with a limit that the store holds, tells it of flushes, and
+    /// decides whether this node evicts.
     fn follow_store(&mut self, cx: &mut Context<'_>) {
         let entry_of = |number| Some(cx.ledger?.partition(cx.partition_of(&prefix(number))));
         let is_wanted = |number: &u8| {
@@ -224,22 +244,26 @@ impl Evictor {
             (self.dropped, has_changed) = (it.cache.into_pool(), true);
         }
         for number in cx.view.bounds.keys().copied().filter(is_wanted) {
-            let is_mine = cx.first_replica(cx.partition_of(&prefix(number))) == Some(cx.view.me);
+            let acceptor = cx.sequencers.acceptor(number);
+            let settled = entry_of(number).map(|entry| entry.settled);
+            let has_gap = settled.is_some_and(|settled| has_missed_batches(acceptor, settled));
+            let is_mine = !has_gap && cx.evictor(number) == Some(cx.view.me);
             let it = self.databases.entry(number).or_insert_with(|| {
                 has_changed = true;
-                Database::new(number, self.last_id + 1, is_mine)
+                let mut database = Database::new(number, self.last_id + 1, is_mine);
+                database.freshness.doubt(acceptor);
+                database
             });
+            it.has_gap = has_gap;
+            it.freshness.observe(acceptor);
             if !std::mem::replace(&mut it.is_mine, is_mine) && is_mine {
                 self.paused_until_ns = self.paused_until_ns.max(cx.now.mono_ns + TAKEOVER_NS);
+                it.freshness.doubt(acceptor);
             }
-            let acceptor = cx.sequencers.acceptor(number);
             if let Some(pool) = it.cache.flush(acceptor.flushed()) {
                 (self.dropped, it.read_id) = (pool, None);
                 it.rounds.clear();
             }
-            let has_gap = entry_of(number).is_some_and(|it| !acceptor.is_complete(it.settled));
-            it.cache
-                .set_gap(acceptor.last().header().keys.filter(|_| has_gap));
         }
         let budget = cx.config.memory.budget();
         if has_changed {
@@ -364,9 +388,19 @@ impl Evictor {
             let bytes = cache.bytes();
             bytes.is_none_or(|bytes| bytes.saturating_sub(bytes_max) > tolerance)
         };
-        let rounds_max = match cx.view.level >= FeatureLevel::SEQUENCER {
-            true => ROUNDS_MAX,
-            false => PAXOS_ROUNDS_MAX,
+        let has_sequencer = cx.view.level >= FeatureLevel::SEQUENCER;
+        if has_sequencer && !it.freshness.is_proven() {
+            let has_excess = it.cache.bytes() > Some(bytes_max);
+            if has_excess && now_ns >= it.next_request_ns {
+                it.next_request_ns = now_ns + RETRY_NS;
+                cx.jobs.push(Job::EmptyBatch(number));
+            }
+            return it.behind_since_ns = None;
+        }
+        let rounds_max = if has_sequencer {
+            ROUNDS_MAX
+        } else {
+            PAXOS_ROUNDS_MAX
         };
         let mut steps = KEYS_PER_EVENT;
         while is_current && exceeds(&it.cache) && it.rounds.len() < rounds_max {
@@ -428,6 +462,9 @@ impl Database {
         Database {
             cache: Cache::new(number),
             is_mine,
+            has_gap: false,
+            freshness: Freshness::default(),
+            next_request_ns: 0,
             watch_id: Some(watch_id),
             read_id: None,
             rounds: BTreeMap::new(),

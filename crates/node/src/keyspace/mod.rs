@@ -28,6 +28,7 @@ use mds_dynamo::replica::space::Disks;
 use mds_dynamo::rings::{Replicas, RingMap};
 use mds_exec::Maintenance;
 use mds_storage::store::Ledger;
+use mds_types::database::prefix;
 use mds_types::slot::partition_of;
 use mds_types::{NodeId, PartitionId};
 
@@ -85,6 +86,8 @@ pub(crate) enum Job {
     },
     /// Run a round without a command. It deletes the key if that has expired.
     Repair(Bytes),
+    /// Have the sequencer of this database commit a batch, even an empty one.
+    EmptyBatch(u8),
 }
 
 /// The parts of the core that the keyspace borrows for one event.
@@ -128,16 +131,24 @@ impl Context<'_> {
         self.rings.replicas(partition, self.rings.stage().reads())
     }
 
-    /// The first of the most able replicas of a partition. It evicts the partition's keys and
-    /// collects its garbage.
+    /// The first of the most able replicas of a partition. It collects the partition's garbage.
     fn first_replica(&self, partition: PartitionId) -> Option<NodeId> {
-        let ranking = Ranking {
+        self.ranking().background_node(&self.replicas(partition))
+    }
+
+    /// The first of the most able replicas that have no gap in a database with a limit.
+    fn evictor(&self, database: u8) -> Option<NodeId> {
+        let replicas = self.replicas(self.partition_of(&prefix(database)));
+        self.ranking().evictor(database, &replicas)
+    }
+
+    fn ranking(&self) -> Ranking<'_> {
+        Ranking {
             view: self.view,
             links: self.links,
             disks: self.disks,
             abilities: self.abilities,
             is_serving: self.is_serving,
-        };
-        ranking.background_node(&self.replicas(partition))
+        }
     }
 }

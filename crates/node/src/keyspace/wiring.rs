@@ -68,6 +68,7 @@ impl Layers {
                     proposer.repair(cx, key, paxos::Cause::ExpiryEvent)
                 }),
             },
+            Job::EmptyBatch(database) => self.request_batch(core, now, database),
             Job::Run {
                 caller,
                 keys,
@@ -172,7 +173,11 @@ impl Layers {
             _ => None,
         };
         self.with_keyspace(core, now, |keyspace, cx| {
-            if let Some(collector) = key.and_then(|key| cx.first_replica(cx.partition_of(key))) {
+            let collector = key.and_then(|key| match database_of(key) {
+                Some(database) if cx.view.bounds.contains_key(&database) => cx.evictor(database),
+                _ => cx.first_replica(cx.partition_of(key)),
+            });
+            if let Some(collector) = collector {
                 keyspace.delayed.mark(tag, collector);
             }
         });

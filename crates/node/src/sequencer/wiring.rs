@@ -223,6 +223,13 @@ impl Layers {
         });
     }
 
+    /// Has a batch committed, from which this replica learns whether it has a gap.
+    pub(crate) fn request_batch(&mut self, core: &mut Core, now: Now, database: u8) {
+        self.with_database(core, now, database, |database, cx| {
+            database.forwarder.submit_barrier(cx);
+        });
+    }
+
     /// Takes a peer's message about a sequencer.
     pub(crate) fn on_sequencer_message(
         &mut self,

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use mds_exec::Program;
 use mds_types::FeatureLevel;
 use mds_types::database::key_in;
+use mds_types::mutation::{Mutation, assert_noticed};
 
 use super::collections::knowing_all;
 use super::paxos::replicas;
@@ -220,6 +221,77 @@ fn an_evictor_that_has_missed_deletions_evicts_nothing_for_them() {
     trio.revive(first);
     stream(&mut trio, second, 1_000..1_500);
     trio.pass_ms(2_000);
+    assert_eq!(count_left(&mut trio, second, 0..1_500), 1_000);
+}
+
+/// A cluster in which a replica skips the batches that it has missed.
+fn leaving_gaps() -> Trio {
+    let mut trio = Trio::knowing(FeatureLevel::SHARED_READS);
+    trio.pass_ms(200);
+    trio
+}
+
+/// Keys that a cache loses although it never exceeds its limit. `first` misses the deletions and
+/// gets no hints, because `second` dies when it returns.
+fn lost_by_a_replica_with_a_gap() -> usize {
+    let mut trio = leaving_gaps();
+    let [first, second, third] = replicas(&mut trio, key(CACHE, 0));
+    small_pools(&mut trio, third);
+    stream(&mut trio, second, 0..1_000);
+    trio.kill(first);
+    run_on(&mut trio, second, "DEL", 500..1_000);
+    // The next sequencer may propose the last batch again.
+    stream(&mut trio, second, 400..500);
+    trio.kill(second);
+    trio.revive(first);
+    stream(&mut trio, third, 1_000..1_500);
+    trio.pass_ms(4_000);
+    let lost = 1_000 - count_left(&mut trio, third, 0..1_500);
+    if lost == 0 {
+        let size = trio
+            .node(first)
+            .core
+            .layers
+            .keyspace
+            .eviction
+            .bytes_of(CACHE);
+        assert_eq!(size, None, "a replica with a gap reports no size");
+        stream(&mut trio, third, 1_500..1_800);
+        trio.pass_ms(1_000);
+        assert_eq!(count_left(&mut trio, third, 0..1_800), 1_000);
+        assert_eq!(trio.node(third).core.stats().evicted_keys, 300);
+    }
+    lost
+}
+
+#[test]
+fn a_replica_with_a_gap_leaves_eviction_to_one_without() {
+    assert_noticed(Mutation::GapEvicts, lost_by_a_replica_with_a_gap);
+}
+
+#[test]
+fn a_replica_that_does_not_know_of_its_gap_yet_evicts_nothing() {
+    let mut trio = knowing_all();
+    let [first, second, third] = replicas(&mut trio, key(CACHE, 0));
+    stream(&mut trio, second, 0..1_000);
+    trio.kill(first);
+    run_on(&mut trio, second, "DEL", 500..1_000);
+    // The next sequencer may propose the last batch again.
+    stream(&mut trio, second, 400..500);
+    trio.kill(second);
+    trio.revive(first);
+    agree(&mut trio, Some(500 * SMALL_BYTES), Some(third));
+    trio.pass_ms(2_000);
+    assert_eq!(count_left(&mut trio, third, 0..1_000), 500);
+}
+
+#[test]
+fn a_cache_that_is_first_used_while_a_replica_is_away_keeps_its_limit() {
+    let mut trio = knowing_all();
+    let [first, second, _] = replicas(&mut trio, key(CACHE, 0));
+    trio.kill(first);
+    small_pools(&mut trio, second);
+    stream(&mut trio, second, 0..1_500);
     assert_eq!(count_left(&mut trio, second, 0..1_500), 1_000);
 }
 

@@ -83,6 +83,8 @@ struct Report {
     batch_bytes_max: Option<u64>,
     /// The members that are distant from it. This node's own are in its links.
     distances: Vec<Distance>,
+    /// The caches in which it has a gap, one bit for each database.
+    cache_gaps: u32,
 }
 
 impl Report {
@@ -93,6 +95,7 @@ impl Report {
             unreachable: pong.unreachable.iter().copied().map(NodeId).collect(),
             batch_bytes_max: pong.batch_bytes_max,
             distances: pong.distances.clone(),
+            cache_gaps: pong.cache_gaps,
         }
     }
 
@@ -111,6 +114,8 @@ pub struct Abilities {
     pub work: work::WorkMeter,
     /// The requests in flight whose Redis clients have chosen a timeout.
     own_timeouts: BTreeSet<u64>,
+    /// The caches in which this node has a gap, one bit for each database.
+    pub own_cache_gaps: u32,
 }
 
 impl Abilities {
@@ -252,8 +257,22 @@ impl Ranking<'_> {
     /// The first of the most able replicas, for a role in the background. Moving such a role costs
     /// a scan, so a short delay of a disk does not count.
     pub fn background_node(&self, replicas: &Replicas) -> Option<NodeId> {
+        self.background_node_among(replicas, |_| true)
+    }
+
+    /// As [`Ranking::background_node`], among the replicas that have no gap in a cache.
+    pub fn evictor(&self, database: u8, replicas: &Replicas) -> Option<NodeId> {
+        let gaps = |node| self.report(node).map_or(0, |report| report.cache_gaps);
+        self.background_node_among(replicas, |node| gaps(node) & (1 << database) == 0)
+    }
+
+    fn background_node_among(
+        &self,
+        replicas: &Replicas,
+        is_eligible: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
         let mut best = (Ability::Unreachable, None);
-        for &node in replicas.nodes() {
+        for &node in replicas.nodes().iter().filter(|node| is_eligible(**node)) {
             match self.judge(node, replicas, State::Slow) {
                 Ability::Able => return Some(node),
                 ability if ability < best.0 => best = (ability, Some(node)),

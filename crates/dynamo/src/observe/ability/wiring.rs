@@ -53,6 +53,7 @@ impl Core {
                 (true, Pace::Prompt) => State::Normal,
             },
             unreachable: unreachable.collect(),
+            cache_gaps: self.abilities.own_cache_gaps,
             ..Report::default()
         };
         let known = self.abilities.reports.get(&me);
@@ -67,6 +68,7 @@ impl Core {
     pub(crate) fn with_own_report(&self, mut pong: Pong) -> Pong {
         if let Some(report) = self.abilities.reports.get(&self.view.me) {
             pong.state = report.state as u32;
+            pong.cache_gaps = report.cache_gaps;
             pong.unreachable = report.unreachable.iter().map(|node| node.0).collect();
         }
         pong.batch_bytes_max = self.config.memory.batch_bytes_max().map(|it| it as u64);

@@ -68,8 +68,6 @@ pub(super) struct Cache {
     read: Option<(Purpose, PageRead)>,
     /// Records that were sampled, less [`SAMPLES`] for each key that was chosen.
     credit: u64,
-    /// The number of keys in the database, while this replica has missed batches.
-    keys_despite_gap: Option<u64>,
     /// The last flush. Older records count as deleted.
     flushed: Hlc,
     /// The greatest timestamp among the records that it has seen.
@@ -89,7 +87,6 @@ impl Cache {
             ranges: Ranges::new(before_keys(database)),
             read: None,
             credit: 0,
-            keys_despite_gap: None,
             flushed: Hlc(0),
             newest: Hlc(0),
             counted_ns: 0,
@@ -100,7 +97,7 @@ impl Cache {
     /// The size without the keys that have expired or are being evicted. `None` until the first
     /// count has ended.
     pub(super) fn bytes(&self) -> Option<u64> {
-        let bytes = self.size.bytes(self.keys_despite_gap)?;
+        let bytes = self.size.bytes()?;
         Some(bytes.saturating_sub(self.pool.leaving_bytes()))
     }
 
@@ -119,11 +116,6 @@ impl Cache {
     pub(super) fn limit_memory(&mut self, memory_max: usize) {
         self.pool.memory_max = memory_max;
         self.pool.trim(KEYS_PER_EVENT, &mut self.ranges);
-    }
-
-    /// `keys`: what the last batch says, if this replica has a gap.
-    pub(super) fn set_gap(&mut self, keys: Option<u64>) {
-        self.keys_despite_gap = keys;
     }
 
     /// Takes the timestamp of the last flush. If that is new, the cache starts over, abandons its

@@ -8,20 +8,14 @@ use crate::store_io::KeyInfo;
 
 #[derive(Clone, Copy, Default)]
 struct Sum {
-    keys: u64,
     bytes: u64,
 }
 
 impl Sum {
     fn replace(&mut self, old: Option<KeyInfo>, new: Option<KeyInfo>) {
-        if let Some(new) = new {
-            (self.keys, self.bytes) = (self.keys + 1, self.bytes + new.bytes);
-        }
-        // A count skips damaged records, so the sum may lack this one.
-        if let Some(old) = old {
-            self.keys = self.keys.saturating_sub(1);
-            self.bytes = self.bytes.saturating_sub(old.bytes);
-        }
+        let bytes = |info: Option<KeyInfo>| info.map_or(0, |info| info.bytes);
+        // A count skips damaged records, so the sum may lack the old one.
+        self.bytes = (self.bytes + bytes(new)).saturating_sub(bytes(old));
     }
 }
 
@@ -41,14 +35,8 @@ impl Size {
         }
     }
 
-    /// A replica that has missed batches passes the true number of `keys`. The size is then
-    /// extrapolated from the keys that it holds.
-    pub(super) fn bytes(&self, keys: Option<u64>) -> Option<u64> {
-        let total = self.total?;
-        let scaled = keys.and_then(|keys| {
-            (u128::from(total.bytes) * u128::from(keys)).checked_div(total.keys.into())
-        });
-        Some(scaled.map_or(total.bytes, |it| it.try_into().unwrap_or(u64::MAX)))
+    pub(super) fn bytes(&self) -> Option<u64> {
+        Some(self.total?.bytes)
     }
 
     pub(super) fn on_change(&mut self, key: &Bytes, old: Option<KeyInfo>, new: Option<KeyInfo>) {
