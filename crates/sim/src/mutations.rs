@@ -103,6 +103,14 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         Mutation::DamagedFrameSkipped | Mutation::SwapBeforeMark | Mutation::RefillCountsEarly => {
             Settings::default().damaging()
         }
+        Mutation::RollbackUnnoticed => Settings {
+            has_rollback: true,
+            ..Settings::resp().damaging()
+        },
+        Mutation::GapEvicts => Settings {
+            has_mixed_cache: true,
+            ..Settings::resp()
+        },
         // The two nodes that are kept apart are then the other replicas of every partition.
         Mutation::RefillFromOneSource => Settings {
             nodes: Some(3),

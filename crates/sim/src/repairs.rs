@@ -22,6 +22,7 @@ use mds_types::{Epoch, FeatureLevel, PartitionId, RingStage, RingUse, TopologyVe
 
 use crate::env::Env;
 use crate::faults::{Action, MILLISECOND_NS, SECOND_NS, Schedule};
+use crate::node::rollback::EarlierStore;
 use crate::oracle::quorums_are_held::Told;
 use crate::programs::witness;
 use crate::random::Random;
@@ -36,12 +37,17 @@ const REPAIR_NS_MAX: u64 = 90 * SECOND_NS;
 /// replaces the damaged node after all of it.
 const CHANGE_NS_MAX: u64 = 8 * SECOND_NS;
 const RESTART_NS: u64 = 100 * MILLISECOND_NS;
+const ROLLBACK_ATTEMPTS: u64 = 10;
 
 /// The damage of a run.
 #[derive(Default)]
 pub(crate) struct Repairs {
     /// Some node's disk may be damaged in this run.
     pub(crate) are_drawn: bool,
+    /// The damage is that a part of the store goes back in time.
+    pub(crate) is_rollback: bool,
+    /// The state to which it goes back.
+    pub(crate) earlier: Option<EarlierStore>,
     /// The machine whose disk was damaged.
     pub(crate) node: Option<usize>,
     pub(crate) is_salvaged: bool,
@@ -107,6 +113,18 @@ pub(crate) fn draw(schedule: &mut Schedule, random: &mut Random, nodes: usize, l
     }
 }
 
+/// Gives all attempts at damage to one node, and adds more. A rollback needs an early attempt that
+/// copies the store, and a later one after a flush.
+pub(crate) fn draw_rollback(schedule: &mut Schedule, lasts_ns: u64) {
+    let is_damage = |(_, action): &(u64, Action)| matches!(action, Action::Damage { .. });
+    let first = schedule.iter().find(|entry| is_damage(entry)).cloned();
+    schedule.retain(|entry| !is_damage(entry));
+    if let Some((_, damage)) = first {
+        let times = (1..ROLLBACK_ATTEMPTS).map(|step| step * lasts_ns / ROLLBACK_ATTEMPTS);
+        schedule.extend(times.map(|at_ns| (at_ns, damage.clone())));
+    }
+}
+
 impl World {
     pub(crate) fn damage(&mut self, node: usize, draw: u64, down_ns: u64) {
         let (machine, env) = (&mut self.machines[node], &mut self.env);
@@ -114,7 +132,8 @@ impl World {
         if env.repairs.node.is_some() || level < Some(FeatureLevel::SELF_REPAIR) {
             return;
         }
-        if let Some(random) = env.repairs.witness.take() {
+        let witness = env.repairs.witness.take();
+        if let Some(random) = witness.filter(|_| !env.repairs.is_rollback) {
             let damage = Action::Damage {
                 node,
                 draw,
@@ -122,7 +141,12 @@ impl World {
             };
             return witness::start(self, &random, node, damage);
         }
-        if let Some(name) = machine.damage(draw, env) {
+        let fault = if env.repairs.is_rollback {
+            machine.roll_back(draw, env)
+        } else {
+            machine.damage(draw, env)
+        };
+        if let Some(name) = fault {
             env.repairs.node = Some(node);
             env.counts.count(name);
             env.line(|| format!("node {}: {name}", node + 1));

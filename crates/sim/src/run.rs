@@ -111,6 +111,11 @@ pub struct Settings {
     pub regions: Option<RegionTrial>,
     /// A node's store is damaged for good. None: in a share of the runs that draw their faults.
     pub has_damage: Option<bool>,
+    /// The damage is that a part of the store goes back in time.
+    pub has_rollback: bool,
+    /// After the faults, Redis clients use a cache with values of mixed sizes while its replicas
+    /// leave and return.
+    pub has_mixed_cache: bool,
     /// Nodes assess the health of the cluster again and again, and that is checked.
     pub checks_health: bool,
     /// Clients take backups, and these are checked. Beside Redis clients there may be an import.
@@ -254,6 +259,8 @@ impl Default for Settings {
             regions: None,
             checks_health: false,
             has_damage: None,
+            has_rollback: false,
+            has_mixed_cache: false,
             backups: None,
             has_followers: false,
             recipe: None,
@@ -389,6 +396,7 @@ fn live(seed: u64, settings: &Settings) -> Report {
     let may_damage = is_drawn && is_short && votes && !rings.is_auto() && !settings.checks_health;
     let is_damaged = may_damage && random.part("damage", 0).below(DAMAGE_ONE_IN) == 0;
     world.env.repairs.are_drawn = settings.has_damage.unwrap_or(is_damaged);
+    world.env.repairs.is_rollback = settings.has_rollback;
     prepare_for_long_fault(&mut world, settings.long_fault);
     world.env.upgrade = match settings.trial {
         _ if let Some(features) = features => swarm::cluster::draw_upgrade(features, &random),
@@ -434,6 +442,9 @@ fn live(seed: u64, settings: &Settings) -> Report {
             true => redis::heal(&mut world, &random),
             false => heal(&mut world),
         }
+    }
+    if settings.has_mixed_cache && world.env.violations.is_empty() {
+        progress::check_mixed_cache(&mut world, &random);
     }
     let is_preset = features.is_none();
     if let Some(deployment) = deployment.filter(|_| is_preset && world.env.violations.is_empty()) {
@@ -597,6 +608,9 @@ pub(crate) fn draw_faults(
     drawn.extend(rings.draw_absence(&mut absence, world.founders, faults_ns));
     if world.env.repairs.are_drawn {
         crate::repairs::draw(&mut drawn, &mut damage, world.founders, faults_ns);
+    }
+    if world.env.repairs.is_rollback {
+        crate::repairs::draw_rollback(&mut drawn, faults_ns);
     }
     if let Some(layout) = &world.env.layout {
         layout.adapt(&mut drawn, &mut of_regions, faults_ns);

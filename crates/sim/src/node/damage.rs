@@ -257,9 +257,9 @@ impl Machine {
     }
 
     /// A copy of the directory and of what is in the engine.
-    fn copy(&mut self) -> Result<(FaultyDisk, MemoryEngine), String> {
+    pub(super) fn copy(&mut self) -> Result<(FaultyDisk, MemoryEngine), String> {
         let disk = FaultyDisk::new(self.random.bits());
-        copy_files(&self.disk, &disk).map_err(|error| error.to_string())?;
+        copy_files(&self.disk, &disk, |_| true).map_err(|error| error.to_string())?;
         let engine = MemoryEngine::new();
         let page = self.engine.scan(&[], &[0xff; 64], usize::MAX, usize::MAX);
         let page = page.map_err(|error| error.to_string())?;
@@ -268,6 +268,9 @@ impl Machine {
             .into_iter()
             .map(|(key, value)| (key, Some(value)));
         engine.ingest(&mut run).map_err(|error| error.to_string())?;
+        let mark = self.engine.mark().map_err(|error| error.to_string())?;
+        let marked = engine.set_mark(mark.unwrap_or_default());
+        marked.map_err(|error| error.to_string())?;
         Ok((disk, engine))
     }
 
@@ -307,8 +310,12 @@ impl Machine {
     }
 }
 
-fn copy_files(from: &FaultyDisk, to: &FaultyDisk) -> std::io::Result<()> {
-    for (path, _) in from.files() {
+pub(super) fn copy_files(
+    from: &FaultyDisk,
+    to: &FaultyDisk,
+    is_wanted: impl Fn(&str) -> bool,
+) -> std::io::Result<()> {
+    for (path, _) in from.files().into_iter().filter(|(path, _)| is_wanted(path)) {
         let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
         if !directory.is_empty() {
             to.create_dir(directory)?;

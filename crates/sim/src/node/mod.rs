@@ -17,6 +17,7 @@ mod heard;
 mod machines;
 mod outputs;
 mod report;
+pub(crate) mod rollback;
 mod salvage;
 mod store;
 mod words;
@@ -466,6 +467,11 @@ impl Process {
     /// The members that hold a partition in the present ring.
     pub(crate) fn replicas(&self, partition: PartitionId) -> Vec<NodeId> {
         self.data.core.rings.current().replicas(partition).to_vec()
+    }
+
+    /// Whether the node is the sequencer of a database.
+    pub(crate) fn is_sequencer_of(&self, database: u8) -> bool {
+        self.data.core.stats().sequenced_mask & (1 << database) != 0
     }
 
     /// Who the node is in its cluster.

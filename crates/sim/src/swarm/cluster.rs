@@ -66,7 +66,7 @@ fn draw_shape(features: Features, random: &mut Random) -> Shape {
         }
     } else if features.has(Feature::FewReplicas) {
         // A damaged store is refilled from another replica.
-        let least = 1 + u8::from(features.has(Feature::Damage));
+        let least = 1 + u8::from(features.has_repair());
         shape.founders = many.unwrap_or(2 + random.index(2));
         shape.replicas = random.between(least.into(), 2) as u8;
         let others = (least..=shape.founders.min(3) as u8).filter(|n| *n != shape.replicas);
@@ -108,7 +108,7 @@ pub(super) fn has_lone_copies(features: Features) -> bool {
 fn draw_layout(features: Features, random: &Random) -> Layout {
     let is_weak = features.has(Feature::WeakQuorums);
     let is_large = features.has(Feature::ManyNodes);
-    let loses_copy = features.has(Feature::LostDisk) || is_weak && features.has(Feature::Damage);
+    let loses_copy = features.has(Feature::LostDisk) || is_weak && features.has_repair();
     let needs_two_copies = is_large && loses_copy;
     let fits = |layout: &Layout| {
         (layout.nodes() > 3) == is_large

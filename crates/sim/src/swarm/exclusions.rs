@@ -17,7 +17,7 @@ const EXCLUSIONS: &[(Feature, &[Feature], &str)] = &[
     ),
     (
         OneNode,
-        &[Damage, LostDisk],
+        &[Damage, Rollback, LostDisk],
         "the only copy is lost, and the remedy is a new cluster from a backup",
     ),
     (
@@ -31,8 +31,13 @@ const EXCLUSIONS: &[(Feature, &[Feature], &str)] = &[
         "two lost copies may be all that an acknowledged write had",
     ),
     (
+        Rollback,
+        &[Damage, LostDisk],
+        "two lost copies may be all that an acknowledged write had",
+    ),
+    (
         AutoRing,
-        &[Damage],
+        &[Damage, Rollback],
         "a node that is removed for being away and a damaged one may be all that an acknowledged \
          write had",
     ),

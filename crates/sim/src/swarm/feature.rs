@@ -72,6 +72,9 @@ features! {
     Expiry: "expiry", 60, ["expired key collected"];
     /// A database has a size limit, and clients fill it.
     Cache: "cache", 30, ["cache filled and evicted"];
+    /// After the faults, a cache with values of mixed sizes is used while its replicas leave and
+    /// return.
+    MixedCache: "mixed-cache", 15, ["mixed cache checked"];
     /// Clients publish and subscribe.
     PubSub: "pubsub", 35, ["message received"];
     /// Clients take snapshots, and store backups.
@@ -105,7 +108,13 @@ features! {
     /// A data directory is wiped, or an old copy of it is started.
     LostDisk: "lost-disk", 20, ["directory wiped", "old copy restored", "clone started"];
     /// A store is damaged for good, and has to repair itself.
-    Damage: "damage", 20, ["store salvaged", "damaged node replaced"];
+    Damage: "damage", 20,
+        ["engine block damaged", "run file damaged", "ledger damaged", "WAL damaged"];
+    /// A part of a store goes back to an earlier state. The node has to notice that.
+    Rollback: "rolled-back-store", 20, [
+        "engine rolled back", "WAL rolled back", "ledger rolled back",
+        "all but the engine rolled back",
+    ];
     /// At the end, nodes or a region are destroyed, and `replace`, `remove` or `reform` runs.
     Recipes: "recipes", 15, ["node destroyed"];
 }
@@ -157,6 +166,11 @@ impl Features {
     /// Whether the set contains this feature.
     pub fn has(self, feature: Feature) -> bool {
         self.0 & feature.bit() != 0
+    }
+
+    /// Whether a store needs a repair, after damage or after a rollback.
+    pub(super) fn has_repair(self) -> bool {
+        self.has(Feature::Damage) || self.has(Feature::Rollback)
     }
 
     /// Its features, in the order of their declaration.

@@ -42,7 +42,7 @@ const PORTS: [Feature; 2] = [Feature::SinglePort, Feature::ClusterPort];
 /// How long the faults last, and how much longer for each feature whose steps take seconds.
 const FAULTS_NS: u64 = 5 * SECOND_NS;
 const SLOW_FEATURE_NS: u64 = 3 * SECOND_NS;
-const SLOW_FEATURES: [Feature; 2] = [Feature::Regions, Feature::Damage];
+const SLOW_FEATURES: [Feature; 3] = [Feature::Regions, Feature::Damage, Feature::Rollback];
 
 /// The clients that choose their quorums. In regions, four of them use only `local`.
 const WEAK_CLIENTS: usize = 3;
@@ -143,7 +143,9 @@ pub(crate) fn settings(features: Features, random: &Random, given: &Settings) ->
         long_fault: Some(LongFault::None),
         faults: Some(small_faults(features, random)),
         is_birth_hard: false,
-        has_damage: Some(features.has(Feature::Damage) && !cluster::has_lone_copies(features)),
+        has_damage: Some(features.has_repair() && !cluster::has_lone_copies(features)),
+        has_rollback: features.has(Feature::Rollback),
+        has_mixed_cache: features.has(Feature::MixedCache),
         backups: Some(features.has(Feature::Backups)),
         has_followers: features.has(Feature::Deltas),
         recipe: features.has(Feature::Recipes).then_some(Destroyed::Drawn),

@@ -13,7 +13,7 @@ use crate::faults::SECOND_NS;
 use crate::node::{ControlInput, Process};
 use crate::world::World;
 
-const WITHIN: &str = "a cache stays within its limit";
+pub(super) const WITHIN: &str = "a cache stays within its limit";
 const USED: &str = "a cache keeps as many keys as Redis does in its size";
 
 /// The database that is used as a cache.
@@ -41,22 +41,37 @@ pub(super) fn set_limit(world: &mut World, cache: Cache) {
         true => 0..DATABASE_COUNT,
         false => DATABASE..DATABASE + 1,
     };
-    let until_ns = world.env.now_ns + WAIT_NS_MAX;
     for database in databases {
-        let is_known = |process: &Process| process.view().bounds.contains_key(&database);
-        while world.env.violations.is_empty() && !world.processes().all(is_known) {
-            let ask = RingRequest::SetBound {
-                database,
-                bytes_max: Some(cache.bytes_max),
-            };
-            let request = RequestId(u128::MAX - u128::from(world.env.now_ns));
-            world.control(0, ControlInput::Admin(AdminRequest::Ring { request, ask }));
-            world.run(world.env.now_ns + SECOND_NS, |it| {
-                it.processes().all(is_known)
-            });
-            if world.env.now_ns >= until_ns {
-                world.violated_progress("a healthy cluster answers", "the limit is not set");
-            }
+        set_limit_of(world, database, cache.bytes_max);
+    }
+}
+
+/// Sets the limit of one database, and waits until all nodes know it.
+pub(super) fn set_limit_of(world: &mut World, database: u8, bytes_max: u64) {
+    let until_ns = world.env.now_ns + WAIT_NS_MAX;
+    let is_known = |process: &Process| {
+        let view = process.view();
+        // A node that has left the cluster learns nothing.
+        view.bounds.get(&database) == Some(&bytes_max) || !view.members.contains_key(&view.me)
+    };
+    let mut turn = 0;
+    while world.env.violations.is_empty() && !world.processes().all(is_known) {
+        let ask = RingRequest::SetBound {
+            database,
+            bytes_max: Some(bytes_max),
+        };
+        let request = RequestId(u128::MAX - u128::from(world.env.now_ns));
+        let node = turn % world.machines.len();
+        turn += 1;
+        world.control(
+            node,
+            ControlInput::Admin(AdminRequest::Ring { request, ask }),
+        );
+        world.run(world.env.now_ns + SECOND_NS, |it| {
+            it.processes().all(is_known)
+        });
+        if world.env.now_ns >= until_ns {
+            world.violated_progress("a healthy cluster answers", "the limit is not set");
         }
     }
 }

@@ -19,6 +19,7 @@
 
 mod cache;
 mod contents;
+mod mixed_cache;
 mod probes;
 pub(crate) mod pubsub;
 mod sessions;
@@ -33,6 +34,7 @@ use crate::random::Random;
 use crate::run::{bounded, health};
 use crate::world::World;
 pub(crate) use contents::flush_and_await_empty_stores;
+pub(crate) use mixed_cache::check_mixed_cache;
 use probes::Demand;
 pub(crate) use probes::{FIRST_CLIENT, Probes};
 pub(crate) use sessions::{Keyspace, Sessions};

@@ -107,6 +107,17 @@ fn defects(world: &World) -> Vec<Defect> {
     let ids = ids.chain(world.env.lost.iter().copied());
     let runs = |id: &NodeId| running.iter().any(|(_, it)| it.node_id() == *id);
     let mut found: Vec<Defect> = ids.filter(|id| !runs(id)).map(Defect::Down).collect();
+    for machine in world.machines.iter() {
+        let has_store = machine.process.as_ref().and_then(Process::ledger).is_some();
+        // A damaged store that does not open holds no partition.
+        if let Some(id) = machine.id
+            && world.env.is_damaged(machine.node)
+            && !has_store
+        {
+            let partitions = (0..world.config.partition_count).map(PartitionId);
+            found.extend(partitions.map(|partition| Defect::Lacks(id, partition)));
+        }
+    }
     let is_cut = |pair| world.env.network.is_cut(Traffic::Data, pair);
     let now_ns = world.env.now_ns;
     for &(machine, process) in &running {
@@ -193,6 +204,9 @@ impl Evident {
         }
         let sets = replica_sets(view, view.rings.stage.writes());
         for (partition, replicas, quorum) in sets.iter().filter(|set| set.1.contains(&node)) {
+            if self.has(Defect::Lacks(node, *partition)) {
+                continue;
+            }
             let holders = view.members.keys().filter(|it| view.rings.holds_data(**it));
             let mut coordinators = holders.filter(|it| stays(it));
             let lacks_quorum = |coordinator: &&NodeId| {
