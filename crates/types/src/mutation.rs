@@ -406,6 +406,10 @@ mutations! {
     RelayedAndSent,
     /// A round that resolves a write intent waits for the members that a ring change has excluded.
     RoundsAwaitExcluded,
+    /// A node that is not ready drops the rounds that would resolve its own write intents.
+    CleanupStepsAside,
+    /// The scrub tries a page again while the watermarks keep rising.
+    ScrubChasesWatermarks,
     /// Raft's voters are chosen without regard to regions.
     VotersIgnoreRegions,
     /// A region that was cut off closes its old epoch as soon as it learns of a later one.
@@ -498,6 +502,9 @@ impl Mutation {
                 | Mutation::BatchEpochFalls
                 | Mutation::BootIgnored
                 | Mutation::RivalsDuel
+                // `crates/node/src/tests/cleanup.rs` and `scrub.rs` have these.
+                | Mutation::CleanupStepsAside
+                | Mutation::ScrubChasesWatermarks
                 // `crates/node/src/tests/flushes.rs` has these.
                 | Mutation::FlushIgnored
                 | Mutation::PendingFlushIgnored

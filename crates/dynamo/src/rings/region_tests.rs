@@ -168,3 +168,15 @@ fn a_forced_new_cluster_reads_a_database_from_the_remaining_region() {
         assert_eq!(nodes.collect::<Vec<_>>(), [0, 0, 0]);
     }
 }
+
+#[test]
+fn a_round_meets_the_local_writes_that_an_excluded_replica_has_acknowledged() {
+    let (map, replicas) = seen_from("eu", "us=3,eu=3", Local);
+    let rings = Rings {
+        excluded: [NodeId(1)].into(),
+        ..Rings::clone(map.rings())
+    };
+    let map = RingMap::new(Arc::new(rings), "eu");
+    let heard = quorums_of(&replicas, map.local_read_needs(&replicas, "eu"));
+    assert!(always_meet(&heard, &quorums("eu", "us=3,eu=3", Local)));
+}

@@ -6,6 +6,8 @@
 //!
 //! **Invariant**: a command is given back only if none of its results was sent to an acceptor.
 
+use mds_types::planted;
+
 use super::round::{Phase, Round};
 use super::submission::{Queued, bytes_of};
 use super::table::Entry;
@@ -25,7 +27,7 @@ impl Round {
     /// A round without commands stays: no other replica may know of the intent that it resolves.
     pub(super) fn may_be_given_back(&self) -> bool {
         let is_maintenance = |queued: &Queued| queued.submission.caller.is_maintenance();
-        !self.commands.is_empty()
+        (!self.commands.is_empty() || planted!(CleanupStepsAside))
             && self.is_first_attempt()
             && !self.commands.iter().any(is_maintenance)
     }

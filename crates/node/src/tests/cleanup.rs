@@ -32,11 +32,13 @@ fn intents(trio: &mut Trio, node: u64) -> usize {
 
 #[test]
 fn a_replica_that_is_not_ready_resolves_the_intent_that_only_it_has() {
-    let (mut trio, [.., last]) = with_intent();
-    let now = trio.now;
-    trio.node(last).core.begin_leaving(now);
-    trio.pass_ms(5_000);
-    assert_eq!(intents(&mut trio, last), 0);
+    assert_noticed(Mutation::CleanupStepsAside, || {
+        let (mut trio, [.., last]) = with_intent();
+        let now = trio.now;
+        trio.node(last).core.begin_leaving(now);
+        trio.pass_ms(5_000);
+        intents(&mut trio, last)
+    });
 }
 
 #[test]

@@ -6,6 +6,7 @@ use mds_storage::engine::Engine as _;
 use mds_storage::keys::{Keyspace, engine_key};
 use mds_storage::store::Purpose;
 use mds_types::Record;
+use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::slot::partition_of;
 
 use super::trio::{Trio, put};
@@ -307,6 +308,13 @@ fn a_pass_that_began_while_all_clocks_were_ahead_takes_nothing_that_is_alive_aga
 
 #[test]
 fn a_lost_record_is_brought_back_although_epochs_are_as_short_as_round_trips() {
+    assert_noticed(
+        Mutation::ScrubChasesWatermarks,
+        records_still_lost_at_a_distance,
+    );
+}
+
+fn records_still_lost_at_a_distance() -> usize {
     let mut world = sites::Sites::three(sites::FARTHEST);
     let write = put("key", "v");
     world.trio.submit(1, write, RequestOptions::default());
@@ -325,8 +333,8 @@ fn a_lost_record_is_brought_back_although_epochs_are_as_short_as_round_trips() {
     assert_eq!(world.trio.record(3, "key"), None);
     world.trio.scrub_every_ms(1_000);
     pass_epochs(&mut world, 80);
-    assert_eq!(world.trio.scrubbed(3).rebuilt, 1);
     // The scrubs of all three nodes have delayed settling, and not stopped it.
     let settled = world.trio.settled();
     assert!(settled.iter().all(|epoch| epoch.0 > 60), "{settled:?}");
+    usize::from(world.trio.record(3, "key").is_none())
 }

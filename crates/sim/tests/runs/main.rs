@@ -11,6 +11,7 @@ mod health;
 mod long_faults;
 mod planted_bugs;
 mod plays;
+mod recipes;
 mod redis;
 mod regions;
 mod regressions;

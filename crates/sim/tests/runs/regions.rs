@@ -4,7 +4,7 @@ use mds_sim::batch::{cores, for_each_seed};
 use mds_sim::{Coverage, RegionTrial, Settings, run};
 
 /// Runs seeds that have to pass, and to reach all of these faults and states between them.
-fn check(settings: &Settings, seeds: &[u64], expected: &[&str]) {
+pub(crate) fn check(settings: &Settings, seeds: &[u64], expected: &[&str]) {
     let mut coverage = Coverage::default();
     let make = |place| run(seeds[place as usize], settings);
     for_each_seed(0..seeds.len() as u64, cores(), make, |report| {
@@ -46,6 +46,8 @@ fn a_region_that_is_cut_off_serves_local_requests() {
         "silent relay bypassed",
         "Raft's log delayed after a cut",
         "local request served",
+        "node restarted during a cut",
+        "old copy restored during a cut",
     ];
-    check(&settings, &[1, 3], &expected);
+    check(&settings, &[1, 3, 6], &expected);
 }

@@ -10,7 +10,7 @@
 //! 1. It only delays settling, as a slow replica would. The others need not know of it.
 //! 2. It concerns one partition, and ends with its page or after [`STANDSTILL_NS_MAX`].
 
-use mds_types::{Epoch, PartitionId};
+use mds_types::{Epoch, PartitionId, planted};
 
 use crate::anti_entropy::AntiEntropy;
 use crate::sync_io::{Compared, RootOf};
@@ -29,6 +29,7 @@ pub(super) struct Standstill {
 impl AntiEntropy {
     /// A try to compare a page has failed. Further tries keep the epoch of the first.
     pub(super) fn begin_standstill(&mut self, now_ns: u64, partition: PartitionId) {
+        planted!(ScrubChasesWatermarks => return);
         if let Some(ledger) = &self.ledger {
             self.scrub.standstill.get_or_insert(Standstill {
                 partition,
