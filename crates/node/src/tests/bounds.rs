@@ -239,22 +239,17 @@ fn lost_by_a_replica_with_a_gap() -> usize {
     small_pools(&mut trio, third);
     stream(&mut trio, second, 0..1_000);
     trio.kill(first);
-    run_on(&mut trio, second, "DEL", 500..1_000);
+    run_on(&mut trio, second, "DEL", 500..900);
     // The next sequencer may propose the last batch again.
-    stream(&mut trio, second, 400..500);
-    trio.kill(second);
+    run_on(&mut trio, second, "DEL", 900..1_000);
     trio.revive(first);
+    trio.kill(second);
     stream(&mut trio, third, 1_000..1_500);
     trio.pass_ms(4_000);
     let lost = 1_000 - count_left(&mut trio, third, 0..1_500);
     if lost == 0 {
-        let size = trio
-            .node(first)
-            .core
-            .layers
-            .keyspace
-            .eviction
-            .bytes_of(CACHE);
+        let eviction = &trio.node(first).core.layers.keyspace.eviction;
+        let size = eviction.bytes_of(CACHE);
         assert_eq!(size, None, "a replica with a gap reports no size");
         stream(&mut trio, third, 1_500..1_800);
         trio.pass_ms(1_000);
@@ -275,11 +270,11 @@ fn a_replica_that_does_not_know_of_its_gap_yet_evicts_nothing() {
     let [first, second, third] = replicas(&mut trio, key(CACHE, 0));
     stream(&mut trio, second, 0..1_000);
     trio.kill(first);
-    run_on(&mut trio, second, "DEL", 500..1_000);
+    run_on(&mut trio, second, "DEL", 500..900);
     // The next sequencer may propose the last batch again.
-    stream(&mut trio, second, 400..500);
-    trio.kill(second);
+    run_on(&mut trio, second, "DEL", 900..1_000);
     trio.revive(first);
+    trio.kill(second);
     agree(&mut trio, Some(500 * SMALL_BYTES), Some(third));
     trio.pass_ms(2_000);
     assert_eq!(count_left(&mut trio, third, 0..1_000), 500);

@@ -3,7 +3,7 @@
 //! A replica that has missed batches lacks writes and deletions, so its size can be wrong by any
 //! amount. One that has been away does not even know of its gap until it gets the next batch.
 
-use mds_protocol::sequence::{Acceptor, BatchId};
+use mds_protocol::sequence::Acceptor;
 use mds_types::{Epoch, planted};
 
 /// Whether a replica with this watermark lacks records of the batches that it knows of.
@@ -17,23 +17,25 @@ pub(super) fn has_missed_batches(acceptor: &Acceptor, settled: Epoch) -> bool {
     !(acceptor.is_complete(settled) || is_unused || is_common || planted!(GapEvicts))
 }
 
-/// A replica knows whether it has a gap only once it has accepted a batch since it was last out of
-/// touch.
+/// A replica knows whether it has a gap only once it has merged a batch that is newer than all that
+/// it had when it was last out of touch. A pending batch proves nothing: it may be of a sequencer
+/// that has been replaced, such as the replica's own.
 #[derive(Default)]
 pub(super) struct Freshness {
-    /// Its last batch at that time.
-    stale: Option<BatchId>,
+    /// The number of its last batch at that time.
+    stale: Option<u64>,
 }
 
 impl Freshness {
     /// The replica may have missed batches after its last one.
     pub(super) fn doubt(&mut self, acceptor: &Acceptor) {
-        self.stale = Some(acceptor.last().id());
+        self.stale = Some(acceptor.last().id().number);
     }
 
     /// The caller has checked this state of the acceptor for a gap.
     pub(super) fn observe(&mut self, acceptor: &Acceptor) {
-        self.stale.take_if(|stale| *stale != acceptor.last().id());
+        self.stale
+            .take_if(|stale| *stale < acceptor.applied().number);
     }
 
     pub(super) fn is_proven(&self) -> bool {
