@@ -59,6 +59,11 @@ pub(crate) struct PubSub {
     paused_until_ns: u64,
 }
 
+/// Whether the cluster has acknowledged this start of the node.
+fn is_admitted(view: &ClusterView) -> bool {
+    matches!(view.standing, MemberState::Active | MemberState::Waiting)
+}
+
 impl PubSub {
     pub(super) fn new(held_bytes_max: usize) -> PubSub {
         PubSub {
@@ -76,8 +81,7 @@ impl PubSub {
     ) {
         let peers: Vec<NodeId> = links.connected().collect();
         if view.level < FeatureLevel::NUMBERED_MESSAGES {
-            let is_admitted = matches!(view.standing, MemberState::Active | MemberState::Waiting);
-            if is_admitted || planted!(EarlyMessagesUncounted) {
+            if is_admitted(view) || planted!(EarlyMessagesUncounted) {
                 self.inbox.released.push(message.clone());
             } else {
                 // The cluster's level may be higher than this node knows. The message is counted,
@@ -86,6 +90,10 @@ impl PubSub {
                 self.published_ns = now_ns;
                 let own = (view.me, self.position(view));
                 self.inbox.receive(own, Vec::new(), message.clone());
+                // A new node knows no level at all, and its messages must not precede that gap.
+                if !view.members.contains_key(&view.me) {
+                    return;
+                }
             }
             let message = Message::Publish(message);
             for peer in peers {
@@ -237,7 +245,11 @@ impl PubSub {
         driver: &mut impl Driver,
     ) {
         self.started_ns.get_or_insert(now_ns);
-        self.resume_peers(now_ns, view, links);
+        // A copy of a directory may have a higher start number than the original. The others would
+        // take all later messages of the original for old ones.
+        if is_admitted(view) || self.number > 0 {
+            self.resume_peers(now_ns, view, links);
+        }
         if std::mem::take(&mut self.inbox.has_gap) && !planted!(LostMessagesUnreported) {
             driver.report_lost_messages();
         }

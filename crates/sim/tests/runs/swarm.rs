@@ -39,3 +39,18 @@ fn each_feature_shows_in_the_counters_of_a_run() {
         assert!((1..=8).any(has_occurred), "{feature}");
     }
 }
+
+/// In regions, a copy of a directory runs for seconds before it is refused. It announced its
+/// higher start number, and the other nodes dropped all later messages of the original.
+#[test]
+fn a_refused_copy_hides_no_message_of_its_original() {
+    use Feature::{LostDisk, ManyNodes, PubSub, Regions, SinglePort};
+    let swarm = Swarm::only(&[SinglePort, PubSub, LostDisk, Regions, ManyNodes]);
+    let mut has_met_copy = false;
+    for seed in 1..=3 {
+        let report = run(seed, &Settings::of_swarm(swarm));
+        assert_eq!(report.violations, [], "seed {seed}");
+        has_met_copy |= report.faults.0.contains_key("clone started");
+    }
+    assert!(has_met_copy);
+}

@@ -36,6 +36,8 @@ pub(super) enum Defect {
     DiskLow(NodeId),
     /// A read of the node's store has met damage, and no salvage has removed it.
     Damaged(NodeId),
+    /// The node was down for a part of an assessment, and may have reported that.
+    Interrupted(NodeId),
 }
 
 impl Defect {
@@ -43,7 +45,7 @@ impl Defect {
     /// store knows what it holds; links and clocks are probed once a second.
     fn notice_ns(self) -> u64 {
         match self {
-            Defect::Down(_) | Defect::Lacks(..) => 0,
+            Defect::Down(_) | Defect::Interrupted(_) | Defect::Lacks(..) => 0,
             Defect::Cut(..) => 3 * SECOND_NS,
             Defect::ClocksApart(..) | Defect::Stuck(_) => 5 * SECOND_NS,
             Defect::DiskLow(_) | Defect::Damaged(_) => 2 * SECOND_NS,
@@ -56,6 +58,8 @@ impl Defect {
 pub(super) struct Truth {
     since_ns: BTreeMap<Defect, u64>,
     next_observation_ns: u64,
+    /// Until when each node may have been down.
+    down_until_ns: BTreeMap<NodeId, u64>,
 }
 
 impl Truth {
@@ -73,6 +77,11 @@ impl Truth {
 
     pub(super) fn observe_now(&mut self, world: &World) {
         self.next_observation_ns = world.env.now_ns + OBSERVE_EVERY_NS;
+        for defect in self.since_ns.keys() {
+            if let Defect::Down(node) = defect {
+                self.down_until_ns.insert(*node, world.env.now_ns);
+            }
+        }
         let mut defects = defects(world);
         defects.sort_unstable();
         defects.dedup();
@@ -87,7 +96,11 @@ impl Truth {
         let defects = self.since_ns.iter();
         let evident =
             defects.filter(|(defect, since_ns)| *since_ns + defect.notice_ns() < began_ns);
-        Evident(evident.map(|(defect, _)| *defect).collect())
+        let nodes = self.down_until_ns.iter();
+        let interrupted = nodes.filter(|(_, until_ns)| **until_ns >= began_ns);
+        let interrupted = interrupted.map(|(node, _)| Defect::Interrupted(*node));
+        let evident = evident.map(|(defect, _)| *defect);
+        Evident(evident.chain(interrupted).collect())
     }
 }
 
@@ -184,6 +197,7 @@ impl Evident {
         self.0.iter().copied().find(|defect| match *defect {
             Defect::Down(node) | Defect::Stuck(node) | Defect::DiskLow(node) => holds(node),
             Defect::Damaged(node) => holds(node),
+            Defect::Interrupted(_) => false,
             Defect::Cut(one, other) | Defect::ClocksApart(one, other) => holds(one) && holds(other),
             Defect::Lacks(node, partition) => is_read_at(node, partition),
         })
@@ -198,8 +212,8 @@ impl Evident {
         {
             return Some("Raft would have no majority".to_owned());
         }
-        if self.has(Defect::Down(node)) {
-            // It is in no quorum now, so its restart costs none.
+        if self.has(Defect::Interrupted(node)) {
+            // It was in no quorum when it reported, so its restart would have cost none.
             return None;
         }
         let sets = replica_sets(view, view.rings.stage.writes());
