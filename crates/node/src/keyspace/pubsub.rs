@@ -211,6 +211,7 @@ impl PubSub {
         self.in_sync.remove(&peer);
         self.to_resync.push(peer);
         self.to_resume.insert(peer);
+        self.inbox.await_position(peer);
     }
 
     /// A node has left the cluster, and its subscribers with it.

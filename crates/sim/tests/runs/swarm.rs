@@ -54,3 +54,20 @@ fn a_refused_copy_hides_no_message_of_its_original() {
     }
     assert!(has_met_copy);
 }
+
+/// The first packet from the publisher's node was late. A script's message from a third node was
+/// delivered before the messages that it had to follow.
+#[test]
+fn a_script_does_not_overtake_the_first_messages_of_a_link() {
+    use Feature::{ClusterPort, FewReplicas, PacketFaults, PubSub, SinglePort, UnequalLimits};
+    let features = [
+        FewReplicas,
+        UnequalLimits,
+        SinglePort,
+        ClusterPort,
+        PubSub,
+        PacketFaults,
+    ];
+    let report = run(2034, &Settings::of_swarm(Swarm::only(&features)));
+    assert_eq!(report.violations, []);
+}

@@ -74,8 +74,14 @@ impl Inbox {
         }
     }
 
-    /// A message exists. The first position that is heard of a node may be older than this
-    /// process, so nothing is awaited for it.
+    /// A node is connected, and will say where its messages continue. Its messages may be on their
+    /// way, so those that have to follow them wait.
+    pub(super) fn await_position(&mut self, node: NodeId) {
+        self.sources.entry(node).or_default();
+    }
+
+    /// A message exists. The first position that is heard of an unconnected node may be older than
+    /// this process, so nothing is awaited for it.
     pub(super) fn expect(&mut self, node: NodeId, position: Position) {
         let source = self.sources.entry(node).or_insert_with(|| Source {
             received: position,
