@@ -16,6 +16,7 @@
 //! 5. Equal inputs give equal results: nothing here reads a clock or remembers an earlier call.
 
 mod cluster;
+mod databases;
 mod findings;
 mod health;
 mod layout;
@@ -32,6 +33,7 @@ use std::collections::BTreeMap;
 use mds_cluster::ClusterView;
 use mds_types::NodeId;
 
+pub use databases::{DatabaseOutlook, DatabaseReport, database_names, databases_after_loss};
 pub use health::{
     Advice, DataLoss, Finding, Health, Level, NodeHealth, NodeState, Operation, Partitions,
     RegionHealth, RegionLag, RegionLoss, Restart, RestartAnswer,

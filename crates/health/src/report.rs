@@ -6,6 +6,8 @@ use std::sync::Arc;
 use mds_types::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::databases::DatabaseReport;
+
 /// The result of asking one node for its report.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
@@ -58,6 +60,18 @@ pub struct Report {
     pub partitions_to_copy: u64,
     /// Databases of which it has missed batches that are not verified yet.
     pub gaps: u64,
+    /// Databases in which it is catching up in order.
+    #[serde(default)]
+    pub lagging: u64,
+    /// The longest time by which one of them is behind its sequencer, milliseconds.
+    #[serde(default)]
+    pub database_lag_ms: u64,
+    /// What it holds of each database that it has anything of.
+    #[serde(default)]
+    pub databases: Vec<DatabaseReport>,
+    /// It cannot tell that: it runs an older version, or its store is not open.
+    #[serde(default)]
+    pub omits_databases: bool,
     /// Epochs that are closed and not verified there.
     pub lag_epochs: u64,
     /// How long the oldest of these epochs has been closed, at least, milliseconds.

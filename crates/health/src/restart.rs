@@ -93,7 +93,7 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
                 true,
                 format!("{label} is copying partitions"),
             );
-        } else if node.holds_data && (node.missed_writes > 0 || report.gaps > 0) {
+        } else if node.holds_data && (node.missed_writes > 0 || report.gaps + report.lagging > 0) {
             add(Some(node.id), true, format!("{label} is catching up"));
         }
         if report.ring_version != version {

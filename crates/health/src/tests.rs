@@ -264,6 +264,40 @@ fn a_replica_with_a_gap_is_not_well_and_only_it_may_be_restarted() {
 }
 
 #[test]
+fn a_lagging_replica_shows_its_lag_and_delays_the_restarts_of_others() {
+    let scene = Scene::three().says(2, |report| {
+        report.lagging = 1;
+        report.database_lag_ms = 4_200;
+    });
+    let summary = "node-2 is 4.2 s behind; wait before you stop another node";
+    assert_eq!(scene.summary(), summary);
+    assert_eq!(scene.restarts(), [Later, Yes, Later]);
+}
+
+#[test]
+fn the_databases_that_would_be_inconsistent_are_named() {
+    let skipped = |report: &mut Report| {
+        let replica = |database| DatabaseReport {
+            database,
+            consistent: database == 1,
+            ..DatabaseReport::default()
+        };
+        report.gaps = 2;
+        report.databases = [0, 1, 5].map(replica).into();
+    };
+    let running = Scene::three().says(1, skipped).health();
+    assert!(
+        running.findings[0]
+            .why
+            .ends_with("databases 0 and 5 would be inconsistent.")
+    );
+    let title = "Databases 0 and 5 may be inconsistent without the nodes that are down.";
+    let is_named = |scene: Scene| scene.health().findings.iter().any(|one| one.title == title);
+    assert!(is_named(Scene::three().says(1, skipped).down(&[2, 3])));
+    assert!(!is_named(Scene::three().says(1, skipped).down(&[2])));
+}
+
+#[test]
 fn a_slow_disk_delays_the_restarts_of_others_and_a_stalled_one_forbids_them() {
     let slow = Scene::three().troubled(2, "disk_slow", true, "syncs take long");
     assert_eq!(slow.summary(), "node-2 has a slow disk; syncs take long");

@@ -132,6 +132,9 @@ impl Node {
             layers.sequencers.on_ledger(ledger.clone());
         }
         layers.on_sequenced(core, now, std::mem::take(&mut done.sequenced));
+        layers
+            .sequencers
+            .on_lagging(std::mem::take(&mut done.lagging));
         core.on_merges_done(layers, now, &mut done);
         let cleanup = &mut layers.proposer.cleanup;
         cleanup.on_blocked(now, std::mem::take(&mut done.kept_out));
@@ -273,6 +276,9 @@ impl Node {
             sequenced_databases: layers.sequencers.leading().count_ones().into(),
             sequenced_mask: layers.sequencers.leading(),
             sequencer_gaps: layers.sequencers.gaps() as u64,
+            sequencer_lagging: layers.sequencers.lags_ms().count() as u64,
+            sequencer_lag_ms: layers.sequencers.lags_ms().max().unwrap_or(0),
+            sequencer_backlog_bytes: layers.sequencers.backlog_bytes() as u64,
             gc_delayed_replies: layers.keyspace.delayed.count(),
             ..core.stats()
         }

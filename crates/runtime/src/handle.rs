@@ -317,6 +317,11 @@ impl NodeHandle {
         self.reader.get().map(StoreReader::ledger)
     }
 
+    /// What this replica holds of the databases; none until the store is open.
+    pub fn databases(&self) -> Option<Vec<mds_storage::store::DatabaseState>> {
+        self.reader.get().map(StoreReader::databases)
+    }
+
     /// The files of the epoch index, by epoch; none until the store is open.
     pub fn runs(&self) -> Vec<RunInfo> {
         self.reader.get().map(StoreReader::runs).unwrap_or_default()

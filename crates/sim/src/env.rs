@@ -109,6 +109,8 @@ pub(crate) struct Env {
     pub(crate) scrubs: bool,
     /// Run files that a node keeps, if that is few. It then has little room for hints too.
     pub(crate) run_files_max: Option<usize>,
+    /// Replicas keep only a few batches for each other, so a lagging one usually gets a gap.
+    pub(crate) has_small_backlogs: bool,
     /// When each machine last acknowledged a client's write, nanoseconds.
     pub(crate) acknowledged_at_ns: BTreeMap<usize, u64>,
     /// Nodes know votes, and clients count.

@@ -96,6 +96,8 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::PipelinedWritesRace
         | Mutation::PipelinedReadsRace
         | Mutation::GapIgnored
+        | Mutation::EarlyRecordMerged
+        | Mutation::GapCountsAsConsistent
         | Mutation::PendingFlagIgnored
         | Mutation::ResentRunsAgain
         | Mutation::WeakWritePassesSequencer

@@ -44,6 +44,7 @@ mod listing;
 mod manifest;
 mod many;
 mod options;
+mod order;
 mod pin;
 mod reader;
 mod recover;
@@ -98,6 +99,7 @@ pub use self::options::{
     LOG_RESERVE_BYTES, RUN_BYTES_MAX, RUN_FILES_MAX, SEARCH_ROWS_MAX, SEGMENT_BYTES_MAX,
     StoreOptions, WIPE_KEYS_MAX,
 };
+pub use self::order::DatabaseState;
 pub use self::pin::{PageLimit, Pin, PinnedPage, Since};
 pub use self::reader::{Lookup, StoreReader};
 pub use self::replaced::Previous;
@@ -160,6 +162,8 @@ pub enum Merged {
     Promised,
     /// Refused: what it has to be compared with cannot be read. Nothing was done.
     Unreadable,
+    /// Refused: a copy from a batch that this replica has still to get. Nothing was done.
+    Early,
 }
 
 impl Merged {
@@ -343,9 +347,13 @@ impl Store {
                 // What was in the active table is in an older one now, and that makes a difference.
                 judged = self.judge(merges.clone(), joints)?;
             }
-            for (purpose, record) in merges.clone() {
-                if purpose != Purpose::Batch && database_of(&record.key).is_some() {
+            for ((purpose, record), outcome) in merges.clone().zip(&judged.outcomes) {
+                if purpose != Purpose::Batch
+                    && database_of(&record.key).is_some()
+                    && *outcome != Merged::Early
+                {
                     self.unbatched_max = self.unbatched_max.map(|it| it.max(record.version));
+                    self.note_unbatched(record);
                 }
             }
             self.commit_joint(&judged.accepted, &judged.joints)?;
@@ -755,6 +763,7 @@ struct Tables {
     intents: Intents,
     /// What this replica has promised and accepted of each database's sequence.
     acceptors: Acceptors,
+    order: order::Order,
 }
 
 impl Tables {

@@ -135,6 +135,9 @@ impl FeatureLevel {
     /// Replicas are placed by region, and one replica of a distant region relays a write.
     pub const REGIONS: FeatureLevel = FeatureLevel(13);
 
+    /// A replica that has missed batches of a database fetches them, and merges them in order.
+    pub const ORDERED_CATCH_UP: FeatureLevel = FeatureLevel(14);
+
     /// The version of a plain write differs from that of a Paxos result in its counter.
     pub const MARKED_WRITES: FeatureLevel = FeatureLevel(14);
 

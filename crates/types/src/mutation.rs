@@ -294,6 +294,10 @@ mutations! {
     OneStampPerBatch,
     /// A wiped replica still counts as complete.
     WipeLeavesNoGap,
+    /// Hints and repairs bring a replica the records of batches that it has not accepted.
+    EarlyRecordMerged,
+    /// A replica with a gap reports its database as consistent.
+    GapCountsAsConsistent,
     /// The first batch does not rewrite the keys that have a write intent.
     IntentsNotRewritten,
     /// A connection to a database orders only its commands on one key.
@@ -502,6 +506,9 @@ impl Mutation {
                 | Mutation::BatchEpochFalls
                 | Mutation::BootIgnored
                 | Mutation::RivalsDuel
+                // `crates/node/src/tests/catch_up.rs` has these.
+                | Mutation::EarlyRecordMerged
+                | Mutation::GapCountsAsConsistent
                 // `crates/node/src/tests/cleanup.rs` and `scrub.rs` have these.
                 | Mutation::CleanupStepsAside
                 | Mutation::ScrubChasesWatermarks

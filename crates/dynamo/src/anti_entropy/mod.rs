@@ -130,6 +130,9 @@ pub struct AntiEntropy {
     /// The pairs among them and under repair: of one pair only one difference is looked at at a
     /// time, or the same records would come from several members.
     queued: BTreeSet<(PartitionId, Epoch)>,
+    /// Partitions that are not compared, because a database in them is catching up in order. The
+    /// store would refuse the records that a repair fetches.
+    pub catching_up: BTreeSet<PartitionId>,
     repairs: usize,
     /// Repairs that rest, and go on in this order.
     resting: VecDeque<u64>,

@@ -92,6 +92,9 @@ impl AntiEntropy {
             if entry.state != PartitionState::Held || ledger.lacks_rows(partition) {
                 continue;
             }
+            if self.catching_up.contains(&partition) {
+                continue;
+            }
             let pending = progress.pending(entry.settled, ledger.closed).into_iter();
             let pending = pending.filter(|epoch| progress.can_advance(*epoch, can_ask));
             items.extend(pending.map(|epoch| (partition, epoch)));

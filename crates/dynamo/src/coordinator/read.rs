@@ -727,7 +727,11 @@ impl Core {
                             op.passes_future_over = true;
                             return self.read_again(hooks, now, id, first);
                         }
-                        return self.end_read(hooks, now, id, Err(unavailable(short)));
+                        // A replica that lags in a database takes no write-back of later batches.
+                        if !self.leave_to_sequencer(hooks, now, id, false) {
+                            self.end_read(hooks, now, id, Err(unavailable(short)));
+                        }
+                        return;
                     }
                 },
             }

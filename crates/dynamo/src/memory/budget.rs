@@ -64,6 +64,9 @@ pub struct Budget {
     pub large_writes: usize,
     /// Unsent data on one connection to another node.
     pub link: usize,
+    /// The batches of all databases that are kept for lagging replicas, or until this replica has
+    /// caught up. They are dropped when memory gets short.
+    pub batch_backlog: usize,
     /// Records that wait for the store thread.
     pub store_queue: usize,
     /// Hints that wait for the store thread.
@@ -117,6 +120,8 @@ impl Budget {
             element: share(16, ELEMENT_BYTES_MAX + 8 * MIB).max(16 * MIB) - 8 * MIB,
             large_writes: share(32, 64 * MIB),
             link: share(16, LINK_BACKLOG_BYTES_MAX),
+            // 256 MiB of batches, and their entries.
+            batch_backlog: share(6, 320 * MIB),
             store_queue: share(8, 128 * MIB),
             hint_queue: share(32, HINT_BACKLOG_BYTES_MAX),
             disk_reads: share(32, usize::MAX),

@@ -85,6 +85,12 @@ pub struct CoreStats {
     pub sequenced_mask: u16,
     /// Databases of which this replica has missed batches that are not verified yet.
     pub sequencer_gaps: u64,
+    /// Databases in which this replica is catching up in order.
+    pub sequencer_lagging: u64,
+    /// The longest time by which one of them is behind its sequencer, milliseconds.
+    pub sequencer_lag_ms: u64,
+    /// The memory of the batches that it keeps for lagging replicas, itself included.
+    pub sequencer_backlog_bytes: u64,
     /// Times that this node has become the sequencer of a database.
     pub sequencer_takeovers: u64,
     /// Batches that it has committed as a sequencer.

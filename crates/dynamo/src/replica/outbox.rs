@@ -13,7 +13,7 @@ use mds_types::{Epoch, NodeId, Record, Version};
 
 use crate::memory::Budget;
 use crate::store_io::{
-    EndedRound, LedgerOrder, ReadQuery, SequenceOp, SequenceStep, StoreBatch, StoreDone, Ticket,
+    EndedRound, LedgerOrder, ReadQuery, SequenceOp, StoreBatch, StoreDone, Ticket,
 };
 
 /// Merges handed to the store and not answered yet, at most; further ones are refused.
@@ -80,7 +80,7 @@ impl Outbox {
     pub fn sequence(&mut self, op: SequenceOp) {
         self.merges_unanswered += 1;
         self.merge_bytes_unanswered += op.ticket.bytes;
-        if let SequenceStep::Accept(.., batch) = &op.step {
+        if let Some(batch) = op.step.batch() {
             self.latest_epoch = self.latest_epoch.max(batch.header().epoch);
         }
         self.batch.sequences.push(op);

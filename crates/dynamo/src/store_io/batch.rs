@@ -1,6 +1,6 @@
 //! What the core hands to the owner of the store, and what comes back.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -72,6 +72,8 @@ pub struct StoreBatch {
     pub asks_for_left_over: bool,
     /// There are rounds, and everything that was ever stored here lies at or below this stamp.
     pub rounds_above: Option<Hlc>,
+    /// Databases are written only through sequencers from now on.
+    pub expects_batches: bool,
     /// A clock mark to make durable.
     pub mark: Option<Hlc>,
     /// Writes to keep for replicas that missed them.
@@ -109,6 +111,7 @@ impl StoreBatch {
             && self.ended_since.is_empty()
             && !self.asks_for_left_over
             && self.rounds_above.is_none()
+            && !self.expects_batches
             && self.mark.is_none()
             && self.hints.is_empty()
             && self.hint_reads.is_empty()
@@ -160,6 +163,7 @@ impl StoreBatch {
         self.sequences.append(&mut later.sequences);
         self.asks_for_left_over |= later.asks_for_left_over;
         self.rounds_above = self.rounds_above.or(later.rounds_above);
+        self.expects_batches |= later.expects_batches;
         self.mark = later.mark.max(self.mark);
         self.hints.append(&mut later.hints);
         self.hint_reads.append(&mut later.hint_reads);
@@ -226,6 +230,8 @@ pub struct StoreDone {
     pub are_promises_crowded: bool,
     /// Keys of records that other replicas have, and that a promise keeps out here.
     pub kept_out: Vec<Bytes>,
+    /// The databases that were sent records of batches which this replica has still to get.
+    pub lagging: BTreeSet<u8>,
     /// What the merged records mean for garbage collection, in the order of their merges.
     pub candidates: Vec<Candidate>,
     /// How they have changed the keys of watched databases, in the same order.

@@ -40,6 +40,7 @@ use mds_storage::store::{
     Acceptors, Ledger, Merged, PartitionLedger, PartitionState, Prepare, PrepareReply, Previous,
     Purpose, Store, StoreError, StoreReader, WipeProgress,
 };
+use mds_types::database::database_of;
 use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
 pub use batch::{EndedRound, Merge, MergeResult, ReplyTo, StoreBatch, StoreDone, Ticket};
@@ -231,6 +232,9 @@ impl StoreIo {
         {
             // The next start knows less of what was here; this one knows all.
             tracing::warn!(%error, "cannot record in the WAL that Paxos is enabled");
+        }
+        if std::mem::take(&mut group.expects_batches) {
+            self.store.expect_batches();
         }
         let batched = group
             .sequences
@@ -458,7 +462,7 @@ impl StoreIo {
         let refusal = merged.iter().find_map(|merged| match merged {
             Merged::EpochClosed => Some(MergeResult::EpochClosed),
             Merged::Settled => Some(MergeResult::Settled),
-            Merged::NotHere | Merged::Unreadable => Some(MergeResult::Refused),
+            Merged::NotHere | Merged::Unreadable | Merged::Early => Some(MergeResult::Refused),
             _ => None,
         });
         let records = || merges.iter().map(|(_, record)| record);
@@ -506,6 +510,9 @@ impl StoreIo {
         match result {
             Ok(merged) => {
                 let outcomes = merges.iter().zip(&merged);
+                let early = (outcomes.clone()).filter(|(_, merged)| **merged == Merged::Early);
+                done.lagging
+                    .extend(early.filter_map(|((_, record), _)| database_of(&record.key)));
                 let applied = outcomes.filter(|(_, merged)| **merged == Merged::Applied);
                 for (((purpose, new), _), old) in applied.zip(self.store.take_replaced()) {
                     (self.inspector).on_merge(done, self.cache_watch, *purpose, old, new);
@@ -535,7 +542,9 @@ impl StoreIo {
                         Merged::EpochClosed => MergeResult::EpochClosed,
                         Merged::Settled => MergeResult::Settled,
                         Merged::Unreadable if *purpose == Purpose::Hint => MergeResult::Unreadable,
-                        Merged::NotHere | Merged::Unreadable => MergeResult::Refused,
+                        Merged::NotHere | Merged::Unreadable | Merged::Early => {
+                            MergeResult::Refused
+                        }
                     };
                 done.merges.extend(
                     tickets

@@ -18,10 +18,26 @@ pub enum SequenceStep {
     Prepare(Version),
     /// Accept a batch under this ballot and version of the rings.
     Accept(Version, TopologyVersion, Arc<Batch>),
+    /// As `Accept`, unless that would leave a gap.
+    AcceptInOrder(Version, TopologyVersion, Arc<Batch>),
+    /// Take a batch that another replica has merged, if it is the next one.
+    Learn(Arc<Batch>),
     /// Merge the pending batch if these commits include it.
     Commit(Commits),
     /// Replace a forgotten acceptor by this one.
     Adopt(Box<Acceptor>),
+}
+
+impl SequenceStep {
+    /// The batch that it brings.
+    pub fn batch(&self) -> Option<&Arc<Batch>> {
+        match self {
+            SequenceStep::Accept(.., batch)
+            | SequenceStep::AcceptInOrder(.., batch)
+            | SequenceStep::Learn(batch) => Some(batch),
+            SequenceStep::Prepare(_) | SequenceStep::Commit(_) | SequenceStep::Adopt(_) => None,
+        }
+    }
 }
 
 /// A step of a database's acceptor, and who waits for it.
@@ -38,10 +54,7 @@ pub struct SequenceOp {
 impl SequenceOp {
     /// The records that it brings.
     pub(super) fn records(&self) -> usize {
-        match &self.step {
-            SequenceStep::Accept(.., batch) => batch.writes().len(),
-            SequenceStep::Prepare(_) | SequenceStep::Commit(_) | SequenceStep::Adopt(_) => 0,
-        }
+        self.step.batch().map_or(0, |batch| batch.writes().len())
     }
 }
 
@@ -65,6 +78,8 @@ pub struct SequenceDone {
     pub result: Option<Result<(), SequenceRefusal>>,
     /// The acceptor after it.
     pub acceptor: Acceptor,
+    /// The batch that the step has merged.
+    pub merged: Option<Arc<Batch>>,
     /// With a promise before the first batch.
     pub legacy: Legacy,
 }
@@ -77,7 +92,8 @@ impl StoreIo {
         done: &mut StoreDone,
     ) -> Vec<SequenceDone> {
         let step = |op: SequenceOp| {
-            let result = self.step(&op, done);
+            let mut merged = None;
+            let result = self.step(&op, &mut merged, done);
             let result = result.map_err(|error| match is_passing(&error) {
                 true => done.found_shortage = error.shortage().map(Some).or(done.found_shortage),
                 false => self.note_failure(error, done),
@@ -85,6 +101,7 @@ impl StoreIo {
             SequenceDone {
                 acceptor: self.store.acceptor(slot_of_database(op.database)),
                 result: result.ok(),
+                merged,
                 legacy: Legacy::default(),
                 op,
             }
@@ -95,6 +112,7 @@ impl StoreIo {
     fn step(
         &mut self,
         op: &SequenceOp,
+        merged: &mut Option<Arc<Batch>>,
         done: &mut StoreDone,
     ) -> Result<Result<(), SequenceRefusal>, StoreError> {
         let slot = slot_of_database(op.database);
@@ -107,14 +125,30 @@ impl StoreIo {
             }
             SequenceStep::Commit(commits) => {
                 let applied = self.behind_flusher(|store| store.commit_batch(slot, commits))?;
-                self.on_applied(op.database, applied, done);
+                *merged = self.on_applied(op.database, applied, done);
                 Ok(Ok(()))
             }
-            SequenceStep::Accept(ballot, ring, batch) => {
-                let applied = self.behind_flusher(|store| store.commit_before(slot, batch))?;
-                self.on_applied(op.database, applied, done);
+            SequenceStep::Learn(batch) => {
+                let commit = |store: &mut Store| store.commit_before_learned(slot, batch);
+                let applied = self.behind_flusher(commit)?;
+                *merged = self.on_applied(op.database, applied, done);
                 if !self.has_room_for_batch(batch) {
                     return Ok(Err(SequenceRefusal::NotHere));
+                }
+                self.behind_flusher(|store| store.learn_batch(slot, batch).map(Ok))
+            }
+            SequenceStep::Accept(ballot, ring, batch)
+            | SequenceStep::AcceptInOrder(ballot, ring, batch) => {
+                let applied = self.behind_flusher(|store| store.commit_before(slot, batch))?;
+                *merged = self.on_applied(op.database, applied, done);
+                if !self.has_room_for_batch(batch) {
+                    return Ok(Err(SequenceRefusal::NotHere));
+                }
+                if matches!(op.step, SequenceStep::AcceptInOrder(..))
+                    && self.store.would_skip_batches(slot, batch)
+                    && *ballot >= self.store.acceptor(slot).promise()
+                {
+                    return Ok(Err(SequenceRefusal::Lagging));
                 }
                 let accept = |store: &mut Store| store.accept_batch(slot, (*ballot, *ring), batch);
                 let accepted = self.behind_flusher(accept)?;
@@ -124,10 +158,13 @@ impl StoreIo {
         }
     }
 
-    fn on_applied(&mut self, database: u8, applied: Option<Applied>, done: &mut StoreDone) {
-        let Some((batch, outcomes)) = applied else {
-            return;
-        };
+    fn on_applied(
+        &mut self,
+        database: u8,
+        applied: Option<Applied>,
+        done: &mut StoreDone,
+    ) -> Option<Arc<Batch>> {
+        let (batch, outcomes) = applied?;
         let records = batch.writes().iter().zip(outcomes);
         let records = records.filter(|(_, outcome)| *outcome == Merged::Applied);
         for ((new, _), old) in records.zip(self.store.take_replaced()) {
@@ -137,6 +174,7 @@ impl StoreIo {
         if self.sequenced.insert(database) {
             self.store.end_rounds_at(&prefix(database));
         }
+        Some(batch)
     }
 
     /// Makes the steps durable, after the merges of their group. A promise is synced under every
@@ -146,7 +184,10 @@ impl StoreIo {
         for step in &mut steps {
             synced = synced.and_then(|()| match step.op.step {
                 SequenceStep::Prepare(_) | SequenceStep::Adopt(_) => self.store.sync(),
-                SequenceStep::Accept(..) => self.store.sync_promises(),
+                SequenceStep::Accept(..) | SequenceStep::AcceptInOrder(..) => {
+                    self.store.sync_promises()
+                }
+                SequenceStep::Learn(_) => self.store.sync_learned(),
                 SequenceStep::Commit(_) => Ok(()),
             });
             let is_promise = matches!(step.op.step, SequenceStep::Prepare(_));

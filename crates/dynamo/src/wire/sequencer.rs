@@ -188,6 +188,9 @@ pub enum Step {
     Confirm = 3,
     /// Return the committed records of the keys.
     Fetch = 4,
+    /// Return the merged batches that follow those of the sender, which is a lagging replica. It
+    /// needs feature level 14.
+    Batches = 5,
 }
 
 /// A request of a sequencer to a replica.
@@ -208,7 +211,8 @@ pub struct SequenceRequest {
     /// The sequencer's ballot.
     #[prost(message, optional, tag = "5")]
     pub ballot: Option<Seen>,
-    /// The binary form of the batch for `Accept`, and else of the commits.
+    /// The binary form of the batch for `Accept`. For `Batches`, the IDs of the sender's last
+    /// merged batch and of its last batch. Otherwise the commits.
     #[prost(bytes = "bytes", tag = "6")]
     pub payload: Bytes,
     /// For `Fetch`, the keys to read. For `Accept`, the streams that the batch deletes, which only
@@ -224,6 +228,12 @@ pub struct SequenceRequest {
     /// The receiver passes it on to these replicas of its region, and returns their answers.
     #[prost(uint64, repeated, tag = "10")]
     pub relay_to: Vec<u64>,
+    /// With `Accept`: a replica that has missed batches catches up first, and leaves no gap.
+    #[prost(bool, tag = "11")]
+    pub is_in_order: bool,
+    /// Every replica has the batches up to this number, so none has to keep them for another.
+    #[prost(uint64, tag = "12")]
+    pub replicated: u64,
 }
 
 /// The answer to a [`SequenceRequest`].
@@ -258,7 +268,7 @@ pub struct SequenceReply {
     #[prost(bool, tag = "9")]
     pub is_complete: bool,
     /// To a fetch: the records of the first keys. An absent one is empty, and one that the replica
-    /// cannot read is [`SequenceReply::UNREADABLE`].
+    /// cannot read is [`SequenceReply::UNREADABLE`]. To `Batches`: consecutive batches.
     #[prost(bytes = "bytes", repeated, tag = "10")]
     pub records: Vec<Bytes>,
     /// To a fetch: the partition's watermark.
@@ -276,6 +286,12 @@ pub struct SequenceReply {
     /// It is no answer: the relay cannot reach that replica.
     #[prost(bool, tag = "15")]
     pub is_unrelayed: bool,
+    /// With `Overloaded`: the replica keeps the batch, and accepts it when it has caught up.
+    #[prost(bool, tag = "16")]
+    pub is_lagging: bool,
+    /// The number of the last batch that the replica has merged.
+    #[prost(uint64, tag = "17")]
+    pub merged: u64,
 }
 
 impl SequenceReply {

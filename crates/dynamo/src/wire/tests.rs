@@ -608,8 +608,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
             payload: bytes("p"),
             keys: vec![bytes("k")],
             bytes_max: 8,
-            lists_keys: false,
-            relay_to: Vec::new(),
+            ..SequenceRequest::default()
         }),
         Message::SequenceReply(SequenceReply {
             id: 1,

@@ -2,6 +2,7 @@
 
 mod agreement;
 mod backups;
+mod databases;
 mod hosts;
 mod loading;
 mod nodes;
@@ -134,6 +135,8 @@ pub(crate) fn of(
         redundancy::too_few_replicas,
         redundancy::verification_lag,
         redundancy::gaps,
+        databases::lagging,
+        databases::inconsistent,
         nodes::down_without_data,
         redundancy::weak_quorums,
         loading::closed_keyspaces,

@@ -5,9 +5,11 @@ use mds_types::quorums::majority;
 use mds_types::{ClusterConfig, MemberInfo, NodeId, Quorum};
 
 use super::agreement::continue_without;
+use super::databases::inconsistent_at;
 use super::hosts::is_displaced;
 use super::{Draft, needed, regions};
 use crate::cluster::{Cluster, Node};
+use crate::databases::database_names;
 use crate::health::{Level, NodeState, Restart};
 use crate::words::{counted, duration, list, names, subject};
 
@@ -194,10 +196,15 @@ pub(super) fn gaps(cluster: &Cluster) -> Option<Draft> {
     let databases = counted(gaps.max()?, "database");
     let clause = format!("{} missed writes", subject(&nodes, "has", "have"));
     let draft = Draft::new("gaps", Level::Warning, clause).about(&nodes);
-    let why = format!(
+    let mut why = format!(
         "This affects up to {databases} per node. Until such a replica is verified, it has to read \
          each key from a majority if it becomes the sequencer."
     );
+    let inconsistent = inconsistent_at(&nodes);
+    if !inconsistent.is_empty() {
+        let names = database_names(&inconsistent);
+        why += &format!(" If the other replicas were lost now, {names} would be inconsistent.");
+    }
     let advice = "Wait before you stop another node. Verification needs all replicas, and usually \
          takes less than a minute.";
     Some(

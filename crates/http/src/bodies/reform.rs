@@ -1,5 +1,6 @@
 //! `/v1/reform`.
 
+use mds_health::DatabaseOutlook;
 use serde::{Deserialize, Serialize};
 
 use super::NamedNodeBody;
@@ -19,6 +20,12 @@ pub struct ReformBody {
     pub partitions_gone: u16,
     /// Further partitions of which W replicas or more are gone, or a majority of one region's.
     pub partitions_at_risk: u16,
+    /// The databases of which the surviving nodes hold anything, or may.
+    #[serde(default)]
+    pub databases: Vec<DatabaseOutlook>,
+    /// The numbers of those that may not be a state that once existed.
+    #[serde(default)]
+    pub inconsistent_databases: Vec<u8>,
     /// Nodes that go on and hold data.
     pub holders: u16,
     /// Replicas of each key.
@@ -53,4 +60,7 @@ pub struct SurvivorBody {
 pub struct ReformAskBody {
     /// Ids of the nodes that are dead for good: exactly those that `GET /v1/reform` names.
     pub lost: Vec<String>,
+    /// The databases that may become inconsistent: at least those that `GET /v1/reform` names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inconsistent_databases: Vec<u8>,
 }

@@ -76,6 +76,9 @@ pub trait Database: Send + Sync + 'static {
     /// given, says what that would come to.
     fn reform(&self, lost: Option<BTreeSet<NodeId>>) -> Answer<'_, Result<Reformed, AdminError>>;
 
+    /// What this replica holds of the numbered databases. None until the store is open.
+    fn databases(&self) -> Option<Vec<mds_health::DatabaseReport>>;
+
     /// Since when the present stage has waited for this, as far as this node has seen: milliseconds
     /// since 1970. None: it does not wait for it, or has only just begun to.
     fn blocked_since_ms(&self, blocker: &Blocker) -> Option<u64>;

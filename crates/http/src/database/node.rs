@@ -172,6 +172,19 @@ impl Database for RunningNode {
         })
     }
 
+    fn databases(&self) -> Option<Vec<mds_health::DatabaseReport>> {
+        let states = self.handle.databases()?.into_iter();
+        let reports = states.map(|state| mds_health::DatabaseReport {
+            database: state.database,
+            consistent: state.is_consistent,
+            ballot: state.ballot,
+            origin: state.last.origin,
+            batch: state.last.number,
+            written_ms: state.top.physical_us() / 1_000,
+        });
+        Some(reports.collect())
+    }
+
     fn blocked_since_ms(&self, blocker: &Blocker) -> Option<u64> {
         self.blocked_since.of(blocker)
     }

@@ -246,6 +246,29 @@ fn a_change_of_the_ring_is_asked_for_by_name_and_shown() {
 }
 
 #[test]
+fn a_reform_has_to_allow_each_database_that_may_be_inconsistent() {
+    let served = Served::new();
+    let replica = |database| mds_health::DatabaseReport {
+        database,
+        consistent: database == 0,
+        ..mds_health::DatabaseReport::default()
+    };
+    served.database.set_databases([0, 2, 7].map(replica).into());
+    let outlook = served.get("/v1/reform").json();
+    assert_eq!(outlook["inconsistent_databases"], json!([2, 7]));
+    assert_eq!(outlook["databases"][0]["consistent"], true);
+    let lost = [&outlook["lost"][0]["id"], &outlook["lost"][1]["id"]];
+    for (body, status) in [
+        (json!({"lost": lost}), 409),
+        (json!({"lost": lost, "inconsistent_databases": [2]}), 409),
+        (json!({"lost": lost, "inconsistent_databases": [2, 7]}), 200),
+    ] {
+        let answer = served.call("POST", "/v1/reform", &[], body.to_string().as_bytes());
+        assert_eq!(answer.status, status, "{body}: {}", answer.json());
+    }
+}
+
+#[test]
 fn a_cluster_is_formed_anew_only_without_those_that_were_shown() {
     let served = Served::new();
     let outlook = served.get("/v1/reform").json();

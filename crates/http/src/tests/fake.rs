@@ -49,6 +49,7 @@ struct State {
     condition: Option<Condition>,
     ring_asked: Vec<(RequestId, RingRequest)>,
     epochs: Option<EpochsReport>,
+    databases: Vec<mds_health::DatabaseReport>,
     copying: Copying,
     epoch_set: Option<EpochSet>,
     holdings: Vec<(NodeId, Holding)>,
@@ -94,6 +95,7 @@ impl FakeDatabase {
                 asked: Vec::new(),
                 failures: VecDeque::new(),
                 hang: false,
+                databases: Vec::new(),
                 callers: Vec::new(),
                 hanging: Vec::new(),
                 condition: None,
@@ -133,6 +135,11 @@ impl FakeDatabase {
     /// How the node is from now on, whatever its standing.
     pub(crate) fn set_condition(&self, condition: Condition) {
         self.state.lock().unwrap().condition = Some(condition);
+    }
+
+    /// What this replica holds of the databases from now on.
+    pub(crate) fn set_databases(&self, databases: Vec<mds_health::DatabaseReport>) {
+        self.state.lock().unwrap().databases = databases;
     }
 
     /// What is told of epochs from now on.
@@ -427,6 +434,10 @@ impl Database for FakeDatabase {
             lost => Ok((outlook, lost.map(|_| ClusterId(8)))),
         };
         Box::pin(std::future::ready(answer))
+    }
+
+    fn databases(&self) -> Option<Vec<mds_health::DatabaseReport>> {
+        Some(self.state.lock().unwrap().databases.clone())
     }
 
     fn blocked_since_ms(&self, _: &Blocker) -> Option<u64> {

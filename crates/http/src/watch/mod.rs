@@ -36,10 +36,11 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
 use mds_access::{Asked, CommandId, User};
-use mds_health::Layout;
+use mds_health::{DatabaseOutlook, Layout};
 use mds_node::api::{Op, Outcome, Request, RequestError, RequestOptions, StatusPoll};
 use mds_protocol::round_trips::distance_of;
 use mds_runtime::{Inquiries, now};
+use mds_types::NodeId;
 use serde_json::{Map, Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Interval, MissedTickBehavior};
@@ -153,6 +154,15 @@ pub(super) async fn answer(app: Arc<App>, mut inquiries: Inquiries) {
             }));
         }
     }
+}
+
+/// Asks these nodes now what would become of the databases if they continued alone.
+pub(super) async fn databases_of(app: &App, survivors: &[NodeId]) -> Vec<DatabaseOutlook> {
+    let mut surveyor = Surveyor::default();
+    surveyor.ask(app).await;
+    let report = |node: &NodeId| surveyor.said.get(node)?.report.as_deref();
+    let reports: Vec<_> = survivors.iter().map(report).collect();
+    mds_health::databases_after_loss(&reports)
 }
 
 pub(super) async fn health(State(app): Shared) -> Response {

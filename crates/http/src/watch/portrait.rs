@@ -19,7 +19,7 @@ use crate::{App, admin, epochs, transition};
 const EPOCHS: usize = 8;
 
 /// Metrics that are told, by their names without labels, unless they are zero.
-const NUMBERS: [&str; 24] = [
+const NUMBERS: [&str; 26] = [
     "requests",
     "request_duration_seconds",
     "replica_reads",
@@ -37,6 +37,8 @@ const NUMBERS: [&str; 24] = [
     "trouble",
     "sequencer_leads",
     "sequencer_gaps",
+    "sequencer_lagging",
+    "sequencer_lag_seconds",
     "disk_total_bytes",
     "disk_reserve_bytes",
     "redis_connections",
@@ -110,6 +112,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
             "numbers": numbers,
         },
         "epochs": epochs,
+        "databases": app.database.databases(),
         "transition": transition::body(app, &view, &view.transition),
         "times": times.look(now_ms, &samples),
         "foreign": Vec::from_iter(app.database.foreign_peers().iter().map(ToString::to_string)),

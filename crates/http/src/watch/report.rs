@@ -1,7 +1,8 @@
 //! Reads from a portrait what the cluster's health depends on.
 //!
 //! Nodes of older versions send portraits too. Theirs lack `unreachable`, `hints_by_id`,
-//! `round_trips_ms`, `scrub_undecided`, the indexes of Raft and the numbers about the disk.
+//! `round_trips_ms`, `databases`, `scrub_undecided`, the indexes of Raft and the numbers about the
+//! disk.
 
 use mds_cluster::ClusterView;
 use mds_health::{Disk, Report};
@@ -22,6 +23,8 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
     let foreign = portrait["foreign"].as_array().into_iter().flatten();
     let clock_ahead_s = numbers["clock_ahead_seconds"].as_f64().unwrap_or(0.0);
     let undecided = whole(&numbers["scrub_undecided"]);
+    let lag_s = numbers["sequencer_lag_seconds"].as_f64().unwrap_or(0.0);
+    let databases = serde_json::from_value(portrait["databases"].clone()).ok();
     Some(Report {
         ready: status["ready"].as_bool()?,
         reason: status["reason"].as_str()?.to_owned(),
@@ -39,6 +42,10 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         partitions_held: whole(&epochs["partitions"]["held"]),
         partitions_to_copy: whole(&portrait["transition"]["copying"]["left"]),
         gaps: whole(&numbers["sequencer_gaps"]),
+        lagging: whole(&numbers["sequencer_lagging"]),
+        database_lag_ms: (lag_s * 1e3).round() as u64,
+        omits_databases: databases.is_none(),
+        databases: databases.unwrap_or_default(),
         lag_epochs: whole(&epochs["lag_epochs"]),
         lag_ms: whole(&epochs["lag_ms"]),
         clock_ahead_ms: (clock_ahead_s * 1e3).round() as i64,

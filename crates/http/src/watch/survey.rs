@@ -23,7 +23,7 @@ pub(super) struct Said {
     mark: u64,
     pub(super) portrait: Arc<Value>,
     /// None: the portrait is not one that this version understands.
-    report: Option<Arc<Report>>,
+    pub(super) report: Option<Arc<Report>>,
 }
 
 /// Why there is no portrait of a member.

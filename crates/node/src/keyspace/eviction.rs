@@ -246,7 +246,8 @@ impl Evictor {
         for number in cx.view.bounds.keys().copied().filter(is_wanted) {
             let acceptor = cx.sequencers.acceptor(number);
             let settled = entry_of(number).map(|entry| entry.settled);
-            let has_gap = settled.is_some_and(|settled| has_missed_batches(acceptor, settled));
+            let has_gap = cx.sequencers.is_catching_up(number)
+                || settled.is_some_and(|settled| has_missed_batches(acceptor, settled));
             let is_mine = !has_gap && cx.evictor(number) == Some(cx.view.me);
             let it = self.databases.entry(number).or_insert_with(|| {
                 has_changed = true;

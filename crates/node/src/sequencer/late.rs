@@ -26,7 +26,9 @@ impl Late {
     pub(super) fn leave_hints(self, cx: &mut Scope<'_>, acceptors: &Replicas) {
         let Late(round, batch) = self;
         let nodes = acceptors.nodes().iter().enumerate();
-        for (_, node) in nodes.filter(|(index, _)| !round.acked.contains(*index)) {
+        // A lagging replica has kept the batch.
+        let reached = round.acked.union(round.lagging.replicas);
+        for (_, node) in nodes.filter(|(index, _)| !reached.contains(*index)) {
             for record in batch.writes() {
                 keep_hint(cx.node.store, cx.node.stats, *node, record);
             }
@@ -83,9 +85,10 @@ impl LateBatches {
         (self.queue.back()).is_some_and(|it| it.0.waiting.contains(index))
     }
 
-    /// The round of the request with this ID.
-    pub(super) fn round(&mut self, id: u64) -> Option<&mut Round> {
+    /// The round of the request with this ID, and its batch.
+    pub(super) fn round(&mut self, id: u64) -> Option<(&mut Round, &Batch)> {
         let index = self.queue.binary_search_by_key(&id, |it| it.0.request.id);
-        Some(&mut self.queue[index.ok()?].0)
+        let Late(round, batch) = &mut self.queue[index.ok()?];
+        Some((round, batch))
     }
 }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use mds_commands::PageCache;
 use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
-use mds_protocol::sequence::Batch;
-use mds_storage::store::{Ledger, PartitionLedger};
+use mds_protocol::sequence::{Acceptor, Batch};
+use mds_storage::store::{Ledger, PartitionLedger, PartitionState};
 use mds_types::database::prefix;
 use mds_types::{Epoch, Hlc, NodeId, PartitionId, Version};
 
@@ -150,6 +150,13 @@ impl Scope<'_> {
     /// The ledger's entry of the database's partition, once the store is open.
     pub(super) fn ledger_entry(&self) -> Option<&PartitionLedger> {
         Some(self.ledger?.partition(self.partition()))
+    }
+
+    /// Whether this replica holds the database, and lacks no batch before the acceptor's last one.
+    pub(super) fn is_in_order(&self, acceptor: &Acceptor) -> bool {
+        self.ledger_entry().is_some_and(|entry| {
+            entry.state == PartitionState::Held && acceptor.is_in_order(entry.settled)
+        })
     }
 
     /// The replicas that may be the sequencer, in order of preference: those that are read, unless

@@ -16,7 +16,9 @@
 //!   full disk a term can be [`read_only`]. By its [`schedule`], commands run while the previous
 //!   batch is replicated. Batches that a majority has accepted wait for [`late`] replicas.
 //! - The [`replica`] promises ballots and accepts batches. If it has lost its WAL, [`recovery`]
-//!   comes first. In another region it may [`relay`] the batches to its neighbours.
+//!   comes first. In another region it may [`relay`] the batches to its neighbours. If it has
+//!   missed batches, it has to [`catch_up`] from the [`backlog`] of another replica, and the
+//!   sequencer counts it as [`lagging`].
 //!
 //! They talk through the [`mailbox`], on this node as between nodes. [`requests`] turns the
 //! requests of clients into commands, and [`wiring`] connects the roles to the rest of the core.
@@ -31,10 +33,13 @@
 //!    database at most once.
 //! 4. Safety depends on no timeout and no clock.
 
+mod backlog;
+mod catch_up;
 mod command;
 mod count;
 mod fetch;
 mod forwarder;
+mod lagging;
 mod late;
 mod limits;
 mod locality;
@@ -99,6 +104,8 @@ pub(crate) struct Sequencers {
     wanted_epoch: (Epoch, Option<u64>),
     /// The databases in which this replica had a gap at the last tick.
     gaps: usize,
+    /// The store knows that databases are written only by batches.
+    store_expects_batches: bool,
 }
 
 #[derive(Default)]
@@ -125,6 +132,7 @@ impl Default for Sequencers {
             sizes: VecDeque::new(),
             wanted_epoch: (Epoch(0), None),
             gaps: 0,
+            store_expects_batches: false,
         }
     }
 }
@@ -220,6 +228,45 @@ impl Sequencers {
         self.gaps
     }
 
+    /// Whether this replica is still merging batches of a database that it has missed.
+    pub(crate) fn is_catching_up(&self, database: u8) -> bool {
+        let replica = &self.databases[usize::from(database)].replica;
+        replica.catch_up.is_active()
+    }
+
+    /// For each database in which this replica is catching up, its lag in milliseconds.
+    pub(crate) fn lags_ms(&self) -> impl Iterator<Item = u64> {
+        let replicas = self.databases.iter().map(|database| &database.replica);
+        let lagging = replicas.filter(|replica| replica.catch_up.is_active());
+        lagging.map(|replica| replica.catch_up.lag_ms(replica.acceptor()))
+    }
+
+    /// The store has refused records of these databases, because it lacks their batches.
+    pub(crate) fn on_lagging(&mut self, databases: impl IntoIterator<Item = u8>) {
+        for database in databases {
+            self.databases[usize::from(database)].replica.is_behind = true;
+        }
+    }
+
+    /// The memory of all backlogs and deferred batches.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.databases.iter().map(Database::backlog_bytes).sum()
+    }
+
+    /// Drops the oldest batches of the largest backlogs, until all fit into so many bytes.
+    fn limit_backlogs(&mut self, bytes_max: usize) {
+        while self.backlog_bytes() > bytes_max
+            && let Some(largest) = (self.databases.iter_mut()).max_by_key(|one| one.backlog_bytes())
+        {
+            let replica = &mut largest.replica;
+            if replica.backlog.memory() > 0 {
+                replica.backlog.drop_oldest();
+            } else {
+                replica.catch_up.drop_oldest();
+            }
+        }
+    }
+
     /// Samples the runs on worker threads, and returns the longest wait among them.
     pub(crate) fn sample_runs(&mut self, now_ns: u64) -> u64 {
         let mut longest_ns = 0;
@@ -240,6 +287,10 @@ impl Sequencers {
 }
 
 impl Database {
+    fn backlog_bytes(&self) -> usize {
+        self.replica.backlog.memory() + self.replica.catch_up.memory()
+    }
+
     /// Passes an event to the sequencer, if this node is one, and removes it if its term has ended.
     fn with_term(&mut self, cx: &mut Scope<'_>, event: impl FnOnce(&mut Term, &mut Scope<'_>)) {
         let Some(term) = &mut self.term else { return };
@@ -306,6 +357,7 @@ impl Database {
     fn on_peer_lost(&mut self, cx: &mut Scope<'_>, peer: NodeId) {
         self.forwarder.on_peer_lost(cx, peer);
         self.recovery.on_peer_lost(peer);
+        self.replica.catch_up.on_peer_lost(peer);
         self.relay.on_peer_lost(cx, peer);
         self.with_term(cx, |term, cx| term.on_peer_lost(cx, peer));
     }

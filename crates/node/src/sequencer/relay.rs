@@ -6,8 +6,8 @@
 //! **Invariants**
 //!
 //! 1. A replica counts only by its own answer to that request.
-//! 2. A batch that overtakes another leaves a gap. So a replica is put behind a relay only while no
-//!    batch is on its way to it.
+//! 2. A batch that overtakes another makes the replica lag. So a replica is put behind a relay only
+//!    while no batch is on its way to it.
 //! 3. If the relay is lost, or cannot reach a replica, the sequencer sends that replica all
 //!    unacknowledged batches again, directly and in their order. A second copy has no effect.
 

@@ -10,6 +10,8 @@
 //!    database in a ring change. It is not ready before it has accepted one under both rings.
 //! 5. The limits in this node's settings never refuse a batch that a takeover proposes again. No
 //!    other batch can be committed before that one.
+//! 6. A replica that is sent a record of a batch which it lacks asks for a new batch. That starts
+//!    its [catching up](super::catch_up).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,6 +30,8 @@ use mds_types::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::backlog::Backlog;
+use super::catch_up::{CatchUp, PAGE_BYTES_MAX};
 use super::mailbox::{Output, Scope};
 use crate::memory::LARGE_BYTES;
 use crate::store_io::{
@@ -45,6 +49,20 @@ pub(super) const COMMIT_ROUND_TRIPS: u64 = 2;
 
 /// The keys of a database share so many timestamps of their latest change.
 const CHANGE_SLOTS: usize = 256;
+
+/// The ID in the ticket of a step that gets no answer. Requests have greater ones.
+const UNANSWERED: u64 = 0;
+
+/// What has become of a request.
+enum Served {
+    Done,
+    /// The store has it.
+    Queued,
+    /// Its batch waits until this replica has caught up.
+    Deferred,
+    /// It is answered with these batches.
+    Page(Vec<Bytes>),
+}
 
 /// What a sequencer needs to know of the replica on its own node.
 pub(super) struct Local {
@@ -64,6 +82,12 @@ pub(super) struct Replica {
     successor: Option<(Version, NodeId)>,
     /// The batches that change keys, and that the store has still to answer.
     in_store: VecDeque<BatchId>,
+    /// The number of all batches that the store has still to answer.
+    storing: usize,
+    pub backlog: Backlog,
+    pub catch_up: CatchUp,
+    /// The store has refused a record of a later batch since the acceptor last changed.
+    pub is_behind: bool,
     /// The batch for which a commit was last handed to the store.
     committing: Option<(Version, u64)>,
     /// When the acceptor last changed, or a new batch was last asked for.
@@ -117,9 +141,10 @@ impl Replica {
     }
 
     fn is_complete(&self, cx: &Scope<'_>) -> bool {
-        cx.ledger_entry().is_some_and(|entry| {
-            entry.state == PartitionState::Held && self.acceptor.is_complete(entry.settled)
-        })
+        !self.catch_up.is_active()
+            && cx.ledger_entry().is_some_and(|entry| {
+                entry.state == PartitionState::Held && self.acceptor.is_complete(entry.settled)
+            })
     }
 
     pub(super) fn local(&self, cx: &Scope<'_>) -> Local {
@@ -180,9 +205,13 @@ impl Replica {
     }
 
     /// Returns whether it needs a new batch.
-    pub(super) fn tick(&mut self, cx: &Scope<'_>) -> bool {
-        let is_stuck = self.acceptor.pending().is_some_and(|it| it.changes_keys())
-            && cx.rings.is_holder(cx.partition(), cx.view.me);
+    pub(super) fn tick(&mut self, cx: &mut Scope<'_>) -> bool {
+        self.backlog.expire(cx.now.mono_ns);
+        self.continue_catching_up(cx);
+        let is_waiting = self.acceptor.pending().is_some_and(|it| it.changes_keys())
+            || self.is_behind
+            || self.catch_up.is_active();
+        let is_stuck = is_waiting && cx.rings.is_holder(cx.partition(), cx.view.me);
         let is_due = cx.is_serving
             && (is_stuck || self.lacks_joint_batch(cx))
             && cx.now.mono_ns
@@ -203,8 +232,14 @@ impl Replica {
     ) {
         let (id, step) = (request.id, request.step);
         let status = match self.try_serve(cx, from, request, decoded) {
-            Ok(false) => return,
-            Ok(true) => Status::Ok,
+            Ok(Served::Queued) => return,
+            Ok(Served::Done) => Status::Ok,
+            Ok(Served::Deferred) => return self.answer_lagging(cx, from, id),
+            Ok(Served::Page(batches)) => {
+                let mut reply = self.reply(cx, id, Status::Ok);
+                reply.records = batches;
+                return cx.answer_sequencer(from, reply);
+            }
             Err(status) => {
                 cx.stats.replica_refusals += 1;
                 if step == Step::Accept as i32 {
@@ -220,14 +255,13 @@ impl Replica {
         }
     }
 
-    /// Returns whether the request is done. Otherwise the store has it.
     fn try_serve(
         &mut self,
         cx: &mut Scope<'_>,
         reply_to: ReplyTo,
         request: SequenceRequest,
         decoded: Option<Arc<Batch>>,
-    ) -> Result<bool, Status> {
+    ) -> Result<Served, Status> {
         let step = Step::try_from(request.step).map_err(|_| Status::Malformed)?;
         let ballot = Version::from(request.ballot.ok_or(Status::Malformed)?);
         let (ring, database) = (TopologyVersion(request.topology), cx.database);
@@ -241,7 +275,8 @@ impl Replica {
         if ring <= rings.version() && !rings.holds_in(RingUse::BOTH, partition, cx.view.me) {
             return Err(Status::NotReplica);
         }
-        let mut ticket = Ticket {
+        self.backlog.note_replicated(request.replicated);
+        let ticket = Ticket {
             reply_to,
             id: request.id,
             bytes: 0,
@@ -261,15 +296,31 @@ impl Replica {
                 }
                 let batch = decoded.map_or_else(|| decode(request.payload), Ok)?;
                 self.admit(cx, ballot, &batch)?;
-                ticket.bytes = batch.bytes().len();
-                self.note_accepting(&batch);
-                cx.output(Output::Accepting(batch.clone()));
-                SequenceStep::Accept(ballot, ring, batch)
+                self.note_arrival(cx, &batch);
+                let is_new =
+                    ballot >= self.seen && (ballot, batch.id().number) > self.acceptor.position();
+                if !request.is_in_order {
+                    if is_new {
+                        self.catch_up = CatchUp::default();
+                    }
+                    SequenceStep::Accept(ballot, ring, batch)
+                } else if is_new && self.catch_up.is_active() {
+                    self.seen = ballot;
+                    self.catch_up.defer(ballot, ring, batch);
+                    self.continue_catching_up(cx);
+                    return Ok(Served::Deferred);
+                } else {
+                    SequenceStep::AcceptInOrder(ballot, ring, batch)
+                }
+            }
+            Step::Batches => {
+                let page = self.read_backlog(cx, request.payload, request.bytes_max)?;
+                return Ok(Served::Page(page));
             }
             Step::Commit | Step::Confirm => {
                 self.commit(cx, commits()?);
                 return (ballot >= self.seen)
-                    .then_some(true)
+                    .then_some(Served::Done)
                     .ok_or(Status::Outvoted);
             }
             Step::Fetch => {
@@ -295,16 +346,92 @@ impl Replica {
                 };
                 cx.stats.replica_gets += 1;
                 cx.store.ask(ticket, query);
-                return Ok(false);
+                return Ok(Served::Queued);
             }
         };
         self.seen = self.seen.max(ballot);
+        self.hand_to_store(cx, reply_to, ticket.id, step);
+        Ok(Served::Queued)
+    }
+
+    fn hand_to_store(
+        &mut self,
+        cx: &mut Scope<'_>,
+        reply_to: ReplyTo,
+        id: u64,
+        step: SequenceStep,
+    ) {
+        let mut bytes = 0;
+        if let Some(batch) = step.batch() {
+            bytes = batch.bytes().len();
+            self.storing += 1;
+            self.in_store
+                .extend(batch.changes_keys().then(|| batch.id()));
+        }
+        let database = cx.database;
         cx.store.sequence(SequenceOp {
-            ticket,
+            ticket: Ticket {
+                reply_to,
+                id,
+                bytes,
+            },
             database,
             step,
         });
-        Ok(false)
+    }
+
+    /// The page of batches that a lagging replica asks for.
+    fn read_backlog(
+        &mut self,
+        cx: &mut Scope<'_>,
+        mut ids: Bytes,
+        bytes_max: u64,
+    ) -> Result<Vec<Bytes>, Status> {
+        let merged = BatchId::take(&mut ids).map_err(|_| Status::Malformed)?;
+        let last = BatchId::take(&mut ids).map_err(|_| Status::Malformed)?;
+        let bytes_max = bytes_max.clamp(1, PAGE_BYTES_MAX as u64) as usize;
+        let now_ns = cx.now.mono_ns;
+        let mut page = self.backlog.read(last, bytes_max, now_ns);
+        if page.is_empty() {
+            // Another batch may have been committed in place of its pending one.
+            page = self.backlog.read(merged, bytes_max, now_ns);
+        }
+        let bytes = page.iter().map(Bytes::len).sum();
+        if !cx.config.memory.admits_from_reserve(bytes) {
+            return Err(Status::Overloaded);
+        }
+        cx.node.links.announce_transfer(now_ns, bytes);
+        Ok(page)
+    }
+
+    /// Another replica has answered the request for a page of its backlog.
+    pub(super) fn on_page(&mut self, cx: &mut Scope<'_>, reply: SequenceReply) {
+        self.catch_up.on_reply(cx, &reply);
+        for bytes in reply.records {
+            let Ok(batch) = decode(bytes) else { break };
+            let origin = batch.id().origin;
+            if cx.store.is_full() || self.admit(cx, origin, &batch).is_err() {
+                break;
+            }
+            self.seen = self.seen.max(origin);
+            self.note_arrival(cx, &batch);
+            self.hand_to_store(cx, ReplyTo::Me, UNANSWERED, SequenceStep::Learn(batch));
+        }
+        self.continue_catching_up(cx);
+    }
+
+    fn continue_catching_up(&mut self, cx: &mut Scope<'_>) {
+        if self.catch_up.is_active() && self.storing == 0 && !cx.store.is_full() {
+            for step in self.catch_up.advance(cx, &self.acceptor, self.seen) {
+                self.hand_to_store(cx, ReplyTo::Me, UNANSWERED, step);
+            }
+        }
+    }
+
+    fn answer_lagging(&self, cx: &mut Scope<'_>, to: ReplyTo, id: u64) {
+        let mut reply = self.reply(cx, id, Status::Overloaded);
+        reply.is_lagging = true;
+        cx.answer_sequencer(to, reply);
     }
 
     fn admit(&self, cx: &mut Scope<'_>, ballot: Version, batch: &Batch) -> Result<(), Status> {
@@ -332,10 +459,9 @@ impl Replica {
         Ok(())
     }
 
-    fn note_accepting(&mut self, batch: &Batch) {
-        if batch.changes_keys() {
-            self.in_store.push_back(batch.id());
-        }
+    /// Lets the clients that wait for the keys of a batch know of it.
+    fn note_arrival(&mut self, cx: &mut Scope<'_>, batch: &Arc<Batch>) {
+        cx.output(Output::Accepting(batch.clone()));
         for record in batch.writes() {
             use Collection::{List, SortedSet, Stream};
             if matches!(record.body, Body::Collection(List | SortedSet | Stream, _)) {
@@ -352,17 +478,7 @@ impl Replica {
         let is_pending = is_new && self.acceptor.committed_by(&commits).is_some();
         if is_pending || self.in_store.iter().any(|id| commits.include(*id)) {
             self.committing = Some(self.acceptor.position());
-            let ticket = Ticket {
-                reply_to: ReplyTo::Me,
-                id: 0,
-                bytes: 0,
-            };
-            let (database, step) = (cx.database, SequenceStep::Commit(commits));
-            cx.store.sequence(SequenceOp {
-                ticket,
-                database,
-                step,
-            });
+            self.hand_to_store(cx, ReplyTo::Me, UNANSWERED, SequenceStep::Commit(commits));
         }
     }
 
@@ -371,6 +487,7 @@ impl Replica {
             id,
             status: status as i32,
             is_complete: self.is_complete(cx),
+            merged: self.acceptor.applied().number,
             ..SequenceReply::default()
         }
     }
@@ -378,16 +495,41 @@ impl Replica {
     pub(super) fn on_stored(&mut self, cx: &mut Scope<'_>, done: SequenceDone) {
         if done.acceptor.position() != self.acceptor.position() {
             self.stirred_ns = cx.now.mono_ns;
+            self.is_behind = false;
         }
         if done.acceptor.flushed() > self.acceptor.flushed() {
             cx.output(Output::Flushed);
         }
-        self.acceptor = done.acceptor;
+        self.acceptor = done.acceptor.clone();
+        if let Some(batch) = &done.merged
+            && cx.view.level >= FeatureLevel::ORDERED_CATCH_UP
+        {
+            self.backlog.push(batch, cx.now.mono_ns);
+        }
+        if let Some(batch) = done.op.step.batch() {
+            self.storing = self.storing.saturating_sub(1);
+            self.in_store.pop_front_if(|_| batch.changes_keys());
+            cx.time.note_stored(batch.header().top);
+        }
+        self.answer_step(cx, done);
+        self.continue_catching_up(cx);
+    }
+
+    fn answer_step(&mut self, cx: &mut Scope<'_>, done: SequenceDone) {
         let Ticket { reply_to, id, .. } = done.op.ticket;
         let (status, top) = match done.result {
             Some(Ok(())) => (Status::Ok, None),
             Some(Err(SequenceRefusal::Outvoted(top))) => (Status::Outvoted, Some(top)),
             Some(Err(SequenceRefusal::EpochClosed)) => (Status::EpochClosed, None),
+            Some(Err(SequenceRefusal::Lagging)) => {
+                if let SequenceStep::AcceptInOrder(ballot, ring, batch) = done.op.step {
+                    self.catch_up.defer(ballot, ring, batch);
+                }
+                if id != UNANSWERED {
+                    self.answer_lagging(cx, reply_to, id);
+                }
+                return;
+            }
             Some(Err(SequenceRefusal::NotHere)) | None => (Status::Overloaded, None),
         };
         if status == Status::Overloaded && !matches!(done.op.step, SequenceStep::Commit(_)) {
@@ -398,10 +540,7 @@ impl Replica {
         match done.op.step {
             SequenceStep::Commit(_) => return self.committing = None,
             SequenceStep::Adopt(_) => return self.restore(self.acceptor.clone()),
-            SequenceStep::Accept(_, _, batch) => {
-                self.in_store.pop_front_if(|_| batch.changes_keys());
-                cx.time.note_stored(batch.header().top);
-            }
+            _ if id == UNANSWERED => return,
             SequenceStep::Prepare(_) if status == Status::Ok => {
                 let mut state = Vec::new();
                 self.acceptor.put(&mut state);
@@ -411,7 +550,7 @@ impl Replica {
                 reply.is_empty = done.legacy.is_empty;
                 reply.intent_keys = done.legacy.intent_keys.into_iter().collect();
             }
-            SequenceStep::Prepare(_) => {}
+            _ => {}
         }
         cx.answer_sequencer(reply_to, reply);
     }

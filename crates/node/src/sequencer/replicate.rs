@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mds_commands::Published;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_protocol::sequence::Batch;
-use mds_types::{Epoch, planted};
+use mds_types::{Epoch, FeatureLevel, planted};
 
 use super::mailbox::{Output, Scope, ToForwarder};
 use super::round::Round;
@@ -23,6 +23,9 @@ const ANNOUNCE_NS: u64 = 2_000_000;
 /// A replica that has missed the last batch is sent an empty one this often, at most.
 const CATCH_UP_EVERY_NS: u64 = 1_000_000_000;
 
+/// The replicas are told at once when they can drop a batch of this size from their backlogs.
+const RELEASED_BYTES_MIN: usize = 1024 * 1024;
+
 /// The result of a run, while the replicas are asked.
 pub(super) struct Proposal {
     /// None if nothing was written.
@@ -31,7 +34,7 @@ pub(super) struct Proposal {
     pub since_ns: u64,
     messages: Vec<Published>,
     /// The most replicas that one of the commands wants to have its change.
-    wanted: Needs,
+    pub wanted: Needs,
 }
 
 impl Proposal {
@@ -41,7 +44,8 @@ impl Proposal {
 
     /// Whether a majority has answered, and no command gains by waiting for more.
     pub(super) fn is_decided(&self, round: &Round, now_ns: u64) -> bool {
-        let may_be_met = self.wanted.are_met_by(round.acked.union(round.waiting));
+        let expected = round.waiting.union(round.lagging.replicas);
+        let may_be_met = self.wanted.are_met_by(round.acked.union(expected));
         round.is_met()
             && (self.wanted.are_met_by(round.acked) || !may_be_met || now_ns >= round.deadline_ns)
     }
@@ -149,6 +153,7 @@ impl Term {
 
     fn send_batch(&mut self, cx: &mut Scope<'_>, proposal: Proposal, deleted_streams: Vec<Bytes>) {
         let mut request = self.request(cx, Step::Accept);
+        request.is_in_order = cx.view.level >= FeatureLevel::ORDERED_CATCH_UP;
         if let Some(batch) = &proposal.batch {
             (request.payload, request.keys) = (batch.bytes().clone(), deleted_streams);
             self.head = batch.header().clone();
@@ -212,6 +217,9 @@ impl Term {
         self.gather(cx, results.len());
         let quorum = round.acked.iter().filter_map(|it| self.acceptors.node(it));
         self.commits = batch.header().commits.with(quorum, batch.id());
+        for index in round.acked.iter() {
+            self.positions.note(index, batch.id().number);
+        }
         // Until then, reads of the batch's keys join the gathered commands. A quorum read could
         // find the batch still pending at a distant replica, and lose a round trip.
         let gathered_ns = self.gathering.as_ref().map_or(0, |it| it.until_ns);
@@ -238,8 +246,25 @@ impl Term {
         index: usize,
         status: Status,
     ) {
-        if let Some(round) = self.late.round(id) {
+        if let Some((round, batch)) = self.late.round(id) {
             round.on_reply(cx.now.mono_ns, index, status);
+            if status == Status::Ok {
+                self.positions.note(index, batch.id().number);
+                if batch.bytes().len() >= RELEASED_BYTES_MIN && self.proposed.is_none() {
+                    self.announce_ns.get_or_insert(cx.now.mono_ns);
+                    cx.wake_term();
+                }
+            }
+            self.expire_late(cx);
+        }
+    }
+
+    /// A replica has deferred a batch, because it has missed earlier ones.
+    pub(super) fn on_lagging(&mut self, cx: &mut Scope<'_>, id: u64, index: usize) {
+        let proposed = self.proposed.as_mut().map(|(round, _)| round);
+        let proposed = proposed.filter(|round| round.request.id == id);
+        if let Some(round) = proposed.or_else(|| Some(self.late.round(id)?.0)) {
+            round.on_lagging(cx.now.mono_ns, index);
             self.expire_late(cx);
         }
     }
@@ -257,7 +282,7 @@ impl Term {
     }
 
     /// Whether an empty batch is due, because a replica that has missed the last one is back. The
-    /// replica learns of its gap only from a batch, and then reports and closes it.
+    /// replica learns what it lacks only from a batch.
     pub(super) fn owes_batch(&mut self, cx: &Scope<'_>) -> bool {
         let ((behind, at_ns), nodes) = (&mut self.behind, self.acceptors.nodes());
         let behind = behind.intersection(cx.usable(&self.acceptors));

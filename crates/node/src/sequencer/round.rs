@@ -3,6 +3,7 @@
 use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 
+use super::lagging::Lagging;
 use super::mailbox::Scope;
 use crate::wire::{SequenceRequest, Status};
 
@@ -23,6 +24,7 @@ pub(super) struct Round {
     /// By index among the acceptors.
     pub acked: ReplicaSet,
     pub waiting: ReplicaSet,
+    pub lagging: Lagging,
     /// Those whose refusal will not change.
     barred: ReplicaSet,
     /// Those that it does not need unless others are slow.
@@ -75,6 +77,7 @@ impl Round {
             needs,
             acked: ReplicaSet::EMPTY,
             waiting: ReplicaSet::EMPTY,
+            lagging: Lagging::default(),
             barred: ReplicaSet::EMPTY,
             spare,
             retry_ns: (!spare.is_empty()).then_some(now_ns + HEDGE_NS + quorum_ns * 5 / 4),
@@ -121,6 +124,7 @@ impl Round {
     pub(super) fn on_reply(&mut self, now_ns: u64, index: usize, status: Status) -> bool {
         let was_awaited = self.waiting.contains(index);
         self.waiting = self.waiting.without(only(index));
+        self.lagging.replicas = self.lagging.replicas.without(only(index));
         match status {
             _ if !was_awaited => return false,
             Status::Ok => self.acked = self.acked.union(only(index)),
@@ -144,6 +148,7 @@ impl Round {
                 true => spare,
                 false => cx.usable(acceptors),
             };
+            let rest = rest.without(self.lagging.replicas);
             self.send(cx, acceptors, rest.without(asked).without(self.barred));
         }
     }
@@ -166,6 +171,7 @@ impl Round {
     }
 
     pub(super) fn next_deadline_ns(&self) -> u64 {
-        self.retry_ns.unwrap_or(u64::MAX).min(self.deadline_ns)
+        let due = self.retry_ns.into_iter().chain(self.lagging.ask_ns);
+        due.fold(self.deadline_ns, u64::min)
     }
 }

@@ -143,6 +143,7 @@ impl Term {
             commits: Default::default(),
             announce_ns: None,
             late: Default::default(),
+            positions: Default::default(),
             routes: Default::default(),
             sessions: Sessions::default(),
             withheld: Default::default(),
@@ -191,6 +192,7 @@ impl Term {
         };
         (self.ballot, self.ring) = (ballot, cx.rings.version());
         self.acceptors = cx.acceptors(&prefix(cx.database));
+        self.positions = Default::default();
         let quorum = (&self.acceptors, cx.rings.sequence_needs(&self.acceptors));
         let request = self.request(cx, Step::Prepare);
         let promises = Promises {

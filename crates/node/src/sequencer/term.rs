@@ -20,6 +20,7 @@ use mds_types::{Hlc, NodeId, TopologyVersion, Version};
 
 use super::count::KeyCount;
 use super::fetch::Fetch;
+use super::lagging::Positions;
 use super::late::LateBatches;
 use super::limits::COUNTED_BYTES_MAX;
 use super::locality::Locality;
@@ -92,6 +93,7 @@ pub(super) struct Term {
     /// When the replicas are told of that commit, unless another request tells them first.
     pub announce_ns: Option<u64>,
     pub late: LateBatches,
+    pub positions: Positions,
     pub routes: Routes,
     pub sessions: Sessions,
     pub withheld: Withheld,
@@ -185,6 +187,7 @@ impl Term {
             database: cx.database.into(),
             step: step as i32,
             ballot: Some(self.ballot.into()),
+            replicated: self.replicated(cx),
             ..SequenceRequest::default()
         }
     }
@@ -254,6 +257,11 @@ impl Term {
         };
         if reply.is_unrelayed {
             return self.send_directly(cx, index);
+        }
+        self.positions.note(index, reply.merged);
+        if reply.is_lagging {
+            self.complete = self.complete.without(only(index));
+            return self.on_lagging(cx, reply.id, index);
         }
         let mut status = status_of(reply.status);
         if status == Status::Ok {
@@ -345,6 +353,7 @@ impl Term {
         }
         let acceptors = self.acceptors;
         self.rounds().for_each(|round| round.retry(cx, &acceptors));
+        self.ask_lagging(cx);
         self.check_rounds(cx);
         let is_outdated = self.ring != cx.rings.version();
         let is_gathering = self.is_gathering(cx);

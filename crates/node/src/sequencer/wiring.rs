@@ -2,6 +2,8 @@
 //!
 //! **Invariant**: the outputs of a call into a role are delivered in order, right after that call.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use mds_dynamo::api::check_key;
 use mds_dynamo::coordinator::OpKind;
@@ -10,7 +12,7 @@ use mds_dynamo::rings::Replicas;
 use mds_dynamo::{CLOSED_BEHIND, Core};
 use mds_protocol::sequence::BatchId;
 use mds_types::database::{DATABASE_COUNT, database_of, prefix};
-use mds_types::{Epoch, NodeId, Version};
+use mds_types::{Epoch, FeatureLevel, NodeId, Version};
 
 use super::command::{Answer, Done};
 use super::limits::{COUNTED_BYTES_MAX, Limits};
@@ -278,6 +280,9 @@ impl Layers {
             RoleMessage::Reply(reply) if it.recovery.awaits(node, &reply) => {
                 it.recovery.on_reply(cx, node, reply);
             }
+            RoleMessage::Reply(reply) if it.replica.catch_up.awaits(node, &reply) => {
+                it.replica.on_page(cx, reply);
+            }
             RoleMessage::Reply(reply) if it.relay.awaits(node, &reply) => {
                 it.relay.on_reply(cx, reply);
             }
@@ -337,6 +342,8 @@ impl Layers {
                 it.replica.on_stored(cx, done)
             });
         }
+        self.sequencers
+            .limit_backlogs(core.config.memory.budget().batch_backlog);
         self.resume_scans(core, now);
     }
 
@@ -359,12 +366,16 @@ impl Layers {
 
     pub(crate) fn tick_sequencers(&mut self, core: &mut Core, now: Now) {
         let (mut gap, mut gaps) = (None, 0);
+        let mut catching_up = BTreeSet::new();
         self.with_databases(core, now, |it, cx| {
             it.tick(cx);
+            catching_up.extend(it.replica.catch_up.is_active().then(|| cx.partition()));
             gap = gap.max(it.replica.closable_gap(cx));
             gaps += usize::from(it.replica.gap(cx).is_some());
         });
         self.sequencers.gaps = gaps;
+        core.sync.catching_up = catching_up;
+        self.tick_backlogs(core);
         self.resume_scans(core, now);
         self.resume_sizes(core, now);
         // An early epoch would close the epoch of the hints that are on their way here.
@@ -375,6 +386,19 @@ impl Layers {
             && asked_ns.is_none_or(|at_ns| now.mono_ns >= at_ns + EPOCHS_WANTED_EVERY_NS)
         {
             (*wanted, *asked_ns) = (closing, Some(now.mono_ns));
+        }
+    }
+
+    fn tick_backlogs(&mut self, core: &mut Core) {
+        let sequencers = &mut self.sequencers;
+        let memory = &core.config.memory;
+        // Backlogs give way before requests are refused for lack of memory.
+        let wanted = memory.excess() + (memory.budget().pending / 2).saturating_sub(memory.room());
+        let bytes_max = sequencers.backlog_bytes().saturating_sub(wanted);
+        sequencers.limit_backlogs(bytes_max.min(memory.budget().batch_backlog));
+        if core.view.level >= FeatureLevel::ORDERED_CATCH_UP && !sequencers.store_expects_batches {
+            sequencers.store_expects_batches = true;
+            core.store.batch.expects_batches = true;
         }
     }
 

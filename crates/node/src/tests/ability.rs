@@ -252,6 +252,7 @@ fn the_only_replica_reads_on_a_full_disk_without_a_term() {
 #[test]
 fn a_replica_that_returns_reports_its_gap_without_a_further_write() {
     let (mut trio, [first, second, _]) = sequenced();
+    trio.keep_no_backlogs();
     trio.kill(second);
     ask(&mut trio, first, command("INCR k"));
     trio.revive(second);
@@ -270,6 +271,7 @@ fn a_script_that_finds_its_keys_needs_few_fetches_at_a_sequencer_with_a_gap() {
         program: Script::new(text.into(), vec![], vec![]).unwrap().into(),
     };
     let (mut trio, [first, second, third]) = sequenced();
+    trio.keep_no_backlogs();
     ask(&mut trio, first, script(FILL));
     trio.pass_ms(50);
     trio.kill(second);

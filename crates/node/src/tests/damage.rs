@@ -225,6 +225,10 @@ fn one_replica_against_one_is_an_error_until_the_third_answers() {
 fn a_fetch_believes_the_majority_about_a_settled_record() {
     for (lacking, expected) in [(&[0][..], "42"), (&[1], "42"), (&[1, 2], "1")] {
         let (mut trio, nodes) = sequenced();
+        // At this level a replica skips batches at once, before anti-entropy finds the damage.
+        for node in nodes {
+            trio.learn_of(node, FeatureLevel(FeatureLevel::ORDERED_CATCH_UP.0 - 1));
+        }
         ask(&mut trio, nodes[0], command("SET k 41"));
         // The next batch tells all replicas that this one is committed.
         ask(&mut trio, nodes[0], command("INCR warm"));

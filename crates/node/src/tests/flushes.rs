@@ -174,6 +174,7 @@ fn the_version_of_a_flushed_key_stays_when_garbage_collection_comes() {
 #[test]
 fn the_size_is_exact_at_a_sequencer_with_a_gap() {
     let (mut trio, [first, second, third]) = sequenced();
+    trio.keep_no_backlogs();
     trio.kill(second);
     fill(&mut trio, first, 0..30);
     ask(&mut trio, first, command("INCR warm"));

@@ -5,6 +5,7 @@ mod anti_entropy;
 mod batched;
 mod blocking;
 mod bounds;
+mod catch_up;
 mod cleanup;
 mod clocks;
 mod collections;

@@ -26,7 +26,7 @@ pub(super) fn command(text: &str) -> Op {
     Op::Update { keys, program }
 }
 
-fn transaction(names: &[&str], text: &str) -> Op {
+pub(super) fn transaction(names: &[&str], text: &str) -> Op {
     Op::Update {
         keys: names.iter().map(|name| key(name)).collect(),
         program: Transaction::new(text.split(';').map(program).collect(), vec![]).into(),
@@ -346,6 +346,7 @@ fn without_a_majority_a_command_is_refused_and_has_no_effect() {
 #[test]
 fn a_sequencer_with_a_gap_reads_from_a_majority_and_asks_for_epochs() {
     let (mut trio, [first, second, third]) = sequenced();
+    trio.keep_no_backlogs();
     trio.kill(second);
     for _ in 0..3 {
         ask(&mut trio, first, command("INCR k"));
@@ -364,6 +365,7 @@ fn a_sequencer_with_a_gap_reads_from_a_majority_and_asks_for_epochs() {
 #[test]
 fn a_returning_replica_asks_for_epochs_only_after_its_hints() {
     let (mut trio, [first, second, _]) = sequenced();
+    trio.keep_no_backlogs();
     trio.kill(second);
     for name in ["a", "b", "c"] {
         ask(&mut trio, first, command(&format!("INCR {name}")));

@@ -160,10 +160,53 @@ impl Acceptor {
     fn gap_after(&self, batch: &Batch) -> Epoch {
         let header = batch.header();
         let follows = [header.previous, header.id].contains(&self.applied);
-        match follows && self.gap != UNKNOWN_GAP {
-            true => self.gap,
-            false => header.previous_epoch.max(header.legacy_epoch),
+        if follows && self.gap != UNKNOWN_GAP {
+            self.gap
+        } else if header.legacy_epoch == Epoch(0) || follows && self.is_unused() {
+            header.previous_epoch.max(header.legacy_epoch)
+        } else {
+            // A gap that equals the legacy epoch means that no batch is missing.
+            header.previous_epoch.max(Epoch(header.legacy_epoch.0 + 1))
         }
+    }
+
+    /// Whether committed batches lie between those that it has and this one.
+    pub fn lacks_batches_before(&self, batch: &Batch) -> bool {
+        let committed = self.committed_before(batch).map(|pending| pending.id());
+        batch.header().previous.number > committed.unwrap_or(self.applied).number
+    }
+
+    /// Takes a batch that another replica has merged. It is committed, so no promise keeps it out.
+    /// `None` unless it follows the last merged batch, and is new.
+    ///
+    /// The batch replaces a pending one only if that has no higher number, and so cannot be
+    /// committed any more. The ballot of the new position is not above the one under which the
+    /// batch was committed, so a takeover still prefers every later batch.
+    pub fn learn(&self, batch: &Arc<Batch>) -> Option<Acceptor> {
+        let id = batch.id();
+        let is_next = batch.header().previous == self.applied
+            && id != self.last.id()
+            && id.number >= self.last.id().number;
+        (is_next && !self.is_forgotten()).then(|| Acceptor {
+            promise: self.promise.max(id.origin),
+            accepted: self.accepted.max(id.origin),
+            ring: self.ring,
+            last: batch.clone(),
+            commits: None,
+            applied: self.applied,
+            gap: self.gap_after(batch),
+        })
+    }
+
+    /// Whether it has never had a batch.
+    pub fn is_unused(&self) -> bool {
+        self.last.id().number == 0 && !self.is_forgotten()
+    }
+
+    /// Whether a replica with this watermark lacks no batch before its last one. Unlike
+    /// [`Acceptor::is_complete`], it does not concern the records from before the first batch.
+    pub fn is_in_order(&self, settled: Epoch) -> bool {
+        self.is_unused() || self.gap <= settled.max(self.last.header().legacy_epoch)
     }
 
     /// The state of a replica that has lost records. Its promise and its last batch stay.

@@ -105,12 +105,17 @@ fn take_sized(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
 }
 
 impl BatchId {
-    pub(super) fn put(self, out: &mut impl BufMut) {
+    /// Appends the binary form.
+    pub fn put(self, out: &mut impl BufMut) {
         put_version(self.origin, out);
         out.put_u64_le(self.number);
     }
 
-    pub(super) fn take(bytes: &mut Bytes) -> Result<BatchId, DecodeError> {
+    /// Takes the binary form off the front of `bytes`.
+    ///
+    /// # Errors
+    /// If it is truncated.
+    pub fn take(bytes: &mut Bytes) -> Result<BatchId, DecodeError> {
         Ok(BatchId {
             origin: take_version(bytes)?,
             number: take_u64(bytes)?,

@@ -12,8 +12,9 @@
 //!    them like any others.
 //! 3. An acceptor in the quorum of a batch never drops that batch without merging it: every later
 //!    batch tells it so ([`Commits`]). A committed batch is thus merged or pending on a majority.
-//! 4. An acceptor that has missed batches still accepts the next one. It has a *gap* until
-//!    anti-entropy has verified the epochs of those batches.
+//! 4. An acceptor that has missed batches [learns](Acceptor::learn) them in their order. If it
+//!    accepts a later one instead, it has a *gap* until anti-entropy has verified the epochs of
+//!    those batches.
 //! 5. Epochs and timestamps never decrease from one batch to the next.
 //! 6. Every batch names the last flush. So a majority always knows of a committed flush, and the
 //!    latest flush in its answers decides which records [are deleted](is_flushed).

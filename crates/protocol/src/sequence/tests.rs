@@ -39,13 +39,23 @@ struct Replica {
     acceptor: Acceptor,
     /// The keys that it has merged. Every batch writes one of its own.
     merged: Vec<Bytes>,
+    backlog: Vec<Arc<Batch>>,
 }
 
 impl Replica {
     fn apply(&mut self, commits: &Commits) {
         let keys = self.acceptor.last().writes().iter();
         self.merged.extend(keys.map(|record| record.key.clone()));
+        self.backlog.push(self.acceptor.last().clone());
         self.acceptor = self.acceptor.applied_by(commits);
+    }
+
+    fn learn(&mut self, batch: &Arc<Batch>) {
+        let pending = self.acceptor.pending();
+        if pending.is_some_and(|pending| pending.id() == batch.header().previous) {
+            self.apply(&batch.header().commits);
+        }
+        self.acceptor = self.acceptor.learn(batch).unwrap_or(self.acceptor.clone());
     }
 
     fn has(&self, key: &Bytes, commits: &Commits) -> bool {
@@ -59,6 +69,8 @@ enum Request {
     Prepare,
     Accept(Arc<Batch>),
     Commit(Commits),
+    /// A batch from the backlog of another replica.
+    Learn(Arc<Batch>),
 }
 
 /// What a sequencer waits for.
@@ -126,6 +138,7 @@ impl World {
                     replica.apply(&commits);
                 }
             }
+            Request::Learn(batch) => replica.learn(&batch),
             Request::Prepare => {
                 let Ok(next) = replica.acceptor.prepare(ballot) else {
                     return;
@@ -174,7 +187,10 @@ impl World {
                 self.wrong.push("no majority holds a committed batch");
             }
         }
-        for Replica { acceptor, merged } in &self.replicas {
+        for Replica {
+            acceptor, merged, ..
+        } in &self.replicas
+        {
             if !merged.iter().all(|key| keys().any(|it| it == key)) {
                 self.wrong.push("a batch is merged, but not committed");
             }
@@ -201,6 +217,18 @@ fn run(seed: u64) -> (Vec<&'static str>, usize) {
                 .rounds
                 .insert(ballot, Round::Preparing(BTreeMap::new()));
             world.send(ballot, &Request::Prepare);
+        }
+        // The other half of the seeds has more acceptors with a gap.
+        if seed % 2 == 1 && random.below(3) == 0 {
+            let to = random.below(NODES as u64) as usize;
+            let applied = world.replicas[to].acceptor.applied();
+            let last = world.replicas[to].acceptor.last().id();
+            let backlog = &world.replicas[random.below(NODES as u64) as usize].backlog;
+            let after = |id| backlog.iter().find(|batch| batch.header().previous == id);
+            if let Some(batch) = after(last).or(after(applied)).cloned() {
+                let learn = (to, batch.id().origin, Request::Learn(batch));
+                world.messages.push(learn);
+            }
         }
         let count = world.messages.len() as u64;
         let among = if random.below(4) == 0 {

@@ -240,8 +240,9 @@ the most recent member list among them. The other nodes are removed permanently:
 it is refused and must start with an empty data directory.
 
 The command lists the surviving nodes, the nodes to remove and the data at risk, then asks for \
-confirmation. It is refused while a majority is alive. Run it once, against any surviving node; \
-the others follow automatically.",
+confirmation. It is refused while a majority is alive, and without `--allow-inconsistent` if a \
+database may not be a state that once existed. Run it once, against any surviving node; the others \
+follow automatically.",
         after_help = "\
 Examples:
   mydatastore reform --node node-3:8101              show the plan and ask for confirmation

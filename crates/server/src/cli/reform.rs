@@ -7,6 +7,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use mds_health::database_names;
+use mds_units::duration_text;
 use ureq::http::Method;
 
 use super::NodeArgs;
@@ -27,6 +29,9 @@ pub(super) struct ReformArgs {
     /// Do not ask for confirmation; review the plan first
     #[arg(long)]
     yes: bool,
+    /// Continue although databases may be inconsistent afterwards
+    #[arg(long)]
+    allow_inconsistent: bool,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -34,12 +39,21 @@ pub(super) struct ReformArgs {
 pub(super) fn reform(args: &ReformArgs) -> Result<ExitCode, Failure> {
     let client = args.node.client()?;
     let outlook: ReformBody = client.get("/v1/reform")?;
-    if args.node.json && !args.yes {
-        output::json(&outlook)?;
-        return Ok(ExitCode::SUCCESS);
-    }
+    let is_refused = !outlook.inconsistent_databases.is_empty() && !args.allow_inconsistent;
     if !args.node.json {
         show(&outlook)?;
+    } else if is_refused || !args.yes {
+        output::json(&outlook)?;
+    }
+    if is_refused {
+        return Err(Failure::usage(format!(
+            "{} may be inconsistent after the reform. Recover a lost node if you can, or else use \
+             --allow-inconsistent. Nothing was changed",
+            database_names(&outlook.inconsistent_databases)
+        )));
+    }
+    if args.node.json && !args.yes {
+        return Ok(ExitCode::SUCCESS);
     }
     if !args.yes && !is_agreed()? {
         output::line("cancelled; nothing was changed")?;
@@ -62,6 +76,7 @@ pub(super) fn reform(args: &ReformArgs) -> Result<ExitCode, Failure> {
 fn form_anew(client: &Client, outlook: &ReformBody) -> Result<ReformBody, Failure> {
     let ask = ReformAskBody {
         lost: outlook.lost.iter().map(|lost| lost.id.clone()).collect(),
+        inconsistent_databases: outlook.inconsistent_databases.clone(),
     };
     let reply = client.call(&Call::new(Method::POST, "/v1/reform").json(&ask))?;
     Ok(reply.success()?.json()?)
@@ -113,7 +128,24 @@ fn show(outlook: &ReformBody) -> Result<(), Failure> {
         "A removed node that is still running stops when it contacts the new cluster, and data \
          that only\nit stores is lost. If you can recover one of these nodes, do that instead.",
     )?;
-    output::line(what_is_lost(outlook))
+    output::line(what_is_lost(outlook))?;
+    if outlook.databases.is_empty() {
+        return Ok(());
+    }
+    output::line("Each database continues from the last write that a surviving node has:")?;
+    let now_ms = mds_runtime::now().wall_ms();
+    let mut table = output::table(&["database", "last write", "state"]);
+    for database in &outlook.databases {
+        let age = |at_ms| format!("{} ago", duration_text(now_ms.saturating_sub(at_ms)));
+        let state = if database.consistent {
+            "consistent"
+        } else {
+            "may be inconsistent: parts of transactions, damaged collections"
+        };
+        let last_write = database.written_ms.map_or("unknown".to_owned(), age);
+        table.add_row([&database.database.to_string(), &last_write, state]);
+    }
+    output::line(table)
 }
 
 fn what_is_lost(outlook: &ReformBody) -> String {
@@ -145,6 +177,10 @@ fn after(done: &ReformBody) -> String {
         "The surviving nodes are re-replicating the data of the lost nodes.".to_owned(),
         "`mydatastore transition` shows the progress.".to_owned(),
     ];
+    if !done.inconsistent_databases.is_empty() {
+        let names = database_names(&done.inconsistent_databases);
+        lines.push(format!("Restore or flush {names}."));
+    }
     let (n, holders) = (done.n, done.holders);
     if !done.regions.is_empty() {
         lines.push("A region without survivors is then taken out of N.".to_owned());

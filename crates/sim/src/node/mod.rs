@@ -16,6 +16,7 @@ mod front;
 mod heard;
 mod machines;
 mod outputs;
+mod prefixes;
 mod report;
 pub(crate) mod rollback;
 mod salvage;
@@ -286,6 +287,9 @@ impl Machine {
             }
         }
         let mut config = queues_are_bounded::limits(env.scrubs, control.view().me);
+        if env.has_small_backlogs {
+            config.0.memory = queues_are_bounded::with_small_backlog();
+        }
         if let Some(deployment) = &env.deployment {
             config = deployment.node_config(self.node, config);
         }

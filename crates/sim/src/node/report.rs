@@ -2,10 +2,10 @@
 //! from the same sources.
 
 use mds_cluster::ClusterView;
-use mds_health::{Disk, Report};
+use mds_health::{DatabaseReport, Disk, Report};
 use mds_node::Node;
 use mds_node::api::MachineTime;
-use mds_storage::store::{PartitionState, StoreReader};
+use mds_storage::store::{DatabaseState, PartitionState, StoreReader};
 
 use super::Process;
 
@@ -25,6 +25,7 @@ pub(super) fn report(
     let closed = ledger.as_ref().map_or(0, |ledger| ledger.closed.0);
     let blocked_since_ms = sync.blocked.values().min();
     let scrub = stats.scrub;
+    let databases = reader.into_iter().flat_map(StoreReader::databases);
     Report {
         ready: condition.is_ready(),
         reason: condition.to_string(),
@@ -46,6 +47,10 @@ pub(super) fn report(
         partitions_held: settled.len() as u64,
         partitions_to_copy: sync.copying.left,
         gaps: stats.sequencer_gaps,
+        lagging: stats.sequencer_lagging,
+        database_lag_ms: stats.sequencer_lag_ms,
+        databases: databases.map(database_report).collect(),
+        omits_databases: reader.is_none(),
         lag_epochs: closed.saturating_sub(settled.iter().copied().min().unwrap_or(closed)),
         lag_ms: blocked_since_ms.map_or(0, |since_ms| {
             (now.wall_us / 1_000).saturating_sub(*since_ms)
@@ -58,6 +63,17 @@ pub(super) fn report(
             total_bytes: disk.total_bytes,
             reserve_bytes: disk.reserve_bytes,
         }),
+    }
+}
+
+fn database_report(state: DatabaseState) -> DatabaseReport {
+    DatabaseReport {
+        database: state.database,
+        consistent: state.is_consistent,
+        ballot: state.ballot,
+        origin: state.last.origin,
+        batch: state.last.number,
+        written_ms: state.top.physical_us() / 1_000,
     }
 }
 

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use mds_disk::{Disk, FaultyDisk};
 use mds_node::ScrubStats;
 use mds_node::store_io::{
-    Begun, Flushed, LedgerOrder, MergeResult, SequenceStep, StoreBatch, StoreDone, StoreIo,
-    StoreQueue, flush, row_seed,
+    Begun, Flushed, LedgerOrder, MergeResult, SequenceDone, SequenceStep, StoreBatch, StoreDone,
+    StoreIo, StoreQueue, flush, row_seed,
 };
 use mds_node::sync_io::RootOf;
 use mds_storage::engine::MemoryEngine;
@@ -28,7 +28,7 @@ use mds_types::{ClusterId, IncarnationId, NodeId, PartitionId, Record, Version};
 
 use super::cuts::{Race, delay_of};
 use super::engine::EngineOnDisk;
-use super::{Origin, Process};
+use super::{Origin, Process, prefixes};
 use crate::deployment::{DISK_BYTES, RESERVE_BYTES, Trial};
 use crate::env::Env;
 use crate::event::NodeEvent;
@@ -188,6 +188,8 @@ impl StoreLane {
             if let Some(broken) = env.watch.promised(node, id, &lane.seen) {
                 env.violated(broken.0, broken.1);
             }
+            let keys = records.iter().map(|record| record.key.clone()).collect();
+            prefixes::check_opened(node, &lane.reader, &keys, env);
             let at = (env.now_ns, node, life);
             for broken in env.watch.node_recovered(at, &records, &lane.seen) {
                 env.violated(broken.0, broken.1);
@@ -333,6 +335,8 @@ impl Process {
         let mut merged = records_of_batches(&group, reader);
         let batched: BTreeSet<Bytes> = merged.iter().map(|it| it.key.clone()).collect();
         let by_ticket = arrivals::by_ticket(&group);
+        let copied = prefixes::note_group(&group, env);
+        let concerns_databases = !copied.is_empty() || !group.sequences.is_empty();
         let mut begun = lane.begin(group, env);
         let fits = |(purpose, record): &(_, Record)| lane.io.has_room_for(*purpose, record);
         let has_room: Vec<bool> = by_ticket.iter().map(|it| it.iter().all(fits)).collect();
@@ -347,6 +351,13 @@ impl Process {
         }
         let done = begun.done();
         arrivals::after(&mut arrivals, done);
+        if concerns_databases && self.origin != Origin::Copy {
+            prefixes::check(self.node, &lane.reader, &copied, env);
+        }
+        let is_learned = |step: &SequenceDone| matches!(step.op.step, SequenceStep::Learn(_));
+        if done.sequenced.iter().any(is_learned) {
+            env.reached.count("missed batch merged in order");
+        }
         let hints_dropped = done.hints_dropped;
         let broken = settled_takes_nothing::check(self.node, &arrivals)
             .or_else(|| closed_takes_nothing::check(self.node, lane.seen.closed, &arrivals))
@@ -355,7 +366,7 @@ impl Process {
             env.violated(broken.0, broken.1);
         }
         let is_refused = |(_, result): &(_, MergeResult)| *result == MergeResult::Refused;
-        if done.merges.iter().any(is_refused) {
+        if done.lagging.is_empty() && done.merges.iter().any(is_refused) {
             env.reached.count("write refused for lack of disk space");
         }
         for key in arrivals.into_iter().map(|it| it.key).chain(batched) {
@@ -686,7 +697,7 @@ fn records_of_batches(group: &StoreBatch, reader: &StoreReader) -> Vec<Record> {
     }
     let mut records = pending_records(reader);
     for op in &group.sequences {
-        if let SequenceStep::Accept(.., batch) = &op.step {
+        if let Some(batch) = op.step.batch() {
             records.extend_from_slice(batch.writes());
         }
     }

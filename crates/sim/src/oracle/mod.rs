@@ -11,6 +11,7 @@ pub(crate) mod arrivals;
 pub(crate) mod closed_takes_nothing;
 mod collected_stays_gone;
 mod collected_when_due;
+mod consistent_is_a_prefix;
 mod counts_are_true;
 pub(crate) mod cuts_are_of_one_instant;
 mod election_safety;
@@ -122,6 +123,7 @@ pub(crate) struct Watch {
     /// The rings that were agreed on.
     pub(crate) rings: AgreedRings,
     pub(crate) cuts: cuts_are_of_one_instant::Cuts,
+    pub(crate) prefixes: consistent_is_a_prefix::Prefixes,
     /// What clients were told: the world's to look at, with all replicas in view.
     pub(crate) told: Vec<Told>,
     /// The answer to the administrator's last request.

@@ -5,7 +5,11 @@
 //! and bytes of writes, so that these are reached and refusals happen; the others are the real
 //! ones.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
 use mds_commands::Sizes;
+use mds_node::memory::{Budget, Memory};
 use mds_node::{
     CoreConfig, CoreStats, GcConfig, HINT_BACKLOG_BYTES_MAX, LINK_BACKLOG_BYTES_MAX, LayerConfig,
     STORE_BACKLOG_MAX,
@@ -28,6 +32,9 @@ const DELIVERIES_MAX: u64 = 8;
 
 /// What a record has besides its key and value, bytes; and some to spare.
 const RECORD_HEADER_BYTES: usize = 64;
+
+/// The backlog of batches in the runs that have a small one.
+const SMALL_BACKLOG_BYTES: usize = 1_024;
 
 /// Lists are cut as soon as they have some elements: so votes are on their pages too.
 const SIZES: Sizes = Sizes {
@@ -65,6 +72,15 @@ pub(crate) fn limits(scrubs: bool, me: mds_types::NodeId) -> (CoreConfig, LayerC
         ..LayerConfig::default()
     };
     (core, layers)
+}
+
+/// Memory without a limit, whose backlog holds one or two batches.
+pub(crate) fn with_small_backlog() -> Memory {
+    let budget = Budget {
+        batch_backlog: SMALL_BACKLOG_BYTES,
+        ..Budget::default()
+    };
+    Memory::new(budget, Arc::new(AtomicU64::new(0)))
 }
 
 /// Looks at what waits in a node.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_cluster::{ClusterView, RaftRole};
-use mds_node::store_io::{SequenceStep, StoreBatch};
+use mds_node::store_io::StoreBatch;
 use mds_protocol::Placement;
 use mds_storage::store::{Ledger, PartitionState, Purpose};
 use mds_types::quorums::majority;
@@ -320,10 +320,8 @@ impl Tape {
     pub(crate) fn syncs(&mut self, node: usize, group: &StoreBatch, takes_ns: u64) {
         let merges = group.merges.iter().map(|(_, record)| &record.key);
         let promises = group.asks.iter().filter_map(|(_, ask)| ask.keys.first());
-        let batches = group.sequences.iter().flat_map(|op| match &op.step {
-            SequenceStep::Accept(.., batch) => batch.writes(),
-            _ => &[],
-        });
+        let batches = group.sequences.iter().filter_map(|op| op.step.batch());
+        let batches = batches.flat_map(|batch| batch.writes());
         let keys = merges
             .chain(promises)
             .chain(batches.map(|record| &record.key));

@@ -89,9 +89,13 @@ impl Tape {
         }
         match &op.step {
             SequenceStep::Prepare(ballot) => self.prepares(node, *ballot),
-            SequenceStep::Accept(.., batch) => self.proposes(node, batch),
+            SequenceStep::Accept(.., batch) | SequenceStep::AcceptInOrder(.., batch) => {
+                if op.ticket.id != 0 {
+                    self.proposes(node, batch);
+                }
+            }
             SequenceStep::Commit(commits) => self.announces(node, commits),
-            SequenceStep::Adopt(_) => {}
+            SequenceStep::Adopt(_) | SequenceStep::Learn(_) => {}
         }
     }
 
@@ -106,7 +110,9 @@ impl Tape {
                 to: self.number(ballot.node),
                 pending: done.acceptor.pending().map(|batch| batch.id().number),
             }),
-            SequenceStep::Accept(.., batch) => self.batch_is(node, batch, "pending"),
+            SequenceStep::Accept(.., batch)
+            | SequenceStep::AcceptInOrder(.., batch)
+            | SequenceStep::Learn(batch) => self.batch_is(node, batch, "pending"),
             SequenceStep::Commit(_) | SequenceStep::Adopt(_) => {}
         }
     }
@@ -256,6 +262,7 @@ impl Tape {
         match step {
             Step::Prepare => self.prepares(from, request.ballot?.into()),
             Step::Accept => batch = Some(Batch::decode(request.payload).ok()?),
+            Step::Batches => {}
             Step::Commit | Step::Confirm | Step::Fetch => {
                 self.announces(from, &Commits::take(&mut request.payload).ok()?);
             }
@@ -265,7 +272,7 @@ impl Tape {
             Step::Prepare => ("promise?", "promise"),
             Step::Accept => ("batch", "accepted"),
             Step::Confirm => ("confirm?", "ack"),
-            Step::Fetch => ("read", "ack"),
+            Step::Fetch | Step::Batches => ("read", "ack"),
         };
         let replies = &mut self.sequence.replies;
         replies.insert(((from, request.id), to), reply);

@@ -70,6 +70,8 @@ pub(crate) struct Writers {
     /// The writers of databases hardly pause after a success.
     pub(super) is_hurried: bool,
     is_stopped: bool,
+    /// The databases that the survivors have named as inconsistent.
+    pub(super) inconsistent: Vec<u8>,
 }
 
 impl Writers {
@@ -283,6 +285,11 @@ fn audit_bank(
     };
     // Only a database is promised to be consistent after the loss of a majority.
     if keyspace.is_none() && kept == Kept::Old {
+        return Ok(());
+    }
+    let is_named = keyspace.is_some_and(|number| world.writers.inconsistent.contains(&number));
+    if is_named && kept == Kept::Old {
+        world.env.reached.count("database named as inconsistent");
         return Ok(());
     }
     let name = format!("{key} in {keyspace:?}");

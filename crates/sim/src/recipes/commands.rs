@@ -6,9 +6,10 @@ use mds_cluster::{
     AdminError, AdminReply, AdminRequest, MemberStage, MemberState, Quorums, RingChange,
     RingRequest,
 };
+use mds_types::database::{DATABASE_COUNT, prefix};
 use mds_types::{NodeId, Replication, RequestId, RingStage};
 
-use super::disaster::Disaster;
+use super::disaster::{Disaster, Kept};
 use crate::faults::SECOND_NS;
 use crate::node::{ControlInput, Process};
 use crate::random::Random;
@@ -45,6 +46,14 @@ pub(super) fn recover(world: &mut World, disaster: &Disaster, random: &mut Rando
     else {
         return;
     };
+    world.writers.inconsistent = inconsistent_databases(world);
+    for database in 0..DATABASE_COUNT {
+        let kept = disaster.kept_of_commands(&prefix(database));
+        let is_named = world.writers.inconsistent.contains(&database);
+        if kept == Kept::Nothing || kept == Kept::Old && is_named {
+            world.env.watch.prefixes.give_up(database);
+        }
+    }
     let voters = &view.raft.voters;
     let living_voters = voters.iter().filter(|node| !dead.contains(node)).count();
     let command = if 2 * living_voters <= voters.len() {
@@ -59,6 +68,16 @@ pub(super) fn recover(world: &mut World, disaster: &Disaster, random: &mut Rando
     };
     await_ring(world, |ring| ring.is_disjoint(dead));
     world.env.reached.count(command);
+}
+
+/// The databases that `status` and `reform` name. The administrator goes on all the same.
+fn inconsistent_databases(world: &World) -> Vec<u8> {
+    let report = |process: &Process| process.report(world.env.now_ns);
+    let reports: Vec<_> = world.processes().map(report).collect();
+    let survivors: Vec<_> = reports.iter().map(Some).collect();
+    let outlooks = mds_health::databases_after_loss(&survivors).into_iter();
+    let inconsistent = outlooks.filter(|outlook| !outlook.consistent);
+    inconsistent.map(|outlook| outlook.database).collect()
 }
 
 /// `mydatastore replace OLD --with NEW`

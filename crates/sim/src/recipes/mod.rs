@@ -7,7 +7,7 @@
 //! 2. Afterwards every remaining node serves databases and commands again.
 //! 3. An acknowledged write is kept unless all replicas of its quorum can have been destroyed. If
 //!    a replica is left, it has everything from before the trouble began.
-//! 4. Each database is a state that once existed, whatever was lost.
+//! 4. Each database is a state that once existed, unless the survivors have named it.
 //! 5. Rebuilding the lost nodes with empty directories changes none of this.
 //!
 //! [`disaster`] chooses the victims and destroys them, [`commands`] sends the requests of the real

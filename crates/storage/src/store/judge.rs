@@ -19,6 +19,8 @@
 //! 4. **Does it win**, by the merge law? A winner is written with its row. A loser leaves its row
 //!    alone if it is the greatest of its key in its epoch, which a look-up in the rows tells.
 //!
+//! A copied record of a database wins only in the [order](super::order) of its batches.
+//!
 //! What a vote on several keys has stored comes in whole: if one of its records does not win, none
 //! is written ([`Joint`]). So it does if it comes from another replica that does not know whether
 //! the vote is decided.
@@ -47,6 +49,7 @@ use mds_types::{
 };
 
 use super::acceptor::intents::Intent;
+use super::order::is_early;
 use super::shared::Shared;
 use super::{Merged, PartitionState, Promises, Purpose, RowMerged, StoreError, Tables};
 use crate::cache::Ticket;
@@ -529,6 +532,11 @@ impl<'a> Arriving<'a, '_> {
         match (order, current) {
             (Ordering::Greater, _) if is_barred && !planted!(PromisePassed) => {
                 Ok((Merged::Promised, None))
+            }
+            (Ordering::Greater, _)
+                if is_early(self.shared, self.ledger, self.purpose, self.record) =>
+            {
+                Ok((Merged::Early, None))
             }
             (Ordering::Greater, current) => {
                 let index = self.change_of_winner(current.as_ref())?;

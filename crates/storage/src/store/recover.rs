@@ -112,6 +112,7 @@ pub(super) fn open(
         index,
         intents: votes.intents,
         acceptors: votes.sequences.acceptors,
+        order: Default::default(),
     };
     let shared = Shared::new(disk, engine, options, tables, runs, ledger);
     let history = History::new(shared.hashing(), votes.greatest, !segments.is_empty());

@@ -56,6 +56,8 @@ pub enum SequenceRefusal {
     EpochClosed,
     /// The partition is absent, or is being wiped.
     NotHere,
+    /// The replica has to merge earlier batches first.
+    Lagging,
 }
 
 /// A batch that was merged, and what became of each of its records.
@@ -146,7 +148,7 @@ impl Store {
         }
     }
 
-    fn replace_acceptor(&mut self, slot: u16, next: Acceptor) -> Result<(), StoreError> {
+    pub(super) fn replace_acceptor(&mut self, slot: u16, next: Acceptor) -> Result<(), StoreError> {
         self.make_room_for_promises(next.last().bytes().len() + STATE_BYTES)?;
         self.log_acceptor(slot, &next, TAKES_BATCH)?;
         self.shared.tables.write().acceptors.insert(slot, next);
@@ -238,7 +240,7 @@ impl Store {
         Ok(Ok(()))
     }
 
-    fn apply_pending(
+    pub(super) fn apply_pending(
         &mut self,
         slot: u16,
         acceptor: &Acceptor,
@@ -273,9 +275,20 @@ impl Store {
         // Other replicas may settle the epoch as soon as the batch is not pending any more.
         let closed = self.shared.ledger.get().closed;
         if batch.first_epoch().is_some_and(|it| has_passed(closed, it)) {
-            self.sync()?;
+            let is_held_back = self
+                .shared
+                .tables
+                .read()
+                .order
+                .unsynced()
+                .contains_key(&slot);
+            if !is_held_back {
+                self.sync()?;
+            }
         }
-        self.shared.tables.write().acceptors.insert(slot, next);
+        let mut tables = self.shared.tables.write();
+        tables.order.note_merged(slot, batch);
+        tables.acceptors.insert(slot, next);
         Ok((batch.clone(), outcomes))
     }
 
@@ -449,9 +462,12 @@ impl StoreReader {
         planted!(PendingBatchSettled => return closed);
         let tables = self.shared.tables.read();
         let acceptors = tables.acceptors.iter();
-        let here = acceptors.filter(|(slot, _)| self.partition_of_slot(**slot) == partition);
+        let is_here = |slot: &u16| self.partition_of_slot(*slot) == partition;
+        let here = acceptors.filter(|(slot, _)| is_here(slot));
         let pending = here.filter_map(|(_, acceptor)| acceptor.last().first_epoch());
-        pending.fold(closed, |closed, it| {
+        let unsynced = tables.order.unsynced().iter();
+        let unsynced = unsynced.filter_map(|(slot, epoch)| is_here(slot).then_some(*epoch));
+        pending.chain(unsynced).fold(closed, |closed, it| {
             closed.min(Epoch(it.0.saturating_sub(1)))
         })
     }

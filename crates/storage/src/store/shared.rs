@@ -390,7 +390,7 @@ impl Shared {
     }
 
     pub(super) fn count_merges(&self, outcomes: &[Merged]) {
-        let mut counts = [0; 8];
+        let mut counts = [0; 9];
         for outcome in outcomes {
             counts[*outcome as usize] += 1;
         }
@@ -398,7 +398,7 @@ impl Shared {
         add(Counter::Applied, Merged::Applied);
         add(Counter::Superseded, Merged::Superseded);
         add(Counter::Same, Merged::Same);
-        if counts[3..] != [0; 5] {
+        if counts[3..] != [0; 6] {
             add(Counter::EpochClosed, Merged::EpochClosed);
             add(Counter::Settled, Merged::Settled);
             add(Counter::NotHere, Merged::NotHere);

@@ -28,6 +28,12 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
             "Databases whose sequencer is this node.";
         gauge "sequencer_gaps" = core.sequencer_gaps,
             "Databases of which this replica has missed batches that are not verified yet.";
+        gauge "sequencer_lagging" = core.sequencer_lagging,
+            "Databases in which this replica is merging missed batches in order.";
+        fraction "sequencer_lag_seconds" = core.sequencer_lag_ms as f64 / 1e3,
+            "The longest time by which such a database is behind its sequencer.";
+        gauge "sequencer_backlog_bytes" = core.sequencer_backlog_bytes,
+            "Memory of the batches that this node keeps for lagging replicas.";
         counter "sequencer_takeovers" = core.sequencer_takeovers,
             "Times that this node became the sequencer of a database.";
         counter "sequencer_batches" = core.sequencer_batches,
