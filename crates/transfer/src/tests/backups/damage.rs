@@ -325,9 +325,9 @@ fn the_continuous_backup_of_4b0fa3ad_is_restored() {
     let base = repository.open("20261229T114752Z").unwrap();
     timeline.add(&repository, &base).unwrap();
     let before_flush = before_last_flush(timeline.events.iter());
-    for (at_ms, keys, greeting, fields, in_flushed) in [
-        (before_flush, 7, "hello", 300, "flushed"),
-        (None, 6, "bye", 299, "after"),
+    for (at_ms, keys, greeting, fields, exists_in_flushed) in [
+        (before_flush, 7, "hello", 300, "EXISTS flushed"),
+        (None, 6, "bye", 299, "EXISTS after"),
     ] {
         let name = repository.last_until(at_ms, NOW_MS).unwrap();
         let manifest = repository.open(&name).unwrap();
@@ -343,7 +343,7 @@ fn the_continuous_backup_of_4b0fa3ad_is_restored() {
             (0, "LLEN list", Reply::Integer(800)),
             (0, "XLEN stream", Reply::Integer(1)),
             (0, "EXPIRETIME expiring", Reply::Integer(4_102_444_800)),
-            (3, &format!("EXISTS {in_flushed}"), Reply::Integer(1)),
+            (3, exists_in_flushed, Reply::Integer(1)),
         ] {
             assert_eq!(target.ask(Some(database), command), reply, "{command}");
         }
