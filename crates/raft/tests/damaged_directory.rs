@@ -273,8 +273,10 @@ fn assert_refusal_is_sound(refusal: &Refusal, image: &Image, data: &Path, damage
     let is_repaired = matches!(refusal, Refusal::Repair(_)) || why.contains(NEWER);
     assert!(is_repaired || !is_of_store(damaged), "no repair: {why}");
     assert!(start(data, None).is_err(), "the second start serves");
-    // An intact engine opens, and may compact its files.
-    let is_kept = |path: &Path| damaged.starts_with("engine") || !path.starts_with("engine");
+    // An intact engine opens, and may compact its files. Without its mark it is intact too, and
+    // the store refuses it as an old copy.
+    let is_engine_damaged = damaged.starts_with("engine") && !damaged.ends_with("mark");
+    let is_kept = |path: &Path| is_engine_damaged || !path.starts_with("engine");
     let files = image.0.keys().filter(|it| is_of_store(it) && is_kept(it));
     for path in files.filter(|it| !it.starts_with(damaged)) {
         assert!(data.join(path).exists(), "{path:?} was deleted");
