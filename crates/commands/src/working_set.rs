@@ -125,6 +125,13 @@ pub struct Published {
     pub is_sharded: bool,
 }
 
+impl Published {
+    /// The length of its channel and its payload.
+    pub fn bytes(&self) -> usize {
+        self.channel.len() + self.message.len()
+    }
+}
+
 /// The keys that commands run on.
 #[derive(Debug)]
 pub struct WorkingSet {
@@ -587,6 +594,11 @@ impl WorkingSet {
         self.check_write()?;
         self.messages.push(message);
         Ok(())
+    }
+
+    /// The messages that are queued.
+    pub fn messages(&self) -> &[Published] {
+        &self.messages
     }
 
     /// Takes the queued messages.

@@ -7,6 +7,9 @@ use mds_types::limits::{CLOCK_SKEW_US_MAX, VALUE_BYTES_MAX};
 use crate::api::RequestError;
 use crate::memory::{Budget, Memory};
 
+/// Queues may take one part in so many of a request's timeout.
+const LATENCY_TARGET_PARTS: u64 = 6;
+
 /// Everything is scrubbed once a day.
 const SCRUB_INTERVAL_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -58,6 +61,12 @@ pub struct CoreConfig {
 }
 
 impl CoreConfig {
+    /// A full [window](crate::net::window) should be acknowledged within this time.
+    #[inline]
+    pub fn latency_target_ns(&self) -> u64 {
+        self.timeout_ns(None) / LATENCY_TARGET_PARTS + 2 * self.farthest.as_nanos() as u64
+    }
+
     /// The time of a request: `timeout_ms` if its client has chosen one, else the default.
     #[inline]
     pub fn timeout_ns(&self, timeout_ms: Option<u32>) -> u64 {

@@ -73,7 +73,7 @@ pub struct Core {
     pub pending_bytes: usize,
     pub(crate) deadlines: Deadlines,
     pub(crate) answered_writes: AnsweredWrites,
-    /// Admission control for large values.
+    /// Admission control for the large values of front-ends that have no window of their own.
     pub large_writes: LargeWrites,
     /// The idempotency keys of recent writes.
     pub request_ids: RequestIds,
@@ -248,12 +248,15 @@ impl Core {
             return Ok(());
         };
         let now = self.time.corrected(now);
-        if !input.is_empty() {
-            // A part of a large frame is a sign of life too.
-            self.links.heard(now.mono_ns, link);
-        }
+        let bytes = input.len();
         while let Some(frame) = wire::next_frame(input)? {
             self.on_frame(hooks, now, link, direction, frame)?;
+        }
+        match direction {
+            // A part of a large frame is a sign of life too.
+            Direction::Dialled if !input.is_empty() => self.links.heard(now.mono_ns, link),
+            Direction::Dialled => {}
+            Direction::Accepted => self.report_progress(now, link, bytes, input.len()),
         }
         Ok(())
     }
@@ -266,7 +269,14 @@ impl Core {
         direction: Direction,
         frame: Bytes,
     ) -> Result<(), WireError> {
-        let message = match wire::decode(frame)? {
+        let message = wire::decode(frame)?;
+        // A peer reports its state whether or not it hears this node.
+        let is_report =
+            matches!(&message, Some(Message::Pong(pong)) if pong.id == 0 && !pong.is_receiving);
+        if direction == Direction::Dialled && !is_report {
+            self.links.heard(now.mono_ns, link);
+        }
+        let message = match message {
             Some(Message::Part(part)) => self
                 .links
                 .join(link, &part)?

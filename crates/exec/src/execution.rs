@@ -183,6 +183,11 @@ impl<'a> Execution<'a> {
         self.db.changes()
     }
 
+    /// What the programs so far will publish.
+    pub fn messages(&self) -> &[Published] {
+        self.db.messages()
+    }
+
     /// Ends the execution.
     pub fn finish(self) -> Effects {
         let (mut db, database) = (self.db, self.database);

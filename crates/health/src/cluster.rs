@@ -219,6 +219,21 @@ impl<'a> Cluster<'a> {
         }
         broken
     }
+
+    /// Pairs of nodes of which the first gets stalling answers from the second, which still runs.
+    pub(crate) fn unstable_links(&self) -> Vec<(&Node<'a>, &Node<'a>)> {
+        let mut unstable = Vec::new();
+        for from in self.reporting(|report| !report.unstable.is_empty()) {
+            let targets = from
+                .report()
+                .into_iter()
+                .flat_map(|report| &report.unstable);
+            let targets = targets.filter_map(|id| self.node(*id));
+            let runs = |to: &&Node| to.report().is_some() || self.view.is_alive(to.id);
+            unstable.extend(targets.filter(runs).map(|to| (from, to)));
+        }
+        unstable
+    }
 }
 
 fn region_of(view: &ClusterView, id: NodeId) -> &str {

@@ -44,6 +44,9 @@ pub struct Report {
     pub raft_overdue: u64,
     /// Members to which it has no working connection.
     pub unreachable: Vec<NodeId>,
+    /// Members whose answers to it keep stalling. Older versions report none.
+    #[serde(default)]
+    pub unstable: Vec<NodeId>,
     /// Its round trip to each peer that it has measured, whole milliseconds. Older versions report
     /// none.
     #[serde(default)]

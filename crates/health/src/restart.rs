@@ -129,6 +129,16 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
         let reason = format!("{} cannot reach {}", from.label, to.label);
         add(Some(to.id), true, reason);
     }
+    let unstable = cluster.unstable_links();
+    for (from, to) in &unstable {
+        // The restart of a node that is an end of every such link takes no sound link away.
+        let is_on_all = |id: &NodeId| {
+            let mut links = unstable.iter();
+            links.all(|(one, other)| one.id == *id || other.id == *id)
+        };
+        let reason = format!("the link from {} to {} is unstable", from.label, to.label);
+        add([to.id, from.id].into_iter().find(is_on_all), true, reason);
+    }
     let lagging = cluster.reporting(|it| it.lag_epochs > 0 && it.lag_ms >= VERIFYING_MS_MAX);
     if let Some(node) = lagging.first() {
         let reason = format!("{} has closed epochs to verify", node.label);

@@ -433,6 +433,10 @@ fn each_defect_of_one_node_is_a_finding() {
         is("links_down", Later)
     );
     assert_eq!(
+        of(&|report| report.unstable = vec![NodeId(3)]),
+        is("links_unstable", Later)
+    );
+    assert_eq!(
         of(&|it| it.hints = vec![(NodeId(3), 5)]),
         is("well catching_up", Later)
     );

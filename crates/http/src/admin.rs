@@ -66,7 +66,11 @@ pub(super) async fn health() -> &'static str {
 }
 
 pub(super) async fn ready(State(app): Shared) -> Response {
-    let condition = app.database.condition();
+    let mut condition = app.database.condition();
+    // The ports open a moment after the node has become ready.
+    if condition.is_ready() && !app.database.has_open_ports() {
+        condition.troubles.insert(0, mds_node::Trouble::Starting);
+    }
     let status = match condition.is_ready() {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,

@@ -244,8 +244,25 @@ pub trait Submit {
 
     /// A front-end that has at most twice this much in flight is not refused for its own load, nor
     /// for that of the same front-end on other nodes.
-    fn window(&self) -> Load {
+    fn capacity(&self) -> Load {
         Load::MAX
+    }
+
+    /// The time in which a front-end's [measured windows](crate::Window) should be acknowledged.
+    /// None: the rate limits nothing.
+    fn latency_target_ns(&self) -> Option<u64> {
+        None
+    }
+
+    /// Whether the links have room for a published message. If not, the node calls
+    /// [`Driver::resume_publishers`](crate::Driver::resume_publishers) once they have.
+    fn may_publish(&mut self, _now: Now) -> bool {
+        true
+    }
+
+    /// Why no key of a database, or without one of the Cluster port, is served yet.
+    fn reason_to_wait(&self, _database: Option<u8>) -> Option<RequestError> {
+        None
     }
 
     /// Ends an [`Op::Await`] whose client waits no longer. It is still answered, once.

@@ -43,6 +43,9 @@ pub trait Driver {
     /// Messages for this node's subscribers were lost.
     fn report_lost_messages(&mut self) {}
 
+    /// The links have room again for the clients that [may not publish](crate::api::Submit).
+    fn resume_publishers(&mut self, _node: &mut Node, _now: Now) {}
+
     /// Whether the front-end wants to know which keys change in the cluster.
     fn wants_changes(&self) -> bool {
         false
@@ -109,6 +112,7 @@ impl Node {
     /// belong to the next turn, so that other inputs get in between.
     pub fn end_turn(&mut self, now: MachineTime, driver: &mut impl Driver) -> Due {
         self.layers.sequencers.on_polled();
+        self.resume_publishers(now, driver);
         self.settle(now);
         let questions = take_sized(&mut self.core.store.reads);
         if !questions.is_empty() {
@@ -132,6 +136,8 @@ impl Node {
         self.submit_to_store(driver);
         self.answer_fronts(now, driver);
         self.submit_to_store(driver);
+        let target_ns = self.core.config.latency_target_ns();
+        (self.core.links).request_acknowledgements(now.mono_ns, target_ns);
         self.core.write_links(|link, out| driver.write(link, out));
         for link in self.core.links.take_given_up() {
             driver.close(link);
@@ -142,6 +148,19 @@ impl Node {
             is_turn_due: has_work || is_gathering,
             wants_poll: !has_work && is_gathering,
             timer_ns: self.next_deadline_ns(),
+        }
+    }
+
+    /// Lets those go on that have waited for room on the links: first the sequencers, because other
+    /// commands wait behind their scripts.
+    fn resume_publishers(&mut self, now: MachineTime, driver: &mut impl Driver) {
+        let pubsub = &mut self.layers.keyspace.pubsub;
+        if pubsub.is_room_awaited && self.core.ranking().has_room_to_publish(now.mono_ns) {
+            pubsub.is_room_awaited = false;
+            self.layers.sequencers.wake();
+            self.settle(now);
+            let now = self.core.now(now);
+            driver.resume_publishers(self, now);
         }
     }
 

@@ -121,10 +121,10 @@ impl Hooks for Layers {
         write: &Write,
         admitted: &Admitted,
     ) -> bool {
-        // A retry has to keep its version, and a large value its share of the window.
+        // A retry has to keep its version, and a large value should cross no further link.
         let is_movable = !write.is_routed
             && !write.may_be_retry()
-            && write.window_bytes() == 0
+            && write.content.bytes() < crate::LARGE_VALUE_BYTES
             && RingMap::can_forward(write.options.write_quorum);
         // The expiry was computed here, and the replica that stamps the write cannot check it.
         let mut has_right_clock =

@@ -41,6 +41,7 @@ pub use mds_dynamo::coordinator::hints::HINT_BACKLOG_BYTES_MAX;
 pub use mds_dynamo::coordinator::large_writes::{LARGE_VALUE_BYTES, LARGE_WRITE_WAIT_MS_MAX};
 pub use mds_dynamo::net::handshake;
 pub use mds_dynamo::net::links::{Direction, LINK_BACKLOG_BYTES_MAX, LinkId};
+pub use mds_dynamo::net::window::{WINDOW_BYTES_MIN, Window};
 pub use mds_dynamo::observe::condition::{Condition, Trouble, Unserved};
 pub use mds_dynamo::observe::poll::Inquiry;
 pub use mds_dynamo::observe::stats::{CoreStats, LATENCY_BUCKETS, LatencyHistogram, Outcomes};

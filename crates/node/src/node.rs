@@ -90,7 +90,7 @@ impl Node {
         let link = self.core.on_link_open(now, peer, direction);
         if direction == Direction::Dialled {
             if let Some(setting) = self.layers.keyspace.events.setting() {
-                self.core.links.tell(peer, &setting);
+                self.core.links.tell_connected(peer, &setting);
             }
             self.layers.keyspace.pubsub.on_link_open(peer);
         }

@@ -33,13 +33,13 @@ use crate::{LARGE_WRITE_WAIT_MS_MAX, Node, loading};
 /// client says otherwise it has the time of so many requests.
 const COUNT_TIMEOUTS: u64 = 30;
 
-/// A front-end's window is one part in so many of the limits on requests in progress. The rest is
+/// A front-end's capacity is one part in so many of the limits on requests in progress. The rest is
 /// for its reserve, for HTTP, for garbage collection and for writes that wait for a slow replica.
-const WINDOW_PARTS: usize = 4;
+const CAPACITY_PARTS: usize = 4;
 
 /// The members divide that part, since all their requests may meet at one proposer or replica. More
 /// than these would leave each too little for its throughput, and rarely all meet.
-const WINDOW_SHARERS_MAX: usize = 4;
+const SHARERS_MAX: usize = 4;
 
 /// Writes that wait for the clock, at most. Further ones are refused as overloaded.
 const UNSTAMPED_MAX: usize = 4 * 1024;
@@ -96,12 +96,31 @@ impl Submit for Node {
         layers.submit_write(core, now, write);
     }
 
-    fn window(&self) -> Load {
+    fn capacity(&self) -> Load {
         let limits = Load {
             requests: self.core.config.pending_max,
             bytes: self.core.config.pending_bytes_max,
         };
-        limits.divided_by(WINDOW_PARTS * self.core.view.members.len().clamp(1, WINDOW_SHARERS_MAX))
+        limits.divided_by(CAPACITY_PARTS * self.core.view.members.len().clamp(1, SHARERS_MAX))
+    }
+
+    fn latency_target_ns(&self) -> Option<u64> {
+        // Slow syncs take as long for few requests as for many, and requests wait for them anyway.
+        let is_disk_slow =
+            self.core.abilities.is_any_lagging && self.core.ranking().is_slow(self.core.view.me);
+        (!is_disk_slow && !planted!(RateIgnored)).then(|| self.core.config.latency_target_ns())
+    }
+
+    fn may_publish(&mut self, now: Now) -> bool {
+        let has_room = self.core.ranking().has_room_to_publish(now.mono_ns);
+        self.layers.keyspace.pubsub.is_room_awaited |= !has_room;
+        has_room
+    }
+
+    fn reason_to_wait(&self, database: Option<u8>) -> Option<RequestError> {
+        let trouble = self.core.reason_to_wait();
+        let error = trouble.map(|trouble| RequestError::NotReady(trouble.to_string()));
+        error.or_else(|| loading::refusal_of_all_keys(&self.core.view, database))
     }
 
     fn cancel_wait(&mut self, now: Now, tag: Tag) {

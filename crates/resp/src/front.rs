@@ -6,7 +6,7 @@
 //!
 //! # Bounds
 //!
-//! Requests in flight for all connections: the window of the [`throttle`](crate::limits::throttle).
+//! Requests in flight for all connections: the limits of the [`throttle`](crate::limits::throttle).
 //! Commands in flight per connection: `PIPELINE_MAX`. Requests in flight per command:
 //! `GATHER_IN_FLIGHT_MAX` and `WALK_IN_FLIGHT_MAX`. Input per connection: what one read gave plus
 //! one unfinished command (`COMMAND_BYTES_MAX`). Output: `OUTPUT_BYTES_PAUSE`; beyond it nothing
@@ -76,6 +76,8 @@ pub struct RespFront {
     dirty: Vec<u64>,
     /// Connections that `CLIENT UNBLOCK` has answered, and that may have further commands.
     pub(super) unblocked: Vec<Key>,
+    /// Connections whose `PUBLISH` waits for room on the links, in the order of their turns.
+    pub(super) publishers: VecDeque<Key>,
     /// The waits of blocked clients that have left, or were unblocked. The core has not heard yet.
     pub(super) cancelled_waits: Vec<Tag>,
     /// Whether unblocked or paused connections are being resumed: that must not nest.
@@ -130,6 +132,7 @@ impl RespFront {
             unauthenticated: VecDeque::new(),
             dirty: Vec::new(),
             unblocked: Vec::new(),
+            publishers: VecDeque::new(),
             cancelled_waits: Vec::new(),
             is_resuming: false,
             is_shutdown_wanted: false,
@@ -322,7 +325,7 @@ impl Frontend for RespFront {
         let Some(pending) = self.pending.remove(Key::from(tag.id)) else {
             return;
         };
-        (self.shared.throttle).on_done(now, Key::from(tag.id), core);
+        (self.shared.throttle).on_done(now, Key::from(tag.id), &result, core);
         if matches!(result, Err(RequestError::Unavailable { .. })) {
             self.on_no_quorum(now, &pending, core);
         }

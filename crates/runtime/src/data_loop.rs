@@ -143,7 +143,10 @@ pub(super) struct Health {
     pub(super) stats: CoreStats,
     pub(super) sync: SyncReport,
     pub(super) clients: usize,
+    /// The ports for Redis clients that do not accept connections yet.
+    pub(super) closed_ports: usize,
     pub(super) usable_peers: Vec<NodeId>,
+    pub(super) unstable_peers: Vec<NodeId>,
     pub(super) round_trips: Vec<(NodeId, Duration)>,
     pub(super) raft_overdue: u64,
     pub(super) hints: Vec<(NodeId, u64)>,
@@ -265,6 +268,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     essential.spawn_local(store_task(shared.clone(), parts.store_done));
     essential.spawn_local(read_task(shared.clone()));
     essential.spawn_local(script_task(shared.clone(), runs_done));
+    shared.health.lock().closed_ports = parts.clients.len();
     for port in parts.clients {
         let may_open = parts.may_open.clone();
         essential.spawn_local(listener_task(
@@ -367,6 +371,7 @@ impl DataLoop {
         health.clients = self.clients.borrow().len();
         health.sync = core.sync_report();
         health.usable_peers = core.usable_peers();
+        health.unstable_peers = core.unstable_peers();
         health.round_trips = core.round_trips();
         health.raft_overdue = core.raft_progress.overdue();
         health.hints = core.hints_pending();

@@ -242,6 +242,16 @@ impl NodeHandle {
         self.health.lock().raft_overdue
     }
 
+    /// The peers whose answers have been stalling for seconds.
+    pub fn unstable_peers(&self) -> Vec<NodeId> {
+        self.health.lock().unstable_peers.clone()
+    }
+
+    /// Whether all ports for Redis clients have been opened.
+    pub fn has_open_ports(&self) -> bool {
+        self.health.lock().closed_ports == 0
+    }
+
     /// The measured round trips to the peers.
     pub fn round_trips(&self) -> Vec<(NodeId, Duration)> {
         self.health.lock().round_trips.clone()

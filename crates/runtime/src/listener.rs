@@ -181,6 +181,7 @@ pub(super) async fn listener_task(
     let (addr, service) = (port.addr.clone(), port.service);
     match port.open() {
         Ok(listener) => {
+            shared.health.lock().closed_ports -= 1;
             drop(may_open);
             tracing::info!(resp = %addr, "accepting client connections");
             tokio::select! {

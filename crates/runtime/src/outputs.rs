@@ -81,6 +81,10 @@ impl Driver for Outputs<'_> {
         self.0.front.borrow_mut().on_messages_lost();
     }
 
+    fn resume_publishers(&mut self, core: &mut Node, now: Now) {
+        self.0.front.borrow_mut().start_due(now, core);
+    }
+
     fn wants_changes(&self) -> bool {
         self.0.front.borrow().wants_changes()
     }

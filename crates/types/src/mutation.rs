@@ -418,6 +418,20 @@ mutations! {
     VotersIgnoreRegions,
     /// A region that was cut off closes its old epoch as soon as it learns of a later one.
     ReunionClosesAtOnce,
+
+    // Sick networks.
+    /// Any answer of a peer restores all its roles, however often it has stalled.
+    StallsForgotten,
+    /// A node is demoted by the complaint of one peer, whose own link may be the sick one.
+    OneComplaintDemotes,
+    /// A link that has stopped answering is trusted again once small messages pass.
+    SmallPingsSuffice,
+    /// Requests are admitted whatever the measured rate is.
+    RateIgnored,
+    /// Messages are published however full the links are.
+    PublisherUnthrottled,
+    /// Writes are queued for a replica that is behind, until its link is full.
+    ThinLinkFlooded,
 }
 
 impl Mutation {
@@ -506,6 +520,9 @@ impl Mutation {
                 | Mutation::BatchEpochFalls
                 | Mutation::BootIgnored
                 | Mutation::RivalsDuel
+                // `crates/node/src/tests/network.rs` has these.
+                | Mutation::OneComplaintDemotes
+                | Mutation::ThinLinkFlooded
                 // `crates/node/src/tests/catch_up.rs` has these.
                 | Mutation::EarlyRecordMerged
                 | Mutation::GapCountsAsConsistent

@@ -1,12 +1,9 @@
-//! Admission control for large writes.
+//! The queue of large writes from front-ends without a window of their own, such as HTTP.
 //!
-//! A hundred values of a megabyte are more than the disks of a small cluster can store within a
-//! request's timeout. If all began at once, most would time out at full cost, and small requests
-//! would wait behind them. So only as many are in flight as can be answered in a part of the
-//! timeout. The others wait in a queue, and their timeout starts when they leave it.
-//!
-//! **How many** follows from how long they take: [`Window`] grows while they are quick, and shrinks
-//! when they are not.
+//! A hundred values of a megabyte are more than the links or disks of a small cluster complete
+//! within a request's timeout. If all began at once, most would time out at full cost, and small
+//! requests would wait behind them. So only a [`Window`] of them is in flight. The others wait
+//! here, and their timeout starts when they leave. Redis clients wait in their front-end instead.
 //!
 //! **Invariants**
 //!
@@ -23,21 +20,16 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::write::Write;
 use crate::memory::Budget;
+use crate::net::window::{WINDOW_BYTES_MIN, Window};
 
 /// Values from so many bytes on are large.
 pub const LARGE_VALUE_BYTES: usize = 64 * 1024;
 
+/// Smaller values need no room in the window. The limit on HTTP connections bounds their sum.
+pub(super) const COUNTED_BYTES_MIN: usize = 4 * 1024;
+
 /// How long a write waits in the queue, at most. Then it is refused.
 pub const LARGE_WRITE_WAIT_MS_MAX: u32 = 30_000;
-
-/// Large writes under way are to be answered in one part in so many of the time that a request has.
-const TIMEOUT_PARTS: u64 = 4;
-
-/// Bytes of large writes under way at first. The [`Budget`] gives the maximum.
-const WINDOW_BYTES_START: usize = 8 * 1024 * 1024;
-
-/// A replica that is behind the others may have so many times as much to do as they.
-pub(crate) const LAG_WINDOWS: usize = 2;
 
 /// Keys that wait are counted by hash, in so many counters; two that share one merely wait for each
 /// other.
@@ -50,36 +42,14 @@ struct Waiting {
     give_up_ns: u64,
 }
 
-/// How many bytes may be under way.
-#[derive(Debug)]
-struct Window {
-    bytes: usize,
-    bytes_max: usize,
-    /// What was begun before says nothing about how it is since.
-    changed_ns: u64,
-}
-
-impl Window {
-    /// A write of so many bytes has been answered.
-    fn learn(&mut self, now_ns: u64, begun_ns: u64, bytes: usize, is_quick: bool) {
-        if is_quick {
-            // One value more for each window of them, and never more than twice as much.
-            let more = (bytes as u64 * bytes as u64 / self.bytes.max(1) as u64) as usize;
-            self.bytes = (self.bytes + more.min(self.bytes)).min(self.bytes_max);
-        } else if begun_ns >= self.changed_ns {
-            self.bytes = (self.bytes / 2).max(LARGE_VALUE_BYTES);
-            self.changed_ns = now_ns;
-        }
-    }
-}
-
 /// The large writes in flight, and the queue.
 pub struct LargeWrites {
     window: Window,
+    /// The size of the window when the last write was answered or begun, and its upper bound.
+    window_bytes: usize,
+    window_bytes_max: usize,
     /// Of writes that their clients wait for.
     begun_bytes: usize,
-    /// Of those that some replica has not answered yet, though enough others have.
-    lagging_bytes: usize,
     waiting: VecDeque<Waiting>,
     waiting_bytes: usize,
     waiting_keys: [u32; KEY_COUNTERS],
@@ -89,13 +59,10 @@ impl LargeWrites {
     /// An empty queue, with the window that the budget allows.
     pub fn new(budget: &Budget) -> LargeWrites {
         LargeWrites {
-            window: Window {
-                bytes: WINDOW_BYTES_START.min(budget.large_writes),
-                bytes_max: budget.large_writes,
-                changed_ns: 0,
-            },
+            window: Window::default(),
+            window_bytes: WINDOW_BYTES_MIN,
+            window_bytes_max: budget.large_writes,
             begun_bytes: 0,
-            lagging_bytes: 0,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             waiting_keys: [0; KEY_COUNTERS],
@@ -120,9 +87,7 @@ impl LargeWrites {
 
     fn has_room(&self, bytes: usize) -> bool {
         let begun = self.begun_bytes;
-        let unfinished = begun + self.lagging_bytes;
-        (begun == 0 || begun + bytes <= self.window.bytes)
-            && (unfinished == 0 || unfinished + bytes <= LAG_WINDOWS * self.window.bytes)
+        begun == 0 || begun < self.window_bytes && begun + bytes <= self.window_bytes_max
     }
 
     /// Adds a write to the queue, until `give_up_ns` at the latest.
@@ -176,32 +141,25 @@ impl LargeWrites {
         self.waiting_bytes
     }
 
-    /// A large write is under way.
-    pub(crate) fn begin(&mut self, bytes: usize) {
+    /// A write that takes so much of the window is under way.
+    #[inline]
+    pub(crate) fn begin(&mut self, bytes: usize, now_ns: u64, target_ns: u64) {
         self.begun_bytes += bytes;
+        self.window_bytes = self.window.bytes(now_ns, target_ns);
     }
 
-    /// A large write has been answered, with success if `is_ok`.
-    pub(crate) fn answered(
-        &mut self,
-        (now_ns, begun_ns): (u64, u64),
-        bytes: usize,
-        timeout_ms: u32,
-        is_ok: bool,
-    ) {
-        if bytes == 0 {
-            return;
-        }
+    /// Such a write has ended without an acknowledgement.
+    #[inline]
+    pub(crate) fn release(&mut self, bytes: usize) {
         self.begun_bytes -= bytes;
-        self.lagging_bytes += bytes;
-        let timeout_ns = u64::from(timeout_ms) * 1_000_000;
-        let is_quick = is_ok && now_ns.saturating_sub(begun_ns) <= timeout_ns / TIMEOUT_PARTS;
-        self.window.learn(now_ns, begun_ns, bytes, is_quick);
     }
 
-    /// All replicas have answered, or are not waited for any more.
-    pub(crate) fn ended(&mut self, bytes: usize) {
-        self.lagging_bytes -= bytes;
+    /// Such a write, which was begun at `begun_ns`, has its quorum.
+    #[inline]
+    pub(crate) fn acknowledge(&mut self, bytes: usize, begun_ns: u64, now_ns: u64, target_ns: u64) {
+        self.release(bytes);
+        self.window.acknowledge(bytes, begun_ns, now_ns, target_ns);
+        self.window_bytes = self.window.bytes(now_ns, target_ns);
     }
 }
 
@@ -210,16 +168,20 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::api::{RequestOptions, Tag};
+    use crate::api::{FRONT_HTTP, RequestOptions, Tag};
     use crate::coordinator::OpKind;
     use crate::coordinator::write::{PlainWrite, WriteClient, Writer};
 
     const MIB: usize = 1024 * 1024;
     const SECOND_NS: u64 = 1_000_000_000;
+    const TARGET_NS: u64 = SECOND_NS / 2;
 
     fn client(id: u64) -> Writer {
         Writer::Client(WriteClient {
-            tag: Tag { front: 0, id },
+            tag: Tag {
+                front: FRONT_HTTP,
+                id,
+            },
             kind: OpKind::Put,
             started_ns: 0,
             request_id: None,
@@ -247,19 +209,17 @@ mod tests {
 
     fn next(writes: &mut LargeWrites) -> Option<u64> {
         let next = writes.take_next()?;
-        writes.begin(next.window_bytes());
+        writes.begin(next.window_bytes(), 1, TARGET_NS);
         Some(next.writer.tag()?.id)
     }
 
     #[test]
     fn large_writes_wait_and_small_ones_pass_unless_theirs_is_a_key_that_waits() {
         let mut writes = LargeWrites::new(&Budget::default());
-        for _ in 0..8 {
-            assert!(!writes.must_wait(&put("a", MIB)));
-            writes.begin(MIB);
-        }
-        assert!(writes.must_wait(&put("a", MIB)) && writes.must_wait(&put("a", LARGE_VALUE_BYTES)));
-        assert!(!writes.must_wait(&put("a", LARGE_VALUE_BYTES - 1)));
+        assert!(!writes.must_wait(&put("a", MIB)));
+        writes.begin(MIB, 0, TARGET_NS);
+        assert!(writes.must_wait(&put("a", MIB)) && writes.must_wait(&put("a", COUNTED_BYTES_MIN)));
+        assert!(!writes.must_wait(&put("a", COUNTED_BYTES_MIN - 1)));
         wait(&mut writes, 1, put("a", MIB), 9);
         assert!(writes.must_wait(&put("a", 1)), "it would be stamped first");
         wait(&mut writes, 2, put("a", 1), 9);
@@ -268,7 +228,7 @@ mod tests {
         delete.content.value = None;
         assert!(writes.must_wait(&delete));
         assert_eq!(next(&mut writes), None);
-        writes.answered((1, 0), MIB, 1_000, true);
+        writes.acknowledge(MIB, 0, 1, TARGET_NS);
         assert_eq!((next(&mut writes), next(&mut writes)), (Some(1), Some(2)));
         assert_eq!((writes.waiting_count(), writes.waiting_bytes()), (0, 0));
         assert!(!writes.must_wait(&put("a", 1)));
@@ -277,18 +237,15 @@ mod tests {
     #[test]
     fn one_may_always_go_and_none_waits_for_ever() {
         let mut writes = LargeWrites::new(&Budget::default());
-        writes.window.bytes = LARGE_VALUE_BYTES;
         assert!(!writes.must_wait(&put("a", 16 * MIB)));
-        writes.begin(16 * MIB);
+        writes.begin(16 * MIB, 0, TARGET_NS);
         wait(&mut writes, 1, put("b", 16 * MIB), 20);
         wait(&mut writes, 2, put("c", 16 * MIB), 10);
         assert_eq!(writes.next_late_ns(), Some(10));
         assert!(writes.take_late(9).is_none());
         assert_eq!(writes.take_late(10).unwrap().key, "c");
-        // A replica that is far behind keeps the next one back until it is given up.
-        writes.answered((1, 0), 16 * MIB, 1_000, true);
         assert_eq!(next(&mut writes), None);
-        writes.ended(16 * MIB);
+        writes.release(16 * MIB);
         assert_eq!(next(&mut writes), Some(1));
     }
 
@@ -305,7 +262,7 @@ mod tests {
             let mut worst_ns = 0;
             for round in 0..3_000 {
                 while writes.has_room(MIB) {
-                    writes.begin(MIB);
+                    writes.begin(MIB, now_ns, TARGET_NS);
                     under_way.push_back(now_ns);
                 }
                 now_ns += SECOND_NS * MIB as u64 / speed as u64;
@@ -313,10 +270,9 @@ mod tests {
                 if round > 500 {
                     worst_ns = worst_ns.max(now_ns - begun_ns);
                 }
-                writes.answered((now_ns, begun_ns), MIB, 2_000, true);
-                writes.ended(MIB);
+                writes.acknowledge(MIB, begun_ns, now_ns, TARGET_NS);
             }
-            let window = writes.window.bytes / MIB;
+            let window = writes.window_bytes.min(writes.window_bytes_max) / MIB;
             assert!(expected.contains(&window), "{speed}: {window} MiB");
             assert!(worst_ns < SECOND_NS, "{speed}: {worst_ns} ns");
         }

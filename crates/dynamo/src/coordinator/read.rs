@@ -319,7 +319,7 @@ impl Core {
     }
 
     pub(super) fn is_prompt(&self, node: NodeId) -> bool {
-        !self.abilities.lags(node) && !self.disks.is_scarce(node)
+        !self.abilities.answers_late(node, self.view.me) && !self.disks.is_scarce(node)
     }
 
     /// Asks one more replica, if there is one.

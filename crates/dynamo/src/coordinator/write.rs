@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mds_protocol::quorum::{ReplicaSet, WriteQuorum, check_quorum};
 use mds_types::{Body, Epoch, FeatureLevel, Hlc, HlcError, Record, StampKind, Version, planted};
 
-use super::large_writes::LARGE_VALUE_BYTES;
+use super::large_writes::COUNTED_BYTES_MIN;
 use super::write_acks::{Refusals, WriteOp, WriteState};
 use super::{OpKind, Pending, unavailable};
 use crate::api::{Now, Outcome, RequestError, RequestOptions, Tag, check_key};
@@ -61,11 +61,16 @@ impl Write {
         self.options.request_id.is_some() || self.options.stamp.is_some()
     }
 
-    /// Its share of the window for [large writes](super::large_writes). Zero for a small one.
+    /// Its share of the window for [large writes](super::large_writes). Zero for a small one, and
+    /// for one that has passed the window of the Redis front-end or of another node.
     #[inline]
     pub fn window_bytes(&self) -> usize {
+        let is_admitted = || {
+            let tag = self.writer.tag();
+            self.is_routed || tag.is_some_and(|tag| tag.front == crate::api::FRONT_RESP)
+        };
         match self.content.bytes() {
-            bytes @ LARGE_VALUE_BYTES.. if !self.is_routed => bytes,
+            bytes @ COUNTED_BYTES_MIN.. if !is_admitted() => bytes,
             _ => 0,
         }
     }
@@ -220,6 +225,12 @@ impl Core {
         stamped: Stamped,
     ) {
         let (replicas, deadline_ns) = (admitted.replicas, write.deadline_ns);
+        let skipped = if self.links.behind().is_empty() {
+            ReplicaSet::EMPTY
+        } else {
+            let needs = (self.rings).write_needs(&replicas, write.options.write_quorum);
+            self.ranking().overloaded(&replicas, needs)
+        };
         let (id, record) = self.register_write(now, write, admitted, stamped);
         // A Paxos round on the first attempt may assume that a replica never had this record. So a
         // retry is sent as a hint, whose arrival a replica remembers.
@@ -236,6 +247,7 @@ impl Core {
         for (index, &node) in replicas.nodes().iter().enumerate() {
             let is_sent = relayed.contains(index)
                 || self.is_usable(node)
+                    && !skipped.contains(index)
                     && self.send_put(node, id, &mut encoded, purpose, timeout_ms);
             if !is_sent {
                 self.on_write_unsent(id, index);
@@ -281,7 +293,11 @@ impl Core {
         }));
         self.deadlines.insert(write.deadline_ns, id);
         self.pending_bytes += record.encoded_len();
-        self.large_writes.begin(window_bytes);
+        if window_bytes > 0 {
+            let target_ns = self.config.latency_target_ns();
+            self.large_writes
+                .begin(window_bytes, now.mono_ns, target_ns);
+        }
         if self.traces.are_wanted(now) {
             let kind = record.value().map_or(TracedOp::Delete, |_| TracedOp::Put);
             self.trace(

@@ -282,13 +282,13 @@ impl Core {
             is_first_success: is_ok && op.is_new,
         };
         hooks.on_write_end(now, ended, &self.view, &mut self.links);
-        let times = (now.mono_ns, op.started_ns);
-        (self.large_writes).answered(
-            times,
-            op.window_bytes,
-            self.config.default_timeout_ms(),
-            is_ok,
-        );
+        let bytes = std::mem::take(&mut op.window_bytes);
+        if is_ok && bytes > 0 {
+            let target_ns = self.config.latency_target_ns();
+            (self.large_writes).acknowledge(bytes, op.started_ns, now.mono_ns, target_ns);
+        } else {
+            self.large_writes.release(bytes);
+        }
         self.traces
             .note_answer((id, self.time.own_wall_us), is_ok, None);
         if !op.quorum.outstanding().is_empty() {
@@ -316,7 +316,6 @@ impl Core {
         let Some(Pending::Write(op)) = self.pending.get(id) else {
             return;
         };
-        self.large_writes.ended(op.window_bytes);
         if let Writer::Client(WriteClient {
             request_id: Some(request_id),
             ..
@@ -444,13 +443,7 @@ impl Core {
         op.state = WriteState::InRound;
         // The round counts these bytes from now on.
         self.pending_bytes = self.pending_bytes.saturating_sub(op.record.encoded_len());
-        let times = (now.mono_ns, op.started_ns);
-        (self.large_writes).answered(
-            times,
-            op.window_bytes,
-            self.config.default_timeout_ms(),
-            true,
-        );
+        (self.large_writes).release(std::mem::take(&mut op.window_bytes));
         let write = RejectedWrite {
             writer: op.writer,
             record: op.record.clone(),
@@ -486,12 +479,10 @@ impl Core {
     pub(super) fn on_write_deadline(&mut self, hooks: &mut dyn Hooks, now: Now, id: u64) {
         if let Some(Pending::Write(op)) = self.pending.get_mut(id)
             && op.is_answered()
-            && op.window_bytes > 0
+            && op.record.encoded_len() >= super::large_writes::LARGE_VALUE_BYTES
+            && now.mono_ns < op.deadline_ns + LAG_GRACE_NS
         {
-            // It waits on, but no longer delays other large writes.
-            self.large_writes
-                .ended(std::mem::take(&mut op.window_bytes));
-            return self.deadlines.insert(now.mono_ns + LAG_GRACE_NS, id);
+            return self.deadlines.insert(op.deadline_ns + LAG_GRACE_NS, id);
         }
         self.stop_waiting(hooks, now, id);
     }

@@ -461,7 +461,7 @@ impl Core {
             }
             Message::FindCursor(question) => self.answer_find_cursor(link, &question),
             Message::Describe(question) => self.inquiries.push(Inquiry::new(link, question)),
-            Message::Ping(ping) => self.send_pong(now, link, ping.id),
+            Message::Ping(ping) => self.send_pong(now, link, ping),
             message if message.is_for_anti_entropy() => {
                 let (sync, mut cx) = self.anti_entropy(hooks, now);
                 sync.on_request(&mut cx, link, &message);

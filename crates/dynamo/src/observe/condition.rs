@@ -66,6 +66,8 @@ pub enum Trouble {
     },
     /// Too few replicas can be reached from here.
     NoQuorum(Unserved),
+    /// The links that its quorums need keep failing, while those of most nodes do not.
+    LinksUnstable,
     /// The thread that serves requests does not come round.
     Stuck {
         /// Since when, milliseconds.
@@ -96,7 +98,7 @@ impl Unserved {
 
 impl Trouble {
     /// All kinds, as metrics name them.
-    pub const KINDS: [&'static str; 20] = [
+    pub const KINDS: [&'static str; 21] = [
         "starting",
         "unborn",
         "joining",
@@ -116,6 +118,7 @@ impl Trouble {
         "mark_not_durable",
         "behind_in_epochs",
         "no_quorum",
+        "links_unstable",
         "stuck",
     ];
 
@@ -141,6 +144,7 @@ impl Trouble {
             Trouble::MarkNotDurable => "mark_not_durable",
             Trouble::BehindInEpochs { .. } => "behind_in_epochs",
             Trouble::NoQuorum(_) => "no_quorum",
+            Trouble::LinksUnstable => "links_unstable",
             Trouble::Stuck { .. } => "stuck",
         }
     }
@@ -243,6 +247,10 @@ impl fmt::Display for Trouble {
                 f,
                 "too few replicas can be reached from here: of {of} partitions, {reads} cannot be \
                  read and {writes} cannot be written"
+            ),
+            Trouble::LinksUnstable => f.write_str(
+                "this node's connections to most other nodes keep stalling, so its requests fail; \
+                 check its network for packet loss and a wrong MTU",
             ),
             Trouble::Stuck { for_ms } => {
                 write!(f, "the data thread has not responded for {for_ms} ms")

@@ -12,9 +12,9 @@ use mds_types::{Epoch, NodeId, PartitionId, Quorum, TopologyVersion};
 
 use super::condition::{Condition, Trouble, Unserved, standing_trouble};
 use crate::api::{MachineTime, Now};
-use crate::net::links::{LinkId, Links};
+use crate::net::links::{Grade, LinkId, Links};
 use crate::rings::{ReadDemand, RingMap};
-use crate::wire::{Message, Pong};
+use crate::wire::{Message, Ping, Pong};
 use crate::{CLOSED_BEHIND, Core};
 
 /// A lost quorum or peer is reported only after this long, because links break and reconnect.
@@ -49,6 +49,10 @@ pub struct Readiness {
     reported: Option<Unserved>,
     /// Since when `found` is worse than `reported`.
     worse_since_ns: Option<u64>,
+    /// Most partitions could be read from here at some time since the start.
+    has_had_quorum: bool,
+    /// Most requests depend on links that keep failing, and the other nodes have better ones.
+    has_failing_links: bool,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -148,6 +152,7 @@ impl Readiness {
             self.reported = Some(self.found);
             self.worse_since_ns = None;
         }
+        self.has_had_quorum |= !self.found.are_most(self.found.reads);
     }
 }
 
@@ -210,12 +215,45 @@ impl Core {
                 .is_mark_refused()
                 .then_some(Trouble::MarkNotDurable),
             readiness.quorum_trouble(epoch, &self.links),
+            (readiness.has_failing_links).then_some(Trouble::LinksUnstable),
             self.disk_trouble(),
             low_disk.map(|DiskSpace { reserve_bytes, .. }| Trouble::DiskLow { reserve_bytes }),
         ];
         Condition {
             troubles: troubles.into_iter().flatten().collect(),
         }
+    }
+
+    /// Why this node does not serve yet, if so: it coordinates nothing, or has not reached a quorum
+    /// since its start.
+    pub fn reason_to_wait(&self) -> Option<Trouble> {
+        let readiness = &self.readiness;
+        let unserved = readiness.reported.filter(|_| !readiness.has_had_quorum);
+        self.own_trouble().or(unserved.map(Trouble::NoQuorum))
+    }
+
+    /// The peers whose answers have been stalling for seconds.
+    pub fn unstable_peers(&self) -> Vec<NodeId> {
+        let links = self.links.unstable();
+        let chronic = links.filter(|(_, grade)| *grade >= Grade::Chronic);
+        chronic.map(|(peer, _)| peer).collect()
+    }
+
+    /// Whether the peers blame this node, and its quorums need links on which requests fail. A
+    /// process that is only short of CPU finds no fault with its links, and so stays ready.
+    fn has_failing_links(&self) -> bool {
+        if !self.abilities.is_unstable(self.view.me) {
+            return false;
+        }
+        let is_sound = |node| {
+            !self
+                .links
+                .unstable()
+                .any(|link| link == (node, Grade::Failing))
+        };
+        let reaches = (self.readiness).reaches(&self.rings, self.view.epoch, is_sound);
+        let unserved = unserved(&self.rings, &reaches, None);
+        unserved.are_most(unserved.reads)
     }
 
     /// The peers that this node cannot reach, and since when, milliseconds since 1970.
@@ -268,14 +306,16 @@ impl Core {
         let members = &self.view.members;
         let peers = &mut self.readiness.peers;
         peers.retain(|node, _| members.contains_key(node));
+        let has_new_complaints = self.judge_links(now);
         if self.own_trouble().is_none() {
+            self.readiness.has_failing_links = self.has_failing_links();
             let is_usable = |node| self.is_usable(node);
             let (rings, epoch) = (&self.rings, self.view.epoch);
             let reaches = self.readiness.reaches(rings, epoch, is_usable);
             self.readiness.check_quorums(now.mono_ns, rings, reaches);
         }
         let is_ready = self.condition(self.time.own_time(now)).is_ready();
-        let is_news = self.update_own_report(is_ready);
+        let is_news = self.update_own_report(is_ready) || has_new_complaints;
         if std::mem::replace(&mut self.readiness.is_ready, is_ready) != is_ready || is_news {
             self.send_pongs(now);
         }
@@ -318,11 +358,33 @@ impl Core {
         reachable.any(|it| !reported(it).is_handed_off && self.view.members.contains_key(&it))
     }
 
-    /// Reports this node's condition to the peer of a link.
-    pub(crate) fn send_pong(&mut self, now: Now, link: LinkId, id: u64) {
+    /// Answers a ping.
+    pub(crate) fn send_pong(&mut self, now: Now, link: LinkId, ping: Ping) {
+        let pong = Pong {
+            id: ping.id,
+            padding: ping.padding,
+            ..self.own_pong(now, link)
+        };
+        self.links.reply(link, &Message::Pong(pong));
+    }
+
+    /// Tells the peer of an accepted link that its bytes arrive, if no reply has. On a thin link
+    /// its pings wait behind them. `rest` is the part of `input` that is no complete frame yet.
+    pub(crate) fn report_progress(&mut self, now: Now, link: LinkId, input: usize, rest: usize) {
+        if self.links.note_received(now.mono_ns, link, input, rest) {
+            let pong = Pong {
+                is_receiving: true,
+                ..self.own_pong(now, link)
+            };
+            self.links.reply(link, &Message::Pong(pong));
+            self.links.note_spoken(now.mono_ns, link);
+        }
+    }
+
+    /// This node's condition, for the peer of a link.
+    fn own_pong(&self, now: Now, link: LinkId) -> Pong {
         let peer = self.links.peer(link);
         let pong = Pong {
-            id,
             has_hints: peer.is_some_and(|(peer, _)| self.hinting.has_some_for(peer)),
             epoch: self.view.epoch.0,
             closed_epoch: self.closed_epoch().0,
@@ -331,14 +393,14 @@ impl Core {
             reply_delay_us: self.readiness.reply_delay_us,
             ..self.time.pong(now, &self.clock)
         };
-        let pong = self.with_own_report(pong);
-        self.links.reply(link, &Message::Pong(pong));
+        self.with_own_report(pong)
     }
 
     /// Sends an unsolicited pong to every peer.
     pub fn send_pongs(&mut self, now: Now) {
         for link in self.links.accepted() {
-            self.send_pong(now, link, 0);
+            let pong = self.own_pong(now, link);
+            self.links.reply(link, &Message::Pong(pong));
         }
     }
 
@@ -351,6 +413,7 @@ impl Core {
                 _ => pong.id,
             };
             self.links.answered(from, asked_ns, now.mono_ns);
+            self.links.acknowledge(from, pong.id, now.mono_ns);
         }
         self.readiness.heard_epoch(from, Epoch(pong.epoch));
         let reported = self.readiness.peers.entry(from).or_default();
@@ -358,7 +421,7 @@ impl Core {
         reported.is_handed_off = !pong.has_hints;
         reported.closed = reported.closed.max(Epoch(pong.closed_epoch));
         self.disks.hear(from, pong.disk_level);
-        self.abilities.hear(from, pong);
+        self.abilities.hear(now.mono_ns, from, pong);
 
         self.time.on_pong(now, from, pong, &mut self.clock);
     }

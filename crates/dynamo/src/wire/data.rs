@@ -277,11 +277,14 @@ pub struct CursorKey {
 
 /// Are you there? Answered by the core itself, without the store: it tells a slow disk from a dead
 /// or stopped process.
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Ping {
     /// The asker's number: when it asked, by its monotonic clock.
     #[prost(uint64, tag = "1")]
     pub id: u64,
+    /// It tests whether large packets pass. The pong repeats it; older nodes ignore it.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub padding: Bytes,
 }
 
 /// Answer to [`Ping`]; also sent unasked, with number 0, when a node has something new to say of
@@ -335,6 +338,21 @@ pub struct Pong {
     /// The databases with a size limit of which it has missed batches, one bit for each.
     #[prost(uint32, tag = "40")]
     pub cache_gaps: u32,
+    /// The padding of the ping.
+    #[prost(bytes = "bytes", tag = "50")]
+    pub padding: Bytes,
+    /// The members whose answers to it have begun to stall often.
+    #[prost(uint64, repeated, tag = "51")]
+    pub unstable: Vec<u64>,
+    /// The members whose answers to it have gone on stalling for seconds.
+    #[prost(uint64, repeated, tag = "52")]
+    pub chronic: Vec<u64>,
+    /// It is sent unasked to show that the receiver's bytes are arriving.
+    #[prost(bool, tag = "53")]
+    pub is_receiving: bool,
+    /// Its messages wait in the queue of a link.
+    #[prost(bool, tag = "54")]
+    pub is_congested: bool,
 }
 
 /// The round trip from the sender of a [`Pong`] to another member.

@@ -81,7 +81,10 @@ fn any_message() -> impl Strategy<Value = Message> {
                 left_ms: id / 5,
                 end: None,
             })),
-        any::<u64>().prop_map(|id| Message::Ping(Ping { id })),
+        any::<u64>().prop_map(|id| Message::Ping(Ping {
+            id,
+            padding: Bytes::new(),
+        })),
     ]
 }
 
@@ -154,6 +157,11 @@ fn a_message_of_a_newer_node_is_skipped() {
         batch_bytes_max: Some(8),
         distances: vec![Distance { node: 3, us: 9 }],
         cache_gaps: 5,
+        padding: Bytes::from_static(b"p"),
+        unstable: vec![4],
+        chronic: vec![5],
+        is_receiving: true,
+        is_congested: true,
     };
     encode(&Message::Pong(pong.clone()), &mut stream);
     assert_eq!(decode_all(&mut stream).unwrap(), [Message::Pong(pong)]);
@@ -256,7 +264,10 @@ fn one_of_each() -> Vec<Message> {
             expiring: 0,
             left_ms: 0,
         }),
-        Message::Ping(Ping { id: 1 }),
+        Message::Ping(Ping {
+            id: 1,
+            ..Ping::default()
+        }),
         Message::Pong(Pong {
             id: 1,
             epoch: 2,

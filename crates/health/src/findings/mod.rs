@@ -125,6 +125,7 @@ pub(crate) fn of(
         nodes::unknown,
         agreement::stale_view,
         nodes::broken_links,
+        nodes::unstable_links,
         redundancy::rebuilding,
         agreement::no_leader,
         agreement::raft_lag,

@@ -18,9 +18,11 @@ const RESERVES_FREE_MIN: u64 = 2;
 const FIX_CLOCK: &str = "Fix its time synchronization (NTP). The node recovers automatically.";
 const FREE_DISK: &str = "Delete data or enlarge its disk. The node recovers automatically.";
 const CHECK_DISK: &str = "Check its disk and what else uses it. The node recovers automatically.";
+const CHECK_NETWORK: &str = "Check for packet loss, a wrong MTU, and a process that is short of \
+    CPU time. The warning ends after 10 s of answers in time.";
 
 /// What to do about each kind of trouble, the most fundamental first.
-const ADVICE: [(&str, &str); 12] = [
+const ADVICE: [(&str, &str); 13] = [
     (
         "stopped",
         "Its disk has failed. Repair it and restart the node. If in doubt, keep its data \
@@ -39,6 +41,7 @@ const ADVICE: [(&str, &str); 12] = [
     ("clock_wrong", FIX_CLOCK),
     ("clock_behind", FIX_CLOCK),
     ("clock_set_back", FIX_CLOCK),
+    ("links_unstable", CHECK_NETWORK),
     (
         "no_quorum",
         "Check its network connections to the other nodes.",
@@ -152,6 +155,32 @@ pub(super) fn broken_links(cluster: &Cluster) -> Option<Draft> {
     let advice =
         "After a restart, connections return within seconds. If they do not, check the network.";
     Some(draft.why(why).advise(advice))
+}
+
+/// Nodes that reach each other, and whose answers keep stalling.
+pub(super) fn unstable_links(cluster: &Cluster) -> Option<Draft> {
+    let links = cluster.unstable_links();
+    if links.is_empty() {
+        return None;
+    }
+    // The node that most others complain about is the first to look at.
+    let complaints = |node: &Node| links.iter().filter(|(_, to)| to.id == node.id).count();
+    let most = links.iter().map(|(_, to)| complaints(to)).max()?;
+    let nodes = cluster.those(|node| complaints(node) == most);
+    let clause = format!("{} unstable connections", subject(&nodes, "has", "have"));
+    let pairs = links.iter();
+    let pairs = pairs.map(|(from, to)| format!("of {} to {}", to.label, from.label));
+    let why = format!(
+        "The answers {} keep stalling. Requests that need these connections are slow or fail.",
+        list(pairs.collect(), "and")
+    );
+    let draft = Draft::new("links_unstable", Level::Warning, clause).about(&nodes);
+    Some(
+        draft
+            .why(why)
+            .advise(CHECK_NETWORK)
+            .remedy("check the network"),
+    )
 }
 
 /// Damage that a scrub could not repair.

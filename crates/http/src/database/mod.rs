@@ -119,6 +119,16 @@ pub trait Database: Send + Sync + 'static {
         0
     }
 
+    /// The peers whose answers have been stalling for seconds.
+    fn unstable_peers(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Whether all ports for Redis clients have been opened.
+    fn has_open_ports(&self) -> bool {
+        true
+    }
+
     /// The measured round trips to the peers.
     fn round_trips(&self) -> Vec<(NodeId, Duration)> {
         Vec::new()

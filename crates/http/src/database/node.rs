@@ -244,6 +244,14 @@ impl Database for RunningNode {
         self.handle.raft_overdue()
     }
 
+    fn unstable_peers(&self) -> Vec<NodeId> {
+        self.handle.unstable_peers()
+    }
+
+    fn has_open_ports(&self) -> bool {
+        self.handle.has_open_ports()
+    }
+
     fn round_trips(&self) -> Vec<(NodeId, Duration)> {
         self.handle.round_trips()
     }

@@ -120,6 +120,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
         "hints": hints(app, |node| name(&view, node)),
         "hints_by_id": hints(app, |node| node.to_string()),
         "unreachable": unreachable.map(ToString::to_string).collect::<Vec<_>>(),
+        "unstable": Vec::from_iter(app.database.unstable_peers().iter().map(ToString::to_string)),
         "round_trips_ms": round_trips_ms(app.database.round_trips()),
     }))
 }

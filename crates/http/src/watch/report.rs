@@ -1,8 +1,8 @@
 //! Reads from a portrait what the cluster's health depends on.
 //!
-//! Nodes of older versions send portraits too. Theirs lack `unreachable`, `hints_by_id`,
-//! `round_trips_ms`, `databases`, `scrub_undecided`, the indexes of Raft and the numbers about the
-//! disk.
+//! Nodes of older versions send portraits too. Theirs lack `unreachable`, `unstable`,
+//! `hints_by_id`, `round_trips_ms`, `databases`, `scrub_undecided`, the indexes of Raft and the
+//! numbers about the disk.
 
 use mds_cluster::ClusterView;
 use mds_health::{Disk, Report};
@@ -20,6 +20,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
     let id = |value: &Value| value.as_str()?.parse::<NodeId>().ok();
     let troubles = fields(numbers).filter_map(|(name, _)| name.strip_prefix("trouble kind="));
     let unreachable = portrait["unreachable"].as_array().into_iter().flatten();
+    let unstable = portrait["unstable"].as_array().into_iter().flatten();
     let foreign = portrait["foreign"].as_array().into_iter().flatten();
     let clock_ahead_s = numbers["clock_ahead_seconds"].as_f64().unwrap_or(0.0);
     let undecided = whole(&numbers["scrub_undecided"]);
@@ -35,6 +36,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         raft_applied: status["raft"]["applied"].as_u64(),
         raft_overdue: whole(&status["raft"]["overdue"]),
         unreachable: unreachable.filter_map(id).collect(),
+        unstable: unstable.filter_map(id).collect(),
         round_trips_ms: by_id(&portrait["round_trips_ms"]).collect(),
         foreign: foreign.filter_map(id).collect(),
         settings: serde_json::from_value(portrait["settings"].clone()).unwrap_or_default(),

@@ -7,7 +7,8 @@
 //! The messages of one client leave from several nodes: its own for `PUBLISH`, and the sequencer or
 //! proposer for scripts and keyspace events. So each node numbers its messages, and names those of
 //! other nodes that it knew of before (causal broadcast). The [`inbox`] of each node restores that
-//! order, and detects missing messages.
+//! order, and detects missing messages. So that a fast publisher causes no such loss, it waits
+//! while the window of a link is full.
 //!
 //! **Invariants**
 //!
@@ -57,6 +58,8 @@ pub(crate) struct PubSub {
     /// Nodes that get the full state at the end of the turn.
     to_resync: Vec<NodeId>,
     paused_until_ns: u64,
+    /// A client or a sequencer waits until the links have room for its messages.
+    pub(crate) is_room_awaited: bool,
 }
 
 /// Whether the cluster has acknowledged this start of the node.
@@ -97,7 +100,7 @@ impl PubSub {
             }
             let message = Message::Publish(message);
             for peer in peers {
-                links.tell_connected(peer, &message);
+                links.publish(peer, &message);
             }
             return;
         }
@@ -112,7 +115,7 @@ impl PubSub {
             idle_ms: 0,
         });
         for peer in peers {
-            if self.to_resume.contains(&peer) || !links.tell_connected(peer, &numbered) {
+            if self.to_resume.contains(&peer) || !links.publish(peer, &numbered) {
                 self.to_resume.insert(peer);
             }
         }
@@ -263,6 +266,8 @@ impl PubSub {
         for message in driver.take_news().into_iter().map(Message::News) {
             self.in_sync.retain(|peer| links.tell(*peer, &message));
         }
+        // A new link may not be usable yet. A tick then finds that the peer is not in sync.
+        self.to_resync.retain(|peer| links.is_usable(*peer));
         for peer in self.to_resync.drain(..) {
             let mut state = driver.all_news().into_iter().map(Message::News);
             match state.all(|message| links.tell(peer, &message)) {

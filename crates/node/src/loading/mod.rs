@@ -77,6 +77,15 @@ pub(crate) fn refusal_of_key(
     }
 }
 
+/// The error for all keys of a database, or of the Cluster port, if a load has closed them all.
+pub(crate) fn refusal_of_all_keys(
+    view: &ClusterView,
+    database: Option<u8>,
+) -> Option<RequestError> {
+    let is_closed = view.load.as_ref()?.includes(database) && view.load_prefixes.is_empty();
+    is_closed.then(|| closed(database, &[]))
+}
+
 /// Why a request is refused because of a load, or because its load is over.
 pub(crate) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestError> {
     if let Some(id) = request.options.load {

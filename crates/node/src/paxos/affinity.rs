@@ -21,6 +21,7 @@ use bytes::Bytes;
 use foldhash::HashSet;
 use mds_dynamo::net::links::{LinkId, Links};
 use mds_dynamo::observe::ability::Ability;
+use mds_dynamo::rings::Replicas;
 use mds_types::{FeatureLevel, NodeId};
 
 use super::evaluate::{Program, is_page};
@@ -135,6 +136,11 @@ impl Proposer {
             || self.queue.holds(key)
             || self.is_cold(cx, key, program);
         if !is_here || self.contention.is_contended(cx.now, key) || !cx.is_serving {
+            return false;
+        }
+        // A result that waits in a congested link may be overwritten so often that its fate cannot
+        // be told. With a single proposer for each key, nothing overwrites it.
+        if cx.ranking().grace_ns(Replicas::default) > 0 {
             return false;
         }
         let proposers = cx.proposers(key);

@@ -228,6 +228,10 @@ impl Forwarder {
             if self.is_forced {
                 open.sort_by_key(|node| cx.ranking().of(*node, &candidates));
             }
+            if cx.abilities.is_unstable(cx.view.me) {
+                // The sequencer does not move because this node's own links fail.
+                avoided.clear();
+            }
             let resigned = self
                 .resigned
                 .filter(|(_, until_ns)| cx.now.mono_ns < *until_ns);

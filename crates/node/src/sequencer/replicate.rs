@@ -190,6 +190,7 @@ impl Term {
         if let Some(batch) = batch {
             self.commit(cx, round, batch, &results);
         }
+        self.published_bytes = messages.iter().map(Published::bytes).sum();
         cx.publish(messages);
         if cx.view.bounds.contains_key(&cx.database) {
             let commands = results.iter().filter_map(|ran| ran.command.clone());

@@ -51,6 +51,10 @@ const STAMP_NS_MAX: u64 = 1_000_000_000;
 /// A round gathers commands for one part in so many of the round trip to a majority, at most.
 const GATHERING_PARTS: u64 = 10;
 
+/// After a run that has published less, the next one does not wait for full links. So a database
+/// is not held up by the publishers beside it.
+const PUBLISHER_BYTES_MIN: usize = 16 * 1024;
+
 /// The next round waits until this time, or for so many commands.
 pub(super) struct Gathering {
     pub until_ns: u64,
@@ -140,7 +144,7 @@ impl Term {
             self.count_ns = count_ns;
             return;
         }
-        if !self.may_run(cx) {
+        if self.waits_for_links(cx) || !self.may_run(cx) {
             return;
         }
         let count_after = may_count.then(|| self.count.begin_step(cx.database, now_ns));
@@ -167,6 +171,16 @@ impl Term {
         } else if !self.has_ended() {
             self.on_finished(cx, run);
         }
+    }
+
+    /// Whether its scripts publish faster than a link carries their messages.
+    fn waits_for_links(&mut self, cx: &mut Scope<'_>) -> bool {
+        let has_to_wait = self.published_bytes >= PUBLISHER_BYTES_MIN
+            && !cx.ranking().has_room_to_publish(cx.now.mono_ns);
+        cx.pubsub.is_room_awaited |= has_to_wait;
+        // The link makes progress, or its peer soon counts as unreachable.
+        self.has_progressed |= has_to_wait;
+        has_to_wait
     }
 
     /// Whether the clock and the replicas allow commands to run. It may end the term.

@@ -123,7 +123,8 @@ impl Term {
         if let Some(short) = needs.unmet_by(cx.usable(&acceptors)) {
             return Err(ToForwarder::Refused(unavailable(short)));
         }
-        if !search.is_forced && cx.ranking().is_outranked(&candidates) {
+        let is_forced = search.is_forced && !cx.abilities.is_unstable(me);
+        if !is_forced && cx.ranking().is_outranked(&candidates) {
             return Err(ToForwarder::Elsewhere(me));
         }
         let now_ns = cx.now.mono_ns;
@@ -149,6 +150,7 @@ impl Term {
             withheld: Default::default(),
             queue: VecDeque::new(),
             gathering: None,
+            published_bytes: 0,
             running: Default::default(),
             worker: Default::default(),
             behind: Default::default(),

@@ -93,6 +93,8 @@ pub(super) struct Term {
     /// When the replicas are told of that commit, unless another request tells them first.
     pub announce_ns: Option<u64>,
     pub late: LateBatches,
+    /// The length of the messages that the last decided run has published.
+    pub published_bytes: usize,
     pub positions: Positions,
     pub routes: Routes,
     pub sessions: Sessions,

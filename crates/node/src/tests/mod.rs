@@ -23,6 +23,7 @@ mod large_values;
 mod listings;
 mod loading;
 mod memory;
+mod network;
 mod notices;
 mod pages;
 pub(crate) mod paxos;

@@ -55,6 +55,12 @@ pub(crate) struct Trio {
     /// How long bytes take from the first to the second, milliseconds. Pairs without an entry take
     /// no time.
     pub(crate) one_way_ms: BTreeMap<(NodeId, NodeId), u64>,
+    /// The bandwidth of some pairs that have such an entry, and when each has sent all its bytes.
+    pub(crate) bytes_per_ms: BTreeMap<(NodeId, NodeId), u64>,
+    busy_until_ns: BTreeMap<(NodeId, NodeId), u64>,
+    /// A longer write from or to one of these nodes blocks its connection for good.
+    pub(crate) packet_bytes_max: BTreeMap<NodeId, usize>,
+    blocked: BTreeSet<(NodeId, LinkId)>,
     /// The bytes that have taken such time.
     pub(crate) travelled_bytes: usize,
     /// The bytes on their way to each end of a link, and when they arrive.
@@ -243,6 +249,10 @@ impl Trio {
             delayed: BTreeSet::new(),
             unanswered: BTreeSet::new(),
             one_way_ms: BTreeMap::new(),
+            bytes_per_ms: BTreeMap::new(),
+            busy_until_ns: BTreeMap::new(),
+            packet_bytes_max: BTreeMap::new(),
+            blocked: BTreeSet::new(),
             travelled_bytes: 0,
             under_way: BTreeMap::new(),
             frozen: BTreeSet::new(),
@@ -461,13 +471,30 @@ impl Trio {
     }
 
     /// Puts bytes on their way to the end of a link, and returns those that arrive there now.
-    fn travel(&mut self, source: NodeId, end: (NodeId, LinkId), bytes: BytesMut) -> BytesMut {
+    fn travel(&mut self, source: NodeId, end: (NodeId, LinkId), mut bytes: BytesMut) -> BytesMut {
+        let limits = [source, end.0].map(|node| self.packet_bytes_max.get(&node));
+        if limits.into_iter().flatten().any(|max| bytes.len() > *max) {
+            self.blocked.insert(end);
+        }
+        if self.blocked.contains(&end) {
+            return BytesMut::new();
+        }
         let Some(ms) = self.one_way_ms.get(&(source, end.0)) else {
             return bytes;
         };
         self.travelled_bytes += bytes.len();
         let (now_ns, under_way) = (self.now.mono_ns, self.under_way.entry(end).or_default());
-        under_way.push_back((now_ns + ms * 1_000_000, bytes));
+        if let Some(rate) = self.bytes_per_ms.get(&(source, end.0)) {
+            let sent_ns = self.busy_until_ns.entry((source, end.0)).or_default();
+            let mut rest = bytes.clone();
+            while wire::next_frame(&mut rest).unwrap().is_some() {
+                let frame = bytes.split_to(bytes.len() - rest.len());
+                *sent_ns = now_ns.max(*sent_ns) + frame.len() as u64 * 1_000_000 / rate;
+                under_way.push_back((*sent_ns + ms * 1_000_000, frame));
+            }
+        } else {
+            under_way.push_back((now_ns + ms * 1_000_000, bytes));
+        }
         let mut arrived = BytesMut::new();
         while let Some((_, bytes)) = under_way.pop_front_if(|(at_ns, _)| *at_ns <= now_ns) {
             arrived.unsplit(bytes);

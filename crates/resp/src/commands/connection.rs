@@ -18,6 +18,7 @@ use crate::connection::session::Consistency;
 use crate::connection::slots::Replies;
 use crate::connection::space::Space;
 use crate::pipeline::action::AfterErrand;
+use crate::pipeline::answer::error_reply;
 use crate::reply::Protocol;
 
 /// Longest name a client may give itself or its library, in bytes.
@@ -28,7 +29,12 @@ const NOT_LOGGED_IN: &str = "NOAUTH HELLO must be called with the client already
                              authenticate the client and select the RESP protocol version at the \
                              same time";
 
+/// As in Redis, it fails while the keys answer `LOADING`: applications are started by its `PONG`.
 pub(super) fn ping(call: &mut Call<'_>) -> Planned {
+    let needs_keys = !call.conn.client.is_sentinel_only && call.conn.subscribed.is_empty();
+    if needs_keys && let Some(error) = call.core.reason_to_wait(call.conn.space.database()) {
+        return reply(error_reply(&error));
+    }
     match call.len() {
         1..=2 if is_bare_listener(call) => {
             let words = vec![Reply::text("pong"), Reply::Bulk(call.command.share(1))];

@@ -131,6 +131,7 @@ impl RespFront {
             core.cancel_wait(now, request);
         }
         self.end_pause(now, core);
+        self.resume_publishers(now, core);
         while let Some(key) = self.unblocked.pop() {
             self.resume(now, key, core);
         }

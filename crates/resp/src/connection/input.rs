@@ -47,6 +47,8 @@ pub(crate) struct Waits {
     pub(crate) is_fenced: bool,
     /// `CLIENT PAUSE` holds its next command.
     pub(crate) is_held: bool,
+    /// Its `PUBLISH` is stalled until the links between the nodes have room.
+    pub(crate) is_waiting_for_links: bool,
     /// The job of its blocking command.
     pub(crate) blocked: Option<Key>,
 }

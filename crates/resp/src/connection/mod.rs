@@ -86,7 +86,7 @@ pub(crate) struct Conn {
     pub(crate) is_cut: bool,
     /// It is in the list of connections whose output the shell has to look at.
     pub(crate) dirty: bool,
-    /// It is counted among the connections that share the [window](crate::limits::throttle).
+    /// It is counted among the connections that share the [capacity](crate::limits::throttle).
     pub(crate) has_share: bool,
     /// When it last sent or took bytes, monotonic nanoseconds.
     pub(crate) progress_ns: u64,
@@ -289,6 +289,7 @@ impl Conn {
         self.ending
             || self.waits.is_held
             || self.waits.is_waiting_for_errand
+            || self.waits.is_waiting_for_links
             || self.is_at_fence()
             || self.is_full(PIPELINE_MAX)
             // Otherwise it is read from, so that a blocked client is noticed when it leaves.
@@ -344,6 +345,7 @@ impl Conn {
             || !self.subscribed.is_empty()
             || self.is_monitor
             || self.waits.is_held
+            || self.waits.is_waiting_for_links
     }
 
     /// The approximate memory that closing it would free.

@@ -1,16 +1,20 @@
-//! Backpressure: the front-end keeps its requests below the limits at which a node refuses them.
+//! Backpressure: the front-end keeps its requests below the limits at which they are refused or
+//! time out.
 //!
-//! Redis clients do not retry after `BUSY`. So the requests in flight are limited to a *window*
-//! ([`Submit::window`]). Further requests wait here, and their timeouts start when they leave. The
-//! connections that pipeline share the window equally, and are not read from beyond their share.
+//! Redis clients do not retry after `BUSY`. So requests wait here while too many are in flight, and
+//! their timeouts start when they leave. Each database has its own queue, and so has the Cluster
+//! port. A queue may have one [`Window`] in flight, which follows the rate at which its requests
+//! are answered. All queues together stay within the node's *capacity* ([`Submit::capacity`]),
+//! which bounds memory. The connections that pipeline share that equally, and are not read from
+//! beyond their share.
 //!
-//! Each database has its own queue, and so has the Cluster port. A *reserve* as large as the window
-//! keeps one slow database, or a stream of large values, from holding up everything else. It takes
-//! the small requests of clients that do not pipeline, and of queues that have little in flight.
+//! A *reserve* as large as the capacity keeps one slow database, or a stream of large values, from
+//! holding up everything else. It takes the small requests of clients that do not pipeline, and of
+//! queues that have little in flight.
 //!
 //! **Invariants**
 //!
-//! 1. The window is exceeded by one request at most, and the reserve never.
+//! 1. The capacity is exceeded by one request at most, and the reserve never.
 //! 2. Requests leave a queue in their order. Only a connection's sole command passes the queue, so
 //!    the commands of each connection keep their order.
 //! 3. A request waits only while others are in flight, and the queues take turns.
@@ -19,8 +23,9 @@
 
 use std::collections::VecDeque;
 
-use mds_node::api::{FRONT_RESP, Load, Now, Op, Request, Submit, Tag};
+use mds_node::api::{FRONT_RESP, Load, Now, Op, Outcome, Request, RequestError, Submit, Tag};
 use mds_node::memory::LARGE_BYTES;
+use mds_node::{WINDOW_BYTES_MIN, Window};
 use mds_types::database::{DATABASE_COUNT, database_of};
 
 use crate::connection::Conn;
@@ -32,17 +37,35 @@ const QUEUES: usize = DATABASE_COUNT as usize + 1;
 /// What a key or an argument counts for besides its content. No part of a node counts more.
 const WORD_BYTES: usize = 64;
 
+/// The sole command of a connection passes a full window if it is this short.
+const SHORT_BYTES: usize = 1024;
+
+/// A script on the Cluster port takes this much of the window at least. It may publish or write
+/// far more than its arguments, and scripts on different keys all run at once.
+const SCRIPT_BYTES_MIN: usize = WINDOW_BYTES_MIN / 16;
+
 #[derive(Debug, Default)]
 struct Queue {
-    /// Each with its bytes.
-    requests: VecDeque<(Key, Request, usize)>,
+    requests: VecDeque<(Key, Request, Cost)>,
     waiting: Load,
     in_flight: Load,
+    window: Window,
+    /// What the requests in flight take of the window.
+    window_used: usize,
+}
+
+/// What a request needs.
+#[derive(Clone, Copy, Debug)]
+struct Cost {
+    queue: usize,
+    /// Of the capacity or the reserve.
+    bytes: usize,
+    window_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Pool {
-    Window,
+    Capacity,
     Reserve,
 }
 
@@ -50,14 +73,15 @@ enum Pool {
 #[derive(Clone, Copy, Debug)]
 struct Permit {
     pool: Pool,
-    queue: usize,
-    bytes: usize,
+    cost: Cost,
+    started_ns: u64,
 }
 
 /// The requests between the front-end and the core.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
-    window: Load,
+    capacity: Load,
+    latency_target_ns: Option<u64>,
     /// By [`Pool`].
     in_flight: [Load; 2],
     /// By the index of the pending request.
@@ -73,8 +97,7 @@ fn queue_of(database: Option<u8>) -> usize {
     database.map_or(QUEUES - 1, usize::from)
 }
 
-/// The queue of a request, and its bytes.
-fn classify(op: &Op) -> (usize, usize) {
+fn cost_of(op: &Op) -> Cost {
     let (key, bytes) = match op {
         Op::Get { key } | Op::Delete { key } => (Some(key), key.len()),
         Op::Put { key, value, .. } => (Some(key), key.len() + value.len()),
@@ -85,7 +108,18 @@ fn classify(op: &Op) -> (usize, usize) {
         _ => (None, 0),
     };
     let database = key.and_then(|key| database_of(key));
-    (queue_of(database), bytes + WORD_BYTES)
+    let scripts = match op {
+        Op::Update { program, .. } if database.is_none() && program.has_scripts() => {
+            program.text_places().len()
+        }
+        _ => 0,
+    };
+    let bytes = bytes + WORD_BYTES;
+    Cost {
+        queue: queue_of(database),
+        bytes,
+        window_bytes: bytes.max(scripts * SCRIPT_BYTES_MIN),
+    }
 }
 
 pub(crate) fn tag_of(pending: Key) -> Tag {
@@ -96,9 +130,10 @@ pub(crate) fn tag_of(pending: Key) -> Tag {
 }
 
 impl Throttle {
-    /// Takes the core's current window.
+    /// Takes the core's current limits.
     pub(crate) fn follow(&mut self, core: &dyn Submit) {
-        self.window = core.window();
+        self.capacity = core.capacity();
+        self.latency_target_ns = core.latency_target_ns();
     }
 
     /// Submits a request now, or when there is room. `is_alone` tells whether its connection has no
@@ -113,68 +148,107 @@ impl Throttle {
         if matches!(request.op, Op::Await { .. }) {
             return core.submit(now, request, tag_of(pending));
         }
-        let (queue, bytes) = classify(&request.op);
-        let is_first = self.queues[queue].requests.is_empty();
-        let permit = is_first.then(|| self.permit(queue, bytes)).flatten();
-        match permit.or_else(|| self.reserve(queue, bytes).filter(|_| is_alone())) {
+        let cost = cost_of(&request.op);
+        let is_first = self.queues[cost.queue].requests.is_empty();
+        let permit = is_first.then(|| self.permit(now, cost)).flatten();
+        match permit.or_else(|| self.permit_to_pass(now, cost).filter(|_| is_alone())) {
             Some(permit) => self.start(now, (pending, request), permit, core),
             None => {
-                self.turns.extend(is_first.then_some(queue));
-                let queue = &mut self.queues[queue];
-                queue.waiting.add(bytes);
-                queue.requests.push_back((pending, request, bytes));
+                self.turns.extend(is_first.then_some(cost.queue));
+                let queue = &mut self.queues[cost.queue];
+                queue.waiting.add(cost.bytes);
+                queue.requests.push_back((pending, request, cost));
             }
         }
     }
 
     /// A request is answered. Submits those that have waited for its room.
-    pub(crate) fn on_done(&mut self, now: Now, pending: Key, core: &mut dyn Submit) {
-        let permit = self.permits.get_mut(pending.index()).and_then(Option::take);
-        if let Some(Permit { pool, queue, bytes }) = permit {
-            self.in_flight[pool as usize].remove(bytes);
-            self.queues[queue].in_flight.remove(bytes);
+    pub(crate) fn on_done(
+        &mut self,
+        now: Now,
+        pending: Key,
+        result: &Result<Outcome, RequestError>,
+        core: &mut dyn Submit,
+    ) {
+        if let Some(permit) = self.permits.get_mut(pending.index()).and_then(Option::take) {
+            let cost = permit.cost;
+            self.in_flight[permit.pool as usize].remove(cost.bytes);
+            let queue = &mut self.queues[cost.queue];
+            queue.in_flight.remove(cost.bytes);
+            queue.window_used -= cost.window_bytes;
+            if let (Ok(_), Some(target_ns)) = (result, self.latency_target_ns) {
+                let window = &mut queue.window;
+                window.acknowledge(cost.window_bytes, permit.started_ns, now.mono_ns, target_ns);
+            }
         }
-        while let Some((request, permit)) = self.next() {
+        while let Some((request, permit)) = self.next(now) {
             self.start(now, request, permit, core);
         }
     }
 
     /// The first request of the next queue that has room.
-    fn next(&mut self) -> Option<((Key, Request), Permit)> {
+    fn next(&mut self, now: Now) -> Option<((Key, Request), Permit)> {
         let (turn, permit) = self.turns.iter().enumerate().find_map(|(turn, &queue)| {
-            let (.., bytes) = self.queues[queue].requests.front()?;
-            Some((turn, self.permit(queue, *bytes)?))
+            let (.., cost) = self.queues[queue].requests.front()?;
+            Some((turn, self.permit(now, *cost)?))
         })?;
         self.turns.remove(turn);
-        let queue = &mut self.queues[permit.queue];
-        let (pending, request, bytes) = queue.requests.pop_front()?;
-        queue.waiting.remove(bytes);
+        let queue = &mut self.queues[permit.cost.queue];
+        let (pending, request, cost) = queue.requests.pop_front()?;
+        queue.waiting.remove(cost.bytes);
         match queue.requests.is_empty() {
             true => queue.requests = VecDeque::new(),
-            false => self.turns.push_back(permit.queue),
+            false => self.turns.push_back(cost.queue),
         }
         Some(((pending, request), permit))
     }
 
-    /// The room for the first request of a queue.
-    fn permit(&self, queue: usize, bytes: usize) -> Option<Permit> {
-        let pool = Pool::Window;
-        if !self.in_flight[pool as usize].fills(self.window) {
-            return Some(Permit { pool, queue, bytes });
-        }
-        let has_its_part = self.queues[queue].in_flight.fills(self.part_of_queue());
-        self.reserve(queue, bytes).filter(|_| !has_its_part)
+    /// Whether a queue has less in flight than its window and so many bytes more.
+    fn is_window_open(&self, now: Now, queue: usize, extra_bytes: usize) -> bool {
+        let queue = &self.queues[queue];
+        self.latency_target_ns.is_none_or(|target_ns| {
+            queue.window_used < queue.window.bytes(now.mono_ns, target_ns) + extra_bytes
+        })
     }
 
-    fn reserve(&self, queue: usize, bytes: usize) -> Option<Permit> {
-        let (pool, limit) = (Pool::Reserve, self.window);
-        let used = self.in_flight[pool as usize];
-        let fits = used.requests < limit.requests && used.bytes + bytes <= limit.bytes;
-        (fits && bytes <= LARGE_BYTES).then_some(Permit { pool, queue, bytes })
+    /// The room for the first request of a queue.
+    fn permit(&self, now: Now, cost: Cost) -> Option<Permit> {
+        if !self.is_window_open(now, cost.queue, 0) {
+            return None;
+        }
+        if !self.in_flight[Pool::Capacity as usize].fills(self.capacity) {
+            return Some(Permit {
+                pool: Pool::Capacity,
+                cost,
+                started_ns: now.mono_ns,
+            });
+        }
+        let has_its_part = self.queues[cost.queue]
+            .in_flight
+            .fills(self.part_of_queue());
+        self.reserve(now, cost).filter(|_| !has_its_part)
+    }
+
+    /// The room for the sole command of a connection, ahead of its queue.
+    fn permit_to_pass(&self, now: Now, cost: Cost) -> Option<Permit> {
+        let fits =
+            cost.bytes <= SHORT_BYTES || self.is_window_open(now, cost.queue, WINDOW_BYTES_MIN);
+        self.reserve(now, cost).filter(|_| fits)
+    }
+
+    fn reserve(&self, now: Now, cost: Cost) -> Option<Permit> {
+        let used = self.in_flight[Pool::Reserve as usize];
+        let fits = used.requests < self.capacity.requests
+            && used.bytes + cost.bytes <= self.capacity.bytes;
+        (fits && cost.bytes <= LARGE_BYTES).then_some(Permit {
+            pool: Pool::Reserve,
+            cost,
+            started_ns: now.mono_ns,
+        })
     }
 
     fn part_of_queue(&self) -> Load {
-        self.window.divided_by(QUEUES)
+        self.capacity.divided_by(QUEUES)
     }
 
     fn start(
@@ -184,8 +258,10 @@ impl Throttle {
         permit: Permit,
         core: &mut dyn Submit,
     ) {
-        self.in_flight[permit.pool as usize].add(permit.bytes);
-        self.queues[permit.queue].in_flight.add(permit.bytes);
+        let cost = permit.cost;
+        self.in_flight[permit.pool as usize].add(cost.bytes);
+        self.queues[cost.queue].in_flight.add(cost.bytes);
+        self.queues[cost.queue].window_used += cost.window_bytes;
         if self.permits.len() <= pending.index() {
             self.permits.resize(pending.index() + 1, None);
         }
@@ -199,11 +275,11 @@ impl Throttle {
         if queue.waiting.fills(self.part_of_queue()) {
             return 1;
         }
-        let by_bytes = self.window.bytes / (conn.input.command_bytes + WORD_BYTES);
-        (self.window.requests.min(by_bytes) / self.pipelines.max(1)).max(1)
+        let by_bytes = self.capacity.bytes / (conn.input.command_bytes + WORD_BYTES);
+        (self.capacity.requests.min(by_bytes) / self.pipelines.max(1)).max(1)
     }
 
-    /// Counts a connection among those that share the window, for as long as it pipelines.
+    /// Counts a connection among those that share the capacity, for as long as it pipelines.
     pub(crate) fn count(&mut self, conn: &mut Conn) {
         self.forget(conn);
         conn.has_share = conn.is_pipelining();

@@ -68,6 +68,12 @@ impl RespFront {
                 }
                 break;
             }
+            if matches!(action, Action::Publish(_)) && !core.may_publish(now) {
+                conn.input.stalled = Some(action);
+                conn.waits.is_waiting_for_links = true;
+                self.publishers.push_back(key);
+                break;
+            }
             let has_more = !conn.input.bytes.is_empty() && database.is_none();
             if !may_coalesce(&action) {
                 self.submit_coalesced(now, core);
@@ -108,6 +114,7 @@ impl RespFront {
             || conn.is_cut
             || conn.waits.is_held
             || conn.waits.is_waiting_for_errand
+            || conn.waits.is_waiting_for_links
             || conn.is_full(self.shared.pipeline_max(conn))
             || conn.output.is_high(self.shared.memory.pause_bytes())
         {

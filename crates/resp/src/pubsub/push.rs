@@ -35,6 +35,17 @@ impl RespFront {
         }
     }
 
+    /// Lets waiting publishers go on in turn, while the links have room. One that fills them again
+    /// goes to the back.
+    pub(crate) fn resume_publishers(&mut self, now: Now, core: &mut dyn Submit) {
+        while let Some(key) = self.publishers.pop_front_if(|_| core.may_publish(now)) {
+            if let Some(conn) = self.conns.get_mut(key) {
+                conn.waits.is_waiting_for_links = false;
+                self.advance(now, key, core);
+            }
+        }
+    }
+
     /// Closes the subscribers that may have missed messages, which is how a client of Redis learns
     /// of a loss.
     pub(crate) fn close_subscribers(&mut self) {

@@ -36,6 +36,10 @@ pub(super) struct FakeCore {
     pub(super) failures: VecDeque<RequestError>,
     pub(super) value_bytes_max: usize,
     pub(super) window: Load,
+    pub(super) latency_target_ns: Option<u64>,
+    /// The messages that the links still have room for.
+    pub(super) messages_allowed: usize,
+    pub(super) reason_to_wait: Option<RequestError>,
     stamp: u64,
     /// Messages for those that listen at this node.
     pub(super) said: Vec<Publish>,
@@ -130,6 +134,9 @@ impl FakeCore {
             failures: VecDeque::new(),
             value_bytes_max: usize::MAX,
             window: Load::MAX,
+            latency_target_ns: None,
+            messages_allowed: usize::MAX,
+            reason_to_wait: None,
             stamp: 0,
 
             said: Vec::new(),
@@ -307,8 +314,25 @@ impl Submit for FakeCore {
         self.waiting.push_back((tag, request));
     }
 
-    fn window(&self) -> Load {
+    fn capacity(&self) -> Load {
         self.window
+    }
+
+    fn latency_target_ns(&self) -> Option<u64> {
+        self.latency_target_ns
+    }
+
+    fn may_publish(&mut self, _: Now) -> bool {
+        self.messages_allowed > 0
+    }
+
+    fn publish(&mut self, _: Now, _: Publish) -> bool {
+        self.messages_allowed = self.messages_allowed.saturating_sub(1);
+        true
+    }
+
+    fn reason_to_wait(&self, _: Option<u8>) -> Option<RequestError> {
+        self.reason_to_wait.clone()
     }
 
     fn cancel_wait(&mut self, _: Now, tag: Tag) {

@@ -20,7 +20,7 @@ impl Client {
     }
 
     /// Sends input on a new connection to one of the ports, and returns its id.
-    fn connect(&mut self, is_single: bool, input: &str) -> u64 {
+    pub(super) fn connect(&mut self, is_single: bool, input: &str) -> u64 {
         let conn = CONN + self.front.connection_count() as u64;
         match is_single {
             true => self.front.open_single(conn, String::new()),
@@ -31,7 +31,7 @@ impl Client {
         conn
     }
 
-    fn output_of(&mut self, conn: u64) -> String {
+    pub(super) fn output_of(&mut self, conn: u64) -> String {
         let pieces: Vec<_> = std::iter::from_fn(|| self.front.take_output(conn)).collect();
         String::from_utf8(pieces.concat()).unwrap()
     }

@@ -23,6 +23,7 @@ mod table;
 mod tracking;
 mod transactions;
 mod unauthenticated;
+mod window;
 
 use bytes::BytesMut;
 use mds_node::api::Now;

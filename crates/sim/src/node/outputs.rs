@@ -137,6 +137,10 @@ impl Driver for Outputs<'_> {
         }
     }
 
+    fn resume_publishers(&mut self, core: &mut Node, now: Now) {
+        self.front.start_due(now, core);
+    }
+
     fn report_lost_messages(&mut self) {
         self.front.on_messages_lost();
     }

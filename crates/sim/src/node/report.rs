@@ -40,6 +40,7 @@ pub(super) fn report(
         unreachable: members
             .filter(|node| *node != view.me && !usable.contains(node))
             .collect(),
+        unstable: core.unstable_peers(),
         round_trips_ms: (core.round_trips().into_iter())
             .map(|(node, took)| (node, took.as_millis() as u64))
             .collect(),

@@ -10,28 +10,34 @@
 //! closed is down at once. A link that stays open while the other process is stopped is found by
 //! pings, which the peer's core answers without touching its store: a slow disk is not a dead node.
 //! Nor is a node that copies a very long message, so all peers get more time when one is announced.
-//! A distant peer gets more time by its [round trip](super::distance).
+//! A distant peer gets more time by its [round trip](super::distance), and a peer that is still
+//! reading says so meanwhile. Shorter silences add up to the peer's [`stability`].
+//!
+//! **Large packets.** With a wrong MTU, small messages pass and the first large one blocks the
+//! connection. So some pings are padded. After a connection has stopped answering, the next one
+//! counts as down until a large ping has come back on it.
 //!
 //! **Bounds.** A link holds at most [`LINK_BACKLOG_BYTES_MAX`] unsent bytes of short messages. Long
 //! ones wait in a [queue](bulk) that has room for all large writes that are admitted. Beyond either
 //! limit a request is refused to its sender (who sheds, hedges or hints), and a reply is dropped
-//! (its asker times out).
+//! (its asker times out). Clients are slowed down long before that, by the link's [`flow`].
 
 mod bulk;
+mod flow;
 mod publish_clock;
 mod scripts;
+mod stability;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use mds_protocol::round_trips::RoundTrips;
-use mds_types::{NodeId, TopologyVersion};
+use mds_types::{NodeId, TopologyVersion, planted};
 
 use crate::api::Now;
-use crate::coordinator::large_writes::LAG_WINDOWS;
 use crate::memory::Budget;
-use crate::ticker::TICK_NS;
+use crate::ticker::{QUIET_TICK_NS, TICK_NS};
 use crate::wire::{
     self, BatchWriter, Entry, GetReply, LargeTransfer, Message, Part, Ping, Promise, ScanReply,
     Status, WireError,
@@ -39,9 +45,12 @@ use crate::wire::{
 
 pub(crate) use self::bulk::LONG_BYTES;
 use self::bulk::{BulkQueue, STEP_BYTES};
+use self::flow::{Flow, Gauge};
 pub use self::publish_clock::Position;
 use self::publish_clock::VectorClock;
 use self::scripts::{ReceivedScripts, SentScripts};
+use self::stability::{BREAK_NS, STALL_AFTER_NS, STALL_NS_MAX, Stability};
+pub(crate) use self::stability::{Grade, QUIET_NS};
 
 /// Names one connection for as long as it lives; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -65,6 +74,10 @@ const UNRESPONSIVE_AFTER_NS: u64 = 300_000_000;
 /// A ping is answered after what was sent before it: for each such byte the peer has so much
 /// longer, which allows for 20 MB a second.
 const PATIENCE_NS_PER_BYTE: u64 = 50;
+
+/// A pong shares the network's queues with the peer's own requests. For each byte of them that
+/// arrives, the peer has so much longer, which allows for 1 MB a second.
+const PATIENCE_NS_PER_RECEIVED_BYTE: u64 = 1_000;
 
 /// So much longer a peer has at most to answer a ping, whatever was sent before it.
 const PATIENCE_NS_MAX: u64 = 1_000_000_000;
@@ -90,6 +103,39 @@ const GIVE_UP_AFTER_NS: u64 = 2_000_000_000;
 /// Every link is pinged this often: one without traffic for a sign of life, the others for the
 /// peer's clock.
 const IDLE_PING_EVERY_NS: u64 = 1_000_000_000;
+
+/// So often a ping is longer than a packet of Ethernet.
+const PADDED_PING_EVERY_NS: u64 = 5_000_000_000;
+const PADDING_BYTES: usize = 2 * 1024;
+
+/// The padding that proves a link. It is longer than a jumbo frame, and fits TCP's initial window.
+static PROOF_PADDING: [u8; 10_000] = [0; 10_000];
+
+/// The queue of long messages has room for so many times the large writes in flight, because a
+/// replica may be behind the quorum.
+const LAG_WINDOWS: usize = 2;
+
+/// Published messages may take one part in so many of a link's backlog.
+const WINDOW_PARTS: usize = 2;
+
+/// A node counts as congested for this long after a link has had a long queue.
+const CONGESTED_NS: u64 = 2_000_000_000;
+
+/// How far a link has shown that it carries large packets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Proof {
+    NotNeeded,
+    AwaitsSmallPong,
+    /// The large ping was sent at this time.
+    AwaitsLargePong(u64),
+}
+
+/// When an accepted link was last seen to have new output, and its `appended` then.
+#[derive(Clone, Copy, Debug)]
+struct Spoken {
+    appended: u64,
+    at_ns: u64,
+}
 
 /// Why a request could not be handed to a link. Nothing was sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -134,6 +180,17 @@ struct Link {
     bytes_before_ping: u64,
     /// The parts of a long message that have arrived so far.
     parts: BytesMut,
+    /// The length of the frame that is arriving, so far.
+    incomplete_bytes: usize,
+    spoken: Spoken,
+    /// The bytes that have come on the link that the peer has dialled, since the latest ping here.
+    received_since_ping: u64,
+    /// What the current silence has added to the peer's score of stalls.
+    stall_ns: u64,
+    /// When the next ping is padded.
+    padding_due_ns: u64,
+    proof: Proof,
+    flow: Flow,
 }
 
 impl Link {
@@ -161,6 +218,11 @@ impl Link {
         }
     }
 
+    /// All bytes that were put on it, written or not.
+    fn position(&self) -> u64 {
+        self.appended + self.bulk.bytes() as u64
+    }
+
     fn can_feed(&self) -> bool {
         self.bulk.bytes() > 0 && self.out.len() < STEP_BYTES
     }
@@ -168,11 +230,19 @@ impl Link {
     /// How long a ping may be without an answer.
     fn patience_ns(&self, distance: Duration) -> u64 {
         let unheard_bytes = self.appended - self.appended_when_heard;
-        let more_ns = unheard_bytes.saturating_mul(PATIENCE_NS_PER_BYTE);
+        let more_ns = unheard_bytes.saturating_mul(PATIENCE_NS_PER_BYTE)
+            + self.received_since_ping * PATIENCE_NS_PER_RECEIVED_BYTE;
         let slow_start = (self.bytes_before_ping / INITIAL_WINDOW_BYTES + 1).ilog2();
         let round_trips = PATIENCE_ROUND_TRIPS + slow_start.min(SLOW_START_ROUND_TRIPS_MAX);
         let distance_ns = (distance * round_trips).as_nanos() as u64;
         UNRESPONSIVE_AFTER_NS + more_ns.min(PATIENCE_NS_MAX) + distance_ns
+    }
+
+    /// Counts a tick of silence, and returns what that adds to the stall.
+    fn extend_stall(&mut self) -> u64 {
+        let before_ns = self.stall_ns;
+        self.stall_ns = (before_ns + TICK_NS).clamp(STALL_AFTER_NS, STALL_NS_MAX);
+        self.stall_ns - before_ns
     }
 }
 
@@ -190,6 +260,15 @@ pub struct Links {
     /// Peers that could be asked once and cannot now, and since when.
     away_since_ns: BTreeMap<NodeId, u64>,
     round_trips: RoundTrips,
+    stability: BTreeMap<NodeId, Stability>,
+    /// The peers at either end of a link that some node finds unstable. They are pinged in every
+    /// tick, so that all nodes come to a judgement soon.
+    pub(crate) suspects: Vec<NodeId>,
+    /// The peers that are sent more than their links carry.
+    behind: Vec<NodeId>,
+    /// Until when this node counts as congested, because a link has had a long queue.
+    congested_until_ns: u64,
+    latency_target_ns: u64,
     /// The bytes of the largest transfer that is under way, and when all will have ended.
     transfer: (u64, u64),
     pub(crate) replies_dropped: u64,
@@ -213,6 +292,9 @@ impl Links {
     pub(crate) fn open(&mut self, now_ns: u64, peer: NodeId, direction: Direction) -> LinkId {
         self.next_id += 1;
         let id = LinkId(self.next_id);
+        let needs_proof = direction == Direction::Dialled
+            && self.stability.entry(peer).or_default().needs_proof
+            && !planted!(SmallPingsSuffice);
         let link = Link {
             peer,
             direction,
@@ -229,19 +311,35 @@ impl Links {
             ping_sent_ns: None,
             asked_ns: now_ns,
             has_answered: false,
-            is_unresponsive: false,
-            unresponsive_since_ns: 0,
+            is_unresponsive: needs_proof,
+            unresponsive_since_ns: now_ns,
             is_given_up: false,
             appended: 0,
             left_at_tick: 0,
             appended_when_heard: 0,
             bytes_before_ping: 0,
             parts: BytesMut::new(),
+            incomplete_bytes: 0,
+            spoken: Spoken {
+                appended: 0,
+                at_ns: now_ns,
+            },
+            received_since_ping: 0,
+            stall_ns: 0,
+            padding_due_ns: now_ns + IDLE_PING_EVERY_NS,
+            proof: if needs_proof {
+                Proof::AwaitsSmallPong
+            } else {
+                Proof::NotNeeded
+            },
+            flow: Flow::default(),
         };
         let link = self.links.entry(id).or_insert(link);
         if direction == Direction::Dialled {
             self.dialled.insert(peer, id);
-            self.away_since_ns.remove(&peer);
+            if !needs_proof {
+                self.away_since_ns.remove(&peer);
+            }
             // No write is stamped before the clocks were compared.
             Self::ping(&mut self.dirty, id, link, now_ns);
         }
@@ -253,6 +351,11 @@ impl Links {
         let link = self.links.remove(&id)?;
         if link.direction == Direction::Dialled && self.dialled.get(&link.peer) == Some(&id) {
             self.dialled.remove(&link.peer);
+            if let Some(stability) = self.stability.get_mut(&link.peer) {
+                stability.needs_proof = link.is_unresponsive;
+                stability.add_stall(BREAK_NS.saturating_sub(link.stall_ns));
+                stability.note_outage();
+            }
             self.away_since_ns
                 .entry(link.peer)
                 .or_insert(self.last_tick_ns);
@@ -289,7 +392,15 @@ impl Links {
     /// Some nodes are members no more.
     pub(crate) fn forget_all_but(&mut self, is_member: impl Fn(&NodeId) -> bool) {
         self.away_since_ns.retain(|peer, _| is_member(peer));
+        self.stability.retain(|peer, _| is_member(peer));
         self.round_trips.retain(is_member);
+    }
+
+    /// The peers whose answers stall often.
+    pub(crate) fn unstable(&self) -> impl Iterator<Item = (NodeId, Grade)> {
+        let peers = self.stability.iter();
+        let grades = peers.map(|(peer, stability)| (*peer, stability.grade()));
+        grades.filter(|(_, grade)| *grade > Grade::Stable)
     }
 
     /// The round trips to the peers, measured by pings.
@@ -330,6 +441,77 @@ impl Links {
         };
         self.has_bulk |= Self::queue(&mut self.dirty, id, link, message, bytes);
         true
+    }
+
+    /// As [`Links::tell_connected`], for a published message. It counts towards the link's window.
+    pub fn publish(&mut self, peer: NodeId, message: &Message) -> bool {
+        let is_sent = self.tell_connected(peer, message);
+        let link = self.dialled.get(&peer).filter(|_| is_sent);
+        if let Some(link) = link.and_then(|id| self.links.get_mut(id)) {
+            link.flow.published += wire::encoded_len(message) as u64;
+        }
+        is_sent
+    }
+
+    fn gauge(&self, now_ns: u64) -> Gauge {
+        Gauge {
+            now_ns,
+            target_ns: self.latency_target_ns,
+            bytes_max: self.limits.0 / WINDOW_PARTS,
+        }
+    }
+
+    /// The peers that answer, and have a full window of published messages to read.
+    pub(crate) fn full_of_messages(&self, now_ns: u64) -> impl Iterator<Item = NodeId> {
+        let gauge = self.gauge(now_ns);
+        let links = self.dialled.values().filter_map(|id| self.links.get(id));
+        let full = links.filter(move |link| link.flow.is_full_of_messages(link.position(), gauge));
+        full.filter(|link| !link.is_unresponsive)
+            .map(|link| link.peer)
+    }
+
+    /// The peers that are sent more than their links carry, as of the end of the last turn.
+    #[inline]
+    pub(crate) fn behind(&self) -> &[NodeId] {
+        &self.behind
+    }
+
+    /// Whether a link has recently had a long queue, as of the last tick.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.last_tick_ns < self.congested_until_ns
+    }
+
+    /// Ends a turn: asks the peers of busy links to acknowledge what they were sent.
+    pub fn request_acknowledgements(&mut self, now_ns: u64, latency_target_ns: u64) {
+        self.latency_target_ns = latency_target_ns;
+        let gauge = self.gauge(now_ns);
+        self.behind.clear();
+        for (&id, link) in &mut self.links {
+            if link.direction != Direction::Dialled {
+                continue;
+            }
+            if link.flow.needs_mark(link.position(), gauge) {
+                let ping = Message::Ping(Ping {
+                    id: now_ns,
+                    padding: Bytes::new(),
+                });
+                // Unlike other pings, it must not pass the long messages.
+                if link.bulk.bytes() > 0 {
+                    let bytes = wire::encoded_len(&ping);
+                    link.bulk.push(ping, bytes);
+                } else {
+                    Self::append(&mut self.dirty, id, link, &ping);
+                }
+                link.flow.mark(now_ns, link.position());
+            }
+            let distance = self.round_trips.distance(link.peer);
+            if link.flow.is_behind(link.position(), gauge, distance) {
+                self.behind.push(link.peer);
+            }
+            if link.flow.is_congested(link.position(), gauge, distance) && !link.is_unresponsive {
+                self.congested_until_ns = now_ns + CONGESTED_NS;
+            }
+        }
     }
 
     /// Sends the publish clock, if it has to precede this message. A link that is far beyond its
@@ -547,8 +729,84 @@ impl Links {
     fn ping(dirty: &mut Vec<LinkId>, id: LinkId, link: &mut Link, now_ns: u64) {
         link.ping_sent_ns = Some(now_ns);
         link.asked_ns = now_ns;
+        link.received_since_ping = 0;
         link.bytes_before_ping = link.appended - link.appended_when_heard;
-        Self::append(dirty, id, link, &Message::Ping(Ping { id: now_ns }));
+        let mut padding: &[u8] = &[];
+        if link.proof == Proof::AwaitsLargePong(now_ns) {
+            padding = &PROOF_PADDING;
+        } else if now_ns >= link.padding_due_ns && !planted!(SmallPingsSuffice) {
+            link.padding_due_ns = now_ns + PADDED_PING_EVERY_NS;
+            padding = &PROOF_PADDING[..PADDING_BYTES];
+        }
+        let ping = Ping {
+            id: now_ns,
+            padding: Bytes::from_static(padding),
+        };
+        Self::append(dirty, id, link, &Message::Ping(ping));
+        if link.bulk.bytes() == 0 {
+            link.flow.mark(now_ns, link.position());
+        }
+    }
+
+    /// A pong shows that the peer has read all that was sent before the ping with this id.
+    pub(crate) fn acknowledge(&mut self, peer: NodeId, ping_id: u64, now_ns: u64) {
+        let gauge = self.gauge(now_ns);
+        let Some(&id) = self.dialled.get(&peer) else {
+            return;
+        };
+        let Some(link) = self.links.get_mut(&id) else {
+            return;
+        };
+        link.flow.acknowledge(ping_id, gauge);
+        match link.proof {
+            // Sent together, both pings would be lost in one packet, and the cause would not show.
+            Proof::AwaitsSmallPong => {
+                link.proof = Proof::AwaitsLargePong(now_ns);
+                link.unresponsive_since_ns = now_ns;
+                Self::ping(&mut self.dirty, id, link, now_ns);
+            }
+            Proof::AwaitsLargePong(sent_ns) if ping_id >= sent_ns => {
+                link.proof = Proof::NotNeeded;
+                self.heard(now_ns, id);
+            }
+            Proof::AwaitsLargePong(_) | Proof::NotNeeded => {}
+        }
+    }
+
+    /// Bytes have arrived on an accepted link: `input` with what was left over before, and `rest`
+    /// without the complete frames. Returns whether the peer has been told nothing for a tick.
+    pub(crate) fn note_received(
+        &mut self,
+        now_ns: u64,
+        id: LinkId,
+        input: usize,
+        rest: usize,
+    ) -> bool {
+        let Some(link) = self.links.get_mut(&id) else {
+            return false;
+        };
+        let bytes = input.saturating_sub(std::mem::replace(&mut link.incomplete_bytes, rest));
+        let peer = link.peer;
+        let has_spoken = link.appended != link.spoken.appended;
+        let is_silent = bytes > 0 && !has_spoken && now_ns >= link.spoken.at_ns + TICK_NS;
+        if has_spoken {
+            self.note_spoken(now_ns, id);
+        }
+        let dialled = self.dialled.get(&peer);
+        if let Some(link) = dialled.and_then(|id| self.links.get_mut(id)) {
+            link.received_since_ping += bytes as u64;
+        }
+        is_silent
+    }
+
+    /// Something was put on an accepted link just now.
+    pub(crate) fn note_spoken(&mut self, now_ns: u64, id: LinkId) {
+        if let Some(link) = self.links.get_mut(&id) {
+            link.spoken = Spoken {
+                appended: link.appended,
+                at_ns: now_ns,
+            };
+        }
     }
 
     /// A peer has answered the ping that was sent at `asked_ns`.
@@ -600,8 +858,11 @@ impl Links {
 
     /// Takes note that a peer sent something on a link.
     pub(crate) fn heard(&mut self, now_ns: u64, id: LinkId) {
-        if let Some(link) = self.links.get_mut(&id) {
+        if let Some(link) = self.links.get_mut(&id)
+            && link.proof == Proof::NotNeeded
+        {
             link.last_heard_ns = now_ns;
+            link.stall_ns = 0;
             link.appended_when_heard = link.appended;
             link.ping_sent_ns = None;
             if std::mem::take(&mut link.is_unresponsive) {
@@ -614,7 +875,9 @@ impl Links {
     pub(crate) fn tick(&mut self, now_ns: u64) -> Vec<NodeId> {
         // If this process itself was stopped or starved, silence says nothing about the others.
         // (While a ping is out, no ticks are quiet ones.)
-        let was_asleep = now_ns.saturating_sub(self.last_tick_ns) > 4 * TICK_NS;
+        let elapsed_ns = now_ns.saturating_sub(self.last_tick_ns);
+        let was_asleep = elapsed_ns > 4 * TICK_NS;
+        let is_punctual = elapsed_ns < STALL_AFTER_NS;
         self.last_tick_ns = now_ns;
         if now_ns >= self.transfer.1 {
             self.transfer.0 = 0;
@@ -628,12 +891,21 @@ impl Links {
             let left = link.appended - link.out.len() as u64;
             let is_writing = !link.out.is_empty() && left > link.left_at_tick;
             link.left_at_tick = left;
+            let stability = self.stability.entry(peer).or_default();
+            let grade_before = stability.grade();
             match link.ping_sent_ns {
                 Some(_) if was_asleep || is_writing => link.ping_sent_ns = Some(now_ns),
                 Some(sent_ns) => {
                     let patience_ns = link.patience_ns(self.round_trips.distance(peer));
-                    let is_late = now_ns.saturating_sub(sent_ns) >= patience_ns + transfer_ns;
-                    if is_late && !link.is_unresponsive {
+                    let late_ns = sent_ns + patience_ns + transfer_ns;
+                    let stalled_ns = late_ns - (UNRESPONSIVE_AFTER_NS - STALL_AFTER_NS);
+                    // Until the round trip is known, distance would look like a stall.
+                    let is_measured = self.round_trips.get(peer).is_some();
+                    if now_ns >= stalled_ns && is_punctual && is_measured {
+                        stability.add_stall(link.extend_stall());
+                    }
+                    if now_ns >= late_ns && !link.is_unresponsive {
+                        stability.note_outage();
                         link.is_unresponsive = true;
                         link.unresponsive_since_ns = now_ns;
                         self.away_since_ns.entry(peer).or_insert(now_ns);
@@ -643,6 +915,10 @@ impl Links {
                     if link.is_unresponsive && !link.is_given_up && silent_ns >= GIVE_UP_AFTER_NS {
                         link.is_given_up = true;
                         self.given_up.push(id);
+                        if matches!(link.proof, Proof::AwaitsLargePong(_)) {
+                            tracing::warn!(%peer,
+                                "peer answers small pings but not large ones; check the MTU");
+                        }
                     }
                     // Asked again now and then. A machine that lost its power after it had taken
                     // the ping owes no answer, and says that the connection is gone only when it
@@ -654,12 +930,23 @@ impl Links {
                 }
                 None => {
                     let silent_ns = now_ns.saturating_sub(link.last_heard_ns);
-                    let is_due = now_ns.saturating_sub(link.asked_ns) >= IDLE_PING_EVERY_NS;
+                    let is_due = now_ns.saturating_sub(link.asked_ns) >= IDLE_PING_EVERY_NS
+                        || stability.is_suspect()
+                        || self.suspects.contains(&peer);
                     if is_due || (link.is_busy && silent_ns >= TICK_NS) {
                         link.is_busy = false;
                         Self::ping(&mut self.dirty, id, link, now_ns);
                     }
                 }
+            }
+            if link.stall_ns == 0 && !link.is_unresponsive {
+                stability.drain(elapsed_ns.min(QUIET_TICK_NS));
+            }
+            match (grade_before >= Grade::Chronic, stability.grade()) {
+                (false, Grade::Chronic | Grade::Failing) => tracing::warn!(%peer,
+                    "answers of a peer stall often; check for packet loss and CPU starvation"),
+                (true, Grade::Stable) => tracing::info!(%peer, "peer answers in time again"),
+                _ => {}
             }
         }
         lost

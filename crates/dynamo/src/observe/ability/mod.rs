@@ -2,11 +2,13 @@
 //!
 //! A node that answers pings may still be unable to work. So each node measures how long its own
 //! [`work`] waits for the disk, and reports its [`State`] in its pongs, at once when it changes.
-//! [`Ranking`] combines these reports with the links and the disk levels into one [`Ability`].
+//! What it cannot see itself, lost packets and pauses of its process, its peers find out from its
+//! answers ([`network`]). [`Ranking`] combines all this with the disk levels into one [`Ability`].
 //! The proposer, the sequencer, the collector, the evictor and reads all choose replicas by it, and
 //! the node's [condition](super::condition) shows the same measurement to health checks.
 //!
-//! If slow disks cannot be avoided, requests [wait](Ranking::grace_ns) beyond their timeout.
+//! If slow disks cannot be avoided, or links are congested, requests [wait](Ranking::grace_ns)
+//! beyond their timeout.
 //!
 //! **Invariants**
 //!
@@ -15,6 +17,7 @@
 //!    are all equally slow, therefore keep their roles.
 //! 3. A node that reports nothing, such as one of an older version, counts as able.
 
+mod network;
 mod wiring;
 mod work;
 
@@ -24,11 +27,11 @@ use std::time::Duration;
 use mds_cluster::ClusterView;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_protocol::round_trips::distance_of;
-use mds_types::NodeId;
+use mds_types::{NodeId, planted};
 
 use crate::api::{FRONT_RESP, Tag};
 use crate::memory::Memory;
-use crate::net::links::Links;
+use crate::net::links::{Grade, Links};
 use crate::replica::space::Disks;
 use crate::rings::Replicas;
 use crate::wire::{Distance, Pong};
@@ -38,6 +41,10 @@ pub use work::{DELAY_NS, Wait};
 /// A request waits for slow disks this much longer than its timeout, at most.
 const GRACE_NS: u64 = 60_000_000_000;
 
+/// While links are congested, a request waits this much longer than its timeout. Each of its round
+/// trips may wait behind a full window.
+const CONGESTION_GRACE_NS: u64 = 8_000_000_000;
+
 /// A request that waits beyond its timeout is checked again after this long.
 pub const RECHECK_NS: u64 = 100_000_000;
 
@@ -46,10 +53,12 @@ pub const RECHECK_NS: u64 = 100_000_000;
 pub enum Ability {
     /// It completes its work in time.
     Able,
-    /// It cannot reach a replica that is alive, so one of the two misses writes.
+    /// Its link to a replica that is alive is down or keeps stalling, so one of them misses writes.
     CutOff,
     /// Its work waits for its disk.
     Slow,
+    /// Its answers to most peers stall often: it loses packets, or its process is paused.
+    Unstable,
     /// It has used half of its disk reserve, and leaves values to the other replicas.
     LowDisk,
     /// It is not ready: for example it is stopping, its clock is wrong, or its disk has stalled.
@@ -85,6 +94,8 @@ struct Report {
     distances: Vec<Distance>,
     /// The caches in which it has a gap, one bit for each database.
     cache_gaps: u32,
+    /// Its messages wait in the queue of a link. That moves no role: the load would move with it.
+    is_congested: bool,
 }
 
 impl Report {
@@ -96,6 +107,7 @@ impl Report {
             batch_bytes_max: pong.batch_bytes_max,
             distances: pong.distances.clone(),
             cache_gaps: pong.cache_gaps,
+            is_congested: pong.is_congested,
         }
     }
 
@@ -108,7 +120,9 @@ impl Report {
 #[derive(Debug, Default)]
 pub struct Abilities {
     reports: BTreeMap<NodeId, Report>,
-    /// Whether any state is not normal. It spares requests the lookups.
+    network: network::Verdict,
+    is_any_congested: bool,
+    /// Whether any node [lags](Abilities::lags). It spares requests the lookups.
     pub is_any_lagging: bool,
     /// Measures the work of this node.
     pub work: work::WorkMeter,
@@ -121,23 +135,52 @@ pub struct Abilities {
 impl Abilities {
     fn set(&mut self, node: NodeId, report: Report) {
         self.reports.insert(node, report);
-        self.is_any_lagging = self.reports.values().any(Report::is_lagging);
+        self.summarize();
     }
 
-    /// Whether a node has reported that it is slow or not ready.
-    #[inline]
-    pub fn lags(&self, node: NodeId) -> bool {
+    fn summarize(&mut self) {
+        self.is_any_congested = self.reports.values().any(|report| report.is_congested);
+        self.is_any_lagging =
+            self.reports.values().any(Report::is_lagging) || !self.network.unstable.is_empty();
+    }
+
+    fn reports_lag(&self, node: NodeId) -> bool {
         self.is_any_lagging && self.reports.get(&node).is_some_and(Report::is_lagging)
     }
 
-    pub(crate) fn hear(&mut self, node: NodeId, pong: &Pong) {
+    /// Whether a node has reported that it is slow or not ready, or is unstable.
+    #[inline]
+    pub fn lags(&self, node: NodeId) -> bool {
+        self.reports_lag(node) || self.is_unstable(node)
+    }
+
+    /// Whether most peers of a node complain that its answers stall.
+    #[inline]
+    pub fn is_unstable(&self, node: NodeId) -> bool {
+        self.network.unstable.contains(&node)
+    }
+
+    /// Whether the answers of a node are likely to be late at the node that asks.
+    #[inline]
+    pub(crate) fn answers_late(&self, node: NodeId, asker: NodeId) -> bool {
+        self.reports_lag(node)
+            || node != asker && (self.is_unstable(node) || self.network.complains(asker, node))
+    }
+
+    pub(crate) fn hear(&mut self, now_ns: u64, node: NodeId, pong: &Pong) {
+        let unstable = pong
+            .unstable
+            .iter()
+            .map(|id| (NodeId(*id), Grade::Unstable));
+        let chronic = pong.chronic.iter().map(|id| (NodeId(*id), Grade::Chronic));
+        (self.network).hear(now_ns, node, unstable.chain(chronic).collect());
         self.set(node, Report::of(pong));
     }
 
     /// Keeps the reports of these nodes only.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(&NodeId) -> bool) {
         self.reports.retain(|node, _| is_kept(node));
-        self.is_any_lagging = self.reports.values().any(Report::is_lagging);
+        self.summarize();
     }
 
     /// A client has chosen the timeout of this request, so it gets no grace.
@@ -208,6 +251,7 @@ impl Ranking<'_> {
             _ if !self.is_usable(node) => Some(Ability::Unreachable),
             State::Unready => Some(Ability::Unready),
             _ if self.disks.is_scarce(node) => Some(Ability::LowDisk),
+            _ if self.abilities.is_unstable(node) => Some(Ability::Unstable),
             state => (state >= slow_from).then_some(Ability::Slow),
         }
     }
@@ -232,6 +276,7 @@ impl Ranking<'_> {
     }
 
     /// Whether a node reaches every one of these replicas that the failure detector calls alive.
+    /// A link to an unstable replica does not count against it.
     #[inline]
     pub fn reaches_live(&self, node: NodeId, replicas: &Replicas) -> bool {
         let is_cut = |other: &NodeId| match node == self.view.me {
@@ -239,7 +284,36 @@ impl Ranking<'_> {
             false => (self.report(node)).is_some_and(|it| it.unreachable.contains(other)),
         };
         let mut others = replicas.nodes().iter();
-        !others.any(|other| is_cut(other) && self.view.is_alive(*other))
+        !others.any(|other| {
+            (is_cut(other) || self.abilities.network.is_bad_link(node, *other))
+                && self.view.is_alive(*other)
+                && !self.abilities.is_unstable(*other)
+        })
+    }
+
+    /// Whether the links have room for a published message. Peers that are unstable, or do not
+    /// answer at all, are not waited for: their subscribers learn that they have missed messages.
+    pub fn has_room_to_publish(&self, now_ns: u64) -> bool {
+        let mut full = self.links.full_of_messages(now_ns);
+        full.all(|peer| self.abilities.is_unstable(peer)) || planted!(PublisherUnthrottled)
+    }
+
+    /// The replicas whose links are behind, if able ones meet these needs without them. A write
+    /// leaves them a hint, so that other requests do not wait in a long queue.
+    pub(crate) fn overloaded(&self, replicas: &Replicas, needs: Needs) -> ReplicaSet {
+        let nodes = replicas.nodes();
+        let all = ReplicaSet::all(nodes.len() as u8);
+        let is_behind = |index: &usize| self.links.behind().contains(&nodes[*index]);
+        let behind: ReplicaSet = all.iter().filter(is_behind).collect();
+        let others = all.without(behind);
+        let able = others
+            .iter()
+            .filter(|index| !self.is_impaired(nodes[*index]));
+        if needs.are_met_by(able.collect()) && !planted!(ThinLinkFlooded) {
+            behind
+        } else {
+            ReplicaSet::EMPTY
+        }
     }
 
     /// Whether one of these replicas is more able than this node.
@@ -283,7 +357,7 @@ impl Ranking<'_> {
     }
 
     /// Whether a node can be asked, and completes its work slowly.
-    fn is_slow(&self, node: NodeId) -> bool {
+    pub fn is_slow(&self, node: NodeId) -> bool {
         let state = self.report(node).map(|it| it.state);
         matches!(state, Some(State::Delayed | State::Slow))
             && (node == self.view.me || self.links.is_usable(node))
@@ -300,13 +374,17 @@ impl Ranking<'_> {
         }
     }
 
-    /// How much longer than its timeout work on these replicas may take. A stalled disk is not
-    /// waited for.
+    /// How much longer than its timeout work on these replicas may take, for slow disks or
+    /// congested links. A stalled disk is not waited for.
     pub fn grace_ns(&self, replicas: impl FnOnce() -> Replicas) -> u64 {
         let is_any_slow = self.abilities.is_any_lagging
             && (self.is_slow(self.view.me)
                 || replicas().nodes().iter().any(|node| self.is_slow(*node)));
-        u64::from(is_any_slow) * GRACE_NS
+        if is_any_slow {
+            GRACE_NS
+        } else {
+            u64::from(self.abilities.is_any_congested) * CONGESTION_GRACE_NS
+        }
     }
 
     /// As [`Ranking::grace_ns`], for a request that may be a client's. Redis clients do not retry.

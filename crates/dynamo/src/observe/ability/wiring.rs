@@ -7,6 +7,7 @@ use super::work::Pace;
 use super::{Ranking, Report, State};
 use crate::api::Now;
 use crate::coordinator::Pending;
+use crate::net::links::Grade;
 use crate::observe::condition::Trouble;
 use crate::wire::{Distance, Pong};
 use crate::{Core, Hooks};
@@ -41,6 +42,20 @@ impl Core {
         }
     }
 
+    /// Decides again which nodes are unstable. Returns whether this node's complaints have changed.
+    pub(crate) fn judge_links(&mut self, now: Now) -> bool {
+        let network = &mut self.abilities.network;
+        let complaints: Vec<_> = self.links.unstable().collect();
+        let has_changed = network.complaints_of(self.view.me) != complaints;
+        network.hear(now.mono_ns, self.view.me, complaints);
+        network.renew(now.mono_ns, &self.view);
+        // A complaint about a node that has died needs no further evidence.
+        self.links.suspects =
+            network.suspects(|node| node == self.view.me || self.links.is_usable(node));
+        self.abilities.summarize();
+        has_changed
+    }
+
     /// Renews this node's report. Returns whether it has changed.
     pub(crate) fn update_own_report(&mut self, is_ready: bool) -> bool {
         let (me, members) = (self.view.me, self.view.members.keys().copied());
@@ -54,6 +69,7 @@ impl Core {
             },
             unreachable: unreachable.collect(),
             cache_gaps: self.abilities.own_cache_gaps,
+            is_congested: self.links.is_congested(),
             ..Report::default()
         };
         let known = self.abilities.reports.get(&me);
@@ -69,7 +85,14 @@ impl Core {
         if let Some(report) = self.abilities.reports.get(&self.view.me) {
             pong.state = report.state as u32;
             pong.cache_gaps = report.cache_gaps;
+            pong.is_congested = report.is_congested;
             pong.unreachable = report.unreachable.iter().map(|node| node.0).collect();
+        }
+        for (peer, grade) in self.abilities.network.complaints_of(self.view.me) {
+            match grade {
+                Grade::Chronic | Grade::Failing => pong.chronic.push(peer.0),
+                Grade::Stable | Grade::Unstable => pong.unstable.push(peer.0),
+            }
         }
         pong.batch_bytes_max = self.config.memory.batch_bytes_max().map(|it| it as u64);
         let distances = self.links.round_trips().iter().map(|(node, it)| Distance {

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use mds_commands::{Events, Reply};
+use mds_commands::{Events, Published, Reply};
 use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Program};
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -37,12 +37,20 @@ const BRIEF_PAGES_MAX: usize = 256;
 /// The words of all programs of a run that the data thread takes on.
 const BRIEF_RUN_WORDS_MAX: usize = 32_768;
 
+/// A published byte counts so many times towards the size of a run, which keeps the messages of a
+/// run at 1 MiB. They go to all nodes at once, and the next batch waits behind them.
+const MESSAGE_WEIGHT: usize = 4;
+
 /// The result of each program of an execution, and whether it has changed anything.
 type Replies = Vec<(Done, bool)>;
 
 /// The approximate memory of a reply.
 fn reply_bytes(reply: &Reply) -> usize {
     reply.approximate_bytes(size_of::<Reply>())
+}
+
+fn weight_of(messages: &[Published]) -> usize {
+    MESSAGE_WEIGHT * messages.iter().map(Published::bytes).sum::<usize>()
 }
 
 /// Whether a command may use closed keys. A client's command that names one never gets here.
@@ -80,6 +88,7 @@ impl Run {
         }
         match invalid.map_or_else(|| self.admit(&replies, &effects), Err) {
             Ok(bytes) => {
+                let bytes = bytes + weight_of(&effects.messages);
                 if !self.apply(source, replies, effects)? {
                     return Ok(());
                 }
@@ -153,6 +162,7 @@ impl Run {
             self.scripts += usize::from(program.is_some_and(Program::has_scripts));
             self.words += program.map_or(0, |it| it.words().len());
             let changes = execution.changes();
+            let published = execution.messages().len();
             let Some(reply) = program.map_or(Some(Reply::Ok), |it| execution.run(it, allowance))
             else {
                 obstacle = Some(match source.is_brief {
@@ -161,7 +171,8 @@ impl Run {
                 });
                 break;
             };
-            bytes += reply_bytes(&reply);
+            let messages = execution.messages().get(published..).unwrap_or_default();
+            bytes += reply_bytes(&reply) + weight_of(messages);
             let keys = command.keys.iter().filter(|_| command.is_read_command);
             let found = keys.map(|key| execution.expiry_of(key)).collect();
             let done = Done {
