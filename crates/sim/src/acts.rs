@@ -81,6 +81,11 @@ impl World {
                 self.env.network.slow_link(pair, by_ns);
                 self.env.after(for_ns, Event::Undo(Undo::SlowLink(pair)));
             }
+            Action::SickLinks {
+                node,
+                fault,
+                for_ns,
+            } => self.sicken_links(node, fault, for_ns),
             Action::SlowConsumer { pair, for_ns } => {
                 self.env.counts.count("slow consumer");
                 self.env.line(|| {
@@ -314,6 +319,7 @@ impl World {
         match undo {
             Undo::Cut(traffic, pairs) => self.env.mend(traffic, &pairs),
             Undo::SlowLink(pair) => self.env.network.slow_link(pair, 0),
+            Undo::SickLinks(node, fault) => self.env.network.sick.end(node, fault),
             Undo::SlowConsumer(pair) => self.env.network.read_again(pair),
             Undo::Clone => self.remove_clone(),
             Undo::SlowDisk(node) => self.env.slow_disk(node, 0),
@@ -497,6 +503,7 @@ fn over(undo: &Undo) -> String {
     match undo {
         Undo::Cut(traffic, pairs) => format!("{traffic:?} flows again, {}", arrows(pairs)),
         Undo::SlowLink(pair) => format!("the slow link, {}", arrows(&[*pair])),
+        Undo::SickLinks(node, _) => of("the sick links", node),
         Undo::SlowConsumer(pair) => format!("not reading, {}", arrows(&[*pair])),
         Undo::Clone => "the cloned node is removed".to_owned(),
         Undo::SlowDisk(node) => of("the slow disk", node),

@@ -309,6 +309,9 @@ impl Env {
         let Some(&to) = self.machines.get(to) else {
             return;
         };
+        if self.network.sick.drops((from, to), bytes.len()) {
+            return;
+        }
         let is_gossip = traffic == Traffic::Gossip;
         let arrivals = self.network.fate(traffic, (from, to), &mut self.counts);
         let usual_ns = self.network.usual_ns((from, to));
@@ -330,9 +333,8 @@ impl Env {
 
     /// Sends a part of a stream; it arrives behind all that was sent before.
     pub(crate) fn send_part(&mut self, conn: ConnId, to: Side, part: Part) {
-        let at_ns = self
-            .network
-            .stream_arrival_ns(self.now_ns, conn, to, &mut self.counts);
+        let sent_ns = (self.network).departure_ns(self.now_ns, conn, to, part.bytes());
+        let at_ns = (self.network).stream_arrival_ns(sent_ns, conn, to, &mut self.counts);
         if let (Some(tape), Part::Bytes(bytes)) = (&mut self.tape, &part)
             && let Some(ends) = self.network.conn(conn)
         {
@@ -353,7 +355,11 @@ impl Env {
             crossings.note((sites.of_node(from), sites.of_node(to)), &bytes);
         }
         let (pieces, is_reset) = self.network.pieces(bytes, &mut self.counts);
-        for piece in pieces {
+        let bytes_max = self.network.piece_bytes_max(conn, to);
+        for mut piece in pieces {
+            while piece.len() > bytes_max {
+                self.send_part(conn, to, Part::Bytes(piece.split_to(bytes_max)));
+            }
             self.send_part(conn, to, Part::Bytes(piece));
         }
         if is_reset {

@@ -65,6 +65,8 @@ pub(crate) enum Undo {
     Cut(Traffic, Vec<(usize, usize)>),
     /// A link is as fast as the others again.
     SlowLink((usize, usize)),
+    /// The links of a machine have this fault no longer.
+    SickLinks(usize, crate::sick_links::LinkFault),
     /// The second of these reads again what the first sends it.
     SlowConsumer((usize, usize)),
     /// The copy beside its original is removed.

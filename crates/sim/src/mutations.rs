@@ -181,6 +181,10 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::RelayedAndSent
         | Mutation::UnchosenRecordSkipped
         | Mutation::ReunionClosesAtOnce => Settings::default().in_regions(RegionTrial::CutOff),
+        Mutation::StallsForgotten
+        | Mutation::SmallPingsSuffice
+        | Mutation::RateIgnored
+        | Mutation::PublisherUnthrottled => Settings::drawn(crate::Trial::OneSickNode),
         Mutation::StalledBackupIsWell => with_only(&[Feature::SinglePort, Feature::StalledBackup]),
         Mutation::ClosedKeyspaceIsWell => {
             with_only(&[Feature::SinglePort, Feature::ClusterPort, Feature::Import])

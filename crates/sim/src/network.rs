@@ -20,6 +20,7 @@ use crate::distribution::Distribution;
 use crate::event::Part;
 use crate::faults::{Counts, FaultConfig, MILLISECOND_NS, Traffic};
 use crate::random::Random;
+use crate::sick_links::{SickLinks, THIN_PIECE_BYTES};
 use crate::sites::Sites;
 
 /// Bytes that the kernels on both sides take before the writer has to wait.
@@ -132,6 +133,7 @@ pub(crate) struct Network {
     pub(crate) faults: FaultConfig,
     pub(crate) conditions: Conditions,
     pub(crate) sites: Sites,
+    pub(crate) sick: SickLinks,
     random: Random,
     /// How many actions cut each kind of traffic of each ordered pair at present.
     cuts: BTreeMap<(Traffic, (usize, usize)), u32>,
@@ -203,6 +205,7 @@ impl Network {
         self.slow_links.clear();
         self.slow_disks.clear();
         self.unread.clear();
+        self.sick = SickLinks::default();
         self.faults = FaultConfig::none();
     }
 
@@ -280,6 +283,7 @@ impl Network {
         let is_datagram = traffic == Traffic::Gossip;
         if self.random.chance(drop_ppm)
             || (is_datagram && self.random.chance(self.conditions.loss_ppm))
+            || (is_datagram && self.sick.loses(pair, &mut self.random))
         {
             counts.count("packet lost");
             return Vec::new();
@@ -287,6 +291,7 @@ impl Network {
         let mut slower_ns = self.slower_ns(pair);
         if !is_datagram {
             slower_ns += self.retransmissions_ns(counts);
+            slower_ns += self.sick.retransmissions_ns(pair, &mut self.random);
         }
         let mut copies = vec![self.packet_ns(counts) + slower_ns];
         if self.random.chance(duplicate_ppm) {
@@ -352,6 +357,40 @@ impl Network {
             .filter(|(_, conn)| between(conn))
             .map(|(&id, _)| id)
             .collect()
+    }
+
+    /// The machines from which and to which bytes flow towards an end.
+    pub(crate) fn pair_to(&self, id: ConnId, to: Side) -> Option<(usize, usize)> {
+        let conn = self.conns.get(&id)?;
+        Some((conn.end(to.other()).node, conn.end(to).node))
+    }
+
+    /// Whether a wrong MTU keeps so many bytes from this end.
+    pub(crate) fn is_too_large(&self, id: ConnId, to: Side, bytes: usize) -> bool {
+        let pair = self.pair_to(id, to);
+        pair.is_some_and(|pair| self.sick.drops(pair, bytes))
+    }
+
+    /// The longest piece of a write that arrives at once.
+    pub(crate) fn piece_bytes_max(&self, id: ConnId, to: Side) -> usize {
+        let pair = self.pair_to(id, to);
+        let bandwidth = pair.and_then(|pair| self.sick.bandwidth(pair));
+        bandwidth.map_or(usize::MAX, |_| THIN_PIECE_BYTES)
+    }
+
+    /// When so many bytes get past the sick links on their way to an end. What is written while a
+    /// retransmission is awaited goes with that.
+    pub(crate) fn departure_ns(&mut self, now_ns: u64, id: ConnId, to: Side, bytes: usize) -> u64 {
+        let Some(pair) = self.pair_to(id, to) else {
+            return now_ns;
+        };
+        let expected_ns = now_ns + self.slower_ns(pair) + RESEND_NS_MIN / 4;
+        let is_stalled = self.conns[&id].flows[to as usize].next_at_ns > expected_ns;
+        let sent_ns = self.sick.transmit(now_ns, pair, bytes);
+        if is_stalled {
+            return sent_ns;
+        }
+        sent_ns + self.sick.retransmissions_ns(pair, &mut self.random)
     }
 
     /// When the next thing sent towards an end may arrive: never before what was sent earlier.

@@ -384,7 +384,8 @@ impl World {
 
     fn on_stream(&mut self, id: ConnId, to: Side, part: Part) {
         // The kernel and the accepting side handle the TCP handshake.
-        let gets_through = self.gets_through(id, to, matches!(part, Part::Bytes(_)));
+        let gets_through = self.gets_through(id, to, matches!(part, Part::Bytes(_)))
+            && !self.env.network.is_too_large(id, to, part.bytes());
         let Some(conn) = self.env.network.conn(id) else {
             return;
         };
@@ -403,7 +404,14 @@ impl World {
     }
 
     fn on_resend(&mut self, id: ConnId, to: Side) {
-        let gets_through = self.gets_through(id, to, true);
+        let waiting = self
+            .env
+            .network
+            .conn(id)
+            .map(|conn| &conn.flow_to(to).waiting);
+        let longest = waiting.into_iter().flatten().map(Part::bytes).max();
+        let gets_through = self.gets_through(id, to, true)
+            && !(self.env.network).is_too_large(id, to, longest.unwrap_or(0));
         let Some(conn) = self.env.network.conn(id) else {
             return;
         };

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use crate::random::Random;
 use crate::rings::RingAct;
+use crate::sick_links::LinkFault;
 
 pub(crate) use draw::around;
 pub use draw::draw_schedule;
@@ -186,6 +187,15 @@ pub enum Action {
         pair: (usize, usize),
         /// By so much, nanoseconds.
         by_ns: u64,
+        /// For so long, nanoseconds.
+        for_ns: u64,
+    },
+    /// All links of a machine lose packets, or are thin.
+    SickLinks {
+        /// Which node.
+        node: usize,
+        /// What is wrong with them.
+        fault: LinkFault,
         /// For so long, nanoseconds.
         for_ns: u64,
     },

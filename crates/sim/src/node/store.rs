@@ -343,7 +343,12 @@ impl Process {
         arrivals::after_disk_check(&mut arrivals, &has_room);
         if !merged.is_empty() && !arrivals.is_empty() {
             let pending = pending_records(&lane.reader);
-            merged.retain(|record| !pending.contains(record));
+            // A batch may also have been refused, or dropped because its fate is unknown.
+            let is_dropped = |record: &Record| {
+                let stored = lane.reader.get(&record.key);
+                stored.is_ok_and(|stored| stored.is_none_or(|held| held.version < record.version))
+            };
+            merged.retain(|record| !pending.contains(record) && !is_dropped(record));
             arrivals::after_batches(&mut arrivals, &merged);
         }
         if self.disk.is_stopped() {

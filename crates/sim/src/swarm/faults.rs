@@ -8,6 +8,7 @@ use crate::faults::sickness::Sickness;
 use crate::faults::{Action, SECOND_NS, Schedule, draw_schedule};
 use crate::random::Random;
 use crate::rings::RingAct;
+use crate::sick_links::LinkFault;
 use crate::world::World;
 
 /// The kinds of fault that an ordinary schedule has.
@@ -96,6 +97,16 @@ pub(crate) fn adapt(world: &World, schedule: &mut Schedule, random: &Random, las
         let node = world.founders;
         let join = Action::Ring(RingAct::Join { node });
         schedule.push((of_ring.below(lasts_ns / 2), join));
+    }
+    let random_links = &mut random.part("sick links", 0);
+    let thin = [LinkFault::THIN, LinkFault::VERY_THIN][random_links.index(2)];
+    for (feature, fault) in [
+        (Feature::LossyLinks, LinkFault::draw_loss(random_links)),
+        (Feature::ThinLinks, thin),
+    ] {
+        let at_ns = random_links.below(lasts_ns / 4);
+        let action = fault.action(random_links.index(nodes), lasts_ns * 3 / 4);
+        schedule.extend(env.has(feature).then_some((at_ns, action)));
     }
     if env.has(Feature::SickDisks) {
         let random = &mut random.part("sick disks", 0);

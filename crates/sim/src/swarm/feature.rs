@@ -98,6 +98,10 @@ features! {
     ];
     /// Single packets are late, lost or duplicated.
     PacketFaults: "packet-faults", 50, ["late packet", "packet duplicated"];
+    /// The links of a machine lose many packets, or all large ones, for seconds.
+    LossyLinks: "lossy-links", 25, ["lossy links", "large packets dropped"];
+    /// The links of a machine carry 10 Mbit/s or far less.
+    ThinLinks: "thin-links", 20, ["thin links"];
     /// Wall clocks jump or freeze.
     Clocks: "clocks", 25, ["clock jumped ahead", "clock jumped back", "clock frozen"];
     /// Disks fill up, fail reads, writes and syncs, or flip a bit.

@@ -14,11 +14,13 @@
 //!    left takes nothing ([`waiting`]).
 //! 6. Health is true ([`crate::run::health`]).
 //! 7. A subscriber gets every message in order, or is disconnected ([`pubsub`]).
+//! 8. A sick network is no worse than a sick disk ([`links`]).
 //!
 //! [`sessions`] has the connections of all these clients. This file has the phases of a run.
 
 mod cache;
 mod contents;
+mod links;
 mod mixed_cache;
 mod probes;
 pub(crate) mod pubsub;
@@ -126,6 +128,7 @@ pub(crate) fn suffer(world: &mut World, random: &Random, deployment: &Deployment
     }
     world.run(began_ns + SICK_NS + CALM_NS, |_| false);
     world.heal();
+    links::suffer(world, &mut random, deployment);
 }
 
 fn demand_of_single_node(sickness: Sickness) -> Demand {

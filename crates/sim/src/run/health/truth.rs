@@ -34,6 +34,8 @@ pub(super) enum Defect {
     Stuck(NodeId),
     /// The node's disk is below its reserve.
     DiskLow(NodeId),
+    /// The node's links lose many packets, or all large ones.
+    LosesPackets(NodeId),
     /// A read of the node's store has met damage, and no salvage has removed it.
     Damaged(NodeId),
     /// The node was down for a part of an assessment, and may have reported that.
@@ -46,6 +48,7 @@ impl Defect {
     fn notice_ns(self) -> u64 {
         match self {
             Defect::Down(_) | Defect::Interrupted(_) | Defect::Lacks(..) => 0,
+            Defect::LosesPackets(_) => 10 * SECOND_NS,
             Defect::Cut(..) => 3 * SECOND_NS,
             Defect::ClocksApart(..) | Defect::Stuck(_) => 5 * SECOND_NS,
             Defect::DiskLow(_) | Defect::Damaged(_) => 2 * SECOND_NS,
@@ -138,6 +141,9 @@ fn defects(world: &World) -> Vec<Defect> {
         if (world.env.stalls).is_stuck(machine, running.len() == 1, now_ns) {
             found.push(Defect::Stuck(id));
         }
+        if running.len() > 1 && world.env.network.sick.loses_packets(machine) {
+            found.push(Defect::LosesPackets(id));
+        }
         if world.env.low_disks.contains(&machine) {
             found.push(Defect::DiskLow(id));
         }
@@ -196,7 +202,7 @@ impl Evident {
         };
         self.0.iter().copied().find(|defect| match *defect {
             Defect::Down(node) | Defect::Stuck(node) | Defect::DiskLow(node) => holds(node),
-            Defect::Damaged(node) => holds(node),
+            Defect::Damaged(node) | Defect::LosesPackets(node) => holds(node),
             Defect::Interrupted(_) => false,
             Defect::Cut(one, other) | Defect::ClocksApart(one, other) => holds(one) && holds(other),
             Defect::Lacks(node, partition) => is_read_at(node, partition),
