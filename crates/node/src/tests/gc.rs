@@ -280,8 +280,8 @@ fn nothing_is_deleted_while_one_clock_says_that_it_lives() {
     assert_eq!(counts(&mut trio), [0; 3]);
 }
 
-/// The command meets the keys of an expiry round tied together, as a node of an older release leaves
-/// them, and has to run on all of them.
+/// The command meets the keys of an expiry round tied together, as a node of an older release
+/// leaves them, and has to run on all of them.
 #[test]
 fn a_command_that_takes_over_the_expiry_of_other_slots_can_still_write_pages() {
     let mut trio = knowing_all();
