@@ -237,6 +237,8 @@ fn a_command_is_refused_if_it_could_miss_a_local_write_of_its_region() {
         // Only the replica in asia, which is a local quorum, gets the new value. Then it fails.
         trio.lost = (1..=4).map(|node| (id(coordinator), id(node))).collect();
         write(trio, coordinator, put(&key, "new"), 1).unwrap();
+        // The messages are dropped when they arrive.
+        trio.pass_ms(150);
         trio.lost.clear();
         trio.kill(replica);
         let renewal = update(&format!("GETEX {key} EX 60"));
