@@ -9,6 +9,7 @@ use mds_disk::FaultyDisk;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::store::{
     FsyncPolicy, Merged, Prepare, PrepareReply, Purpose, Settlement, Store, StoreOptions,
+    WipeProgress,
 };
 use mds_types::mutation::{Mutation, assert_noticed, switch};
 use mds_types::{Body, Epoch, Hlc, NodeId, PartitionId, Record, Version};
@@ -70,6 +71,40 @@ fn a_rebuild_that_compares_no_pasts_resurrects() {
     let resurrected = rebuilt_from_another_past();
     switch(None);
     assert_eq!(resurrected, Merged::Applied, "the bug would not be noticed");
+}
+
+/// A replica copies a partition whose source has settled a tombstone, and has not collected it yet.
+#[test]
+fn a_tombstone_in_a_copied_partition_is_collected() {
+    assert_noticed(Mutation::CopiedTombstoneStays, || {
+        let options = StoreOptions {
+            partition_count: 1,
+            ..StoreOptions::default()
+        };
+        let (disk, engine) = (FaultyDisk::new(1), MemoryEngine::new());
+        let mut store = Store::open(Arc::new(disk), Arc::new(engine), options).unwrap();
+        let partition = PartitionId(0);
+        store.begin_wipe(&[partition]).unwrap();
+        while store.continue_wipe().unwrap() != WipeProgress::Done {
+            store.flusher().work().unwrap();
+        }
+        store.close_epochs(Epoch(2)).unwrap();
+        let source = Settlement {
+            partition,
+            epoch: Epoch(2),
+            chain: 22,
+        };
+        store.begin_streams(&[source]).unwrap();
+        let tombstone = record(1, Body::Tombstone);
+        store.merge_for(&[(Purpose::Sync, tombstone)]).unwrap();
+        store.finish_streams(&[partition]).unwrap();
+        store.search_dead(vec![(partition, Hlc(300))]);
+        while store.is_searching() {
+            store.flusher().work().unwrap();
+            store.collect_found(10).unwrap();
+        }
+        usize::from(store.reader().get(b"key").unwrap().is_some())
+    });
 }
 
 /// A replica has promised a vote to take nothing so old, and lost power. What becomes of it?
