@@ -11,13 +11,17 @@
 //!    can therefore not take effect after a later one has answered.
 //! 3. Only answers of the current attempt count, and they arrive in order.
 //! 4. A command fails with "nothing was done" only if every copy of it is known not to have run.
+//! 5. Without a client, it replaces a sequencer only if a majority has lost that one too. A replica
+//!    behind a bad link would otherwise take the database away from the clients.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mds_dynamo::coordinator::unavailable;
+use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::ReplicaSet;
-use mds_types::{NodeId, Version, planted};
+use mds_types::database::prefix;
+use mds_types::{FeatureLevel, NodeId, Version, planted};
 
 use super::command::{Action, Answer, Command, Origin};
 use super::limits::COUNTED_BYTES_MAX;
@@ -211,9 +215,33 @@ impl Forwarder {
         }
     }
 
+    /// Whether it waits for a sequencer that it cannot reach, instead of searching for another.
+    fn spares_sequencer(&self, cx: &Scope<'_>, candidates: &Replicas) -> bool {
+        let ranking = cx.ranking();
+        let is_lost = |node: &NodeId| {
+            ranking.has_lost(cx.view.me, *node) && candidates.index_of(*node).is_some()
+        };
+        let Some(sequencer) = self.hint.filter(is_lost) else {
+            return false;
+        };
+        let mut requests = self.requests.iter().flatten();
+        let has_client = requests.any(|request| !matches!(request.origin, Origin::Nobody));
+        // Nodes of older releases may not report their links.
+        if has_client || cx.view.level < FeatureLevel::ORDERED_CATCH_UP {
+            return false;
+        }
+        let acceptors = cx.acceptors(&prefix(cx.database));
+        let agrees = |index: &usize| ranking.has_lost(acceptors.nodes()[*index], sequencer);
+        let agreeing = cx.usable(&acceptors).iter().filter(agrees).collect();
+        !cx.rings.sequence_needs(&acceptors).are_met_by(agreeing)
+    }
+
     /// Asks the next replica to be the sequencer, or ends the search.
     fn ask_next(&mut self, cx: &mut Scope<'_>) {
         let candidates = cx.candidates();
+        if self.spares_sequencer(cx, &candidates) {
+            return self.end_search(Route::Paused);
+        }
         let nodes = candidates.nodes();
         let start = self.hint.and_then(|node| candidates.index_of(node));
         let start = start.filter(|_| !planted!(RivalsDuel));

@@ -104,6 +104,8 @@ impl Term {
             return;
         }
         self.window.began_ns = now_ns;
+        // A replica that lags would need its own acknowledgement, and so have to skip batches.
+        let better = better.filter(|node| self.is_complete(*node));
         // If a replica dies, the others lose it at slightly different times. That is no reason.
         let since_ns = better.and(self.window.outranked_ns);
         self.window.outranked_ns = better.map(|_| since_ns.unwrap_or(now_ns));

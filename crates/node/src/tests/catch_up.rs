@@ -6,6 +6,7 @@ use mds_types::database::slot_of_database;
 use mds_types::mutation::{Mutation, assert_noticed};
 
 use super::sequencer::{ask, command, key, replicas, sequenced, transaction, wait};
+use super::sites::{EU, Sites, US, WORLD};
 use super::*;
 use crate::memory::{Budget, Memory};
 
@@ -278,4 +279,32 @@ fn below_level_14_a_replica_skips_batches_and_says_so() {
     transfer(&mut trio, first, 4..=4);
     trio.pass_ms(1_500);
     assert!(!claims_consistency(&mut trio, third));
+}
+
+#[test]
+fn a_replica_without_clients_replaces_only_a_sequencer_that_a_majority_has_lost() {
+    let mut world = Sites::new(WORLD, &[US, US, US, EU, EU], "us=3,eu=2");
+    let tag = (world.trio).submit(1, command("INCR a"), RequestOptions::default());
+    world.pass_ms(3_000);
+    assert!(matches!(world.trio.answer(tag), Some(Ok(_))));
+    let sequencer = world.sequencers()[0];
+    assert!(sequencer <= 3, "{sequencer} is in eu");
+    let bridge = sequencer % 3 + 1;
+    world.cut_off(EU);
+    for link in [(id(4), id(bridge)), (id(bridge), id(4))] {
+        world.trio.delayed.remove(&link);
+        world.trio.unanswered.remove(&link);
+    }
+    world.pass_ms(3_000);
+    let takeovers_for_a_batch = |world: &mut Sites| {
+        let before = world.total(|stats| stats.sequencer_takeovers);
+        let now = world.trio.time();
+        let node = &mut world.trio.node(4).core;
+        node.layers.request_batch(&mut node.core, now, 0);
+        world.pass_ms(3_000);
+        world.total(|stats| stats.sequencer_takeovers) - before
+    };
+    assert_eq!(takeovers_for_a_batch(&mut world), 0);
+    world.trio.kill(sequencer);
+    assert!(takeovers_for_a_batch(&mut world) > 0);
 }

@@ -279,16 +279,22 @@ impl Ranking<'_> {
     /// A link to an unstable replica does not count against it.
     #[inline]
     pub fn reaches_live(&self, node: NodeId, replicas: &Replicas) -> bool {
-        let is_cut = |other: &NodeId| match node == self.view.me {
-            true => !self.is_usable(*other),
-            false => (self.report(node)).is_some_and(|it| it.unreachable.contains(other)),
-        };
         let mut others = replicas.nodes().iter();
         !others.any(|other| {
-            (is_cut(other) || self.abilities.network.is_bad_link(node, *other))
+            (self.has_lost(node, *other) || self.abilities.network.is_bad_link(node, *other))
                 && self.view.is_alive(*other)
                 && !self.abilities.is_unstable(*other)
         })
+    }
+
+    /// Whether a node has no working connection to another, as far as it has reported.
+    #[inline]
+    pub fn has_lost(&self, node: NodeId, other: NodeId) -> bool {
+        if node == self.view.me {
+            return !self.is_usable(other);
+        }
+        let report = self.report(node);
+        report.is_some_and(|report| report.unreachable.contains(&other))
     }
 
     /// Whether the links have room for a published message. Peers that are unstable, or do not
