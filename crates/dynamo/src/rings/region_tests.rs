@@ -2,6 +2,7 @@
 
 use mds_protocol::quorum::Needs;
 use mds_types::Quorum::{Count, Each, Local};
+use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::quorums::majority;
 use mds_types::{Quorum, Quorums, Topology, TopologyMember};
 
@@ -167,6 +168,24 @@ fn a_forced_new_cluster_reads_a_database_from_the_remaining_region() {
         let nodes = asked.iter().map(|index| replicas.nodes()[index].0 % 3);
         assert_eq!(nodes.collect::<Vec<_>>(), [0, 0, 0]);
     }
+}
+
+/// A sequencer in us commits with the three replicas there and one in eu.
+#[test]
+fn a_read_of_a_database_meets_every_majority_although_the_default_is_local() {
+    assert_noticed(Mutation::DatabaseReadsLocal, || {
+        let (map, replicas) = seen_from("eu", "us=3,eu=3", Local);
+        let mut rings = Rings::clone(map.rings());
+        let quorums = Quorums::new("us=3,eu=3".parse().unwrap(), Some(Local), Some(Local));
+        rings.current.config = ClusterConfig::default().with_quorums(quorums);
+        let map = RingMap::new(Arc::new(rings), "eu");
+        let reading = ReadDemand {
+            is_internal: true,
+            ..ReadDemand::default()
+        };
+        let answers = map.read_quorum(&replicas, reading, None).needed();
+        usize::from(answers + majority(replicas.len) <= replicas.len)
+    });
 }
 
 #[test]
