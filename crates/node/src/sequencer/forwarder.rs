@@ -257,8 +257,9 @@ impl Forwarder {
                 open.sort_by_key(|node| cx.ranking().of(*node, &candidates));
             }
             if cx.abilities.is_unstable(cx.view.me) {
-                // The sequencer does not move because this node's own links fail.
-                avoided.clear();
+                // The sequencer does not move because this node's own links fail. But this node
+                // declines the role, so the others must not wait for it to resume an earlier term.
+                avoided = vec![cx.view.me];
             }
             let resigned = self
                 .resigned

@@ -71,3 +71,11 @@ fn a_script_does_not_overtake_the_first_messages_of_a_link() {
     let report = run(2034, &Settings::of_swarm(Swarm::only(&features)));
     assert_eq!(report.violations, []);
 }
+
+/// A node that its peers judged unstable held the last ballot of a database. It declined the role,
+/// and the other replicas sent its commands back to it.
+#[test]
+fn an_unstable_node_finds_a_sequencer_for_a_database_that_it_had() {
+    let report = run(710_100, &Settings::of_swarm(Swarm::default()));
+    assert_eq!(report.violations, []);
+}
