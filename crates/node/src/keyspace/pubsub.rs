@@ -166,6 +166,8 @@ impl PubSub {
             ..NumberedPublish::default()
         });
         (self.to_resume).retain(|peer| !links.tell_connected(*peer, &position));
+        // The missed messages may have named some that the next one has to follow too.
+        self.clock_version = 0;
     }
 
     /// Takes a message without a number.

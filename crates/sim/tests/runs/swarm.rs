@@ -79,3 +79,11 @@ fn an_unstable_node_finds_a_sequencer_for_a_database_that_it_had() {
     let report = run(710_100, &Settings::of_swarm(Swarm::default()));
     assert_eq!(report.violations, []);
 }
+
+/// A node had missed a message of the sequencer's node. Only that one named the earlier messages of
+/// a client, so the message of its script overtook them.
+#[test]
+fn a_script_does_not_overtake_earlier_messages_after_a_loss() {
+    let report = run(710_142, &Settings::of_swarm(Swarm::default()));
+    assert_eq!(report.violations, []);
+}
