@@ -23,7 +23,8 @@ fn recorded() -> Recorded {
 
 /// Adds the words in the code of the test files that switch bugs on.
 fn add_words_of_targeted_tests(path: &Path, is_test: bool, words: &mut BTreeSet<String>) {
-    let is_test = is_test || path.file_stem().is_some_and(|name| name == "tests");
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+    let is_test = is_test || stem == "tests" || stem.ends_with("_tests");
     if path.is_dir() {
         for entry in fs::read_dir(path).unwrap() {
             add_words_of_targeted_tests(&entry.unwrap().path(), is_test, words);
