@@ -4,7 +4,7 @@
     python3 e2e/differential.py target/release/mydatastore "$(which redis-server)" [--seconds 600] [--nodes 1]
 
 Several clients work at once, on both ports, each on its own keys. They send pipelines, transactions and scripts, and
-let collections grow into pages and shrink again. Every reply has to equal that of Redis, and from time to time all data.
+let collections grow into pages and shrink again. Every reply has to equal that of Redis, and at intervals all data.
 
 After a failed request the data has to equal that of a Redis which has run every acknowledged command, no refused one,
 and any choice of those with an unknown outcome. These may still take effect later, so the client then takes new keys.
