@@ -286,9 +286,9 @@ impl Backup {
         }
         let count = self.cut.partitions.len() as u16;
         for (token, _) in &self.cut.partitions {
-            let records = own.values().filter(|it| {
-                partition_of(&it.key, count) == token.partition()
-                    && it.collection() != Some(Collection::Page)
+            let records = own.values().filter(|record| {
+                partition_of(&record.key, count) == token.partition()
+                    && record.collection() != Some(Collection::Page)
             });
             history.pages.push(Page {
                 partition: token.partition().0,

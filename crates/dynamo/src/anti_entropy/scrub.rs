@@ -23,9 +23,9 @@
 //! pass to find.
 //!
 //! **The same past** is a matter of moments, because watermarks rise several times an hour and not
-//! everywhere at once. A page that meets another past is read anew a little later, and the
-//! partition's watermarks stand still meanwhile ([`standstill`]). After [`TRIES_MAX`] times the
-//! rest of the partition is left to the next pass.
+//! everywhere at once. If the replicas' watermarks differ, the scrub reads the page again a little
+//! later, and the partition's watermarks do not advance meanwhile ([`standstill`]). After
+//! [`TRIES_MAX`] attempts the rest of the partition is left to the next pass.
 //!
 //! [`SCRUB_LOOKS_MAX`]: crate::sync_io::SCRUB_LOOKS_MAX
 

@@ -114,11 +114,12 @@ impl Proposer {
             }
         }
         let acceptors = &round.acceptors;
-        let needs = match round.commands.is_empty() {
+        let needs = if round.commands.is_empty() {
             // No client is told that W replicas have it. And if the round waited for a dead node,
             // it could block the replacement of that node.
-            true => cx.rings.recovery_needs(acceptors),
-            false => cx.rings.result_needs(acceptors, round.write_quorum()),
+            cx.rings.recovery_needs(acceptors)
+        } else {
+            cx.rings.result_needs(acceptors, round.write_quorum())
         };
         let usable = cx.usable(acceptors);
         if round.attempts.is_empty() && !needs.are_met_by(usable) {

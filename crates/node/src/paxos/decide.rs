@@ -78,10 +78,13 @@ impl Round {
         let quorums = &preparing.quorums;
         let found: Vec<Option<&Record>> = quorums.iter().map(PrepareQuorum::found).collect();
         let version = found.iter().flatten().map(|found| found.version).max();
-        let is_replicated = |quorum: &PrepareQuorum| match self.commands.is_empty() {
-            // The round was started because the replicas differ.
-            true => quorum.is_on_all() && !self.cause.is_rewrite(),
-            false => quorum.is_on_majority() && self.write_quorum() <= quorum.shortfall().needed,
+        let is_replicated = |quorum: &PrepareQuorum| {
+            if self.commands.is_empty() {
+                // The round was started because the replicas differ.
+                quorum.is_on_all() && !self.cause.is_rewrite()
+            } else {
+                quorum.is_on_majority() && self.write_quorum() <= quorum.shortfall().needed
+            }
         };
         let is_taken_over = |it: &Queued| it.program().is_some() && !it.submission.is_new();
         // A round without commands only copies records, which it may do twice.

@@ -208,7 +208,8 @@ impl Replica {
     pub(super) fn tick(&mut self, cx: &mut Scope<'_>) -> bool {
         self.backlog.expire(cx.now.mono_ns);
         self.continue_catching_up(cx);
-        let is_waiting = self.acceptor.pending().is_some_and(|it| it.changes_keys())
+        let pending = self.acceptor.pending();
+        let is_waiting = pending.is_some_and(|batch| batch.changes_keys())
             || self.is_behind
             || self.catch_up.is_active();
         let is_stuck = is_waiting && cx.rings.is_holder(cx.partition(), cx.view.me);

@@ -196,9 +196,10 @@ impl Throttle {
         let queue = &mut self.queues[permit.cost.queue];
         let (pending, request, cost) = queue.requests.pop_front()?;
         queue.waiting.remove(cost.bytes);
-        match queue.requests.is_empty() {
-            true => queue.requests = VecDeque::new(),
-            false => self.turns.push_back(cost.queue),
+        if queue.requests.is_empty() {
+            queue.requests = VecDeque::new();
+        } else {
+            self.turns.push_back(cost.queue);
         }
         Some(((pending, request), permit))
     }

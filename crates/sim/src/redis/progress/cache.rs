@@ -67,8 +67,8 @@ pub(super) fn set_limit_of(world: &mut World, database: u8, bytes_max: u64) {
             node,
             ControlInput::Admin(AdminRequest::Ring { request, ask }),
         );
-        world.run(world.env.now_ns + SECOND_NS, |it| {
-            it.processes().all(is_known)
+        world.run(world.env.now_ns + SECOND_NS, |world| {
+            world.processes().all(is_known)
         });
         if world.env.now_ns >= until_ns {
             world.violated_progress("a healthy cluster answers", "the limit is not set");
