@@ -21,6 +21,7 @@
 mod ffi;
 mod handle;
 mod purge;
+mod strays;
 
 use std::fs;
 use std::io;
@@ -71,6 +72,7 @@ impl LevelDbEngine {
     /// If another process has it open, and for damaged or unreadable files.
     pub fn open(path: &Path, options: &EngineOptions) -> Result<LevelDbEngine, EngineError> {
         fs::create_dir_all(path)?;
+        strays::set_all_aside(path)?;
         let handle = Handle::open(path, options.cache_bytes)?;
         sync_directory(path)?;
         sync_parent(path)?;
