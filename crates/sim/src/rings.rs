@@ -566,6 +566,12 @@ impl World {
                 let nodes = BTreeSet::from([joiner]);
                 Some(RingRequest::Join { nodes })
             }
+            // The leader lets the newcomers join, and the administrator then changes N.
+            RingAct::Grow { ref quorums } if self.administrator.is_auto => {
+                let is_on_ring = |node| id(node).and_then(|id| view.topology.member(id)).is_some();
+                let have_joined = (self.founders..self.machines.len()).all(is_on_ring);
+                have_joined.then_some(RingRequest::ChangeQuorums(quorums.clone()))
+            }
             RingAct::Grow { ref quorums } => {
                 let waits = |id: &NodeId| {
                     let member = view.members.get(id);

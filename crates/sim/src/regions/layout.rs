@@ -15,7 +15,9 @@ use crate::world::World;
 const NAMES: [&str; 3] = ["us", "eu", "asia"];
 
 /// The nodes and the replicas of each region. A region without replicas only votes in Raft.
-const SHAPES: [&[(usize, u8)]; 9] = [
+type Shape = &'static [(usize, u8)];
+
+const SHAPES: [Shape; 9] = [
     &[(3, 3), (3, 3)],
     &[(3, 3), (3, 3)],
     &[(3, 3), (2, 2)],
@@ -25,6 +27,13 @@ const SHAPES: [&[(usize, u8)]; 9] = [
     &[(3, 3), (2, 2), (1, 1)],
     &[(3, 3), (3, 3), (1, 1)],
     &[(3, 3), (2, 2), (1, 0)],
+];
+
+const SHAPES_WITH_TWO_REPLICAS: [Shape; 4] = [
+    &[(1, 1), (1, 1)],
+    &[(1, 1), (1, 1), (1, 0)],
+    &[(2, 1), (2, 1)],
+    &[(2, 1), (2, 1), (1, 0)],
 ];
 
 /// Round trips between two regions, milliseconds.
@@ -68,7 +77,7 @@ enum Change {
 /// A cluster in several regions. Its machines are numbered region by region.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
-    shape: &'static [(usize, u8)],
+    shape: Shape,
     /// For each pair of regions, milliseconds.
     round_trips_ms: Vec<(usize, usize, u64)>,
     defaults: (Option<Quorum>, Option<Quorum>),
@@ -78,8 +87,17 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub(crate) fn draw(random: &Random, trial: RegionTrial) -> Layout {
+        Layout::draw_among(&SHAPES, random, trial)
+    }
+
+    /// Two regions have one replica each.
+    pub(crate) fn draw_with_two_replicas(random: &Random) -> Layout {
+        Layout::draw_among(&SHAPES_WITH_TWO_REPLICAS, random, RegionTrial::RandomFaults)
+    }
+
+    fn draw_among(shapes: &[Shape], random: &Random, trial: RegionTrial) -> Layout {
         let random = &mut random.part("regions", 0);
-        let shape = SHAPES[random.index(SHAPES.len())];
+        let shape = shapes[random.index(shapes.len())];
         let pairs = (0..shape.len()).flat_map(|one| (0..one).map(move |other| (one, other)));
         let round_trips_ms = pairs
             .map(|(one, other)| {

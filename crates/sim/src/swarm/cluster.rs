@@ -33,9 +33,15 @@ impl Cluster {
         if let Some(layout) = &layout {
             rings = layout.rings();
             shape.founders = layout.founders();
+            shape.changes.clear();
         } else if shape.replicas >= 3 {
             rings = draw_rings(features, &mut of_shape);
         }
+        let is_auto = features.has(Feature::AutoRing);
+        if is_auto && layout.is_none() {
+            rings.late = rings.late.max(1);
+        }
+        rings = rings.in_drawn_mode(&mut of_shape, Some(is_auto));
         shape.late = rings.late;
         Cluster {
             deployment: Deployment::of_swarm(features, shape, random),
@@ -65,8 +71,11 @@ fn draw_shape(features: Features, random: &mut Random) -> Shape {
             shape.changes.push(3);
         }
     } else if features.has(Feature::FewReplicas) {
-        // A damaged store is refilled from another replica.
-        let least = 1 + u8::from(features.has_repair());
+        // A refill, a quorum of one that is not all replicas, and a second region each need two.
+        let needs_two = features.has_repair()
+            || features.has(Feature::WeakQuorums)
+            || features.has(Feature::Regions);
+        let least = 1 + u8::from(needs_two);
         shape.founders = many.unwrap_or(2 + random.index(2));
         shape.replicas = random.between(least.into(), 2) as u8;
         let others = (least..=shape.founders.min(3) as u8).filter(|n| *n != shape.replicas);
@@ -92,31 +101,37 @@ fn draw_rings(features: Features, random: &mut Random) -> RingConfig {
         rings.acts = random.between(1, 3);
         rings.abort_ppm = random.below(500_001) as u32;
     }
-    if features.has(Feature::AutoRing) {
-        rings.late = 1;
-    }
-    rings.in_drawn_mode(random, Some(features.has(Feature::AutoRing)))
+    rings
 }
 
-/// Whether the run has `local` writes in regions of one node. Damage could lose their only copy.
+/// Whether the run has `local` writes in regions of one replica. Damage could lose their only copy.
 pub(super) fn has_lone_copies(features: Features) -> bool {
     features.has(Feature::Regions)
         && features.has(Feature::WeakQuorums)
-        && !features.has(Feature::ManyNodes)
+        && (features.has(Feature::FewReplicas) || !features.has(Feature::ManyNodes))
 }
 
 fn draw_layout(features: Features, random: &Random) -> Layout {
     let is_weak = features.has(Feature::WeakQuorums);
     let is_large = features.has(Feature::ManyNodes);
     let loses_copy = features.has(Feature::LostDisk) || is_weak && features.has_repair();
-    let needs_two_copies = is_large && loses_copy;
+    let is_few = features.has(Feature::FewReplicas);
+    let has_large_regions = is_large && !is_few;
+    let needs_two_copies = has_large_regions && loses_copy;
     let fits = |layout: &Layout| {
         (layout.nodes() > 3) == is_large
-            && layout.changes_regions() == (is_large && features.has(Feature::RingChanges))
+            && layout.changes_regions() == (has_large_regions && features.has(Feature::RingChanges))
             && (is_weak || !layout.is_local_by_default())
             && !(needs_two_copies && layout.has_lone_replica())
     };
-    let draw = |number| Layout::draw(&random.part("layout", number), RegionTrial::RandomFaults);
+    let draw = |number| {
+        let random = random.part("layout", number);
+        if is_few {
+            Layout::draw_with_two_replicas(&random)
+        } else {
+            Layout::draw(&random, RegionTrial::RandomFaults)
+        }
+    };
     let fitting = (0..LAYOUTS_MAX).map(draw).find(fits);
     fitting.unwrap_or_else(|| draw(0))
 }

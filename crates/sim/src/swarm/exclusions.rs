@@ -2,8 +2,8 @@
 
 use super::Feature::{self, *};
 
-/// A feature, the features that it excludes, and why. A reason that begins with "not built yet"
-/// is a gap of the simulator. The others follow from the product or from what the oracle can know.
+/// A feature, the features that it excludes, and why. Each reason follows from the product, or from
+/// what the oracle can know.
 const EXCLUSIONS: &[(Feature, &[Feature], &str)] = &[
     (
         OneNode,
@@ -40,17 +40,6 @@ const EXCLUSIONS: &[(Feature, &[Feature], &str)] = &[
         &[Damage, Rollback],
         "a node that is removed for being away and a damaged one may be all that an acknowledged \
          write had",
-    ),
-    (
-        AutoRing,
-        &[OneNode, FewReplicas, Regions],
-        "not built yet: the simulated administrator makes all changes of N and of regions",
-    ),
-    (
-        FewReplicas,
-        &[Regions, WeakQuorums],
-        "not built yet: the layouts of regions, and the oracle of weak quorums, assume an N of \
-         at least 3",
     ),
 ];
 

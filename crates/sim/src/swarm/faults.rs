@@ -93,7 +93,7 @@ pub(crate) fn adapt(world: &World, schedule: &mut Schedule, random: &Random, las
             schedule.push((soon_ns, Action::Ring(RingAct::Abort)));
         }
     }
-    if env.has(Feature::AutoRing) {
+    if env.has(Feature::AutoRing) && world.founders < nodes {
         let node = world.founders;
         let join = Action::Ring(RingAct::Join { node });
         schedule.push((of_ring.below(lasts_ns / 2), join));
