@@ -234,6 +234,10 @@ pub struct SequenceRequest {
     /// Every replica has the batches up to this number, so none has to keep them for another.
     #[prost(uint64, tag = "12")]
     pub replicated: u64,
+    /// With `is_in_order`: the batch waits for this replica. If no backlog has the missed batches,
+    /// the replica skips them without waiting for the unreachable ones.
+    #[prost(bool, tag = "13")]
+    pub is_needed: bool,
 }
 
 /// The answer to a [`SequenceRequest`].

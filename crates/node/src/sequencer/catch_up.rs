@@ -8,8 +8,8 @@
 //!
 //! 1. A deferred batch counts in no quorum, and is later accepted by the ordinary rules.
 //! 2. Only batches that another replica has merged are learned.
-//! 3. The replica skips the missed batches, and gets a gap, only if the sequencer
-//!    [needs it](super::lagging) or it cannot get them.
+//! 3. The replica skips the missed batches, and gets a gap, only if it cannot get them. It gives
+//!    up sooner if a batch [waits for it](super::lagging).
 //! 4. It skips them only while the sequencer is alive. A replica that is cut off may be the last
 //!    one, so it stays consistent.
 
@@ -38,6 +38,9 @@ const RETRY_NS: u64 = 200_000_000;
 
 /// If the reachable replicas lack the next batch, the others are awaited for this long.
 const UNREACHABLE_NS_MAX: u64 = 10_000_000_000;
+
+/// A replica that a batch waits for gives up after it has asked all others so often in vain.
+const FRUITLESS_PASSES_MAX: u32 = 3;
 
 /// The replica gives up after so many pages in a row of which it could store nothing.
 const REFUSED_PAGES_MAX: u8 = 5;
@@ -74,6 +77,8 @@ struct Search {
     is_dropped: bool,
     /// Since when every pass over the replicas has found that.
     dropped_ns: Option<u64>,
+    /// The passes over all replicas that have brought no page.
+    fruitless_passes: u32,
     /// The pages that have arrived without moving the position.
     refused_pages: u8,
     not_before_ns: u64,
@@ -96,6 +101,11 @@ pub(super) struct CatchUp {
 impl CatchUp {
     pub(super) fn is_active(&self) -> bool {
         !self.deferred.is_empty()
+    }
+
+    /// Whether no reachable replica supplies the next batch.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.search.fruitless_passes >= FRUITLESS_PASSES_MAX
     }
 
     /// The memory that [`CatchUp::drop_oldest`] can free.
@@ -247,6 +257,7 @@ impl CatchUp {
         let now_ns = cx.now.mono_ns;
         let search = &mut self.search;
         let mut answered = std::mem::take(&mut search.without_page);
+        search.fruitless_passes = search.fruitless_passes.saturating_add(1);
         search.tried.clear();
         search.gives_way_to.clear();
         search.not_before_ns = now_ns + RETRY_NS;
@@ -279,6 +290,7 @@ impl CatchUp {
             search.is_dropped |= reply.merged > search.position.1;
             return;
         }
+        search.fruitless_passes = 0;
         // Both hold only if the page does not move the position.
         search.refused_pages += 1;
         search.not_before_ns = cx.now.mono_ns + RETRY_NS;

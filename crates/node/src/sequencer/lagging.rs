@@ -4,8 +4,9 @@
 //! The sequencer also tells all replicas which batches they can drop from their
 //! [backlogs](super::backlog).
 //!
-//! **Invariant**: a batch waits for a lagging replica for half of the request timeout at most. Then
-//! as few replicas as it needs accept it with a gap.
+//! **Invariant**: a batch that has no majority without a lagging replica waits for as long as that
+//! replica answers. After half of the request timeout, as few replicas as it needs are told so.
+//! They skip the missed batches only if no backlog supplies them.
 
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_types::limits::REPLICAS_MAX;
@@ -21,8 +22,8 @@ const ASK_AGAIN_NS: u64 = 25_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Lagging {
     pub replicas: ReplicaSet,
-    /// Those that were told to accept it with a gap.
-    skipping: ReplicaSet,
+    /// Those that were told that the batch needs them.
+    needed: ReplicaSet,
     pub ask_ns: Option<u64>,
 }
 
@@ -49,16 +50,16 @@ impl Round {
         }
     }
 
-    /// Adds replicas to those that skip, until the batch and its commands have enough.
-    fn choose_skipping(&mut self, idle: ReplicaSet, wanted: Needs) {
-        let mut skipping = self.lagging.skipping.intersection(self.waiting);
+    /// Adds replicas to the needed ones, until the batch and its commands have enough.
+    fn choose_needed(&mut self, idle: ReplicaSet, wanted: Needs) {
+        let mut needed = self.lagging.needed.intersection(self.waiting);
         for index in idle.iter() {
-            let expected = self.acked.union(skipping);
+            let expected = self.acked.union(needed);
             if !self.needs.are_met_by(expected) || !wanted.are_met_by(expected) {
-                skipping = skipping.union(only(index));
+                needed = needed.union(only(index));
             }
         }
-        self.lagging.skipping = skipping;
+        self.lagging.needed = needed;
     }
 }
 
@@ -88,11 +89,14 @@ impl Term {
         self.has_progressed = true;
         let idle = round.lagging.replicas.without(round.waiting);
         if now_ns >= round.started_ns + cx.config.timeout_ns(None) / 2 {
-            round.choose_skipping(idle, proposal.wanted);
+            round.choose_needed(idle, proposal.wanted);
+        }
+        if !round.is_met() && round.needs.are_met_by(round.acked.union(idle)) {
+            round.restart_timeout(cx);
         }
         let mut request = round.request.clone();
         for index in idle.iter() {
-            request.is_in_order = !round.lagging.skipping.contains(index);
+            request.is_needed = round.lagging.needed.contains(index);
             if cx.ask_replica(self.acceptors.nodes()[index], &request) {
                 round.on_sent(now_ns, only(index));
             } else {

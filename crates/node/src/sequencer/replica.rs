@@ -300,7 +300,7 @@ impl Replica {
                 self.note_arrival(cx, &batch);
                 let is_new =
                     ballot >= self.seen && (ballot, batch.id().number) > self.acceptor.position();
-                if !request.is_in_order {
+                if !request.is_in_order || request.is_needed && self.catch_up.is_stuck() {
                     if is_new {
                         self.catch_up = CatchUp::default();
                     }

@@ -97,6 +97,12 @@ impl Round {
         }
     }
 
+    /// Gives the replicas the whole timeout again.
+    pub(super) fn restart_timeout(&mut self, cx: &Scope<'_>) {
+        self.timeout_at_ns = cx.now.mono_ns + cx.config.timeout_ns(None) + self.transfer_ns();
+        self.deadline_ns = self.deadline_ns.max(self.timeout_at_ns);
+    }
+
     /// The time that its size adds.
     pub(super) fn transfer_ns(&self) -> u64 {
         self.request.payload.len() as u64 * NS_PER_BYTE

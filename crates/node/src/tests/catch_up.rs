@@ -14,6 +14,9 @@ use crate::memory::{Budget, Memory};
 const MISSED: u64 = 40;
 const ITEM_BYTES: usize = 20_000;
 
+/// With hops of this length, the missed transfers take longer than a request may.
+const SLOW_HOP_US: u64 = 200_000;
+
 impl Trio {
     /// From now on, a replica that misses a batch has to skip it.
     pub(super) fn keep_no_backlogs(&mut self) {
@@ -153,6 +156,26 @@ fn a_lagging_replica_that_is_needed_catches_up_from_the_next_sequencer() {
     watch_until(&mut trio, third, MISSED + 1);
     assert!(wait(&mut trio, tag).is_ok());
     assert!(claims_consistency(&mut trio, third));
+}
+
+#[test]
+fn a_batch_waits_beyond_its_timeout_for_a_replica_that_catches_up_slowly() {
+    let (mut trio, [first, second, third]) = with_missed_transfers();
+    trio.kill(first);
+    reconnect(&mut trio, second, third);
+    let started_ns = trio.now.mono_ns;
+    let tag = trio.submit(second, transfer_op(MISSED + 1), RequestOptions::default());
+    for _ in 0..100 {
+        trio.tick(SLOW_HOP_US);
+        trio.step();
+        assert!(claims_consistency(&mut trio, third));
+        if transfers_at(&mut trio, third).expect("a state that has existed") >= MISSED {
+            break;
+        }
+    }
+    assert!(trio.now.mono_ns - started_ns > 3_000_000_000);
+    assert!(wait(&mut trio, tag).is_ok());
+    assert_eq!(transfers_at(&mut trio, third), Some(MISSED + 1));
 }
 
 #[test]
