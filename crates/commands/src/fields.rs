@@ -1,7 +1,9 @@
 //! Names with values, each name once: what hashes and sets are.
 //!
 //! As long as they lie whole in their record they are in the order in which they came; in pages, in
-//! that of their names' hashes.
+//! that of their names' hashes. A small hash keeps the first order in pages too: see [`ordered`].
+
+mod ordered;
 
 use std::cmp::Ordering;
 
@@ -10,6 +12,7 @@ use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::ordered::Ordered;
 use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::btree::pages::{Location, Opened, PageWriter, paged, whole};
 use crate::btree::{Entry, Profile, Tree, cmp_numbered};
@@ -124,6 +127,8 @@ fn lengths(few: &IndexMap<Bytes, Bytes, RandomState>) -> impl Iterator<Item = us
 #[derive(Clone, Debug)]
 pub(crate) enum Fields {
     Few(IndexMap<Bytes, Bytes, RandomState>, usize),
+    /// Only a hash has this form.
+    Ordered(Ordered),
     Many(Tree<Field>),
 }
 
@@ -137,6 +142,9 @@ impl Fields {
     /// Reads what [`Fields::encode`] wrote.
     pub(crate) fn decode(mut opened: Opened, has_values: bool) -> Option<Fields> {
         if !opened.locations.is_empty() {
+            if has_values && Ordered::is_root(&opened.bytes) {
+                return Ordered::decode(opened).map(Fields::Ordered);
+            }
             return Tree::take_last(opened).map(Fields::Many);
         }
         let mut rest = &opened.bytes[..];
@@ -160,6 +168,7 @@ impl Fields {
         self.pack(writer, has_values);
         let mut out = match self {
             Fields::Few(_, bytes) => whole(*bytes),
+            Fields::Ordered(ordered) => paged(ordered.location().as_slice()),
             Fields::Many(tree) => paged(tree.location().as_slice()),
         };
         self.put(&mut out, has_values);
@@ -176,30 +185,42 @@ impl Fields {
         self.put(&mut out, true);
         match self {
             Fields::Few(..) => (None, out),
+            Fields::Ordered(ordered) => (ordered.location(), out),
             Fields::Many(tree) => (tree.location(), out),
         }
     }
 
     /// Afterwards it is a tree exactly if it has pages.
     fn pack(&mut self, writer: &mut PageWriter<'_>, has_values: bool) {
+        if matches!(self, Fields::Ordered(ordered) if !ordered.may_stay(writer)) {
+            self.make_map();
+        }
         if let Fields::Few(few, bytes) = self
             && !writer.is_whole(Field::PROFILE, (few.len(), *bytes), false)
             && !(is_intset(few) && writer.is_whole(Profile::Usual, (few.len(), *bytes), false))
-            && !(has_values && writer.keeps_hash_whole((few.len(), *bytes), lengths(few)))
         {
-            self.make_tree();
+            if !(has_values && writer.keeps_hash_order((few.len(), *bytes), lengths(few))) {
+                self.make_tree();
+            } else if writer.gives_ordered_hashes_pages() {
+                let fields = few.drain(..).map(|(name, value)| Field { name, value });
+                *self = Fields::Ordered(Ordered::of(fields));
+            }
         }
-        if let Fields::Many(tree) = self
-            && tree.pack(writer)
-        {
-            let all = tree.iter().map(|one| (one.name.clone(), one.value.clone()));
-            *self = all.collect();
+        let is_whole = match self {
+            Fields::Few(..) => return,
+            Fields::Ordered(ordered) => ordered.pack(writer),
+            Fields::Many(tree) => tree.pack(writer),
+        };
+        if is_whole {
+            self.make_map();
         }
     }
 
     fn put(&self, out: &mut BytesMut, has_values: bool) {
-        if let Fields::Many(tree) = self {
-            return tree.put_root(out);
+        match self {
+            Fields::Few(..) => {}
+            Fields::Ordered(ordered) => return ordered.put_root(out),
+            Fields::Many(tree) => return tree.put_root(out),
         }
         for (name, value) in self.iter() {
             put_part(out, name);
@@ -209,6 +230,11 @@ impl Fields {
         }
     }
 
+    fn make_map(&mut self) {
+        let all = self.iter();
+        *self = Fields::from_iter(all.map(|(name, value)| (name.clone(), value.clone())));
+    }
+
     fn make_tree(&mut self) {
         if let Fields::Few(few, _) = self {
             let fields = few.drain(..).map(|(name, value)| Field { name, value });
@@ -216,9 +242,15 @@ impl Fields {
         }
     }
 
+    /// Whether it is a tree that keeps the order of insertion.
+    pub(crate) fn is_ordered_tree(&self) -> bool {
+        matches!(self, Fields::Ordered(_))
+    }
+
     pub(crate) fn len(&self) -> usize {
         match self {
             Fields::Few(few, _) => few.len(),
+            Fields::Ordered(ordered) => ordered.len(),
             Fields::Many(tree) => tree.len(),
         }
     }
@@ -230,6 +262,7 @@ impl Fields {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Fields::Few(_, bytes) => *bytes,
+            Fields::Ordered(ordered) => ordered.bytes(),
             Fields::Many(tree) => tree.bytes(),
         }
     }
@@ -237,6 +270,7 @@ impl Fields {
     pub(crate) fn get(&self, name: &[u8]) -> Option<Bytes> {
         match self {
             Fields::Few(few, _) => few.get(name).cloned(),
+            Fields::Ordered(ordered) => ordered.get(name),
             Fields::Many(tree) => {
                 let (_, field) = tree.find(&Field::sort_key_of(name))?;
                 Some(field.value)
@@ -261,6 +295,7 @@ impl Fields {
                 *bytes -= name_bytes + part_bytes(old.len());
                 false
             }
+            Fields::Ordered(ordered) => ordered.set(field),
             Fields::Many(tree) => {
                 let spot = tree.seek(&field.sort_key());
                 let is_same = (spot.entry.as_ref()).is_some_and(|old| old.value == field.value);
@@ -283,24 +318,28 @@ impl Fields {
                 }
                 removed.is_some()
             }
+            Fields::Ordered(ordered) => ordered.remove(name),
             Fields::Many(tree) => tree.take_out(&Field::sort_key_of(name)).is_some(),
         }
     }
 
-    /// What is at a place in their order.
+    /// What is at a place in their order. An ordered tree counts in that of the names' hashes.
     pub(crate) fn at(&self, place: usize) -> Option<(&Bytes, &Bytes)> {
         match self {
             Fields::Few(few, _) => few.get_index(place),
+            Fields::Ordered(ordered) => ordered.at(place).map(|field| (&field.name, &field.value)),
             Fields::Many(tree) => tree.get(place).map(|field| (&field.name, &field.value)),
         }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
-        let (few, many) = match self {
-            Fields::Few(few, _) => (Some(few.iter()), None),
-            Fields::Many(tree) => (None, Some(tree.iter())),
+        let (few, ordered, many) = match self {
+            Fields::Few(few, _) => (Some(few.iter()), None, None),
+            Fields::Ordered(ordered) => (None, Some(ordered.iter()), None),
+            Fields::Many(tree) => (None, None, Some(tree.iter())),
         };
-        let many = many.into_iter().flatten();
+        let ordered = ordered.into_iter().flatten();
+        let many = ordered.chain(many.into_iter().flatten());
         let many = many.map(|field| (&field.name, &field.value));
         few.into_iter().flatten().chain(many)
     }
@@ -309,8 +348,8 @@ impl Fields {
         self.iter().map(|(name, _)| name)
     }
 
-    /// Some fields from a cursor on, and the next cursor, as [`scan`] returns them. Those that lie
-    /// whole in their record come at once.
+    /// Some fields from a cursor on, and the next cursor, as [`scan`] returns them. Those that
+    /// keep their order come at once.
     pub(crate) fn scan(&self, cursor: u64, count: usize) -> (Vec<(&Bytes, &Bytes)>, u64) {
         let Fields::Many(tree) = self else {
             return (self.iter().collect(), 0);
@@ -322,8 +361,10 @@ impl Fields {
 
     /// Copies it, so that it can be put elsewhere.
     pub(crate) fn detach(&mut self) {
-        if let Fields::Many(tree) = self {
-            tree.detach();
+        match self {
+            Fields::Few(..) => {}
+            Fields::Ordered(ordered) => ordered.detach(),
+            Fields::Many(tree) => tree.detach(),
         }
     }
 }

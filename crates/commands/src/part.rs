@@ -8,6 +8,11 @@ pub(crate) fn part_bytes(length: usize) -> usize {
     length + 5
 }
 
+/// The bytes that [`put_number`] writes.
+pub(crate) fn number_bytes(number: u64) -> usize {
+    1 + number.max(1).ilog2() as usize / 7
+}
+
 #[inline]
 pub(crate) fn put_number(out: &mut BytesMut, mut number: u64) {
     while number >= 0x80 {
@@ -95,6 +100,7 @@ mod tests {
         ) {
             let mut out = BytesMut::new();
             put_number(&mut out, number);
+            prop_assert_eq!(out.len(), number_bytes(number));
             parts.iter().for_each(|part| put_part(&mut out, part));
             let mut bytes = out.freeze();
             prop_assert_eq!(take_number(&mut bytes), Some(number));

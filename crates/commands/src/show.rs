@@ -76,7 +76,9 @@ pub fn elements_in_pages(
     };
     data.open(&PageReader::default(), 0);
     let size = Stream::of(&data).map_or_else(|| data.bytes(), Stream::entry_bytes);
-    if size > Sizes::default().whole_bytes_max && (count > FEW || size > VALUE_BYTES_MAX) {
+    let is_long =
+        size > Sizes::default().whole_bytes_max && (count > FEW || size > VALUE_BYTES_MAX);
+    if is_long && !Hash::of(&data).is_some_and(Hash::is_ordered_tree) {
         return Ok(in_record);
     }
     with_pages(bytes, pages, |it| elements_of(collection, it, now_ms, true))

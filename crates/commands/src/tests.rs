@@ -5,6 +5,7 @@ mod drained;
 mod expiry_cost;
 mod large;
 mod newer;
+mod ordered_hashes;
 mod overlap;
 mod write_cost;
 

@@ -141,6 +141,9 @@ impl FeatureLevel {
     /// The version of a plain write differs from that of a Paxos result in its counter.
     pub const MARKED_WRITES: FeatureLevel = FeatureLevel(14);
 
+    /// A hash of up to 512 fields can have pages and keep the order of its fields.
+    pub const ORDERED_HASHES: FeatureLevel = FeatureLevel(14);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(14);
 }

@@ -60,6 +60,7 @@ const LEAF: u8 = 0;
 const INNER: u8 = 1;
 const INNER_BUFFERED: u8 = 2;
 const OVERFLOW_HEAD: u8 = 3;
+// 4 marks the root of an ordered hash: see `fields/ordered.rs`.
 
 /// A leaf in memory is split above this many entries, because inserting into it takes linear time.
 const LEAF_ENTRIES_MAX: usize = 1024;

@@ -92,6 +92,18 @@ impl Default for Sizes {
     }
 }
 
+/// A small hash has at most this many times the usual size of a collection in one record. By
+/// default that holds all that Redis packs, with a number or an expiry for each field.
+const SMALL_HASH_FACTOR: usize = 5;
+
+impl Sizes {
+    /// Whether a tree with so many fields of a hash is small enough to be read at once.
+    pub(crate) fn is_small_hash(self, fields: usize, bytes: usize) -> bool {
+        fields <= PACKED_FIELDS_MAX
+            && bytes <= self.whole_bytes_max.saturating_mul(SMALL_HASH_FACTOR)
+    }
+}
+
 /// Identifies the pages of a tree.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Location {
@@ -362,7 +374,7 @@ impl PageWriter<'_> {
             false => self.keeps_records_short() && bytes > REWRITE_FACTOR * self.argument_bytes,
         };
         let (mut most, mut few) = (self.sizes.whole_bytes_max, FEW);
-        // Redis keeps the order of a set only while it is packed. See also `keeps_hash_whole`.
+        // Redis keeps the order of a set only while it is packed. See also `keeps_hash_order`.
         let is_many = elements > PACKED_MAX / (1 + usize::from(has_pages));
         match profile {
             Profile::Even | Profile::Uneven if is_strict && is_many => most /= 8,
@@ -376,9 +388,9 @@ impl PageWriter<'_> {
         bytes <= most || elements <= few && bytes <= self.bytes_max
     }
 
-    /// Whether a hash without pages stays in its record to keep its order, although pages would
-    /// make its changes cheaper. `lengths` are those of its names and values.
-    pub(crate) fn keeps_hash_whole(
+    /// Whether a hash without pages has to keep its order, and to be scanned in one call. `lengths`
+    /// are those of its names and values.
+    pub(crate) fn keeps_hash_order(
         &self,
         (fields, bytes): (usize, usize),
         mut lengths: impl Iterator<Item = usize>,
@@ -387,6 +399,11 @@ impl PageWriter<'_> {
         let is_packed = |length| length <= whole_bytes_max / PACKED_PARTS;
         fields <= PACKED_FIELDS_MAX
             && (bytes <= whole_bytes_max || bytes <= self.bytes_max && lengths.all(is_packed))
+    }
+
+    /// Whether such a hash can get pages. Otherwise it stays in its record.
+    pub(crate) fn gives_ordered_hashes_pages(&self) -> bool {
+        self.level >= FeatureLevel::ORDERED_HASHES && self.keeps_records_short()
     }
 
     /// Whether pages are written early, so that the next changes rewrite shorter records.

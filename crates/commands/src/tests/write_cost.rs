@@ -60,8 +60,7 @@ fn an_element_costs_little_among_hundreds_or_thousands() {
         ("SADD", " file.mdtest.0.xxxxxxxxx.#", 1_500),
         ("ZADD", " # file.mdtest.0.#", 2_200),
     ] {
-        // A hash keeps its order, and one record, up to 512 fields.
-        for length in [if name == "HSET" { 600 } else { 200 }, 2_000] {
+        for length in [200, 2_000] {
             let element = |number: usize| element.replace('#', &number.to_string());
             let (mut bench, all) = (
                 Bench::default(),
@@ -77,10 +76,25 @@ fn an_element_costs_little_among_hundreds_or_thousands() {
 }
 
 #[test]
+fn an_expiring_field_costs_little_among_hundreds() {
+    let mut bench = Bench::default();
+    let mut number = 0;
+    let mut add = |bench: &mut Bench, _| {
+        number += 1;
+        run(
+            bench,
+            &format!("HSETEX h EX 99 FIELDS 1 file.mdtest.0.{number} xxxxxxxxx"),
+        );
+    };
+    let costs = [200, 300].map(|steps| cost(&mut bench, steps, &mut add));
+    assert!(costs[1] < 2_500, "{costs:?}");
+}
+
+#[test]
 fn a_field_that_keeps_its_value_soon_writes_only_a_short_record() {
     let mut bench = Bench::default();
     let set = |bench: &mut Bench, field| drop(run(bench, &format!("HSET h {field} {field:030}")));
-    let costs = [(); 3].map(|()| cost(&mut bench, 600, set));
+    let costs = [(); 3].map(|()| cost(&mut bench, 300, set));
     assert!((1..800).contains(&costs[2]), "{costs:?}");
 }
 
@@ -95,9 +109,11 @@ fn what_redis_keeps_packed_keeps_its_order() {
     assert_eq!(run(&mut bench, "HKEYS h"), Reply::Array(names.collect()));
     let (encoding, _) = bench.vote(|db| db.encoding(&"h".into()));
     assert_eq!(encoding, Some("listpack"));
-    assert_eq!(bench.trees_of("e"), 0);
+    let scanned = show(&run(&mut bench, "HSCAN e 0 NOVALUES"));
+    assert!(scanned.starts_with(r#"["0" ["0" "1" "10" "100" "#));
+    assert_eq!(scanned.split(' ').count(), 1 + 512);
     (0..512).for_each(|it| drop(run(&mut bench, &format!("SADD s {it}"))));
-    assert_eq!([bench.trees_of("h"), bench.trees_of("s")], [0, 0]);
+    assert_eq!([bench.trees_of("h"), bench.trees_of("s")], [1, 0]);
     check_on(&mut bench, "HSET h 512 x -> 1\nSADD s 512 -> 1");
     assert_eq!([bench.trees_of("h"), bench.trees_of("s")], [1, 1]);
 }

@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::btree::pages::{Location, Opened, PageWriter};
+use crate::btree::pages::{Location, Opened, PageWriter, Sizes};
 use crate::btree::{Entry, Profile, Tree, cmp_numbered};
 use crate::fields::{self, Field};
 use crate::part::{measure_part, part_bytes, put_part, read_part, take_part};
@@ -152,11 +152,12 @@ impl Expiring {
         writer: &mut PageWriter<'_>,
         out: &mut BytesMut,
     ) -> Vec<Location> {
-        let stays_whole = self.entries.location().is_none() && {
-            let fields = self.entries.iter();
-            let lengths = fields.flat_map(|field| [field.name.len(), field.value.len()]);
-            writer.keeps_hash_whole((self.entries.len(), self.entries.bytes()), lengths)
-        };
+        let stays_whole =
+            self.entries.location().is_none() && !writer.gives_ordered_hashes_pages() && {
+                let fields = self.entries.iter();
+                let lengths = fields.flat_map(|field| [field.name.len(), field.value.len()]);
+                writer.keeps_hash_order((self.entries.len(), self.entries.bytes()), lengths)
+            };
         if stays_whole || self.entries.pack(writer) {
             let mut whole = BytesMut::with_capacity(self.entries.bytes());
             self.entries.put_whole(&mut whole);
@@ -308,11 +309,19 @@ impl Expiring {
     }
 
     /// Names with their expiries from a cursor on, and the next cursor, as [`fields::scan`] returns
-    /// them. Without pages, all come at once.
-    pub(super) fn scan(&self, cursor: u64, count: usize) -> (Vec<(&Bytes, u64)>, u64) {
-        let Index::Tree(index) = &self.index else {
-            let all = self.entries.iter().map(|it| (&it.name, it.at_ms));
-            return (all.collect(), 0);
+    /// them. Without pages, or in a small hash, all come at once and in the order of their expiry.
+    pub(super) fn scan(
+        &self,
+        cursor: u64,
+        count: usize,
+        sizes: Sizes,
+    ) -> (Vec<(&Bytes, u64)>, u64) {
+        let index = match &self.index {
+            Index::Tree(index) if !sizes.is_small_hash(self.len(), self.entries.bytes()) => index,
+            _ => {
+                let all = self.entries.iter().map(|field| (&field.name, field.at_ms));
+                return (all.collect(), 0);
+            }
         };
         let (found, next) = fields::scan(index, cursor, count);
         let found = found.into_iter().map(|it| (&it.name, time_in(it)));

@@ -15,7 +15,8 @@
 //! 2. A field is absent from its expiry on, by the clock of the node that runs the command. No
 //!    reply depends on whether it has been purged.
 //! 3. Expired fields are a prefix of one tree, and one search counts them. No command reads more
-//!    of them than its `COUNT` or a constant for each of its arguments.
+//!    of them than its `COUNT` or a constant for each of its arguments, except that `HSCAN` reads
+//!    all of a [small](Sizes::is_small_hash) tree.
 //! 4. If all fields expire, the record expires with the last one. Code that knows nothing of hashes
 //!    then finds the key absent, and garbage collection deletes it.
 //! 5. A command that sets the expiry of n fields purges up to 2n expired ones, so expired fields do
@@ -32,7 +33,7 @@ use bytes::{Bytes, BytesMut};
 
 use self::expiring::{Expiring, Timed};
 use self::times::FieldTimes;
-use crate::btree::pages::{Opened, PageWriter, paged, whole};
+use crate::btree::pages::{Opened, PageWriter, Sizes, paged, whole};
 use crate::fields::{Fields, cursor_of};
 use crate::types::keys::PACKED_FIELDS_MAX;
 use crate::value::{Data, Form, within_data};
@@ -207,11 +208,15 @@ impl Hash {
         expiring.chain(persistent.map(|(name, value)| (name, value, None)))
     }
 
-    /// The fields at these positions in the order of [`Hash::iter`].
+    /// The fields at these positions in the order of [`Hash::iter`]. A single position may give
+    /// another field, each equally often, so that drawing one field reads only one path.
     fn at(&self, places: Vec<usize>) -> impl Iterator<Item = (&Bytes, &Bytes)> {
         let live = self.expiring.as_ref().map(|it| it.live_places(self.now_ms));
         let live = live.unwrap_or_default();
+        let is_sorted = self.persistent.is_ordered_tree() && places.len() > 1;
+        let sorted = is_sorted.then(|| Vec::from_iter(self.persistent.iter()));
         let at = move |place: usize| match place.checked_sub(live.len()) {
+            Some(place) if is_sorted => sorted.as_ref()?.get(place).copied(),
             Some(place) => self.persistent.at(place),
             None => {
                 let field = self.expiring.as_ref()?.at(live.start + place)?;
@@ -223,14 +228,14 @@ impl Hash {
 
     /// Some fields from a cursor on, and the next cursor. A field's cursor depends only on its
     /// name, so a scan also finds a field that gains or loses its expiry meanwhile.
-    fn scan(&self, cursor: u64, count: usize) -> (Vec<(&Bytes, Bytes)>, u64) {
+    fn scan(&self, cursor: u64, count: usize, sizes: Sizes) -> (Vec<(&Bytes, Bytes)>, u64) {
         let (persistent, next) = self.persistent.scan(cursor, count);
         let persistent = persistent.into_iter();
         let persistent = persistent.map(|(name, value)| (name, value.clone()));
         let Some(expiring) = &self.expiring else {
             return (persistent.collect(), next);
         };
-        let (names, other_next) = expiring.scan(cursor, count);
+        let (names, other_next) = expiring.scan(cursor, count, sizes);
         // Both have returned all of their fields before the lower of the two cursors.
         let end = [next, other_next].into_iter().filter(|it| *it > 0).min();
         let covered = cursor..end.unwrap_or(u64::MAX);
@@ -240,6 +245,11 @@ impl Hash {
         let live = live.filter_map(|(name, at_ms)| Some((name, expiring.value_of(name, at_ms)?)));
         let found = live.chain(persistent.filter(|(name, _)| is_covered(name)));
         (found.collect(), end.unwrap_or(0))
+    }
+
+    /// Whether all its fields are in a tree that keeps the order of insertion.
+    pub(crate) fn is_ordered_tree(&self) -> bool {
+        self.persistent.is_ordered_tree() && self.expiring.is_none()
     }
 
     pub(crate) fn into_fields(self) -> Vec<(Bytes, Bytes)> {

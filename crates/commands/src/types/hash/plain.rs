@@ -158,9 +158,11 @@ fn hrandfield(call: &mut Call<'_>) -> Outcome {
 
 fn hscan(call: &mut Call<'_>) -> Outcome {
     let scan = Scan::parse(call)?;
+    let sizes = call.db.sizes();
     let hash = call.see::<Hash>(1)?;
-    let (fields, next) =
-        hash.map_or_else(Default::default, |hash| hash.scan(scan.cursor, scan.count));
+    let (fields, next) = hash.map_or_else(Default::default, |hash| {
+        hash.scan(scan.cursor, scan.count, sizes)
+    });
     let fields = fields.into_iter().filter(|(field, _)| scan.takes(field));
     let both =
         fields.flat_map(|(field, value)| [Some(field.clone()), scan.has_values.then_some(value)]);
