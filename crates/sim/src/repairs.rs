@@ -2,7 +2,7 @@
 //!
 //! **A damaged store is repaired after the faults**, within a bound of time, and no other invariant
 //! is relaxed for it. The damage may cost the node all its data, so such a run loses no second
-//! disk, removes no node for being away, and has no request with R or W of one.
+//! disk, removes no node for being away, and promises nothing for a write with a W of one.
 //!
 //! **When the refill of a partition ends**, each write that was acknowledged before the loss is on
 //! a write quorum again. No other replica still accepts writes of the epochs that the damaged one
@@ -18,7 +18,7 @@ use mds_node::RepairStep;
 use mds_storage::store::PartitionState;
 use mds_types::database::database_of;
 use mds_types::slot::partition_of;
-use mds_types::{Epoch, FeatureLevel, PartitionId, RingStage, RingUse, TopologyVersion};
+use mds_types::{Epoch, FeatureLevel, PartitionId, Quorum, RingStage, RingUse, TopologyVersion};
 
 use crate::env::Env;
 use crate::faults::{Action, MILLISECOND_NS, SECOND_NS, Schedule};
@@ -72,7 +72,9 @@ impl Repairs {
     pub(crate) fn note_told(&mut self, told: Told, ring: TopologyVersion) {
         // The write of a database may still be in a pending batch.
         let is_plain = told.is_write && database_of(&told.key).is_none();
-        if self.are_drawn && !self.is_salvaged && is_plain {
+        // The damaged store may have held the only copy of a write with a W of 1.
+        let has_copies = told.w != Some(Quorum::Count(1));
+        if self.are_drawn && !self.is_salvaged && is_plain && has_copies {
             self.told.insert(told.key.clone(), (told, ring));
         }
     }

@@ -470,6 +470,7 @@ fn deploy(world: &mut World, deployment: &Deployment) {
     world.config.replicas = deployment.quorums.replicas;
     world.config.read_quorum = deployment.quorums.read;
     world.config.write_quorum = deployment.quorums.write;
+    world.clients.expect(&world.config);
     for machine in world.machines.iter_mut() {
         machine.raise_epoch_every(deployment.epoch_interval_ms);
     }
@@ -712,6 +713,9 @@ fn report(seed: u64, mut world: World) -> Report {
         .filter_map(|machine| machine.process.as_ref())
     {
         process.tally(&mut world.env);
+        if !world.env.violations.is_empty() {
+            process.describe_state(&mut world.env);
+        }
     }
     world.count_upgrade();
     let told = told(seed, &mut world);

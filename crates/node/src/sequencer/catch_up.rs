@@ -164,7 +164,7 @@ impl CatchUp {
             *self = CatchUp::default();
             return Vec::new();
         };
-        if acceptor.lacks_batches_before(first) && cx.is_in_order(acceptor) && !self.skips {
+        if cx.would_skip_batches(acceptor, first) && !self.skips {
             self.ask(cx, acceptor);
             if !self.skips {
                 return Vec::new();

@@ -4,9 +4,9 @@
 //! The sequencer also tells all replicas which batches they can drop from their
 //! [backlogs](super::backlog).
 //!
-//! **Invariant**: a batch that has no majority without a lagging replica waits for as long as that
-//! replica answers. After half of the request timeout, as few replicas as it needs are told so.
-//! They skip the missed batches only if no backlog supplies them.
+//! **Invariant**: a batch that has no majority without a lagging replica waits for it, up to
+//! `WAIT_NS_MAX`. After half of the request timeout, as few replicas as it needs are told so. They
+//! skip the missed batches only if no backlog supplies them.
 
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_types::limits::REPLICAS_MAX;
@@ -17,6 +17,9 @@ use super::term::Term;
 
 /// A lagging replica is sent an undecided batch again after this long.
 const ASK_AGAIN_NS: u64 = 25_000_000;
+
+/// A batch waits this long for lagging replicas. Its commands then fail, and the replicas go on.
+const WAIT_NS_MAX: u64 = 30_000_000_000;
 
 /// The replicas that have deferred the batch of a round.
 #[derive(Debug, Default)]
@@ -91,7 +94,8 @@ impl Term {
         if now_ns >= round.started_ns + cx.config.timeout_ns(None) / 2 {
             round.choose_needed(idle, proposal.wanted);
         }
-        if !round.is_met() && round.needs.are_met_by(round.acked.union(idle)) {
+        let awaits_them = !round.is_met() && round.needs.are_met_by(round.acked.union(idle));
+        if awaits_them && now_ns < round.started_ns + WAIT_NS_MAX {
             round.restart_timeout(cx);
         }
         let mut request = round.request.clone();

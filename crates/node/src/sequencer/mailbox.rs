@@ -152,10 +152,10 @@ impl Scope<'_> {
         Some(self.ledger?.partition(self.partition()))
     }
 
-    /// Whether this replica holds the database, and lacks no batch before the acceptor's last one.
-    pub(super) fn is_in_order(&self, acceptor: &Acceptor) -> bool {
+    /// Whether this replica holds the database, and accepting this batch would give it a gap.
+    pub(super) fn would_skip_batches(&self, acceptor: &Acceptor, batch: &Batch) -> bool {
         self.ledger_entry().is_some_and(|entry| {
-            entry.state == PartitionState::Held && acceptor.is_in_order(entry.settled)
+            entry.state == PartitionState::Held && acceptor.would_skip_batches(batch, entry.settled)
         })
     }
 

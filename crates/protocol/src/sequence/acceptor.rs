@@ -170,10 +170,14 @@ impl Acceptor {
         }
     }
 
-    /// Whether committed batches lie between those that it has and this one.
-    pub fn lacks_batches_before(&self, batch: &Batch) -> bool {
+    /// Whether a replica with this watermark is in order, and would not be after accepting this
+    /// batch. Missed batches of settled epochs leave no gap, since it has all their records.
+    pub fn would_skip_batches(&self, batch: &Batch, settled: Epoch) -> bool {
+        let header = batch.header();
         let committed = self.committed_before(batch).map(|pending| pending.id());
-        batch.header().previous.number > committed.unwrap_or(self.applied).number
+        header.previous.number > committed.unwrap_or(self.applied).number
+            && self.is_in_order(settled)
+            && self.gap_after(batch) > settled.max(header.legacy_epoch)
     }
 
     /// Takes a batch that another replica has merged. It is committed, so no promise keeps it out.

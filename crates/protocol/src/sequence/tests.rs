@@ -282,6 +282,25 @@ fn every_rule_is_needed() {
 }
 
 #[test]
+fn missed_batches_of_a_settled_epoch_are_not_skipped() {
+    let ballot = version(5, 1);
+    let mut missed = Header::default().next(ballot, Commits::default(), "".into());
+    missed.epoch = Epoch(4);
+    let header = missed.next(ballot, Commits::default(), "".into());
+    let batch = Arc::new(Batch::new(header, Vec::new()));
+    let unused = Acceptor::default();
+    assert!(unused.would_skip_batches(&batch, Epoch(3)));
+    assert!(!unused.would_skip_batches(&batch, Epoch(4)));
+
+    // The sequencer may send a batch again.
+    let accepted = unused.accept(ballot, TopologyVersion(3), &batch);
+    let accepted = accepted.unwrap().unwrap();
+    for settled in [Epoch(3), Epoch(4)] {
+        assert!(!accepted.would_skip_batches(&batch, settled));
+    }
+}
+
+#[test]
 fn a_truncated_batch_or_acceptor_is_refused() {
     let commits = Commits::default().with([NodeId(1)], BatchId::default());
     let mut header = Header::default().next(version(5, 1), commits.clone(), "sessions".into());

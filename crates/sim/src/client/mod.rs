@@ -172,6 +172,12 @@ impl Clients {
         }
     }
 
+    /// The cluster will be formed with this configuration.
+    pub(crate) fn expect(&mut self, config: &ClusterConfig) {
+        self.replicas = config.replicas;
+        self.quorums = (config.read_quorum, config.write_quorum);
+    }
+
     /// How the keys are shared.
     pub(crate) fn workload(&self) -> Workload {
         self.workload

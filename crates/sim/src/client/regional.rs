@@ -166,7 +166,6 @@ impl Clients {
             page.read_quorum = number(page.read_quorum == 1);
         }
         self.placing = None;
-        self.replicas = config.replicas;
-        self.quorums = (config.read_quorum, config.write_quorum);
+        self.expect(config);
     }
 }

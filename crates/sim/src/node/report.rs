@@ -8,6 +8,7 @@ use mds_node::api::MachineTime;
 use mds_storage::store::{DatabaseState, PartitionState, StoreReader};
 
 use super::Process;
+use crate::env::Env;
 
 pub(super) fn report(
     core: &Node,
@@ -83,6 +84,17 @@ impl Process {
     pub(crate) fn report(&self, now_ns: u64) -> Report {
         let reader = self.store.as_ref().map(|store| &store.reader);
         report(&self.data.core, self.view(), reader, self.clock.at(now_ns))
+    }
+
+    /// Ends the timeline of a failed run with this node's state.
+    pub(crate) fn describe_state(&self, env: &mut Env) {
+        let number = self.node + 1;
+        let view = self.view();
+        let report = self.report(env.now_ns);
+        env.line(|| format!("node {number} ends with {view:?}"));
+        env.line(|| format!("node {number} ends with {report:?}"));
+        env.line(|| format!("node {number} ends with {:?}", self.ledger()));
+        env.line(|| format!("node {number} ends with {:?}", self.data.core.stats()));
     }
 
     /// How often this start of the node has hedged a read.

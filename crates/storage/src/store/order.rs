@@ -126,13 +126,10 @@ impl Store {
 
     /// Whether accepting this batch would give a replica without a gap one.
     pub fn would_skip_batches(&self, slot: u16, batch: &Batch) -> bool {
-        let acceptor = self.acceptor(slot);
-        acceptor.lacks_batches_before(batch) && {
-            let ledger = self.shared.ledger.get();
-            let count = self.shared.options.partition_count;
-            let entry = ledger.partition(partition_of_slot(slot, count));
-            entry.state == PartitionState::Held && acceptor.is_in_order(entry.settled)
-        }
+        let ledger = self.shared.ledger.get();
+        let entry = ledger.partition(partition_of_slot(slot, self.shared.options.partition_count));
+        entry.state == PartitionState::Held
+            && self.acceptor(slot).would_skip_batches(batch, entry.settled)
     }
 
     /// Merges the pending batch if this committed one follows it. It precedes
