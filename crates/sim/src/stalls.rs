@@ -23,8 +23,10 @@ pub(crate) enum Work {
     Run,
     /// Run a long script of the Cluster port.
     Script,
-    /// Sync the WAL, or flush a memtable.
+    /// Sync the WAL.
     StoreSync,
+    /// Flush a memtable. No request waits for that, so health need not notice it.
+    Flush,
     /// Sync Raft's log.
     RaftSync,
     /// A turn of gossip and Raft.
@@ -37,12 +39,13 @@ impl Stalled {
             work,
             Work::KeyRead | Work::PageRead | Work::RangeRead | Work::Run
         );
+        let is_write = matches!(work, Work::StoreSync | Work::Flush);
         match self {
             Stalled::Reads => is_read,
             Stalled::Runs => matches!(work, Work::Run | Work::Script),
-            Stalled::Syncs => work == Work::StoreSync,
-            Stalled::Store => is_read || work == Work::StoreSync,
-            Stalled::Disk => is_read || matches!(work, Work::StoreSync | Work::RaftSync),
+            Stalled::Syncs => is_write,
+            Stalled::Store => is_read || is_write,
+            Stalled::Disk => is_read || is_write || work == Work::RaftSync,
             Stalled::Control => work == Work::ControlTurn,
         }
     }

@@ -205,7 +205,7 @@ impl Term {
         if !std::mem::replace(&mut self.is_established, true) {
             cx.stats.sequencer_takeovers += 1;
             tracing::debug!(database = cx.database, "this node is the sequencer now");
-            for (attempt, to) in std::mem::take(&mut self.seekers).into_values() {
+            for (attempt, to) in std::mem::take(&mut self.seekers) {
                 cx.tell_forwarder(to, attempt, ToForwarder::Leading(self.ballot));
             }
         }

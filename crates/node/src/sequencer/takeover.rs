@@ -4,7 +4,7 @@
 //! ([`Takeover`]). It serves once a batch is committed under its ballot.
 //! The [first batch](first_batch) of a database has further duties.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use mds_dynamo::coordinator::{backoff_ns_max, unavailable};
 use mds_dynamo::rings::Replicas;
@@ -138,7 +138,7 @@ impl Term {
             is_established: false,
             is_read_only: false,
             end: None,
-            seekers: BTreeMap::new(),
+            seekers: Vec::new(),
             avoided: search.avoided,
             head: Default::default(),
             commits: Default::default(),

@@ -83,8 +83,9 @@ pub(super) struct Term {
     /// See [`read_only`](super::read_only).
     pub is_read_only: bool,
     pub end: Option<End>,
-    /// The forwarders that wait for the takeover, with their attempts.
-    pub seekers: BTreeMap<NodeId, (u64, ReplyTo)>,
+    /// The forwarders that wait for the takeover, with their attempts. There is one for each
+    /// connection, because a question from a node's earlier process can arrive last.
+    pub seekers: Vec<(u64, ReplyTo)>,
     /// The replicas that the first of them cannot use.
     pub avoided: Vec<NodeId>,
     /// The last proposed batch, and the commits up to the last committed one.
@@ -197,8 +198,9 @@ impl Term {
     pub(super) fn on_find(&mut self, cx: &mut Scope<'_>, from: ReplyTo, attempt: u64) {
         if self.is_established {
             cx.tell_forwarder(from, attempt, ToForwarder::Leading(self.ballot));
-        } else if let Some(node) = cx.sender(from) {
-            self.seekers.insert(node, (attempt, from));
+        } else {
+            self.seekers.retain(|(_, to)| *to != from);
+            self.seekers.push((attempt, from));
         }
     }
 
@@ -485,7 +487,7 @@ impl Term {
                 cx.tell_forwarder(to, attempt, ToForwarder::Elsewhere(successor));
             }
         }
-        for (attempt, to) in self.seekers.into_values() {
+        for (attempt, to) in self.seekers {
             let status = match &self.end {
                 Some(End::Failed(error)) => ToForwarder::Refused(error.clone()),
                 _ => ToForwarder::Elsewhere(successor),

@@ -525,7 +525,7 @@ impl Process {
         if lane.io.store().wants_flush() && !lane.is_flush_due {
             lane.is_flush_due = true;
             let delay_ns = env.some_ns(MILLISECOND_NS, 40 * MILLISECOND_NS)
-                + env.stall_ns(self.node, stalls::Work::StoreSync);
+                + env.stall_ns(self.node, stalls::Work::Flush);
             env.node_after(delay_ns, name, NodeEvent::Flush);
         }
         self.wake_store(env);

@@ -213,7 +213,9 @@ impl Evident {
     pub(super) fn against_restart(&self, view: &ClusterView, node: NodeId) -> Option<String> {
         let stays = |other: &NodeId| *other != node && !self.has(Defect::Down(*other));
         let voters = &view.raft.voters;
+        // A node that is down counts in no majority here, also if it has just become a voter.
         if voters.contains(&node)
+            && !self.has(Defect::Down(node))
             && voters.iter().filter(|it| stays(it)).count() * 2 <= voters.len()
         {
             return Some("Raft would have no majority".to_owned());
@@ -227,7 +229,9 @@ impl Evident {
             if self.has(Defect::Lacks(node, *partition)) {
                 continue;
             }
-            let holders = view.members.keys().filter(|it| view.rings.holds_data(**it));
+            // A node that only votes in Raft may be cut off without holding up restarts.
+            let is_replica = |member: &&NodeId| sets.iter().any(|set| set.1.contains(member));
+            let holders = view.members.keys().filter(is_replica);
             let mut coordinators = holders.filter(|it| stays(it));
             let lacks_quorum = |coordinator: &&NodeId| {
                 let serving = replicas.iter().filter(|replica| {
