@@ -433,7 +433,7 @@ impl World {
             if has_left || (is_turned_away && self.env.welcome.contains(&id)) {
                 self.env
                     .line(|| format!("node {} has left and is switched off", node + 1));
-                self.env.watch.node_wiped(node);
+                self.env.watch.node_left(node, id);
                 self.machines[node].clear(&mut self.env);
             }
         }

@@ -131,6 +131,8 @@ pub(crate) struct Watch {
     /// Members that a change of the ring did not wait for.
     left_out: BTreeSet<NodeId>,
     is_any_disk_lost: bool,
+    /// Versions that no other replica had reached when theirs lost its disk or was left out.
+    lone_copies: BTreeSet<(Bytes, Version)>,
 }
 
 impl Watch {
@@ -350,7 +352,13 @@ impl Watch {
             false => {
                 self.floors.shown(view);
                 self.rings.shown(&view.rings);
-                self.left_out.extend(&view.rings.excluded);
+                for id in &view.rings.excluded {
+                    if self.left_out.insert(*id)
+                        && let Some((machine, _)) = self.ids.iter().find(|(_, on)| *on == id)
+                    {
+                        self.note_lone_copies(*machine);
+                    }
+                }
                 self.stages.shown(view)
             }
         };
@@ -408,9 +416,52 @@ impl Watch {
     /// A replica's disk is lost: it has promised nothing any more.
     pub(crate) fn node_wiped(&mut self, node: usize) {
         self.is_any_disk_lost = true;
+        self.note_lone_copies(node);
         self.versions.forget(node);
         self.collected.forget(node);
         self.promises.forget(node);
+    }
+
+    /// A node has left the cluster. Unless it was left out, the others have to have its records.
+    pub(crate) fn node_left(&mut self, node: usize, id: NodeId) {
+        if !self.left_out.contains(&id) {
+            self.versions.forget(node);
+        }
+        self.node_wiped(node);
+    }
+
+    /// Remembers the versions that are lost with a replica.
+    fn note_lone_copies(&mut self, node: usize) {
+        for (key, last) in self.versions.shown(node) {
+            let others = self.ids.keys().filter(|other| **other != node);
+            let shown = others.filter_map(|other| self.versions.of(*other, &key));
+            let kept = shown.chain(self.collected.greatest(&key)).max();
+            let records = self.records.from(&key, kept.unwrap_or_default());
+            let versions = records.map(|record| record.version);
+            let lone = versions.filter(|version| Some(*version) > kept && *version <= last);
+            (self.lone_copies).extend(lone.map(|version| (key.clone(), version)));
+        }
+    }
+
+    /// The history, in which an operation has a quorum of 0 if it was content with one copy and
+    /// that copy was lost. A write survives the loss of only W - 1 disks, so no read has to see it.
+    fn without_lone_copies(&self, mut history: History) -> History {
+        for operation in &mut history.operations {
+            let is_lost = |version| self.lone_copies.contains(&(operation.key.clone(), version));
+            match operation.ending {
+                Ending::Written { version } if operation.write_quorum == 1 && is_lost(version) => {
+                    operation.write_quorum = 0;
+                }
+                Ending::Read { version, .. }
+                    if operation.read_quorum.min(operation.write_quorum) == 1
+                        && version.is_some_and(is_lost) =>
+                {
+                    operation.read_quorum = 0;
+                }
+                _ => {}
+            }
+        }
+        history
     }
 
     /// A start may have lost its power just after it had collected something, or had given a
@@ -486,7 +537,7 @@ pub(crate) fn examine(
     let n = config.replicas;
     let (replicas, history) = (
         &watch.as_if_kept(replicas, config.partition_count)[..],
-        &watch.with_collected(history),
+        &watch.without_lone_copies(watch.with_collected(history)),
     );
     let mut broken = Vec::new();
     let gone = |key: &Bytes| lost(key) + watch.left_out();
@@ -503,4 +554,31 @@ pub(crate) fn examine(
     broken.extend(pages_are_true::check(history, watch, config, lost));
     broken.extend(counts_are_true::check(replicas, history, watch, config));
     broken
+}
+
+#[cfg(test)]
+mod tests {
+    use super::tests_support::{get, put, record, version};
+    use super::*;
+
+    #[test]
+    fn a_read_may_miss_only_a_write_whose_one_copy_was_lost_with_a_disk() {
+        let is_excused = |quorum, holders: &[usize], lose: fn(&mut Watch)| {
+            let mut watch = Watch::default();
+            watch.ids.extend([(0, NodeId(1)), (1, NodeId(2))]);
+            for holder in holders {
+                watch.visible(*holder, &record(1, 5));
+            }
+            lose(&mut watch);
+            let mut history = History::default();
+            put(&mut history, 1, quorum, Some(version(5)));
+            get(&mut history, 1, 3, None);
+            regular_reads::check(&watch.without_lone_copies(history), 3).is_empty()
+        };
+        assert!(is_excused(1, &[0], |watch| watch.node_wiped(0)));
+        assert!(!is_excused(2, &[0], |watch| watch.node_wiped(0)));
+        assert!(!is_excused(1, &[0, 1], |watch| watch.node_wiped(0)));
+        assert!(!is_excused(1, &[0], |watch| watch.node_wiped(1)));
+        assert!(!is_excused(1, &[0], |watch| watch.node_left(0, NodeId(1))));
+    }
 }
