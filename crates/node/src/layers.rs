@@ -81,8 +81,10 @@ impl Layers {
     /// Takes a message that may arrive on a link of either direction.
     fn on_message(&mut self, core: &mut Core, now: Now, link: LinkId, message: Message) {
         match message {
-            Message::PublishClock(it) => {
-                (self.keyspace.pubsub).on_clock(&core.view, &mut core.links, &it.positions)
+            Message::PublishClock(clock) => {
+                let pubsub = &mut self.keyspace.pubsub;
+                pubsub.on_takeovers(&mut core.links, clock.takeovers);
+                pubsub.on_clock(&core.view, &mut core.links, &clock.positions)
             }
             Message::SnapshotRequest(_) | Message::SnapshotReply(_) => {
                 self.on_snapshot_message(core, now, Some(link), message)

@@ -32,6 +32,12 @@ pub struct NumberedPublish {
     /// Without a message: how long ago the sender has last published, milliseconds.
     #[prost(uint64, tag = "4")]
     pub idle_ms: u64,
+    /// As in [`PublishClock`].
+    #[prost(uint64, tag = "5")]
+    pub takeovers: u64,
+    /// For a message of a proposer or sequencer: that count before it proposed the result.
+    #[prost(uint64, optional, tag = "6")]
+    pub proposed_at: Option<u64>,
 }
 
 /// A vector clock: the latest message of each node that the sender knows of.
@@ -40,4 +46,7 @@ pub struct PublishClock {
     /// Those that have changed since the last clock on this connection.
     #[prost(message, repeated, tag = "1")]
     pub positions: Vec<PublishPosition>,
+    /// A logical clock. It grows when a node takes over a command that another may publish for.
+    #[prost(uint64, tag = "2")]
+    pub takeovers: u64,
 }

@@ -764,9 +764,11 @@ fn one_of_each_of_keyspace() -> Vec<Message> {
             after: vec![position],
             message: Some(Publish::default()),
             idle_ms: 4,
+            ..NumberedPublish::default()
         }),
         Message::PublishClock(PublishClock {
             positions: vec![position],
+            takeovers: 0,
         }),
     ]
 }

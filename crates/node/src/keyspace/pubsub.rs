@@ -10,6 +10,11 @@
 //! order, and detects missing messages. So that a fast publisher causes no such loss, it waits
 //! while the window of a link is full.
 //!
+//! A node that takes over a command answers it without its messages, and all nodes see a gap. The
+//! old proposer or sequencer may be alive, and publish them after the client's next ones. So the
+//! publish clock also counts takeovers, and such a message names the count from before its result
+//! was proposed. An inbox that knows a higher count treats the message as lost.
+//!
 //! **Invariants**
 //!
 //! 1. A message is delivered at most once, and after those whose commands were answered before its
@@ -78,9 +83,20 @@ impl PubSub {
     /// Publishes a message on all nodes, this one included.
     pub(crate) fn publish(
         &mut self,
+        node: (u64, &ClusterView),
+        links: &mut Links,
+        message: Publish,
+    ) {
+        self.publish_proposed(node, links, message, None);
+    }
+
+    /// As [`PubSub::publish`], with [`NumberedPublish::proposed_at`].
+    pub(crate) fn publish_proposed(
+        &mut self,
         (now_ns, view): (u64, &ClusterView),
         links: &mut Links,
         message: Publish,
+        proposed_at: Option<u64>,
     ) {
         let peers: Vec<NodeId> = links.connected().collect();
         if view.level < FeatureLevel::NUMBERED_MESSAGES {
@@ -92,7 +108,7 @@ impl PubSub {
                 self.number += 1;
                 self.published_ns = now_ns;
                 let own = (view.me, self.position(view));
-                self.inbox.receive(own, Vec::new(), message.clone());
+                self.inbox.receive(own, Vec::new(), message.clone(), None);
                 // A new node knows no level at all, and its messages must not precede that gap.
                 if !view.members.contains_key(&view.me) {
                     return;
@@ -113,13 +129,15 @@ impl PubSub {
             after: after.iter().map(|(node, it)| it.to_wire(*node)).collect(),
             message: Some(message.clone()),
             idle_ms: 0,
+            takeovers: links.publish_clock.takeovers(),
+            proposed_at,
         });
         for peer in peers {
             if self.to_resume.contains(&peer) || !links.publish(peer, &numbered) {
                 self.to_resume.insert(peer);
             }
         }
-        self.inbox.receive((view.me, position), after, message);
+        (self.inbox).receive((view.me, position), after, message, proposed_at);
     }
 
     /// Publishes a message of this node's front-end. True if no other message has to precede it
@@ -138,6 +156,8 @@ impl PubSub {
     /// Messages may have been lost with the node that was to publish them. All nodes see a gap.
     pub(crate) fn note_loss(&mut self, (now_ns, view): (u64, &ClusterView), links: &mut Links) {
         if view.level >= FeatureLevel::NUMBERED_MESSAGES {
+            let takeovers = links.publish_clock.takeovers().saturating_add(1);
+            self.on_takeovers(links, takeovers);
             let position = self.next_position(now_ns, view, links);
             self.inbox.resume(view.me, position, true);
             self.to_resume.extend(links.connected());
@@ -163,6 +183,7 @@ impl PubSub {
         let position = Message::NumberedPublish(NumberedPublish {
             position: self.position(view).to_wire(view.me),
             idle_ms: now_ns.saturating_sub(self.published_ns) / 1_000_000,
+            takeovers: links.publish_clock.takeovers(),
             ..NumberedPublish::default()
         });
         (self.to_resume).retain(|peer| !links.tell_connected(*peer, &position));
@@ -182,18 +203,25 @@ impl PubSub {
         numbered: NumberedPublish,
     ) {
         let (node, position) = Position::from_wire(&numbered.position);
+        self.on_takeovers(links, numbered.takeovers);
         self.on_clock(view, links, &numbered.after);
         if position.number > 0 {
             links.publish_clock.advance(node, position);
         }
         if let Some(message) = numbered.message {
             let after = numbered.after.iter().map(Position::from_wire).collect();
-            self.inbox.receive((node, position), after, message);
+            (self.inbox).receive((node, position), after, message, numbered.proposed_at);
         } else {
             let uptime_ms = now_ns.saturating_sub(self.started_ns.unwrap_or(now_ns)) / 1_000_000;
             let is_recent = numbered.idle_ms <= uptime_ms;
             self.inbox.resume(node, position, is_recent);
         }
+    }
+
+    /// The count of takeovers has reached this number somewhere.
+    pub(crate) fn on_takeovers(&mut self, links: &mut Links, takeovers: u64) {
+        links.publish_clock.advance_takeovers(takeovers);
+        self.inbox.takeovers = links.publish_clock.takeovers();
     }
 
     /// Another node knows of these messages.

@@ -135,7 +135,7 @@ impl Proposer {
         if is_for_clients && bytes > LARGE_BYTES && !cx.config.memory.admits(bytes) {
             return self.give_up(cx, round, RequestError::OutOfMemory);
         }
-        planted!(PublishedBeforeStored => cx.publish(replies.messages.clone()));
+        planted!(PublishedBeforeStored => cx.publish(replies.messages.clone(), round.takeovers));
         let proposal = Proposal {
             records,
             bases,

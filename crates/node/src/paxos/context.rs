@@ -16,6 +16,7 @@ use mds_dynamo::replica::outbox::Outbox;
 use mds_dynamo::replica::space::Disks;
 use mds_dynamo::rings::{Replicas, RingMap};
 use mds_protocol::quorum::{Needs, ReplicaSet};
+use mds_storage::store::Ledger;
 use mds_types::slot::partition_of;
 use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, PartitionId, Record, Version};
 
@@ -53,6 +54,8 @@ pub(crate) struct Context<'a> {
     pub now: Now,
     pub view: &'a ClusterView,
     pub rings: &'a RingMap,
+    /// `None` until the store is open.
+    pub ledger: Option<&'a Ledger>,
     pub config: &'a CoreConfig,
     pub layers: &'a crate::LayerConfig,
     pub disks: &'a Disks,
@@ -81,12 +84,13 @@ pub(crate) struct Context<'a> {
 
 impl Context<'_> {
     /// Publishes the messages and keyspace events of committed commands. This has to precede their
-    /// replies, so that what their clients publish next follows them.
-    pub(crate) fn publish(&mut self, messages: Vec<Published>) {
+    /// replies, so that what their clients publish next follows them. `takeovers` is the count in
+    /// the publish clock from before their result was proposed.
+    pub(crate) fn publish(&mut self, messages: Vec<Published>, takeovers: u64) {
         for message in messages {
             let node = (self.now.mono_ns, self.view);
-            self.pubsub
-                .publish(node, self.links, crate::codec::publish_of(message));
+            let message = crate::codec::publish_of(message);
+            (self.pubsub).publish_proposed(node, self.links, message, Some(takeovers));
         }
     }
 

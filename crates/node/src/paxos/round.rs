@@ -82,6 +82,8 @@ pub(super) struct Round {
     pub(super) has_tried_adjacent: bool,
     /// The one other node that all commands of the previous round came from.
     pub(super) previous_origin: Option<NodeId>,
+    /// The count of takeovers in the publish clock when the round started.
+    pub(super) takeovers: u64,
 }
 
 impl Round {
@@ -199,6 +201,7 @@ impl Proposer {
             adjacent_ballot: None,
             has_tried_adjacent: false,
             previous_origin: None,
+            takeovers: cx.links.publish_clock.takeovers(),
         });
         cx.stats.votes += 1;
         if self.should_give_back(cx, &round) {
@@ -331,7 +334,7 @@ impl Proposer {
         let mut answered = std::mem::take(&mut round.commands);
         let others = answered.split_off(replies.each.len().min(answered.len()));
         cx.release(bytes_of(&answered));
-        cx.publish(replies.messages);
+        cx.publish(replies.messages, round.takeovers);
         for (index, (queued, reply)) in answered.iter().zip(replies.each).enumerate() {
             let hlc = Hlc(version
                 .hlc

@@ -33,6 +33,8 @@ pub(super) struct Proposal {
     pub results: Vec<Ran>,
     pub since_ns: u64,
     messages: Vec<Published>,
+    /// The count of takeovers in the publish clock when it was proposed.
+    takeovers: u64,
     /// The most replicas that one of the commands wants to have its change.
     pub wanted: Needs,
 }
@@ -109,6 +111,7 @@ impl Term {
             wanted: strictest.map(needs_of).unwrap_or_default(),
             batch: None,
             messages: effects.messages,
+            takeovers: cx.links.publish_clock.takeovers(),
             results: effects.results,
             since_ns: cx.now.mono_ns,
         };
@@ -146,6 +149,7 @@ impl Term {
             results: Vec::new(),
             since_ns: cx.now.mono_ns,
             messages: Vec::new(),
+            takeovers: cx.links.publish_clock.takeovers(),
             wanted: Needs::default(),
         };
         self.send_batch(cx, proposal, deleted);
@@ -174,6 +178,7 @@ impl Term {
             batch,
             mut results,
             messages,
+            takeovers,
             wanted,
             ..
         } = proposal;
@@ -191,7 +196,7 @@ impl Term {
             self.commit(cx, round, batch, &results);
         }
         self.published_bytes = messages.iter().map(Published::bytes).sum();
-        cx.publish(messages);
+        cx.publish(messages, takeovers);
         if cx.view.bounds.contains_key(&cx.database) {
             let commands = results.iter().filter_map(|ran| ran.command.clone());
             cx.mailbox.outputs.extend(commands.map(Output::Used));

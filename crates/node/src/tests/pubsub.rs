@@ -141,3 +141,58 @@ fn the_message_of_an_acknowledged_script_is_not_lost_silently_with_its_sequencer
     }
     assert!(gaps > 0);
 }
+
+#[test]
+fn a_paused_proposer_or_sequencer_does_not_publish_after_later_messages() {
+    for key in [key("n"), "n".into()] {
+        let mut takeovers = 0;
+        for (paused, steps) in (1..=3).flat_map(|node| (0..STEPS_MAX).map(move |at| (node, at))) {
+            let (mut trio, _) = sequenced();
+            let client = paused % 3 + 1;
+            let tag = trio.submit(client, script(&key, "1"), Default::default());
+            for _ in 0..steps {
+                trio.step();
+            }
+            trio.frozen.insert(id(paused));
+            let is_answered = wait(&mut trio, tag).is_ok();
+            publish(&mut trio, client, "2");
+            trio.frozen.clear();
+            trio.pass_ms(100);
+            for node in (1..=3).filter(|_| is_answered) {
+                let heard = trio.heard(node);
+                takeovers += heard.iter().filter(|text| *text == "(gap)").count();
+                let mut later = heard.iter().skip_while(|text| *text != "c 2");
+                let context = format!("{key:?}, node {paused} after {steps} steps: {heard:?}");
+                assert!(later.all(|text| text != "c 1"), "{context}");
+            }
+        }
+        assert!(takeovers > 0);
+    }
+}
+
+#[test]
+fn a_script_that_only_publishes_is_not_repeated_by_the_next_sequencer() {
+    for steps in 0..STEPS_MAX {
+        let (mut trio, [first, second, third]) = sequenced();
+        let text = "redis.call('publish', 'c', '1')";
+        let script = Script::new(text.into(), vec![client_key(&key("n"))], Vec::new());
+        let op = Op::Update {
+            keys: vec![key("n")],
+            program: script.unwrap().into(),
+        };
+        trio.unanswered.insert((id(third), id(first)));
+        let tag = trio.submit(third, op, Default::default());
+        for _ in 0..steps {
+            trio.step();
+        }
+        trio.kill(first);
+        wait(&mut trio, tag).unwrap();
+        trio.pass_ms(4_000);
+        let heard = trio.heard(second);
+        let copies = heard.iter().filter(|text| *text == "c 1").count();
+        assert!(
+            copies <= 1 && !heard.is_empty(),
+            "after {steps} steps: {heard:?}"
+        );
+    }
+}

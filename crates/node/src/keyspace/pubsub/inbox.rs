@@ -6,6 +6,7 @@
 //! 2. If a message that is known to exist is skipped, a gap is reported before any later message.
 //! 3. No message is held for long: a node that owes messages and sends none for [`STALL_NS_MAX`]
 //!    counts as a gap, and so do too many held bytes.
+//! 4. A message whose result was proposed before a known takeover is skipped.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,6 +25,7 @@ struct Held {
     position: Position,
     after: Vec<(NodeId, Position)>,
     message: Publish,
+    proposed_at: Option<u64>,
 }
 
 impl Held {
@@ -41,6 +43,10 @@ struct Source {
     known: Position,
     /// The node itself has said where its messages continue.
     has_resumed: bool,
+    /// What was `received` when the node resumed with a new start.
+    ended: Option<Position>,
+    /// What the messages that came too late had to follow. The next one does not name it again.
+    inherited: BTreeMap<NodeId, Position>,
     stalled_ns: u64,
     held: VecDeque<Held>,
 }
@@ -54,6 +60,24 @@ impl Source {
         (self.received, self.stalled_ns) = (position, 0);
         self.known = self.known.max(position);
     }
+
+    /// Notes that a position exists. True if that shows messages of an ended start to be lost.
+    fn learn(&mut self, position: Position) -> bool {
+        let known = self.known;
+        self.known = known.max(position);
+        // Until the node has resumed, an earlier start is taken to be older than this process.
+        if position.boot == known.boot || position < known && !self.has_resumed {
+            return false;
+        }
+        let last = position.min(known);
+        let accounted = match &mut self.ended {
+            Some(ended) if last.boot < self.received.boot => ended,
+            _ => &mut self.received,
+        };
+        let is_lost = last > *accounted;
+        *accounted = last.max(*accounted);
+        is_lost
+    }
 }
 
 #[derive(Default)]
@@ -61,6 +85,8 @@ pub(super) struct Inbox {
     sources: BTreeMap<NodeId, Source>,
     held_bytes: usize,
     held_bytes_max: usize,
+    /// The count of takeovers in the publish clock.
+    pub(super) takeovers: u64,
     /// What the front-end gets at the end of the turn: first the gap, then the messages.
     pub(super) has_gap: bool,
     pub(super) released: Vec<Publish>,
@@ -87,7 +113,7 @@ impl Inbox {
             received: position,
             ..Source::default()
         });
-        source.known = source.known.max(position);
+        self.has_gap |= source.learn(position);
     }
 
     /// The messages of a node continue after this position. `is_recent`: the last of them was
@@ -98,8 +124,9 @@ impl Inbox {
             self.has_gap |= position > source.received;
             source.receive(position.max(source.received));
         } else {
-            let owes_earlier = source.known > source.received && source.known.boot < position.boot;
+            let owes_earlier = source.known.boot < position.boot && source.learn(position);
             self.has_gap |= owes_earlier || position.number > 0 && is_recent;
+            source.ended = source.has_resumed.then_some(source.received);
             source.has_resumed = true;
             source.receive(position);
         }
@@ -110,20 +137,27 @@ impl Inbox {
     pub(super) fn receive(
         &mut self,
         (node, position): (NodeId, Position),
-        after: Vec<(NodeId, Position)>,
+        mut after: Vec<(NodeId, Position)>,
         message: Publish,
+        proposed_at: Option<u64>,
     ) {
         let source = self.sources.entry(node).or_default();
         if position <= source.received {
             // It was given up, and later messages of other nodes may have been released.
+            for (other, named) in after {
+                let inherited = source.inherited.entry(other).or_default();
+                *inherited = named.max(*inherited);
+            }
             return;
         }
+        after.extend(std::mem::take(&mut source.inherited));
         self.has_gap |= position.number != source.received.number.wrapping_add(1);
         source.receive(position);
         let held = Held {
             position,
             after,
             message,
+            proposed_at,
         };
         self.held_bytes += held.bytes();
         source.held.push_back(held);
@@ -170,7 +204,11 @@ impl Inbox {
                 .and_then(|it| it.held.pop_front())
         {
             self.held_bytes -= held.bytes();
-            self.released.push(held.message);
+            if held.proposed_at.is_some_and(|count| count < self.takeovers) {
+                self.has_gap = true;
+            } else {
+                self.released.push(held.message);
+            }
         }
     }
 
@@ -208,7 +246,11 @@ mod tests {
     /// A message of B that follows the first one of A.
     fn receive_dependent(inbox: &mut Inbox, number: u64) {
         inbox.expect(A, at(1));
-        inbox.receive((B, at(number)), vec![(A, at(1))], Publish::default());
+        receive(inbox, (B, at(number)), vec![(A, at(1))]);
+    }
+
+    fn receive(inbox: &mut Inbox, from: (NodeId, Position), after: Vec<(NodeId, Position)>) {
+        inbox.receive(from, after, Publish::default(), None);
     }
 
     fn take(inbox: &mut Inbox) -> (bool, usize) {
@@ -224,7 +266,7 @@ mod tests {
         assert_eq!(take(&mut inbox), (false, 0));
         inbox.tick(1);
         assert_eq!(take(&mut inbox), (true, 1));
-        inbox.receive((A, at(1)), Vec::new(), Publish::default());
+        receive(&mut inbox, (A, at(1)), Vec::new());
         assert_eq!(take(&mut inbox), (false, 0), "it is too late");
     }
 
@@ -259,12 +301,40 @@ mod tests {
             let mut inbox = inbox();
             inbox.expect(A, at(owed));
             inbox.resume(A, Position { boot: 2, number: 0 }, true);
-            inbox.receive(
-                (A, Position { boot: 2, number: 1 }),
-                vec![],
-                Publish::default(),
-            );
+            receive(&mut inbox, (A, Position { boot: 2, number: 1 }), vec![]);
             assert_eq!(take(&mut inbox), (owed > 0, 1));
         }
+    }
+
+    #[test]
+    fn what_an_ended_start_owes_is_one_gap_in_whichever_order_the_news_arrives() {
+        let restarted = |number| Position { boot: 2, number };
+        for order in ["onr", "orn", "nor", "nro", "ron", "rno"] {
+            for owed in [0, 1] {
+                let mut inbox = inbox();
+                let mut gaps = 0;
+                for step in order.chars().chain(['o']) {
+                    match step {
+                        'o' => inbox.expect(A, at(owed)),
+                        'n' => inbox.expect(A, restarted(1)),
+                        _ => inbox.resume(A, restarted(0), true),
+                    }
+                    gaps += u64::from(take(&mut inbox).0);
+                }
+                assert_eq!(gaps, owed, "{order}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_message_follows_what_a_skipped_one_has_named() {
+        let mut inbox = inbox();
+        inbox.expect(B, at(1));
+        inbox.tick(STALL_NS_MAX);
+        receive_dependent(&mut inbox, 1);
+        receive(&mut inbox, (B, at(2)), Vec::new());
+        assert_eq!(take(&mut inbox), (true, 0));
+        receive(&mut inbox, (A, at(1)), Vec::new());
+        assert_eq!(take(&mut inbox), (false, 2));
     }
 }

@@ -173,13 +173,17 @@ impl Run {
             };
             let messages = execution.messages().get(published..).unwrap_or_default();
             bytes += reply_bytes(&reply) + weight_of(messages);
+            // A batch has to record it, or the next sequencer would publish the messages again.
+            let has_published = !messages.is_empty()
+                && program.is_some_and(Program::has_scripts)
+                && self.may_write.is_ok();
             let keys = command.keys.iter().filter(|_| command.is_read_command);
             let found = keys.map(|key| execution.expiry_of(key)).collect();
             let done = Done {
                 found,
                 ..self.done(reply)
             };
-            replies.push((done, execution.changes() != changes));
+            replies.push((done, has_published || execution.changes() != changes));
             if execution.has_run_long() {
                 // The time of this run is too old for the commands that follow.
                 obstacle = Some(Obstacle::Stop(Stop::Finished));
@@ -277,6 +281,9 @@ impl Run {
         if self.may_write.is_err() && !effects.writes.is_empty() {
             // The commands have only found expired keys, which a later one deletes.
             (effects.writes, effects.messages) = Default::default();
+        }
+        if effects.writes.is_empty() && !effects.messages.is_empty() {
+            self.is_batch_due |= replies.iter().any(|(_, has_changed)| *has_changed);
         }
         let counted: Vec<_> = effects
             .writes
