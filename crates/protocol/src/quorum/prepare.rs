@@ -331,8 +331,11 @@ impl PrepareQuorum {
             return resolution;
         }
         let never = self.promised.iter().filter(|(replica, one)| {
-            // The result may have been there, and been removed by garbage collection.
-            let is_certain = one.settled < attempt.epoch;
+            // The result may have been there, and been removed by garbage collection. But then it
+            // had replaced all older records, and those of a settled epoch do not return.
+            let older = (one.record.as_ref()).filter(|held| held.version < attempt.version);
+            let is_certain = one.settled < attempt.epoch
+                || older.is_some_and(|held| held.epoch <= attempt.epoch);
             let newest = one.record.as_ref().map(|record| record.version);
             let was_refused = attempt.never.contains(*replica) && one.horizon < attempt.version;
             is_certain && (newest < Some(attempt.version) || was_refused)

@@ -85,6 +85,36 @@ fn a_try_is_dead_only_if_no_majority_can_have_had_it() {
 }
 
 #[test]
+fn a_try_of_a_settled_epoch_is_lost_if_the_record_before_it_is_still_there() {
+    let fate = |held: Option<Record>| {
+        let mut quorum = vote(&[]);
+        for replica in 0..2 {
+            let promised = Promised {
+                record: held.clone(),
+                base: None,
+                horizon: version(10),
+                settled: Epoch(1),
+                lineage: Vec::new(),
+            };
+            quorum.promise(replica, promised);
+        }
+        quorum.resolve(&InDoubt {
+            version: version(21),
+            epoch: Epoch(1),
+            never: ReplicaSet::all(3),
+        })
+    };
+    assert_eq!(fate(Some(record(12))), Resolution::Lost);
+    assert_eq!(fate(None), Resolution::Unknown);
+    let epoch = Epoch(2);
+    let later = Record {
+        epoch,
+        ..record(12)
+    };
+    assert_eq!(fate(Some(later)), Resolution::Unknown);
+}
+
+#[test]
 fn what_was_found_tells_what_it_goes_back_to_over_many_results() {
     let descent = |result: u64, base: Option<u64>| Descent::new(version(result), base.map(version));
     let fate = |of: u64, told: &[Descent]| {
