@@ -161,21 +161,23 @@ fn a_lagging_replica_that_is_needed_catches_up_from_the_next_sequencer() {
 #[test]
 fn a_batch_waits_beyond_its_timeout_for_a_replica_that_catches_up_slowly() {
     let (mut trio, [first, second, third]) = with_missed_transfers();
+    let missed = 3 * MISSED - 1;
+    transfer(&mut trio, first, MISSED + 1..=missed);
     trio.kill(first);
     reconnect(&mut trio, second, third);
     let started_ns = trio.now.mono_ns;
-    let tag = trio.submit(second, transfer_op(MISSED + 1), RequestOptions::default());
-    for _ in 0..100 {
+    let tag = trio.submit(second, transfer_op(missed + 1), RequestOptions::default());
+    for _ in 0..200 {
         trio.tick(SLOW_HOP_US);
         trio.step();
         assert!(claims_consistency(&mut trio, third));
-        if transfers_at(&mut trio, third).expect("a state that has existed") >= MISSED {
+        if transfers_at(&mut trio, third).expect("a state that has existed") >= missed {
             break;
         }
     }
     assert!(trio.now.mono_ns - started_ns > 3_000_000_000);
     assert!(wait(&mut trio, tag).is_ok());
-    assert_eq!(transfers_at(&mut trio, third), Some(MISSED + 1));
+    assert_eq!(transfers_at(&mut trio, third), Some(missed + 1));
 }
 
 #[test]

@@ -87,3 +87,11 @@ fn a_script_does_not_overtake_earlier_messages_after_a_loss() {
     let report = run(710_142, &Settings::of_swarm(Swarm::default()));
     assert_eq!(report.violations, []);
 }
+
+/// A question from a node's earlier process reached a candidate for sequencer after the current
+/// one. Only the old one was answered, and the node's clients got errors for 15 s.
+#[test]
+fn a_restarted_node_learns_of_a_takeover_that_its_earlier_process_asked_for() {
+    let report = run(1_000_274, &Settings::of_swarm(Swarm::default()));
+    assert_eq!(report.violations, []);
+}
