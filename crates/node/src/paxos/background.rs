@@ -9,7 +9,7 @@
 //!
 //! 1. Such a round writes a client's key only if all replicas have promised, or if it deletes the
 //!    key with an *adjacent* ballot: one that leaves no room for a write between the record and
-//!    itself.
+//!    itself. A replica whose refill waits for the round does not need its own promise.
 //! 2. An adjacent ballot proposes nothing but the tombstone, so it is safe to use it twice.
 //! 3. The ballots of garbage collection are *backdated*: they lie before the versions that clocks
 //!    issue now. Their promises therefore reject no write that is under way, which would then need
@@ -17,7 +17,8 @@
 
 use bytes::Bytes;
 use mds_protocol::quorum::ReplicaSet;
-use mds_types::{Body, Epoch, Hlc, StampKind, Version, planted};
+use mds_storage::store::PartitionState;
+use mds_types::{Body, Epoch, Hlc, RingUse, StampKind, Version, planted};
 
 use super::Context;
 use super::evaluate::{Change, is_evictable, is_page};
@@ -167,6 +168,21 @@ impl Preparing {
 }
 
 impl Round {
+    /// Whether this node refills the partition, and a promise keeps a copied record out.
+    ///
+    /// The promise has come with the write intent of another source, and only a newer record ends
+    /// it. The replica promises nothing until its refill ends, so the round must not wait for it.
+    /// Nor has it any weak write of its own: all that it holds was copied.
+    pub(super) fn unblocks_refill(&self, cx: &Context<'_>) -> bool {
+        let is_refilling = |key: &Bytes| {
+            let partition = cx.partition_of(key);
+            let entry = cx.ledger.map(|ledger| ledger.partition(partition));
+            entry.is_some_and(|entry| entry.state != PartitionState::Held)
+                && cx.rings.holds_in(RingUse::CURRENT, partition, cx.view.me)
+        };
+        self.cause == Cause::BlockedRepair && is_refilling(&self.keys[0])
+    }
+
     /// Applies invariants 1 and 2.
     pub(super) fn clearance(
         &self,
@@ -185,7 +201,10 @@ impl Round {
             return Clearance::Refuse;
         }
         let quorum = &preparing.quorums[0];
-        let unheard = (cx.rings.possible_holders(&self.acceptors)).without(quorum.promised());
+        let mut unheard = (cx.rings.possible_holders(&self.acceptors)).without(quorum.promised());
+        if self.unblocks_refill(cx) {
+            unheard = unheard.without(self.acceptors.index_of(cx.view.me).into_iter().collect());
+        }
         let mut keys = changes.iter().map(|change| &self.keys[change.key]);
         if unheard.is_empty() || !keys.any(|key| takes_weak_writes(cx, key)) {
             return Clearance::Propose;

@@ -81,7 +81,7 @@ impl Round {
         let is_replicated = |quorum: &PrepareQuorum| {
             if self.commands.is_empty() {
                 // The round was started because the replicas differ.
-                quorum.is_on_all() && !self.cause.is_rewrite()
+                quorum.is_on_all() && !self.cause.is_rewrite() && !self.unblocks_refill(cx)
             } else {
                 quorum.is_on_majority() && self.write_quorum() <= quorum.shortfall().needed
             }

@@ -30,6 +30,7 @@ impl Layers {
             has_blocked_clients: !self.keyspace.blocked.is_empty(),
             view: &core.view,
             rings: &core.rings,
+            ledger: core.sync.ledger().map(|ledger| &**ledger),
             config: &core.config,
             layers: &self.config,
             disks: &core.disks,
