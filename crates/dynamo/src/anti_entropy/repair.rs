@@ -328,7 +328,11 @@ impl AntiEntropy {
         }
         if reply.status == Status::StorageFailed as i32 && op.passed_over < PASSED_OVER_MAX {
             // An answer ends before a record that cannot be read, and fails if that is its first.
-            op.missing.pop_first();
+            // The row does not need it if something newer is here. Otherwise a key that rounds keep
+            // under write intents would hold up its epoch for as long as they follow each other.
+            if let Some((_, row)) = op.missing.pop_first() {
+                cx.order(LedgerOrder::Rows(vec![(op.epoch, row)]));
+            }
             op.passed_over += 1;
             return self.go_on(cx, id);
         }

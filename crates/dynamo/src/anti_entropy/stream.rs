@@ -129,6 +129,7 @@ impl Streams {
                 let source = *left.get(turn % left.len().max(1))?;
                 // What another one has brought says nothing of what this one has.
                 self.at.remove(&partition);
+                self.taken.remove(&partition);
                 refill.source = Some(source);
                 source
             }

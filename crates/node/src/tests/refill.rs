@@ -9,12 +9,13 @@ use mds_disk::Disk;
 use mds_exec::Program;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::space::Reserve;
-use mds_storage::store::PartitionState;
 use mds_storage::store::salvage::{self, Order, Salvage};
+use mds_storage::store::{PartitionState, Prepare};
 use mds_storage::{Store, StoreOptions};
-use mds_types::TopologyVersion;
 use mds_types::database::{DATABASE_COUNT, key_in, slot_of_database};
+use mds_types::{Body, Hlc, Record, TopologyVersion, Version};
 
+use super::paxos::KEYS;
 use super::*;
 use crate::api::{Op, Outcome, RequestOptions};
 use crate::store_io::{LedgerOrder, StoreIo};
@@ -205,6 +206,85 @@ fn a_refill_waits_for_every_other_replica() {
 #[test]
 fn a_refill_waits_for_a_batch_that_is_pending_at_its_source() {
     assert_eq!(pending_batches_missed(), 0);
+}
+
+impl Trio {
+    /// A version of `node`, so many microseconds before now.
+    fn version_ago(&self, node: u64, ago_us: u64) -> Version {
+        Version {
+            hlc: Hlc::from_physical_us(self.now.wall_us - ago_us),
+            node: id(node),
+        }
+    }
+
+    /// Only this node's store gets the record.
+    fn store_record(&mut self, number: u64, key: &'static str, version: Version, epoch: Epoch) {
+        let record = Record {
+            key: Bytes::from(key),
+            version,
+            epoch,
+            expires_at_ms: None,
+            body: Body::Value(number.to_string().into()),
+        };
+        self.node(number).io.store().merge(&[record]).unwrap();
+    }
+
+    /// Only this node's store gets a write intent on [`KEYS`].
+    fn store_intent(&mut self, number: u64, ballot: Version, epoch: Epoch) {
+        let prepare = Prepare {
+            keys: KEYS.map(Bytes::from).to_vec(),
+            ballot,
+            epoch,
+            wants_lineage: false,
+        };
+        self.node(number).io.store().prepare(&[prepare]).unwrap();
+    }
+}
+
+/// Each source has the newer record of one key, under an intent whose promise then keeps the
+/// record of the other source out.
+#[test]
+fn a_refill_ends_although_its_sources_differ_under_a_write_intent() {
+    let mut trio = started();
+    for (number, newer, older) in [(1, KEYS[0], KEYS[1]), (3, KEYS[1], KEYS[0])] {
+        trio.store_record(number, older, trio.version_ago(number, 3_000), Epoch(1));
+        trio.store_record(number, newer, trio.version_ago(number, 2_000), Epoch(1));
+        trio.store_intent(number, trio.version_ago(2, 1_000), Epoch(1));
+    }
+    trio.wipe(2);
+    trio.pass_ms(100);
+    trio.enter(3);
+    trio.pass_ms(15_000);
+    assert!(trio.is_whole(2));
+    let held = KEYS.map(|key| trio.stored(key)[1].clone());
+    assert_eq!(held, [Some("1".to_owned()), Some("3".to_owned())]);
+}
+
+/// A row that only one replica has is superseded on all. Its key is under a write intent whenever
+/// the others ask for the record.
+#[test]
+fn an_epoch_is_verified_although_a_key_of_it_is_always_under_a_write_intent() {
+    let mut trio = started();
+    trio.store_record(1, KEYS[0], trio.version_ago(1, 3_000), Epoch(1));
+    for number in 1..=3 {
+        let newer = Record {
+            key: Bytes::from(KEYS[0]),
+            version: trio.version_ago(1, 2_000),
+            epoch: Epoch(2),
+            expires_at_ms: None,
+            body: Body::Tombstone,
+        };
+        trio.node(number).io.store().merge(&[newer]).unwrap();
+    }
+    trio.store_intent(1, trio.version_ago(1, 1_000), Epoch(2));
+    trio.enter(3);
+    for _ in 0..30 {
+        trio.store_intent(1, trio.version_ago(1, 0), Epoch(3));
+        trio.pass_ms(100);
+    }
+    let reader = trio.node(2).io.store().reader();
+    let partition = reader.partition_of(KEYS[0].as_bytes());
+    assert_eq!(reader.ledger().partition(partition).settled, Epoch(1));
 }
 
 #[test]
