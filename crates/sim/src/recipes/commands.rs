@@ -199,11 +199,34 @@ fn change_ring(world: &mut World, change: impl Fn(bool) -> RingRequest) {
                 Err(AdminError::Refused(reason))
             }
             Err(AdminError::Refused(_)) if is_auto => ask(world, AdminRequest::TransitionStatus),
+            Err(AdminError::NotYet(reason)) if is_auto && reason.contains("or abort it") => {
+                abort_blocked_change(world);
+                Err(AdminError::NotYet(reason))
+            }
             answer => answer,
         }
     });
     if is_forced {
         world.env.reached.count("ring change forced");
+    }
+}
+
+/// `mydatastore transition abort`, if the change waits for a node that is down. The leader may
+/// begin to remove one destroyed node before gossip has noticed the death of another.
+fn abort_blocked_change(world: &mut World) {
+    let Some(view) = world.newest_view() else {
+        return;
+    };
+    let mut blockers = view.transition.blocked_by.iter();
+    if let Some(request) = view.transition.request
+        && blockers.any(|blocker| !view.is_alive(blocker.node))
+    {
+        let abort = AdminRequest::Ring {
+            request,
+            ask: RingRequest::Abort,
+        };
+        // If this fails, the command is put off again.
+        let _ = ask(world, abort);
     }
 }
 

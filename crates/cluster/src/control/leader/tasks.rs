@@ -270,11 +270,28 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
             request: situation.request,
             change: change.clone(),
         };
-        if let Some(task) = situation.if_possible(begin) {
-            return Some(task);
+        if could_end(situation, &begin) {
+            return Some(Propose(begin));
         }
         change.remove_dead.pop_last()?;
     }
+}
+
+/// Whether a change may begin, and could do without all members that are down. One that has to
+/// wait for them gains nothing, and would keep the administrator from removing them by force.
+fn could_end(situation: &Situation<'_>, begin: &Command) -> bool {
+    let members = situation.state.members.keys();
+    let mut down = members.filter(|node| !situation.is_alive(**node));
+    let mut state = situation.state.clone();
+    state.apply(begin) == Response::Done
+        && down.all(|&node| {
+            let exclude = Command::Exclude {
+                request: situation.request,
+                node,
+                forced: false,
+            };
+            state.apply(&exclude) == Response::Done
+        })
 }
 
 /// The live waiting members that may join now. One that has the address of a ring member waits

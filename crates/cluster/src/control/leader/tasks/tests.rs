@@ -345,6 +345,29 @@ fn what_is_more_urgent_does_not_take_the_turn_of_the_ring() {
     assert_eq!(turn(&world, later_ms), (false, true));
 }
 
+#[test]
+fn no_change_begins_that_would_wait_for_a_member_that_is_down() {
+    let mut world = world(4, 3);
+    world.mode = RingMode::Auto {
+        remove_after_ms: Some(1),
+    };
+    acknowledge(&mut world, 0);
+    for node in [3, 4] {
+        world.peers.insert(NodeId(node), peer(node, OURS, false));
+    }
+    for long_dead in [nodes([4]), nodes([3, 4])] {
+        world.long_dead = long_dead;
+        assert_eq!(decide(&world, false), None);
+    }
+    world.long_dead = nodes([4]);
+    world.peers.insert(NodeId(3), peer(3, OURS, true));
+    let task = decide(&world, false);
+    assert!(matches!(
+        task,
+        Some(Propose(Command::BeginTransition { .. }))
+    ));
+}
+
 /// N = 3, R = W = 2: of two replicas only one may be left out. The other was, and is back.
 #[test]
 fn a_change_that_leaves_out_who_is_back_makes_way_for_one_that_leaves_out_the_dead() {
