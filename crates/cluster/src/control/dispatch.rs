@@ -12,7 +12,7 @@ use mds_types::NodeId;
 use super::Control;
 use super::local::LocalNode;
 use super::relay::split_request_id;
-use super::requests::{force_new_cluster, ring};
+use super::requests::force_new_cluster;
 use super::send::forward;
 use crate::wire::{Body, Envelope, Relay};
 
@@ -167,7 +167,9 @@ impl Control {
                 id,
                 change_id,
                 change,
-            } => ring::on_request(local, from, addr, id, change_id, &change),
+            } => self
+                .ring_changes
+                .on_request(local, (from, addr), id, change_id, &change),
             Body::RingReply { id, outcome } => self.ring_changes.on_reply(local, id, outcome),
             Body::AskSurvivor { key, acts } => {
                 self.force_new_cluster

@@ -9,8 +9,11 @@
 //! 1. Each request is answered once, and within [`ADMIN_TIMEOUT_NS`].
 //! 2. Unless it is forced, a change treats a node as dead only if the leader's gossip does not show
 //!    it alive.
+//! 3. A leader applies a forwarded request once. A delayed copy could otherwise undo a later
+//!    request, for example close a database again whose import has ended.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex};
 
 use mds_raft::exec::lock;
 use mds_raft::state::{ClusterState, Command, Response, RingChange};
@@ -24,6 +27,9 @@ use crate::wire::{Body, Proposed, RingOutcome};
 
 /// A request without an answer, or one that has to wait, is tried again this often, nanoseconds.
 const ASK_EVERY_NS: u64 = 500_000_000;
+
+/// The leader remembers so many of the forwarded requests that it has applied.
+const APPLIED_MAX: usize = 1024;
 
 /// Why there can be no users.
 const NO_USERS_YET: &str = "some nodes do not support users yet: upgrade them first";
@@ -46,6 +52,8 @@ struct WaitingChange {
 #[derive(Default)]
 pub(crate) struct RingChanges {
     waiting: Vec<WaitingChange>,
+    /// The forwarded requests that this node has applied as the leader: their senders and keys.
+    applied: Arc<Mutex<VecDeque<(NodeId, u64)>>>,
 }
 
 impl RingChanges {
@@ -150,25 +158,40 @@ impl RingChanges {
             false
         });
     }
-}
 
-/// Handles a request that another node has forwarded.
-pub(crate) fn on_request(
-    local: &mut LocalNode,
-    from: NodeId,
-    addr: String,
-    id: u64,
-    change_id: RequestId,
-    change: &RingRequest,
-) {
-    let Some(answering) = local.consensus.begin_answer() else {
-        return;
-    };
-    let outbox = local.outbox.clone();
-    carry_out(local, change_id, change, move |outcome| {
-        outbox.send_to_start(from, addr, Body::RingReply { id, outcome });
-        drop(answering);
-    });
+    /// Handles a request that another node has forwarded.
+    pub(crate) fn on_request(
+        &self,
+        local: &mut LocalNode,
+        (from, addr): (NodeId, String),
+        id: u64,
+        change_id: RequestId,
+        change: &RingRequest,
+    ) {
+        let Some(answering) = local.consensus.begin_answer() else {
+            return;
+        };
+        let outbox = local.outbox.clone();
+        let reply = move |outcome| {
+            outbox.send_to_start(from, addr, Body::RingReply { id, outcome });
+            drop(answering);
+        };
+        if lock(&self.applied).contains(&(from, id))
+            && let Some(machine) = local.consensus.applied()
+        {
+            let view = TransitionView::of(&lock(&machine).state);
+            return reply(RingOutcome::Done(view));
+        }
+        let applied = self.applied.clone();
+        carry_out(local, change_id, change, move |outcome| {
+            if matches!(outcome, RingOutcome::Done(_)) {
+                let mut applied = lock(&applied);
+                applied.push_front((from, id));
+                applied.truncate(APPLIED_MAX);
+            }
+            reply(outcome);
+        });
+    }
 }
 
 /// Proposes a request's command, if this node is the leader, and reports the outcome.

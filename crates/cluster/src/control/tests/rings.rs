@@ -594,3 +594,28 @@ fn floors_follow_the_slowest_clock() {
         "one slow clock holds it back"
     );
 }
+
+#[test]
+fn a_delayed_copy_of_a_request_does_not_undo_a_later_one() {
+    let mut world = born(601, 3);
+    world.run_for(3 * SECOND);
+    let leader = world.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    let set_bound = |world: &mut World, bytes_max: Option<u64>| {
+        let database = 1;
+        let request = RingRequest::SetBound {
+            database,
+            bytes_max,
+        };
+        world.ask(follower, 0, request);
+        world.run_for(SECOND);
+        assert_eq!(world.view(leader).bounds.is_empty(), bytes_max.is_none());
+    };
+    world.nodes[leader].heard = Some(Vec::new());
+    set_bound(&mut world, Some(1 << 30));
+    let heard = world.nodes[leader].heard.take().unwrap();
+    set_bound(&mut world, None);
+    world.deliver(leader, &heard);
+    world.run_for(SECOND);
+    assert!(world.view(leader).bounds.is_empty());
+}
