@@ -401,8 +401,8 @@ impl Core {
         let is_cut_off = self.rings.config().regions.replicas.len() > 1
             && 2 * voters.iter().filter(|it| self.is_usable(**it)).count() <= voters.len();
         let epoch = self.view.epoch;
-        let is_peer_behind =
-            self.reunion.is_waiting() && self.readiness.is_any_behind(epoch, &self.links);
+        let is_peer_behind = (self.reunion.held_epoch())
+            .is_some_and(|cut| self.readiness.is_any_behind(cut, epoch, &self.links));
         self.reunion
             .tick(now.mono_ns, epoch, is_cut_off, is_peer_behind);
         let has_drained = self.sync.owes_acknowledgement(&self.rings) && self.has_drained(hooks);

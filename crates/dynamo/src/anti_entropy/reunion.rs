@@ -38,8 +38,9 @@ impl Reunion {
         }
     }
 
-    pub(crate) fn is_waiting(&self) -> bool {
-        self.0.is_some()
+    /// The epoch of the cut, while closing waits.
+    pub(crate) fn held_epoch(&self) -> Option<Epoch> {
+        self.0.map(|(held, _)| held)
     }
 
     /// The epoch to close earlier ones by, if `latest` is the latest that this node knows.

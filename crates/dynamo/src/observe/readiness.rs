@@ -94,11 +94,18 @@ impl Readiness {
         }
     }
 
-    /// Whether a node in this epoch refuses the writes of a reachable peer, or this node's own
-    /// writes would be refused by one. Either way some have not caught up with Raft's log yet.
-    pub(crate) fn is_any_behind(&self, here: Epoch, links: &Links) -> bool {
-        let mut usable = self.peers.iter().filter(|it| links.is_usable(*it.0));
-        usable.any(|(_, it)| is_closed_to(it.epoch, here) || is_closed_to(here, it.epoch))
+    /// Whether this node or a reachable peer has not caught up with Raft's log after a cut in the
+    /// epoch `cut`. A peer that has left that epoch behind does not count, because its report is
+    /// always out of date if epochs are shorter than the interval of pings.
+    pub(crate) fn is_any_behind(&self, cut: Epoch, here: Epoch, links: &Links) -> bool {
+        let usable = self
+            .peers
+            .iter()
+            .filter(|(node, _)| links.is_usable(**node));
+        let mut epochs = usable.map(|(_, reported)| reported.epoch);
+        epochs.any(|there| {
+            is_closed_to(here, there) || is_closed_to(there, here) && !is_closed_to(cut, there)
+        })
     }
 
     fn quorum_trouble(&self, here: Epoch, links: &Links) -> Option<Trouble> {

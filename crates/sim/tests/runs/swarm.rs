@@ -95,3 +95,11 @@ fn a_restarted_node_learns_of_a_takeover_that_its_earlier_process_asked_for() {
     let report = run(1_000_274, &Settings::of_swarm(Swarm::default()));
     assert_eq!(report.violations, []);
 }
+
+/// Epochs were shorter than the interval of pings, so a restarted node took its peers to be behind,
+/// and closed no epoch for two minutes.
+#[test]
+fn a_restarted_node_in_a_region_soon_closes_short_epochs() {
+    let report = run(1_001_007, &Settings::of_swarm(Swarm::default()));
+    assert_eq!(report.violations, []);
+}
