@@ -415,6 +415,10 @@ impl Term {
             self.sessions.keep_alive(node, now_ns);
             cx.tell_forwarder(sender.from, sender.attempt, ToForwarder::Working);
         }
+        // A takeover may have to wait for a replica that is catching up.
+        for (attempt, to) in self.seekers.iter().filter(|_| is_slow(self.started_ns)) {
+            cx.tell_forwarder(*to, *attempt, ToForwarder::Working);
+        }
         let members = &cx.view.members;
         self.sessions
             .expire(now_ns, |node| members.contains_key(node));
