@@ -25,8 +25,8 @@ pub(crate) enum Work {
     Script,
     /// Sync the WAL.
     StoreSync,
-    /// Flush a memtable. No request waits for that, so health need not notice it.
-    Flush,
+    /// Flush a memtable, or write what no request waits for. Health need not notice a delay.
+    Background,
     /// Sync Raft's log.
     RaftSync,
     /// A turn of gossip and Raft.
@@ -39,7 +39,7 @@ impl Stalled {
             work,
             Work::KeyRead | Work::PageRead | Work::RangeRead | Work::Run
         );
-        let is_write = matches!(work, Work::StoreSync | Work::Flush);
+        let is_write = matches!(work, Work::StoreSync | Work::Background);
         match self {
             Stalled::Reads => is_read,
             Stalled::Runs => matches!(work, Work::Run | Work::Script),

@@ -281,6 +281,10 @@ impl Process {
     pub(super) fn store_batch(&mut self, batch: StoreBatch, env: &mut Env) {
         env.note(|tape| tape.hands_to_store(self.node, &batch));
         if let Some(lane) = &mut self.store {
+            if lane.work.is_some() {
+                // It waits behind that work, so a stall of the store now holds up this batch too.
+                env.stall_ns(self.node, work_of(&batch));
+            }
             lane.queue.push(batch);
             self.wake_store(env);
         }
@@ -302,7 +306,7 @@ impl Process {
         let Some(lane) = &mut self.store else { return };
         lane.is_begin_due = false;
         let group = Box::new(lane.queue.next_group(self.data.core.now(now)));
-        let sync_ns = env.sync_ns(self.node, stalls::Work::StoreSync) + delay_of(&group, env);
+        let sync_ns = env.sync_ns(self.node, work_of(&group)) + delay_of(&group, env);
         env.note(|tape| tape.syncs(self.node, &group, sync_ns));
         lane.work = Some(Work::Group(group));
         env.node_after(sync_ns, name, NodeEvent::StoreFinish);
@@ -408,7 +412,7 @@ impl Process {
         let hop_ns = env.hop_ns();
         env.node_after(hop_ns, name, NodeEvent::StoreDone(Box::new(answers)));
         // What follows is never heard of before them.
-        let sync_ns = env.sync_ns(self.node, stalls::Work::StoreSync);
+        let sync_ns = env.sync_ns(self.node, stalls::Work::Background);
         env.node_after(hop_ns + sync_ns, name, NodeEvent::StoreFinish);
     }
 
@@ -525,7 +529,7 @@ impl Process {
         if lane.io.store().wants_flush() && !lane.is_flush_due {
             lane.is_flush_due = true;
             let delay_ns = env.some_ns(MILLISECOND_NS, 40 * MILLISECOND_NS)
-                + env.stall_ns(self.node, stalls::Work::Flush);
+                + env.stall_ns(self.node, stalls::Work::Background);
             env.node_after(delay_ns, name, NodeEvent::Flush);
         }
         self.wake_store(env);
@@ -707,4 +711,19 @@ fn records_of_batches(group: &StoreBatch, reader: &StoreReader) -> Vec<Record> {
         }
     }
     records
+}
+
+/// Whether requests wait for a batch.
+fn work_of(batch: &StoreBatch) -> stalls::Work {
+    let counts = [
+        batch.merges.len(),
+        batch.asks.len(),
+        batch.joints.len(),
+        batch.sequences.len(),
+    ];
+    if counts == [0; 4] && batch.mark.is_none() {
+        stalls::Work::Background
+    } else {
+        stalls::Work::StoreSync
+    }
 }
