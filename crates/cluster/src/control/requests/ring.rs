@@ -9,7 +9,7 @@
 //! 1. Each request is answered once, and within [`ADMIN_TIMEOUT_NS`].
 //! 2. Unless it is forced, a change treats a node as dead only if the leader's gossip does not show
 //!    it alive.
-//! 3. A leader applies a forwarded request once. A delayed copy could otherwise undo a later
+//! 3. A leader decides a forwarded request once. A delayed copy could otherwise undo a later
 //!    request, for example close a database again whose import has ended.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -28,8 +28,8 @@ use crate::wire::{Body, Proposed, RingOutcome};
 /// A request without an answer, or one that has to wait, is tried again this often, nanoseconds.
 const ASK_EVERY_NS: u64 = 500_000_000;
 
-/// The leader remembers so many of the forwarded requests that it has applied.
-const APPLIED_MAX: usize = 1024;
+/// The leader remembers so many of the forwarded requests that it has applied or refused.
+const DECIDED_MAX: usize = 1024;
 
 /// Why there can be no users.
 const NO_USERS_YET: &str = "some nodes do not support users yet: upgrade them first";
@@ -48,12 +48,19 @@ struct WaitingChange {
     not_yet: Option<String>,
 }
 
+/// The final outcome of a forwarded request.
+struct Decision {
+    /// Its sender and its key.
+    request: (NodeId, u64),
+    outcome: RingOutcome,
+}
+
 /// The requests that wait for their answer here.
 #[derive(Default)]
 pub(crate) struct RingChanges {
     waiting: Vec<WaitingChange>,
-    /// The forwarded requests that this node has applied as the leader: their senders and keys.
-    applied: Arc<Mutex<VecDeque<(NodeId, u64)>>>,
+    /// The forwarded requests that this node has decided as the leader, the latest first.
+    decided: Arc<Mutex<VecDeque<Decision>>>,
 }
 
 impl RingChanges {
@@ -176,18 +183,20 @@ impl RingChanges {
             outbox.send_to_start(from, addr, Body::RingReply { id, outcome });
             drop(answering);
         };
-        if lock(&self.applied).contains(&(from, id))
-            && let Some(machine) = local.consensus.applied()
-        {
-            let view = TransitionView::of(&lock(&machine).state);
-            return reply(RingOutcome::Done(view));
+        let request = (from, id);
+        let earlier = (lock(&self.decided).iter())
+            .find(|decision| decision.request == request)
+            .map(|decision| decision.outcome.clone());
+        if let Some(outcome) = earlier {
+            return reply(outcome);
         }
-        let applied = self.applied.clone();
+        let decided = self.decided.clone();
         carry_out(local, change_id, change, move |outcome| {
-            if matches!(outcome, RingOutcome::Done(_)) {
-                let mut applied = lock(&applied);
-                applied.push_front((from, id));
-                applied.truncate(APPLIED_MAX);
+            if matches!(outcome, RingOutcome::Done(_) | RingOutcome::Refused(_)) {
+                let outcome = outcome.clone();
+                let mut decided = lock(&decided);
+                decided.push_front(Decision { request, outcome });
+                decided.truncate(DECIDED_MAX);
             }
             reply(outcome);
         });
