@@ -280,7 +280,14 @@ impl Cluster for Import<'_> {
         };
         let node = self.link.below(self.link.nodes as u64) as usize;
         (self.link).tell(move |world| world.control(node, ControlInput::Admin(request)));
-        for _ in 0..ATTEMPTS_MAX {
+        // The node repeats the request until it answers, and a real import waits for that answer.
+        let is_pending = move |world: &mut World| {
+            let process = world.machines[node].process.as_ref();
+            process.is_some_and(|process| process.requests_waiting() > 0)
+        };
+        let mut attempts = 0;
+        while attempts < ATTEMPTS_MAX || self.link.look(is_pending) {
+            attempts += 1;
             self.link.sleep(RETRY_NS / 4);
             if self.state()?.load == change.becomes {
                 return Ok(());

@@ -62,7 +62,10 @@ fn expired_key(world: &World, sick: Option<usize>) -> Option<String> {
         let mut keys = live_keys(world, database, sick);
         keys.retain(|record| record.expires_at_ms.is_some());
         let count = keys.len();
-        (count > 0).then(|| format!("database {database} has {count} expired keys"))
+        let first = keys.first()?;
+        Some(format!(
+            "database {database} has {count} expired keys, such as {first:?}"
+        ))
     })
 }
 

@@ -24,6 +24,8 @@ const OBSERVE_EVERY_NS: u64 = 2 * MILLISECOND_NS;
 pub(super) enum Defect {
     /// No process of this node runs and is admitted to the cluster.
     Down(NodeId),
+    /// Nor does one run that waits to be admitted, and already takes part in Raft.
+    NoVote(NodeId),
     /// No data gets through between these nodes, in one direction at least.
     Cut(NodeId, NodeId),
     /// The node has no complete replica of the partition. That is right if it is no replica.
@@ -47,7 +49,7 @@ impl Defect {
     /// store knows what it holds; links and clocks are probed once a second.
     fn notice_ns(self) -> u64 {
         match self {
-            Defect::Down(_) | Defect::Interrupted(_) | Defect::Lacks(..) => 0,
+            Defect::Down(_) | Defect::NoVote(_) | Defect::Interrupted(_) | Defect::Lacks(..) => 0,
             Defect::LosesPackets(_) => 10 * SECOND_NS,
             Defect::Cut(..) => 3 * SECOND_NS,
             Defect::ClocksApart(..) | Defect::Stuck(_) => 5 * SECOND_NS,
@@ -122,7 +124,19 @@ fn defects(world: &World) -> Vec<Defect> {
     let ids = world.machines.iter().filter_map(|machine| machine.id);
     let ids = ids.chain(world.env.lost.iter().copied());
     let runs = |id: &NodeId| running.iter().any(|(_, it)| it.node_id() == *id);
-    let mut found: Vec<Defect> = ids.filter(|id| !runs(id)).map(Defect::Down).collect();
+    let is_joining = |id: &NodeId| {
+        let machines = world.machines.iter();
+        let awake = machines.filter(|machine| machine.held_back.is_none());
+        let mut processes = awake.filter_map(|machine| machine.process.as_ref());
+        processes.any(|process| {
+            process.node_id() == *id && process.view().standing == MemberState::Joining
+        })
+    };
+    let mut found = Vec::new();
+    for id in ids.filter(|id| !runs(id)) {
+        found.push(Defect::Down(id));
+        found.extend((!is_joining(&id)).then_some(Defect::NoVote(id)));
+    }
     for machine in world.machines.iter() {
         let has_store = machine.process.as_ref().and_then(Process::ledger).is_some();
         // A damaged store that does not open holds no partition.
@@ -203,7 +217,7 @@ impl Evident {
         self.0.iter().copied().find(|defect| match *defect {
             Defect::Down(node) | Defect::Stuck(node) | Defect::DiskLow(node) => holds(node),
             Defect::Damaged(node) | Defect::LosesPackets(node) => holds(node),
-            Defect::Interrupted(_) => false,
+            Defect::NoVote(_) | Defect::Interrupted(_) => false,
             Defect::Cut(one, other) | Defect::ClocksApart(one, other) => holds(one) && holds(other),
             Defect::Lacks(node, partition) => is_read_at(node, partition),
         })
@@ -213,11 +227,8 @@ impl Evident {
     pub(super) fn against_restart(&self, view: &ClusterView, node: NodeId) -> Option<String> {
         let stays = |other: &NodeId| *other != node && !self.has(Defect::Down(*other));
         let voters = &view.raft.voters;
-        // A node that is down counts in no majority here, also if it has just become a voter.
-        if voters.contains(&node)
-            && !self.has(Defect::Down(node))
-            && voters.iter().filter(|it| stays(it)).count() * 2 <= voters.len()
-        {
+        let votes = |other: &&NodeId| **other != node && !self.has(Defect::NoVote(**other));
+        if voters.contains(&node) && voters.iter().filter(votes).count() * 2 <= voters.len() {
             return Some("Raft would have no majority".to_owned());
         }
         if self.has(Defect::Interrupted(node)) {
