@@ -1,4 +1,5 @@
-//! Which databases are consistent if some nodes have to continue alone, as after `reform`.
+//! Which databases are consistent if some nodes have to continue alone, as after `reform` or a
+//! forced removal.
 //!
 //! The survivors continue a database from the highest of their last batches, and anti-entropy gives
 //! each of them the records of all. The result is a state that the database once had if each
@@ -6,8 +7,13 @@
 //!
 //! **Invariant**: a database counts as consistent only if the reports prove it.
 
-use mds_types::Version;
-use mds_types::database::DATABASE_COUNT;
+use std::collections::BTreeSet;
+
+use mds_protocol::Placement;
+use mds_types::database::{DATABASE_COUNT, slot_of_database};
+use mds_types::quorums::majority;
+use mds_types::slot::partition_of_slot;
+use mds_types::{NodeId, Ring, Version};
 use serde::{Deserialize, Serialize};
 
 use crate::report::Report;
@@ -68,6 +74,27 @@ pub fn databases_after_loss(survivors: &[Option<&Report>]) -> Vec<DatabaseOutloo
     (0..DATABASE_COUNT).filter_map(outlook).collect()
 }
 
+/// The databases that may be inconsistent if these nodes are taken out of a ring by force. While
+/// less than a majority of its replicas is lost, the others have all its batches between them.
+pub fn inconsistent_without<'a>(
+    ring: &Ring,
+    lost: &BTreeSet<NodeId>,
+    report_of: impl Fn(&NodeId) -> Option<&'a Report>,
+) -> Vec<u8> {
+    let placement = Placement::compute(&ring.topology, &ring.config);
+    let may_be_inconsistent = |database: &u8| {
+        let partition = partition_of_slot(slot_of_database(*database), ring.config.partition_count);
+        let replicas = placement.replicas(partition);
+        let survivors = replicas.iter().filter(|node| !lost.contains(node));
+        let reports: Vec<_> = survivors.map(&report_of).collect();
+        let lost_count = replicas.len() - reports.len();
+        let mut outlooks = databases_after_loss(&reports).into_iter();
+        lost_count >= majority(replicas.len() as u8).into()
+            && outlooks.any(|outlook| outlook.database == *database && !outlook.consistent)
+    };
+    (0..DATABASE_COUNT).filter(may_be_inconsistent).collect()
+}
+
 /// `database 0`, or `databases 0, 1 and 2`. It names all of them.
 pub fn database_names(databases: &[u8]) -> String {
     let numbers: Vec<String> = databases.iter().map(u8::to_string).collect();
@@ -80,7 +107,7 @@ pub fn database_names(databases: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use mds_types::{Hlc, NodeId};
+    use mds_types::Hlc;
 
     use super::*;
 
@@ -132,6 +159,19 @@ mod tests {
             &survivor(true, 1, 50),
             &survivor(true, 2, 50)
         ));
+    }
+
+    #[test]
+    fn a_gap_counts_against_a_forced_removal_only_if_a_majority_is_lost() {
+        let ring = crate::tests::ring(3, (3, 2, 2));
+        let named = |lost_count: usize, report: &Report| {
+            let members = ring.topology.members.iter().take(lost_count);
+            let lost = members.map(|member| member.node).collect();
+            inconsistent_without(&ring, &lost, |_| Some(report))
+        };
+        assert_eq!(named(2, &survivor(false, 1, 50)), [3]);
+        assert!(named(1, &survivor(false, 1, 50)).is_empty());
+        assert!(named(2, &survivor(true, 1, 50)).is_empty());
     }
 
     #[test]

@@ -33,7 +33,9 @@ use std::collections::BTreeMap;
 use mds_cluster::ClusterView;
 use mds_types::NodeId;
 
-pub use databases::{DatabaseOutlook, DatabaseReport, database_names, databases_after_loss};
+pub use databases::{
+    DatabaseOutlook, DatabaseReport, database_names, databases_after_loss, inconsistent_without,
+};
 pub use health::{
     Advice, DataLoss, Finding, Health, Level, NodeHealth, NodeState, Operation, Partitions,
     RegionHealth, RegionLag, RegionLoss, Restart, RestartAnswer,

@@ -30,7 +30,7 @@ fn info(number: u64) -> MemberInfo {
     }
 }
 
-fn ring(nodes: u64, (replicas, read_quorum, write_quorum): (u8, u8, u8)) -> Ring {
+pub(crate) fn ring(nodes: u64, (replicas, read_quorum, write_quorum): (u8, u8, u8)) -> Ring {
     let member = |number| TopologyMember {
         node: NodeId(number),
         region: String::new(),

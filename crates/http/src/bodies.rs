@@ -417,6 +417,9 @@ pub struct RingChangeBody {
     /// `replace`, `remove`, `exclude`: even if the node seems to live, or data may be lost with it.
     #[serde(default)]
     pub force: bool,
+    /// With `force`: even if a database may be inconsistent afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_inconsistent: bool,
 }
 
 /// Another name of [`RingChangeBody`], for programs that use it.

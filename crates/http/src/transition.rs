@@ -20,7 +20,7 @@ use mds_types::{NodeId, Replication, RequestId};
 
 use super::bodies::{BlockerBody, NamedNodeBody, RequestBody, RingChangeBody, TransitionBody};
 use super::reply::{self, Handled, Refusal, bad_request};
-use super::{App, Shared, admin, epochs};
+use super::{App, Shared, admin, epochs, watch};
 
 /// How long a request may take to be taken up: the node itself gives up after 30 s.
 const ASK_TIMEOUT: Duration = Duration::from_secs(40);
@@ -32,7 +32,13 @@ pub(super) async fn status(State(app): Shared) -> Response {
 
 pub(super) async fn ask(State(app): Shared, body: Body) -> Handled {
     let view = app.database.view();
-    let (change_id, change) = asked(&view, body).await?;
+    let bytes = admin::json_body(body).await?;
+    let asked: RingChangeBody = serde_json::from_slice(&bytes)
+        .map_err(|error| bad_request(format!("the body is not a valid ring change: {error}")))?;
+    let (change_id, change) = request_of(&view, &asked)?;
+    if asked.force && !asked.allow_inconsistent {
+        check_databases(&app, &view, &asked.nodes).await?;
+    }
     let changed = app.database.change_ring(change_id, change);
     let late = "the request timed out: repeat it with the same request id";
     let transition = admin::within(ASK_TIMEOUT, changed, late).await?;
@@ -40,11 +46,34 @@ pub(super) async fn ask(State(app): Shared, body: Body) -> Handled {
     Ok(reply::ok(&document))
 }
 
-async fn asked(view: &ClusterView, body: Body) -> Result<(RequestId, RingRequest), Refusal> {
-    let bytes = admin::json_body(body).await?;
-    let asked: RingChangeBody = serde_json::from_slice(&bytes)
-        .map_err(|error| bad_request(format!("the body is not a valid ring change: {error}")))?;
-    let change = change_of(view, &asked)?;
+/// Refuses to take these nodes out by force if a database may be inconsistent without them.
+async fn check_databases(app: &App, view: &ClusterView, nodes: &[String]) -> Result<(), Refusal> {
+    let named = nodes.iter().map(|text| node_of(view, text));
+    let mut lost = named.collect::<Result<BTreeSet<NodeId>, String>>()?;
+    let excluded = &view.rings.excluded;
+    // The request repeats one that has begun.
+    if lost.is_subset(excluded) {
+        return Ok(());
+    }
+    lost.extend(excluded);
+    let databases = watch::inconsistent_without(app, &lost).await;
+    if databases.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "{} may be inconsistent without these nodes, with parts of transactions or damaged \
+         collections. Nothing was changed. Recover one of the nodes if you can. Otherwise add \
+         --allow-inconsistent (over HTTP, `allow_inconsistent`), and then restore or flush the data",
+        mds_health::database_names(&databases)
+    );
+    Err(Refusal::new(StatusCode::CONFLICT, message))
+}
+
+fn request_of(
+    view: &ClusterView,
+    asked: &RingChangeBody,
+) -> Result<(RequestId, RingRequest), Refusal> {
+    let change = change_of(view, asked)?;
     let change_id = match (&asked.request, &change) {
         (Some(text), _) => text
             .parse()
@@ -165,6 +194,10 @@ fn check_fields(asked: &RingChangeBody) -> Result<(), String> {
         (
             "force",
             asked.force && !matches!(action, "replace" | "remove" | "exclude"),
+        ),
+        (
+            "allow_inconsistent without force",
+            asked.allow_inconsistent && !asked.force,
         ),
     ];
     match unused.iter().find(|(_, is_unused)| *is_unused) {

@@ -56,8 +56,8 @@ pub(super) fn inconsistent(cluster: &Cluster) -> Option<Draft> {
          skipped writes, or cannot show that it has not.",
         capital(&names)
     );
-    let advice = "Recover a node that is down if you can. Otherwise restore these databases from a \
-         backup after `mydatastore reform --allow-inconsistent`.";
+    let advice = "Recover a node that is down if you can. Otherwise run `reform` or \
+         `remove --force` with `--allow-inconsistent`, and restore these databases from a backup.";
     let draft = Draft::new("inconsistent_databases", Level::Warning, clause);
     Some(draft.why(why).advise(advice))
 }

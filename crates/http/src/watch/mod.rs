@@ -25,6 +25,7 @@ mod survey;
 mod tests;
 mod times;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -163,6 +164,14 @@ pub(super) async fn databases_of(app: &App, survivors: &[NodeId]) -> Vec<Databas
     let report = |node: &NodeId| surveyor.said.get(node)?.report.as_deref();
     let reports: Vec<_> = survivors.iter().map(report).collect();
     mds_health::databases_after_loss(&reports)
+}
+
+/// Asks the members now which databases may be inconsistent if these nodes are removed by force.
+pub(super) async fn inconsistent_without(app: &App, lost: &BTreeSet<NodeId>) -> Vec<u8> {
+    let mut surveyor = Surveyor::default();
+    surveyor.ask(app).await;
+    let report = |node: &NodeId| surveyor.said.get(node)?.report.as_deref();
+    mds_health::inconsistent_without(&app.database.view().rings.current, lost, report)
 }
 
 pub(super) async fn health(State(app): Shared) -> Response {

@@ -12,6 +12,7 @@
 //!    other batch can be committed before that one.
 //! 6. A replica that is sent a record of a batch which it lacks asks for a new batch. That starts
 //!    its [catching up](super::catch_up).
+//! 7. After a load it asks for a new batch too. Only that one shows that it has the whole load.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::backlog::Backlog;
 use super::catch_up::{CatchUp, PAGE_BYTES_MAX};
 use super::mailbox::{Output, Scope};
+use crate::loading::closed_in;
 use crate::memory::LARGE_BYTES;
 use crate::store_io::{
     ReadAnswer, ReadQuery, ReplyTo, SequenceDone, SequenceOp, SequenceStep, Ticket,
@@ -209,7 +211,10 @@ impl Replica {
         self.backlog.expire(cx.now.mono_ns);
         self.continue_catching_up(cx);
         let pending = self.acceptor.pending();
+        let has_load_ended =
+            self.acceptor.last().header().is_loading && closed_in(cx.view, cx.database).is_none();
         let is_waiting = pending.is_some_and(|batch| batch.changes_keys())
+            || has_load_ended
             || self.is_behind
             || self.catch_up.is_active();
         let is_stuck = is_waiting && cx.rings.is_holder(cx.partition(), cx.view.me);

@@ -14,6 +14,7 @@ use super::run::{Effects, Ran};
 use super::sessions::OwnAnswers;
 use super::term::{Phase, Term};
 use crate::api::RequestError;
+use crate::loading::closed_in;
 use crate::store_io::ReplyTo;
 use crate::wire::{SequenceRequest, Status, Step};
 
@@ -136,6 +137,11 @@ impl Term {
         let mut header = self.head.next(self.ballot, commits, sessions);
         (header.top, header.epoch) = (top, epoch);
         (header.is_flush, header.keys) = (effects.is_flush, self.count.keys);
+        // A view from before the epoch of the last batch may not have its load yet.
+        let may_miss_load = self.head.is_loading && cx.view.epoch < self.head.epoch;
+        let is_closed = closed_in(cx.view, cx.database).is_some();
+        header.is_loading =
+            may_miss_load || is_closed && cx.view.level >= FeatureLevel::ORDERED_CATCH_UP;
         proposal.batch = Some(Arc::new(Batch::new(header, effects.writes)));
         self.send_batch(cx, proposal, effects.deleted_streams);
     }

@@ -3,7 +3,7 @@
 //! ```text
 //! batch     format 1 | id | previous | previous epoch 8 | epoch 8 | top 8 | legacy epoch 8 |
 //!           legacy stamp 8 | database | commits | length 4 | sessions | (length 4 | record)*
-//! database  flushed 8 | is flush 1 | keys 8, all ones if unknown            only in format 2
+//! database  flushed 8 | is flush 1 | keys 8, all ones if unknown            only in formats 2 and 3
 //! id        origin's timestamp 8 | origin's node 8 | number 8
 //! commits   count 4 | (node 8 | id)*
 //! ```
@@ -15,6 +15,9 @@ const FORMAT_1: u8 = 1;
 
 /// It needs feature level 11, and is written only for a header that format 1 cannot hold.
 const FORMAT_2: u8 = 2;
+
+/// Format 2 for a batch that was made during a load. It needs feature level 14.
+const FORMAT_3: u8 = 3;
 
 const TRUNCATED: DecodeError = DecodeError::Truncated("batch");
 
@@ -52,6 +55,8 @@ pub struct Header {
     pub flushed: Hlc,
     /// It deletes all keys whose timestamps are below `top`, and has no records.
     pub is_flush: bool,
+    /// An import or a restore had closed the database, so no client has seen the state after it.
+    pub is_loading: bool,
     /// The number of keys after it, if that is known.
     pub keys: Option<u64>,
     /// What was committed before it.
@@ -207,8 +212,14 @@ impl Batch {
     pub fn new(header: Header, mut writes: Vec<Record>) -> Batch {
         let lengths = writes.iter().map(|record| 4 + record.encoded_len());
         let mut out = Vec::with_capacity(256 + header.sessions.len() + lengths.sum::<usize>());
-        let is_format_2 = header.flushed_after() > Hlc(0) || header.keys.is_some();
-        out.put_u8(if is_format_2 { FORMAT_2 } else { FORMAT_1 });
+        let format = if header.is_loading {
+            FORMAT_3
+        } else if header.flushed_after() > Hlc(0) || header.keys.is_some() {
+            FORMAT_2
+        } else {
+            FORMAT_1
+        };
+        out.put_u8(format);
         header.id.put(&mut out);
         header.previous.put(&mut out);
         for number in [header.previous_epoch.0, header.epoch.0, header.top.0] {
@@ -216,7 +227,7 @@ impl Batch {
         }
         out.put_u64_le(header.legacy_epoch.0);
         out.put_u64_le(header.legacy_stamp.0);
-        if is_format_2 {
+        if format != FORMAT_1 {
             out.put_u64_le(header.flushed.0);
             out.put_u8(header.is_flush.into());
             out.put_u64_le(header.keys.unwrap_or(u64::MAX));
@@ -253,10 +264,9 @@ impl Batch {
     /// If it is truncated, malformed, or of a newer format.
     pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
         let rest = &mut bytes.clone();
-        let is_format_2 = rest.first() == Some(&FORMAT_2);
-        match is_format_2 {
-            true => rest.advance(1),
-            false => take_format(rest)?,
+        let format = rest.try_get_u8().map_err(|_| TRUNCATED)?;
+        if !(FORMAT_1..=FORMAT_3).contains(&format) {
+            return Err(DecodeError::UnknownFormat(format));
         }
         let mut header = Header {
             id: BatchId::take(rest)?,
@@ -266,9 +276,10 @@ impl Batch {
             top: Hlc(take_u64(rest)?),
             legacy_epoch: Epoch(take_u64(rest)?),
             legacy_stamp: Hlc(take_u64(rest)?),
+            is_loading: format == FORMAT_3,
             ..Header::default()
         };
-        if is_format_2 {
+        if format != FORMAT_1 {
             header.flushed = Hlc(take_u64(rest)?);
             header.is_flush = rest.try_get_u8().map_err(|_| TRUNCATED)? != 0;
             header.keys = Some(take_u64(rest)?).filter(|keys| *keys != u64::MAX);

@@ -67,6 +67,9 @@ pub(super) struct RemoveArgs {
     /// Proceed even if a node appears to be alive, or data may be lost
     #[arg(long)]
     force: bool,
+    /// With --force, proceed even if a database may be inconsistent afterwards
+    #[arg(long, requires = "force")]
+    allow_inconsistent: bool,
     #[command(flatten)]
     dead: NodesArgs,
 }
@@ -80,6 +83,9 @@ pub(super) struct DeadArgs {
     /// Proceed even if the node appears to be alive, or data may be lost
     #[arg(long)]
     force: bool,
+    /// With --force, proceed even if a database may be inconsistent afterwards
+    #[arg(long, requires = "force")]
+    allow_inconsistent: bool,
     #[command(flatten)]
     ask: AskArgs,
 }
@@ -96,6 +102,9 @@ pub(super) struct ReplaceArgs {
     /// Proceed even if the failed node appears to be alive, or data may be lost
     #[arg(long)]
     force: bool,
+    /// With --force, proceed even if a database may be inconsistent afterwards
+    #[arg(long, requires = "force")]
+    allow_inconsistent: bool,
     #[command(flatten)]
     ask: AskArgs,
 }
@@ -190,6 +199,7 @@ pub(super) fn remove(args: &RemoveArgs) -> Result<(), Failure> {
         nodes: args.dead.nodes.clone(),
         n: args.n.clone(),
         force: args.force,
+        allow_inconsistent: args.allow_inconsistent,
         ..asking("remove")
     };
     run(body, &args.dead.ask)
@@ -199,6 +209,7 @@ pub(super) fn exclude(args: &DeadArgs) -> Result<(), Failure> {
     let body = RingChangeBody {
         nodes: vec![args.dead.clone()],
         force: args.force,
+        allow_inconsistent: args.allow_inconsistent,
         ..asking("exclude")
     };
     run(body, &args.ask)
@@ -209,6 +220,7 @@ pub(super) fn replace(args: &ReplaceArgs) -> Result<(), Failure> {
         nodes: vec![args.dead.clone()],
         with: Some(args.with.clone()),
         force: args.force,
+        allow_inconsistent: args.allow_inconsistent,
         ..asking("replace")
     };
     run(body, &args.ask)

@@ -127,16 +127,24 @@ impl Bank {
         })
     }
 
-    /// Why this state never existed, if so.
-    pub(super) fn tear(&self, state: &State) -> Option<String> {
+    /// Why this state never existed, if so. `must_keep` is as in [`Bank::lost`].
+    ///
+    /// A survivor cannot know whether its last batch was committed. So a transfer that it may lose
+    /// can also be in another place than the lost majority has given it.
+    pub(super) fn tear(
+        &self,
+        state: &State,
+        must_keep: impl Fn(u64, u64) -> bool,
+    ) -> Option<String> {
         let mut balances = vec![None; ACCOUNTS];
         let mut seen = BTreeSet::new();
         for (place, &number) in state.journal.iter().enumerate() {
             let Some(transfer) = self.transfers.get(number).filter(|_| seen.insert(number)) else {
                 return Some(format!("transfer {number} was not sent, or is there twice"));
             };
-            if let Some((_, length)) = transfer.acknowledged
+            if let Some((at_ns, length)) = transfer.acknowledged
                 && length != place + 1
+                && must_keep(transfer.sent_ns, at_ns)
             {
                 let place = place + 1;
                 return Some(format!(
@@ -205,14 +213,17 @@ mod tests {
     #[test]
     fn only_a_prefix_of_the_transfers_once_existed() {
         let bank = bank();
-        assert_eq!(bank.tear(&state(&[0, 1, 2], 3, &[0, 1, 2])), None);
-        assert_eq!(bank.tear(&state(&[0, 1], 1, &[0, 1])), None);
+        assert_eq!(
+            bank.tear(&state(&[0, 1, 2], 3, &[0, 1, 2]), |_, _| true),
+            None
+        );
+        assert_eq!(bank.tear(&state(&[0, 1], 1, &[0, 1]), |_, _| true), None);
         for torn in [
             state(&[0, 1, 2], 3, &[0, 2]),
             state(&[0, 1], 3, &[0, 1]),
             state(&[0, 2], 2, &[0, 2]),
         ] {
-            assert!(bank.tear(&torn).is_some(), "{torn:?}");
+            assert!(bank.tear(&torn, |_, _| true).is_some(), "{torn:?}");
         }
     }
 

@@ -303,7 +303,7 @@ fn audit_bank(
     let state = Bank::state(results).map_err(|error| (ONCE_EXISTED, format!("{name}: {error}")))?;
     let bank = &world.writers.banks[number];
     let must_keep = |sent_ns, at_ns| disaster.must_keep(kept, sent_ns, at_ns);
-    if let Some(tear) = bank.tear(&state) {
+    if let Some(tear) = bank.tear(&state, must_keep) {
         world.env.violated(ONCE_EXISTED, format!("{name}: {tear}"));
     } else if let Some(transfer) = bank.lost(&state, must_keep) {
         let detail = format!("{name} lacks transfer {transfer}; to be kept: {kept:?}");

@@ -11,6 +11,8 @@
 //! 2. A replica that copies its partition, or does not know what it has missed, takes every record.
 //!    It is not consistent before it has merged a batch that is as new as all of them.
 //! 3. An epoch is not compared with other replicas while a learned batch of it is not synced.
+//! 4. A replica in the middle of an import or a restore is not consistent, also if the load has
+//!    ended on the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -193,6 +195,7 @@ impl StoreReader {
             let acceptor = tables.acceptors.get(&slot).unwrap_or(&unused);
             let unchecked = tables.order.unchecked.get(&slot);
             let is_consistent = entry.state == PartitionState::Held
+                && !acceptor.last().header().is_loading
                 && (acceptor.is_in_order(entry.settled) || planted!(GapCountsAsConsistent))
                 && unchecked.is_none_or(|top| *top <= tables.order.merged_top(slot, acceptor));
             let has_nothing =

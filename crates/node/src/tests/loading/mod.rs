@@ -117,6 +117,31 @@ fn only_the_load_is_served_in_its_keyspaces() {
 }
 
 #[test]
+fn a_replica_is_consistent_only_with_a_batch_from_after_the_load() {
+    let nodes = Nodes::new();
+    let claims = || {
+        [1, 2, 3].map(|node| {
+            let states = nodes
+                .world()
+                .trio
+                .node(node)
+                .io
+                .store()
+                .reader()
+                .databases();
+            states.iter().all(|state| state.is_consistent)
+        })
+    };
+    let session = begin(&nodes, Some(DATABASE)).unwrap();
+    load(&session, "SET k v").unwrap();
+    nodes.world().trio.pass_ms(1_000);
+    assert_eq!(claims(), [false; 3]);
+    session.finish(&[], &mut []).unwrap();
+    nodes.world().trio.pass_ms(1_000);
+    assert_eq!(claims(), [true; 3]);
+}
+
+#[test]
 fn keys_beside_a_closed_prefix_are_served_and_expire() {
     for keyspace in KEYSPACES {
         let nodes = Nodes::closing(Some("k"));
