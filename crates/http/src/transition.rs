@@ -63,7 +63,7 @@ async fn check_databases(app: &App, view: &ClusterView, nodes: &[String]) -> Res
     let message = format!(
         "{} may be inconsistent without these nodes, with parts of transactions or damaged \
          collections. Nothing was changed. Recover one of the nodes if you can. Otherwise add \
-         --allow-inconsistent (over HTTP, `allow_inconsistent`), and then restore or flush the data",
+         --allow-inconsistent (over HTTP, `allow_inconsistent`), and then restore or flush it",
         mds_health::database_names(&databases)
     );
     Err(Refusal::new(StatusCode::CONFLICT, message))

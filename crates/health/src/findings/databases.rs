@@ -15,9 +15,15 @@ pub(super) fn lagging(cluster: &Cluster) -> Option<Draft> {
     let lag = duration(reports().map(|report| report.database_lag_ms).max()?);
     let databases = counted(reports().map(|report| report.lagging).max()?, "database");
     let clause = format!("{} {lag} behind", subject(&nodes, "is", "are up to"));
+    // In the middle of an import, for example, the order is not enough.
+    let consequence = if inconsistent_at(&nodes).is_empty() {
+        ", so it is stale but consistent"
+    } else {
+        ""
+    };
     let why = format!(
         "This affects up to {databases} per node. Such a replica merges the writes that it has \
-         missed in their order, so it is stale but consistent."
+         missed in their order{consequence}."
     );
     let draft = Draft::new("lagging", Level::Warning, clause).about(&nodes);
     let draft = draft.why(why).advise("Wait before you stop another node.");

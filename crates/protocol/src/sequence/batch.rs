@@ -3,7 +3,7 @@
 //! ```text
 //! batch     format 1 | id | previous | previous epoch 8 | epoch 8 | top 8 | legacy epoch 8 |
 //!           legacy stamp 8 | database | commits | length 4 | sessions | (length 4 | record)*
-//! database  flushed 8 | is flush 1 | keys 8, all ones if unknown            only in formats 2 and 3
+//! database  flushed 8 | is flush 1 | keys 8, all ones if unknown     only in formats 2 and 3
 //! id        origin's timestamp 8 | origin's node 8 | number 8
 //! commits   count 4 | (node 8 | id)*
 //! ```

@@ -38,7 +38,7 @@ impl Position {
 pub struct VectorClock {
     /// Each with the version in which it was set.
     positions: BTreeMap<NodeId, (Position, u64)>,
-    /// The same for the start before, whose last messages may not have reached all nodes.
+    /// The positions of the start before, whose last messages may not have reached all nodes.
     earlier: BTreeMap<NodeId, (Position, u64)>,
     takeovers: u64,
     version: u64,

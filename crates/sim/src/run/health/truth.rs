@@ -24,7 +24,7 @@ const OBSERVE_EVERY_NS: u64 = 2 * MILLISECOND_NS;
 pub(super) enum Defect {
     /// No process of this node runs and is admitted to the cluster.
     Down(NodeId),
-    /// Nor does one run that waits to be admitted, and already takes part in Raft.
+    /// The node is down, and has no process that takes part in Raft while it waits to be admitted.
     NoVote(NodeId),
     /// No data gets through between these nodes, in one direction at least.
     Cut(NodeId, NodeId),
