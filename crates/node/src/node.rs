@@ -168,6 +168,9 @@ impl Node {
         let Node { core, layers } = self;
         let now = core.time.corrected(now);
         core.abilities.work.on_read_done(query);
+        if answer.is_none() {
+            core.abilities.work.on_read_failed(now.mono_ns, query);
+        }
         match query {
             ReadQuery::Pin(query) => {
                 layers

@@ -39,6 +39,8 @@ pub enum Trouble {
     DiskSlow,
     /// A sync or a read does not end.
     DiskStalled,
+    /// Reads of keys have kept failing for seconds.
+    DiskUnreadable,
     /// The cluster has no ring yet, or this node has not heard of it.
     NoRing,
     /// Started again, the node knows an older ring than it had acknowledged.
@@ -98,7 +100,7 @@ impl Unserved {
 
 impl Trouble {
     /// All kinds, as metrics name them.
-    pub const KINDS: [&'static str; 21] = [
+    pub const KINDS: [&'static str; 22] = [
         "starting",
         "unborn",
         "joining",
@@ -110,6 +112,7 @@ impl Trouble {
         "disk_low",
         "disk_slow",
         "disk_stalled",
+        "disk_unreadable",
         "no_ring",
         "behind_its_word",
         "clock_wrong",
@@ -136,6 +139,7 @@ impl Trouble {
             Trouble::DiskLow { .. } => "disk_low",
             Trouble::DiskSlow => "disk_slow",
             Trouble::DiskStalled => "disk_stalled",
+            Trouble::DiskUnreadable => "disk_unreadable",
             Trouble::NoRing => "no_ring",
             Trouble::BehindItsWord => "behind_its_word",
             Trouble::ClockWrong(_) => "clock_wrong",
@@ -158,6 +162,8 @@ impl Trouble {
             Trouble::DiskLow { .. } => false,
             // Its requests succeed, and it may be the only node.
             Trouble::DiskSlow => false,
+            // It may concern a single key, and other replicas may answer for it.
+            Trouble::DiskUnreadable => false,
             _ => true,
         }
     }
@@ -196,6 +202,9 @@ impl fmt::Display for Trouble {
             ),
             Trouble::DiskStalled => f.write_str(
                 "a sync or a read has not ended for 15 s: requests that need this node's disk fail",
+            ),
+            Trouble::DiskUnreadable => f.write_str(
+                "reads from this node's disk keep failing, and so do the requests that need them",
             ),
             Trouble::Stopping => f.write_str("this node is shutting down"),
             Trouble::StoreClosed => f.write_str("the store is being opened"),

@@ -22,7 +22,7 @@ const CHECK_NETWORK: &str = "Check for packet loss, a wrong MTU, and a process t
     CPU time. The warning ends after 10 s of answers in time.";
 
 /// What to do about each kind of trouble, the most fundamental first.
-const ADVICE: [(&str, &str); 13] = [
+const ADVICE: [(&str, &str); 14] = [
     (
         "stopped",
         "Its disk has failed. Repair it and restart the node. If in doubt, keep its data \
@@ -36,6 +36,7 @@ const ADVICE: [(&str, &str); 13] = [
     ("store_hindered", FREE_DISK),
     ("disk_low", FREE_DISK),
     ("disk_stalled", CHECK_DISK),
+    ("disk_unreadable", CHECK_DISK),
     ("disk_slow", CHECK_DISK),
     ("mark_not_durable", "Check whether its disk is full."),
     ("clock_wrong", FIX_CLOCK),

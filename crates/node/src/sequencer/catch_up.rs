@@ -39,8 +39,10 @@ const RETRY_NS: u64 = 200_000_000;
 /// If the reachable replicas lack the next batch, the others are awaited for this long.
 const UNREACHABLE_NS_MAX: u64 = 10_000_000_000;
 
-/// A replica that a batch waits for gives up after it has asked all others so often in vain.
-const FRUITLESS_PASSES_MAX: u32 = 3;
+/// A replica that a batch waits for gives up after it has asked all others so often in vain, or has
+/// got the same page so often.
+const FRUITLESS_PASSES_MAX: u32 = 5;
+const NEEDED_PAGES_MAX: u8 = 3;
 
 /// The replica gives up after so many pages in a row of which it could store nothing.
 const REFUSED_PAGES_MAX: u8 = 5;
@@ -103,9 +105,10 @@ impl CatchUp {
         !self.deferred.is_empty()
     }
 
-    /// Whether no reachable replica supplies the next batch.
+    /// Whether no reachable replica supplies the next batch, or this one cannot store it.
     pub(super) fn is_stuck(&self) -> bool {
         self.search.fruitless_passes >= FRUITLESS_PASSES_MAX
+            || self.search.refused_pages >= NEEDED_PAGES_MAX
     }
 
     /// The memory that [`CatchUp::drop_oldest`] can free.

@@ -5,8 +5,8 @@
 //! [backlogs](super::backlog).
 //!
 //! **Invariant**: a batch that has no majority without a lagging replica waits for it, up to
-//! `WAIT_NS_MAX`. After half of the request timeout, as few replicas as it needs are told so. They
-//! skip the missed batches only if no backlog supplies them.
+//! `WAIT_NS_MAX`. As few replicas as it needs are told so. They skip the missed batches only if no
+//! backlog supplies them, or if they cannot store them.
 
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_types::limits::REPLICAS_MAX;
@@ -91,9 +91,7 @@ impl Term {
         }
         self.has_progressed = true;
         let idle = round.lagging.replicas.without(round.waiting);
-        if now_ns >= round.started_ns + cx.config.timeout_ns(None) / 2 {
-            round.choose_needed(idle, proposal.wanted);
-        }
+        round.choose_needed(idle, proposal.wanted);
         let awaits_them = !round.is_met() && round.needs.are_met_by(round.acked.union(idle));
         if awaits_them && now_ns < round.started_ns + WAIT_NS_MAX {
             round.restart_timeout(cx);

@@ -149,6 +149,12 @@ fn check_silent_relay(world: &mut World, layout: &Layout, region: usize) {
     let pairs = (inside.clone()).flat_map(|one| inside.clone().map(move |other| (one, other)));
     let pairs: Vec<_> = pairs.filter(|(one, other)| one != other).collect();
     let outside = inside.end % world.machines.len();
+    // These epochs are so short that the write has to begin with one, or it would outlive its own.
+    let epoch_of = |world: &World| Some(world.machines[outside].process.as_ref()?.view().epoch);
+    let before = epoch_of(world);
+    bounded(world, REQUEST_NS_MAX, HEALTHY_ANSWERS, |world| {
+        epoch_of(world) > before
+    });
     world.env.cut(Traffic::Data, &pairs);
     probe(world, layout, outside, RELAY_IS_BYPASSED);
     world.env.mend(Traffic::Data, &pairs);

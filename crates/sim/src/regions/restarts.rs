@@ -64,7 +64,8 @@ pub(super) fn restart_during_cut(world: &mut World, layout: &Layout, random: &mu
         .cut(Traffic::Everything, &links(&[node], &outside));
     let machine = &mut world.machines[node];
     machine.kill(&mut world.env);
-    if is_copy && machine.restore_copy(&mut world.env) {
+    let is_restored = is_copy && machine.restore_copy(&mut world.env);
+    if is_restored {
         world.env.counts.count("old copy restored during a cut");
     }
     world.env.counts.count("node restarted during a cut");
@@ -80,7 +81,7 @@ pub(super) fn restart_during_cut(world: &mut World, layout: &Layout, random: &mu
     world
         .env
         .mend(Traffic::Everything, &links(&[node], &outside));
-    if world.machines[node].origin == Origin::Copy {
+    if is_restored {
         bounded(world, JUDGED_NS_MAX, COPY_IS_REFUSED, |world| {
             world.machines[node].origin == Origin::Empty
         });

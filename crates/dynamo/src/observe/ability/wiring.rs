@@ -35,8 +35,9 @@ impl Core {
 
     /// What the measurements add to this node's condition.
     pub(crate) fn disk_trouble(&self) -> Option<Trouble> {
-        match self.abilities.work.pace() {
-            Pace::Prompt | Pace::Delayed => None,
+        let work = &self.abilities.work;
+        match work.pace() {
+            Pace::Prompt | Pace::Delayed => work.do_reads_fail().then_some(Trouble::DiskUnreadable),
             Pace::Slow => Some(Trouble::DiskSlow),
             Pace::Stalled => Some(Trouble::DiskStalled),
         }

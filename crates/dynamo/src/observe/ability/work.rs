@@ -4,6 +4,8 @@
 //! sample these counters, so a request costs no reading of a clock. Work *waits* while it is
 //! pending and its counter stands still. A long queue that moves is therefore no wait.
 
+use std::ops::Range;
+
 use crate::store_io::ReadQuery;
 use crate::ticker::TICK_NS;
 
@@ -22,6 +24,9 @@ const DELAYS_NS_MAX: u64 = 5_000_000_000;
 
 /// Work that has waited this long has stalled.
 const STALL_NS: u64 = 15_000_000_000;
+
+/// Reads keep failing if they have done so for this long, without a pause of this length.
+const FAILING_NS: u64 = 2_000_000_000;
 
 /// The store gets this much time for each byte that it has to write, which allows for 100 MB a
 /// second.
@@ -88,6 +93,8 @@ pub struct WorkMeter {
     delays_ns: u64,
     is_slow: bool,
     pace: Pace,
+    /// From the first to the latest of the recent failures to read a key.
+    failures_ns: Option<Range<u64>>,
 }
 
 impl WorkMeter {
@@ -124,6 +131,23 @@ impl WorkMeter {
         }
     }
 
+    /// The store has failed to answer this read.
+    pub fn on_read_failed(&mut self, now_ns: u64, query: &ReadQuery) {
+        if matches!(query, ReadQuery::Get { .. }) {
+            self.note_unreadable_key(now_ns);
+        }
+    }
+
+    fn note_unreadable_key(&mut self, now_ns: u64) {
+        self.failures_ns.get_or_insert(now_ns..now_ns).end = now_ns;
+    }
+
+    /// Whether reads of keys keep failing.
+    pub(super) fn do_reads_fail(&self) -> bool {
+        let failures = self.failures_ns.as_ref();
+        failures.is_some_and(|failures| failures.end >= failures.start + FAILING_NS)
+    }
+
     /// Work that fails is not completed, so it counts like a short delay.
     pub fn note_failed_read(&mut self, now_ns: u64) {
         self.delayed_until_ns = self.delayed_until_ns.max(now_ns + DELAY_HOLD_NS_MIN);
@@ -146,6 +170,7 @@ impl WorkMeter {
             longest_ns = longest_ns.max(reads.wait.ns());
         }
         self.judge(now_ns, longest_ns);
+        (self.failures_ns).take_if(|failures| now_ns >= failures.end + FAILING_NS);
     }
 
     fn judge(&mut self, now_ns: u64, longest_ns: u64) {
@@ -211,6 +236,22 @@ mod tests {
             }
             self.meter.pace()
         }
+    }
+
+    #[test]
+    fn reads_count_as_failing_only_while_their_failures_follow_each_other() {
+        let fails_after = |pause_ms: u64| {
+            let mut bench = Bench::default();
+            for _ in 0..4 {
+                bench.pass(pause_ms, None);
+                bench.meter.note_unreadable_key(bench.now_ns);
+            }
+            let was_failing = bench.meter.do_reads_fail();
+            bench.pass(2_000, None);
+            assert!(!bench.meter.do_reads_fail());
+            was_failing
+        };
+        assert_eq!([100, 1_000, 3_000].map(fails_after), [false, true, false]);
     }
 
     #[test]
