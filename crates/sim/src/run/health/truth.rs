@@ -11,6 +11,7 @@ use mds_types::{NodeId, PartitionId, RingUse};
 
 use crate::faults::{MILLISECOND_NS, SECOND_NS, Traffic};
 use crate::node::Process;
+use crate::stalls::Work;
 use crate::world::World;
 
 /// Clocks this far apart are wrong, microseconds.
@@ -158,7 +159,9 @@ fn defects(world: &World) -> Vec<Defect> {
         if running.len() > 1 && world.env.network.sick.loses_packets(machine) {
             found.push(Defect::LosesPackets(id));
         }
-        if world.env.low_disks.contains(&machine) {
+        // The store's thread measures the disk. While it hangs, `Stuck` applies instead.
+        let can_measure = !world.env.stalls.delays(machine, Work::StoreSync, now_ns);
+        if world.env.low_disks.contains(&machine) && can_measure {
             found.push(Defect::DiskLow(id));
         }
         if world.env.is_damaged(machine) && process.has_met_damage() {
