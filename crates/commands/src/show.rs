@@ -9,6 +9,7 @@ use mds_types::{Body, Collection};
 
 use super::value::{Data, Form};
 use crate::btree::pages::{FEW, Opened, PageName, PageReader, Sizes, is_in_pages};
+use crate::part::part_bytes;
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
@@ -76,12 +77,21 @@ pub fn elements_in_pages(
     };
     data.open(&PageReader::default(), 0);
     let size = Stream::of(&data).map_or_else(|| data.bytes(), Stream::entry_bytes);
-    let is_long =
-        size > Sizes::default().whole_bytes_max && (count > FEW || size > VALUE_BYTES_MAX);
-    if is_long && !Hash::of(&data).is_some_and(Hash::is_ordered_tree) {
+    let is_long = |size: usize| {
+        size > Sizes::default().whole_bytes_max && (count > FEW || size > VALUE_BYTES_MAX)
+    };
+    if is_long(size) && !Hash::of(&data).is_some_and(Hash::is_ordered_tree) {
         return Ok(in_record);
     }
-    with_pages(bytes, pages, |it| elements_of(collection, it, now_ms, true))
+    let all = with_pages(bytes, pages, |it| elements_of(collection, it, now_ms, true))?;
+    // The size of an ordered tree includes its sequence numbers, which do not count here.
+    if let Some(Elements::Fields(fields)) = &all {
+        let lengths = fields.iter().flat_map(|(name, value)| [name, value]);
+        if is_long(lengths.map(|part| part_bytes(part.len())).sum()) {
+            return Ok(in_record);
+        }
+    }
+    Ok(all)
 }
 
 /// The length of the paged string in a record. `None` if it is damaged.

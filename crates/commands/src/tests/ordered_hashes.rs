@@ -251,14 +251,19 @@ fn a_scan_finds_all_that_stays_while_the_form_changes() {
 }
 
 #[test]
-fn http_lists_an_ordered_hash_in_its_order() {
+fn http_lists_an_ordered_hash_up_to_16_kib_of_names_and_values() {
+    let show = |bench: &Bench| {
+        let page = |name: &Bytes| (name.clone(), bench.record_of(name));
+        let pages = bench.keys.keys().map(page).collect();
+        elements_in_pages(Collection::Hash, &bench.record_of("h"), NOW_MS, &pages)
+    };
     let mut bench = Bench::default();
-    let fields = fill(&mut bench, 0..400, 60).into_iter();
+    // Each field takes 64 bytes with the lengths of its name and value.
+    let fields = fill(&mut bench, 100..356, 45).into_iter();
     let fields = fields.map(|(name, value)| (name.into(), value.into()));
-    let page = |name: &Bytes| (name.clone(), bench.record_of(name));
-    let pages = bench.keys.keys().map(page).collect();
-    let shown = elements_in_pages(Collection::Hash, &bench.record_of("h"), NOW_MS, &pages);
-    assert_eq!(shown, Ok(Some(Elements::Fields(fields.collect()))));
+    assert_eq!(show(&bench), Ok(Some(Elements::Fields(fields.collect()))));
+    fill(&mut bench, 356..357, 1);
+    assert_eq!(show(&bench), Ok(Some(Elements::Many(257))));
 }
 
 /// Stored data has to stay readable.
