@@ -246,6 +246,23 @@ fn a_change_of_the_ring_is_asked_for_by_name_and_shown() {
 }
 
 #[test]
+fn a_forced_removal_has_to_allow_a_database_that_may_be_inconsistent() {
+    let served = Served::new();
+    let torn = mds_health::DatabaseReport::default();
+    served.database.set_databases(vec![torn]);
+    for (nodes, is_allowed, status) in [
+        (json!(["node-2", "node-3"]), false, 409),
+        (json!(["node-2", "node-3"]), true, 200),
+        (json!(["node-3"]), false, 200),
+    ] {
+        let body = json!({"action": "remove", "nodes": nodes, "request": "1", "force": true,
+            "allow_inconsistent": is_allowed});
+        let answer = served.call("POST", "/v1/transition", &[], body.to_string().as_bytes());
+        assert_eq!(answer.status, status, "{body}: {}", answer.json());
+    }
+}
+
+#[test]
 fn a_reform_has_to_allow_each_database_that_may_be_inconsistent() {
     let served = Served::new();
     let replica = |database| mds_health::DatabaseReport {

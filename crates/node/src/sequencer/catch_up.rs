@@ -10,8 +10,8 @@
 //! 2. Only batches that another replica has merged are learned.
 //! 3. The replica skips the missed batches, and gets a gap, only if it cannot get them. It gives
 //!    up sooner if a batch [waits for it](super::lagging).
-//! 4. It skips them only while the sequencer is alive. A replica that is cut off may be the last
-//!    one, so it stays consistent.
+//! 4. It skips them only when a new batch arrives, which shows that the sequencer is alive. A
+//!    replica that has lost all others may be the last one, so it stays consistent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -169,9 +169,7 @@ impl CatchUp {
         };
         if cx.would_skip_batches(acceptor, first) && !self.skips {
             self.ask(cx, acceptor);
-            if !self.skips {
-                return Vec::new();
-            }
+            return Vec::new();
         }
         self.take_deferred()
     }
@@ -266,9 +264,11 @@ impl CatchUp {
         search.not_before_ns = now_ns + RETRY_NS;
         if !std::mem::take(&mut search.is_dropped) && !sources.is_empty() {
             search.dropped_ns = None;
-        } else if sources.iter().all(|node| answered.contains(node)) {
-            self.skips = true;
-        } else if now_ns >= *search.dropped_ns.get_or_insert(now_ns) + UNREACHABLE_NS_MAX {
+            return;
+        }
+        let have_all_answered = sources.iter().all(|node| answered.contains(node));
+        let dropped_ns = *search.dropped_ns.get_or_insert(now_ns);
+        if have_all_answered || now_ns >= dropped_ns + UNREACHABLE_NS_MAX {
             answered.push(cx.view.me);
             search.gives_way_to = answered;
         }

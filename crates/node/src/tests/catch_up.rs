@@ -230,6 +230,22 @@ fn a_replica_that_gets_no_backlog_is_inconsistent_until_it_is_verified() {
     assert_eq!(transfers_at(&mut trio, third), Some(MISSED));
 }
 
+#[test]
+fn a_lagging_replica_skips_nothing_when_the_others_are_removed_by_force() {
+    let (mut trio, [first, second, third]) = with_missed_transfers();
+    trio.revive(third);
+    watch_until(&mut trio, third, 1);
+    assert!(trio.node(third).core.stats().sequencer_lag_ms > 0);
+    trio.kill(first);
+    trio.kill(second);
+    let mut view = ClusterView::clone(&trio.node(third).core.view);
+    Arc::make_mut(&mut view.rings).excluded = [id(first), id(second)].into();
+    trio.node(third).core.on_view(Arc::new(view));
+    trio.pass_ms(15_000);
+    assert!(claims_consistency(&mut trio, third));
+    assert!(transfers_at(&mut trio, third).is_some_and(|transfers| transfers < MISSED));
+}
+
 /// The third replica is needed, and the only other one has no backlog.
 fn needed_without_backlog() -> (Trio, [u64; 3]) {
     let (mut trio, [first, second, third]) = with_missed_transfers();
