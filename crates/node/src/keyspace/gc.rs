@@ -273,21 +273,32 @@ impl Collector {
         let delay_ms = cx.gc.delay_ms;
         let by_ms = slowest_ms.saturating_sub(delay_ms);
         let by_ms = by_ms - by_ms % (delay_ms / BATCHES_PER_DELAY).max(1);
-        let overdue_ms = OVERDUE_DELAYS * delay_ms;
-        let overdue_by_ns = cx.now.mono_ns.saturating_sub(overdue_ms * NS_PER_MS);
-        let [keys, pages, _] = &mut self.backpressure.flows;
-        keys.is_overdue |= self
-            .expiring
-            .first(by_ms.saturating_sub(overdue_ms))
-            .is_some();
-        pages.is_overdue |= self.orphans.has_due(overdue_by_ns);
-        for _ in 0..BATCHES_PER_TURN {
+        let found_overdue = self.overdue(cx, by_ms);
+        let mut begin_batch = || {
             let has_expired = self.delete_expired(cx, by_ms);
-            if !self.delete_orphans(cx) && !has_expired {
-                return self.scan(cx, by_ms);
-            }
+            self.delete_orphans(cx) || has_expired
+        };
+        self.can_continue = (0..BATCHES_PER_TURN).all(|_| begin_batch());
+        // Garbage is also overdue after an outage, when nothing could be deleted. Clients are the
+        // cause only if some of it has to wait for other deletions, or if the index is filling up.
+        let left_overdue = self.overdue(cx, by_ms);
+        let memory = [self.expiring.memory(), self.orphans.memory()];
+        for kind in [Kind::Expired, Kind::Orphans].map(|kind| kind as usize) {
+            let is_crowded = memory[kind] > cx.gc.index_bytes_max / 2;
+            self.backpressure.flows[kind].is_overdue |=
+                left_overdue[kind] || found_overdue[kind] && is_crowded;
         }
-        self.can_continue = true;
+        if !self.can_continue {
+            self.scan(cx, by_ms);
+        }
+    }
+
+    /// For each [`Kind`], whether the index has garbage that is overdue.
+    fn overdue(&self, cx: &Context<'_>, by_ms: u64) -> [bool; 2] {
+        let overdue_ms = OVERDUE_DELAYS * cx.gc.delay_ms;
+        let by_ns = cx.now.mono_ns.saturating_sub(overdue_ms * NS_PER_MS);
+        let key = self.expiring.first(by_ms.saturating_sub(overdue_ms));
+        [key.is_some(), self.orphans.has_due(by_ns)]
     }
 
     /// How many more deletions may begin.

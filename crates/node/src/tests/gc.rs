@@ -355,6 +355,24 @@ fn clients_are_slowed_down_to_the_pace_of_deletion() {
     assert_eq!(total(&mut trio, |stats| stats.gc_delayed_replies), delayed);
 }
 
+#[test]
+fn keys_that_expired_during_an_outage_slow_down_no_writer() {
+    let mut trio = knowing_all();
+    trio.kill(3);
+    for number in 0..3 {
+        set(&mut trio, 1, format!("old-{number}").into(), 100);
+    }
+    trio.pass_ms(5_000);
+    trio.revive(3);
+    for number in 0..400 {
+        set(&mut trio, 1, format!("new-{number}").into(), 100);
+        trio.pass_ms(20);
+    }
+    trio.pass_ms(PROMPT_MS);
+    assert_eq!(total(&mut trio, |stats| stats.gc_expired_keys), 403);
+    assert_eq!(total(&mut trio, |stats| stats.gc_delayed_replies), 0);
+}
+
 /// Sets fields that expire after `ttl_ms`, and are named after it.
 fn set_fields(trio: &mut Trio, database: Option<u8>, name: &str, count: usize, ttl_ms: u64) {
     let pairs: String = (0..count).map(|it| format!(" {ttl_ms}-{it} v")).collect();

@@ -45,6 +45,10 @@ impl ExpiryIndex {
         self.memory -= ENTRY_BYTES + key.len();
         Some((at_ms, key))
     }
+
+    pub(super) fn memory(&self) -> usize {
+        self.memory
+    }
 }
 
 /// Pages that stand for orphans, each once, in the order in which they become due.
