@@ -5,7 +5,11 @@
 //! 1. While nothing fails, the value of a write enters each other region with replicas once.
 //! 2. An `each` write succeeds although its relay reaches no other replica.
 //! 3. Requests on keys that are only used with `local` succeed at the first attempt and at local
-//!    speed: in every region, before the cut, during it, and while the links return.
+//!    speed: in every region, before the cut, during it, and while the links return. The exception
+//!    is a node that is two epochs behind its region during the cut, whose writes are refused.
+//!    These epochs are shorter than an election, so the loss of Raft's leader can cause that.
+
+use std::cell::RefCell;
 
 use mds_node::CLOSED_BEHIND;
 
@@ -68,15 +72,33 @@ pub(crate) fn suffer(world: &mut World, random: &Random, layout: &Layout) {
     for cut in layout.cut(random.index(layout.regions().len()), cut_ns, random) {
         world.act(cut);
     }
-    world.run_for(cut_ns);
+    let lags = run_noting_lags(world, layout, cut_ns);
     delay_raft_log(world, layout);
     world.run_for(RETURN_NS_MAX + REUNITED_NS);
     if world.env.violations.is_empty() {
-        check_served(world, layout, first);
+        check_served(world, layout, first, &lags);
     }
     if world.env.violations.is_empty() {
         restarts::restart_during_cut(world, layout, random);
     }
+}
+
+/// Runs the world. Returns the times at which a node knew of an epoch that closes its neighbour's.
+fn run_noting_lags(world: &mut World, layout: &Layout, for_ns: u64) -> Vec<u64> {
+    let lags = RefCell::new(Vec::new());
+    world.run(world.env.now_ns + for_ns, |world| {
+        let has_lag = |region: usize| {
+            let processes = layout.nodes_of(region);
+            let processes = processes.filter_map(|node| world.machines[node].process.as_ref());
+            let epochs = processes.map(|process| process.view().epoch.0);
+            epochs.clone().min().map(|oldest| oldest + CLOSED_BEHIND) <= epochs.max()
+        };
+        if layout.regions().any(has_lag) {
+            lags.borrow_mut().push(world.env.now_ns);
+        }
+        false
+    });
+    lags.into_inner()
 }
 
 /// One of the nodes that are behind in epochs receives Raft's log later than its neighbours.
@@ -165,7 +187,7 @@ fn check_silent_relay(world: &mut World, layout: &Layout, region: usize) {
 
 /// Invariant 3, for the operations from this number on. In a region without replicas, `local` is a
 /// majority of all.
-fn check_served(world: &mut World, layout: &Layout, first: usize) {
+fn check_served(world: &mut World, layout: &Layout, first: usize, lags_ns: &[u64]) {
     let operations = world.clients.history.operations.iter().enumerate();
     for (number, operation) in operations.skip(first) {
         let has_replicas = (operation.regional).is_some_and(|it| layout.replicas_of(it.region) > 0);
@@ -173,7 +195,10 @@ fn check_served(world: &mut World, layout: &Layout, first: usize) {
             continue;
         }
         let took_ns = operation.returned_ns.unwrap_or(world.env.now_ns) - operation.invoked_ns;
-        let has_failed = operation.ending != Ending::Pending && !is_served_at_once(operation);
+        let lasted = operation.invoked_ns..=operation.invoked_ns + took_ns;
+        let has_failed = operation.ending != Ending::Pending
+            && !is_served_at_once(operation)
+            && !lags_ns.iter().any(|at_ns| lasted.contains(at_ns));
         if has_failed || took_ns > LOCAL_NS_MAX {
             let detail = format!("#{number} took {took_ns} ns: {operation:?}");
             return world.env.violated(REGIONS_SERVE, detail);

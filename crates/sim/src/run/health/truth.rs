@@ -17,7 +17,8 @@ use crate::world::World;
 /// Clocks this far apart are wrong, microseconds.
 const CLOCKS_APART_US: u64 = 2_000_000;
 
-/// The world is observed this often. No defect ends and begins again within that time.
+/// The world is observed this often, and whenever a node starts, stops, pauses or resumes. No other
+/// defect ends and begins again within that time.
 const OBSERVE_EVERY_NS: u64 = 2 * MILLISECOND_NS;
 
 /// Something that is wrong.
@@ -64,6 +65,8 @@ impl Defect {
 pub(super) struct Truth {
     since_ns: BTreeMap<Defect, u64>,
     next_observation_ns: u64,
+    /// The number of processes that ran at the last observation.
+    awake: usize,
     /// Until when each node may have been down.
     down_until_ns: BTreeMap<NodeId, u64>,
 }
@@ -76,13 +79,14 @@ impl Truth {
 
     /// Looks at the world, unless it has just done so. To be called after each event.
     pub(super) fn observe(&mut self, world: &World) {
-        if world.env.now_ns >= self.next_observation_ns {
+        if world.env.now_ns >= self.next_observation_ns || count_awake(world) != self.awake {
             self.observe_now(world);
         }
     }
 
     pub(super) fn observe_now(&mut self, world: &World) {
         self.next_observation_ns = world.env.now_ns + OBSERVE_EVERY_NS;
+        self.awake = count_awake(world);
         for defect in self.since_ns.keys() {
             if let Defect::Down(node) = defect {
                 self.down_until_ns.insert(*node, world.env.now_ns);
@@ -108,6 +112,13 @@ impl Truth {
         let evident = evident.map(|(defect, _)| *defect);
         Evident(evident.chain(interrupted).collect())
     }
+}
+
+fn count_awake(world: &World) -> usize {
+    let machines = world.machines.iter();
+    machines
+        .filter(|machine| machine.process.is_some() && machine.held_back.is_none())
+        .count()
 }
 
 fn defects(world: &World) -> Vec<Defect> {
