@@ -186,7 +186,7 @@ impl Hooks for Layers {
         changes.note(&write.record.key, write.tag);
         if write.is_first_success && events.enabled().is_any() {
             for event in events.of_write(write.record) {
-                pubsub.publish((now.mono_ns, view), links, publish_of(event));
+                pubsub.publish((now.mono_ns, view), links, publish_of(event), None);
             }
         }
     }

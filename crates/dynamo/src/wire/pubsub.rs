@@ -24,6 +24,7 @@ pub struct NumberedPublish {
     #[prost(message, required, tag = "1")]
     pub position: PublishPosition,
     /// Messages of other nodes that precede this one, and did not precede the sender's last one.
+    /// Without a message: the latest that the sender knows of each other node.
     #[prost(message, repeated, tag = "2")]
     pub after: Vec<PublishPosition>,
     /// What is published.

@@ -80,18 +80,8 @@ impl PubSub {
         }
     }
 
-    /// Publishes a message on all nodes, this one included.
+    /// Publishes a message on all nodes, this one included. See [`NumberedPublish::proposed_at`].
     pub(crate) fn publish(
-        &mut self,
-        node: (u64, &ClusterView),
-        links: &mut Links,
-        message: Publish,
-    ) {
-        self.publish_proposed(node, links, message, None);
-    }
-
-    /// As [`PubSub::publish`], with [`NumberedPublish::proposed_at`].
-    pub(crate) fn publish_proposed(
         &mut self,
         (now_ns, view): (u64, &ClusterView),
         links: &mut Links,
@@ -149,7 +139,7 @@ impl PubSub {
         message: Publish,
     ) -> bool {
         let is_first = self.inbox.released.is_empty();
-        self.publish(node, links, message);
+        self.publish(node, links, message, None);
         is_first && !self.inbox.has_gap && self.inbox.released.pop().is_some()
     }
 
@@ -180,8 +170,12 @@ impl PubSub {
         if self.to_resume.is_empty() || view.level < FeatureLevel::NUMBERED_MESSAGES {
             return;
         }
+        // With the whole clock, a node that has just started hears at once of the messages of
+        // nodes that it cannot reach. Later, that gap would close more subscribers.
+        let others = (links.publish_clock.since(0)).filter(|(node, _)| *node != view.me);
         let position = Message::NumberedPublish(NumberedPublish {
             position: self.position(view).to_wire(view.me),
+            after: others.map(|(node, it)| it.to_wire(node)).collect(),
             idle_ms: now_ns.saturating_sub(self.published_ns) / 1_000_000,
             takeovers: links.publish_clock.takeovers(),
             ..NumberedPublish::default()

@@ -90,7 +90,7 @@ impl Context<'_> {
         for message in messages {
             let node = (self.now.mono_ns, self.view);
             let message = crate::codec::publish_of(message);
-            (self.pubsub).publish_proposed(node, self.links, message, Some(takeovers));
+            (self.pubsub).publish(node, self.links, message, Some(takeovers));
         }
     }
 

@@ -106,9 +106,11 @@ impl Inbox {
         self.sources.entry(node).or_default();
     }
 
-    /// A message exists. The first position that is heard of an unconnected node may be older than
-    /// this process, so nothing is awaited for it.
+    /// A message exists. If it is the first that is heard of an unconnected node, it is not
+    /// awaited, because it may be much older than this process. It may also be newer, so it is a
+    /// gap.
     pub(super) fn expect(&mut self, node: NodeId, position: Position) {
+        self.has_gap |= !self.sources.contains_key(&node);
         let source = self.sources.entry(node).or_insert_with(|| Source {
             received: position,
             ..Source::default()
@@ -288,11 +290,22 @@ mod tests {
     fn messages_from_before_the_start_of_this_process_are_no_gap() {
         for is_recent in [false, true] {
             let mut inbox = Inbox::new(0);
+            inbox.await_position(A);
             inbox.expect(A, at(7));
-            inbox.tick(STALL_NS_MAX);
             inbox.resume(A, at(7), is_recent);
+            inbox.tick(STALL_NS_MAX);
             assert_eq!(take(&mut inbox), (is_recent, 0));
         }
+    }
+
+    #[test]
+    fn messages_of_a_node_that_was_never_connected_are_one_gap() {
+        let mut inbox = Inbox::new(HELD_OVERHEAD_BYTES);
+        inbox.resume(B, at(0), true);
+        receive_dependent(&mut inbox, 1);
+        assert_eq!(take(&mut inbox), (true, 1));
+        receive_dependent(&mut inbox, 2);
+        assert_eq!(take(&mut inbox), (false, 1));
     }
 
     #[test]
