@@ -4,7 +4,7 @@
 use mds_storage::store::PartitionState;
 use mds_types::database::database_of;
 use mds_types::slot::partition_of;
-use mds_types::{Epoch, NodeId, PartitionId};
+use mds_types::{Body, Epoch, NodeId, PartitionId, Record};
 
 use crate::node::{Origin, Process};
 use crate::oracle::quorums_are_held::{Told, rings_of};
@@ -88,18 +88,29 @@ impl World {
         closed.collect::<Option<Vec<Epoch>>>()?.into_iter().min()
     }
 
-    /// A tombstone that a replica might have collected, in words.
+    /// A tombstone that a replica might have collected, in words. A partition is collected epoch by
+    /// epoch, so a tombstone from a clock that was ahead holds back those of later epochs.
     pub(crate) fn tombstone_left(&self) -> Option<String> {
         self.machines.iter().enumerate().find_map(|(at, machine)| {
             let process = machine.process.as_ref()?;
             let ledger = process.ledger()?;
-            let left = process.all_records().ok()?.into_iter().find(|record| {
-                let partition = partition_of(&record.key, self.config.partition_count);
-                let entry = ledger.partition(partition);
+            let records = process.all_records().ok()?;
+            let partition = |it: &Record| partition_of(&it.key, self.config.partition_count);
+            let may_have_gone = |record: &Record| {
+                let entry = ledger.partition(partition(record));
                 entry.state == PartitionState::Held
                     && self.env.watch.may_have_gone(record, entry.settled)
-            })?;
-            let (key, version, epoch) = (left.key, left.version, left.epoch);
+            };
+            let is_held_back = |record: &Record| {
+                records.iter().any(|other| {
+                    other.body == Body::Tombstone
+                        && other.epoch < record.epoch
+                        && partition(other) == partition(record)
+                        && !may_have_gone(other)
+                })
+            };
+            let left = (records.iter()).find(|it| may_have_gone(it) && !is_held_back(it))?;
+            let (key, version, epoch) = (&left.key, left.version, left.epoch);
             Some(format!(
                 "node {} still has the tombstone of {key:?} at {version} of epoch {epoch}",
                 at + 1

@@ -185,7 +185,11 @@ fn change_ring(world: &mut World, change: impl Fn(bool) -> RingRequest) {
     let request = RequestId(FIRST_REQUEST + u128::from(world.env.now_ns));
     let mut is_forced = false;
     insist(world, |world| {
-        let change = change(is_forced);
+        let mut change = change(is_forced);
+        if is_auto {
+            omit_removed(world, &mut change);
+        }
+        let mut later = change.clone();
         let answer = ask(
             world,
             AdminRequest::Ring {
@@ -198,6 +202,7 @@ fn change_ring(world: &mut World, change: impl Fn(bool) -> RingRequest) {
                 is_forced = true;
                 Err(AdminError::Refused(reason))
             }
+            Err(refusal) if is_auto && omit_removed(world, &mut later) => Err(refusal),
             Err(AdminError::Refused(_)) if is_auto => ask(world, AdminRequest::TransitionStatus),
             Err(AdminError::NotYet(reason)) if is_auto && reason.contains("or abort it") => {
                 abort_blocked_change(world);
@@ -209,6 +214,21 @@ fn change_ring(world: &mut World, change: impl Fn(bool) -> RingRequest) {
     if is_forced {
         world.env.reached.count("ring change forced");
     }
+}
+
+/// If auto mode has removed some of the nodes of a `remove`, the administrator names only the
+/// others. Returns whether the request has changed.
+fn omit_removed(world: &World, request: &mut RingRequest) -> bool {
+    let (RingRequest::Change(change), Some(view)) = (request, world.newest_view()) else {
+        return false;
+    };
+    let mut left = change.remove_dead.clone();
+    left.retain(|node| view.members.contains_key(node));
+    let has_changed = !left.is_empty() && left != change.remove_dead;
+    if has_changed {
+        change.remove_dead = left;
+    }
+    has_changed
 }
 
 /// `mydatastore transition abort`, if the change waits for a node that is down. The leader may
