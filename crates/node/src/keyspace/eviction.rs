@@ -445,7 +445,11 @@ impl Evictor {
                 it.cache.put_back(&round.victims);
                 self.paused_until_ns = self.paused_until_ns.max(cx.now.mono_ns + RETRY_NS);
             }
-            Some((0, _)) => it.cache.forget(&round.victims),
+            Some((0, _)) => {
+                it.cache.forget(&round.victims);
+                // A batch has changed these keys. Until it is merged here, the size may be too high.
+                it.freshness.doubt(cx.sequencers.acceptor(number));
+            }
             Some((_, stamp)) => {
                 self.flow.deleted += round.victims.iter().map(|it| it.bytes as i64).sum::<i64>();
                 round.committed = Some(stamp);

@@ -95,6 +95,30 @@ fn the_next_replica_keeps_the_bound_when_the_first_one_is_dead() {
 }
 
 #[test]
+fn a_victim_that_a_client_deletes_first_costs_no_other_key() {
+    for steps in 0..16 {
+        let mut trio = knowing_all();
+        let [first, _, _] = replicas(&mut trio, key(CACHE, 0));
+        agree(&mut trio, Some(BOUND_BYTES), Some(1));
+        write(&mut trio, first, CACHE, 0..10);
+        trio.node(first).group_ms = 2;
+        let options = RequestOptions::default;
+        trio.submit(first, put(&key(CACHE, 10), &"x".repeat(1_000)), options());
+        for _ in 0..steps {
+            trio.step_for_us(500);
+        }
+        let oldest = key(CACHE, 0).into();
+        trio.submit(first, Op::Delete { key: oldest }, options());
+        for _ in 0..40 {
+            trio.step_for_us(500);
+        }
+        trio.pass_ms(500);
+        let left = left(&mut trio, first, CACHE);
+        assert_eq!(left, Vec::from_iter(1..=10), "after {steps} steps");
+    }
+}
+
+#[test]
 fn a_node_that_may_have_missed_the_end_of_a_bound_evicts_nothing() {
     let mut trio = knowing_all();
     write(&mut trio, 1, CACHE, 0..20);
