@@ -3,7 +3,7 @@
 use std::io;
 
 use mds_disk::Disk;
-use mds_disk::datadir::RAFT_DIR;
+use mds_disk::datadir::{RAFT_DIR, RAFT_WITNESS};
 use mds_raft::state::NewMember;
 use mds_raft::whole_file;
 use mds_types::format::NEWER;
@@ -124,6 +124,7 @@ impl Abandoned {
 
     /// Removes all other Raft files of an abandoned cluster.
     pub(crate) fn clear_the_rest(disk: &dyn Disk) -> io::Result<()> {
+        mds_disk::remove_durably(disk, RAFT_WITNESS)?;
         for name in disk.list(RAFT_DIR)? {
             if name != ABANDONED_FILE {
                 mds_disk::remove_unless_directory(disk, &format!("{RAFT_DIR}/{name}"))?;

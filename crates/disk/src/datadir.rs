@@ -61,6 +61,8 @@ pub const RUNS_DIR: &str = "runs";
 pub const ENGINE_DIR: &str = "engine";
 /// Raft's log and vote.
 pub const RAFT_DIR: &str = "raft";
+/// A second synced length of Raft's log. It shows that [`RAFT_DIR`] has gone back in time.
+pub const RAFT_WITNESS: &str = "raft.synced";
 
 /// The store's manifest. It has a temporary name so that older releases, which would leave it
 /// outdated, delete it at startup.

@@ -15,7 +15,8 @@
 //! 3. After a failed write or sync the log takes nothing more: what lies on the disk is unknown.
 //! 4. A torn end is cut off at start, for nothing in it was promised; damage before it is refused,
 //!    by name. Which is which [`mds_disk::frame`] knows, because frames say whether a sync lies
-//!    before them. A log that ends before its synced length is refused too.
+//!    before them. A log that ends before its synced length is refused too. That length is also
+//!    kept outside of `raft/`, so an old copy of the whole folder is refused.
 //! 5. What a start has read is durable before it is relied upon: the file is written afresh.
 
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ use std::io;
 use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex};
 
-use mds_disk::datadir::{KEEP, RAFT_DIR};
+use mds_disk::datadir::{KEEP, RAFT_DIR, RAFT_WITNESS};
 use mds_disk::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, FrameEncoder, scan};
 use mds_disk::synced_length::{LogPosition, SyncedLength};
 use mds_disk::{Disk, DiskFile};
@@ -79,7 +80,7 @@ struct Log {
     file: Box<dyn DiskFile>,
     /// All that was written is on disk.
     is_synced: bool,
-    synced_length: SyncedLength,
+    synced_lengths: [SyncedLength; 2],
     entries: BTreeMap<u64, Entry>,
     vote: Option<Vote>,
     committed: Option<LogId>,
@@ -227,7 +228,7 @@ impl Log {
             number,
             salt,
             is_synced: true,
-            synced_length: SyncedLength::new(SYNCED_LENGTH),
+            synced_lengths: [SYNCED_LENGTH, RAFT_WITNESS].map(SyncedLength::new),
             entries: BTreeMap::new(),
             vote: None,
             committed: None,
@@ -259,8 +260,16 @@ impl Log {
         }
         let intact = end.intact_bytes(&bytes);
         let length = intact as u64;
-        SyncedLength::check(&*log.disk, SYNCED_LENGTH, LogPosition { number, length })
+        let position = LogPosition { number, length };
+        SyncedLength::check(&*log.disk, SYNCED_LENGTH, position)
             .map_err(|what| invalid(damage(&name, intact, &what)))?;
+        if SyncedLength::read(&*log.disk, RAFT_WITNESS) > Some(position) {
+            return Err(invalid(format!(
+                "{RAFT_DIR}/ is older than the rest of the data directory, as {RAFT_WITNESS} \
+                 shows. It lacks votes, and changes of members, users or limits. Put the current \
+                 {RAFT_DIR}/ back, or replace this node. {KEEP}"
+            )));
+        }
         for frame in frames {
             log.replay(frame.kind, frame.payload)
                 .map_err(|error| match error {
@@ -346,7 +355,9 @@ impl Log {
         if let Ok(length) = self.file.len() {
             let number = self.number;
             let end = LogPosition { number, length };
-            self.synced_length.note(&*self.disk, end);
+            for synced_length in &mut self.synced_lengths {
+                synced_length.note(&*self.disk, end);
+            }
         }
     }
 

@@ -151,6 +151,33 @@ fn content(log: &mut LogStore) -> Content {
     })
 }
 
+#[test]
+fn an_old_copy_of_the_whole_folder_is_refused() {
+    for is_restarted in [false, true] {
+        let disk = disk(1);
+        let vote = |log: &mut LogStore, term| Rt::run(log.save_vote(&Vote::new(term, NodeId(1))));
+        let paths = || {
+            let names = disk.list(RAFT_DIR).unwrap().into_iter();
+            names.map(|name| format!("{RAFT_DIR}/{name}"))
+        };
+        let mut log = open(&disk).unwrap();
+        vote(&mut log, 1).unwrap();
+        let copy = Vec::from_iter(paths().map(|path| (disk.read(&path).unwrap(), path)));
+        if is_restarted {
+            log = open(&disk).unwrap();
+        }
+        vote(&mut log, 2).unwrap();
+        drop(log);
+
+        paths().for_each(|path| disk.remove(&path).unwrap());
+        for (bytes, path) in copy {
+            disk.create(&path).unwrap().append(&bytes).unwrap();
+        }
+        let refusal = open(&disk).err().unwrap().to_string();
+        assert!(refusal.contains("raft/ is older"), "{refusal}");
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Append { term: u64, count: u64 },
