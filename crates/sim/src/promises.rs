@@ -89,10 +89,13 @@ impl World {
     }
 
     /// A tombstone that a replica might have collected, in words. A partition is collected epoch by
-    /// epoch, so a tombstone from a clock that was ahead holds back those of later epochs.
+    /// epoch, so a tombstone from a clock that was ahead holds back those of later epochs. Those
+    /// in a damaged run file are left to the scrub.
     pub(crate) fn tombstone_left(&self) -> Option<String> {
         self.machines.iter().enumerate().find_map(|(at, machine)| {
-            let process = machine.process.as_ref()?;
+            let repairs = &self.env.repairs;
+            let is_damaged = repairs.node == Some(at) && !repairs.is_salvaged;
+            let process = machine.process.as_ref().filter(|_| !is_damaged)?;
             let ledger = process.ledger()?;
             let records = process.all_records().ok()?;
             let partition = |it: &Record| partition_of(&it.key, self.config.partition_count);

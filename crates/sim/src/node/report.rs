@@ -27,6 +27,7 @@ pub(super) fn report(
     let blocked_since_ms = sync.blocked.values().min();
     let scrub = stats.scrub;
     let databases = reader.into_iter().flat_map(StoreReader::databases);
+    let lag_epochs = closed.saturating_sub(settled.iter().copied().min().unwrap_or(closed));
     Report {
         ready: condition.is_ready(),
         reason: condition.to_string(),
@@ -53,10 +54,12 @@ pub(super) fn report(
         database_lag_ms: stats.sequencer_lag_ms,
         databases: databases.map(database_report).collect(),
         omits_databases: reader.is_none(),
-        lag_epochs: closed.saturating_sub(settled.iter().copied().min().unwrap_or(closed)),
-        lag_ms: blocked_since_ms.map_or(0, |since_ms| {
-            (now.wall_us / 1_000).saturating_sub(*since_ms)
-        }),
+        lag_epochs,
+        lag_ms: blocked_since_ms
+            .filter(|_| lag_epochs > 0)
+            .map_or(0, |since_ms| {
+                (now.wall_us / 1_000).saturating_sub(*since_ms)
+            }),
         clock_ahead_ms: stats.clock_ahead_us / 1_000,
         damaged_records: scrub.damaged + scrub.unfound + scrub.unmatched,
         undecided_differences: scrub.undecided,
