@@ -125,7 +125,7 @@ impl<'a> InUse<'a> {
         match operation {
             Operation::Default => self.reads(tally) && self.writes(tally),
             Operation::Local => tally.meets(Quorum::Local, Work::Writes),
-            Operation::Majority => tally.has_majority(),
+            Operation::Majority => tally.has_majority(Work::Writes),
             Operation::Each => tally.meets(Quorum::Each, Work::Writes),
             Operation::Paxos => tally.can_decide(),
             Operation::Backups => !self.is_read || tally.can_snapshot(),
@@ -185,7 +185,9 @@ impl Layout {
                 found.fewest = found.fewest.min((tally.all.writers, n));
                 let is_needed = |Member { region, does, .. }: &Member| {
                     let rest = tally.without(*region, *does);
-                    (does.reads && !used.reads(&rest)) || (does.writes && !stores(&rest))
+                    // A replica with a full disk still serves the reads and deletions of commands.
+                    let are_reads_served = used.reads(&rest) && rest.has_majority(Work::Reads);
+                    (does.reads && !are_reads_served) || (does.writes && !stores(&rest))
                 };
                 let these = used.replicas(partition).filter(is_needed);
                 needed.extend(these.filter_map(|replica| replica.node));

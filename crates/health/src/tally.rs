@@ -119,14 +119,14 @@ impl<'a> Tally<'a> {
         self.all.doing(work) >= needed
     }
 
-    pub(crate) fn has_majority(&self) -> bool {
-        self.meets(Quorum::Count(majority(self.config.replicas)), Work::Writes)
+    pub(crate) fn has_majority(&self, work: Work) -> bool {
+        self.meets(Quorum::Count(majority(self.config.replicas)), work)
     }
 
     /// The result of a Paxos round or of a sequencer's batch needs a majority, and W.
     pub(crate) fn can_decide(&self) -> bool {
         let w = self.config.w();
-        self.has_majority() && (w == Quorum::Local || self.meets(w, Work::Writes))
+        self.has_majority(Work::Writes) && (w == Quorum::Local || self.meets(w, Work::Writes))
     }
 
     /// A snapshot needs a majority, and has to meet every write quorum.

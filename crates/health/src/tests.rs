@@ -342,6 +342,12 @@ fn the_last_node_is_not_blamed_and_must_not_be_restarted() {
 }
 
 #[test]
+fn a_replica_with_a_full_disk_is_still_needed_for_a_majority() {
+    let scene = Scene::new(3, (2, 1, 1)).troubled(2, "disk_low", true, "the disk is low");
+    assert_eq!(scene.restarts(), [No, No, No]);
+}
+
+#[test]
 fn a_node_with_a_new_disk_is_not_taken_for_the_old_one() {
     let elsewhere = MemberInfo {
         peer_addr: "other:9101".to_owned(),

@@ -165,6 +165,12 @@ fn recovery(cluster: &Cluster, mut draft: Draft, down: &[&Node], holders: usize)
     if let Some(node) = stopped.first() {
         draft = continue_without(cluster, draft, node);
     }
+    if stopped.len() > 1 && !cluster.is_changing() {
+        draft = draft.advise(
+            "That change waits for the other nodes that are down. If they cannot return either, \
+             `exclude` them once it has begun, or `remove` all of them in one command instead.",
+        );
+    }
     if !excluded.is_empty() {
         let text = format!(
             "A ring change is copying the partitions of {} to other nodes. Wait for it:",

@@ -125,8 +125,8 @@ impl ForceNewCluster {
         if local.now_ns >= attempt.deadline_ns {
             let names: Vec<String> = silent.iter().map(|node| name_of(local, *node)).collect();
             let error = AdminError::NotYet(format!(
-                "{} appears to be alive but does not answer: wait until it is reported as down, or \
-                 check that it runs this version",
+                "there is no answer from {}, but gossip has not confirmed the failure yet. If a \
+                 node is running, check that it runs this version",
                 names.join(", ")
             ));
             return self.end_attempt(local, Err(error));

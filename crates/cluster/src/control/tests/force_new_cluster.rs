@@ -170,7 +170,7 @@ fn it_is_refused_while_a_majority_lives_or_somebody_is_left_out() {
     let second = world.id(1);
     world.crash(1, true);
     let said = refusal(&mut world, 0, Some(one.clone()));
-    assert!(said.contains("node-1 appears to be alive"), "{said}");
+    assert!(said.contains("no answer from node-1"), "{said}");
     gather(&mut world);
     // Others are gone than were agreed to.
     let said = refusal(&mut world, 0, Some(one));
