@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_types::database::{LIBRARIES, database_of};
 use mds_types::slot::partition_of;
-use mds_types::{Body, ClusterConfig, Record, Version};
+use mds_types::{Body, ClusterConfig, Record, StampKind, Version};
 
 use super::expires_in_time::can_be_seen;
 use super::{Broken, Watch};
@@ -22,7 +22,10 @@ const INVARIANT: &str = "a count is the number of live records";
 fn expired_before<'a>(tombstone: &Record, watch: &'a Watch) -> Option<&'a Record> {
     let earlier = watch.records_from(&tombstone.key, Version::default());
     let value = earlier.filter(|it| it.body != Body::Tombstone).last()?;
-    let had_expired = value.expires_at_ms? <= tombstone.version.hlc.physical_us() / 1_000;
+    let stamp = tombstone.version.hlc;
+    // Rounds in the background have ballots that may lie before the expiry.
+    let is_backdated = stamp.is(StampKind::BackdatedBallot) || stamp.is(StampKind::AdjacentBallot);
+    let had_expired = value.expires_at_ms? <= stamp.physical_us() / 1_000 || is_backdated;
     (tombstone.body == Body::Tombstone && had_expired).then_some(value)
 }
 
