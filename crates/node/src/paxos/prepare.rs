@@ -11,7 +11,7 @@ use mds_dynamo::observe::ability::RECHECK_NS;
 use mds_protocol::quorum::{Outcome as Quorum, PrepareQuorum, ReplicaSet};
 use mds_types::{Epoch, NodeId, Version};
 
-use super::background::Clearance;
+use super::background::{Cause, Clearance};
 use super::decide::Decision;
 use super::evaluate::{Change, Evaluation, Ran};
 use super::local_writes::{Answers, LocalWrites, local_writes_of};
@@ -297,6 +297,13 @@ impl Proposer {
         match decision {
             Decision::Wait if is_waiting => {}
             Decision::Wait => self.back_off(cx, round),
+            // The replica that has rejected this ballot may be the one whose repair is blocked.
+            Decision::Reply(..)
+                if round.cause == Cause::BlockedRepair && preparing.is_preempted =>
+            {
+                round.abort(cx);
+                self.on_preempted(cx, round);
+            }
             Decision::Reply(replies, found) => {
                 round.abort(cx);
                 self.finish(cx, round, Ok((replies, found.unwrap_or(ballot))));

@@ -42,6 +42,28 @@ fn a_replica_that_is_not_ready_resolves_the_intent_that_only_it_has() {
 }
 
 #[test]
+fn a_promise_from_a_clock_that_was_ahead_blocks_a_repair_only_briefly() {
+    let mut trio = voting();
+    let [first, _, last] = replicas(&mut trio, "k");
+    trio.command(last, "INCR other").unwrap();
+    let prepare = Prepare {
+        keys: vec!["k".into()],
+        ballot: Version {
+            hlc: Hlc::from_physical_us(trio.now.wall_us + 4_900_000),
+            node: id(first),
+        },
+        epoch: Epoch(1),
+        wants_lineage: false,
+    };
+    trio.node(last).io.store().prepare(&[prepare]).unwrap();
+    trio.kill(last);
+    trio.put(first, "k", "v").unwrap();
+    trio.revive(last);
+    trio.pass_ms(4_000);
+    assert_eq!(trio.stored("k"), vec![Some("v".to_owned()); 3]);
+}
+
+#[test]
 fn an_intent_is_resolved_without_excluded_replicas_while_clients_keep_trying() {
     assert_noticed(Mutation::RoundsAwaitExcluded, || {
         let (mut trio, [first, second, last]) = with_intent();
