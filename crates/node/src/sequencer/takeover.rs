@@ -100,6 +100,11 @@ impl Promises {
     }
 }
 
+/// A takeover gives up after this long.
+fn takeover_ns_max(cx: &Scope<'_>) -> u64 {
+    START_NS_MAX + START_ROUND_TRIPS * cx.span_ns() + cx.grace_ns()
+}
+
 impl Term {
     /// Begins a takeover for a forwarder. `holder`: the sequencer as this replica knows it.
     ///
@@ -139,6 +144,7 @@ impl Term {
             is_read_only: false,
             end: None,
             seekers: Vec::new(),
+            outvoted_ns: None,
             avoided: search.avoided,
             head: Default::default(),
             commits: Default::default(),
@@ -171,8 +177,7 @@ impl Term {
     /// Draws a ballot and asks for promises, if that is due.
     pub(super) fn prepare(&mut self, cx: &mut Scope<'_>, local: &Local) {
         let now_ns = cx.now.mono_ns;
-        let allowed_ns = START_NS_MAX + START_ROUND_TRIPS * cx.span_ns() + cx.grace_ns();
-        let give_up_ns = self.started_ns + allowed_ns;
+        let give_up_ns = self.started_ns + takeover_ns_max(cx);
         let quiet_ns = local
             .legacy_ns
             .map_or(0, |at_ns| at_ns + first_batch::QUIET_NS);
@@ -223,6 +228,16 @@ impl Term {
         self.head.top = self.head.top.max(top.hlc);
         self.phase = Phase::Starting(cx.now.mono_ns + pause_ns);
         cx.wake_term();
+    }
+
+    /// A replica has refused a batch that a majority had already committed. If its higher ballot
+    /// leads to no takeover, it would refuse every batch of this term. So a new term begins.
+    pub(super) fn on_outvoted_late(&mut self, cx: &mut Scope<'_>, top: Version) {
+        let since_ns = *self.outvoted_ns.get_or_insert(cx.now.mono_ns);
+        if cx.now.mono_ns >= since_ns + takeover_ns_max(cx) {
+            let _ = cx.observe(top.hlc);
+            self.end.get_or_insert(End::Successor(cx.view.me));
+        }
     }
 
     pub(super) fn on_promised(&mut self, cx: &mut Scope<'_>, round: &Round, promises: Promises) {

@@ -94,6 +94,8 @@ pub(super) struct Term {
     /// When the replicas are told of that commit, unless another request tells them first.
     pub announce_ns: Option<u64>,
     pub late: LateBatches,
+    /// When a replica has first refused a committed batch because it has promised a higher ballot.
+    pub outvoted_ns: Option<u64>,
     /// The length of the messages that the last decided run has published.
     pub published_bytes: usize,
     pub positions: Positions,
@@ -276,6 +278,8 @@ impl Term {
         }
         let is_it = |round: &Round| round.request.id == reply.id;
         let top = Version::from(reply.top.clone().unwrap_or_default());
+        let is_outvoted =
+            status == Status::Outvoted && top.hlc >= self.ballot.hlc && top != self.ballot;
         let round = match (&mut self.phase, &mut self.proposed) {
             (Phase::Preparing(round, promises), _) if is_it(round) => {
                 status = promises.take(index, status, reply);
@@ -293,14 +297,18 @@ impl Term {
                 }
                 round
             }
-            _ => return self.on_late_reply(cx, reply.id, index, status),
+            _ => {
+                if is_outvoted {
+                    self.on_outvoted_late(cx, top);
+                }
+                return self.on_late_reply(cx, reply.id, index, status);
+            }
         };
         round.on_reply(cx.now.mono_ns, index, status);
-        match status {
-            Status::Outvoted if top.hlc >= self.ballot.hlc && top != self.ballot => {
-                self.on_preempted(cx, top);
-            }
-            _ => self.check_rounds(cx),
+        if is_outvoted {
+            self.on_preempted(cx, top);
+        } else {
+            self.check_rounds(cx);
         }
     }
 

@@ -44,6 +44,24 @@ fn the_sequencer_follows_one_client_or_twenty_who_then_wait_one_round_trip() {
 }
 
 #[test]
+fn a_distant_replica_with_the_promise_of_a_failed_takeover_gets_batches_again() {
+    let mut world = Sites::three(WORLD);
+    world.load(&[1], 1_000, increment);
+    let slot = mds_types::database::slot_of_database(0);
+    let ballot = Version {
+        hlc: Hlc::from_physical_us(world.trio.now.wall_us),
+        node: id(3),
+    };
+    let store = world.trio.node(3).io.store();
+    store.prepare_sequence(slot, ballot).unwrap().unwrap();
+    longest_ms(&world.load(&[1], 6_000, increment));
+    world.pass_ms(1_000);
+    let mut last_batch = |node| world.trio.node(node).io.store().acceptor(slot).applied();
+    assert_eq!(last_batch(3), last_batch(1));
+    assert_eq!(world.sequencers(), [1]);
+}
+
+#[test]
 fn clients_in_all_regions_do_not_move_it_back_and_forth() {
     let mut world = Sites::three(WORLD);
     let mut calls = world.load(&[3], 1, increment);
