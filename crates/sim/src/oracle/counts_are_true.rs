@@ -5,7 +5,7 @@
 //! What expires at that very time may be counted or not; nor what has an expiry, once most clocks
 //! were wrong: it may have gone by their time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_types::database::{LIBRARIES, database_of};
@@ -37,21 +37,27 @@ pub(super) fn check(
 ) -> Vec<Broken> {
     let mut newest: BTreeMap<&Bytes, &Record> = BTreeMap::new();
     // A partition's count leaves out the keys of databases, and the libraries of functions.
+    let is_counted = |key: &Bytes| database_of(key).is_none() && key != LIBRARIES;
     let records = replicas.iter().flatten();
-    for record in
-        records.filter(|record| database_of(&record.key).is_none() && record.key != LIBRARIES)
-    {
+    for record in records.filter(|record| is_counted(&record.key)) {
         let held = newest.entry(&record.key).or_insert(record);
         if record.version > held.version {
             *held = record;
         }
     }
+    // A weak write may have been counted, and then lost with its only replica.
+    let shown = watch.records.keys().filter(|key| is_counted(key));
+    let lost: BTreeSet<&Bytes> = shown.filter(|key| !newest.contains_key(key)).collect();
     let mut broken = Vec::new();
     for count in &history.counts {
         let of_partition = newest
             .values()
             .filter(|r| partition_of(&r.key, config.partition_count).0 == count.partition);
-        let (mut least, mut most) = (0, 0);
+        let may_be_counted = |key: &&&Bytes| {
+            !count.is_at_rest && partition_of(key, config.partition_count).0 == count.partition
+        };
+        let mut least = 0;
+        let mut most = lost.iter().filter(may_be_counted).count() as u64;
         for record in of_partition {
             let is_live = !watch.is_dead(record, count.returned_ns);
             let uncollected = expired_before(record, watch).unwrap_or(record);

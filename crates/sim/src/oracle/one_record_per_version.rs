@@ -25,6 +25,11 @@ impl OneRecordPerVersion {
         Some(record)
     }
 
+    /// The keys that replicas have shown, ascending, each once for every version.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.first.keys().map(|(key, _)| key)
+    }
+
     /// The records of a key that replicas have shown, from a version on.
     pub(super) fn from(&self, key: &Bytes, version: Version) -> impl Iterator<Item = &Record> {
         let key = key.clone();
