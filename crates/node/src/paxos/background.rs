@@ -89,13 +89,6 @@ impl Cause {
     pub(super) fn is_rewrite(self) -> bool {
         matches!(self, Cause::AbandonedRound | Cause::CrowdedPromises)
     }
-
-    pub(super) fn is_backdated(self) -> bool {
-        matches!(
-            self,
-            Cause::Maintenance | Cause::ExpiryEvent | Cause::BlockedRepair
-        )
-    }
 }
 
 /// Issues backdated ballots.
@@ -168,6 +161,16 @@ impl Preparing {
 }
 
 impl Round {
+    /// Whether invariant 3 applies. Eviction needs a new timestamp, by which the evictor sees that
+    /// its own replica has merged the tombstones.
+    pub(super) fn is_backdated(&self, cx: &Context<'_>) -> bool {
+        let is_collection = matches!(
+            self.cause,
+            Cause::Maintenance | Cause::ExpiryEvent | Cause::BlockedRepair
+        );
+        is_collection && !is_evictable(cx.view, &self.keys[0])
+    }
+
     /// Whether this node refills the partition, and a promise keeps a copied record out.
     ///
     /// The promise has come with the write intent of another source, and only a newer record ends

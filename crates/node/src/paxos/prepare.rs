@@ -112,7 +112,7 @@ impl Proposer {
         };
         let (ballot, epoch) = match round.adjacent_ballot.take() {
             Some(adjacent) => adjacent,
-            None if round.cause.is_backdated() => {
+            None if round.is_backdated(cx) => {
                 (self.backdating.ballot(cx, ballot, epoch, above), epoch)
             }
             None => (ballot, epoch),

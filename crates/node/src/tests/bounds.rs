@@ -119,6 +119,23 @@ fn a_victim_that_a_client_deletes_first_costs_no_other_key() {
 }
 
 #[test]
+fn below_the_level_of_sequencers_a_slow_store_costs_no_further_key() {
+    let mut trio = super::sequencer::before_sequencer();
+    let [first, _, _] = replicas(&mut trio, key(CACHE, 0));
+    agree(&mut trio, Some(BOUND_BYTES), Some(1));
+    write(&mut trio, first, CACHE, 0..10);
+    trio.node(first).group_ms = 5;
+    for number in 10..14 {
+        let write = put(&key(CACHE, number), &"x".repeat(1_000));
+        trio.submit(first, write, RequestOptions::default());
+    }
+    for _ in 0..400 {
+        trio.step_for_us(500);
+    }
+    assert_eq!(left(&mut trio, first, CACHE), Vec::from_iter(4..14));
+}
+
+#[test]
 fn a_node_that_may_have_missed_the_end_of_a_bound_evicts_nothing() {
     let mut trio = knowing_all();
     write(&mut trio, 1, CACHE, 0..20);
