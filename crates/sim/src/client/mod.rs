@@ -21,6 +21,7 @@ use crate::event::{Asker, ClientEvent};
 use crate::faults::MILLISECOND_NS;
 use crate::history::{Ending, History, Kind, Operation};
 use crate::random::Random;
+use crate::swarm::Feature;
 pub(crate) use regional::{Placing, is_local_key};
 use walk::Walk;
 
@@ -343,13 +344,13 @@ impl Clients {
         } else {
             ATTEMPTS_MAX
         };
+        let may_be_ahead = !env.wrong_clocks.is_empty() || env.has(Feature::SickDisks);
         let heard = match heard {
             // A clock that is wrong cannot tell a token of today from one of next week. Nor can a
             // right one, if the token comes from a node whose clock was ahead and that stamps,
-            // after a quick restart, by a mark that leads even that.
-            Heard::Wrong(what)
-                if what.contains("version token refused") && !env.wrong_clocks.is_empty() =>
-            {
+            // after a quick restart, by a mark that leads even that. On a slow disk the mark leads
+            // further, whatever the clock is.
+            Heard::Wrong(what) if what.contains("version token refused") && may_be_ahead => {
                 env.reached.count("token refused by a wrong clock");
                 Heard::Refused
             }

@@ -14,6 +14,7 @@ use mds_node::{
     CoreConfig, CoreStats, GcConfig, HINT_BACKLOG_BYTES_MAX, LINK_BACKLOG_BYTES_MAX, LayerConfig,
     STORE_BACKLOG_MAX,
 };
+use mds_types::database::DATABASE_COUNT;
 use mds_types::limits::KEY_BYTES_MAX;
 
 use super::Broken;
@@ -90,8 +91,10 @@ pub(crate) fn check(node: usize, stats: &CoreStats) -> Option<Broken> {
     let pending_bytes_max = PENDING_BYTES_MAX + KEY_BYTES_MAX + RECORD_HEADER_BYTES;
     // A reply that is short passes a full link until it is twice as full.
     let link_bytes_max = 2 * LINK_BACKLOG_BYTES_MAX as u64;
+    // A replica may also be asking for one empty batch of each database.
+    let operations_max = pending_max + u64::from(DATABASE_COUNT);
     let gauges = [
-        ("operations", stats.pending, pending_max),
+        ("operations", stats.pending, operations_max),
         ("repair requests", stats.pending_repairs, pending_max),
         (
             "bytes of writes",
