@@ -5,10 +5,12 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mds_cluster::{ClusterView, MemberState};
+use mds_disk::Disk;
 use mds_protocol::Placement;
 use mds_storage::store::PartitionState;
 use mds_types::{NodeId, PartitionId, RingUse};
 
+use crate::deployment::RESERVE_BYTES;
 use crate::faults::{MILLISECOND_NS, SECOND_NS, Traffic};
 use crate::node::Process;
 use crate::stalls::Work;
@@ -38,6 +40,8 @@ pub(super) enum Defect {
     Stuck(NodeId),
     /// The node's disk is below its reserve.
     DiskLow(NodeId),
+    /// The same, whether or not the node could have noticed.
+    ShortOfSpace(NodeId),
     /// The node's links lose many packets, or all large ones.
     LosesPackets(NodeId),
     /// A read of the node's store has met damage, and no salvage has removed it.
@@ -52,6 +56,7 @@ impl Defect {
     fn notice_ns(self) -> u64 {
         match self {
             Defect::Down(_) | Defect::NoVote(_) | Defect::Interrupted(_) | Defect::Lacks(..) => 0,
+            Defect::ShortOfSpace(_) => 0,
             Defect::LosesPackets(_) => 10 * SECOND_NS,
             Defect::Cut(..) => 3 * SECOND_NS,
             Defect::ClocksApart(..) | Defect::Stuck(_) => 5 * SECOND_NS,
@@ -172,8 +177,13 @@ fn defects(world: &World) -> Vec<Defect> {
         }
         // The store's thread measures the disk. While it hangs, `Stuck` applies instead.
         let can_measure = !world.env.stalls.delays(machine, Work::StoreSync, now_ns);
-        if world.env.low_disks.contains(&machine) && can_measure {
-            found.push(Defect::DiskLow(id));
+        // A repair or a rollback may have freed the space that a fault had taken.
+        let capacity = world.machines[machine].disk.capacity();
+        if capacity.is_some_and(|disk| disk.free_bytes < RESERVE_BYTES) {
+            found.push(Defect::ShortOfSpace(id));
+            if world.env.low_disks.contains(&machine) && can_measure {
+                found.push(Defect::DiskLow(id));
+            }
         }
         if world.env.is_damaged(machine) && process.has_met_damage() {
             found.push(Defect::Damaged(id));
@@ -231,7 +241,7 @@ impl Evident {
         self.0.iter().copied().find(|defect| match *defect {
             Defect::Down(node) | Defect::Stuck(node) | Defect::DiskLow(node) => holds(node),
             Defect::Damaged(node) | Defect::LosesPackets(node) => holds(node),
-            Defect::NoVote(_) | Defect::Interrupted(_) => false,
+            Defect::NoVote(_) | Defect::Interrupted(_) | Defect::ShortOfSpace(_) => false,
             Defect::Cut(one, other) | Defect::ClocksApart(one, other) => holds(one) && holds(other),
             Defect::Lacks(node, partition) => is_read_at(node, partition),
         })
@@ -254,6 +264,11 @@ impl Evident {
             if self.has(Defect::Lacks(node, *partition)) {
                 continue;
             }
+            // Writes that need a node without space fail anyway. Majorities still read from it.
+            let quorum = match self.has(Defect::ShortOfSpace(node)) {
+                true => replicas.len() / 2 + 1,
+                false => *quorum,
+            };
             // A node that only votes in Raft may be cut off without holding up restarts.
             let is_replica = |member: &&NodeId| sets.iter().any(|set| set.1.contains(member));
             let holders = view.members.keys().filter(is_replica);
@@ -266,7 +281,7 @@ impl Evident {
                         && !self.has(Defect::Lacks(**replica, *partition))
                         && !self.has(Defect::Cut(**coordinator, **replica))
                 });
-                serving.count() < *quorum
+                serving.count() < quorum
             };
             if coordinators.clone().count() == 0 || coordinators.any(|it| lacks_quorum(&it)) {
                 return Some(format!("partition {partition} would have no quorum"));
