@@ -16,6 +16,8 @@
 //!    Nor does one that would come right behind the present record: that place is kept for whoever
 //!    has stored this one ([`is_reserved`]).
 //!    While its key is tied to others by a vote, no plain write and no other vote comes in at all.
+//!    Nor does a single record that is copied to a complete replica. It may be a plain write that
+//!    the vote has not seen, and readers would then get that write without the vote's earlier result.
 //! 4. **Does it win**, by the merge law? A winner is written with its row. A loser leaves its row
 //!    alone if it is the greatest of its key in its epoch, which a look-up in the rows tells.
 //!
@@ -299,9 +301,12 @@ pub(super) fn judge<'a>(
             .get(&record.key)
             .filter(|promise| !has_passed(ledger.partition(partition).settled, promise.epoch));
         let is_clients = matches!(purpose, Purpose::Write | Purpose::Accept { .. });
+        let is_copied = matches!(purpose, Purpose::Hint | Purpose::Repair | Purpose::Sync)
+            && ledger.partition(partition).state == PartitionState::Held
+            && !planted!(SideSpreadsTied);
         let is_kept_out = match &section {
             Some(section) => section.joint.is_barred,
-            None => is_tied && is_clients && !planted!(PlainPassesTie),
+            None => is_tied && (is_clients || is_copied) && !planted!(PlainPassesTie),
         };
         let is_barred = is_kept_out
             || promised.is_some_and(|promise| record.version < promise.ballot)

@@ -49,7 +49,9 @@ fn tied_keys_take_nothing_but_votes_on_all_of_them() {
     let mut store = Bench::new().open();
     merge(&mut store, "a", 110);
     assert!(is_promised(&ask(&mut store, &["a", "b"], 150)));
-    for purpose in [Purpose::Write, Purpose::Accept { base: None }] {
+    let accept = Purpose::Accept { base: None };
+    let copies = [Purpose::Hint, Purpose::Repair, Purpose::Sync];
+    for purpose in [Purpose::Write, accept].into_iter().chain(copies) {
         let later = [(purpose, record("a", 160, "value"))];
         assert_eq!(store.merge_for(&later).unwrap(), [Merged::Promised]);
     }
