@@ -338,3 +338,18 @@ fn a_replica_that_has_lost_its_wal_counts_only_with_the_last_batch() {
     trio.kill(first);
     assert_eq!(trio.increment(third), Some(4));
 }
+
+#[test]
+fn a_distant_replica_recovers_its_acceptor_while_clients_write() {
+    let increment = |_, _| {
+        let op = super::sequencer::command("INCR k");
+        (op, RequestOptions::default())
+    };
+    let round_trips_ms = [[0, 20, 400], [20, 0, 400], [400, 400, 0]];
+    let mut world = super::sites::Sites::three(round_trips_ms);
+    world.load(&[1], 1_000, increment);
+    world.trio.lose_wal(3);
+    world.load(&[1; 4], 10_000, increment);
+    let acceptor = world.trio.node(3).io.store().acceptor(slot_of_database(0));
+    assert!(!acceptor.is_forgotten());
+}
