@@ -345,10 +345,14 @@ fn a_distant_replica_recovers_its_acceptor_while_clients_write() {
         let op = super::sequencer::command("INCR k");
         (op, RequestOptions::default())
     };
-    let round_trips_ms = [[0, 20, 400], [20, 0, 400], [400, 400, 0]];
+    let round_trips_ms = [[0, 20, 20], [20, 0, 400], [20, 400, 0]];
     let mut world = super::sites::Sites::three(round_trips_ms);
     world.load(&[1], 1_000, increment);
     world.trio.lose_wal(3);
+    // Just after a start, its timestamps lead the wall clock.
+    world.trio.frozen.insert(id(3));
+    world.pass_ms(3_000);
+    world.trio.frozen.clear();
     world.load(&[1; 4], 10_000, increment);
     let acceptor = world.trio.node(3).io.store().acceptor(slot_of_database(0));
     assert!(!acceptor.is_forgotten());
