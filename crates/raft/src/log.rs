@@ -267,7 +267,8 @@ impl Log {
             return Err(invalid(format!(
                 "{RAFT_DIR}/ is older than the rest of the data directory, as {RAFT_WITNESS} \
                  shows. It lacks votes, and changes of members, users or limits. Put the current \
-                 {RAFT_DIR}/ back, or replace this node. {KEEP}"
+                 {RAFT_DIR}/ back. Otherwise keep this directory, and replace the node if its \
+                 cluster has others"
             )));
         }
         for frame in frames {

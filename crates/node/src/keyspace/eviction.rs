@@ -447,7 +447,7 @@ impl Evictor {
             }
             Some((0, _)) => {
                 it.cache.forget(&round.victims);
-                // A batch has changed these keys. Until it is merged here, the size may be too high.
+                // A batch has changed these keys. Until it is merged, the size may be too high.
                 it.freshness.doubt(cx.sequencers.acceptor(number));
             }
             Some((_, stamp)) => {

@@ -112,7 +112,7 @@ impl Recovery {
         if reply.status == Status::Outvoted as i32 {
             let top = Version::from(reply.top.unwrap_or_default()).hlc;
             // A distant replica gets newer batches before the next ballot arrives, and would refuse
-            // each ballot for as long as clients write. So that ballot leads by the time in between.
+            // each ballot for as long as clients write. So that ballot leads by that time.
             let lead_us = cx.distance_ns(from) / 1_000 * 3 / 2;
             let top = top.max(Hlc::from_physical_us(top.physical_us() + lead_us));
             // A timestamp from a wrong clock would keep it from drawing any ballot.

@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(check(0, &stats), None);
         stats.pending = 2 * PENDING_MAX as u64;
         let (_, detail) = check(0, &stats).unwrap();
-        assert_eq!(detail, "node 1 queues 64 operations; the limit is 40");
+        assert_eq!(detail, "node 1 queues 64 operations; the limit is 56");
         stats.pending = 0;
         stats.link_backlog_bytes = u64::MAX;
         assert!(check(0, &stats).is_some());

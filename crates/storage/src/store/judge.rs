@@ -17,7 +17,7 @@
 //!    has stored this one ([`is_reserved`]).
 //!    While its key is tied to others by a vote, no plain write and no other vote comes in at all.
 //!    Nor does a single record that is copied to a complete replica. It may be a plain write that
-//!    the vote has not seen, and readers would then get that write without the vote's earlier result.
+//!    the vote has not seen, and readers would get that write without the vote's earlier result.
 //! 4. **Does it win**, by the merge law? A winner is written with its row. A loser leaves its row
 //!    alone if it is the greatest of its key in its epoch, which a look-up in the rows tells.
 //!

@@ -40,7 +40,7 @@ pub(super) enum Defect {
     Stuck(NodeId),
     /// The node's disk is below its reserve.
     DiskLow(NodeId),
-    /// The same, whether or not the node could have noticed.
+    /// The node's disk is below its reserve, whether or not the node could have noticed.
     ShortOfSpace(NodeId),
     /// The node's links lose many packets, or all large ones.
     LosesPackets(NodeId),
