@@ -83,7 +83,8 @@ pub fn elements_in_pages(
     if is_long(size) && !Hash::of(&data).is_some_and(Hash::is_ordered_tree) {
         return Ok(in_record);
     }
-    let all = with_pages(bytes, pages, |it| elements_of(collection, it, now_ms, true))?;
+    let read_all = |opened| elements_of(collection, opened, now_ms, true);
+    let all = with_pages(bytes, pages, read_all)?;
     // The size of an ordered tree includes its sequence numbers, which do not count here.
     if let Some(Elements::Fields(fields)) = &all {
         let lengths = fields.iter().flat_map(|(name, value)| [name, value]);

@@ -98,7 +98,8 @@ impl World {
             let process = machine.process.as_ref().filter(|_| !is_damaged)?;
             let ledger = process.ledger()?;
             let records = process.all_records().ok()?;
-            let partition = |it: &Record| partition_of(&it.key, self.config.partition_count);
+            let partition =
+                |record: &Record| partition_of(&record.key, self.config.partition_count);
             let may_have_gone = |record: &Record| {
                 let entry = ledger.partition(partition(record));
                 entry.state == PartitionState::Held
@@ -112,8 +113,11 @@ impl World {
                         && !may_have_gone(other)
                 })
             };
-            let left = (records.iter()).find(|it| may_have_gone(it) && !is_held_back(it))?;
-            let (key, version, epoch) = (&left.key, left.version, left.epoch);
+            let is_overdue = |record: &&Record| may_have_gone(record) && !is_held_back(record);
+            let left = records.iter().find(is_overdue)?;
+            let key = &left.key;
+            let version = left.version;
+            let epoch = left.epoch;
             Some(format!(
                 "node {} still has the tombstone of {key:?} at {version} of epoch {epoch}",
                 at + 1

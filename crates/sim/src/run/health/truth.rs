@@ -265,9 +265,10 @@ impl Evident {
                 continue;
             }
             // Writes that need a node without space fail anyway. Majorities still read from it.
-            let quorum = match self.has(Defect::ShortOfSpace(node)) {
-                true => replicas.len() / 2 + 1,
-                false => *quorum,
+            let quorum = if self.has(Defect::ShortOfSpace(node)) {
+                replicas.len() / 2 + 1
+            } else {
+                *quorum
             };
             // A node that only votes in Raft may be cut off without holding up restarts.
             let is_replica = |member: &&NodeId| sets.iter().any(|set| set.1.contains(member));
