@@ -74,6 +74,10 @@ enum Change {
     Removed,
 }
 
+/// A forwarded Paxos round takes a round trip each for the prepare, the provisional answer and the
+/// accept.
+const FORWARDED_ROUND_TRIPS: u64 = 3;
+
 /// A cluster in several regions. Its machines are numbered region by region.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
@@ -160,6 +164,12 @@ impl Layout {
 
     pub(crate) fn nodes(&self) -> usize {
         self.shape.iter().map(|it| it.0).sum()
+    }
+
+    /// Whether an epoch may close before the accept of a forwarded Paxos round arrives. The round
+    /// is then repeated, perhaps until its request has timed out.
+    pub(crate) fn has_epochs_shorter_than_a_round(&self) -> bool {
+        self.epoch_ms < FORWARDED_ROUND_TRIPS * self.farthest_ms()
     }
 
     /// The longest round trip, milliseconds.

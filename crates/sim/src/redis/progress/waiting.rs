@@ -69,7 +69,14 @@ pub(super) fn check_workers(world: &mut World, random: &mut Random) {
             matches!(replies, Some([Reply::Array(_) | Reply::Text(_)]))
         },
     );
-    if !is_woken {
+    let layout = world.env.layout.as_ref();
+    let may_time_out =
+        keyspace.is_none() && layout.is_some_and(Layout::has_epochs_shorter_than_a_round);
+    let has_timed_out = matches!(
+        world.probes.sessions.replies(staying),
+        Some([Reply::Error(error)]) if error.starts_with("UNKNOWN")
+    );
+    if !(is_woken || may_time_out && has_timed_out) {
         let replies = world.probes.sessions.take_replies(staying);
         let detail = format!("{block} got {replies:?} after another one and {behind:?} had left");
         world.violated_progress(WOKEN, &detail);
