@@ -53,6 +53,8 @@ pub(crate) struct PubSub {
     clock_version: u64,
     /// Nodes that have to be told this node's position.
     to_resume: BTreeSet<NodeId>,
+    /// Nodes that were sent every message that was published before this start was acknowledged.
+    early_receivers: BTreeSet<NodeId>,
     /// When the first turn ended, and when the last tick was.
     started_ns: Option<u64>,
     tick_ns: u64,
@@ -90,20 +92,10 @@ impl PubSub {
     ) {
         let peers: Vec<NodeId> = links.connected().collect();
         if view.level < FeatureLevel::NUMBERED_MESSAGES {
-            if is_admitted(view) || planted!(EarlyMessagesUncounted) {
-                self.inbox.released.push(message.clone());
-            } else {
-                // The cluster's level may be higher than this node knows. The message is counted,
-                // so the others see a gap when they are told this node's position.
-                self.number += 1;
-                self.published_ns = now_ns;
-                let own = (view.me, self.position(view));
-                self.inbox.receive(own, Vec::new(), message.clone(), None);
-                // A new node knows no level at all, and its messages must not precede that gap.
-                if !view.members.contains_key(&view.me) {
-                    return;
-                }
+            if !is_admitted(view) && !planted!(EarlyMessagesUncounted) {
+                return self.publish_early(now_ns, view, links, message);
             }
+            self.inbox.released.push(message.clone());
             let message = Message::Publish(message);
             for peer in peers {
                 links.publish(peer, &message);
@@ -128,6 +120,28 @@ impl PubSub {
             }
         }
         (self.inbox).receive((view.me, position), after, message, proposed_at);
+    }
+
+    /// Until its start is acknowledged, the cluster's level may be higher than this node knows. The
+    /// message is counted, so the others see a gap when they are told this node's position. A node
+    /// that lacks one of these messages gets no later one before that.
+    fn publish_early(
+        &mut self,
+        now_ns: u64,
+        view: &ClusterView,
+        links: &mut Links,
+        message: Publish,
+    ) {
+        if self.number == 0 && view.members.contains_key(&view.me) {
+            self.early_receivers = links.connected().collect();
+        }
+        self.number += 1;
+        self.published_ns = now_ns;
+        let own = (view.me, self.position(view));
+        self.inbox.receive(own, Vec::new(), message.clone(), None);
+        let message = Message::Publish(message);
+        self.early_receivers
+            .retain(|peer| links.publish(*peer, &message));
     }
 
     /// Publishes a message of this node's front-end. True if no other message has to precede it
@@ -238,6 +252,7 @@ impl PubSub {
         self.in_sync.remove(&peer);
         self.to_resync.push(peer);
         self.to_resume.insert(peer);
+        self.early_receivers.remove(&peer);
         self.inbox.await_position(peer);
     }
 
