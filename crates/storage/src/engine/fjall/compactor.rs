@@ -34,6 +34,8 @@ impl Compactor {
         let mut purges = Purges::new(Instant::now());
         let (mut purge_at, mut stalled_until) = (None, None);
         let mut has_pinned = false;
+        // The version that was current when no snapshot kept an earlier one.
+        let mut sole_version = None;
         let is_due = |at: Instant| at <= Instant::now();
         while self
             .health
@@ -45,8 +47,14 @@ impl Compactor {
                 if !std::mem::replace(&mut has_pinned, true) {
                     self.merger.renew_view();
                 }
-                if self.health.has_released.swap(false, Ordering::SeqCst) {
+                // Forgetting writes a version, and a continuous backup releases a snapshot each
+                // second.
+                if self.health.has_released.swap(false, Ordering::SeqCst)
+                    && sole_version != Some(self.merger.version())
+                {
+                    let is_unpinned = self.health.snapshots.load(Ordering::SeqCst) == 0;
                     self.merger.forget_earlier_versions()?;
+                    sole_version = is_unpinned.then(|| self.merger.version());
                 }
                 if stalled_until.is_none_or(is_due) {
                     stalled_until = self.settle()?.map(|pause| Instant::now() + pause);

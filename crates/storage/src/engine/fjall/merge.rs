@@ -120,6 +120,11 @@ impl Merger {
             .with_table_target_size(level_bytes / u64::from(tables))
     }
 
+    /// The ID of the current version of the tree.
+    pub(super) fn version(&self) -> u64 {
+        self.records.tree.current_version().id()
+    }
+
     /// Shows the current version to lookups and to the companion.
     pub(super) fn renew_view(&self) {
         super::renew_view(&self.records, &self.lookups, &self.companion);

@@ -161,10 +161,6 @@ impl ByHand {
         });
         ingest(&self.records, &self.companion, &mut run)
     }
-
-    fn version(&self) -> u64 {
-        self.records.tree.current_version().id()
-    }
 }
 
 fn names_in(directory: &Path) -> BTreeSet<OsString> {

@@ -3,10 +3,13 @@
 //! While the earlier pin's WAL segment is in memory, its table names them exactly. For flushed
 //! segments the epoch index names them, along with the earlier keys of the same segment.
 //!
+//! A long list is read from the index in windows of limited memory.
+//!
 //! **Invariant**: a list has every key whose record was stored after the position, unless its epoch
 //! was settled at the earlier snapshot. If the store cannot be sure of that, there is no list.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,8 +25,12 @@ use crate::table::Entry;
 /// The memory of a listed key besides its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
-/// A list from the epoch index may take this much memory, or as much as a WAL segment.
-const LIST_BYTES_MIN: usize = 1024 * 1024;
+/// A window of the list from the epoch index may take this much memory, or as much as a WAL
+/// segment.
+const WINDOW_BYTES_MIN: usize = 1024 * 1024;
+
+/// Each window reads all rows again. Beyond this many, reading the whole partition is cheaper.
+const WINDOWS_MAX: usize = 64;
 
 /// What an earlier snapshot has seen of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +47,42 @@ pub(super) struct Listed {
     /// Those in the tables.
     entries: Vec<Entry>,
     /// Those of flushed segments. The tables may have them too.
-    flushed: Vec<Bytes>,
+    flushed: Window,
+}
+
+/// The keys of a list within a range, in order.
+#[derive(Default)]
+struct Window {
+    /// The range begins after this key.
+    after: Option<Bytes>,
+    /// Its last key, unless it reaches the end of the list.
+    last: Option<Bytes>,
+    keys: BTreeSet<Bytes>,
+    bytes: usize,
+}
+
+impl Window {
+    /// Whether it has the keys that follow this one.
+    fn continues(&self, after: Option<&[u8]>) -> bool {
+        self.after.as_deref() <= after && self.last.as_deref().is_none_or(|last| after < Some(last))
+    }
+
+    /// Adds a key, and drops the greatest ones if the window has become too large.
+    fn add(&mut self, key: &[u8], bytes_max: usize) {
+        let is_within = self.after.as_deref() < Some(key)
+            && self.last.as_deref().is_none_or(|last| key <= last);
+        // A slice would keep the whole block of the file.
+        if !is_within || !self.keys.insert(Bytes::copy_from_slice(key)) {
+            return;
+        }
+        self.bytes += key.len() + KEY_OVERHEAD_BYTES;
+        while self.bytes > bytes_max
+            && let Some(dropped) = self.keys.pop_last()
+        {
+            self.bytes -= dropped.len() + KEY_OVERHEAD_BYTES;
+            self.last = self.keys.last().cloned();
+        }
+    }
 }
 
 impl Pin {
@@ -67,16 +109,20 @@ impl Pin {
         (after, keys): (Option<&[u8]>, &[Bytes]),
         limit: PageLimit,
     ) -> Result<Option<PinnedPage>, StoreError> {
-        let Some(listed) = self.listed(partition, since) else {
+        let Some(listed) = self.listed(partition, since, after) else {
             return Ok(None);
         };
         let is_before = |key: &[u8]| after.is_some_and(|after| key <= after);
         let entries = &listed.entries[listed.entries.partition_point(|it| is_before(it.key()))..];
-        let flushed = &listed.flushed[listed.flushed.partition_point(|it| is_before(it))..];
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let flushed = listed
+            .flushed
+            .keys
+            .range::<[u8], _>((start, Bound::Unbounded));
         let entries = &entries[..entries.len().min(limit.records)];
         entries.iter().for_each(|it| prefetch(&it.encoded[..]));
         let mut wanted = Vec::from_iter(entries.iter().map(Entry::key_bytes));
-        wanted.extend(flushed.iter().take(limit.records).cloned());
+        wanted.extend(flushed.take(limit.records).cloned());
         let pending_keys = self.pending(pending).flatten().map(|it| &it.key);
         let others = pending_keys
             .filter(|_| !planted!(DeltaLacksPending))
@@ -84,7 +130,10 @@ impl Pin {
         wanted.extend(others.filter(|it| !is_before(it)).cloned());
         wanted.sort();
         wanted.dedup();
-        let page = self.get_knowing(entries, (partition, pending), &wanted, limit)?;
+        let last = &listed.flushed.last;
+        wanted.retain(|key| last.as_ref().is_none_or(|last| key <= last));
+        let mut page = self.get_knowing(entries, (partition, pending), &wanted, limit)?;
+        page.end = page.end.or_else(|| last.clone());
         Ok(Some(with_absent(page, &wanted)))
     }
 
@@ -108,9 +157,14 @@ impl Pin {
         keys.filter(is_in_page).cloned().collect()
     }
 
-    fn listed(&self, partition: PartitionId, since: Since) -> Option<Arc<Listed>> {
+    fn listed(
+        &self,
+        partition: PartitionId,
+        since: Since,
+        after: Option<&[u8]>,
+    ) -> Option<Arc<Listed>> {
         let (mut listed, of) = (self.listed.lock(), (partition, since));
-        listed.take_if(|it| it.of != of);
+        listed.take_if(|listed| listed.of != of || !listed.flushed.continues(after));
         if listed.is_some() {
             return listed.clone();
         }
@@ -124,7 +178,7 @@ impl Pin {
         let from = self.start_of(partition, since.position)?;
         let settled = planted!(DeltaSinceWatermark => self.ledger.partition(partition).settled,
             else since.settled);
-        let flushed = Vec::from_iter(self.flushed_keys(partition, from.0, settled)?);
+        let flushed = self.flushed_keys(partition, from.0, settled, after)?;
         let entries = self.entries_from(partition, from);
         *listed = Some(Arc::new(Listed {
             of,
@@ -156,21 +210,29 @@ impl Pin {
         tracking.as_ref()?.continues(point).then_some((segment, 0))
     }
 
-    /// The keys in the run files of the segments from `first` on that are not in memory.
+    /// The first keys after `after` in the run files of the segments from `first` on that are not
+    /// in memory.
     fn flushed_keys(
         &self,
         partition: PartitionId,
         first: u64,
         settled: Epoch,
-    ) -> Option<BTreeSet<Bytes>> {
-        let (shared, mut keys, mut bytes) = (&*self.shared, BTreeSet::new(), 0);
+        after: Option<&[u8]>,
+    ) -> Option<Window> {
+        let shared = &*self.shared;
+        let window_bytes = shared.options.segment_bytes_max.max(WINDOW_BYTES_MIN);
+        let mut listed_bytes = 0;
+        let mut window = Window {
+            after: after.map(Bytes::copy_from_slice),
+            ..Window::default()
+        };
         let segments = first
             ..self
                 .frozen
                 .first()
                 .map_or(self.life.segment, |it| it.segment());
         if segments.is_empty() || planted!(DeltaWithoutIndex) {
-            return Some(keys);
+            return Some(window);
         }
         let has_all_rows = || {
             let ledger = shared.ledger.get();
@@ -190,17 +252,15 @@ impl Pin {
                 .rows_of_file(&self.ledger, &run, partition)
                 .ok()?
             {
-                // A slice would keep the whole block of the file.
-                if keys.insert(Bytes::copy_from_slice(&row.key)) {
-                    bytes += row.key.len() + KEY_OVERHEAD_BYTES;
-                }
+                window.add(&row.key, window_bytes);
+                listed_bytes += row.key.len() + KEY_OVERHEAD_BYTES;
             }
-            if bytes > shared.options.segment_bytes_max.max(LIST_BYTES_MIN) {
+            if window.last.is_some() && listed_bytes > WINDOWS_MAX * window_bytes {
                 return None;
             }
         }
         // A file may have been dropped meanwhile.
-        has_all_rows().map(|()| keys)
+        has_all_rows().map(|()| window)
     }
 }
 

@@ -184,6 +184,43 @@ fn wrong_lists_after_a_restart() -> usize {
 }
 
 #[test]
+fn a_list_of_changes_that_exceeds_its_memory_is_read_in_windows() {
+    let mut bench = Bench::new();
+    bench.options.segment_bytes_max = 1024 * 1024;
+    let mut store = bench.open();
+    let (_, since) = tracked_pin(&mut store, 1);
+    let keys = Vec::from_iter((0..1_200).map(|number| format!("{{p}}{number:03000}")));
+    // Each segment has keys from all over the partition. The last stays in memory.
+    for segment in 0..4 {
+        flush_all(&mut store);
+        for key in keys.iter().skip(segment).step_by(4) {
+            merge(&mut store, key, 100);
+        }
+    }
+    let (pin, _) = tracked_pin(&mut store, 1);
+    let place = (partition_of(b"{p}", 4), &[][..]);
+    let limit = PageLimit {
+        records: 10_000,
+        bytes: usize::MAX,
+    };
+    let mut listed = Vec::new();
+    let mut after = None;
+    let mut pages = 0;
+    while pages == 0 || after.is_some() {
+        let page = pin.changes(place, since, (after.as_deref(), &[]), limit);
+        let page = page.unwrap().unwrap();
+        listed.extend(page.records.into_iter().map(|record| record.key));
+        after = page.end;
+        pages += 1;
+    }
+    assert!(
+        listed == keys && pages > 1,
+        "{} keys in {pages} pages",
+        listed.len()
+    );
+}
+
+#[test]
 fn changes_are_unknown_in_an_older_copy_of_the_store_and_after_a_wipe() {
     let benches = [Bench::new(), Bench::new()];
     let [mut store, copy] = benches.each_ref().map(|bench| {
