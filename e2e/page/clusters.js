@@ -467,6 +467,33 @@ export function disk(wanted) {
   }
 }
 
+/** A location with an outage and a damaged backup, as `GET /v1/backup/list`. @returns {object} */
+export function backups() {
+  const hour = 3_600_000
+  const now = Date.now()
+  const cluster = '5f0c19ab77d14c0e9b2a6e3d41c8f902'
+  const base = {
+    cluster,
+    keys: 1_204_311,
+    keys_are_estimated: true,
+    bytes: 412e6,
+    gaps: [],
+    is_continuous: true,
+  }
+  return {
+    location: 's3://shop-backups/live',
+    backups: [
+      { id: '20261226T090000Z-00c0ffee', error: 'backups/<img src=x>: the file is truncated' },
+      { ...base, id: '20261226T100000Z-4f2a9c01', taken_at_ms: now - 3 * hour },
+      { ...base, id: '20261226T120000Z-9b1d22e7', taken_at_ms: now - hour },
+    ],
+    spans: [
+      { cluster, from_ms: now - 3 * hour, to_ms: now - 2 * hour, bytes: 61e6 },
+      { cluster, from_ms: now - hour, to_ms: now, bytes: 58e6 },
+    ],
+  }
+}
+
 /** A day with one outage of ten minutes, as `GET /v1/history`. @returns {import('../../crates/http/page/js/history.js').Day} */
 export function day() {
   const now = Date.now()

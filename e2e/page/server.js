@@ -5,7 +5,7 @@ import { readFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import { extname, resolve, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { cluster, day, disk, STATES } from './clusters.js'
+import { backups, cluster, day, disk, STATES } from './clusters.js'
 
 const PAGE = resolve(fileURLToPath(new URL('../../crates/http/page', import.meta.url)))
 const LEARN = resolve(PAGE, '../../../docs/learn')
@@ -65,6 +65,8 @@ export async function serve(port = 0) {
     if (pathname.startsWith('/ui/learn/')) return file(response, pathname.slice(10), LEARN)
     if (pathname.startsWith('/ui/')) return file(response, pathname.slice(4))
     if (pathname === '/v1/watch' && state in STATES) return watch(response, state)
+    if (pathname === '/v1/backup/list')
+      return response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(backups()))
     if (pathname === '/v1/history')
       return response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(day()))
     if (pathname === '/v1/disk' && state in STATES)

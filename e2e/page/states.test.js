@@ -89,6 +89,19 @@ test('the overview shows regions, and only if there are any', async () => {
   await close()
 })
 
+test('the list of backups has the spans, and the newest backup first', async () => {
+  const { page, quiet, close } = await open(browser, server.url('backed-up'))
+  await page.click('.backup-list summary')
+  await page.waitForSelector('.backup-list table')
+  assert.equal(await page.locator('[aria-label="Any second can be restored"] tbody tr').count(), 2)
+  const rows = await page.locator('.backup-list [aria-label=Backups] tbody tr').allTextContents()
+  assert.match(rows[0], /^20261226T120000Z.*about 1\s204\s311393\sMiBbase5f0c19ab$/)
+  assert.match(rows[2], /<img src=x>: the file is truncated/)
+  if (process.env.SHOTS) await page.locator('.essentials').screenshot({ path: `${process.env.SHOTS}/backups.png` })
+  quiet()
+  await close()
+})
+
 test('the overview shows the backups, or that there is none', async () => {
   for (const [state, expected] of /** @type {const} */ ([
     ['well', ['There is no backup. Deleted or lost data cannot be restored.']],

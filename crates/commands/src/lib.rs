@@ -71,7 +71,7 @@ pub use events::{Change, Events};
 pub use eviction::Eviction;
 pub use expiry::Expiry;
 pub use headroom::{FreeMemory, OUT_OF_MEMORY};
-pub use marker::{is_marker, marker_key};
+pub use marker::{flush_marker_key, is_marker, marker_key};
 pub use number::{LongDouble, double_text, integer, parse_double};
 pub use object::Property;
 pub use omitted::omitted;

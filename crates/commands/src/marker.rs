@@ -20,6 +20,12 @@ pub fn marker_key(slot: u16, number: u16) -> Bytes {
     parts.concat().into()
 }
 
+/// The key that a flush of the Cluster port deletes before all others. It never has a value: its
+/// tombstone tells backups of the flush.
+pub fn flush_marker_key() -> Bytes {
+    marker_key(0, u16::MAX)
+}
+
 /// Whether a key has the form of a marker's.
 pub fn is_marker(key: &[u8]) -> bool {
     key.len() == PREFIX.len() + 5 && key.starts_with(PREFIX)

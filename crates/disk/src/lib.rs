@@ -11,6 +11,7 @@
 //! known about the unsynced bytes of that file: the caller must stop using it (fsync failures are
 //! not retryable: Rebello et al., *Can Applications Recover from fsync Failures?*, ATC 2020).
 
+pub mod atomic_file;
 pub mod cell;
 pub mod datadir;
 mod direct;

@@ -42,6 +42,7 @@ pub use health::{
 };
 pub use layout::Layout;
 pub use report::{Answer, Disk, Report};
+pub use words::shell_word;
 
 use cluster::Cluster;
 

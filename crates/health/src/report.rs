@@ -55,6 +55,9 @@ pub struct Report {
     pub foreign: Vec<NodeId>,
     /// Its values of [`Report::COMPARED_SETTINGS`]. Older versions report none.
     pub settings: BTreeMap<String, String>,
+    /// The location of its setting `backup`, once it has had time to report that.
+    #[serde(default)]
+    pub backup: Option<String>,
     /// The number of hints that it stores for each node.
     pub hints: Vec<(NodeId, u64)>,
     /// Partitions of which it has a complete replica.

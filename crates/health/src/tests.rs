@@ -647,6 +647,29 @@ fn a_node_that_is_still_joining_allows_no_restart() {
 }
 
 #[test]
+fn a_backup_that_is_configured_and_unknown_to_the_cluster_is_a_warning() {
+    let mut scene = Scene::three();
+    scene.view.level = mds_types::FeatureLevel(12);
+    for answer in scene.answers.values_mut() {
+        if let Answer::Report(report) = answer {
+            Arc::make_mut(report).backup = Some("/b".to_owned());
+        }
+    }
+    let finding = scene.health().findings.remove(0);
+    assert_eq!(finding.kind, "backup_not_running");
+    assert!(
+        finding.why.contains("needs feature level 13"),
+        "{finding:?}"
+    );
+    let follower = Follower {
+        received_ms: NOW_MS,
+        ..Follower::default()
+    };
+    scene.view.followers.insert("/b".to_owned(), follower);
+    assert_eq!(scene.health().findings[0].kind, "well");
+}
+
+#[test]
 fn a_continuous_backup_warns_after_a_minute_of_lag() {
     let first_finding = |stored_ms, error: Option<&str>| {
         let mut scene = Scene::three();

@@ -53,8 +53,8 @@ pub(crate) fn duration(ms: u64) -> String {
 }
 
 /// The text as one word of a shell command.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = |symbol: char| symbol.is_ascii_alphanumeric() || "_.:-/".contains(symbol);
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |symbol: char| symbol.is_ascii_alphanumeric() || "_.:-/,@".contains(symbol);
     match text.chars().all(is_plain) {
         true => text.to_owned(),
         false => format!("'{}'", text.replace('\'', r"'\''")),

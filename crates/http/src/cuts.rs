@@ -155,6 +155,7 @@ pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
             }),
     };
     let loading = (0..DATABASE_COUNT).filter(|it| taken.loading.includes(Some(*it)));
+    let prefixes = taken.loading_prefixes.iter();
     cut::Cut {
         id: format!("{:016x}", taken.id),
         at_ms: taken.at_ms,
@@ -162,6 +163,9 @@ pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
         missing: taken.missing.iter().map(|it| it.0).collect(),
         loading_databases: loading.collect(),
         loading_cluster_keys: taken.loading.includes(None),
+        loading_prefixes: prefixes
+            .map(|prefix| cut::Text(prefix.clone().into()))
+            .collect(),
     }
 }
 

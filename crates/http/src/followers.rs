@@ -6,14 +6,14 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use mds_cluster::state::Follower;
 use mds_cluster::{ClusterView, RingRequest};
-use mds_transfer::follower::{Report, Status};
+pub(super) use mds_transfer::follower::PATH;
+use mds_transfer::follower::{PROGRESS_MS_MAX, Report, Status};
+use mds_transfer::{backup, keyspace_name};
 use mds_types::{FeatureLevel, RequestId};
 
 use super::query::Query;
 use super::reply::{Handled, Refusal, bad_request};
 use super::{Shared, admin, cuts, load, reply, scan};
-
-pub(super) const PATH: &str = "/v1/backup/follower";
 
 /// The continuous backups, ordered by location.
 pub(super) fn of(view: &ClusterView) -> Vec<Status> {
@@ -25,8 +25,36 @@ pub(super) fn of(view: &ClusterView) -> Vec<Status> {
         stored_ms: follower.stored_ms,
         lag_ms: follower.lag_ms(now_ms),
         error: follower.error.clone(),
+        left_out: left_out(view),
     };
     view.followers.values().map(status).collect()
+}
+
+/// What backups leave out while a load has closed it.
+fn left_out(view: &ClusterView) -> Vec<String> {
+    let part = if view.load_prefixes.is_empty() {
+        ""
+    } else {
+        "some keys of "
+    };
+    let is_closed = |keyspace: &_| {
+        view.load
+            .as_ref()
+            .is_some_and(|load| load.includes(*keyspace))
+    };
+    let closed = backup::all_keyspaces().filter(is_closed);
+    closed
+        .map(|keyspace| format!("{part}{}", keyspace_name(keyspace)))
+        .collect()
+}
+
+/// The error of a follower that reports none yet, although its location has never stored a base and
+/// is storing no files. Otherwise each follower that takes over would hide the lag.
+fn lack_of_progress(report: &Report, known: Option<&Follower>, now_ms: u64) -> Option<String> {
+    let known = known.filter(|known| known.stored_ms == 0 && report.is_without_progress)?;
+    let is_overdue = now_ms.saturating_sub(known.first_received_ms) > PROGRESS_MS_MAX;
+    let why = "its first base is storing no files";
+    is_overdue.then(|| known.error.clone().unwrap_or_else(|| why.to_owned()))
 }
 
 pub(super) async fn list(State(app): Shared) -> Response {
@@ -42,12 +70,16 @@ pub(super) async fn note(State(app): Shared, body: Body) -> Handled {
             "stored_ms is in the future of this node's clock",
         ));
     }
+    let view = app.database.view();
+    let error = report.error.as_deref().map(one_line);
+    let error =
+        error.or_else(|| lack_of_progress(&report, view.followers.get(&report.location), now_ms));
     let follower = Follower {
         id: report.id,
         runner: report.runner,
         location: report.location,
         stored_ms: report.stored_ms,
-        error: report.error.as_deref().map(one_line),
+        error,
         has_stopped: report.has_stopped,
         received_ms: now_ms,
         first_received_ms: now_ms,

@@ -72,6 +72,7 @@ mod metrics;
 mod middleware;
 mod names;
 mod original;
+mod own_backup;
 pub mod page;
 mod pages;
 pub mod profile;
@@ -130,6 +131,8 @@ pub struct App {
     metrics: metrics::Metrics,
     watch: watch::Watch,
     history: history::History,
+    /// The location of the setting `backup`.
+    own_backup: std::sync::OnceLock<own_backup::OwnBackup>,
     /// When this front-end began, milliseconds since 1970.
     started_ms: u64,
 }
@@ -168,6 +171,7 @@ impl App {
             names: names::Names::of(&settings),
             watch: watch::Watch::new(look_every),
             history: history::History::default(),
+            own_backup: std::sync::OnceLock::new(),
             started_ms: mds_runtime::now().wall_ms(),
             database,
             settings,
@@ -234,6 +238,7 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/list", get(scan::list))
         .route("/v1/tree", get(scan::tree))
         .route("/v1/load/batches", post(load::batches))
+        .route("/v1/load/flush", post(load::flush))
         .route("/v1/records/scan", post(records::scan))
         .route("/v1/records/get", post(records::get))
         .merge(cuts::routes())
@@ -269,6 +274,7 @@ pub fn router(app: Arc<App>) -> Router {
         .route("/v1/reform", get(reform::look).post(reform::act))
         .route("/v1/load", get(load::show).put(load::change))
         .route("/v1/backup", get(cuts::last).put(cuts::note))
+        .route("/v1/backup/list", get(own_backup::list))
         .route(
             followers::PATH,
             get(followers::list)

@@ -111,6 +111,7 @@ pub(super) async fn show(State(app): Shared) -> Handled {
         element_bytes_max: has_large_values.then(|| app.settings.memory.budget().element),
         has_cuts: app.database.view().level >= FeatureLevel::BACKUPS,
         has_prefixes: app.database.view().level >= FeatureLevel::LOAD_PREFIXES,
+        has_flush: app.database.view().level >= FeatureLevel::LOAD_FLUSH,
     }))
 }
 
@@ -186,6 +187,32 @@ pub(super) async fn batches(State(app): Shared, asker: Asker, request: Request) 
     let outcomes = stream::iter(ops).map(|op| run(&app, id, op, timeout_ms));
     let outcomes: Vec<wire::Outcome> = outcomes.buffered(BATCHES_IN_FLIGHT).collect().await;
     Ok(reply::ok(&outcomes))
+}
+
+/// Empties a database that the load has closed as a whole.
+pub(super) async fn flush(State(app): Shared, asker: Asker, request: Request) -> Handled {
+    admit(&asker)?;
+    let query = Query::strict(request.uri().query(), &["load", "database"])?;
+    let id = named_in(&app, &query).await?;
+    let database = query.number("database", 0, u64::from(DATABASE_COUNT) - 1)?;
+    let (Some(id), Some(database)) = (id, database.map(|number| number as u8)) else {
+        return Err(bad_request("load or database is missing"));
+    };
+    let view = app.database.view();
+    let load = view.load.as_ref().filter(|_| view.load_prefixes.is_empty());
+    if !load.is_some_and(|load| load.includes(Some(database))) {
+        return Err(bad_request("the load has not closed all of this database"));
+    }
+    if view.level < FeatureLevel::LOAD_FLUSH {
+        return Err(bad_request("this flush needs feature level 14"));
+    }
+    let options = RequestOptions {
+        load: Some(id),
+        timeout_ms: Some(BATCH_TIMEOUT_MS),
+        ..RequestOptions::default()
+    };
+    app.ask(Op::Flush { database }, options).await?;
+    Ok(reply::ok(&serde_json::json!({ "flushed": database })))
 }
 
 /// `None` if the batch is for another load, or names a key of another keyspace.

@@ -71,6 +71,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("on_removed", Ruled(&["stop"])),
     ("max_clock_skew_ms", Number(100..=CLOCK_SKEW_US_MAX / 1_000)),
     ("feature_level_max", Number(0..=u32::MAX as u64)),
+    ("backup_interval_ms", Number(1_000..=30_000)),
     ("backup_keep_deltas_ms", Number(3_600_000..=31_536_000_000)),
     ("backup_keep_hourly", Number(0..=u32::MAX as u64)),
     ("backup_keep_daily", Number(0..=u32::MAX as u64)),

@@ -12,7 +12,7 @@
 //! The front-ends and the load generator are crates of their own; what they offer is found here as
 //! well, so that a program needs one dependency only.
 
-mod atomic_file;
+mod backup;
 pub mod cli;
 mod client;
 pub mod config;

@@ -78,6 +78,13 @@ pub(crate) fn note(text: impl fmt::Display) {
     let _ = writeln!(std::io::stderr(), "note: {}", harmless(&text.to_string()));
 }
 
+/// Prints lines to standard error, so that standard output has only the result.
+pub(crate) fn aside(text: impl fmt::Display) {
+    let text = text.to_string();
+    let lines = Vec::from_iter(text.lines().map(harmless));
+    let _ = writeln!(std::io::stderr(), "{}", lines.join("\n"));
+}
+
 /// Writes to standard output. A reader that went away (`| head`) is no failure.
 pub(crate) fn print(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();

@@ -60,6 +60,10 @@ pub trait Cluster: Sync {
     /// Runs batches of different markers, in any order.
     fn run(&self, load: u64, batches: &[(Keyspace, LoadBatch)]) -> Result<Vec<Outcome>>;
 
+    /// Deletes all keys of a database that the load has closed, as `FLUSHDB` does. It needs
+    /// [`State::has_flush`].
+    fn flush(&self, load: u64, database: u8) -> Result<()>;
+
     /// A quorum read of a partition's records. With `load` it includes expired ones.
     fn scan(&self, load: Option<u64>, partition: u16, after: Option<Bytes>) -> Result<Page>;
 
@@ -164,6 +168,19 @@ pub(crate) fn scan_prefix(
         }
     }
     Ok(())
+}
+
+/// The number of a keyspace's keys that begin with a prefix.
+///
+/// # Errors
+/// The cluster has failed.
+pub fn count_prefix(records: &dyn Records, keyspace: Keyspace, prefix: &Bytes) -> Result<u64> {
+    let mut count = 0;
+    scan_prefix(records, (keyspace, prefix), |page| {
+        count += page.len() as u64;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(count)
 }
 
 /// Whether a keyspace has a key that begins with a prefix, and is alive at this time.

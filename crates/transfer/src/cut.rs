@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use mds_types::changes::{Change, ChangePage, Frontier};
 use serde::{Deserialize, Serialize};
 
-use crate::value::Text;
+pub use crate::value::Text;
 use crate::{Keyspace, Page};
 
 /// The response to `GET /v1/cuts`: what a backup needs to know besides the records.
@@ -54,6 +54,10 @@ pub struct Cut {
     pub loading_databases: Vec<u8>,
     /// Whether the same applies to the keys of the Cluster port.
     pub loading_cluster_keys: bool,
+    /// If any, the import has closed only the keys of these keyspaces that begin with one of them.
+    /// A read of changes has the other keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub loading_prefixes: Vec<Text>,
 }
 
 impl Cut {

@@ -14,6 +14,12 @@ pub enum Error {
     /// It would stop again for the same reason.
     #[error("{0}")]
     Refused(String),
+    /// A file is in an archive of its bucket, and cannot be read until it is brought back.
+    #[error("{0}")]
+    Archived(String),
+    /// Another cluster is backing up to the location.
+    #[error("{0}")]
+    Occupied(String),
     /// A node, a source or a disk has failed. Another run may succeed.
     #[error("{0}")]
     Unavailable(String),

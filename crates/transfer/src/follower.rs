@@ -2,6 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The route.
+pub const PATH: &str = "/v1/backup/follower";
+
+/// A first base counts as making progress for so long after it has stored a file.
+pub const PROGRESS_MS_MAX: u64 = 30_000;
+
 /// The time between two reports of a follower.
 pub const REPORT_EVERY_MS: u64 = 5_000;
 
@@ -21,6 +27,9 @@ pub struct Report {
     pub error: Option<String>,
     /// The process ends, and frees the lease.
     pub has_stopped: bool,
+    /// It has no base yet, and has not stored a data file lately either.
+    #[serde(default)]
+    pub is_without_progress: bool,
 }
 
 /// A continuous backup, as all routes show it.
@@ -38,4 +47,8 @@ pub struct Status {
     pub lag_ms: Option<u64>,
     /// Why the latest attempt failed.
     pub error: Option<String>,
+    /// What its latest instants lack, because an import or a restore has closed it, such as
+    /// `database 3`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
 }

@@ -45,7 +45,7 @@ mod value;
 pub mod verify;
 pub mod wire;
 
-pub use cluster::{Cluster, Keyspace, Live, Page, Records, keyspace_name};
+pub use cluster::{Cluster, Keyspace, Live, Page, Records, count_prefix, keyspace_name};
 pub use error::{Error, Result};
 pub use import::{Importer, Mapping, Prefixes, Rules, Survey};
 pub use loader::Loader;

@@ -128,6 +128,12 @@ pub struct Scope {
     /// The prefixes of all keys that it writes. Empty if it may write any key.
     #[serde(default)]
     pub(crate) closed: Vec<Text>,
+    /// See [`Restore::asked`](crate::backup::Restore::asked). Older releases do not note it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asked: Option<String>,
+    /// The command that brings back the keys that it has deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<String>,
 }
 
 fn prefix_of(scope: Option<&Scope>) -> Bytes {
@@ -254,29 +260,65 @@ impl<'a> Session<'a> {
     /// # Errors
     /// Another import is in progress, or a keyspace has keys.
     pub fn begin(cluster: &'a dyn Cluster, plan: &Plan) -> Result<Session<'a>> {
-        let mut session = match Session::current(cluster)? {
+        Session::begin_with(cluster, plan, &|| Ok(None))
+    }
+
+    /// Refuses as [`Session::begin`] would, and changes nothing.
+    pub(crate) fn check(cluster: &dyn Cluster, plan: &Plan) -> Result<()> {
+        if Session::to_resume(cluster, plan)?.is_some() {
+            return Ok(());
+        }
+        let records = Live {
+            cluster,
+            load: None,
+            partition_count: cluster.state()?.partition_count,
+        };
+        check_empty(records, plan)
+    }
+
+    /// The import that the cluster has, if this plan continues it.
+    fn to_resume(cluster: &'a dyn Cluster, plan: &Plan) -> Result<Option<Session<'a>>> {
+        let Some(session) = Session::current(cluster)? else {
+            return Ok(None);
+        };
+        let note = &session.note;
+        let (what, abort) = match note.scope {
+            Some(_) => ("a restore", "backup abort"),
+            None => ("an import", "import abort"),
+        };
+        if note.stage == Stage::Aborting {
+            return refuse(format!(
+                "{what} is being aborted: complete that with `{abort}`"
+            ));
+        }
+        if note.fingerprint != plan.fingerprint || note.mapping != plan.mapping {
+            return refuse(format!(
+                "{what} of {} is in progress, with other data or options: repeat its command, or \
+                 run `mydatastore {abort}`",
+                note.source
+            ));
+        }
+        Ok(Some(session))
+    }
+
+    /// As [`Session::begin`]. See [`crate::backup::Hooks::before_deleting`].
+    pub(crate) fn begin_with(
+        cluster: &'a dyn Cluster,
+        plan: &Plan,
+        before_deleting: &dyn Fn() -> Result<Option<String>>,
+    ) -> Result<Session<'a>> {
+        let mut session = match Session::to_resume(cluster, plan)? {
+            Some(session) => session,
             None => Session::close(cluster, plan)?,
-            Some(it) if it.note.stage == Stage::Aborting => {
-                return refuse("an import is being aborted: complete that with `import abort`");
-            }
-            Some(it)
-                if it.note.fingerprint == plan.fingerprint && it.note.mapping == plan.mapping =>
-            {
-                it
-            }
-            Some(it) => {
-                return refuse(format!(
-                    "an import of {} is in progress, with other data or options: repeat its \
-                     command, or run `mydatastore import abort`",
-                    it.note.source
-                ));
-            }
         };
         if session.note.stage == Stage::Closed {
             // A client may have written before the keyspaces closed.
-            match check_empty(session.records(), plan) {
+            let undo = match check_empty(session.records(), plan).and_then(|()| before_deleting()) {
                 Err(Error::Refused(why)) => return session.open().and(refuse(why)),
                 outcome => outcome?,
+            };
+            if let Some(scope) = &mut session.note.scope {
+                scope.undo = undo;
             }
             session.enter(Stage::Emptying, false)?;
         }
@@ -441,10 +483,25 @@ impl<'a> Session<'a> {
     fn empty(&self) -> Result<()> {
         let mut loader = self.loader(0, 1);
         let prefix = prefix_of(self.note.scope.as_ref());
+        let can_flush = prefix.is_empty() && self.cluster.state()?.has_flush;
         for keyspace in self.keyspaces() {
-            loader.clear_prefix((keyspace, &prefix), |_| true)?;
+            match keyspace.filter(|_| can_flush) {
+                Some(database) => self.flush(database)?,
+                None => loader.clear_prefix((keyspace, &prefix), |_| true)?,
+            }
         }
         loader.delete_markers(self.all_lanes(loader.lanes()))
+    }
+
+    /// Empties a database in one step. An empty one is left alone, because backups would show the
+    /// flush.
+    fn flush(&self, database: u8) -> Result<()> {
+        let before_any_expiry = 0;
+        let all_keys = (Some(database), &Bytes::new());
+        if has_prefix(&self.records(), all_keys, before_any_expiry)? {
+            self.cluster.flush(self.load.id, database)?;
+        }
+        Ok(())
     }
 
     /// Completes the stage [`Stage::Emptying`].

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-pub(crate) use mds_commands::rdb::{Id, PIECE_BYTES_MAX, StreamState, Text};
+pub use mds_commands::rdb::Text;
+pub(crate) use mds_commands::rdb::{Id, PIECE_BYTES_MAX, StreamState};
 pub use mds_commands::rdb::{Kind, Piece};
 
 use crate::error::{bad_input, refuse};

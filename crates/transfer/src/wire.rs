@@ -57,6 +57,9 @@ pub struct State {
     /// Whether it allows [`Change::prefixes`].
     #[serde(default)]
     pub has_prefixes: bool,
+    /// Whether it allows `POST /v1/load/flush`.
+    #[serde(default)]
+    pub has_flush: bool,
 }
 
 /// The body of `PUT /v1/load`.

@@ -144,6 +144,12 @@ impl FeatureLevel {
     /// A hash of up to 512 fields can have pages and keep the order of its fields.
     pub const ORDERED_HASHES: FeatureLevel = FeatureLevel(14);
 
+    /// Backups have format 3, which records their order and their outages.
+    pub const LINEAGES: FeatureLevel = FeatureLevel(14);
+
+    /// An import or a restore can flush a database that it has closed.
+    pub const LOAD_FLUSH: FeatureLevel = FeatureLevel(14);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(14);
 }

@@ -372,6 +372,14 @@ mutations! {
     ManifestFirst,
     /// Pruning deletes a file that a remaining backup needs.
     PruneTakesSharedFile,
+    /// The instants of a backup are ordered by their times, even after the clock was set back.
+    TimeOrdersBases,
+    /// A restore takes the newest backup of any cluster.
+    RestoreCrossesLineages,
+    /// A restore takes the instant before an outage for all of it.
+    OutageLooksIdle,
+    /// The rules of scheduled backups also delete the bases of a continuous one.
+    ScheduleDeletesBases,
 
     /// A batch of an import and its marker are written separately.
     MarkerWrittenApart,

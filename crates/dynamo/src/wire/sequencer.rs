@@ -101,6 +101,9 @@ pub struct SequencedCommand {
     /// The time that its write waits at the sequencer is added to the expiry.
     #[prost(bool, tag = "11")]
     pub has_ttl: bool,
+    /// The ID of the load that a flush belongs to.
+    #[prost(uint64, optional, tag = "12")]
+    pub load: Option<u64>,
 }
 
 /// Commands for a sequencer, to be run in this order.

@@ -600,6 +600,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
                 is_pipelined: true,
                 is_read_command: true,
                 has_ttl: false,
+                load: None,
                 scripts: Vec::new(),
             }],
         }),

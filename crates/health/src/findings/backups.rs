@@ -1,14 +1,50 @@
 //! Findings about continuous backups.
 
 use mds_cluster::state::Follower;
-use mds_types::planted;
+use mds_types::{FeatureLevel, planted};
 
 use super::Draft;
+use crate::cluster::{Cluster, Node};
 use crate::health::Level;
-use crate::words::{duration, shell_word};
+use crate::words::{duration, names, shell_word};
 
 /// A longer lag is a warning. The alert `BackupLags` has the same threshold.
 const LAG_MS_MAX: u64 = 60_000;
+
+/// A node is set to back up to a location of which the cluster has had no report.
+pub(super) fn not_running(cluster: &Cluster) -> Option<Draft> {
+    let unreported = |node: &Node| {
+        let location = node.report()?.backup.clone()?;
+        (!cluster.view.followers.contains_key(&location)).then_some(location)
+    };
+    let location = cluster.nodes.iter().find_map(unreported)?;
+    let nodes = cluster.those(|node| unreported(node).as_ref() == Some(&location));
+    let clause = format!("the backup to {location} is not running");
+    let draft = Draft::new("backup_not_running", Level::Warning, clause).about(&nodes);
+    let level = cluster.view.level.0;
+    let needed = FeatureLevel::FOLLOWERS.0;
+    let nodes = names(&nodes);
+    Some(if level < needed {
+        draft
+            .why(format!(
+                "The setting `backup` of {nodes} needs feature level {needed}, and the cluster has \
+                 level {level}."
+            ))
+            .remedy("finish the upgrade")
+            .advise("Upgrade all nodes, and remove `feature_level_max`.")
+            .command(
+                "Until then, take backups on a schedule:",
+                &format!("backup create {}", shell_word(&location)),
+            )
+    } else {
+        draft
+            .why(format!(
+                "It is the setting `backup` of {nodes}, but the cluster has no report of it."
+            ))
+            .remedy(format!("read the log of {nodes}"))
+            .advise(format!("Read the log of {nodes}."))
+    })
+}
 
 pub(super) fn lag(follower: &Follower, now_ms: u64) -> Option<Draft> {
     if planted!(StalledBackupIsWell) {
@@ -22,6 +58,7 @@ pub(super) fn lag(follower: &Follower, now_ms: u64) -> Option<Draft> {
     };
     let (state, remedy) = match (follower.is_running(now_ms), follower.has_stopped) {
         (true, _) => ("is running", "check its location"),
+        (false, true) if follower.error.is_some() => ("has failed", "check its location"),
         (false, true) => ("was stopped", "start it again"),
         (false, false) => ("no longer reports", "start it again"),
     };

@@ -30,7 +30,10 @@ pub(super) fn closed_keyspaces(cluster: &Cluster) -> Option<Draft> {
     let closed = list(closed, "and");
     let clause = format!("an import or a restore has closed {part}{closed}");
     let draft = Draft::new("loading", Level::Warning, clause)
-        .why("Requests for these keys get LOADING until it is complete or aborted.")
+        .why(
+            "Requests for these keys get LOADING until it is complete or aborted, and \
+             backups leave them out.",
+        )
         .solve("See what is being loaded:", "import status")
         .advise("If its command has died, run the same command again to resume it.")
         .command(

@@ -141,6 +141,7 @@ pub(crate) fn of(
         nodes::down_without_data,
         redundancy::weak_quorums,
         loading::closed_keyspaces,
+        backups::not_running,
         hosts::loopback_only,
         hosts::settings_differ,
         redundancy::catching_up,

@@ -1,5 +1,6 @@
 // How applications connect, and whether the data is backed up.
 
+import { backupList } from './backups.js'
 import { bytes, command, h, part, plural, span } from './dom.js'
 import { forHere } from './session.js'
 
@@ -39,7 +40,7 @@ function connecting({ nodes: all, via, config, clients: { tls, password, master_
 }
 
 /** @param {Model['followers'][number]} follower @returns {HTMLElement} */
-function continuous({ location, runner, is_running, stored_ms, lag_ms, error }) {
+function continuous({ location, runner, is_running, stored_ms, lag_ms, error, left_out = [] }) {
   const progress =
     typeof lag_ms !== 'number'
       ? 'taking its first base'
@@ -50,6 +51,7 @@ function continuous({ location, runner, is_running, stored_ms, lag_ms, error }) 
     'p',
     { class: 'backup dim' },
     h('strong', null, `Continuous backup, ${progress}`),
+    left_out.length > 0 && h('span', { class: 'error' }, `, without ${left_out.join(', ')}`),
     ': in ',
     h('code', null, location),
     `, ${is_running ? 'runs' : 'last ran'} on ${runner}`,
@@ -91,13 +93,16 @@ export function essentials() {
   const boxes = Object.entries({ 'Applications connect to': connecting, Backups: backups }).map(
     ([title, make]) => ({ title, make, box: part('section') }),
   )
+  const list = backupList()
   return {
     root: h(
       'div',
       { class: 'essentials' },
       boxes.map(({ box }) => box.root),
+      list,
     ),
     update(model) {
+      list.hidden = !model.followers.length
       for (const { title, make, box } of boxes) {
         const made = h('div', null, make(model))
         box.say(made.textContent, () => [h('h2', null, title), made])

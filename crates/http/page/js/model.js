@@ -61,7 +61,7 @@ const SAMPLES = 60 // kept for the small curves, one for each document
  * @property {string} cluster
  * @property {{partition_count: number, n: number, regions?: Record<string, number>, r: number | string, w: number | string} | null} config null before there is a cluster
  * @property {{name: string, location: string, at_ms: number, keys: number, bytes: number} | null} backup the last one
- * @property {{location: string, runner: string, is_running: boolean, stored_ms: number, lag_ms?: number | null, error?: string | null}[]} followers continuous backups
+ * @property {{location: string, runner: string, is_running: boolean, stored_ms: number, lag_ms?: number | null, error?: string | null, left_out?: string[]}[]} followers continuous backups
  * @property {{tls?: boolean, password?: boolean, master_name?: string}} clients what they need to connect
  * @property {boolean} simulator whether this node runs experiments
  * @property {any} ring         as `GET /v1/ring`, with `next` while it changes

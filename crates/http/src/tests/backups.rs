@@ -132,3 +132,26 @@ fn a_follower_is_noted_shown_and_counts_as_a_backup() {
     let unknown = served.call("DELETE", "/v1/backup/follower?location=/c", &[], b"");
     assert_eq!(unknown.status, 404);
 }
+
+#[test]
+fn a_follower_that_takes_over_a_backup_without_files_does_not_hide_its_lag() {
+    let served = at_level(FeatureLevel::FOLLOWERS);
+    let mut view = three_members();
+    view.level = FeatureLevel::FOLLOWERS;
+    let failed = view.followers.entry("/b".to_owned()).or_default();
+    failed.error = Some("refused".to_owned());
+    served.database.set_view(view);
+    for is_without_progress in [true, false] {
+        let report = json!({
+            "id": 2, "runner": "db2", "location": "/b", "stored_ms": 0, "error": null,
+            "has_stopped": false, "is_without_progress": is_without_progress,
+        });
+        served.put("/v1/backup/follower", report.to_string().as_bytes());
+        let asked = served.database.ring_asked();
+        let Some((_, RingRequest::NoteFollower(noted))) = asked.last() else {
+            panic!("{asked:?}");
+        };
+        assert_eq!(noted.error.is_some(), is_without_progress);
+    }
+    assert_eq!(served.get("/v1/backup/list").status, 404);
+}

@@ -117,6 +117,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
         "times": times.look(now_ms, &samples),
         "foreign": Vec::from_iter(app.database.foreign_peers().iter().map(ToString::to_string)),
         "settings": compared_settings(app),
+        "backup": app.expected_backup(),
         "hints": hints(app, |node| name(&view, node)),
         "hints_by_id": hints(app, |node| node.to_string()),
         "unreachable": unreachable.map(ToString::to_string).collect::<Vec<_>>(),

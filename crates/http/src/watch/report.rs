@@ -40,6 +40,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         round_trips_ms: by_id(&portrait["round_trips_ms"]).collect(),
         foreign: foreign.filter_map(id).collect(),
         settings: serde_json::from_value(portrait["settings"].clone()).unwrap_or_default(),
+        backup: portrait["backup"].as_str().map(str::to_owned),
         hints: hints(view, portrait),
         partitions_held: whole(&epochs["partitions"]["held"]),
         partitions_to_copy: whole(&portrait["transition"]["copying"]["left"]),

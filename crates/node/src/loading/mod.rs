@@ -45,7 +45,8 @@ pub(crate) fn holds_load(view: &ClusterView, partition: PartitionId, count: u16)
         })
 }
 
-fn unless_current(view: &ClusterView, id: u64) -> Option<RequestError> {
+/// The error for a request of a load that is not the present one.
+pub(crate) fn unless_current(view: &ClusterView, id: u64) -> Option<RequestError> {
     let is_current = view.load.as_ref().is_some_and(|load| load.id == id);
     let why = "this node does not know the import: it has ended, or has only just begun";
     (!is_current).then(|| RequestError::NotReady(why.to_owned()))

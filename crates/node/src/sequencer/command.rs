@@ -35,8 +35,8 @@ pub(crate) enum Action {
     Touch,
     /// Has a batch committed, even an empty one.
     Barrier,
-    /// Deletes all keys.
-    Flush,
+    /// Deletes all keys. While a load has closed the database, only that load may do so.
+    Flush { load: Option<u64> },
     /// Returns the number of keys, or nil while that is not known.
     Size,
 }
@@ -113,7 +113,11 @@ impl Command {
             + match &self.action {
                 Action::Write { content, .. } => content.bytes(),
                 Action::Run(it) => it.bytes() + it.words().len() * WORD_OVERHEAD_BYTES,
-                Action::Get | Action::Touch | Action::Barrier | Action::Flush | Action::Size => 0,
+                Action::Get
+                | Action::Touch
+                | Action::Barrier
+                | Action::Flush { .. }
+                | Action::Size => 0,
             }
     }
 
@@ -128,7 +132,7 @@ impl Command {
     pub(super) fn only_reads(&self) -> bool {
         match &self.action {
             Action::Get | Action::Touch | Action::Barrier | Action::Size => true,
-            Action::Write { .. } | Action::Flush => false,
+            Action::Write { .. } | Action::Flush { .. } => false,
             Action::Run(_) => self.is_read_command,
         }
     }
@@ -138,7 +142,7 @@ impl Command {
         match &self.action {
             Action::Touch | Action::Barrier => false,
             Action::Run(program) => program.maintenance().is_none(),
-            Action::Get | Action::Write { .. } | Action::Flush | Action::Size => true,
+            Action::Get | Action::Write { .. } | Action::Flush { .. } | Action::Size => true,
         }
     }
 
@@ -156,7 +160,10 @@ impl Command {
             Action::Get => CommandKind::Get,
             Action::Touch => CommandKind::Touch,
             Action::Barrier => CommandKind::Barrier,
-            Action::Flush => CommandKind::Flush,
+            Action::Flush { load } => {
+                message.load = *load;
+                CommandKind::Flush
+            }
             Action::Size => CommandKind::Size,
             Action::Write { content, retry_of } => {
                 message.retry_of = retry_of.map(Into::into);
@@ -196,7 +203,7 @@ impl Command {
             ),
             (Some(CommandKind::Touch), ..) => Action::Touch,
             (Some(CommandKind::Barrier), ..) => Action::Barrier,
-            (Some(CommandKind::Flush), ..) => Action::Flush,
+            (Some(CommandKind::Flush), ..) => Action::Flush { load: message.load },
             (Some(CommandKind::Size), ..) => Action::Size,
             _ => return Err(malformed()),
         };

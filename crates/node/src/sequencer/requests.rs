@@ -58,7 +58,7 @@ impl Layers {
                 (reader, keys, Action::Run(program))
             }
             Op::Update { keys, program } => (client, keys, Action::Run(program)),
-            Op::Flush { .. } => (client, Vec::new(), Action::Flush),
+            Op::Flush { .. } => (client, Vec::new(), Action::Flush { load: options.load }),
             _ => {
                 let size = SizeRequest {
                     database,

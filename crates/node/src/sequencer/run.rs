@@ -401,7 +401,7 @@ impl Run {
                 Action::Run(_) | Action::Touch => self.run_programs(source)?,
                 Action::Get => self.get(source, &command)?,
                 Action::Write { .. } => self.write(source, &command)?,
-                Action::Flush => self.flush(source)?,
+                Action::Flush { .. } => self.flush(source)?,
                 Action::Size => self.size(source)?,
                 Action::Barrier => {
                     self.is_batch_due = true;

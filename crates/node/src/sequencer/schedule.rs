@@ -32,7 +32,7 @@ use super::sessions::Verdict;
 use super::term::{End, Phase, Term, refuse};
 use crate::GATHERED_MAX;
 use crate::api::RequestError;
-use crate::loading::{closed, closed_in, refusal_to_write};
+use crate::loading::{closed, closed_in, refusal_to_write, unless_current};
 use crate::paxos::environment_at;
 
 /// The commands of one run, at most. Each may need a timestamp of the same microsecond.
@@ -68,7 +68,8 @@ fn refusal_by_load(cx: &Scope<'_>, command: &Command) -> Option<RequestError> {
     let program = match &command.action {
         Action::Run(program) => Some(program),
         Action::Write { .. } => None,
-        Action::Flush => {
+        Action::Flush { load: Some(id) } => return unless_current(cx.view, *id),
+        Action::Flush { load: None } => {
             return closed_in(cx.view, cx.database).map(|it| closed(Some(cx.database), it));
         }
         Action::Get | Action::Touch | Action::Barrier | Action::Size => return None,

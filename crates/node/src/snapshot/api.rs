@@ -97,6 +97,9 @@ pub struct Snapshot {
     pub at_ms: u64,
     /// The keyspaces that are left out.
     pub loading: Keyspaces,
+    /// If any, only the keys of those keyspaces that begin with one of these were closed. A read of
+    /// changes has the others as they were.
+    pub loading_prefixes: Vec<Vec<u8>>,
     /// Each partition that has a pin, and whether it has a quorum of them.
     pub partitions: Vec<(Token, bool)>,
     /// The partitions without a pin.

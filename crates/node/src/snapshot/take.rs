@@ -68,6 +68,7 @@ struct Held {
     /// One for each partition.
     choices: Vec<Choice>,
     loading: Keyspaces,
+    loading_prefixes: Vec<Vec<u8>>,
     /// By member and database.
     acceptors: BTreeMap<(NodeId, u32), Acceptor>,
 }
@@ -256,6 +257,7 @@ impl Taking {
                     ring: cx.core.rings.version(),
                     choices,
                     loading: Keyspaces::default().with(cx.core.view.load.as_ref()),
+                    loading_prefixes: cx.core.view.load_prefixes.clone(),
                     acceptors: BTreeMap::new(),
                 });
                 (SnapshotStep::Hold, HOLDS_MS[self.failed_attempts].into())
@@ -339,10 +341,19 @@ impl Taking {
         let databases = (0..DATABASE_COUNT).map(|it| (it, slot_of_database(it)));
         let databases = databases.map(|(it, slot)| (it, partition_of_slot(slot, count)));
         let databases: Vec<(u8, PartitionId)> = databases.collect();
+        // A load may have begun or ended during the hold, or another may have taken its place.
+        let loading_prefixes = match &core.view.load_prefixes {
+            _ if core.view.load.is_none() => held.loading_prefixes.clone(),
+            now if held.loading == Keyspaces::default() || held.loading_prefixes == *now => {
+                now.clone()
+            }
+            _ => Vec::new(),
+        };
         let mut snapshot = Snapshot {
             id: self.snapshot,
             at_ms,
             loading: held.loading.with(core.view.load.as_ref()),
+            loading_prefixes,
             partitions: Vec::new(),
             missing: Vec::new(),
             quorums: Vec::new(),

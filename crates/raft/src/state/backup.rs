@@ -8,6 +8,9 @@ use super::{ClusterState, Response};
 pub(super) const NAME_BYTES_MAX: usize = 256;
 pub(super) const LOCATION_BYTES_MAX: usize = 1_024;
 
+/// A noted backup that is further ahead of one that ends later was taken under a wrong clock.
+const OVERLAP_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
+
 /// A backup that has succeeded.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LastBackup {
@@ -51,8 +54,13 @@ impl ClusterState {
         if let Err(why) = backup.check() {
             return Response::Refused(why);
         }
+        let knows_wrong_clocks = self.level >= FeatureLevel::LINEAGES;
+        let is_older = |last: &LastBackup| {
+            let ahead_ms = last.at_ms.saturating_sub(backup.at_ms);
+            ahead_ms == 0 || knows_wrong_clocks && ahead_ms > OVERLAP_MS_MAX
+        };
         let last = &mut self.last_backup;
-        if last.as_ref().is_none_or(|last| last.at_ms <= backup.at_ms) {
+        if last.as_ref().is_none_or(is_older) {
             *last = Some(backup.clone());
         }
         Response::Done
@@ -71,6 +79,18 @@ mod tests {
             keys: 1,
             bytes: 2,
         }
+    }
+
+    #[test]
+    fn a_backup_under_a_wrong_clock_hides_no_later_one() {
+        let mut state = ClusterState {
+            level: FeatureLevel::LINEAGES,
+            ..ClusterState::default()
+        };
+        for at_ms in [30 * OVERLAP_MS_MAX, 7, 6] {
+            state.note_backup(&backup(at_ms));
+        }
+        assert_eq!(state.last_backup, Some(backup(7)));
     }
 
     #[test]

@@ -67,6 +67,10 @@ impl Follower {
         let from_ms = match self.stored_ms {
             0 if is_running && self.error.is_none() => return None,
             0 => self.first_received_ms,
+            // It was stored under a wrong clock, which would hide the lag until that time.
+            stored_ms if stored_ms > self.received_ms.saturating_add(AHEAD_MS_MAX) => {
+                self.first_received_ms
+            }
             stored_ms => stored_ms,
         };
         let until_ms = if is_running { self.received_ms } else { now_ms };
@@ -167,6 +171,10 @@ mod tests {
         current.stored_ms = 109_000;
         assert_eq!(lags(current), [Some(1_000), Some(21_000)]);
         assert_eq!(lags(report(2, 200)), [Some(91_000), Some(111_000)]);
+        let mut ahead = report(2, 9_000);
+        ahead.stored_ms = 9_000_000;
+        lags(ahead);
+        assert_eq!(lags(report(2, 300)), [Some(200_000), Some(220_000)]);
     }
 
     #[test]

@@ -90,7 +90,11 @@ pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
     if call.conn.space.database().is_some() && spec.handler == Handler::FlushAll {
         return walk(WalkKind::DeleteDatabases, 0, call.partition_count()?.into());
     }
-    walk(WalkKind::Delete, 0, call.partitions_seen()?.into())
+    let kind = match call.conn.space.database() {
+        Some(_) => WalkKind::Delete,
+        None => WalkKind::FlushClusterPort,
+    };
+    walk(kind, 0, call.partitions_seen()?.into())
 }
 
 pub(super) fn randomkey(call: &mut Call<'_>) -> Planned {

@@ -13,7 +13,7 @@ use mds_types::slot::slot_of;
 use mds_types::{Census, PartitionId, Record};
 
 use super::failed;
-use mds_commands::{Reply, glob};
+use mds_commands::{Reply, flush_marker_key, glob};
 
 /// Partitions walked at the same time by one command. Small: a walk gives way to requests.
 pub const WALK_IN_FLIGHT_MAX: u32 = 8;
@@ -57,6 +57,8 @@ pub(crate) enum WalkKind {
     /// Delete what is seen. What is written meanwhile may or may not be seen, as each deletion has
     /// its own stamp.
     Delete,
+    /// Delete the marker of a flush, and then go on as `Delete`.
+    FlushClusterPort,
     /// Delete the keys of all databases that are seen.
     DeleteDatabases,
     /// Ask the sequencers of databases for their sizes. The databases take the place of partitions.
@@ -119,6 +121,10 @@ impl Walk {
     }
 
     pub(super) fn start(&mut self, wanted: &mut Vec<(u32, Op)>) {
+        if self.kind == WalkKind::FlushClusterPort {
+            let key = flush_marker_key();
+            return wanted.push((0, Op::Delete { key }));
+        }
         let lanes = (self.end - self.next_partition).min(WALK_IN_FLIGHT_MAX);
         self.lanes = vec![Lane::default(); lanes as usize];
         for lane in 0..lanes {
@@ -179,6 +185,17 @@ impl Walk {
         result: Result<Outcome, RequestError>,
         wanted: &mut Vec<(u32, Op)>,
     ) {
+        if self.kind == WalkKind::FlushClusterPort {
+            // Without a quorum for the marker, the flush would fail halfway.
+            match result {
+                Ok(Outcome::Written { .. }) => {
+                    self.kind = WalkKind::Delete;
+                    self.start(wanted);
+                }
+                result => self.error = Some(failed(result)),
+            }
+            return;
+        }
         match result {
             Ok(Outcome::Count(census)) => {
                 let database = match self.kind {
@@ -222,7 +239,8 @@ impl Walk {
                 WalkKind::Size
                 | WalkKind::DatabaseSizes
                 | WalkKind::SequencedSize
-                | WalkKind::SequencedFlush => {}
+                | WalkKind::SequencedFlush
+                | WalkKind::FlushClusterPort => {}
                 WalkKind::Keys(pattern) => {
                     if glob::matches(pattern, &record.key) {
                         self.collect(record.key);
@@ -285,9 +303,13 @@ impl Walk {
             (None, WalkKind::Keys(_) | WalkKind::Sample(..) | WalkKind::KeysInSlot(..)) => {
                 Reply::Array(self.keys.into_iter().map(Reply::Bulk).collect())
             }
-            (None, WalkKind::Delete | WalkKind::DeleteDatabases | WalkKind::SequencedFlush) => {
-                Reply::Ok
-            }
+            (
+                None,
+                WalkKind::Delete
+                | WalkKind::FlushClusterPort
+                | WalkKind::DeleteDatabases
+                | WalkKind::SequencedFlush,
+            ) => Reply::Ok,
         }
     }
 }

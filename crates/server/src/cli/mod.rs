@@ -45,7 +45,6 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 
-pub(crate) use self::transfer::backup::NodeBackup;
 use crate::client::{LoginArgs, PASSWORD_VARIABLE, environment};
 use crate::config::ConfigFlags;
 use crate::lab::LabArgs;

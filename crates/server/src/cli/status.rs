@@ -111,7 +111,11 @@ fn continuous(backup: &mds_transfer::follower::Status) -> String {
     let (location, runner) = (&backup.location, &backup.runner);
     let error = backup.error.as_ref();
     let error = error.map_or(String::new(), |it| format!("; last error: {it}"));
-    format!("continuous, {progress}: in {location}, {runs} on {runner}{error}")
+    let left_out = match &backup.left_out[..] {
+        [] => String::new(),
+        parts => format!(", without {}", parts.join(", ")),
+    };
+    format!("continuous, {progress}{left_out}: in {location}, {runs} on {runner}{error}")
 }
 
 /// Asks for the cluster's health. A node of an older version does not assess it; during an upgrade

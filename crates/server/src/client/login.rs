@@ -173,7 +173,6 @@ impl Login {
 }
 
 /// TLS that trusts the authorities in a file, and shows no certificate.
-#[cfg(feature = "s3")]
 pub(crate) fn tls_trusting(authorities: &PathBuf) -> Result<TlsConfig, Failure> {
     LoginArgs::default().tls(authorities)
 }

@@ -5,7 +5,6 @@
 //! answered is *never* sent again by itself: its outcome is unknown, and the user decides.
 
 mod init;
-mod inside;
 mod login;
 mod progress;
 mod ring;
@@ -24,11 +23,9 @@ use crate::http::bodies::ErrorBody;
 use crate::output::Failure;
 
 pub(crate) use init::{Tried, init_cluster, try_init};
-#[cfg(feature = "s3")]
-pub(crate) use login::tls_trusting;
 pub(crate) use login::{
     AUTHORITY_VARIABLE, Login, LoginArgs, PASSWORD_VARIABLE, USER_VARIABLE, ask, environment,
-    first_line, read as read_text, system_authorities,
+    first_line, read as read_text, system_authorities, tls_trusting,
 };
 pub(crate) use progress::{Waiting, acknowledged, ask_blockers, missing};
 pub(crate) use ring::{change_ring, fate_in};
@@ -211,8 +208,6 @@ pub struct Client {
     addrs: Vec<String>,
     agent: ureq::Agent,
     login: Login,
-    /// In place of the addresses, the node of this process.
-    inside: Option<mds_http::BackupRoutes>,
 }
 
 impl Client {
@@ -259,7 +254,6 @@ impl Client {
             addrs: list,
             agent: config.into(),
             login,
-            inside: None,
         })
     }
 
@@ -281,9 +275,6 @@ impl Client {
     /// # Errors
     /// [`ClientError`], by whether something may have happened.
     pub fn call(&self, call: &Call<'_>) -> Result<Reply, ClientError> {
-        if let Some(routes) = &self.inside {
-            return inside::call(routes, call);
-        }
         let (mut refused, mut unanswered) = (None, None);
         for addr in &self.addrs {
             match self.call_at(addr, call) {

@@ -428,6 +428,9 @@ config_fields! {
     backup_instance_credentials: bool = false, "true|false",
         "Whether the continuous backup may get its credentials for S3 from the metadata service.",
         "With `false` and no other credentials, a node with an S3 location does not start.";
+    backup_interval_ms: u64 = 1_000, in 1_000..=30_000, "ms",
+        "The time between two deltas of the continuous backup.",
+        "Short: more requests to the bucket. Long: more writes are lost with the cluster.";
     backup_keep_deltas_ms: u64 = 86_400_000, in 3_600_000..=31_536_000_000, "ms",
         "How far back the continuous backup can be restored to any second.",
         "Deltas take up to three times the compressed size of all writes in that time.";
@@ -478,14 +481,18 @@ impl NodeConfig {
         }
     }
 
-    /// The hours, days, weeks and months of which a continuous backup keeps a base.
-    pub fn backup_periods(&self) -> [u32; 4] {
-        [
-            self.backup_keep_hourly,
-            self.backup_keep_daily,
-            self.backup_keep_weekly,
-            self.backup_keep_monthly,
-        ]
+    /// The interval of a continuous backup, and what it keeps.
+    pub fn continuous_backup(&self) -> mds_transfer::backup::Continuous {
+        mds_transfer::backup::Continuous {
+            interval_ms: self.backup_interval_ms,
+            deltas_kept_ms: self.backup_keep_deltas_ms,
+            periods: [
+                self.backup_keep_hourly,
+                self.backup_keep_daily,
+                self.backup_keep_weekly,
+                self.backup_keep_monthly,
+            ],
+        }
     }
 
     /// `host:port` for Sentinel clients. Without a host, they get the member's advertised one.

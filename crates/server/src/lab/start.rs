@@ -9,6 +9,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use mds_disk::atomic_file;
 use rustix::process::Signal;
 use ureq::http::{Method, StatusCode};
 
@@ -17,7 +18,6 @@ use mds_node::memory::LIMIT_BYTES_MIN;
 use super::layout::{LabDir, OWN_FIELDS, Settings};
 use super::process::{self, Process};
 use super::state::{Asked, State, node_arguments};
-use crate::atomic_file;
 use crate::client::{Call, Client};
 use crate::config::{ENV_CONFIG_FILE, FIELDS};
 use crate::output::Failure;

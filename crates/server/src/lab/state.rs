@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
 
+use mds_disk::atomic_file;
 use mds_types::format::NEWER;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{LabDir, Settings, no_lab};
 use super::process::{self, Process};
-use crate::atomic_file;
 use crate::output::Failure;
 
 /// The file's content.

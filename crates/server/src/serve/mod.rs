@@ -49,7 +49,7 @@ pub(crate) use self::startup::{ClientGate, Exit, Startup};
 pub(crate) use self::unused::is_unused;
 
 use self::rejoin::Rejoin;
-use crate::cli::NodeBackup;
+use crate::backup::NodeBackup;
 use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
 use crate::database::RunningNode;
 use crate::http::App;
@@ -224,7 +224,9 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         handle.clone(),
         &data_dir,
     ));
-    let backup = backup.map(|it| it.start(app.clone())).transpose();
+    let backup = backup
+        .map(|backup| backup.start(app.clone(), handle.view().me))
+        .transpose();
     let stop_backup = backup.map_err(|error| ServeError::new("cannot start the backup", error))?;
     let router = http::router(app);
     let ended = runtime.block_on(async {
@@ -272,11 +274,12 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
         ) {
             supervisor::stopping();
         }
+        drop(close);
+        let is_drained = tokio::time::timeout(HTTP_FIRST, &mut serving).await.is_ok();
+        // The clients have left, so the last delta has all their writes.
         if let Some(stop) = stop_backup {
             stop.await;
         }
-        drop(close);
-        let is_drained = tokio::time::timeout(HTTP_FIRST, &mut serving).await.is_ok();
         // From here on the node refuses what is new, so that HTTP has an answer for everything that
         // is left, and carries it out.
         let stopping = Stopping::begin(node);

@@ -13,14 +13,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use mds_disk::atomic_file;
 use mds_disk::datadir::{DataDir, DirLock};
 use mds_disk::{RealDisk, datadir};
 use mds_runtime::random_bytes;
 use mds_tls::Token;
 use mds_types::{ClusterId, IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
-
-use crate::atomic_file;
 
 /// The join tokens, one per line.
 pub(super) const TOKEN_FILE: &str = "token";

@@ -465,7 +465,7 @@ fn a_continuous_backup_undoes_a_flush_and_outlives_its_node() {
             assert!(Instant::now() < deadline, "{line}: {}", backup(line));
         }
     };
-    let (node, mut client) = start();
+    let (mut node, mut client) = start();
     for value in ["first", "second"] {
         client.call(&["SET", "k", value]).unwrap();
         await_words("cat b k", value);
@@ -484,11 +484,42 @@ fn a_continuous_backup_undoes_a_flush_and_outlives_its_node() {
     assert!(backup("restore b --before-flush").contains("restored 1 key"));
     await_words("cat b k", "second");
 
-    // The same command on an empty disk begins to back up an empty cluster.
-    drop(node);
+    // A flush of the Cluster port is the latest one now, and database 0 is left alone.
+    let mut cluster_port = Client::connect(PORT + NODE + 7101 - 6379).unwrap();
+    cluster_port.call(&["AUTH", PASSWORD]).unwrap();
+    cluster_port.call(&["SET", "c", "kept"]).unwrap();
+    await_words("cat b c --db cluster", "kept");
+    cluster_port.call(&["FLUSHALL"]).unwrap();
+    client.call(&["SET", "k", "third"]).unwrap();
+    let restored = backup("restore b --before-flush --keep-existing");
+    assert!(restored.contains("into the Cluster port"), "{restored}");
+    assert_eq!(cluster_port.call(&["GET", "c"]).unwrap(), "kept");
+
+    // The undo has even the write that was acknowledged just before the restore.
+    let back = format!(
+        "restore b --db 0 --replace --at {}",
+        history["changes"][2]["at_ms"]
+    );
+    let plan = backup(&format!("{back} --dry-run"));
+    assert!(plan.contains("delete 1 key, load 1 key"), "{plan}");
+    assert_eq!(client.call(&["APPEND", "k", "!"]).unwrap(), ":6");
+    let restored = backup(&back);
+    assert_eq!(client.call(&["GET", "k"]).unwrap(), "first");
+    let mut lines = restored.lines();
+    let undo = lines.find_map(|line| line.strip_prefix("  mydatastore backup "));
+    let undo = undo.unwrap_or_else(|| panic!("{restored}"));
+    assert!(backup(&undo.replace("--db 0", "--db 0,1")).contains("--undo works only"));
+    backup(undo);
+    assert_eq!(client.call(&["GET", "k"]).unwrap(), "third!");
+
+    // A clean stop stores the last write. The same command on an empty disk begins to back up an
+    // empty cluster.
+    client.call(&["SET", "k", "last"]).unwrap();
+    drop((client.call(&["SHUTDOWN"]), client, cluster_port));
+    node.child.wait().unwrap();
     fs::remove_dir_all(root.path().join((PORT + NODE).to_string())).unwrap();
     let (_node, mut client) = start();
-    await_words("cat b k", "no such key");
-    assert!(backup("restore b").contains("restored 1 key"));
-    assert_eq!(client.call(&["GET", "k"]).unwrap(), "second");
+    await_words("list b --json", "\"sequence\": 2");
+    assert!(backup("restore b").contains("restored 2 keys"));
+    assert_eq!(client.call(&["GET", "k"]).unwrap(), "last");
 }

@@ -12,9 +12,9 @@ use mds_commands::is_marker;
 use mds_node::api::{Op, Outcome};
 use mds_node::snapshot::{ChangeQuery, SnapshotOp, SnapshotOutcome, Token};
 use mds_transfer::backup::{
-    Chain, Contents, Create, Cuts, Host, Keep, Repository, Retention, Sizes, prune, verify,
+    Chain, Contents, Create, Cuts, Host, Keep, Prune, Repository, Retention, Sizes, verify,
 };
-use mds_transfer::cut::{Cut, CutPartition, Query, Source, Tracking, Wanted};
+use mds_transfer::cut::{Cut, CutPartition, Query, Source, Text, Tracking, Wanted};
 use mds_transfer::{Error, Page, Records, Result};
 use mds_types::changes::ChangePage;
 use mds_types::database::{client_key, database_of};
@@ -157,9 +157,16 @@ impl Archive<'_> {
             self.check(id, expected.entry(id.clone()).or_insert(shown))?;
         }
         if ids.len() > 1 {
-            let retention = Retention::Newest(Keep::default());
-            let pruned =
-                self.command(|seed| prune(&repository, self, &retention, (false, seed)))?;
+            let pruned = self.command(|seed| {
+                let options = Prune {
+                    retention: Retention::Scheduled(Keep::default()),
+                    // No time of a wrong clock is in the future.
+                    now_ms: u64::MAX,
+                    is_dry_run: false,
+                    seed,
+                };
+                options.run(&repository, self)
+            })?;
             if pruned.is_some_and(|it| it.freed_bytes > 0) {
                 self.link.reached("backups pruned");
             }
@@ -311,6 +318,7 @@ impl Cuts for Archive<'_> {
             }),
         };
         let databases = 0..mds_types::database::DATABASE_COUNT;
+        let prefixes = cut.loading_prefixes.iter();
         let cut = Cut {
             id: cut.id.to_string(),
             at_ms: cut.at_ms,
@@ -318,6 +326,7 @@ impl Cuts for Archive<'_> {
             missing: Vec::new(),
             loading_databases: (databases.filter(|it| cut.loading.includes(Some(*it)))).collect(),
             loading_cluster_keys: cut.loading.includes(None),
+            loading_prefixes: prefixes.map(|prefix| Text(prefix.clone().into())).collect(),
         };
         self.read.take();
         Ok(self.cut.borrow_mut().insert(cut).clone())

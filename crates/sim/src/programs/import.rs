@@ -23,7 +23,7 @@ use mds_transfer::{
 };
 use mds_types::database::{DATABASE_COUNT, key_in};
 use mds_types::limits::VALUE_BYTES_MAX;
-use mds_types::{PartitionId, Record, RequestId};
+use mds_types::{FeatureLevel, PartitionId, Record, RequestId};
 
 use super::Link;
 use crate::faults::{Action, MILLISECOND_NS, SECOND_NS, Traffic, around};
@@ -247,10 +247,11 @@ fn load_of(load: &wire::Load) -> Load {
 
 impl Cluster for Import<'_> {
     fn state(&self) -> Result<State> {
-        let load = self
-            .link
-            .look(|world| Some(world.newest_view()?.load.clone()));
-        let load = load.ok_or_else(|| Error::Unavailable("no node runs".to_owned()))?;
+        let view = self.link.look(|world| {
+            let view = world.newest_view()?;
+            Some((view.load.clone(), view.level))
+        });
+        let (load, level) = view.ok_or_else(|| Error::Unavailable("no node runs".to_owned()))?;
         Ok(State {
             load: load.map(|load| wire::Load {
                 id: load.id,
@@ -265,6 +266,7 @@ impl Cluster for Import<'_> {
             element_bytes_max: None,
             has_cuts: true,
             has_prefixes: false,
+            has_flush: level >= FeatureLevel::LOAD_FLUSH,
         })
     }
 
@@ -314,6 +316,11 @@ impl Cluster for Import<'_> {
             other => wire::Outcome::Retry(format!("{other:?}")),
         };
         Ok(answers.into_iter().map(outcome).collect())
+    }
+
+    fn flush(&self, load: u64, database: u8) -> Result<()> {
+        self.link.reached("import flushed its database");
+        self.insist(&Op::Flush { database }, Some(load)).map(drop)
     }
 
     fn scan(&self, load: Option<u64>, partition: u16, after: Option<Bytes>) -> Result<Page> {

@@ -23,10 +23,11 @@ use crate::{Error, Result};
 
 const MARK: &[u8] = b"MDSBAKUP";
 
-/// Data files have the first format. Documents have the second if their cluster has deltas, which
-/// makes releases without deltas refuse the location.
+/// Data files have the first format. Documents have the second if their cluster has deltas, and the
+/// third if it has lineages. A release refuses a location whose rules it does not know.
 pub(super) const FORMAT_1: u16 = 1;
-pub(super) const FORMAT: u16 = 2;
+pub(super) const FORMAT_2: u16 = 2;
+pub(super) const FORMAT: u16 = 3;
 
 const PLAIN: u8 = 0;
 const AES_GCM: u8 = 1;

@@ -8,10 +8,13 @@
 //! 1. The base with the deltas of the path equals a full read of the last snapshot.
 //! 2. The marks move on only when the delta is stored, or is empty.
 //! 3. Instants only grow, also those of failed attempts, so no name gets two contents.
+//! 4. Each delta names all times since the base in which the cluster has changed unrecorded. So a
+//!    reader can tell an outage from idleness.
 
 use mds_types::planted;
 
-use super::delta::{Delta, DeltaWriter, name_of};
+use super::catalog::slack_ms;
+use super::delta::{Delta, DeltaWriter, Hole, name_of};
 use super::diff::{Differ, Target};
 use super::events::Watch;
 use super::layers::Layers;
@@ -29,11 +32,25 @@ const MERGED_DELTAS: usize = 16;
 const BASE_EVERY_MS: u64 = 60 * 60 * 1_000;
 const IDLE_BASE_EVERY_MS: u64 = 24 * BASE_EVERY_MS;
 
-/// So often the follower checks that its base exists, and stores a delta even if it is empty.
-const ALIVE_EVERY_MS: u64 = 10 * 60 * 1_000;
+/// So often the follower checks that its base exists, with changes and without. It also does when a
+/// restore closes keys, because that deletes them on its word.
+const BASE_CHECK_EVERY_MS: u64 = 60 * 1_000;
+const IDLE_BASE_CHECK_EVERY_MS: u64 = 10 * 60 * 1_000;
+
+/// Without changes, the follower stores an empty delta after this time, to show that it is running.
+pub(super) const FIRST_HEARTBEAT_MS: u64 = 15_000;
+
+/// The time between further empty deltas.
+const HEARTBEAT_MS: u64 = 2 * 60 * 1_000;
+
+/// The time between the empty deltas of format 2.
+pub(super) const FORMAT_2_HEARTBEAT_MS: u64 = 10 * 60 * 1_000;
 
 /// A chain ends if the cluster's clock goes back by more than this.
-const CLOCK_BACK_MS_MAX: u64 = 60_000;
+pub(super) const CLOCK_BACK_MS_MAX: u64 = 2_000;
+
+/// Beyond this number, the two holes that are closest together count as one.
+const HOLES_MAX: usize = 64;
 
 /// The state of a chain's writer.
 #[derive(Debug)]
@@ -47,7 +64,12 @@ pub struct Chain {
     watch: Watch,
     stored_ms: u64,
     attempted_ms: u64,
-    alive_ms: u64,
+    /// The instant of the last snapshot that was stored, or had no changes.
+    confirmed_ms: u64,
+    base_checked_ms: u64,
+    /// The time after the newest delta at which an empty one is stored.
+    heartbeat_ms: u64,
+    is_stopping: bool,
 }
 
 /// Deltas that are to be merged. The chain can go on meanwhile.
@@ -72,7 +94,10 @@ impl Chain {
             watch: Watch::new(base.outline()),
             stored_ms: base.taken_at_ms(),
             attempted_ms: base.instant_ms(),
-            alive_ms: base.instant_ms(),
+            confirmed_ms: base.instant_ms(),
+            base_checked_ms: base.instant_ms(),
+            heartbeat_ms: 0,
+            is_stopping: false,
             sizes,
             base,
         }
@@ -120,39 +145,86 @@ impl Chain {
         let (source, states, writer) = read?;
         planted!(PositionBeforeStore => self.states.clone_from(&states));
         let gaps = cut.closed().into_iter().map(gap_of).collect();
-        let (outline, mut watch) = (
-            outline_of(&states, self.attempted_ms, gaps),
-            self.watch.clone(),
-        );
+        let mut outline = outline_of(&states, self.attempted_ms, gaps);
+        outline.closed_prefixes.clone_from(&cut.loading_prefixes);
+        let mut watch = self.watch.clone();
         watch.see(&outline);
-        let delta = Delta {
-            from_ms: self.last_ms(),
-            outline,
-            feature_level: source.level,
-            users: source.users,
-            database_limits: source.bounds,
-            events: watch.events.clone(),
-            ..Delta::default()
+        let check_every_ms = if !outline.gaps.is_empty() && !self.has_closed_keys() {
+            0
+        } else if writer.is_empty() {
+            IDLE_BASE_CHECK_EVERY_MS
+        } else {
+            BASE_CHECK_EVERY_MS
         };
-        let is_due = self.attempted_ms - self.alive_ms >= ALIVE_EVERY_MS;
-        if is_due {
+        if self.attempted_ms - self.base_checked_ms >= check_every_ms {
             repository.read(&manifest_name(&self.base.id), 0..1)?;
-            self.alive_ms = self.attempted_ms;
+            self.base_checked_ms = self.attempted_ms;
         }
-        let has_same_head = self.path.last().is_some_and(|it| {
-            (&it.users, &it.database_limits, &it.outline.gaps)
-                == (&delta.users, &delta.database_limits, &delta.outline.gaps)
+        let newest = self.path.last();
+        let has_same_head = newest.is_some_and(|newest| {
+            newest.users == source.users
+                && newest.database_limits == source.bounds
+                && newest.outline.gaps == outline.gaps
+                && newest.outline.closed_prefixes == outline.closed_prefixes
+                && newest.outline.flushes == outline.flushes
         });
-        if is_due || !has_same_head || !writer.is_empty() {
+        let has_changed = !has_same_head || !writer.is_empty();
+        // Without changes too: if the clock has jumped, these seconds may be still to come.
+        let has_hole = self.attempted_ms - self.confirmed_ms > slack_ms(self.base.interval_ms);
+        let is_heartbeat_due = self.attempted_ms - self.last_ms() >= self.heartbeat_ms;
+        if has_changed || has_hole || is_heartbeat_due {
+            let heartbeat_ms = if has_changed || self.heartbeat_ms == 0 {
+                FIRST_HEARTBEAT_MS
+            } else {
+                HEARTBEAT_MS
+            };
+            let mut holes = newest.map_or_else(Vec::new, |newest| newest.holes.clone());
+            if has_hole {
+                add_hole(&mut holes, (self.confirmed_ms, self.attempted_ms));
+            }
+            let delta = Delta {
+                from_ms: self.last_ms(),
+                outline,
+                feature_level: source.level,
+                users: source.users,
+                database_limits: source.bounds,
+                events: watch.events.clone(),
+                holes,
+                has_changes: !writer.is_empty() || newest.is_some_and(|newest| newest.has_changes),
+                next_within_ms: Some(heartbeat_ms + self.base.interval_ms),
+                is_last: self.is_stopping,
+                ..Delta::default()
+            };
             self.path.push(writer.finish(delta)?);
+            self.heartbeat_ms = heartbeat_ms;
         }
-        (self.states, self.watch, self.stored_ms) = (states, watch, cut.at_ms);
+        self.states = states;
+        self.watch = watch;
+        self.stored_ms = cut.at_ms;
+        self.confirmed_ms = self.attempted_ms;
         Ok(())
     }
 
     /// Has the next delta stored even if it is empty, so that the chain meets its successor.
     pub fn prepare_end(&mut self) {
-        self.alive_ms = 0;
+        self.heartbeat_ms = 0;
+    }
+
+    /// As [`Chain::prepare_end`], and has that delta say that the follower has stopped.
+    pub fn prepare_stop(&mut self) {
+        self.prepare_end();
+        self.is_stopping = true;
+    }
+
+    /// Whether nothing has changed for some time.
+    pub fn is_idle(&self) -> bool {
+        self.heartbeat_ms == HEARTBEAT_MS
+    }
+
+    /// Whether an import or a restore had closed any keys at its newest instant.
+    pub fn has_closed_keys(&self) -> bool {
+        let newest = self.path.last();
+        newest.is_some_and(|delta| !delta.outline.gaps.is_empty())
     }
 
     /// The instant of the newest delta, or else of the base.
@@ -183,7 +255,7 @@ impl Chain {
         let (mut layers, mut states) = (Layers::of_deltas(repository, &self.path), Vec::new());
         for (index, state) in self.states.iter().enumerate() {
             layers.enter(index as u16, &self.base.partitions[index].layers);
-            let state = differ.partition(index, &state.tally, &mut layers, &mut writer)?;
+            let state = differ.partition(index, state, &mut layers, &mut writer)?;
             let lost =
                 || Error::Unavailable("a replica has lost the snapshot of a delta".to_owned());
             states.push(state.ok_or_else(lost)?);
@@ -207,6 +279,14 @@ impl Chain {
         let [from, to] = [delta.from_ms, delta.outline.at_ms]
             .map(|ms| self.path.partition_point(|it| it.from_ms < ms));
         self.path.splice(from..to, [delta]);
+    }
+}
+
+fn add_hole(holes: &mut Vec<Hole>, hole: Hole) {
+    holes.push(hole);
+    let closest = (1..holes.len()).min_by_key(|index| holes[*index].0 - holes[index - 1].1);
+    if let Some(index) = closest.filter(|_| holes.len() > HOLES_MAX) {
+        holes[index - 1].1 = holes.remove(index).1;
     }
 }
 

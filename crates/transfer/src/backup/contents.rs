@@ -165,11 +165,13 @@ impl<'a> Contents<'a> {
         start: &Bytes,
         mut visit: impl FnMut(&mut Layers<'_>) -> Result<()>,
     ) -> Result<()> {
-        let (start, mut layers) = (stored_key(keyspace, start), self.layers());
-        for partition in self
-            .partitions_of(keyspace)
-            .filter(|_| !self.manifest.lacks(keyspace))
-        {
+        if self.manifest.lacks(keyspace, start) {
+            return Ok(());
+        }
+        let is_partly_closed = self.manifest.lacks_some(keyspace, start);
+        let start = stored_key(keyspace, start);
+        let mut layers = self.layers();
+        for partition in self.partitions_of(keyspace) {
             let at_ms = self.enter(&mut layers, partition);
             let mut moved = layers.seek(&start);
             loop {
@@ -190,7 +192,9 @@ impl<'a> Contents<'a> {
                     moved = layers.seek(&behind);
                     continue;
                 }
+                let is_closed = is_partly_closed && self.manifest.lacks(keyspace, &client_key(key));
                 if keyspace_of(key, summary, at_ms) == Some(keyspace)
+                    && !is_closed
                     && self.is_usable(&mut layers)?
                 {
                     visit(&mut layers)?;
@@ -267,8 +271,9 @@ impl<'a> Contents<'a> {
     /// A file is missing or damaged.
     pub fn key(&self, keyspace: Keyspace, name: &Bytes) -> Result<Option<Record>> {
         let key = stored_key(keyspace, name);
-        let is_own =
-            database_of(&key) == keyspace && key != LIBRARIES && !self.manifest.lacks(keyspace);
+        let is_own = database_of(&key) == keyspace
+            && key != LIBRARIES
+            && !self.manifest.lacks(keyspace, name);
         Ok(self
             .find(&key)?
             .filter(|it| is_own && it.is_visible_key(self.instant_of(&key))))

@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mds_types::{FeatureLevel, planted};
 
+use super::ancestry::Survey;
 use super::data_file::{Summary, Writer};
 use super::diff::{Differ, Target};
 use super::layers::Layers;
 use super::lock::Lock;
-use super::manifest::{Partition, check_partitions, gap_of, new_id};
+use super::manifest::{Partition, check_partitions, gap_of, new_id, writer_of};
 use super::outbox::Outbox;
 use super::repository::{DATA, UNFINISHED, Unfinished, discard, manifest_name};
 use super::scrub::scrub;
@@ -39,12 +40,25 @@ pub struct Create {
     pub is_one_instant: bool,
     /// Accepts partitions without a quorum of replicas.
     pub takes_whatever_is_left: bool,
-    /// For the base of a chain, how long its deltas are kept.
-    pub deltas_kept_ms: u64,
+    /// Set for the base of a chain.
+    pub continuous: Option<Continuous>,
+    /// Another cluster counts as running while its last delta is younger than this.
+    pub quiet_ms: u64,
     /// The sizes of blocks, files and cuts.
     pub sizes: Sizes,
     /// A random number.
     pub seed: u64,
+}
+
+/// The settings of a follower, which each of its bases records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Continuous {
+    /// The time between two snapshots.
+    pub interval_ms: u64,
+    /// How long deltas are kept. It is not zero.
+    pub deltas_kept_ms: u64,
+    /// The hours, days, weeks and months of which a base is kept.
+    pub periods: [u32; 4],
 }
 
 /// A new backup.
@@ -60,8 +74,9 @@ impl Create {
     /// Takes a backup.
     ///
     /// # Errors
-    /// The cluster or the location has failed, or the location has another key. No backup was added
-    /// then, unless the store has lost only its answer to the manifest.
+    /// The cluster or the location has failed, the location has another key, or another cluster is
+    /// backing up to it. No backup was added then, unless the store has lost only its answer to
+    /// the manifest.
     pub fn run(
         &self,
         cuts: &dyn Cuts,
@@ -69,18 +84,38 @@ impl Create {
         host: &dyn Host,
     ) -> Result<Created> {
         let source = cuts.source()?;
+        let look = || Survey::take(repository, host, &source.cluster, self.quiet_ms);
+        // The wait for another cluster must not keep that one from its lock.
+        let mut survey = look()?;
         let mut lock = Lock::take(repository.store, host, self.seed)?;
-        let newest = repository.ids()?.pop();
+        if repository.ids()? != survey.ids {
+            survey = look()?;
+        }
         let count = usize::from(source.partition_count);
-        let (mut base, is_resumed) = self.base(repository, host, newest.as_deref(), count)?;
+        let (mut base, is_resumed) = self.base(repository, host, survey.newest, count)?;
         check_partitions(&base.partitions)?;
-        let damaged = scrub(repository, &mut base.partitions, host.now_ms(), |done| {
+        let scrubbed = scrub(repository, &mut base.partitions, host.now_ms(), |done| {
             lock.keep()?;
             host.progress("reading back", done, "files")
-        })?;
-        for (number, why) in damaged {
-            start_over(host, &mut base.partitions, number, &why);
+        });
+        match scrubbed {
+            // The files that were not read back are as old, and a restore could not read them.
+            Err(Error::Archived(why)) => {
+                host.note(&format!(
+                    "{why}; this backup shares no file with earlier ones"
+                ));
+                base.partitions.fill(Partition::default());
+            }
+            damaged => {
+                for (number, why) in damaged? {
+                    start_over(host, &mut base.partitions, number, &why);
+                }
+            }
         }
+        let files = base.partitions.iter().flat_map(Partition::files);
+        let runs = files.filter_map(|file| Some(writer_of(&file.name)?.0));
+        let newest = runs.chain(survey.ids.last().map(String::as_str)).max();
+        let id = new_id(host.now_ms(), newest, self.seed);
         if base.cluster != source.cluster {
             base.partitions.iter_mut().for_each(|it| it.mark = None);
         }
@@ -91,14 +126,20 @@ impl Create {
             host,
             lock,
             manifest: Manifest {
-                id: new_id(host.now_ms(), newest.as_deref(), self.seed),
+                id,
                 cluster: source.cluster,
                 feature_level: source.level,
                 users: source.users,
                 database_limits: source.bounds,
                 gaps: Vec::new(),
+                closed_prefixes: Vec::new(),
+                ancestry: survey.ancestry,
                 partitions: base.partitions,
-                deltas_kept_ms: self.deltas_kept_ms,
+                deltas_kept_ms: self
+                    .continuous
+                    .map_or(0, |follower| follower.deltas_kept_ms),
+                bases_kept: self.continuous.map(|follower| follower.periods),
+                interval_ms: self.continuous.map_or(0, |follower| follower.interval_ms),
                 deltas: Vec::new(),
             },
             is_full: base.is_full,
@@ -129,17 +170,13 @@ impl Create {
         &self,
         repository: &Repository<'_>,
         host: &dyn Host,
-        newest: Option<&str>,
+        newest: Option<Result<Manifest, String>>,
         count: usize,
     ) -> Result<(Unfinished, bool)> {
-        // Even a full backup reads it, so that a location never has two keys.
-        let previous = match newest.map(|id| repository.manifest(id)).transpose() {
-            Err(Error::Input(why)) => {
-                host.note(&format!("{why}; this backup does not build on it"));
-                None
-            }
-            other => other?,
-        };
+        let previous = newest.transpose().unwrap_or_else(|why| {
+            host.note(&format!("{why}; this backup does not build on it"));
+            None
+        });
         let previous = previous.map(|it| Unfinished {
             is_full: false,
             cluster: it.cluster,
@@ -230,7 +267,9 @@ impl Run<'_> {
             let has_lasted = self.copy_cut(&cut);
             self.cuts.release(&cut.id);
             if !has_lasted? && self.options.is_one_instant {
-                (self.todo, self.manifest.gaps) = (all.clone(), Vec::new());
+                self.todo.clone_from(&all);
+                self.manifest.gaps.clear();
+                self.manifest.closed_prefixes.clear();
             }
             lost_cuts = (lost_cuts + 1) * u32::from(self.todo.len() == left);
             if lost_cuts >= LOST_CUTS_MAX {
@@ -245,9 +284,7 @@ impl Run<'_> {
 
     /// Copies the partitions of a cut until it has served long enough. False if it was lost.
     fn copy_cut(&mut self, cut: &Cut) -> Result<bool> {
-        for keyspace in cut.closed() {
-            self.add_gap(gap_of(keyspace));
-        }
+        self.note_closed(cut);
         let read_before = self.read_bytes;
         for number in &self.todo {
             let partition = &mut self.manifest.partitions[usize::from(*number)];
@@ -284,6 +321,22 @@ impl Run<'_> {
         Ok(true)
     }
 
+    fn note_closed(&mut self, cut: &Cut) {
+        let closed = cut.closed();
+        if closed.is_empty() {
+            return;
+        }
+        let manifest = &mut self.manifest;
+        if manifest.gaps.is_empty() {
+            manifest.closed_prefixes.clone_from(&cut.loading_prefixes);
+        } else if manifest.closed_prefixes != cut.loading_prefixes {
+            manifest.closed_prefixes.clear();
+        }
+        for keyspace in closed {
+            self.add_gap(gap_of(keyspace));
+        }
+    }
+
     fn add_gap(&mut self, gap: String) {
         if !self.manifest.gaps.contains(&gap) {
             self.manifest.gaps.push(gap);
@@ -299,7 +352,7 @@ impl Run<'_> {
     ) -> Result<bool> {
         match self.add_layer(differ, index, number) {
             // Only the files of the base are input, and only a full read opens them.
-            Err(Error::Input(why)) => {
+            Err(Error::Input(why) | Error::Archived(why)) => {
                 start_over(self.host, &mut self.manifest.partitions, number, &why);
                 self.add_layer(differ, index, number)
             }
@@ -320,7 +373,7 @@ impl Run<'_> {
             writer: None,
         };
         let mut base = Layers::new(self.repository, &before.layers);
-        let state = differ.partition(index, &before.tally, &mut base, self)?;
+        let state = differ.partition(index, &before, &mut base, self)?;
         self.end_file()?;
         let done = &mut self.manifest.partitions[partition];
         let Some(state) = state else {
@@ -367,6 +420,7 @@ impl Run<'_> {
         self.repository
             .put_document(UNFINISHED, self.manifest.feature_level, &unfinished)?;
         self.saved = (self.file_count, self.host.now_ms());
+        self.host.note_stored_files();
         Ok(())
     }
 
@@ -384,6 +438,10 @@ impl Run<'_> {
         let mut partitions = self.manifest.partitions.iter();
         if let Some(why) = partitions.find_map(|it| lost_file(self.repository, &stored, it)) {
             return Err(Error::Unavailable(why));
+        }
+        if self.manifest.is_continuous() {
+            let instant_ms = self.manifest.instant_ms();
+            self.manifest.ancestry.begin_chain(instant_ms);
         }
         self.lock.renew()?;
         self.put_manifest()

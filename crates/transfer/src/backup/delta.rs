@@ -30,6 +30,9 @@ pub(super) const DELTAS: &str = "deltas";
 /// The instants that a delta leads from and to.
 pub(super) type Edge = (u64, u64);
 
+/// The last snapshot before a time without any, and the first after it, which has found changes.
+pub(super) type Hole = (u64, u64);
+
 /// The head of a delta.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Delta {
@@ -41,6 +44,18 @@ pub struct Delta {
     pub(super) database_limits: BTreeMap<u8, u64>,
     /// The latest since the base.
     pub(super) events: Vec<Event>,
+    /// All since the base, in ascending order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) holes: Vec<Hole>,
+    /// Whether any delta since the base has a record.
+    #[serde(default)]
+    pub(super) has_changes: bool,
+    /// Its follower stores another delta within this time, if it is running. `None` in format 2.
+    #[serde(default)]
+    pub(super) next_within_ms: Option<u64>,
+    /// Its follower has stopped after it.
+    #[serde(default)]
+    pub(super) is_last: bool,
     /// How often its records were merged.
     pub(super) merges: u8,
     pub(super) files: Vec<DataFile>,

@@ -9,13 +9,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use mds_commands::is_marker;
-use mds_types::changes::{ChangePage, PARTITIONS_MAX};
+use mds_commands::{flush_marker_key, is_marker};
+use mds_types::changes::{ChangePage, PARTITIONS_MAX, is_absent};
 use mds_types::database::client_key;
 use mds_types::{Record, planted};
 
 use super::Cuts;
 use super::data_file::Summary;
+use super::events::CLUSTER_PORT;
 use super::layers::Layers;
 use super::manifest::Partition;
 use super::mark::{Mark, OpenKey};
@@ -75,12 +76,12 @@ impl<'a> Differ<'a> {
         }
     }
 
-    /// Hands the difference of the cut's partition with this index to a target. `tally` and `base`
+    /// Hands the difference of the cut's partition with this index to a target. `state` and `base`
     /// are those of the backup. Returns the new state without layers, or `None` if the cut is lost.
     pub(super) fn partition(
         &mut self,
         index: usize,
-        tally: &Tally,
+        state: &Partition,
         base: &mut Layers<'_>,
         target: &mut dyn Target,
     ) -> Result<Option<Partition>> {
@@ -96,8 +97,9 @@ impl<'a> Differ<'a> {
             true => base
                 .seek(&[&last_key[..], &[0]].concat())
                 .map(|()| Tally::default())?,
-            false => tally.clone(),
+            false => state.tally.clone(),
         };
+        let mut cluster_port_flush = state.flushes.get(&CLUSTER_PORT).copied();
         let (mut tracking, mut open) = (
             part.tracking.as_ref().filter(|_| part.has_quorum),
             Vec::new(),
@@ -114,6 +116,9 @@ impl<'a> Differ<'a> {
                     return Err(out_of_order());
                 }
                 if is_marker(&client_key(&record.key)) {
+                    if record.key == flush_marker_key() && !is_absent(record) {
+                        cluster_port_flush = cluster_port_flush.max(Some(record.version.hlc.0));
+                    }
                     continue;
                 }
                 let before = self.marks[index]
@@ -157,6 +162,7 @@ impl<'a> Differ<'a> {
                 .tracking
                 .iter()
                 .flat_map(|it| it.flushes.clone())
+                .chain(cluster_port_flush.map(|stamp| (CLUSTER_PORT, stamp)))
                 .collect(),
             mark: tracking.cloned().map(|tracking| Mark {
                 tracking,

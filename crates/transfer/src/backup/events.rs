@@ -2,23 +2,33 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mds_commands::flush_marker_key;
 use mds_types::Hlc;
+use mds_types::changes::is_absent;
+use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
 
+use super::Cuts;
+use super::lineage::Seen;
 use super::manifest::{all_keyspaces, gap_of, name_of};
-use crate::Keyspace;
+use crate::cut::{Cut, Query};
+use crate::value::Text;
+use crate::{Keyspace, Result};
+
+/// The number under which the last flush of the Cluster port stands among those of the databases.
+pub(super) const CLUSTER_PORT: u8 = 16;
 
 /// A keyspace that loses this part of its keys within this time, and this many at least, has had a
 /// mass deletion.
-const LOST_PART: u64 = 10;
+pub(super) const LOST_PART: u64 = 10;
 const WINDOW_MS: u64 = 60_000;
-const LOST_KEYS_MIN: u64 = 100;
+pub(super) const LOST_KEYS_MIN: u64 = 100;
 
-/// The latest events of each kind that a chain remembers.
+/// The latest events of each kind that a chain remembers. The last one of a keyspace stays.
 const EVENTS_MAX: usize = 64;
 
 /// The flushes of one `FLUSHALL` are seen within this time.
-const FLUSHALL_MS: u64 = 5_000;
+pub(super) const FLUSHALL_MS: u64 = 5_000;
 
 /// Something that a user may want to undo, or has to know before a restore.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -33,6 +43,9 @@ pub struct Event {
     pub at_ms: u64,
     /// The keys before it and after it.
     pub keys: [u64; 2],
+    /// The time of a flush. Format 2 does not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flushed_ms: Option<u64>,
 }
 
 /// The kinds of [`Event`].
@@ -49,12 +62,69 @@ pub enum EventKind {
 
 /// The keyspaces at one instant.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(super) struct Outline {
+pub struct Outline {
     pub(super) at_ms: u64,
     pub(super) keys: BTreeMap<String, u64>,
     pub(super) is_estimated: bool,
     pub(super) flushes: BTreeMap<u8, u64>,
     pub(super) gaps: Vec<String>,
+    /// See [`Manifest::closed_prefixes`](super::Manifest::closed_prefixes).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) closed_prefixes: Vec<Text>,
+}
+
+impl Outline {
+    /// The outline of a serving cluster with these numbers of keys, from a cut that tracks changes.
+    ///
+    /// # Errors
+    /// The cluster has failed.
+    pub fn of_cut(cuts: &dyn Cuts, cut: &Cut, keys: &BTreeMap<Keyspace, u64>) -> Result<Outline> {
+        let tracked = cut.partitions.iter().flat_map(|part| &part.tracking);
+        let mut flushes = BTreeMap::from_iter(tracked.flat_map(|part| part.flushes.clone()));
+        flushes.extend(cluster_port_flush(cuts, cut)?.map(|stamp| (CLUSTER_PORT, stamp)));
+        Ok(Outline {
+            at_ms: cut.at_ms,
+            keys: keys
+                .iter()
+                .map(|(keyspace, count)| (name_of(*keyspace), *count))
+                .collect(),
+            flushes,
+            gaps: cut.closed().into_iter().map(gap_of).collect(),
+            ..Outline::default()
+        })
+    }
+
+    /// The time of the last flush of each keyspace that has had one.
+    pub(super) fn flush_times(&self) -> impl Iterator<Item = (Keyspace, u64)> {
+        self.flushes.iter().map(|(&number, &stamp)| {
+            let keyspace = (number != CLUSTER_PORT).then_some(number);
+            (keyspace, Hlc(stamp).physical_us() / 1_000)
+        })
+    }
+
+    pub(super) fn key_count(&self) -> u64 {
+        self.keys.values().copied().fold(0, u64::saturating_add)
+    }
+}
+
+/// The timestamp of the marker of a flush, while the cluster has not collected it.
+fn cluster_port_flush(cuts: &dyn Cuts, cut: &Cut) -> Result<Option<u64>> {
+    let key = flush_marker_key();
+    let partition = partition_of(&key, cut.partitions.len() as u16).0;
+    let Some(part) = cut.partitions.get(usize::from(partition)) else {
+        return Ok(None);
+    };
+    let query = Query {
+        token: part.token.clone(),
+        after: Some(Text(key.slice(..key.len() - 1))),
+        since: None,
+        keys: Vec::new(),
+    };
+    let pages = cuts.changes(&[query])?;
+    let changes = pages.iter().flatten().flat_map(|page| &page.changes);
+    let mut records = changes.map(|change| &change.record);
+    let marker = records.find(|record| record.key == key && !is_absent(record));
+    Ok(marker.map(|record| record.version.hlc.0))
 }
 
 /// Follows the outlines of a chain.
@@ -88,13 +158,14 @@ impl Watch {
         let both = [&self.last, now];
         let keys = both.map(|it| it.keys.get(&name_of(database)).copied().unwrap_or(0));
         let is_closed = both.map(|it| it.gaps.contains(&gap_of(database)));
-        let flushes = both.map(|it| it.flushes.get(&database?));
+        let flushes = both.map(|outline| outline.flushes.get(&database.unwrap_or(CLUSTER_PORT)));
         let event = |kind, (before_ms, before)| Event {
             kind,
             database,
             before_ms,
             at_ms: now.at_ms,
             keys: [before, keys[1]],
+            flushed_ms: None,
         };
         let (peaks, last) = (
             self.peaks.entry(database).or_default(),
@@ -104,11 +175,17 @@ impl Watch {
             peaks.clear();
             return Some(event(EventKind::Gap, last));
         }
+        let flushed_ms = flushes[1].map(|stamp| Hlc(*stamp).physical_us() / 1_000);
         // A backup of format 1 names no flushes, so their time has to tell.
-        let is_recent = |at: &u64| Hlc(*at).physical_us() / 1_000 + WINDOW_MS >= last.0;
-        if flushes[0] < flushes[1] && flushes[1].is_some_and(is_recent) {
+        let is_new = flushes[0].is_some()
+            || flushed_ms.is_some_and(|ms| ms + WINDOW_MS >= last.0.min(now.at_ms));
+        if flushes[0] < flushes[1] && is_new {
             peaks.clear();
-            return (keys[0] > 0).then(|| event(EventKind::Flush, last));
+            let may_have_had_keys = self.last.keys.contains_key(&name_of(database));
+            return may_have_had_keys.then(|| Event {
+                flushed_ms,
+                ..event(EventKind::Flush, last)
+            });
         }
         peaks.retain(|(at_ms, count)| {
             now.at_ms.saturating_sub(*at_ms) <= WINDOW_MS && *count > keys[0]
@@ -121,16 +198,33 @@ impl Watch {
 
     fn add(&mut self, event: Event) {
         let kind = event.kind;
-        let goes_on = |it: &&mut Event| {
-            it.is_like(&event) && kind != EventKind::Flush && it.at_ms >= event.before_ms
+        let goes_on = |earlier: &&mut Event| {
+            // A flush of the Cluster port takes time, and a Cluster client sends one to each node.
+            let is_same_kind = match (earlier.kind, kind) {
+                (EventKind::Flush, EventKind::Flush | EventKind::MassDeletion) => {
+                    event.database.is_none()
+                }
+                _ => earlier.kind == kind,
+            };
+            is_same_kind && earlier.database == event.database && earlier.at_ms >= event.before_ms
         };
         match self.events.iter_mut().rfind(goes_on) {
-            Some(it) => (it.at_ms, it.keys[1]) = (event.at_ms, event.keys[1]),
+            Some(earlier) => {
+                earlier.at_ms = event.at_ms;
+                earlier.keys[1] = event.keys[1];
+            }
             None => self.events.push(event),
         }
-        let mut of_kind = (0..self.events.len()).filter(|at| self.events[*at].kind == kind);
-        if let Some(oldest) = of_kind.nth_back(EVENTS_MAX) {
-            self.events.remove(oldest);
+        let events = &self.events;
+        let of_kind = events.iter().filter(|event| event.kind == kind);
+        if of_kind.count() > EVENTS_MAX {
+            let is_superseded = |index: &usize| {
+                let event = &events[*index];
+                event.kind == kind && events[index + 1..].iter().any(|later| later.is_like(event))
+            };
+            if let Some(oldest) = (0..events.len()).find(is_superseded) {
+                self.events.remove(oldest);
+            }
         }
     }
 }
@@ -146,16 +240,51 @@ impl Event {
     }
 }
 
-/// The last instant before the latest flush among these events, or before the `FLUSHALL` that it
-/// belongs to.
-pub fn before_last_flush<'a>(events: impl Iterator<Item = &'a Event>) -> Option<u64> {
-    let mut flushes = Vec::from_iter(events.filter(|it| it.kind == EventKind::Flush));
-    flushes.sort_by_key(|it| it.at_ms);
-    let last = flushes.last()?;
-    let latest = BTreeMap::from_iter(flushes.iter().map(|it| (it.database, it))).into_values();
-    let together =
-        latest.filter(|it| it.at_ms >= last.before_ms && last.at_ms - it.at_ms <= FLUSHALL_MS);
-    together.map(|it| it.before_ms).min()
+/// A `FLUSHDB`, or all flushes of one `FLUSHALL`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Flush {
+    pub(super) era: u32,
+    /// The last instant before it.
+    pub(super) before_ms: u64,
+    pub(super) flushed_ms: u64,
+    /// It had ended by this time.
+    pub(super) end_ms: u64,
+    /// The keys of its keyspaces at the last instant before it.
+    pub(super) keys: u64,
+    pub(super) keyspaces: Vec<Keyspace>,
+}
+
+/// The latest flush among these events.
+pub(super) fn last_flush(events: &[Seen]) -> Option<Flush> {
+    let time_of = |event: &Event| event.flushed_ms.unwrap_or(event.before_ms);
+    let flushes = events
+        .iter()
+        .filter(|seen| seen.event.kind == EventKind::Flush);
+    let mut flushes = Vec::from_iter(flushes);
+    flushes.sort_by_key(|seen| (seen.era, time_of(&seen.event)));
+    let Seen { era, event: last } = flushes.last()?;
+    flushes.retain(|seen| seen.era == *era);
+    let mut together = BTreeMap::from_iter(
+        flushes
+            .iter()
+            .map(|seen| (seen.event.database, &seen.event)),
+    );
+    together.retain(|database, event| {
+        database.is_some() == last.database.is_some()
+            && event.at_ms >= last.before_ms
+            && time_of(last) - time_of(event) <= FLUSHALL_MS
+    });
+    Some(Flush {
+        era: *era,
+        before_ms: together.values().map(|event| event.before_ms).min()?,
+        flushed_ms: together.values().map(|event| time_of(event)).min()?,
+        end_ms: match (last.database, last.flushed_ms) {
+            (Some(_), Some(flushed_ms)) => flushed_ms,
+            _ => last.at_ms,
+        },
+        keys: together.values().map(|event| event.keys[0]).sum(),
+        keyspaces: together.into_keys().collect(),
+    })
 }
 
 #[cfg(test)]
@@ -166,9 +295,11 @@ mod tests {
     fn events(seconds: impl IntoIterator<Item = [(u64, u64); 2]>) -> Vec<Event> {
         let mut watch = Watch::new(Outline::default());
         for (second, [zero, one]) in (1..).zip(seconds) {
+            let mut keys = BTreeMap::from([("0".to_owned(), zero.0), ("1".to_owned(), one.0)]);
+            keys.retain(|_, count| *count > 0);
             watch.see(&Outline {
                 at_ms: second * 1_000,
-                keys: [("0".to_owned(), zero.0), ("1".to_owned(), one.0)].into(),
+                keys,
                 flushes: [(0, zero.1), (1, one.1)].into(),
                 ..Outline::default()
             });
@@ -193,9 +324,40 @@ mod tests {
             [(0, 1), (0, 2)],
             [(0, 3), (0, 4)],
         ]);
-        assert_eq!(
-            (found.len(), before_last_flush(found.iter())),
-            (2, Some(1_000))
-        );
+        assert_eq!(found.len(), 2);
+        let flush = last_of(found);
+        assert_eq!(flush.before_ms, 1_000);
+        assert_eq!(flush.keyspaces, [Some(0), Some(1)]);
+    }
+
+    fn last_of(events: Vec<Event>) -> Flush {
+        let seen = events.into_iter().map(|event| Seen { era: 0, event });
+        last_flush(&Vec::from_iter(seen)).unwrap()
+    }
+
+    #[test]
+    fn the_flushes_of_a_cache_do_not_push_out_that_of_another_database() {
+        let of_cache = (1..200).map(|number| [(1, 1), (5, number)]);
+        let mut found = events([[(500, 0), (5, 0)]].into_iter().chain(of_cache));
+        assert_eq!(found.len(), EVENTS_MAX);
+        found.retain(|event| event.database == Some(0));
+        assert_eq!(last_of(found).before_ms, 1_000);
+    }
+
+    #[test]
+    fn a_flush_of_the_cluster_port_is_one_event_however_long_it_takes() {
+        let mut watch = Watch::new(Outline::default());
+        let seconds = [(9_000, 1), (8_990, 2), (5_000, 3), (1_000, 3), (3, 3)];
+        for (second, (count, stamp)) in (1..).zip(seconds) {
+            watch.see(&Outline {
+                at_ms: second * 1_000,
+                keys: [(name_of(None), count)].into(),
+                flushes: [(CLUSTER_PORT, stamp)].into(),
+                ..Outline::default()
+            });
+        }
+        assert_eq!(watch.events.len(), 1);
+        assert_eq!(watch.events[0].keys, [9_000, 3]);
+        assert_eq!(last_of(watch.events).before_ms, 1_000);
     }
 }

@@ -9,45 +9,68 @@ use bytes::Bytes;
 use mds_types::Record;
 use mds_types::slot::partition_of;
 
+use super::choose::lineage_for;
 use super::delta::{Delta, Edge};
+use super::graph::Graph;
 use super::layers::Layers;
-use super::timeline::Graph;
-use super::{Contents, Host, Manifest, Repository};
+use super::{Catalog, Contents, Host, Manifest, Repository, Wish};
 use crate::cluster::stored_key;
 use crate::error::bad_input;
-use crate::{Keyspace, Result};
+use crate::{Error, Keyspace, Result};
 
 /// Calls `visit` with the first instant of each value that a key has had, and of each deletion,
 /// until that returns false. A time in which its keyspace was closed counts as a deletion.
+/// `cluster` is the beginning of the ID of the cluster that is meant.
 ///
 /// # Errors
-/// The location has failed or is damaged, or `visit` has failed.
+/// The location has failed or is damaged, it is unclear which cluster is meant, or `visit` has
+/// failed.
 pub fn history(
     repository: &Repository<'_>,
     host: &dyn Host,
+    cluster: Option<String>,
     (keyspace, name): (Keyspace, &Bytes),
     mut visit: impl FnMut(&Manifest, &Contents<'_>) -> Result<bool>,
 ) -> Result<()> {
     let mut show = |at: &Manifest| visit(at, &Contents::open(repository, at)?);
     // The earliest instant so far with the value that is not shown yet.
     let mut later: Option<(Manifest, Option<Record>)> = None;
-    let mut bases = Vec::new();
-    let ids = repository.ids()?;
-    let mut until_ms = u64::MAX;
-    for (done, id) in (0..).zip(ids.iter().rev()) {
-        host.progress("listing", (done, ids.len() as u64), "backups")?;
-        let last_ms = Graph::list(repository, id)?.last_until(u64::MAX);
-        // A chain has more instants than the backups that were taken beside it.
-        while bases
-            .pop_if(|(_, ended_ms)| Some(*ended_ms) < last_ms)
-            .is_some()
-        {}
-        bases.push((
-            id,
-            last_ms.map_or_else(|| repository.manifest(id).map(|it| it.instant_ms()), Ok)?,
-        ));
+    let catalog = Catalog::read(repository, host)?;
+    for backup in &catalog.unreadable {
+        match &backup.error {
+            Error::Archived(why) => host.note(&format!("{why}; this backup is left out")),
+            error => return Err(error.clone()),
+        }
     }
-    for (done, (id, _)) in (0..).zip(&bases) {
+    let wish = Wish {
+        cluster,
+        ..Wish::default()
+    };
+    let lineage = lineage_for(&catalog, &wish).map_err(|refusal| {
+        let clusters = refusal.alternatives.iter();
+        let clusters = clusters.map(|other| format!("\n  {}", other.what));
+        let clusters = String::from_iter(clusters);
+        Error::Refused(format!(
+            "{}: name one with --cluster{clusters}",
+            refusal.why
+        ))
+    })?;
+    let mut bases = Vec::<(u32, &str, u64)>::new();
+    for &(era, entry) in lineage.entries.iter().rev() {
+        // A chain has more instants than the backups that were taken beside it.
+        let is_within = |(later_era, _, ended_ms): &mut (u32, &str, u64)| {
+            entry.has_deltas() && *later_era == era && *ended_ms < entry.last_ms()
+        };
+        while bases.pop_if(is_within).is_some() {}
+        bases.push((era, entry.id(), entry.last_ms()));
+    }
+    // The era and the first instant of the base that was searched last.
+    let mut searched_from = None;
+    for (done, &(era, id, _)) in (0..).zip(&bases) {
+        let until_ms = match searched_from {
+            Some((later_era, from_ms)) if later_era == era => from_ms,
+            _ => u64::MAX,
+        };
         let base = repository.manifest(id)?;
         let mut search = Search {
             repository,
@@ -74,7 +97,7 @@ pub fn history(
             }
             (later, to_ms) = (Some((at, record)), written.map(|it| it.0));
         }
-        until_ms = from_ms;
+        searched_from = Some((era, from_ms));
     }
     match later {
         Some((first_at, Some(_))) => show(&first_at).map(drop),

@@ -7,12 +7,12 @@ use mds_types::database::DATABASE_COUNT;
 use mds_types::limits::SLOT_COUNT;
 use serde::{Deserialize, Serialize};
 
-use super::FILE_BYTES_MAX;
 use super::delta::Delta;
 use super::events::Outline;
 use super::mark::Mark;
 use super::tally::Tally;
-use crate::error::bad_input;
+use super::{Ancestry, FILE_BYTES_MAX};
+use crate::error::{bad_input, shown};
 use crate::value::Text;
 use crate::{Keyspace, Result, keyspace_name};
 
@@ -40,10 +40,22 @@ pub struct Manifest {
     pub database_limits: BTreeMap<u8, u64>,
     /// What it lacks or may lack, in sentences. Empty if it is complete.
     pub gaps: Vec<String>,
+    /// If any, the keyspaces in `gaps` lack only the keys that begin with one of these.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) closed_prefixes: Vec<Text>,
+    /// Its place among the backups of the location.
+    #[serde(default)]
+    pub ancestry: Ancestry,
     pub(super) partitions: Vec<Partition>,
     /// How long the deltas on top of it are kept. Zero unless it is the base of a chain.
     #[serde(default)]
     pub deltas_kept_ms: u64,
+    /// The hours, days, weeks and months of which its follower keeps a base.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) bases_kept: Option<[u32; 4]>,
+    /// The time between the snapshots of its follower. Zero if it names none.
+    #[serde(default)]
+    pub(super) interval_ms: u64,
     /// The deltas that a reader applies, the oldest first.
     #[serde(skip)]
     pub(super) deltas: Vec<Delta>,
@@ -62,7 +74,8 @@ pub(super) struct Partition {
     /// Whether `keys` and `record_bytes` are estimates.
     #[serde(default)]
     pub(super) is_estimated: bool,
-    /// The timestamp of the last flush of each database.
+    /// The timestamp of the last flush of each database, and of the Cluster port under
+    /// [`CLUSTER_PORT`](super::events::CLUSTER_PORT).
     #[serde(default)]
     pub(super) flushes: BTreeMap<u8, u64>,
     #[serde(default)]
@@ -118,7 +131,8 @@ pub(super) fn name_of(keyspace: Keyspace) -> String {
     keyspace.map_or(CLUSTER.to_owned(), |it| it.to_string())
 }
 
-pub(super) fn all_keyspaces() -> impl Iterator<Item = Keyspace> {
+/// The 16 databases, and then the Cluster port.
+pub fn all_keyspaces() -> impl Iterator<Item = Keyspace> {
     (0..DATABASE_COUNT).map(Some).chain([None])
 }
 
@@ -198,6 +212,7 @@ impl Manifest {
             self.partitions
                 .iter_mut()
                 .for_each(|it| it.taken_at_ms = last.outline.at_ms);
+            self.closed_prefixes = last.outline.closed_prefixes;
             (self.feature_level, self.gaps) = (last.feature_level, last.outline.gaps);
             (self.users, self.database_limits) = (last.users, last.database_limits);
         }
@@ -211,14 +226,60 @@ impl Manifest {
         }
     }
 
-    /// Whether a keyspace is left out, because it was closed.
-    pub(super) fn lacks(&self, keyspace: Keyspace) -> bool {
-        self.gaps.contains(&gap_of(keyspace))
+    /// Whether it is the base of a chain, or an instant of one.
+    pub fn is_continuous(&self) -> bool {
+        self.deltas_kept_ms > 0
+    }
+
+    fn has_closed(&self, keyspace: Keyspace) -> bool {
+        !self.gaps.is_empty() && self.gaps.contains(&gap_of(keyspace))
+    }
+
+    /// Whether all of a keyspace's keys with a prefix are left out, because they were closed.
+    pub(super) fn lacks(&self, keyspace: Keyspace, prefix: &[u8]) -> bool {
+        let mut closed = self.closed_prefixes.iter();
+        self.has_closed(keyspace)
+            && (closed.len() == 0 || closed.any(|closed| prefix.starts_with(&closed.0)))
+    }
+
+    /// Whether any of a keyspace's keys with a prefix are left out.
+    pub(super) fn lacks_some(&self, keyspace: Keyspace, prefix: &[u8]) -> bool {
+        let mut closed = self.closed_prefixes.iter();
+        let has_closed_part = closed.any(|closed| closed.0.starts_with(prefix));
+        self.lacks(keyspace, prefix) || has_closed_part && self.has_closed(keyspace)
+    }
+
+    /// Shows the keys that were closed. That is right only for an instant at which a restore had
+    /// closed them, and had not changed them yet.
+    pub fn show_closed_keys(&mut self) {
+        let closed = Vec::from_iter(all_keyspaces().map(gap_of));
+        self.gaps.retain(|gap| !closed.contains(gap));
+        self.closed_prefixes.clear();
+    }
+
+    /// Its gaps, in which a keyspace that was closed in part names that part.
+    pub fn described_gaps(&self) -> Vec<String> {
+        // A restore also closes a reserved prefix.
+        let mut prefixes = self.closed_prefixes.iter();
+        let prefix = prefixes.find(|prefix| !prefix.0.starts_with(&[0]));
+        let describe = |gap: &String| {
+            let keyspace = all_keyspaces().find(|keyspace| gap_of(*keyspace) == *gap);
+            match (keyspace, prefix) {
+                (Some(keyspace), Some(prefix)) => format!(
+                    "the keys of {} that begin with {} are left out, because they were being \
+                     restored",
+                    keyspace_name(keyspace),
+                    shown(&prefix.0)
+                ),
+                _ => gap.clone(),
+            }
+        };
+        self.gaps.iter().map(describe).collect()
     }
 
     /// Whether its numbers of keys are estimates.
     pub fn is_estimated(&self) -> bool {
-        self.outline().is_estimated
+        self.outline().is_estimated || !self.closed_prefixes.is_empty()
     }
 
     /// The instant of its newest cut. It has no write that began later.
@@ -245,7 +306,7 @@ impl Manifest {
     pub fn keys(&self) -> BTreeMap<Keyspace, u64> {
         let (keys, keyspaces) = (
             self.outline().keys,
-            all_keyspaces().filter(|it| !self.lacks(*it)),
+            all_keyspaces().filter(|it| !self.lacks(*it, &[])),
         );
         let counts = keyspaces.filter_map(|it| Some((it, *keys.get(&name_of(it))?)));
         counts.filter(|(_, count)| *count > 0).collect()

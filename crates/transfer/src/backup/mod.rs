@@ -10,12 +10,13 @@
 //! | `layers.rs` | a partition's full layer and its increments, read as one |
 //! | `repository.rs`, `lock.rs` | the backups in one location, and who may change them |
 //! | `diff.rs`, `mark.rs`, `tally.rs` | what has changed since the last cut |
-//! | `create.rs`, `scrub.rs`, `outbox.rs` | taking a backup |
+//! | `create.rs`, `ancestry.rs`, `scrub.rs`, `outbox.rs` | taking a backup |
 //! | `chain.rs`, `delta.rs`, `events.rs` | continuing one with deltas |
-//! | `prune.rs`, `retention.rs` | deleting backups |
-//! | `timeline.rs`, `time.rs`, `history.rs` | finding an instant |
-//! | `contents.rs`, `verify.rs`, `restore.rs` | the flows that read a backup |
-//! | `skipped.rs` | the keys that a restore leaves as the target has them |
+//! | `catalog.rs`, `lineage.rs`, `graph.rs` | what a location has, and in which order |
+//! | `wish.rs`, `choose.rs`, `time.rs`, `history.rs` | finding an instant |
+//! | `retention.rs`, `prune.rs` | deleting backups |
+//! | `contents.rs`, `verify.rs` | reading a backup |
+//! | `plan.rs`, `restore.rs`, `skipped.rs` | restoring one |
 //!
 //! **Invariants**
 //!
@@ -26,20 +27,27 @@
 //! 4. No byte of a file is used before its checksum has matched, except to find that checksum. A
 //!    declared length is compared with the bytes at hand, and never decides an allocation.
 
+mod ancestry;
+mod before_flush;
 mod block;
+mod catalog;
 mod chain;
+mod choose;
 mod contents;
 mod create;
 mod data_file;
 mod delta;
 mod diff;
 mod events;
+mod graph;
 mod history;
 mod layers;
+mod lineage;
 mod lock;
 mod manifest;
 mod mark;
 mod outbox;
+mod plan;
 mod prune;
 mod repository;
 mod restore;
@@ -48,30 +56,38 @@ mod scrub;
 mod skipped;
 mod tally;
 pub mod time;
-mod timeline;
 mod verify;
+mod wish;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
 use mds_types::changes::ChangePage;
 
+pub use self::ancestry::Ancestry;
 pub use self::block::SecretKey;
+pub use self::catalog::{
+    AHEAD_MS_MAX, Catalog, Description, Entry, INTERVAL_MS_DEFAULT, Listed, ListedEvent, Listing,
+    Unreadable,
+};
 pub use self::chain::{Chain, Merge};
+pub use self::choose::{choose, delta_due_ms};
 pub use self::contents::{Contents, Names};
-pub use self::create::{Create, Created};
+pub use self::create::{Continuous, Create, Created};
 pub use self::delta::Delta;
-pub use self::events::{Event, EventKind, before_last_flush};
+pub use self::events::{Event, EventKind, Outline};
 pub use self::history::history;
-pub use self::manifest::Manifest;
-pub use self::prune::{Pruned, Retention, prune};
+pub use self::lineage::Span;
+pub use self::manifest::{Manifest, all_keyspaces};
+pub use self::plan::{Opened, Step, steps};
+pub use self::prune::{Prune, Pruned};
 pub use self::repository::Repository;
-pub use self::restore::{Existing, Restore, Restored, Settings};
-pub use self::retention::Keep;
+pub use self::restore::{Existing, Hooks, Prepared, Restore, Restored, Settings};
+pub use self::retention::{Keep, Retention};
 pub use self::skipped::{Skipped, SkippedKey};
-pub use self::timeline::{Span, Timeline};
 pub use self::verify::{Verified, verify};
+pub use self::wish::{Alternative, Choice, Refusal, Target, Which, Wish};
 use crate::cut::{Cut, Query, Source, Wanted};
 use crate::{Page, Result};
 
@@ -80,8 +96,9 @@ pub const FILE_BYTES_MAX: u64 = 257 * 1024 * 1024;
 
 /// A directory or a bucket. Names are relative, and have `/` between their parts.
 ///
-/// A request that is denied fails with [`crate::Error::Refused`], and any other with
-/// [`crate::Error::Unavailable`]. Neither says that a file is damaged.
+/// A request that is denied fails with [`crate::Error::Refused`], a read from an archive with
+/// [`crate::Error::Archived`], and any other with [`crate::Error::Unavailable`]. None of them says
+/// that a file is damaged.
 ///
 /// The methods for several files work in any order. After an error some of the work may be done.
 #[expect(clippy::missing_errors_doc, reason = "errors are the implementer's")]
@@ -94,6 +111,14 @@ pub trait Store {
 
     /// The names and lengths of all files below a folder.
     fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>>;
+
+    /// The names of the folders directly below a folder, without that of the folder.
+    fn folders(&self, folder: &str) -> Result<BTreeSet<String>> {
+        let names = self.list(folder)?.into_keys();
+        Ok(names
+            .filter_map(|name| Some(name.get(folder.len() + 1..)?.split_once('/')?.0.to_owned()))
+            .collect())
+    }
 
     /// Deletes a file, if it exists.
     fn delete(&self, name: &str) -> Result<()>;
@@ -157,6 +182,9 @@ pub trait Host {
     /// # Errors
     /// The user has interrupted the command.
     fn progress(&self, work: &str, done_of: (u64, u64), unit: &str) -> Result<()>;
+
+    /// A backup that is being taken has stored more of its files.
+    fn note_stored_files(&self) {}
 }
 
 /// The sizes at which a writer ends its blocks and files. Readers do not depend on them.

@@ -1,8 +1,12 @@
 //! `backup prune`: deletes manifests, and then the data files and deltas that no manifest needs.
 //!
-//! **Invariant**: nothing is deleted unless every manifest that stays could be read.
+//! **Invariants**
+//!
+//! 1. No data file is deleted that a remaining backup may need, even one that cannot be read.
+//! 2. Data files are deleted only under the lock. Manifests and deltas need none, so a location
+//!    without room for a lock still gets room.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use mds_types::planted;
 
@@ -10,21 +14,25 @@ use super::delta::{DELTAS, owner_of};
 use super::lock::Lock;
 use super::manifest::{time_of, writer_of};
 use super::repository::{DATA, manifest_name};
-use super::retention::{Keep, Kept};
-use super::{Host, Repository};
+use super::retention::Verdict;
+use super::{Catalog, Host, Repository, Retention};
 use crate::error::refuse;
 use crate::{Error, Result};
 
 /// The files that are deleted between two looks at the lock.
 const DELETED_AT_A_TIME: usize = 128;
 
-/// Which backups stay.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Retention {
-    /// Those that the rules keep, and the bases of deltas that have not expired.
-    Newest(Keep),
-    /// All but the one whose ID begins like this.
-    AllBut(String),
+/// The choices of `backup prune`.
+#[derive(Clone, Debug)]
+pub struct Prune {
+    /// Which backups stay.
+    pub retention: Retention,
+    /// The time against which ages are measured.
+    pub now_ms: u64,
+    /// Only says what would be deleted.
+    pub is_dry_run: bool,
+    /// A random number.
+    pub seed: u64,
 }
 
 /// What pruning has deleted.
@@ -34,118 +42,185 @@ pub struct Pruned {
     pub deleted: Vec<String>,
     /// The IDs of the others.
     pub kept: Vec<String>,
-    /// The length of the deleted data files.
+    /// How many of those are bases of a continuous backup.
+    pub kept_bases: usize,
+    /// The length of the deleted data files and deltas.
     pub freed_bytes: u64,
+    /// The IDs of the backups that stay because their manifests are damaged.
+    pub damaged: Vec<String>,
 }
 
-/// Deletes the backups that are not retained. A dry run only says which.
-///
-/// # Errors
-/// The location has failed, has no backup, or has a manifest that cannot be read.
-pub fn prune(
-    repository: &Repository<'_>,
-    host: &dyn Host,
-    retention: &Retention,
-    (is_dry_run, seed): (bool, u64),
-) -> Result<Pruned> {
-    let store = repository.store;
-    // A location without backups is more likely a wrong one than garbage.
-    let named = match retention {
-        Retention::AllBut(wanted) => Some(repository.find(Some(wanted))?),
-        Retention::Newest(_) => repository.find(None).map(|_| None)?,
-    };
-    let lock = (!is_dry_run).then(|| Lock::take(store, host, seed));
-    let mut lock = lock.transpose()?;
-    let mut tick = |work: &str, done: usize, total: usize| {
-        lock.as_mut().map_or(Ok(()), Lock::keep)?;
-        host.progress(work, (done as u64, total as u64), "files")
-    };
-    let (mut pruned, mut needed) = (Pruned::default(), BTreeSet::new());
-    let mut kept = BTreeMap::<String, Kept>::new();
-    // The last instant of each chain. Those that stay are taken out.
-    let (mut deltas, mut expired_chains) = (store.list(DELTAS)?, BTreeMap::<String, u64>::new());
-    for (base, (_, to_ms)) in deltas.keys().filter_map(|name| owner_of(name)) {
-        let last_ms = expired_chains.entry(base.to_owned()).or_default();
-        *last_ms = to_ms.max(*last_ms);
-    }
-    let (ids, mut knows_all_files) = (repository.ids()?, true);
-    for (done, id) in ids.iter().rev().enumerate() {
-        tick("reading manifests", done, ids.len())?;
-        let manifest = match repository.manifest(id) {
-            Err(Error::Input(_)) if named.as_ref() == Some(id) => {
-                pruned.deleted.insert(0, id.clone());
-                continue;
-            }
-            // Otherwise neither of two damaged backups could be deleted.
-            Err(Error::Input(why)) if named.is_some() => {
-                host.note(&format!("{why}; all data files stay until it is deleted"));
-                knows_all_files = false;
-                pruned.kept.insert(0, id.clone());
-                continue;
-            }
-            Err(Error::Input(why)) => {
-                return refuse(format!(
-                    "{why}\nNothing was pruned, because the files of that backup are not known. \
-                     Delete it with `mydatastore backup prune --backup {id}`."
-                ));
-            }
-            other => other?,
+impl Prune {
+    /// Deletes the backups that are not retained.
+    ///
+    /// # Errors
+    /// The location has failed, has no backup, or has one with another key or a newer format.
+    pub fn run(&self, repository: &Repository<'_>, host: &dyn Host) -> Result<Pruned> {
+        // A location without backups is more likely a wrong one than garbage.
+        repository.find(None)?;
+        let mut run = Run {
+            options: self,
+            repository,
+            host,
+            lock: None,
+            pruned: Pruned::default(),
         };
-        let kept = kept.entry(manifest.cluster.clone()).or_default();
-        let (began_ms, now_ms) = (time_of(id).unwrap_or(0), host.now_ms());
-        let (stays, keeps_deltas) = match retention {
-            Retention::AllBut(_) => [named.as_ref() != Some(id); 2].into(),
-            Retention::Newest(rules) => {
-                let last_ms = expired_chains
-                    .get(id)
-                    .copied()
-                    .unwrap_or(manifest.instant_ms());
-                let keeps_deltas =
-                    kept.is_empty() || now_ms.saturating_sub(last_ms) < manifest.deltas_kept_ms;
-                let is_kept = kept.keeps(rules, began_ms, manifest.gaps.is_empty(), now_ms);
-                let is_spared = rules.spares_others && manifest.deltas_kept_ms == 0;
-                (is_kept || is_spared || keeps_deltas, keeps_deltas)
+        if !self.is_dry_run {
+            run.lock()?;
+        }
+        let has_begun = !run.pruned.deleted.is_empty();
+        // The backup that the user has named may have been deleted to make room for the lock.
+        if !has_begun || !matches!(self.retention, Retention::AllBut(_)) {
+            run.delete_backups()?;
+        }
+        run.delete_data()?;
+        Ok(run.pruned)
+    }
+}
+
+struct Run<'a> {
+    options: &'a Prune,
+    repository: &'a Repository<'a>,
+    host: &'a dyn Host,
+    lock: Option<Lock<'a>>,
+    pruned: Pruned,
+}
+
+impl Run<'_> {
+    fn lock(&mut self) -> Result<()> {
+        let store = self.repository.store;
+        let seed = self.options.seed;
+        self.lock = Lock::take_without_room(store, self.host, seed)?.ok();
+        if self.lock.is_none() {
+            self.delete_backups()?;
+            self.lock = Some(Lock::take_without_room(store, self.host, seed)??);
+        }
+        Ok(())
+    }
+
+    fn tick(&mut self, work: &str, done: usize, total: usize) -> Result<()> {
+        self.lock.as_mut().map_or(Ok(()), Lock::keep)?;
+        let done_of = (done as u64, total as u64);
+        self.host.progress(work, done_of, "files")
+    }
+
+    fn delete(&mut self, names: &[String]) -> Result<()> {
+        if self.options.is_dry_run {
+            return Ok(());
+        }
+        for (number, some) in names.chunks(DELETED_AT_A_TIME).enumerate() {
+            self.tick("deleting", number * DELETED_AT_A_TIME, names.len())?;
+            self.repository.store.delete_all(some)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes manifests and deltas.
+    fn delete_backups(&mut self) -> Result<()> {
+        // A base is stored before its deltas, so a folder that is listed first has its manifest.
+        let chains = self.repository.store.folders(DELTAS)?;
+        let repository = self.repository;
+        let catalog = Catalog::read_with(repository, |done, total| {
+            self.tick("reading manifests", done, total)
+        })?;
+        let verdict = self
+            .options
+            .retention
+            .verdict(&catalog, self.options.now_ms);
+        let verdict = verdict.or_else(refuse)?;
+        self.note_kept(&catalog, &verdict)?;
+        let manifests = Vec::from_iter(verdict.backups.iter().map(|id| manifest_name(id)));
+        self.delete(&manifests)?;
+        self.pruned.deleted.extend(verdict.backups);
+        for base in chains.iter().filter(|base| time_of(base).is_some()) {
+            if verdict.chains.contains(base) || !self.pruned.kept.contains(base) {
+                self.delete_chain(base)?;
             }
+        }
+        Ok(())
+    }
+
+    fn note_kept(&mut self, catalog: &Catalog, verdict: &Verdict) -> Result<()> {
+        let mut kept = BTreeSet::new();
+        self.pruned.kept_bases = 0;
+        self.pruned.damaged.clear();
+        for entry in &catalog.entries {
+            if !verdict.backups.contains(entry.id()) {
+                kept.insert(entry.id().to_owned());
+                self.pruned.kept_bases += usize::from(entry.is_continuous());
+            }
+        }
+        for backup in &catalog.unreadable {
+            match &backup.error {
+                Error::Input(_) | Error::Archived(_) if verdict.backups.contains(&backup.id) => {
+                    continue;
+                }
+                Error::Input(_) => self.pruned.damaged.push(backup.id.clone()),
+                Error::Archived(_) => {}
+                other => return Err(other.clone()),
+            }
+            kept.insert(backup.id.clone());
+        }
+        self.pruned.kept = Vec::from_iter(kept);
+        Ok(())
+    }
+
+    /// From its end, so that an interruption leaves its beginning usable.
+    fn delete_chain(&mut self, base: &str) -> Result<()> {
+        let mut files = self.repository.store.list(&format!("{DELTAS}/{base}"))?;
+        files.retain(|name, _| owner_of(name).is_some());
+        self.pruned.freed_bytes += files.values().sum::<u64>();
+        let mut names = Vec::from_iter(files.into_keys());
+        // The head of a delta is first among its files.
+        names.sort_by_key(|name| std::cmp::Reverse(owner_of(name).map(|(_, edge)| edge.1)));
+        self.delete(&names)
+    }
+
+    /// Deletes the data files that no backup needs.
+    fn delete_data(&mut self) -> Result<()> {
+        let repository = self.repository;
+        let mut ids = repository.ids()?;
+        if self.options.is_dry_run {
+            ids.retain(|id| !self.pruned.deleted.contains(id));
+        }
+        let mut needed = BTreeSet::new();
+        // A backup uses only files of its own run and of earlier ones.
+        let mut newest_unreadable = None;
+        for (done, id) in ids.iter().enumerate() {
+            self.tick("reading manifests", done, ids.len())?;
+            match repository.manifest(id) {
+                Err(Error::Input(why) | Error::Archived(why)) => {
+                    newest_unreadable = Some((id, why));
+                }
+                manifest => needed.extend(manifest?.files().map(|file| file.name.clone())),
+            }
+        }
+        for partition in repository
+            .unfinished()?
+            .iter()
+            .flat_map(|run| &run.partitions)
+        {
+            needed.extend(partition.files().map(|file| file.name.clone()));
+        }
+        planted!(PruneTakesSharedFile => needed.retain(|name: &String| {
+            writer_of(name).is_none_or(|(run, _)| !self.pruned.deleted.iter().any(|id| id == run))
+        }));
+        if let Some((id, why)) = &newest_unreadable {
+            self.host.note(&format!(
+                "{why}; this backup stays with all older data files, until `mydatastore backup \
+                 prune --backup {id}` deletes it"
+            ));
+        }
+        let is_known = |run: &str| {
+            newest_unreadable
+                .as_ref()
+                .is_none_or(|(id, _)| run > &id[..])
         };
-        if keeps_deltas {
-            expired_chains.remove(id);
-        }
-        let files = manifest.files().map(|file| file.name.clone());
-        if stays {
-            needed.extend(files);
-            pruned.kept.insert(0, id.clone());
-        } else {
-            planted!(PruneTakesSharedFile => files.for_each(|it| _ = needed.remove(&it)));
-            pruned.deleted.insert(0, id.clone());
-        }
+        let mut garbage = repository.store.list(DATA)?;
+        garbage.retain(|name, _| {
+            writer_of(name).is_some_and(|(run, _)| is_known(run)) && !needed.contains(name)
+        });
+        self.pruned.freed_bytes += garbage.values().sum::<u64>();
+        self.delete(&Vec::from_iter(garbage.into_keys()))
     }
-    for partition in repository
-        .unfinished()?
-        .iter()
-        .flat_map(|it| &it.partitions)
-    {
-        needed.extend(partition.files().map(|file| file.name.clone()));
-    }
-    let mut garbage = store.list(DATA)?;
-    garbage.retain(|name, _| writer_of(name).is_some() && !needed.contains(name));
-    deltas.retain(|name, _| owner_of(name).is_some_and(|it| expired_chains.contains_key(it.0)));
-    garbage.append(&mut deltas);
-    garbage.retain(|_, _| knows_all_files);
-    pruned.freed_bytes = garbage.values().sum();
-    if is_dry_run {
-        return Ok(pruned);
-    }
-    let total = pruned.deleted.len() + garbage.len();
-    let manifests = Vec::from_iter(pruned.deleted.iter().map(|id| manifest_name(id)));
-    // From the end of each chain, so that an interruption leaves its beginning usable.
-    let (garbage, mut done) = (Vec::from_iter(garbage.into_keys().rev()), 0);
-    for names in manifests
-        .chunks(DELETED_AT_A_TIME)
-        .chain(garbage.chunks(DELETED_AT_A_TIME))
-    {
-        tick("deleting", done, total)?;
-        store.delete_all(names)?;
-        done += names.len();
-    }
-    Ok(pruned)
 }

@@ -15,7 +15,7 @@ use mds_types::FeatureLevel;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::block::{Blocks, FORMAT, FORMAT_1};
+use super::block::{Blocks, FORMAT, FORMAT_1, FORMAT_2};
 use super::manifest::{Partition, check_partitions, time_of};
 use super::{FILE_BYTES_MAX, Manifest, SecretKey, Store};
 use crate::error::{bad_input, refuse};
@@ -49,6 +49,24 @@ pub struct Repository<'a> {
 
 pub(super) fn manifest_name(id: &str) -> String {
     format!("{MANIFESTS}/{id}")
+}
+
+/// The one ID that begins with `wanted`.
+pub(super) fn only_one<'a>(
+    ids: impl Iterator<Item = &'a str>,
+    wanted: &str,
+    place: &str,
+) -> Result<&'a str, String> {
+    match Vec::from_iter(ids.filter(|id| id.starts_with(wanted)))[..] {
+        [id] => Ok(id),
+        [] => Err(format!(
+            "{place} has no backup `{wanted}`: see `mydatastore backup list`"
+        )),
+        ref several => Err(format!(
+            "{} backups begin with `{wanted}`: see `mydatastore backup list`",
+            several.len()
+        )),
+    }
 }
 
 /// Deletes a lock or `unfinished`. Credentials that may not delete leave it empty, which counts as
@@ -98,6 +116,8 @@ impl Repository<'_> {
         }
         let format = if level < FeatureLevel::DELTAS.0 {
             FORMAT_1
+        } else if level < FeatureLevel::LINEAGES.0 {
+            FORMAT_2
         } else {
             FORMAT
         };
@@ -140,20 +160,15 @@ impl Repository<'_> {
     /// # Errors
     /// There is no such backup, or several.
     pub fn find(&self, wanted: Option<&str>) -> Result<String> {
-        let (mut ids, place) = (self.ids()?, self.store.place(""));
-        let Some(wanted) = wanted else {
-            return (ids.pop()).map_or_else(|| refuse(format!("{place} has no backup")), Ok);
+        let mut ids = self.ids()?;
+        let place = self.store.place("");
+        let found = match wanted {
+            Some(wanted) => {
+                only_one(ids.iter().map(String::as_str), wanted, &place).map(From::from)
+            }
+            None => ids.pop().ok_or_else(|| format!("{place} has no backup")),
         };
-        ids.retain(|id| id.starts_with(wanted));
-        match ids.len() {
-            1 => Ok(ids.remove(0)),
-            0 => refuse(format!(
-                "{place} has no backup `{wanted}`: see `mydatastore backup list`"
-            )),
-            count => refuse(format!(
-                "{count} backups begin with `{wanted}`: see `mydatastore backup list`"
-            )),
-        }
+        found.map_err(Error::Refused)
     }
 
     /// The manifest of a backup.
@@ -176,8 +191,10 @@ impl Repository<'_> {
 
     /// What an interrupted run has left. Damage only makes the next run write more.
     pub(super) fn unfinished(&self) -> Result<Option<Unfinished>> {
-        let Some(file) = self.store.get(UNFINISHED, 0..FILE_BYTES_MAX)? else {
-            return Ok(None);
+        let file = match self.store.get(UNFINISHED, 0..FILE_BYTES_MAX) {
+            Ok(Some(file)) => file,
+            Ok(None) | Err(Error::Archived(_)) => return Ok(None),
+            Err(error) => return Err(error),
         };
         let read = self.document(UNFINISHED, file);
         match read.and_then(|it: Unfinished| check_partitions(&it.partitions).map(|()| it)) {

@@ -43,6 +43,9 @@ const SCRATCH: &[u8] = b"\0restoring";
 /// batches are full without a larger buffer.
 const FLUSH_COMMANDS: usize = 4_000;
 
+/// A plan takes the backup's estimate of a keyspace with this many keys, and does not count them.
+const ESTIMATED_KEYS_MIN: u64 = 100_000;
+
 /// The rules of an unmodified `default` user.
 const UNTOUCHED_DEFAULT: &str = "on nopass ~* &* +@all";
 
@@ -69,8 +72,9 @@ pub struct Restore {
     pub existing: Existing,
     /// Whether the function libraries are restored.
     pub has_libraries: bool,
-    /// Whether the user has named the backup. Otherwise one with gaps or without keys is refused.
-    pub is_named: bool,
+    /// How the user has named the instant, such as `--at 10m ago`. The same words resume the
+    /// restore, although they may mean another instant by then.
+    pub asked: String,
     /// A random number.
     pub seed: u64,
 }
@@ -86,6 +90,34 @@ pub struct Restored {
     pub libraries: usize,
     /// The keys that were not restored, because the target has them.
     pub skipped: Skipped,
+}
+
+/// What the caller does at two points of a restore.
+#[expect(clippy::missing_errors_doc, reason = "errors are the implementer's")]
+pub trait Hooks {
+    /// The keys are closed and unchanged, and are about to be deleted. Returns the command that
+    /// would bring them back, if there is one. After [`Error::Refused`](crate::Error::Refused) they
+    /// open again.
+    fn before_deleting(&self) -> Result<Option<String>> {
+        Ok(None)
+    }
+
+    /// All keys are loaded.
+    fn before_opening(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// A restore whose files have been checked.
+pub struct Prepared<'a, 'b> {
+    options: &'a Restore,
+    contents: &'a Contents<'b>,
+    /// For each keyspace of the target, that of the backup and its number of keys.
+    pub loads: BTreeMap<Keyspace, (Keyspace, u64)>,
+    /// Whether any of these numbers is an estimate.
+    pub is_estimated: bool,
+    /// The source texts of the function libraries.
+    libraries: Vec<Bytes>,
 }
 
 /// The users and limits of a backup that a target lacks. What the target has set stays.
@@ -118,112 +150,160 @@ impl Settings {
     }
 }
 
-impl Restore {
-    /// Restores a backup, or resumes that. `before_opening` runs when all keys are loaded.
+impl Prepared<'_, '_> {
+    /// The number of keys to restore.
+    pub fn key_count(&self) -> u64 {
+        self.loads.values().map(|(_, count)| count).sum()
+    }
+
+    /// The number of function libraries to restore.
+    pub fn library_count(&self) -> usize {
+        self.libraries.len()
+    }
+
+    /// The keyspaces of the backup, each with its target.
+    fn targets(&self) -> BTreeMap<Keyspace, Keyspace> {
+        let loads = self.loads.iter();
+        loads.map(|(into, (from, _))| (*from, *into)).collect()
+    }
+
+    /// Refuses as [`Prepared::run`] would before it changes anything.
+    ///
+    /// # Errors
+    /// The target has keys, or another import is in progress. Or the cluster has failed.
+    pub fn check_target(&self, cluster: &dyn Cluster) -> Result<()> {
+        Session::check(cluster, &self.options.plan(self.contents, &self.targets()))
+    }
+
+    /// Restores the backup, or resumes that.
     ///
     /// # Errors
     /// The backup is damaged, the target has keys, or the cluster or the location has failed.
     pub fn run(
         &self,
-        contents: &Contents<'_>,
         cluster: &dyn Cluster,
         host: &dyn Host,
-        before_opening: &dyn Fn() -> Result<()>,
+        hooks: &dyn Hooks,
     ) -> Result<Restored> {
-        let (targets, counts) = self.choose(contents)?;
-        if contents.losses().is_none() {
-            self.check_files(contents, &targets, host)?;
-        }
-        let libraries = self.has_libraries.then(|| contents.libraries());
-        let libraries = libraries.transpose()?.unwrap_or_default();
-        let mut restored = Restored {
-            keys: counts,
-            libraries: libraries.len(),
-            ..Restored::default()
-        };
-        let mut session = Session::begin(cluster, &self.plan(contents, &targets))?;
+        let Prepared {
+            options, contents, ..
+        } = *self;
+        let targets = self.targets();
+        let plan = options.plan(contents, &targets);
+        let mut session = Session::begin_with(cluster, &plan, &|| hooks.before_deleting())?;
         if session.is_resumed {
             host.note("resuming the restore that was interrupted");
         }
-        let (mut done, total) = (0, restored.keys.values().sum());
-        if self.existing == Existing::Kept {
-            restored.skipped =
-                Skipped::find(&mut session, contents, (&targets, &self.prefix), host)?;
-            for (keyspace, skipped) in &restored.skipped.counts {
-                let count = restored.keys.entry(*keyspace).or_default();
-                *count = count.saturating_sub(*skipped);
-            }
+        let mut restored = Restored {
+            libraries: self.libraries.len(),
+            ..Restored::default()
+        };
+        if options.existing == Existing::Kept {
+            let wanted = (&targets, &options.prefix);
+            restored.skipped = Skipped::find(&mut session, contents, wanted, host)?;
         }
         if session.note().stage == Stage::Loaded {
-            return session.finish(&[], &mut []).map(|()| restored);
+            let loads = self.loads.iter();
+            restored.keys = loads.map(|(into, (_, count))| (*into, *count)).collect();
+            session.finish(&[], &mut [])?;
+        } else {
+            let loader = self.load(&session, host, &mut restored)?;
+            hooks.before_opening()?;
+            session.finish(&self.libraries, &mut [loader])?;
         }
+        for (keyspace, skipped) in &restored.skipped.counts {
+            let count = restored.keys.entry(*keyspace).or_default();
+            *count = count.saturating_sub(*skipped);
+        }
+        restored.expired = restored.expired.saturating_sub(restored.skipped.expired);
+        Ok(restored)
+    }
+
+    /// Loads and counts all keys.
+    fn load<'c>(
+        &self,
+        session: &Session<'c>,
+        host: &dyn Host,
+        restored: &mut Restored,
+    ) -> Result<Loader<'c>> {
         let mut feed = Feed {
             loader: session.loader(0, 1),
             keyspace: None,
-            keeps_existing: self.existing == Existing::Kept,
+            keeps_existing: self.options.existing == Existing::Kept,
             builder: None,
             unflushed: 0,
         };
-        let (reader, now_ms) = (contents.reader(), cluster.now_ms());
-        for (&from, &into) in &targets {
+        let reader = self.contents.reader();
+        let now_ms = session.records().cluster.now_ms();
+        let total = self.key_count();
+        let mut done = 0;
+        for (from, into) in self.targets() {
             feed.keyspace = into;
-            contents.walk(from, &self.prefix, |layers| {
+            let done_before = done;
+            self.contents.walk(from, &self.options.prefix, |layers| {
                 host.progress("restoring", (done, total), "keys")?;
                 done += 1;
                 layers.record()?.map_or(Ok(()), |record| {
                     restored.expired += u64::from(!record.is_visible_key(now_ms));
-                    feed.key(contents, &reader, record)
+                    feed.key(self.contents, &reader, record)
                 })
             })?;
+            restored.keys.insert(into, done - done_before);
         }
-        restored.expired = restored.expired.saturating_sub(restored.skipped.expired);
         feed.loader.flush()?;
-        before_opening()?;
-        session.finish(&libraries, &mut [feed.loader])?;
-        Ok(restored)
+        Ok(feed.loader)
     }
+}
 
-    /// The keyspaces with their targets, and the number of keys for each target.
-    fn choose(
-        &self,
-        contents: &Contents<'_>,
-    ) -> Result<(BTreeMap<Keyspace, Keyspace>, BTreeMap<Keyspace, u64>)> {
-        let (manifest, mut targets) = (contents.manifest, self.keyspaces.clone());
-        let (id, keys) = (&manifest.id, manifest.keys());
-        let mut asked = targets.keys().map(|it| gap_of(*it));
-        if let Some(gap) = asked.find(|gap| manifest.gaps.contains(gap)) {
-            return refuse(format!("in backup {id}, {gap}"));
-        }
-        let not_named = |why: &str| {
-            refuse(format!(
-                "the newest backup, {id}, {why}. See `mydatastore backup list`, and name a backup \
-                 with --backup"
-            ))
-        };
-        if let (Some(gap), false) = (manifest.gaps.first(), self.is_named) {
-            return not_named(&format!("is incomplete: {gap}"));
+impl Restore {
+    /// Checks the files of a backup, and finds out what it would load. It changes nothing.
+    ///
+    /// # Errors
+    /// The backup is damaged or lacks a wanted keyspace, or the location has failed.
+    pub fn prepare<'a, 'b>(
+        &'a self,
+        contents: &'a Contents<'b>,
+        host: &dyn Host,
+    ) -> Result<Prepared<'a, 'b>> {
+        let manifest = contents.manifest;
+        let mut targets = self.keyspaces.clone();
+        let mut named = targets.keys();
+        if let Some(closed) = named.find(|from| manifest.lacks(**from, &self.prefix)) {
+            return refuse(format!("in backup {}, {}", manifest.id, gap_of(*closed)));
         }
         if targets.is_empty() {
-            targets = all_keyspaces().map(|it| (it, it)).collect();
+            targets.extend(all_keyspaces().map(|keyspace| (keyspace, keyspace)));
         }
-        let is_counted = !manifest.is_estimated() && contents.losses().is_none();
-        let mut counts = BTreeMap::new();
-        for (&from, &into) in &targets {
-            let count = match is_counted && self.prefix.is_empty() && from == into {
-                true => keys.get(&from).copied().unwrap_or(0),
-                false => self.count(contents, from, into)?,
+        let skips_damage = contents.losses().is_some();
+        if !skips_damage {
+            self.check_files(contents, &targets, host)?;
+        }
+        let mut prepared = Prepared {
+            options: self,
+            contents,
+            loads: BTreeMap::new(),
+            is_estimated: false,
+            libraries: Vec::new(),
+        };
+        let noted_counts = manifest.keys();
+        for (from, into) in targets {
+            let noted = noted_counts.get(&from).copied().unwrap_or(0);
+            let is_whole = !skips_damage && self.prefix.is_empty() && from == into;
+            let is_large = noted >= ESTIMATED_KEYS_MIN && !manifest.lacks_some(from, &[]);
+            let count = if is_whole && (is_large || !manifest.is_estimated()) {
+                prepared.is_estimated |= manifest.is_estimated();
+                noted
+            } else {
+                self.count(contents, from, into)?
             };
-            counts.insert(into, count);
+            if count > 0 || !self.keyspaces.is_empty() {
+                prepared.loads.insert(into, (from, count));
+            }
         }
-        if self.keyspaces.is_empty() {
-            counts.retain(|_, count| *count > 0);
-            targets.retain(|_, into| counts.contains_key(into));
+        if self.has_libraries {
+            prepared.libraries = contents.libraries()?;
         }
-        // A timer may have run since the keys were lost.
-        match self.is_named || counts.values().any(|count| *count > 0) {
-            true => Ok((targets, counts)),
-            false => not_named("has none of the keys to restore"),
-        }
+        Ok(prepared)
     }
 
     /// Counts the keys to restore, and checks that their names are valid in another keyspace.
@@ -285,6 +365,8 @@ impl Restore {
             seed: self.seed,
             scope: Some(Scope {
                 prefix: Text(prefix),
+                asked: Some(self.asked.clone()),
+                undo: None,
                 closed: match self.prefix.first() {
                     // The pages of all long values have names that begin with a zero byte.
                     None | Some(0) => Vec::new(),

@@ -1,11 +1,23 @@
-//! Which backups stay.
+//! Which backups stay. Nothing here does I/O.
+//!
+//! **Invariants**
+//!
+//! 1. The rules of a schedule delete only scheduled backups, and those of a follower only its bases
+//!    and deltas, unless the user says otherwise.
+//! 2. The newest complete backup of each cluster and kind stays, and a base with its deltas.
+//! 3. Backups are counted in the order in which they were taken. One with a time in the future
+//!    stays, and pushes out no other.
+
+use std::collections::BTreeSet;
 
 use chrono::{DateTime, Datelike};
+use mds_types::planted;
+
+use super::catalog::{AHEAD_MS_MAX, Catalog, Entry};
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 
-/// A backup stays if any of these rules keeps it. Each cluster is counted apart, and its newest
-/// complete backup always stays.
+/// A backup stays if any of these rules keeps it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Keep {
     /// The number of complete backups. Incomplete ones among them stay too.
@@ -15,13 +27,152 @@ pub struct Keep {
     /// For this many hours, days, weeks and months that have a complete backup, the last one of
     /// each. Periods are those of UTC, and weeks begin on Monday.
     pub periods: [u32; 4],
-    /// All backups of `backup create` stay, so that a follower deletes only bases.
-    pub spares_others: bool,
+}
+
+/// Who prunes, and by which rules.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Retention {
+    /// `backup create`: the rules apply to the scheduled backups of its cluster.
+    Schedule {
+        /// The rules.
+        keep: Keep,
+        /// The ID of the cluster.
+        cluster: String,
+    },
+    /// A follower: the rules apply to the continuous backup of its cluster. Those of earlier
+    /// clusters are pruned by the rules that they have recorded.
+    Follower {
+        /// See [`Keep::periods`].
+        periods: [u32; 4],
+        /// How long deltas are kept.
+        deltas_kept_ms: u64,
+        /// The ID of the cluster.
+        cluster: String,
+    },
+    /// `backup prune`: the rules apply to the scheduled backups of each cluster. Continuous backups
+    /// are pruned by the rules that they have recorded.
+    Scheduled(Keep),
+    /// `backup prune --continuous`: the rules apply to the bases of each cluster.
+    Continuous(Keep),
+    /// All stay but the one whose ID begins like this.
+    AllBut(String),
+}
+
+/// What is to be deleted.
+#[derive(Default, Debug)]
+pub(super) struct Verdict {
+    /// Backups, with their deltas.
+    pub(super) backups: BTreeSet<String>,
+    /// Bases that stay without their deltas.
+    pub(super) chains: BTreeSet<String>,
+}
+
+/// The rules for the backups of one cluster and kind.
+struct Policy {
+    /// `None` keeps all.
+    keep: Option<Keep>,
+    /// In place of the time that each base has recorded.
+    deltas_kept_ms: Option<u64>,
+}
+
+impl Retention {
+    /// `None` if the backups of this kind, whose newest is given, are left alone.
+    fn policy_for(&self, newest: &Entry) -> Option<Policy> {
+        let by_periods = |periods| Keep {
+            periods,
+            ..Keep::default()
+        };
+        let by = |keep: &Keep| Policy {
+            keep: Some(*keep),
+            deltas_kept_ms: None,
+        };
+        let is_continuous = newest.is_continuous() && !planted!(ScheduleDeletesBases);
+        match self {
+            Retention::Schedule { keep, cluster } => {
+                (!is_continuous && cluster == newest.cluster()).then(|| by(keep))
+            }
+            Retention::Follower {
+                periods,
+                deltas_kept_ms,
+                cluster,
+            } if newest.is_continuous() && cluster == newest.cluster() => Some(Policy {
+                keep: Some(by_periods(*periods)),
+                deltas_kept_ms: Some(*deltas_kept_ms),
+            }),
+            Retention::Scheduled(keep) if !is_continuous => Some(by(keep)),
+            Retention::Follower { .. } | Retention::Scheduled(_) => {
+                newest.is_continuous().then(|| Policy {
+                    keep: newest.bases_kept.map(by_periods),
+                    deltas_kept_ms: None,
+                })
+            }
+            Retention::Continuous(keep) => is_continuous.then(|| by(keep)),
+            Retention::AllBut(_) => None,
+        }
+    }
+
+    /// Decides what goes.
+    ///
+    /// # Errors
+    /// The named backup does not exist, or its name is ambiguous.
+    pub(super) fn verdict(&self, catalog: &Catalog, now_ms: u64) -> Result<Verdict, String> {
+        let mut verdict = Verdict::default();
+        if let Retention::AllBut(wanted) = self {
+            verdict.backups.insert(catalog.find(wanted)?.to_owned());
+        }
+        // A command may run on a machine with a wrong clock, so it goes by the backups too.
+        let newest_ms = catalog.entries.iter().map(Entry::last_ms).max();
+        let deltas_now_ms = match self {
+            Retention::Follower { .. } => now_ms,
+            _ => now_ms.min(newest_ms.unwrap_or(0)),
+        };
+        for lineage in catalog.lineages() {
+            let newest_first = lineage.entries.iter().rev().map(|(_, entry)| *entry);
+            let kinds: (Vec<_>, Vec<_>) = newest_first.partition(|entry| entry.is_continuous());
+            for entries in [kinds.0, kinds.1] {
+                if let Some(policy) = entries.first().and_then(|newest| self.policy_for(newest)) {
+                    policy.apply(&entries, now_ms, deltas_now_ms, &mut verdict);
+                }
+            }
+        }
+        Ok(verdict)
+    }
+}
+
+impl Policy {
+    fn apply(
+        &self,
+        newest_first: &[&Entry],
+        now_ms: u64,
+        deltas_now_ms: u64,
+        verdict: &mut Verdict,
+    ) {
+        let mut kept = Kept::default();
+        for entry in newest_first {
+            if entry.base.at_ms > now_ms.saturating_add(AHEAD_MS_MAX) {
+                continue;
+            }
+            let deltas_kept_ms = self.deltas_kept_ms.unwrap_or(entry.deltas_kept_ms);
+            let keeps_deltas =
+                kept.is_empty() || deltas_now_ms.saturating_sub(entry.last_ms()) < deltas_kept_ms;
+            let is_complete = entry.base.gaps.is_empty();
+            let rules = self.keep.unwrap_or_default();
+            let is_kept = kept.keeps(&rules, entry.base.at_ms, is_complete, now_ms);
+            if keeps_deltas {
+                continue;
+            }
+            if !is_kept && self.keep.is_some() {
+                verdict.backups.insert(entry.id().to_owned());
+            } else if entry.has_deltas() {
+                verdict.chains.insert(entry.id().to_owned());
+            }
+        }
+    }
 }
 
 /// What the rules have kept of one cluster, from its newest backup back.
 #[derive(Default)]
-pub(super) struct Kept {
+struct Kept {
     complete: u32,
     /// For each kind of period, the last one that was seen and their number.
     periods: [(Option<u64>, u32); 4],
@@ -42,18 +193,12 @@ fn periods_of(ms: u64) -> [u64; 4] {
 }
 
 impl Kept {
-    pub(super) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.complete == 0
     }
 
     /// Whether the next older backup stays.
-    pub(super) fn keeps(
-        &mut self,
-        rules: &Keep,
-        at_ms: u64,
-        is_complete: bool,
-        now_ms: u64,
-    ) -> bool {
+    fn keeps(&mut self, rules: &Keep, at_ms: u64, is_complete: bool, now_ms: u64) -> bool {
         let mut stays =
             self.complete < rules.count.max(1) || now_ms.saturating_sub(at_ms) < rules.within_ms;
         self.complete += u32::from(is_complete);

@@ -120,11 +120,13 @@ impl Tally {
             .all(|(_, it)| it.shift == 0 && it.at_ms == at_ms)
     }
 
-    /// The keys that clients see, by the name of their keyspace.
+    /// The keys that clients see, by the name of their keyspace. A keyspace with a count of zero
+    /// may have a few keys outside its sample.
     pub(super) fn keys(&self) -> BTreeMap<String, u64> {
         let name = |class: u8| name_of((class < CLUSTER_KEYS).then_some(class));
-        let counts = self.0.range(..PAGES).filter(|(_, it)| it.total[0] > 0);
-        counts
+        let samples = self.0.range(..PAGES);
+        samples
+            .filter(|(_, sample)| sample.total[0] > 0 || sample.shift > 0)
             .map(|(class, it)| (name(*class), it.total[0]))
             .collect()
     }

@@ -16,7 +16,12 @@ pub fn utc(ms: u64) -> String {
 /// # Errors
 /// What is wrong with it.
 pub fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<u64, String> {
-    let (text, now_ms) = (text.trim().to_ascii_lowercase(), now.timestamp_millis());
+    let mut words = text.split(|letter: char| !letter.is_alphabetic());
+    if text.contains("ago") && words.any(|word| word == "M") {
+        return Err("`M` may mean minutes or months: write `min`, or `30d` for a month".to_owned());
+    }
+    let text = text.trim().to_ascii_lowercase();
+    let now_ms = now.timestamp_millis();
     let ms = match (
         text.strip_suffix("ago"),
         text.trim_start_matches('@').parse::<i64>(),
@@ -31,6 +36,16 @@ pub fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<u64, St
         },
     };
     u64::try_from(ms).map_err(|_| "it is before 1970".to_owned())
+}
+
+/// Whether [`parse`] reads a time otherwise in another zone.
+pub fn depends_on_zone(text: &str) -> bool {
+    let in_zone = |hours: i32| {
+        let zone = FixedOffset::east_opt(hours * 3_600)?;
+        let noon = DateTime::from_timestamp(1_800_014_400, 0)?;
+        parse(text, &noon.with_timezone(&zone)).ok()
+    };
+    in_zone(0) != in_zone(1)
 }
 
 /// Such as `10m`, `1h 30m` or `2 days`.
@@ -135,9 +150,15 @@ mod tests {
                 );
             }
         }
-        for text in "|ago|10m|10 ago|5ms ago|14:05 CET|25:00|12/11/2026|é:+é|9999w ago|z".split('|')
+        for text in
+            "|ago|10m|10 ago|5ms ago|1M ago|14:05 CET|25:00|12/11/2026|é:+é|9999w ago|z".split('|')
         {
             assert!(parse(text, &now).is_err(), "{text}");
         }
+        let texts = ["12:00", "2026-07-01", "12:00Z", "10m ago", "1798463100"];
+        assert_eq!(
+            texts.map(depends_on_zone),
+            [true, true, false, false, false]
+        );
     }
 }

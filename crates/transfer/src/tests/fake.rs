@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mds_commands::{Events, Growth, PageCache, Reply, Sizes};
 use mds_exec::{Allowance, Environment, Execution, LoadBatch, Loaded, Program};
 use mds_testdb::MemoryDatabase;
+use mds_types::database::database_of;
 use mds_types::limits::{ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::random::SplitMix64;
 use mds_types::{FeatureLevel, Hlc, NodeId, PartitionId, Record, Version};
@@ -191,6 +192,7 @@ impl Cluster for Fake {
             element_bytes_max: Some(ELEMENT_BYTES_MAX),
             has_cuts: false,
             has_prefixes: true,
+            has_flush: true,
         })
     }
 
@@ -219,6 +221,14 @@ impl Cluster for Fake {
             .map(|(keyspace, it)| inner.run(keyspace, it))
             .collect();
         inner.may_crash().map(|()| outcomes)
+    }
+
+    fn flush(&self, load: u64, database: u8) -> Result<()> {
+        let mut inner = self.lock();
+        inner.admit(Some(load))?;
+        let is_elsewhere = |key: &Bytes| database_of(key) != Some(database);
+        inner.db.records.retain(|key, _| is_elsewhere(key));
+        inner.may_crash()
     }
 
     fn scan(&self, load: Option<u64>, partition: u16, after: Option<Bytes>) -> Result<Page> {

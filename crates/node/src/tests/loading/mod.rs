@@ -117,6 +117,28 @@ fn only_the_load_is_served_in_its_keyspaces() {
 }
 
 #[test]
+fn only_the_present_load_flushes_its_database() {
+    let nodes = Nodes::new();
+    let keyspace = Some(DATABASE);
+    let mut session = begin(&nodes, keyspace).unwrap();
+    load(&session, "SET k old").unwrap();
+    let earlier_id = session.id();
+    session.restart().unwrap();
+    load(&session, "SET new 1").unwrap();
+    for node in 1..=3 {
+        for load in [None, Some(earlier_id)] {
+            let answer = nodes
+                .world()
+                .ask(node, Op::Flush { database: DATABASE }, load);
+            assert!(matches!(answer, Err(RequestError::NotReady(_))));
+        }
+    }
+    session.finish(&[], &mut []).unwrap();
+    assert_eq!(read(&nodes, keyspace, "EXISTS k"), Reply::Integer(0));
+    assert_eq!(read(&nodes, keyspace, "EXISTS new"), Reply::Integer(1));
+}
+
+#[test]
 fn a_replica_is_consistent_only_with_a_batch_from_after_the_load() {
     let nodes = Nodes::new();
     let claims = || {

@@ -171,6 +171,7 @@ impl Cluster for Nodes {
             element_bytes_max: None,
             has_cuts: false,
             has_prefixes: false,
+            has_flush: true,
         })
     }
 
@@ -208,6 +209,11 @@ impl Cluster for Nodes {
             }
         };
         Ok(tags.into_iter().map(outcome).collect())
+    }
+
+    fn flush(&self, load: u64, database: u8) -> Result<()> {
+        self.world().insist(&Op::Flush { database }, Some(load));
+        Ok(())
     }
 
     fn scan(&self, load: Option<u64>, partition: u16, after: Option<Bytes>) -> Result<Page> {

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Seek};
 use std::path::Path;
 
 use clap::{Args, ValueEnum};
+use mds_disk::atomic_file;
 use mds_http::Keyspace;
 use mds_transfer::export::{Export, Exported, check_open, has_keys};
 use mds_transfer::rdb::Dialect;
@@ -19,7 +20,6 @@ use super::progress::Progress;
 use super::redis::{RedisArgs, Server};
 use super::snapshot::{Snapshot, read_cut, read_live};
 use super::summary::counted;
-use crate::atomic_file;
 use crate::cli::NodeArgs;
 use crate::output::{self, Failure};
 

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use mds_disk::atomic_file;
 use mds_transfer::redis::{Synced, receive_snapshot, receive_stream, sync};
 use mds_transfer::{
     Checkpoint, Error, Importer, Link, Result, Rules, Session, Sink, Slots, Survey, Transaction,
@@ -30,7 +31,7 @@ use super::node::back_off;
 use super::redis::{SILENCE_MAX, Server};
 use super::spool::{Directory, Stream};
 use super::{in_file, summary};
-use crate::{atomic_file, output};
+use crate::output;
 
 const SNAPSHOT: &str = "snapshot.rdb";
 const ORIGIN: &str = "origin.json";

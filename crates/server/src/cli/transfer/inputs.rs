@@ -8,11 +8,13 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
+use mds_backup::Reads;
 use mds_transfer::backup::Store;
 use mds_transfer::{Error, Result, aof};
 
 use super::progress::Metered;
-use super::{ImportArgs, backup, in_file};
+use super::{ImportArgs, in_file};
+use crate::backup::open_location;
 use crate::output::Failure;
 
 /// The longest manifest of an AOF directory.
@@ -163,14 +165,16 @@ fn of_manifest(path: &Path) -> Result<Shard> {
 /// One object, or the RDB files in a folder.
 fn in_bucket(path: &str, args: &ImportArgs) -> Result<Vec<Shard>, Failure> {
     let (folder, name) = path.rsplit_once('/').unwrap_or((path, ""));
-    let store = backup::s3_folder(folder, args.instance_credentials)?;
+    let url = format!("s3://{folder}");
+    let location = open_location(&url, None, args.instance_credentials, Reads::Keys)?;
+    let store = location.repository().store;
     let names = match name {
         "" => dumps_among(store.list("")?.into_keys().collect())
             .map_err(|why| wrong(store.place(""), why))?,
         name => vec![name.to_owned()],
     };
     let fetch = |name: &String| {
-        let fill = |out: &mut dyn Write| download(&*store, name, out);
+        let fill = |out: &mut dyn Write| download(store, name, out);
         Ok(Input::spooled(&store.place(name), &args.spool, fill)?.alone()?)
     };
     names.iter().map(fetch).collect()

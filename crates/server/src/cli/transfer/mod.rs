@@ -43,7 +43,10 @@ use crate::output::Failure;
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         match error {
-            Error::Input(why) | Error::Refused(why) => Failure::usage(why),
+            Error::Input(why)
+            | Error::Refused(why)
+            | Error::Archived(why)
+            | Error::Occupied(why) => Failure::usage(why),
             Error::Unavailable(_) | Error::Ended => Failure::unavailable(error.to_string()),
         }
     }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use mds_backup::{Api, Request, Response};
 use mds_exec::LoadBatch;
+use mds_transfer::cut::Source;
 use mds_transfer::wire::{self, Change, Outcome, State};
 use mds_transfer::{Cluster, Error, Keyspace, Live, Page, Result};
 use mds_types::Record;
@@ -61,16 +63,12 @@ fn load_parameter(load: Option<u64>) -> String {
 
 impl Node {
     pub(super) fn connect(args: &NodeArgs) -> Result<Node, Failure> {
-        args.client().map(Node::of)
-    }
-
-    pub(super) fn of(client: Client) -> Node {
-        Node {
-            client,
+        Ok(Node {
+            client: args.client()?,
             has_answered: AtomicBool::new(false),
             rate: Rate::default(),
             is_interruptible: AtomicBool::new(false),
-        }
+        })
     }
 
     /// Makes one request fail after Ctrl-C. The later ones can then clean up.
@@ -132,9 +130,38 @@ impl Node {
         }
     }
 
+    /// The cluster's identity and settings.
+    pub(super) fn source(&self) -> Result<Source> {
+        let reply = self.call(&Call::get("/v1/cuts"), Error::Refused)?;
+        reply.json().map_err(|_| strange("a cluster's settings"))
+    }
+
     fn post(&self, path: String, body: &[u8]) -> Result<Bytes> {
         let call = Call::new(Method::POST, path).body(body);
         Ok(self.call(&call, |_| Error::Ended)?.body.into())
+    }
+}
+
+impl Api for Node {
+    fn exchange(&self, request: &Request) -> Result<Response, String> {
+        let mut call = Call::new(request.method.clone(), &request.path).timeout(request.timeout);
+        if let Some(body) = &request.body {
+            call = call.body(body);
+        }
+        let reply = self.client.call(&call).map_err(|error| error.to_string())?;
+        Ok(Response {
+            status: reply.status,
+            body: reply.body.into(),
+        })
+    }
+
+    fn wait(&self, ms: u64) -> Result<()> {
+        self.pause(ms);
+        check_interrupt()
+    }
+
+    fn note(&self, text: &str) {
+        output::note(text);
     }
 }
 
@@ -154,6 +181,11 @@ impl Cluster for Node {
         self.rate.wait(body.len());
         let body = self.post(format!("/v1/load/batches?load={load}"), &body)?;
         serde_json::from_slice(&body).map_err(|_| strange("a list of outcomes"))
+    }
+
+    fn flush(&self, load: u64, database: u8) -> Result<()> {
+        let path = format!("/v1/load/flush?load={load}&database={database}");
+        self.post(path, &[]).map(drop)
     }
 
     fn scan(&self, load: Option<u64>, partition: u16, after: Option<Bytes>) -> Result<Page> {

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
+use mds_backup::{COMMAND, Request, Snapshots, attempt};
 use mds_transfer::backup::Cuts;
 use mds_transfer::cut::Wanted;
 use mds_transfer::{Cluster, Error, Keyspace, Page, Pinned, Pins, Records, Result, wire};
@@ -11,9 +12,7 @@ use mds_types::database::{LIBRARIES, prefix};
 use mds_types::slot::partition_of;
 use ureq::http::Method;
 
-use super::backup::cuts::{COMMAND, Snapshots};
 use super::node::{Node, now_ms, strange};
-use crate::client::Call;
 use crate::output;
 
 /// The pauses before a read of a cut is repeated. After them a new cut avoids a dead replica.
@@ -42,9 +41,9 @@ struct NodePins<'a> {
 
 impl NodePins<'_> {
     fn read(&self, route: &str, token: &str, body: &[u8]) -> Result<Bytes> {
-        let call = Call::new(Method::POST, format!("/v1/cuts/{route}?token={token}")).body(body);
-        match self.node.attempt(call, &PAUSES_MS)? {
-            Ok(reply) => Ok(reply.body.into()),
+        let request = Request::new(Method::POST, format!("/v1/cuts/{route}?token={token}"));
+        match attempt(self.node, &request.body(body), &PAUSES_MS)? {
+            Ok(response) => Ok(response.body),
             Err(why) => {
                 self.is_lost.set(true);
                 Err(Error::Unavailable(format!("the snapshot is lost: {why}")))

@@ -4,11 +4,10 @@ use mds_types::random::SplitMix64;
 
 use super::*;
 
-const KEEP_ONE: Retention = Retention::Newest(Keep {
+const KEEP_ONE: Retention = Retention::Scheduled(Keep {
     count: 1,
     within_ms: 0,
     periods: [0; 4],
-    spares_others: false,
 });
 
 pub(super) fn change(cluster: &Fake, random: &mut SplitMix64) {
@@ -190,15 +189,14 @@ fn pruning_keeps_the_newest_complete_backups_of_each_cluster() {
     store
         .put("data/notes.txt", vec!["not ours".into()])
         .unwrap();
-    let within = Retention::Newest(Keep {
+    let within = Retention::Scheduled(Keep {
         count: 1,
         within_ms: 3_600_000,
         periods: [0; 4],
-        spares_others: false,
     });
     assert_eq!(store.prune(&within).unwrap().kept.len(), 5);
     let before = store.files.borrow().clone();
-    let dry = prune(&store.repository(None), &store, &KEEP_ONE, (true, 1)).unwrap();
+    let dry = store.prune_or_not(&KEEP_ONE, true).unwrap();
     assert_eq!(*store.files.borrow(), before);
     assert_eq!(store.prune(&KEEP_ONE).as_ref(), Ok(&dry));
     assert_eq!(
@@ -224,6 +222,76 @@ fn an_interrupted_prune_leaves_only_whole_backups() {
             assert_eq!(store.read(&id, None), Ok(content(&cluster)));
         }
     }
+}
+
+#[test]
+fn a_full_location_is_pruned_even_if_it_refuses_an_empty_file() {
+    let full = Create {
+        is_full: true,
+        ..options()
+    };
+    for refused_bytes in [1, 0] {
+        let cluster = strings(20);
+        let store = Memory::default();
+        store.create(&Cutter::of(&cluster), full).unwrap();
+        let newest = store.create(&Cutter::of(&cluster), full).unwrap().manifest;
+        // A disk stays full, because the follower takes what is freed.
+        let capacity = if refused_bytes == 1 {
+            0
+        } else {
+            store.bytes("")
+        };
+        store.full_at.set(Some((capacity, refused_bytes)));
+        assert_eq!(store.prune(&KEEP_ONE).unwrap().deleted.len(), 1);
+        assert_eq!(store.bytes("data"), newest.bytes());
+        assert_eq!(store.list("locks").unwrap().len(), 0);
+    }
+}
+
+#[test]
+fn archived_backups_are_not_built_on_and_do_not_stop_pruning() {
+    for archived_folder in ["", "data"] {
+        let cluster = strings(20);
+        let store = Memory::default();
+        let old = store.back_up(&cluster);
+        let archived = store.list(archived_folder).unwrap().into_keys();
+        store.archived.replace(archived.collect());
+        let second = store.back_up(&cluster);
+        assert_eq!(second.added_bytes(), second.bytes());
+        cluster.ask(Some(1), "SET key:001 new");
+        let newest = store.back_up(&cluster);
+        let pruned = store.prune(&KEEP_ONE).unwrap();
+        assert!(pruned.deleted.contains(&second.id) && pruned.damaged.is_empty());
+        assert_eq!(store.choose(Which::Latest, None), Ok(newest.id.clone()));
+        assert_eq!(store.read(&newest.id, None), Ok(content(&cluster)));
+        store.archived.take();
+        assert_eq!(
+            store.read(&old.id, None).is_ok(),
+            archived_folder.is_empty()
+        );
+    }
+}
+
+#[test]
+fn each_backup_has_the_next_number_and_names_the_last_one_of_its_cluster() {
+    let cluster = strings(1);
+    let store = Memory::default();
+    let [first, other, second] = ["old", "new", "old"].map(|name| {
+        let cutter = Cutter {
+            name,
+            ..Cutter::of(&cluster)
+        };
+        store.create(&cutter, options()).unwrap().manifest
+    });
+    assert_eq!(other.ancestry.predecessor, None);
+    assert_eq!(second.ancestry.predecessor, Some(first.id.clone()));
+    let refusal = store.choose(Which::Latest, None).unwrap_err().to_string();
+    assert!(
+        refusal.ends_with("2 clusters\n--cluster old\n--cluster new"),
+        "{refusal}"
+    );
+    store.prune(&Retention::AllBut(first.id)).unwrap();
+    assert_eq!(store.back_up(&cluster).ancestry.sequence, 4);
 }
 
 #[test]

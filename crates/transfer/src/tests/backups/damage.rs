@@ -56,9 +56,7 @@ fn a_restore_that_skips_damage_loads_only_whole_and_current_keys_and_names_the_r
         let repository = store.repository(None);
         let mut contents = Contents::open(&repository, &manifest).unwrap();
         contents.skip_damage();
-        let restored = Restore::default()
-            .run(&contents, &target, &store, &|| Ok(()))
-            .unwrap();
+        let restored = store.load(&Restore::default(), &contents, &target).unwrap();
         let (found, losses) = (content(&target), contents.losses().unwrap());
         assert!(
             found.iter().all(|it| expected.iter().any(|own| own == it)),
@@ -151,7 +149,7 @@ fn a_location_has_one_key_or_none() {
 fn a_newer_format_is_left_alone() {
     let (cluster, store) = (strings(5), Memory::default());
     let mut manifest = store.back_up(&cluster);
-    edit(&store, &format!("backups/{}", manifest.id), |it| it[9] = 7);
+    edit(&store, &format!("backups/{}", manifest.id), |it| it[9] = 12);
     let before = store.files.borrow().clone();
     let named = Retention::AllBut(manifest.id.clone());
     manifest.feature_level += 1;
@@ -181,13 +179,15 @@ fn a_backup_does_not_build_on_damage_and_pruning_does_not_guess() {
         let second = store.back_up(&cluster).id;
         assert!(store.notes.borrow().contains(name));
         assert_eq!(store.read(&second, None), Ok(content(&cluster)));
-        let all = Retention::Newest(Keep {
+        let all = Retention::Scheduled(Keep {
             count: 9,
             within_ms: 0,
             periods: [0; 4],
-            spares_others: false,
         });
-        assert_eq!(store.prune(&all).is_err(), *name == manifest);
+        let files = store.bytes("data");
+        let damaged = store.prune(&all).unwrap().damaged;
+        assert_eq!(damaged.contains(&first), *name == manifest);
+        assert_eq!(store.bytes("data"), files);
         store.prune(&Retention::AllBut(first.clone())).unwrap();
         assert_eq!(store.read(&second, None), Ok(content(&cluster)));
     }
@@ -236,7 +236,7 @@ fn verification_follows_the_links_to_pages() {
     assert!(error.to_string().contains("key `long`"), "{error}");
 }
 
-fn load(store: &Memory, root: &Path, name: &str) {
+pub(super) fn load(store: &Memory, root: &Path, name: &str) {
     match fs::read_dir(root.join(name)) {
         Ok(entries) => entries.for_each(|entry| {
             let name = Path::new(name).join(entry.unwrap().file_name());
@@ -273,7 +273,7 @@ fn backups_of_format_1_are_read_and_restored() {
             has_libraries: true,
             ..Restore::default()
         };
-        options.run(&contents, &target, &store, &|| Ok(())).unwrap();
+        store.load(&options, &contents, &target).unwrap();
         assert_eq!(content(&target), expected_content);
         assert_eq!(target.lock().libraries.len(), 1);
         let mut writer = json_lines::Writer::new(Cursor::new(Vec::new()));
@@ -292,19 +292,15 @@ fn backups_of_format_1_are_read_and_restored() {
 fn a_chain_of_format_2_is_read() {
     let (root, store) = (Path::new(env!("CARGO_MANIFEST_DIR")), Memory::default());
     load(&store, &root.join("src/tests/fixtures/backup-2"), "");
-    let (repository, mut timeline) = (store.repository(key("5")), Timeline::default());
-    let base = repository.open("20261228T143002Z").unwrap();
-    timeline.add(&repository, &base).unwrap();
-    let before_flush = before_last_flush(timeline.events.iter());
-    for (at_ms, keys, greeting, fields) in
-        [(before_flush, 6, "hello", 1_000), (None, 5, "bye", 999)]
-    {
-        let name = repository.last_until(at_ms, NOW_MS).unwrap();
+    let repository = store.repository(key("5"));
+    for (which, keys, greeting, fields) in [
+        (Which::BeforeFlush, 6, "hello", 1_000),
+        (Which::Latest, 5, "bye", 999),
+    ] {
+        let name = store.choose(which, key("5")).unwrap();
         let (manifest, target) = (repository.open(&name).unwrap(), Fake::default());
         let contents = Contents::open(&repository, &manifest).unwrap();
-        Restore::default()
-            .run(&contents, &target, &store, &|| Ok(()))
-            .unwrap();
+        store.load(&Restore::default(), &contents, &target).unwrap();
         assert_eq!(content(&target).len(), keys);
         assert_eq!(
             target.ask(Some(0), "GET greeting"),
@@ -320,21 +316,14 @@ fn the_continuous_backup_of_4b0fa3ad_is_restored() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let store = Memory::default();
     load(&store, &root.join("src/tests/fixtures/backup-4b0fa3ad"), "");
-    let repository = store.repository(None);
-    let mut timeline = Timeline::default();
-    let base = repository.open("20261229T114752Z").unwrap();
-    timeline.add(&repository, &base).unwrap();
-    let before_flush = before_last_flush(timeline.events.iter());
-    for (at_ms, keys, greeting, fields, exists_in_flushed) in [
-        (before_flush, 7, "hello", 300, "EXISTS flushed"),
-        (None, 6, "bye", 299, "EXISTS after"),
+    for (which, keys, greeting, fields, exists_in_flushed) in [
+        (Which::BeforeFlush, 7, "hello", 300, "EXISTS flushed"),
+        (Which::Latest, 6, "bye", 299, "EXISTS after"),
     ] {
-        let name = repository.last_until(at_ms, NOW_MS).unwrap();
-        let manifest = repository.open(&name).unwrap();
-        let contents = Contents::open(&repository, &manifest).unwrap();
         let target = Fake::default();
-        let restored = Restore::default().run(&contents, &target, &store, &|| Ok(()));
-        restored.unwrap();
+        store
+            .restore_as(which, &Restore::default(), &target)
+            .unwrap();
         assert_eq!(content(&target).len(), keys);
         for (database, command, reply) in [
             (0, "GET greeting", Reply::Bulk(greeting.into())),

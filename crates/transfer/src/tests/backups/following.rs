@@ -5,15 +5,21 @@ use mds_types::random::SplitMix64;
 use mds_types::{Epoch, Version};
 
 use super::creating::change;
-use super::damage::{edit, garble, key};
+use super::damage::{edit, garble, key, load};
 use super::*;
 use crate::cut::Tracking;
 
 const HOUR_MS: u64 = 3_600_000;
 
+const FOLLOWER: Continuous = Continuous {
+    interval_ms: 1_000,
+    deltas_kept_ms: HOUR_MS,
+    periods: [0; 4],
+};
+
 /// One replica that knows its changes. A frontier has the number of a cut.
-struct Tracker<'a> {
-    cutter: Cutter<'a>,
+pub(super) struct Tracker<'a> {
+    pub(super) cutter: Cutter<'a>,
     store: &'a Memory,
     cuts: RefCell<Vec<BTreeMap<Bytes, Record>>>,
     /// The changes since earlier cuts are unknown.
@@ -21,10 +27,12 @@ struct Tracker<'a> {
     /// With none, every key stays open.
     copies: u8,
     records_read: Cell<usize>,
+    /// The timestamp of the last flush of each database.
+    pub(super) flushes: RefCell<BTreeMap<u8, u64>>,
 }
 
 impl<'a> Tracker<'a> {
-    fn of(cluster: &'a Fake, store: &'a Memory) -> Tracker<'a> {
+    pub(super) fn of(cluster: &'a Fake, store: &'a Memory) -> Tracker<'a> {
         let (cuts, known_from, records_read) = Default::default();
         Tracker {
             cutter: Cutter::of(cluster),
@@ -33,12 +41,13 @@ impl<'a> Tracker<'a> {
             known_from,
             copies: 1,
             records_read,
+            flushes: RefCell::default(),
         }
     }
 
-    fn chain(&self, key: Option<SecretKey>) -> Chain {
+    pub(super) fn chain(&self, key: Option<SecretKey>) -> Chain {
         let options = Create {
-            deltas_kept_ms: HOUR_MS,
+            continuous: Some(FOLLOWER),
             ..options()
         };
         Chain::new(
@@ -51,7 +60,7 @@ impl<'a> Tracker<'a> {
     }
 
     /// Stores the delta of the next second, and merges.
-    fn step(&self, chain: &mut Chain, key: Option<SecretKey>) -> Result<u64> {
+    pub(super) fn step(&self, chain: &mut Chain, key: Option<SecretKey>) -> Result<u64> {
         let repository = self.store.repository(key);
         self.store.pause(1_000);
         chain.step(self, &repository, self.store)?;
@@ -117,6 +126,7 @@ impl Cuts for Tracker<'_> {
         cut.partitions.iter_mut().for_each(|it| {
             it.tracking = Some(Tracking {
                 copies: 1,
+                flushes: self.flushes.borrow().clone().into_iter().collect(),
                 ..Tracking::default()
             })
         });
@@ -140,12 +150,7 @@ impl Cuts for Tracker<'_> {
 
 impl Memory {
     fn at(&self, at_ms: u64, key: Option<SecretKey>) -> Result<Content> {
-        self.read(
-            &self
-                .repository(key.clone())
-                .last_until(Some(at_ms), at_ms)?,
-            key,
-        )
+        self.read(&self.choose(Which::At(at_ms), key.clone())?, key)
     }
 
     fn requests_of(&self, work: impl FnOnce()) -> usize {
@@ -207,12 +212,13 @@ fn an_increment_reads_only_the_changes_and_an_idle_chain_hardly_asks_the_locatio
         (4, 201)
     );
     let idle_hour = || {
-        for _ in 0..70 {
-            store.pause(59_000);
+        for _ in 0..900 {
+            store.pause(3_000);
             tracker.step(&mut chain, None).unwrap();
         }
     };
-    assert!((7..20).contains(&store.requests_of(idle_hour)) && !chain.wants_successor());
+    // Less than one request a minute.
+    assert!((20..60).contains(&store.requests_of(idle_hour)) && !chain.wants_successor());
     cluster.ask(Some(1), "SET new 2");
     tracker.step(&mut chain, None).unwrap();
     assert!(chain.wants_successor());
@@ -284,9 +290,15 @@ fn a_restore_and_a_history_read_few_of_many_deltas() {
         Ok(true)
     };
     assert!(
-        store.requests_of(
-            || history(&store.repository(None), &store, (Some(1), &name), visit).unwrap()
-        ) < 300
+        store.requests_of(|| history(
+            &store.repository(None),
+            &store,
+            None,
+            (Some(1), &name),
+            visit
+        )
+        .unwrap())
+            < 300
     );
     assert_eq!(found, expected);
 }
@@ -325,7 +337,7 @@ fn a_damaged_delta_is_avoided_or_named_with_the_last_intact_instant() {
     assert!((20..100).contains(&refused), "{refused}");
 
     let newest = names.last().unwrap();
-    edit(&intact, newest, |bytes| bytes[9] = 7);
+    edit(&intact, newest, |bytes| bytes[9] = 12);
     let error = intact.at(u64::MAX, None).unwrap_err();
     assert!(matches!(&error, Error::Refused(why) if why.contains(newest) && why.contains("newer")));
 }
@@ -343,21 +355,81 @@ fn an_instant_lacks_what_has_expired_and_what_is_being_imported() {
     store.pause(HOUR_MS);
     tracker.cutter.loading = vec![1];
     tracker.step(&mut chain, None).unwrap();
-    let named = Restore {
-        is_named: true,
-        ..Restore::default()
+    let restored = |which| {
+        let restored = store.restore_as(which, &Restore::default(), &Fake::default());
+        restored.map(|restored| restored.keys)
     };
-    let restored = || store.restore(&named, &Fake::default()).unwrap().keys;
-    assert_eq!(restored(), [(None, 1)].into());
+    let name = format!("{}@{}", chain.base().id, chain.last_ms());
+    let refusal = restored(Which::At(chain.last_ms()))
+        .unwrap_err()
+        .to_string();
+    let before = time::utc(chain.base().instant_ms());
+    assert!(
+        refusal.ends_with(&format!("\n--at {before}\n--backup {name}")),
+        "{refusal}"
+    );
+    assert_eq!(restored(Which::Named(name)), Ok([(None, 1)].into()));
     tracker.cutter.loading.clear();
     tracker.step(&mut chain, None).unwrap();
-    assert_eq!(restored(), [(None, 1), (Some(1), 1)].into());
-    let mut timeline = Timeline::default();
-    timeline.add(&store.repository(None), chain.base()).unwrap();
     assert_eq!(
-        Vec::from_iter(timeline.events.iter().map(|it| it.kind)),
+        restored(Which::Latest),
+        Ok([(None, 1), (Some(1), 1)].into())
+    );
+    let catalog = Catalog::read(&store.repository(None), &store).unwrap();
+    let events = catalog.listing(store.now_ms()).events;
+    assert_eq!(
+        Vec::from_iter(events.iter().map(|listed| listed.event.kind)),
         [EventKind::Gap]
     );
+}
+
+#[test]
+fn a_closed_prefix_leaves_out_only_its_keys() {
+    let cluster = strings(30);
+    let store = Memory::default();
+    let mut tracker = Tracker::of(&cluster, &store);
+    let mut chain = tracker.chain(None);
+    tracker.cutter.loading = vec![1];
+    tracker.cutter.loading_prefixes = vec![Text("key:01".into())];
+    cluster.ask(Some(1), "SET order 1");
+    tracker.step(&mut chain, None).unwrap();
+    let name = store.choose(Which::Latest, None).unwrap();
+    let restored = |which, prefix: &'static str| {
+        let options = Restore {
+            prefix: prefix.into(),
+            ..Restore::default()
+        };
+        let restored = store.restore_as(which, &options, &Fake::default());
+        restored.map(|restored| restored.keys[&Some(1)])
+    };
+    assert_eq!(restored(Which::Latest, "order"), Ok(1));
+    assert_eq!(restored(Which::Named(name.clone()), ""), Ok(21));
+    let refusal = restored(Which::Latest, "key:").unwrap_err().to_string();
+    assert!(refusal.contains("that begin with `key:01`"), "{refusal}");
+
+    let repository = store.repository(None);
+    let mut manifest = repository.open(&name).unwrap();
+    manifest.show_closed_keys();
+    let contents = Contents::open(&repository, &manifest).unwrap();
+    assert_eq!(content_of(&contents), Ok(content(&cluster)));
+}
+
+#[test]
+fn a_follower_continues_in_a_location_of_format_2() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let store = Memory::default();
+    load(&store, &root.join("src/tests/fixtures/backup-4b0fa3ad"), "");
+    let old = store.repository(None).open("20261229T114752Z").unwrap();
+    let cluster = strings(3);
+    let mut tracker = Tracker::of(&cluster, &store);
+    tracker.cutter.name = old.cluster.clone().leak();
+    let mut chain = tracker.chain(None);
+    assert_eq!(chain.base().ancestry.predecessor, Some(old.id));
+    cluster.ask(Some(1), "SET new 1");
+    let at_ms = tracker.step(&mut chain, None).unwrap();
+    assert_eq!(store.at(at_ms, None), Ok(content(&cluster)));
+    let before_flush = store.restore_as(Which::BeforeFlush, &Restore::default(), &Fake::default());
+    assert_eq!(before_flush.unwrap().keys.values().sum::<u64>(), 7);
 }
 
 #[test]
@@ -373,10 +445,11 @@ fn pruning_keeps_recent_deltas_with_their_base_and_those_of_the_newest_for_ever(
         (at_ms, content(&cluster))
     });
     for expected in [[false, true, true], [false, false, true]] {
-        let pruned = store.prune(&Retention::Newest(Keep {
-            spares_others: true,
-            ..Keep::default()
-        }));
+        let pruned = store.prune(&Retention::Follower {
+            periods: FOLLOWER.periods,
+            deltas_kept_ms: FOLLOWER.deltas_kept_ms,
+            cluster: "old".to_owned(),
+        });
         assert_eq!(pruned.unwrap().kept[0], nightly);
         assert_eq!(
             instants

@@ -1,8 +1,10 @@
 //! Backups, with a store and cuts in memory.
 
+mod choosing;
 mod creating;
 mod damage;
 mod following;
+mod lives;
 mod open_keys;
 mod restoring;
 
@@ -19,7 +21,7 @@ use mds_types::{FeatureLevel, Record};
 use super::fake::{Fake, NOW_MS};
 use super::{COMMANDS, Content, NEWER, aof, content, content_of, imported, long_values};
 use crate::backup::*;
-use crate::cut::{Cut, CutPartition, Query, Source, Wanted};
+use crate::cut::{Cut, CutPartition, Query, Source, Text, Wanted};
 use crate::{Error, Keyspace, Page, Result};
 
 /// Twice those of the [`Fake`] that backups are restored into.
@@ -42,6 +44,10 @@ pub(crate) struct Memory {
     interrupted_at: Cell<Option<u64>>,
     /// Whether reading data files is denied.
     denies_data: Cell<bool>,
+    /// The files that are in an archive.
+    archived: RefCell<Vec<String>>,
+    /// While its files have this length or more, it refuses all that are at least so long.
+    full_at: Cell<Option<(u64, usize)>>,
     elapsed_ms: Cell<u64>,
     requests: Cell<usize>,
     is_append_only: bool,
@@ -85,7 +91,32 @@ impl Memory {
     }
 
     fn prune(&self, retention: &Retention) -> Result<Pruned> {
-        prune(&self.repository(None), self, retention, (false, 1))
+        self.prune_or_not(retention, false)
+    }
+
+    fn prune_or_not(&self, retention: &Retention, is_dry_run: bool) -> Result<Pruned> {
+        let options = Prune {
+            retention: retention.clone(),
+            now_ms: self.now_ms(),
+            is_dry_run,
+            seed: 1,
+        };
+        options.run(&self.repository(None), self)
+    }
+
+    fn wish(&self, which: Which) -> Wish {
+        Wish {
+            which,
+            now_ms: self.now_ms(),
+            ..Wish::default()
+        }
+    }
+
+    /// The name of an instant, as a command that only reads chooses it.
+    fn choose(&self, which: Which, key: Option<SecretKey>) -> Result<String> {
+        let catalog = Catalog::read(&self.repository(key), self)?;
+        let choice = choose(&catalog, &self.wish(which));
+        Ok(choice.map_err(refused)?.name)
     }
 
     /// The keys of a backup, if it verifies.
@@ -100,16 +131,54 @@ impl Memory {
     }
 
     fn restore(&self, options: &Restore, into: &Fake) -> Result<Restored> {
-        let repository = self.repository(None);
-        let manifest = repository.open(&repository.last_until(None, self.now_ms())?)?;
-        let contents = Contents::open(&repository, &manifest)?;
-        options.run(&contents, into, self, &|| Ok(()))
+        self.restore_as(Which::Latest, options, into)
     }
+
+    fn restore_as(&self, which: Which, options: &Restore, into: &Fake) -> Result<Restored> {
+        let repository = self.repository(None);
+        let catalog = Catalog::read(&repository, self)?;
+        let wish = self.wish(which);
+        let choice = choose(&catalog, &wish).map_err(refused)?;
+        let opened = Opened {
+            catalog: &catalog,
+            wish: &wish,
+            choice: &choice,
+            manifest: &repository.open(&choice.name)?,
+        };
+        opened.check(options).map_err(refused)?;
+        let contents = Contents::open(&repository, opened.manifest)?;
+        let prepared = options.prepare(&contents, self)?;
+        opened
+            .check_key_count(prepared.key_count())
+            .map_err(refused)?;
+        prepared.run(into, self, &NoHooks)
+    }
+
+    fn load(&self, options: &Restore, contents: &Contents<'_>, into: &Fake) -> Result<Restored> {
+        options.prepare(contents, self)?.run(into, self, &NoHooks)
+    }
+}
+
+struct NoHooks;
+
+impl Hooks for NoHooks {}
+
+/// Its message ends with the options of its alternatives.
+fn refused(refusal: Refusal) -> Error {
+    let alternatives = refusal.alternatives.iter();
+    let options = alternatives.map(|alternative| format!("\n{}", alternative.options().join(" ")));
+    Error::Refused(refusal.why.clone() + &String::from_iter(options))
 }
 
 impl Store for Memory {
     fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<()> {
         self.write()?;
+        if let Some((capacity, refused_bytes)) = self.full_at.get()
+            && self.bytes("") >= capacity
+            && parts.concat().len() >= refused_bytes
+        {
+            return Err(Error::Unavailable("no space is left".to_owned()));
+        }
         let old = (self.files.borrow_mut()).insert(name.to_owned(), parts.concat().into());
         assert!(old.is_none() || !name.starts_with("data/"), "{name}");
         Ok(())
@@ -118,6 +187,14 @@ impl Store for Memory {
     fn get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
         if self.denies_data.get() && name.starts_with("data/") {
             return Err(Error::Refused("denied".to_owned()));
+        }
+        if self
+            .archived
+            .borrow()
+            .iter()
+            .any(|archived| archived == name)
+        {
+            return Err(Error::Archived(format!("{name} is archived")));
         }
         self.requests.update(|it| it + 1);
         Ok(self.files.borrow().get(name).map(|file| {
@@ -178,6 +255,7 @@ struct Cutter<'a> {
     /// Runs before a page is read, and says whether the cut is still there.
     before_page: &'a dyn Fn(Option<&Bytes>) -> bool,
     loading: Vec<u8>,
+    loading_prefixes: Vec<Text>,
 }
 
 impl<'a> Cutter<'a> {
@@ -189,6 +267,7 @@ impl<'a> Cutter<'a> {
             cuts: Cell::new(0),
             before_page: &|_| true,
             loading: Vec::new(),
+            loading_prefixes: Vec::new(),
         }
     }
 }
@@ -222,6 +301,7 @@ impl Cuts for Cutter<'_> {
             missing: Vec::new(),
             loading_databases: self.loading.clone(),
             loading_cluster_keys: false,
+            loading_prefixes: self.loading_prefixes.clone(),
         })
     }
 

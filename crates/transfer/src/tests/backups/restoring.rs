@@ -17,6 +17,14 @@ fn restore_under_faults(store: &Memory, options: &Restore, target: &Fake, seed: 
     restored
 }
 
+struct FailsBeforeOpening;
+
+impl Hooks for FailsBeforeOpening {
+    fn before_opening(&self) -> Result<()> {
+        Err(Error::Ended)
+    }
+}
+
 fn text(value: &'static str) -> Reply {
     Reply::Bulk(value.into())
 }
@@ -112,7 +120,8 @@ fn a_prefix_is_restored_and_aborted_without_touching_other_keys() {
         .manifest(&repository.find(None).unwrap())
         .unwrap();
     let contents = Contents::open(&repository, &manifest).unwrap();
-    assert!((options.run(&contents, &cluster, &store, &|| Err(Error::Ended))).is_err());
+    let prepared = options.prepare(&contents, &store).unwrap();
+    assert!(prepared.run(&cluster, &store, &FailsBeforeOpening).is_err());
     assert_eq!(cluster.lock().prefixes, [&b"key:01"[..], b"\0restoring"]);
     let note = cluster.lock().load.clone().unwrap().note;
     assert!(serde_json::from_str::<crate::Note>(&note).is_err());
@@ -190,8 +199,36 @@ fn a_doubtful_backup_changes_nothing() {
     };
     store.create(&cutter, super::options()).unwrap();
     assert!(refusal(&store, &options).contains("is incomplete"));
-    (options.is_named, options.keyspaces) = (true, [(Some(4), Some(1))].into());
+    options.keyspaces = [(Some(4), Some(1))].into();
     assert!(refusal(&store, &options).contains("database 4 is left out"));
+}
+
+#[test]
+fn a_restore_without_its_way_back_opens_the_keys_unchanged() {
+    struct Refuses<'a>(&'a Fake);
+
+    impl Hooks for Refuses<'_> {
+        fn before_deleting(&self) -> Result<Option<String>> {
+            assert!(self.0.lock().load.is_some());
+            Err(Error::Refused("the backup is failing".to_owned()))
+        }
+    }
+
+    let cluster = strings(3);
+    let store = Memory::default();
+    let manifest = store.back_up(&cluster);
+    cluster.ask(Some(1), "SET newer 1");
+    let before = content(&cluster);
+    let options = Restore {
+        existing: Existing::Deleted,
+        ..Restore::default()
+    };
+    let repository = store.repository(None);
+    let contents = Contents::open(&repository, &manifest).unwrap();
+    let prepared = options.prepare(&contents, &store).unwrap();
+    assert!(prepared.run(&cluster, &store, &Refuses(&cluster)).is_err());
+    assert_eq!(cluster.lock().load, None);
+    assert_eq!(content(&cluster), before);
 }
 
 #[test]

@@ -44,8 +44,9 @@ Environment:
 docs/backups.md lists the other variables for S3.
 
 Exit codes: 0 success; 1 damage was found or skipped, there is no key, or there is no \
-restore; 2 usage error, wrong key, newer format, damaged backup, or a target that has keys; 3 the \
-cluster or the location is unavailable, so run the command again.";
+restore; 2 usage error, wrong key, newer format, damaged backup, an instant that the location \
+lacks, or a target that has keys; 3 the cluster or the location is unavailable, so run the command \
+again.";
 
 const CREATE_HELP: &str = "\
 The cluster keeps serving, and one node may be down. After an interruption, run the command again: \
@@ -60,14 +61,18 @@ To encrypt, make a key once, and keep a copy apart from the cluster and the back
   mydatastore backup create s3://bucket/mds --key-file backup.key";
 
 const RESTORE_HELP: &str = "\
-The files are checked first, so a damaged backup changes nothing. The databases that receive keys \
-answer LOADING until the restore is complete. After an interruption, run the same command again, \
-or `backup abort`. The cluster may have another size and partition count than the one backed up.
+It checks the files and prints its plan first; --dry-run ends there. If the location lacks what \
+was asked for, it changes nothing, and prints the commands that would work. If the cluster is \
+backed up continuously, --replace also prints the command that undoes it.
+
+The databases that receive keys answer LOADING until the restore is complete. After an \
+interruption, run the same command again, or `backup abort`. The cluster may have another size and \
+partition count than the one backed up.
 
 Examples:
   mydatastore backup restore DIR                                  the newest backup, all of it
   mydatastore backup restore DIR --before-flush --keep-existing   undo a FLUSHALL, keep newer keys
-  mydatastore backup restore DIR --at '2026-12-28 14:05' --replace
+  mydatastore backup restore DIR --at '2026-12-28 14:05' --replace --dry-run
   mydatastore backup restore DIR --db 3 --replace --backup 20261226T11
   mydatastore backup restore DIR --db 0 --prefix user:7: --into 9 beside the live keys";
 
@@ -121,7 +126,8 @@ Examples:
     Cat(CatArgs),
     /// Delete old backups, and the files that no backup needs; needs no cluster
     #[command(after_help = "\
-The backups of each cluster are counted separately, and its newest complete one always stays. \
+The options apply to the backups of `create`. A continuous backup is pruned by the rules of its \
+follower. The backups of each cluster are counted separately, and its newest complete one stays. \
 Delete backups only with this command: a backup shares files with earlier ones.
 
 Examples:
@@ -134,7 +140,7 @@ Examples:
     /// Give up an unfinished restore, and open its databases
     #[command(after_help = "\
 It deletes the restored keys, except after --keep-existing, where they stay, each of them whole. \
-Keys that --replace has deleted do not come back.")]
+For the keys that --replace has deleted, run the command that the restore has printed.")]
     Abort(NodeArgs),
 }
 
@@ -210,6 +216,23 @@ fn age(text: &str) -> Result<u64, String> {
     ms.ok_or_else(|| "expected a duration with a unit, such as 12h or 7d".to_owned())
 }
 
+/// An interval beyond 30 s would count as a lag.
+fn interval(text: &str) -> Result<u64, String> {
+    let ms = Some(age(text)?).filter(|ms| (1_000..=30_000).contains(ms));
+    ms.ok_or_else(|| "the interval is 1s to 30s".to_owned())
+}
+
+/// Which instant of a location is meant.
+#[derive(Args, Debug)]
+pub(super) struct InstantArgs {
+    #[command(flatten)]
+    pub(super) which: WhichArgs,
+    /// The ID of the cluster whose backups are meant, or its beginning [default: the target's own,
+    /// or else the only one]
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) cluster: Option<String>,
+}
+
 #[derive(Args, Debug)]
 #[group(multiple = false)]
 pub(super) struct WhichArgs {
@@ -219,7 +242,7 @@ pub(super) struct WhichArgs {
     /// The last instant up to this time, such as `2026-12-28 14:05`, `13:05:09Z` or `10m ago`;
     /// without a zone it is this machine's
     #[arg(long, value_name = "TIME", value_parser = super::instant::parse)]
-    pub(super) at: Option<u64>,
+    pub(super) at: Option<super::instant::At>,
     /// The last instant before the latest FLUSHDB or FLUSHALL
     #[arg(long)]
     pub(super) before_flush: bool,
@@ -232,7 +255,10 @@ pub(super) struct FollowArgs {
     /// How far back any second can be restored [default: 1d]
     #[arg(long, value_name = "AGE", value_parser = delta_age)]
     pub(super) keep_deltas: Option<u64>,
-    /// The time between two deltas, for measurements
+    /// The time between two deltas, up to 30s; a longer one costs fewer requests [default: 1s]
+    #[arg(long, value_name = "TIME", value_parser = interval)]
+    pub(super) interval: Option<u64>,
+    /// The time between two deltas without a limit, for measurements
     #[arg(long, hide = true)]
     pub(super) every_ms: Option<u64>,
     #[command(flatten)]
@@ -258,6 +284,9 @@ pub(super) struct HistoryArgs {
     /// The database, or `cluster` for the keys of the Cluster port
     #[arg(long = "db", value_name = "DB", default_value = "0")]
     pub(super) keyspace: Keyspace,
+    /// The ID of the cluster whose backups are meant, or its beginning
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) cluster: Option<String>,
     /// Show at most this many changes
     #[arg(long, value_name = "COUNT", default_value = "20")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
@@ -300,7 +329,7 @@ pub(super) struct VerifyArgs {
     #[command(flatten)]
     pub(super) place: LocationArgs,
     #[command(flatten)]
-    pub(super) which: WhichArgs,
+    pub(super) instant: InstantArgs,
     /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
@@ -320,7 +349,7 @@ pub(super) struct CatArgs {
     #[arg(long = "db", value_name = "DB", default_value = "0")]
     pub(super) keyspace: Keyspace,
     #[command(flatten)]
-    pub(super) which: WhichArgs,
+    pub(super) instant: InstantArgs,
     /// Print the keys that are intact, and name the others
     #[arg(long, requires = "prefix")]
     pub(super) skip_damaged: bool,
@@ -338,6 +367,9 @@ pub(super) struct PruneArgs {
     /// Delete only the backup with this ID, even if it is damaged or the newest
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub(super) backup: Option<String>,
+    /// Apply the --keep options to the bases of a continuous backup, not to those of `create`
+    #[arg(long, conflicts_with = "backup")]
+    pub(super) continuous: bool,
     /// Only show what would be deleted
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -351,7 +383,7 @@ pub(super) struct RestoreArgs {
     #[command(flatten)]
     pub(super) place: LocationArgs,
     #[command(flatten)]
-    pub(super) which: WhichArgs,
+    pub(super) instant: InstantArgs,
     /// Restore only these databases; `cluster` stands for the keys of the Cluster port
     #[arg(long = "db", value_name = "DB", value_delimiter = ',')]
     pub(super) keyspaces: Vec<Keyspace>,
@@ -367,6 +399,16 @@ pub(super) struct RestoreArgs {
     /// Keep the keys that the cluster has, and restore only the others
     #[arg(long, conflicts_with = "replace")]
     pub(super) keep_existing: bool,
+    /// Check the files and print the plan, but change nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Return to the state before a restore, with the token that it has printed
+    #[arg(long, value_name = "TOKEN", requires = "keyspaces")]
+    #[arg(conflicts_with_all = ["backup", "at", "before_flush", "cluster"])]
+    pub(super) undo: Option<String>,
+    /// Do not wait until the cluster's continuous backup has the keys that --replace deletes
+    #[arg(long)]
+    pub(super) no_undo: bool,
     /// Restore the keys that are intact, name the others, and then exit with 1
     #[arg(long)]
     pub(super) skip_damaged: bool,

@@ -2,19 +2,18 @@
 
 use std::time::Instant;
 
-use mds_transfer::backup::{self, Create, Keep, Manifest, Pruned, Repository, Retention};
+use mds_backup::{COMMAND, Reads, Request, Snapshots, attempt, lower_priority, random};
+use mds_transfer::backup::{Create, Description, Keep, Manifest, Prune, Pruned, Retention};
 use mds_transfer::cut::LastBackup;
 use mds_transfer::{Error, Result};
 use serde_json::json;
 use ureq::http::Method;
 
 use super::args::{CreateArgs, KeepArgs, PruneArgs};
-use super::cuts::{COMMAND, Snapshots};
 use super::terminal::{Terminal, catch_interrupts};
-use super::{Reads, about, document, gaps, lower_priority, random};
-use crate::cli::transfer::node::Node;
+use super::{gaps, key_count};
+use crate::cli::transfer::node::{Node, now_ms};
 use crate::cli::transfer::summary::counted;
-use crate::client::Call;
 use crate::output::{self, Failure};
 
 /// The longest location that a cluster records.
@@ -31,28 +30,29 @@ impl Node {
             keys: manifest.key_count(),
             bytes: manifest.bytes(),
         };
-        let call = Call::new(Method::PUT, "/v1/backup").json(&last);
-        let reply = self.attempt(call, COMMAND.read_pauses_ms)?;
+        let request = Request::new(Method::PUT, "/v1/backup").json(&last);
+        let reply = attempt(self, &request, COMMAND.read_pauses_ms)?;
         reply.map(drop).map_err(Error::Unavailable)
     }
 }
 
 impl KeepArgs {
-    fn retention(&self) -> Option<Retention> {
+    fn rules(&self) -> Option<Keep> {
         let periods = self.periods.counts();
         let is_given = self.keep.is_some() || self.keep_within.is_some() || periods != [None; 4];
-        is_given.then_some(Retention::Newest(Keep {
+        is_given.then_some(Keep {
             count: self.keep.unwrap_or(1),
             within_ms: self.keep_within.unwrap_or(0),
             periods: periods.map(Option::unwrap_or_default),
-            spares_others: false,
-        }))
+        })
     }
 }
 
 pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
     let (started, location) = (Instant::now(), args.place.open(Reads::Keys)?);
     let (node, repository) = (Node::connect(&args.node)?, location.repository());
+    // A wrong address or password ends the command at once.
+    node.source()?;
     catch_interrupts();
     lower_priority();
     let options = Create {
@@ -75,8 +75,9 @@ pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
         other => other,
     })?;
     let (manifest, place) = (&created.manifest, repository.store.place(""));
-    if !manifest.gaps.is_empty() {
-        output::note(format!("the backup is incomplete: {}", gaps(manifest)));
+    let backup = Description::of(manifest);
+    if !backup.gaps.is_empty() {
+        output::note(format!("the backup is incomplete: {}", gaps(&backup.gaps)));
     } else if let Err(why) = node.record(manifest, place.clone()) {
         output::note(format!("`status` will not show this backup: {why}"));
     }
@@ -84,25 +85,39 @@ pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
         "created backup {} in {place} in {:.1} s: {}, {}, of which {} are new",
         manifest.id,
         started.elapsed().as_secs_f64(),
-        about(manifest) + &counted(manifest.key_count(), "key", "keys"),
+        key_count(&backup) + if backup.keys == 1 { " key" } else { " keys" },
         mds_units::size_text(manifest.bytes()),
         mds_units::size_text(manifest.added_bytes()),
     );
-    let mut document = document(manifest);
+    let mut document = json!(backup);
     document["resumed"] = created.is_resumed.into();
-    let pruned = (args.keep.retention()).map(|it| prune_by(&repository, &it, false));
+    let pruned = args.keep.rules().map(|keep| {
+        let cluster = manifest.cluster.clone();
+        let options = Prune {
+            retention: Retention::Schedule { keep, cluster },
+            // The cluster's clock dates the backups, and this machine's may be wrong.
+            now_ms: manifest.instant_ms(),
+            is_dry_run: false,
+            seed: random(),
+        };
+        options.run(&repository, &Terminal::default())
+    });
     if let Some(Ok(pruned)) = &pruned {
         document["pruned"] = json!(pruned);
         text += &format!("\n{}", summary(pruned, "deleted"));
     }
     output::json_or_line(args.node.json, &document, &text)?;
-    pruned.transpose()?;
-    Ok(())
+    pruned.transpose()?.as_ref().map_or(Ok(()), report_damage)
 }
 
-fn prune_by(repository: &Repository<'_>, retention: &Retention, is_dry: bool) -> Result<Pruned> {
-    let terminal = Terminal::default();
-    backup::prune(repository, &terminal, retention, (is_dry, random()))
+/// A damaged manifest keeps old files from being deleted, until the user deletes it.
+fn report_damage(pruned: &Pruned) -> Result<(), Failure> {
+    match pruned.damaged.last() {
+        Some(id) => Err(Failure::usage(format!(
+            "the manifest of backup {id} is damaged"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn summary(pruned: &Pruned, verb: &str) -> String {
@@ -116,18 +131,39 @@ fn summary(pruned: &Pruned, verb: &str) -> String {
 
 pub(super) fn prune(args: &PruneArgs) -> Result<(), Failure> {
     let location = args.place.open(Reads::Keys)?;
-    let named = args.backup.clone().map(Retention::AllBut);
-    let Some(retention) = named.or(args.keep.retention()) else {
-        let why = "say what to delete, with --keep COUNT, another --keep option or --backup ID";
-        return Err(Failure::usage(why));
+    let retention = match (args.backup.clone(), args.keep.rules()) {
+        (Some(id), _) => Retention::AllBut(id),
+        (None, Some(keep)) if args.continuous => Retention::Continuous(keep),
+        (None, Some(keep)) => Retention::Scheduled(keep),
+        (None, None) => {
+            let why = "say what to delete, with --keep COUNT, another --keep option or --backup ID";
+            return Err(Failure::usage(why));
+        }
     };
     catch_interrupts();
-    let pruned = prune_by(&location.repository(), &retention, args.dry_run)?;
+    let options = Prune {
+        retention,
+        now_ms: now_ms(),
+        is_dry_run: args.dry_run,
+        seed: random(),
+    };
+    let pruned = options.run(&location.repository(), &Terminal::default())?;
     let verb = if args.dry_run {
         "would delete"
     } else {
         "deleted"
     };
     let ids = String::from_iter(pruned.deleted.iter().map(|id| format!("{id}\n")));
-    output::json_or_line(args.json, &pruned, ids + &summary(&pruned, verb))
+    output::json_or_line(args.json, &pruned, ids + &summary(&pruned, verb))?;
+    if pruned.kept_bases > 0 && matches!(options.retention, Retention::Scheduled(_)) {
+        output::note(format!(
+            "{} kept by the rules of a continuous backup; --continuous applies these options to \
+             its bases",
+            counted(pruned.kept_bases as u64, "backup is", "backups are")
+        ));
+    }
+    match options.retention {
+        Retention::AllBut(_) => Ok(()),
+        _ => report_damage(&pruned),
+    }
 }

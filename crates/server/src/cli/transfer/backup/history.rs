@@ -3,11 +3,11 @@
 use std::io::Cursor;
 
 use bytes::Bytes;
+use mds_backup::Reads;
 use mds_transfer::backup::{self, Contents, Names};
 use mds_transfer::{Error, Key, Keyspace, Piece, Result, Sink, json_lines, keyspace_name};
 use serde_json::{Value, json};
 
-use super::Reads;
 use super::args::HistoryArgs;
 use super::inspect::place_and_key;
 use super::instant::local;
@@ -88,6 +88,7 @@ pub(super) fn history(args: &HistoryArgs) -> Result<(), Failure> {
     backup::history(
         &location.repository(),
         &Terminal::default(),
+        args.cluster.clone(),
         (keyspace, &name),
         |at, contents| {
             let mut document = value_of(contents, keyspace, &name)?;

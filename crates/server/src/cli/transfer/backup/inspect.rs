@@ -5,118 +5,163 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use mds_transfer::backup::{self, Contents, Manifest, Names, Timeline, Verified};
+use mds_backup::Reads;
+use mds_transfer::backup::{
+    self, Catalog, Contents, Description, Listed, Listing, Names, Verified,
+};
 use mds_transfer::{Error, Storage, json_lines, keyspace_name};
 use serde_json::json;
 
 use super::args::{CatArgs, ListArgs, LocationArgs, VerifyArgs};
 use super::instant::{describe, local};
 use super::terminal::Terminal;
-use super::{LOCATION_VARIABLE, Reads, about, bytes_of, document, gaps, report_losses};
+use super::{LOCATION_VARIABLE, bytes_of, gaps, key_count, report_losses};
 use crate::cli::diagnostics::database_name;
+use crate::cli::transfer::node::now_ms;
 use crate::cli::transfer::summary::counted;
 use crate::client::environment;
 use crate::output::{self, Failure};
 
-fn row(manifest: &Manifest) -> Vec<String> {
-    let state = match manifest.gaps.is_empty() {
-        true => "complete",
-        false => "incomplete",
+fn row(backup: &Description, is_in_future: bool) -> Vec<String> {
+    let state = if is_in_future {
+        "in the future"
+    } else if backup.gaps.is_empty() {
+        "complete"
+    } else {
+        "incomplete"
     };
-    let age_h = super::super::node::now_ms().saturating_sub(manifest.taken_at_ms()) / 3_600_000;
+    let age_h = now_ms().saturating_sub(backup.taken_at_ms) / 3_600_000;
     let age = match age_h {
-        ..2 => output::ago(manifest.taken_at_ms()),
+        _ if backup.taken_at_ms > now_ms() + backup::AHEAD_MS_MAX => local(backup.taken_at_ms),
+        ..2 => output::ago(backup.taken_at_ms),
         2..48 => format!("{age_h} h ago"),
         _ => format!("{} days ago", age_h / 24),
     };
+    let kind = if backup.is_continuous {
+        "base"
+    } else {
+        "scheduled"
+    };
     vec![
-        manifest.id.clone(),
+        backup.id.clone(),
         age,
-        about(manifest) + &manifest.key_count().to_string(),
-        mds_units::size_text(manifest.bytes()),
-        mds_units::size_text(manifest.added_bytes()),
+        key_count(backup),
+        mds_units::size_text(backup.bytes),
+        mds_units::size_text(backup.added_bytes),
         state.to_owned(),
-        manifest.cluster.clone(),
+        backup.cluster.clone(),
+        kind.to_owned(),
     ]
 }
 
-fn show_timeline(timeline: &Timeline) -> Result<(), Failure> {
-    let spans = timeline.spans.iter().map(|it| {
+/// The spans and events name their cluster only if there are several.
+fn show_timeline(listing: &Listing, has_clusters: bool) -> Result<(), Failure> {
+    let spans = listing.spans.iter().map(|span| {
+        let bytes = mds_units::size_text(span.bytes);
         vec![
-            local(it.from_ms),
-            local(it.to_ms),
-            mds_units::size_text(it.bytes),
+            local(span.from_ms),
+            local(span.to_ms),
+            bytes,
+            span.cluster.clone(),
         ]
     });
-    let events = timeline
-        .events
-        .iter()
-        .map(|it| vec![describe(it), local(it.before_ms)]);
+    let events = listing.events.iter().map(|listed| {
+        let event = &listed.event;
+        vec![
+            describe(event),
+            local(event.before_ms),
+            listed.cluster.clone(),
+        ]
+    });
     let tables: [(&[&str], Vec<_>); 2] = [
-        (&["any second from", "to", "deltas"], spans.collect()),
-        (&["event", "last instant before"], events.collect()),
+        (
+            &["any second from", "to", "deltas", "cluster"],
+            spans.collect(),
+        ),
+        (
+            &["event", "last instant before", "cluster"],
+            events.collect(),
+        ),
     ];
-    for (heads, rows) in tables.into_iter().filter(|it| !it.1.is_empty()) {
+    for (heads, mut rows) in tables.into_iter().filter(|(_, rows)| !rows.is_empty()) {
+        let columns = heads.len() - usize::from(!has_clusters);
+        rows.iter_mut().for_each(|row| row.truncate(columns));
         output::line("")?;
-        output::fitted(heads, rows)?;
+        output::fitted(&heads[..columns], rows)?;
     }
+    Ok(())
+}
+
+fn show_listing(catalog: &Catalog, listing: &Listing) -> Result<(), Failure> {
+    let mut rows = Vec::new();
+    let mut notes = Vec::new();
+    for backup in &listing.backups {
+        match backup {
+            Listed::Readable {
+                description,
+                is_in_future,
+            } => {
+                let id = &description.id;
+                if !description.gaps.is_empty() {
+                    notes.push(format!("{id} is incomplete: {}", gaps(&description.gaps)));
+                }
+                if *is_in_future {
+                    notes.push(format!(
+                        "{id} has a time in the future: the clock of its cluster was wrong, or \
+                         that of this machine is"
+                    ));
+                }
+                rows.push(row(description, *is_in_future));
+            }
+            Listed::Unreadable { error, .. } => notes.push(error.clone()),
+        }
+    }
+    let heads = [
+        "backup", "taken", "keys", "size", "new", "state", "cluster", "kind",
+    ];
+    output::fitted(&heads, rows)?;
+    let mut neighbours = catalog.entries.windows(2);
+    let has_clusters =
+        neighbours.any(|pair| pair[0].description.cluster != pair[1].description.cluster);
+    show_timeline(listing, has_clusters)?;
+    notes.iter().for_each(output::note);
     Ok(())
 }
 
 pub(super) fn list(args: &ListArgs) -> Result<ExitCode, Failure> {
     let location = args.place.open(Reads::Keys)?;
-    let repository = location.repository();
-    let (mut rows, mut documents, mut errors) = (Vec::new(), Vec::new(), Vec::new());
-    let place = repository.store.place("");
-    if !place.contains("://") && !std::path::Path::new(&place).exists() {
-        return Err(Failure::usage(format!(
-            "the directory {place} does not exist"
-        )));
+    let catalog = Catalog::read(&location.repository(), &Terminal::default())?;
+    if location.is_missing() {
+        output::note(format!("the directory {} does not exist", catalog.place));
     }
-    let mut timeline = Timeline::default();
-    for id in repository.ids()? {
-        match repository.manifest(&id) {
-            Ok(manifest) => {
-                if !manifest.gaps.is_empty() && !args.json {
-                    output::note(format!("{id} is incomplete: {}", gaps(&manifest)));
-                }
-                timeline.add(&repository, &manifest)?;
-                rows.push(row(&manifest));
-                documents.push(document(&manifest));
-            }
-            Err(error @ (Error::Input(_) | Error::Refused(_))) => {
-                documents.push(json!({ "id": id, "error": error.to_string() }));
-                errors.push(error);
-            }
-            Err(error) => return Err(error.into()),
-        }
+    let errors = Vec::from_iter(catalog.unreadable.iter().map(|backup| &backup.error));
+    if let ([], Some(error @ Error::Refused(_))) = (&catalog.entries[..], errors.last()) {
+        return Err(Error::clone(error).into());
     }
-    if let (true, Some(error @ Error::Refused(_))) = (rows.is_empty(), errors.last()) {
-        return Err(error.clone().into());
-    }
+    let listing = catalog.listing(now_ms());
     if args.json {
-        output::json(
-            &json!({ "backups": documents, "spans": timeline.spans, "events": timeline.events }),
-        )?;
-    } else if documents.is_empty() {
-        output::line(format!("{place} has no backup"))?;
+        output::json(&listing)?;
+    } else if listing.backups.is_empty() {
+        output::line(format!("{} has no backup", catalog.place))?;
     } else {
-        let heads = ["backup", "taken", "keys", "size", "new", "state", "cluster"];
-        output::fitted(&heads, rows)?;
-        show_timeline(&timeline)?;
-        errors.iter().for_each(output::note);
+        show_listing(&catalog, &listing)?;
     }
-    let is_damaged = errors.iter().any(|it| matches!(it, Error::Input(_)));
-    match errors.is_empty() || is_damaged {
-        true => Ok(ExitCode::from(u8::from(is_damaged))),
-        false => Err(Failure::usage("some backups could not be opened")),
+    if errors.iter().any(|error| matches!(error, Error::Input(_))) {
+        return Ok(ExitCode::FAILURE);
     }
+    if errors
+        .iter()
+        .any(|error| matches!(error, Error::Refused(_)))
+    {
+        return Err(Failure::usage("some backups could not be opened"));
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let location = args.place.open(Reads::Values)?;
     let repository = location.repository();
-    let id = args.which.choose(&repository, &[], None)?;
+    let id = args.instant.choose(&repository, Vec::new())?.name;
     let found = match repository.open(&id) {
         Err(Error::Input(why)) => Verified {
             faults: vec![why],
@@ -125,7 +170,10 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
         manifest => {
             let manifest = manifest?;
             if !manifest.gaps.is_empty() {
-                output::note(format!("the backup is incomplete: {}", gaps(&manifest)));
+                output::note(format!(
+                    "the backup is incomplete: {}",
+                    gaps(&manifest.described_gaps())
+                ));
             }
             backup::verify(
                 &Contents::open(&repository, &manifest)?,
@@ -212,8 +260,8 @@ pub(super) fn cat(args: &CatArgs) -> Result<(), Failure> {
         place_and_key(&args.place, key, "give the location, and a key or --prefix")?;
     let location = args.place.open_at(place.as_deref(), Reads::Values)?;
     let repository = location.repository();
-    let manifest = repository.open(&args.which.choose(&repository, &[keyspace], None)?)?;
-    args.which.announce(&manifest);
+    let manifest = repository.open(&args.instant.choose(&repository, vec![keyspace])?.name)?;
+    args.instant.announce(&manifest);
     let mut contents = Contents::open(&repository, &manifest)?;
     if args.skip_damaged {
         contents.skip_damage();
@@ -233,6 +281,12 @@ pub(super) fn cat(args: &CatArgs) -> Result<(), Failure> {
     }
     let (id, searched) = (&manifest.id, keyspace_name(keyspace));
     let mut why = format!("backup {id} has no such key in {searched}");
+    if !manifest.gaps.is_empty() {
+        why += &format!(
+            ", but it is incomplete: {}",
+            gaps(&manifest.described_gaps())
+        );
+    }
     for other in manifest.keys().into_keys() {
         if contents.key(other, &name)?.is_some() {
             why += &format!("; try --db {}", database_name(other));

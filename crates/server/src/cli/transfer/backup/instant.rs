@@ -1,30 +1,78 @@
-//! Choosing an instant of a location, and showing instants and events.
+//! Reading and showing times, and the options that choose an instant.
+
+use std::path::Path;
 
 use chrono::{DateTime, Local};
 use mds_transfer::backup::{
-    Cuts, Event, EventKind, Manifest, Repository, Timeline, before_last_flush, time,
+    AHEAD_MS_MAX, Catalog, Choice, Event, EventKind, Manifest, Repository, Which, Wish, choose,
+    time,
 };
-use mds_transfer::cut::Wanted;
-use mds_transfer::{Error, Keyspace, Result, keyspace_name};
+use mds_transfer::{Keyspace, keyspace_name};
 
-use super::args::WhichArgs;
-use super::cuts::{COMMAND, Snapshots};
-use crate::cli::transfer::node::{Node, now_ms};
+use super::advice::refused;
+use super::args::InstantArgs;
+use super::terminal::Terminal;
+use crate::cli::transfer::node::now_ms;
 use crate::cli::transfer::summary::counted;
-use crate::output;
+use crate::output::{self, Failure};
 
-/// A time may be this far ahead of the command's clock.
-const AHEAD_MS_MAX: u64 = 60_000;
+/// Where the library looks for the zone that `TZ` names.
+const ZONE_DIRECTORIES: [&str; 4] = [
+    "/usr/share/zoneinfo",
+    "/share/zoneinfo",
+    "/etc/zoneinfo",
+    "/usr/share/lib/zoneinfo",
+];
 
 /// The value of `--at`.
-pub(super) fn parse(text: &str) -> Result<u64, String> {
-    match time::parse(text, &Local::now())? {
-        ms if ms > now_ms() + AHEAD_MS_MAX => Err(format!(
-            "{} is in the future: check the day and the zone",
-            local(ms)
-        )),
-        ms => Ok(ms),
+#[derive(Clone, Debug)]
+pub(super) struct At {
+    /// As the user has typed it.
+    text: String,
+    ms: u64,
+}
+
+pub(super) fn parse(text: &str) -> Result<At, String> {
+    if let Ok(zone) = std::env::var("TZ")
+        && time::depends_on_zone(text)
+        && !is_known_zone(&zone, &|path| path.is_file())
+    {
+        return Err(format!(
+            "TZ is `{zone}`, a zone that this machine does not know: correct it, or add a zone to \
+             the time, such as `Z` or `+01:00`"
+        ));
     }
+    let ms = time::parse(text, &Local::now())?;
+    if ms > now_ms() + AHEAD_MS_MAX {
+        let time = local(ms);
+        return Err(format!(
+            "{time} is in the future: check the day and the zone"
+        ));
+    }
+    Ok(At {
+        text: text.to_owned(),
+        ms,
+    })
+}
+
+/// Whether a value of `TZ` names a file, or is a POSIX rule. The library takes any other for the
+/// machine's zone, without an error.
+fn is_known_zone(zone: &str, is_file: &dyn Fn(&Path) -> bool) -> bool {
+    let name = zone.strip_prefix(':').unwrap_or(zone);
+    let mut files = ZONE_DIRECTORIES
+        .iter()
+        .map(|root| Path::new(root).join(name));
+    let offset = zone.trim_start_matches(|letter: char| letter.is_ascii_alphabetic());
+    let summer = offset.trim_start_matches(|symbol| matches!(symbol, '0'..='9' | '+' | '-' | ':'));
+    let is_rule = zone.len() >= offset.len() + 3
+        && offset.len() > summer.len()
+        && offset.contains(|symbol: char| symbol.is_ascii_digit())
+        && (summer.is_empty() || summer.contains(','));
+    let is_quoted_rule = zone.starts_with('<');
+    matches!(name, "" | "UTC" | "Etc/UTC")
+        || is_rule
+        || is_quoted_rule
+        || files.any(|file| is_file(&file))
 }
 
 /// An instant in the machine's zone, in a form that `--at` takes.
@@ -35,7 +83,8 @@ pub(super) fn local(ms: u64) -> String {
 }
 
 pub(super) fn describe(event: &Event) -> String {
-    let (name, [before, after]) = (keyspace_name(event.database), event.keys);
+    let name = keyspace_name(event.database);
+    let [before, after] = event.keys;
     match event.kind {
         EventKind::Flush => format!("flush of {name}, about {}", counted(before, "key", "keys")),
         EventKind::MassDeletion => {
@@ -45,108 +94,79 @@ pub(super) fn describe(event: &Event) -> String {
     }
 }
 
-/// Damaged backups are left out.
-fn timeline(repository: &Repository<'_>) -> Result<Timeline> {
-    let mut timeline = Timeline::default();
-    for id in repository.ids()? {
-        match repository.manifest(&id) {
-            Err(Error::Input(why)) => output::note(why),
-            manifest => timeline.add(repository, &manifest?)?,
+impl InstantArgs {
+    /// The option as the user has typed it. Empty if there is none.
+    pub(super) fn words(&self) -> String {
+        match (&self.which.backup, &self.which.at) {
+            (Some(name), _) => format!("--backup {name}"),
+            (_, Some(at)) => format!("--at {}", at.text),
+            _ if self.which.before_flush => "--before-flush".to_owned(),
+            _ => String::new(),
         }
     }
-    Ok(timeline)
-}
 
-fn before_flush(
-    repository: &Repository<'_>,
-    keyspaces: &[Keyspace],
-    node: Option<&Node>,
-) -> Result<u64> {
-    let mut timeline = timeline(repository)?;
-    // The latest flush may be in no backup yet, and an earlier one must not be taken for it.
-    if let Some(cuts) = node.map(|it| Snapshots(it, COMMAND)) {
-        let cut = cuts.take(&Wanted {
-            tracks_changes: true,
-            ..Wanted::default()
-        })?;
-        cuts.release(&cut.id);
-        timeline.add_present(&cuts.source()?.cluster, &cut);
-    }
-    let events = timeline
-        .events
-        .iter()
-        .filter(|it| keyspaces.is_empty() || keyspaces.contains(&it.database));
-    before_last_flush(events).ok_or_else(|| {
-        Error::Refused(format!(
-            "{} has seen no such flush. `mydatastore backup list` shows mass deletions too, and \
-             how recent the backup is",
-            repository.store.place("")
-        ))
-    })
-}
-
-impl WhichArgs {
-    pub(super) fn is_given(&self) -> bool {
-        self.backup.is_some() || self.at.is_some() || self.before_flush
+    /// `--before-flush` looks at these keyspaces, or else at all.
+    pub(super) fn wish(&self, keyspaces: Vec<Keyspace>) -> Wish {
+        Wish {
+            which: match (&self.which.backup, &self.which.at) {
+                (Some(name), _) => Which::Named(name.clone()),
+                (_, Some(at)) => Which::At(at.ms),
+                _ if self.which.before_flush => Which::BeforeFlush,
+                _ => Which::Latest,
+            },
+            cluster: self.cluster.clone(),
+            keyspaces,
+            target: None,
+            now_ms: now_ms(),
+        }
     }
 
-    /// The name of the chosen instant. `--before-flush` looks at these keyspaces, or else at all.
+    /// The instant for a command that only reads.
     pub(super) fn choose(
         &self,
         repository: &Repository<'_>,
-        keyspaces: &[Keyspace],
-        node: Option<&Node>,
-    ) -> Result<String> {
-        let flush_ms = self
-            .before_flush
-            .then(|| before_flush(repository, keyspaces, node));
-        match &self.backup {
-            Some(name) if name.contains('@') => Ok(name.clone()),
-            Some(start) => repository.find(Some(start)),
-            None => repository.last_until(flush_ms.transpose()?.or(self.at), now_ms()),
+        keyspaces: Vec<Keyspace>,
+    ) -> Result<Choice, Failure> {
+        let catalog = Catalog::read(repository, &Terminal::default())?;
+        let choice = choose(&catalog, &self.wish(keyspaces)).map_err(refused)?;
+        if let Some(doubt) = &choice.doubt {
+            output::note(&doubt.why);
         }
+        Ok(choice)
     }
 
     /// Says which instant was chosen, unless the user has named a backup.
     pub(super) fn announce(&self, manifest: &Manifest) {
         let chosen = format!("chose the instant {}", local(manifest.instant_ms()));
-        match self.at {
-            Some(ms) => output::note(format!("{chosen}, the last one up to {}", local(ms))),
-            None if self.before_flush => {
-                output::note(format!("{chosen}, the last one before the flush"))
+        match &self.which.at {
+            Some(at) => output::note(format!("{chosen}, the last one up to {}", local(at.ms))),
+            None if self.which.before_flush => {
+                output::note(format!("{chosen}, the last one before the flush"));
             }
-            None if self.backup.is_none() && manifest.deltas_kept_ms > 0 => output::note(chosen),
+            None if self.which.backup.is_none() && manifest.is_continuous() => output::note(chosen),
             None => {}
         }
     }
 }
 
-/// The instant that a restore without options takes, given the newest one.
-///
-/// A continuous backup of the target itself has only the target's present state. If the target is
-/// a new cluster that has begun to use the location of a lost one, the lost one is meant.
-pub(super) fn default_for(
-    repository: &Repository<'_>,
-    newest: Manifest,
-    target: &str,
-) -> Result<Manifest> {
-    if newest.deltas_kept_ms == 0 || newest.cluster != target {
-        return Ok(newest);
-    }
-    let timeline = timeline(repository)?;
-    let mut why = "this cluster is backed up continuously, so the newest instant has its latest \
-                   changes too. Choose one with --at or --before-flush"
-        .to_owned();
-    if let Some(ms) = timeline.last_of_others(target) {
-        if newest.key_count() == 0
-            && timeline
-                .events
-                .iter()
-                .all(|it| it.at_ms <= ms || it.kind == EventKind::Gap)
-        {
-            return repository.open(&repository.last_until(Some(ms), now_ms())?);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_needs_its_file_or_a_whole_rule() {
+        let is_file = |path: &Path| path == Path::new("/usr/share/zoneinfo/Asia/Tokyo");
+        for zone in [
+            "",
+            "UTC",
+            ":Asia/Tokyo",
+            "JST-9",
+            "CET-1CEST,M3.5.0,M10.5.0/3",
+        ] {
+            assert!(is_known_zone(zone, &is_file), "{zone}");
         }
-        why += &format!("; the cluster before this one ends with --at {}", local(ms));
+        for zone in ["Europe/Berlin", "asia/tokyo", "CEST", "CET-1CEST", "+01:00"] {
+            assert!(!is_known_zone(zone, &is_file), "{zone}");
+        }
     }
-    Err(Error::Refused(why))
 }

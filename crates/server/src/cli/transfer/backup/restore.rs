@@ -1,55 +1,42 @@
 //! `backup restore` and `backup abort`.
 
-use std::time::Instant;
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
 
-use mds_transfer::backup::{Contents, Existing, Restore, Restored, Settings, Skipped};
-use mds_transfer::{Error, Result, Session};
-use serde_json::{Value, json};
-use ureq::http::Method;
+use mds_backup::{Location, Reads, random};
+use mds_transfer::backup::{
+    Catalog, Choice, Contents, Existing, Hooks, Manifest, Opened, Prepared, Restore, Restored,
+    Settings, Skipped, Target, Which, Wish, all_keyspaces, choose, delta_due_ms, steps,
+};
+use mds_transfer::cut::Source;
+use mds_transfer::follower::Status;
+use mds_transfer::{Error, Keyspace, Result, Session};
+use serde_json::json;
 
+use super::advice::{refused, restore_with};
 use super::args::RestoreArgs;
+use super::plan::Plan;
+use super::target::{DEFAULT_USER, FOLLOWER_WAIT};
 use super::terminal::Terminal;
-use super::{Reads, by_keyspace, bytes_of, gaps, instant, random, report_losses};
+use super::undo::{self, WayBack};
+use super::{by_keyspace, bytes_of, report_losses};
 use crate::cli::NodeArgs;
 use crate::cli::transfer::node::Node;
-use crate::cli::transfer::steps;
+use crate::cli::transfer::progress::Progress;
+use crate::cli::transfer::steps::abort_session;
 use crate::cli::transfer::summary::{counted, keyspaces};
-use crate::client::Call;
-use crate::http::percent_encode;
 use crate::output::{self, Failure};
-
-const DEFAULT_USER: &str = "default";
 
 /// The skipped keys that are named without `--json`.
 const SHOWN_KEYS_MAX: usize = 20;
 
-impl Node {
-    fn put(&self, path: String, body: &Value) -> Result<()> {
-        let call = Call::new(Method::PUT, path).json(body);
-        self.call(&call, Error::Refused).map(drop)
-    }
+/// How often and how long a restore looks for the delta that an idle follower has promised.
+const DELTA_POLL: Duration = Duration::from_secs(2);
+const DELTA_WAIT_MS_MAX: u64 = 4 * 60 * 1_000;
 
-    fn set_user(&self, name: &str, rules: &str) -> Result<()> {
-        let words = Vec::from_iter(["reset"].into_iter().chain(rules.split_ascii_whitespace()));
-        let path = format!("/v1/users/{}", percent_encode(name.as_bytes()));
-        self.put(path, &json!(words)).map_err(|error| match error {
-            Error::Refused(why) => Error::Refused(format!("user {name} was not restored: {why}")),
-            other => other,
-        })
-    }
-
-    /// Sets all but the user `default`, as whom this command may be logged in.
-    fn add_settings(&self, settings: &Settings) -> Result<()> {
-        for (name, rules) in settings.users.iter().filter(|it| it.0 != DEFAULT_USER) {
-            self.set_user(name, rules)?;
-        }
-        for (database, bytes) in &settings.database_limits {
-            let path = format!("/v1/databases/{database}");
-            self.put(path, &json!({ "bytes_max": bytes }))?;
-        }
-        Ok(())
-    }
-}
+/// How [`Restore::asked`] begins for these options.
+const UNDO: &str = "--undo";
+const BEFORE_FLUSH: &str = "--before-flush";
 
 fn options(args: &RestoreArgs) -> Result<Restore, Failure> {
     if args.into.is_some() && args.keyspaces.len() > 1 {
@@ -73,30 +60,62 @@ fn options(args: &RestoreArgs) -> Result<Restore, Failure> {
             _ => Existing::Refused,
         },
         has_libraries: false,
-        is_named: args.which.is_given(),
+        asked: args
+            .undo
+            .as_ref()
+            .map_or_else(|| args.instant.words(), |token| format!("{UNDO} {token}")),
         seed: random(),
     })
 }
 
 /// The restore that the cluster has, if any.
 fn current(node: &Node) -> Result<Option<Session<'_>>> {
-    Ok(Session::current(node)?.filter(|it| it.note().scope.is_some()))
+    Ok(Session::current(node)?.filter(|session| session.note().scope.is_some()))
+}
+
+/// An interrupted restore that this command continues. Its options may mean another instant now.
+struct Resumed {
+    /// The name of its instant.
+    name: String,
+    asked: String,
+    keyspaces: Vec<Keyspace>,
+    undo: Option<String>,
+}
+
+impl Resumed {
+    fn find(node: &Node, asked: &str) -> Result<Option<Resumed>> {
+        let resumed = current(node)?.and_then(|session| {
+            let scope = session.note().scope.clone()?;
+            Some(Resumed {
+                name: session.note().source.strip_prefix("backup ")?.to_owned(),
+                asked: scope.asked.unwrap_or_default(),
+                keyspaces: session.keyspaces(),
+                undo: scope.undo,
+            })
+        });
+        let is_meant = |resumed: &Resumed| {
+            ["", &resumed.asked, &format!("--backup {}", resumed.name)].contains(&asked)
+        };
+        Ok(resumed.filter(is_meant))
+    }
 }
 
 /// Adds what to do if the databases may have stayed closed.
 fn with_advice(error: Error, node: &Node, id: &str) -> Error {
-    let advice = format!(
-        "stay closed. Run the command again with --backup {id} to resume it, or `mydatastore \
-         backup abort`."
-    );
-    let is_begun =
-        || current(node).is_ok_and(|it| it.is_some_and(|it| it.note().source.ends_with(id)));
+    let advice = "stay closed. Run the same command again to resume it, or `mydatastore backup \
+                  abort`.";
+    let is_begun = || {
+        let session = current(node).ok().flatten();
+        session.is_some_and(|session| session.note().source.ends_with(id))
+    };
     match error {
         Error::Unavailable(why) => Error::Unavailable(format!(
             "{why}\nIf the restore had begun, its databases {advice}"
         )),
         // This command has not begun anything: it was refused because of another.
-        Error::Refused(why) if why.contains("import abort") => Error::Refused(why),
+        Error::Refused(why) if why.contains("import abort") || why.contains("backup abort") => {
+            Error::Refused(why)
+        }
         Error::Input(why) | Error::Refused(why) if is_begun() => Error::Refused(format!(
             "{why}\nThe restore is unfinished, and its databases {advice}"
         )),
@@ -107,45 +126,287 @@ fn with_advice(error: Error, node: &Node, id: &str) -> Error {
     }
 }
 
+/// A restore that has connected to its cluster and its location.
+struct Command<'a> {
+    args: &'a RestoreArgs,
+    location: Location,
+    node: &'a Node,
+    target: Source,
+    /// The target's continuous backups.
+    followers: Vec<Status>,
+    resumed: Option<Resumed>,
+}
+
+impl Command<'_> {
+    /// The target's continuous backup in this location.
+    fn own_follower(&self) -> Option<&Status> {
+        let mut followers = self.followers.iter();
+        followers.find(|follower| self.location.is_named(&follower.location))
+    }
+
+    fn wish(&self, options: &Restore) -> Result<Wish, Failure> {
+        let keyspaces = options.keyspaces.keys().copied().collect();
+        let mut wish = self.args.instant.wish(keyspaces);
+        if let Some(token) = &self.args.undo {
+            wish.which = Which::Undo(undo::instant_of(token, &self.target.cluster, options)?);
+            wish.cluster = Some(self.target.cluster.clone());
+        }
+        if let Some(resumed) = &self.resumed {
+            wish.which = Which::Named(resumed.name.clone());
+        }
+        let needs_present = wish.which == Which::BeforeFlush;
+        wish.target = Some(Target {
+            cluster: self.target.cluster.clone(),
+            present: needs_present.then(|| self.node.outline()).transpose()?,
+        });
+        Ok(wish)
+    }
+
+    /// Reads the location, once the target's follower has stored the wanted time there.
+    fn catalog(&self, wish: &Wish) -> Result<Catalog> {
+        let read = || Catalog::read(&self.location.repository(), &Terminal::default());
+        let (follower, wanted_ms) = match (self.own_follower(), &wish.which) {
+            (Some(follower), Which::At(ms)) => (follower, *ms),
+            (Some(follower), Which::BeforeFlush) => (follower, self.node.snapshot_ms()?),
+            _ => return read(),
+        };
+        let location = &follower.location;
+        let has_stored = |status: &Status| status.stored_ms >= wanted_ms;
+        let is_decided = |status: &Status| {
+            let is_working = status.is_running && status.stored_ms > 0 && status.error.is_none();
+            has_stored(status) || !is_working
+        };
+        let status = self
+            .node
+            .wait_for_follower(location, FOLLOWER_WAIT, is_decided)?;
+        let mut catalog = read()?;
+        // A flush has a delta of its own, but an idle second has to wait for the next empty one.
+        if wish.which == Which::BeforeFlush || !status.as_ref().is_some_and(has_stored) {
+            return Ok(catalog);
+        }
+        let mut progress = Progress::new();
+        while let Some(due_ms) = delta_due_ms(&catalog, &self.target.cluster, wanted_ms)
+            && let Some(left_ms) = due_ms.checked_sub(self.node.snapshot_ms()?)
+            && left_ms <= DELTA_WAIT_MS_MAX
+        {
+            let left_s = left_ms.div_ceil(1_000);
+            progress.show(|| format!("waiting up to {left_s} s for the next delta in {location}"));
+            std::thread::sleep(DELTA_POLL);
+            catalog = read()?;
+        }
+        Ok(catalog)
+    }
+
+    /// Opens the chosen instant. If that fails, the error names another where there is one.
+    fn open(&self, choice: &Choice, asked: &str) -> Result<Manifest, Failure> {
+        let opened = self.location.repository().open(&choice.name);
+        let mut manifest = match (opened, choice.doubt.clone()) {
+            (Err(Error::Input(why) | Error::Archived(why)), Some(mut doubt)) => {
+                doubt.why = format!("{}: {why}", doubt.why);
+                return Err(refused(doubt));
+            }
+            (opened, _) => opened?,
+        };
+        if self.target.level < manifest.feature_level {
+            return Err(Failure::usage(format!(
+                "backup {} needs feature level {}, and the cluster has {}: upgrade it first",
+                manifest.id, manifest.feature_level, self.target.level
+            )));
+        }
+        if asked.starts_with(UNDO) {
+            manifest.show_closed_keys();
+        }
+        Ok(manifest)
+    }
+
+    /// Restricts the restore to what was flushed, and decides whether it has the settings.
+    fn narrow(&self, options: &mut Restore, choice: &Choice, manifest: &Manifest) {
+        let is_other_cluster = self.target.cluster != manifest.cluster;
+        // Nothing was flushed in a new cluster, which wants all keys.
+        let fills_new_cluster = is_other_cluster && options.existing == Existing::Refused;
+        if options.asked == BEFORE_FLUSH && !fills_new_cluster && self.args.into.is_none() {
+            let resumed = self.resumed.as_ref();
+            let named = Vec::from_iter(options.keyspaces.keys().copied());
+            options.keep_to(resumed.map_or(&choice.flushed, |resumed| &resumed.keyspaces));
+            for keyspace in named {
+                if !options.keyspaces.contains_key(&keyspace) {
+                    let name = keyspaces([keyspace]);
+                    output::note(format!(
+                        "that flush has not touched {name}, and neither does this restore"
+                    ));
+                }
+            }
+        }
+        // In the same cluster, a user who has been deleted since must not come back.
+        let is_whole = options.keyspaces.is_empty() && options.prefix.is_empty();
+        options.has_libraries =
+            self.args.settings || is_whole && is_other_cluster && !self.args.no_settings;
+    }
+
+    fn way_back(&self, options: &Restore, prepared: &Prepared<'_, '_>) -> Option<WayBack<'_>> {
+        let deletes = options.existing == Existing::Deleted && !prepared.loads.is_empty();
+        let follower = self.own_follower().or(self.followers.first());
+        let follower = follower.filter(|_| deletes && !self.args.no_undo)?;
+        Some(WayBack {
+            node: self.node,
+            cluster: &self.target.cluster,
+            follower: follower.clone(),
+            began_ms: Cell::new(0),
+            location: Some(&self.location).filter(|ours| ours.is_named(&follower.location)),
+        })
+    }
+
+    fn plan(
+        &self,
+        opened: &Opened<'_>,
+        options: &Restore,
+        prepared: &Prepared<'_, '_>,
+    ) -> Result<Plan> {
+        let manifest = opened.manifest;
+        let is_whole = options.keyspaces.is_empty() && options.prefix.is_empty();
+        let shown =
+            all_keyspaces().filter(|keyspace| is_whole || prepared.loads.contains_key(keyspace));
+        let present = self.node.key_counts(shown, &options.prefix)?;
+        let mut entries = opened.catalog.entries.iter();
+        let base = entries.find(|entry| entry.description.id == manifest.id);
+        let is_named = matches!(opened.wish.which, Which::Named(_));
+        let last_ms = base.filter(|_| is_named).map(|base| base.last_ms());
+        Ok(Plan {
+            id: manifest.id.clone(),
+            cluster: manifest.cluster.clone(),
+            is_own_cluster: manifest.cluster == self.target.cluster,
+            at_ms: manifest.instant_ms(),
+            asked_ms: opened.choice.asked_ms.filter(|_| self.args.undo.is_none()),
+            asked: match opened.wish.which {
+                Which::BeforeFlush => "the flush",
+                _ => "the time asked for",
+            },
+            now_ms: opened.wish.now_ms,
+            last_delta_ms: last_ms.filter(|ms| *ms > manifest.instant_ms()),
+            gaps: manifest.described_gaps(),
+            existing: options.existing,
+            prefix: (self.args.prefix.as_ref()).map(|prefix| prefix.to_string_lossy().into_owned()),
+            steps: steps(&prepared.loads, &present, options.existing),
+            keys_are_estimated: prepared.is_estimated,
+            users: Vec::new(),
+            database_limits: Default::default(),
+            libraries: prepared.library_count(),
+            way_back: (self.way_back(options, prepared)).map(|way| way.follower.location),
+        })
+    }
+
+    /// The whole command for the arguments of an undo.
+    fn undo_command(&self, arguments: &str) -> String {
+        let keeps_key = self.own_follower().is_some();
+        restore_with(self.args.place.location.as_deref(), keeps_key, arguments)
+    }
+}
+
+/// What the command does while the restore runs.
+struct Steps<'a> {
+    command: &'a Command<'a>,
+    options: &'a Restore,
+    settings: &'a Settings,
+    way_back: Option<WayBack<'a>>,
+    /// The arguments of the restore that undoes this one.
+    undo: RefCell<Option<String>>,
+}
+
+impl Hooks for Steps<'_> {
+    fn before_deleting(&self) -> Result<Option<String>> {
+        let Some(way_back) = &self.way_back else {
+            return Ok(None);
+        };
+        let arguments = way_back.secure(&self.options.prefix)?;
+        // The user needs it most if this command does not come to its end.
+        let command = self.command.undo_command(&arguments);
+        output::note(format!(
+            "the present state is stored; this returns to it: {command}"
+        ));
+        self.undo.replace(Some(arguments.clone()));
+        Ok(Some(arguments))
+    }
+
+    fn before_opening(&self) -> Result<()> {
+        self.command.node.add_settings(self.settings)
+    }
+}
+
 pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
-    let (started, mut options) = (Instant::now(), options(args)?);
-    let (location, node) = (args.place.open(Reads::Values)?, Node::connect(&args.node)?);
-    let (repository, target) = (location.repository(), node.source()?);
-    // A newer backup may have been taken since a restore was interrupted.
-    let begun = current(&node)?.map(|it| it.note().source.clone());
-    let begun = begun.as_ref().and_then(|it| it.strip_prefix("backup "));
-    let from = Vec::from_iter(options.keyspaces.keys().copied());
-    let mut manifest = match begun.filter(|_| !args.which.is_given()) {
-        Some(begun) => repository.open(begun)?,
-        None => repository.open(&args.which.choose(&repository, &from, Some(&node))?)?,
+    let started = Instant::now();
+    let mut options = options(args)?;
+    let location = args.place.open(Reads::Values)?;
+    let node = Node::connect(&args.node)?;
+    let target = node.source()?;
+    let command = Command {
+        args,
+        location,
+        node: &node,
+        followers: node.followers(target.level)?,
+        target,
+        resumed: Resumed::find(&node, &options.asked)?,
     };
-    if begun.is_none() && !args.which.is_given() {
-        manifest = instant::default_for(&repository, manifest, &target.cluster)?;
+    let wish = command.wish(&options)?;
+    if let Some(resumed) = &command.resumed {
+        options.asked.clone_from(&resumed.asked);
     }
-    args.which.announce(&manifest);
-    let (id, mut contents) = (&manifest.id, Contents::open(&repository, &manifest)?);
-    if args.skip_damaged {
-        contents.skip_damage();
-    }
-    if target.level < manifest.feature_level {
-        return Err(Failure::usage(format!(
-            "backup {id} needs feature level {}, and the cluster has {}: upgrade it first",
-            manifest.feature_level, target.level
-        )));
-    }
-    // In the same cluster, a user who has been deleted since must not come back.
-    let is_new_cluster = target.cluster != manifest.cluster;
-    let is_whole = args.keyspaces.is_empty() && args.prefix.is_none();
-    options.has_libraries = args.settings || is_whole && is_new_cluster && !args.no_settings;
-    let settings = (options.has_libraries).then(|| Settings::missing(&manifest, &target));
-    let settings = settings.unwrap_or_default();
+    let repository = command.location.repository();
+    let catalog = command.catalog(&wish)?;
+    let choice = choose(&catalog, &wish).map_err(refused)?;
+    let manifest = command.open(&choice, &options.asked)?;
+    command.narrow(&mut options, &choice, &manifest);
+    let opened = Opened {
+        catalog: &catalog,
+        wish: &wish,
+        choice: &choice,
+        manifest: &manifest,
+    };
+    opened.check(&options).map_err(refused)?;
+    let settings = if options.has_libraries {
+        Settings::missing(&manifest, &command.target)
+    } else {
+        Settings::default()
+    };
+    let id = &manifest.id;
     if args.no_lockout && settings.users.contains_key(DEFAULT_USER) {
         return Err(Failure::usage(format!(
             "backup {id} restricts the user `default`, and --no-lockout forbids that"
         )));
     }
-    let before_opening = || node.add_settings(&settings);
-    let restored = options.run(&contents, &node, &Terminal::default(), &before_opening);
+    let mut contents = Contents::open(&repository, &manifest)?;
+    if args.skip_damaged {
+        contents.skip_damage();
+    }
+    let prepared = options.prepare(&contents, &Terminal::default());
+    let prepared = prepared.map_err(|error| with_advice(error, &node, id))?;
+    opened
+        .check_key_count(prepared.key_count())
+        .map_err(refused)?;
+    prepared.check_target(&node)?;
+    let mut plan = command.plan(&opened, &options, &prepared)?;
+    plan.set_settings(&settings);
+    if args.dry_run {
+        let text = format!("{}\nThis was a dry run: nothing has changed.", plan.text());
+        output::json_or_line(args.node.json, &json!({ "plan": plan }), text)?;
+        return report_losses(&contents);
+    }
+    output::aside(plan.text());
+    let steps = Steps {
+        command: &command,
+        options: &options,
+        settings: &settings,
+        way_back: command.way_back(&options, &prepared),
+        undo: RefCell::new(
+            command
+                .resumed
+                .as_ref()
+                .and_then(|resumed| resumed.undo.clone()),
+        ),
+    };
+    if let (Some(way_back), None) = (&steps.way_back, &command.resumed) {
+        way_back.prepare()?;
+    }
+    let restored = prepared.run(&node, &Terminal::default(), &steps);
     let restored = restored.map_err(|error| with_advice(error, &node, id))?;
     if let Some(rules) = settings.users.get(DEFAULT_USER) {
         node.set_user(DEFAULT_USER, rules).map_err(|why| {
@@ -155,16 +416,21 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
             ))
         })?;
     }
-    if !manifest.gaps.is_empty() {
-        output::note(format!("the backup is incomplete: {}", gaps(&manifest)));
-    }
+    let undo = steps
+        .undo
+        .take()
+        .map(|arguments| command.undo_command(&arguments));
     let keys: u64 = restored.keys.values().sum();
-    let text = format!(
+    let mut text = format!(
         "restored {} of backup {id} into {} in {:.1} s{}",
         counted(keys, "key", "keys"),
         keyspaces(restored.keys.keys().copied()),
         started.elapsed().as_secs_f64(),
         remarks(&restored, &settings),
+    );
+    text.extend(
+        undo.iter()
+            .map(|command| format!("\nTo undo it:\n  {command}")),
     );
     let document = json!({
         "id": id,
@@ -180,6 +446,8 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         "users": Vec::from_iter(settings.users.keys()),
         "kept_users": settings.kept_users,
         "database_limits": settings.database_limits,
+        "plan": plan,
+        "undo": undo,
     });
     output::json_or_line(args.node.json, &document, &text)?;
     report_losses(&contents)
@@ -227,5 +495,5 @@ fn skipped_keys(skipped: &Skipped) -> Option<String> {
 pub(super) fn abort(args: &NodeArgs) -> Result<(), Failure> {
     let node = Node::connect(args)?;
     let session = current(&node)?.ok_or_else(|| Failure::not_found("no restore is in progress"))?;
-    steps::abort_session(session, "restore", args)
+    abort_session(session, "restore", args)
 }

@@ -9,10 +9,9 @@ use std::path::{Path, PathBuf};
 use std::{panic, thread};
 
 use bytes::Bytes;
+use mds_disk::atomic_file::{self, sync_parent};
 use mds_transfer::backup::Store;
 use mds_transfer::{Error, Result};
-
-use crate::atomic_file::{self, sync_parent};
 
 /// A listing goes this many directories down, so that it ends in a loop of symbolic links.
 const DEPTH_MAX: usize = 8;
@@ -26,7 +25,7 @@ const WRITERS_MAX: usize = 8;
 pub(super) struct Directory(PathBuf);
 
 /// The bytes that a file has in a range.
-pub(super) fn read_range(mut file: &File, range: Range<u64>) -> io::Result<Bytes> {
+fn read_range(mut file: &File, range: Range<u64>) -> io::Result<Bytes> {
     let end = range.end.min(file.metadata()?.len());
     let length = end.saturating_sub(range.start);
     let mut bytes = Vec::with_capacity(length as usize);
@@ -145,6 +144,19 @@ impl Store for Directory {
         self.add_files(folder, &mut files).map(|()| files)
     }
 
+    fn folders(&self, folder: &str) -> Result<BTreeSet<String>> {
+        let path = self.0.join(folder);
+        let entries = unless_absent(fs::read_dir(&path)).map_err(in_file(&path))?;
+        let mut names = BTreeSet::new();
+        for entry in entries.into_iter().flatten() {
+            let entry = entry.map_err(in_file(&path))?;
+            if entry.path().is_dir() {
+                names.insert(entry.file_name().to_string_lossy().into_owned());
+            }
+        }
+        Ok(names)
+    }
+
     fn delete(&self, name: &str) -> Result<()> {
         self.delete_all(&[name.to_owned()])
     }
@@ -198,6 +210,7 @@ mod tests {
         let files = names.clone().map(|name| (name, vec![Bytes::new()]));
         store.put_all(files.into()).unwrap();
         assert_eq!(store.list("").unwrap().len(), 3);
+        assert_eq!(store.folders("a/b").unwrap(), ["c".to_owned()].into());
         store.delete_all(&names[..2]).unwrap();
         assert_eq!(store.list("a").unwrap(), [(names[2].clone(), 0)].into());
         store.delete_all(&names).unwrap();

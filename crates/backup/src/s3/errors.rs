@@ -31,6 +31,8 @@ pub(super) enum Cause {
     Absent,
     /// The range begins at the end of the file, or behind it.
     BeyondEnd,
+    /// A lifecycle rule has moved the file to a storage class that cannot be read at once.
+    Archived,
     /// The server would refuse it again.
     Denied,
     /// A later request may succeed.
@@ -47,11 +49,17 @@ pub(super) fn is_transient(body: &str) -> bool {
     field(body, "Code").is_some_and(|code| TRANSIENT.contains(&code))
 }
 
+/// Whether a read was denied in a way that may only mean that the file does not exist.
+pub(super) fn may_hide_absence(error: &str) -> bool {
+    field(error, "Code") == Some("AccessDenied")
+}
+
 pub(super) fn cause(error: &str) -> Cause {
     let status = error.split_once("status code: ");
     let status = status.and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok());
     match (status, field(error, "Code")) {
         (Some(404), Some("NoSuchKey")) => Cause::Absent,
+        (_, Some("InvalidObjectState")) => Cause::Archived,
         (Some(416), _) => Cause::BeyondEnd,
         (Some(408 | 429), _) => Cause::Transient,
         (_, Some(code)) if OUTDATED.contains(&code) => Cause::Transient,

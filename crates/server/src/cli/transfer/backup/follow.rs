@@ -1,17 +1,17 @@
 //! `backup follow` and `backup forget`.
 
 use std::sync::Mutex;
-use std::time::Duration;
 
+use mds_backup::follower::{Follower, Lease, Surroundings};
+use mds_backup::{Reads, random};
 use mds_transfer::Error;
-use mds_transfer::backup::{Host, Keep, time};
+use mds_transfer::backup::{Host, time};
+use mds_transfer::follower::PATH;
 use serde_json::json;
 use ureq::http::Method;
 
-use super::super::Reads;
-use super::super::args::{FollowArgs, ForgetArgs};
-use super::super::terminal::{Terminal, catch_interrupts, check_interrupt};
-use super::{DELTA_EVERY, Follower, Lease, Surroundings, lease};
+use super::args::{FollowArgs, ForgetArgs};
+use super::terminal::{Terminal, catch_interrupts, check_interrupt};
 use crate::cli::transfer::node::{Node, now_ms};
 use crate::client::Call;
 use crate::config::NodeConfig;
@@ -46,7 +46,7 @@ impl Surroundings for Console {
     }
 }
 
-pub(in crate::cli::transfer::backup) fn follow(args: &FollowArgs) -> Result<(), Failure> {
+pub(super) fn follow(args: &FollowArgs) -> Result<(), Failure> {
     let (location, node) = (args.place.open(Reads::Keys)?, Node::connect(&args.node)?);
     // A wrong address, password or key ends the command. Later failures do not.
     node.source()?;
@@ -57,25 +57,22 @@ pub(in crate::cli::transfer::backup) fn follow(args: &FollowArgs) -> Result<(), 
         return Err(error.into());
     }
     catch_interrupts();
-    let defaults = NodeConfig::default();
-    let mut periods = defaults.backup_periods();
-    for (count, given) in periods.iter_mut().zip(args.periods.counts()) {
+    let mut settings = NodeConfig::default().continuous_backup();
+    for (count, given) in settings.periods.iter_mut().zip(args.periods.counts()) {
         *count = given.unwrap_or(*count);
     }
+    settings.deltas_kept_ms = args.keep_deltas.unwrap_or(settings.deltas_kept_ms);
+    let interval_ms = args.every_ms.or(args.interval);
+    settings.interval_ms = interval_ms.unwrap_or(settings.interval_ms);
     let host = rustix::system::uname()
         .nodename()
         .to_string_lossy()
         .into_owned();
     let follower = Follower {
-        node: &node,
+        api: &node,
         location: &location,
-        keep: Keep {
-            periods,
-            ..Keep::default()
-        },
-        deltas_kept_ms: args.keep_deltas.unwrap_or(defaults.backup_keep_deltas_ms),
-        every: args.every_ms.map_or(DELTA_EVERY, Duration::from_millis),
-        lease: Lease::new(host, location.name()),
+        settings,
+        lease: Lease::new(random(), host, location.name()),
         surroundings: &Console {
             is_json: args.node.json,
             terminal: Mutex::new(Some(Terminal::default())),
@@ -85,10 +82,10 @@ pub(in crate::cli::transfer::backup) fn follow(args: &FollowArgs) -> Result<(), 
     Ok(())
 }
 
-pub(in crate::cli::transfer::backup) fn forget(args: &ForgetArgs) -> Result<(), Failure> {
+pub(super) fn forget(args: &ForgetArgs) -> Result<(), Failure> {
     let path = format!(
         "{}?location={}",
-        lease::PATH,
+        PATH,
         percent_encode(args.location.as_bytes())
     );
     args.node

@@ -2,7 +2,6 @@
 //! client. Each request takes a thread of the runtime's blocking pool.
 
 use std::io::{self, Read};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -16,8 +15,6 @@ use ureq::tls::TlsConfig;
 use ureq::{Agent, SendBody};
 
 use super::{REQUESTS_MAX, errors};
-use crate::client::{environment, system_authorities, tls_trusting};
-use crate::output::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -32,17 +29,7 @@ pub(super) fn is_true(value: Option<String>) -> bool {
 #[derive(Debug)]
 pub(super) struct Transport {
     /// `None` on a machine without CA certificates.
-    tls: Option<TlsConfig>,
-}
-
-impl Transport {
-    pub(super) fn new() -> Result<Transport, Failure> {
-        let named = environment("AWS_CA_BUNDLE").or(environment("SSL_CERT_FILE"));
-        let file = named.map(PathBuf::from);
-        let file = file.or_else(|| system_authorities().map(PathBuf::from));
-        let tls = file.as_ref().map(tls_trusting).transpose()?;
-        Ok(Transport { tls })
-    }
+    pub(super) tls: Option<TlsConfig>,
 }
 
 impl HttpConnector for Transport {

@@ -7,7 +7,10 @@ use std::path::Path;
 
 /// Creates or replaces a file that only its owner can read. `fill` writes it under the name
 /// `path.suffix`, which no other writer may use at the same time.
-pub(crate) fn create<T, E: From<io::Error>>(
+///
+/// # Errors
+/// `fill` or the disk has failed. The file is then as it was.
+pub fn create<T, E: From<io::Error>>(
     path: &Path,
     suffix: &str,
     fill: impl FnOnce(File) -> Result<T, E>,
@@ -28,7 +31,10 @@ pub(crate) fn create<T, E: From<io::Error>>(
 }
 
 /// Creates or replaces a file with these bytes, as [`create`] does.
-pub(crate) fn write(path: &Path, suffix: &str, parts: &[impl AsRef<[u8]>]) -> io::Result<()> {
+///
+/// # Errors
+/// The disk has failed.
+pub fn write(path: &Path, suffix: &str, parts: &[impl AsRef<[u8]>]) -> io::Result<()> {
     create(path, suffix, |file| {
         let mut file = BufWriter::new(file);
         let mut parts = parts.iter().map(AsRef::as_ref);
@@ -38,7 +44,10 @@ pub(crate) fn write(path: &Path, suffix: &str, parts: &[impl AsRef<[u8]>]) -> io
 }
 
 /// Makes the creation, renaming or deletion of `path` durable.
-pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
+///
+/// # Errors
+/// The disk has failed.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -15,7 +15,7 @@ mod tests;
 mod transport;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -28,10 +28,10 @@ use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 use tokio::runtime::Runtime;
 
-pub(super) use self::cache::Cached;
-use self::errors::{Cause, cause, reason};
+pub(crate) use self::cache::Cached;
+use self::errors::{Cause, cause, may_hide_absence, reason};
 use self::transport::Transport;
-use crate::output::Failure;
+use crate::Access;
 
 /// The attempts for one request, unless `AWS_MAX_ATTEMPTS` says otherwise.
 const ATTEMPTS: usize = 11;
@@ -47,12 +47,16 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
 /// The requests that run at the same time. Each takes a thread and a connection.
 const REQUESTS_MAX: usize = 16;
 
-pub(super) struct Bucket {
+pub(crate) struct Bucket {
     runtime: Runtime,
     client: AmazonS3,
     name: String,
     /// It is empty, or ends with a slash.
     folder: String,
+}
+
+fn refusal(why: impl Into<String>) -> Error {
+    Error::Refused(why.into())
 }
 
 /// Says why a configuration must not be used.
@@ -115,24 +119,20 @@ fn configured(variables: impl Iterator<Item = (String, String)>) -> Result<Amazo
 
 impl Bucket {
     /// `path` is what follows `s3://`.
-    pub(super) fn at(path: &str, asks_metadata: bool) -> Result<Bucket, Failure> {
+    pub(crate) fn at(path: &str, access: &Access) -> Result<Bucket> {
         let texts = std::env::vars_os().map(|(name, value)| (name.into_string(), value));
         let texts = texts.filter_map(|(name, value)| Some((name.ok()?, value.into_string().ok()?)));
-        Bucket::with(path, &texts.collect(), asks_metadata)
+        Bucket::with(path, &texts.collect(), access)
     }
 
-    fn with(
-        path: &str,
-        variables: &BTreeMap<String, String>,
-        asks_metadata: bool,
-    ) -> Result<Bucket, Failure> {
+    fn with(path: &str, variables: &BTreeMap<String, String>, access: &Access) -> Result<Bucket> {
         let (name, folder) = path.split_once('/').unwrap_or((path, ""));
         let is_valid = |it: u8| it.is_ascii_alphanumeric() || b".-_".contains(&it);
         let (Ok(folder), true) = (
             Path::parse(folder),
             name.len() > 1 && name.bytes().all(is_valid),
         ) else {
-            return Err(Failure::usage(
+            return Err(refusal(
                 "a location in S3 has the form s3://BUCKET/PATH; the server and the credentials \
                  come from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             ));
@@ -151,12 +151,14 @@ impl Bucket {
         {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
-        check(&builder, asks_metadata).map_err(Failure::usage)?;
+        check(&builder, access.asks_metadata).map_err(refusal)?;
         let attempts = variable("AWS_MAX_ATTEMPTS").map_or(Ok(ATTEMPTS), str::parse);
-        let attempts = attempts.map_err(|_| Failure::usage("AWS_MAX_ATTEMPTS must be a number"))?;
+        let attempts = attempts.map_err(|_| refusal("AWS_MAX_ATTEMPTS must be a number"))?;
         let client = builder
             .with_bucket_name(name)
-            .with_http_connector(Transport::new()?)
+            .with_http_connector(Transport {
+                tls: (access.authorities)()?,
+            })
             .with_disable_bulk_delete(true)
             .with_retry(RetryConfig {
                 backoff: BACKOFF,
@@ -168,7 +170,7 @@ impl Bucket {
         runtime.thread_name("s3").max_blocking_threads(REQUESTS_MAX);
         Ok(Bucket {
             runtime: runtime.enable_time().build()?,
-            client: client.map_err(|why| Failure::usage(format!("the AWS_* variables: {why}")))?,
+            client: client.map_err(|why| refusal(format!("the AWS_* variables: {why}")))?,
             name: name.to_owned(),
             folder: String::from_iter(folder.parts().map(|it| format!("{}/", it.as_ref()))),
         })
@@ -203,8 +205,20 @@ impl Bucket {
         let why = format!("{}: {}", self.place(name), reason(error));
         match cause(error) {
             Cause::Transient => Error::Unavailable(why),
+            Cause::Archived => Error::Archived(why),
             Cause::Absent | Cause::BeyondEnd | Cause::Denied => Error::Refused(why),
         }
+    }
+
+    /// Whether the listing of its folder lacks a file. Under a policy for one prefix, Ceph denies
+    /// the read of a file that does not exist.
+    async fn is_unlisted(&self, path: &Path) -> bool {
+        let folder = path.as_ref().rsplit_once('/').map(|(folder, _)| folder);
+        let Ok(folder) = Path::parse(folder.unwrap_or_default()) else {
+            return false;
+        };
+        let listed = self.client.list_with_delimiter(Some(&folder)).await;
+        listed.is_ok_and(|listed| listed.objects.iter().all(|file| file.location != *path))
     }
 }
 
@@ -240,7 +254,13 @@ impl Store for Bucket {
                 Err(error) => match cause(&error.to_string()) {
                     Cause::Absent => Ok(None),
                     Cause::BeyondEnd => Ok(Some(Bytes::new())),
-                    Cause::Denied | Cause::Transient => Err(error),
+                    Cause::Denied
+                        if may_hide_absence(&error.to_string())
+                            && self.is_unlisted(&path).await =>
+                    {
+                        Ok(None)
+                    }
+                    Cause::Archived | Cause::Denied | Cause::Transient => Err(error),
                 },
             }
         })
@@ -254,6 +274,20 @@ impl Store for Bucket {
                 files.extend(name.map(|name| (name.to_owned(), file.size)));
             }
             Ok(files)
+        })?;
+        Ok(listed.pop().unwrap_or_default())
+    }
+
+    fn folders(&self, folder: &str) -> Result<BTreeSet<String>> {
+        let mut listed = self.ask_all([(folder, ())], async |path, ()| {
+            let found = self.client.list_with_delimiter(Some(&path)).await?;
+            // A server that ignores the delimiter names the files.
+            let files = found.objects.iter().map(|file| &file.location);
+            let below = found.common_prefixes.iter().chain(files);
+            let names = below.filter_map(|below| below.prefix_match(&path)?.next());
+            Ok(BTreeSet::from_iter(
+                names.map(|name| name.as_ref().to_owned()),
+            ))
         })?;
         Ok(listed.pop().unwrap_or_default())
     }

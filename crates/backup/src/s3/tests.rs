@@ -41,8 +41,13 @@ fn served(
         ("AWS_ENDPOINT_URL", &url),
     ];
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let access = Access {
+        key: None,
+        asks_metadata: false,
+        authorities: || Ok(None),
+    };
     (
-        Bucket::with("bucket", &variables.into(), false).unwrap(),
+        Bucket::with("bucket", &variables.into(), &access).unwrap(),
         requests,
     )
 }
@@ -57,7 +62,9 @@ fn errors_are_told_apart_and_transient_ones_are_retried() {
         (404, "NoSuchKey", "Ok(None)", 1),
         (416, "InvalidRange", "Ok(Some(", 1),
         (404, "", "Err(Refused", 1),
-        (403, "AccessDenied", "Err(Refused", 1),
+        // The listing that would show the file to be absent is denied too.
+        (403, "AccessDenied", "Err(Refused", 2),
+        (403, "InvalidObjectState", "Err(Archived", 1),
         (400, "ExpiredToken", "Err(Unavailable", 1),
         (400, "RequestTimeout", "Err(Unavailable", 2),
         (408, "", "Err(Unavailable", 2),
@@ -67,6 +74,22 @@ fn errors_are_told_apart_and_transient_ones_are_retried() {
         assert!(read.starts_with(expected), "{status} {code}: {read}");
         assert_eq!(requests.load(Ordering::SeqCst), attempts, "{status} {code}");
     }
+}
+
+#[test]
+fn a_denied_read_of_a_file_that_is_not_listed_means_that_it_is_absent() {
+    let listing = "<ListBucketResult><Contents><Key>there</Key><Size>1</Size>\
+                   <LastModified>2026-12-26T10:00:00.000Z</LastModified></Contents>\
+                   </ListBucketResult>";
+    let (bucket, _) = served(|head| {
+        if head.contains("list-type") {
+            (200, listing.to_owned())
+        } else {
+            (403, "<Code>AccessDenied</Code>".to_owned())
+        }
+    });
+    assert_eq!(bucket.get("unfinished", 0..1), Ok(None));
+    assert!(matches!(bucket.get("there", 0..1), Err(Error::Refused(_))));
 }
 
 #[test]

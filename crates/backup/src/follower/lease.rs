@@ -1,0 +1,173 @@
+//! A follower's reports to the cluster, which also take and renew its lease.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use mds_transfer::backup::Chain;
+use mds_transfer::follower::{PATH, PROGRESS_MS_MAX, REPORT_EVERY_MS, Report};
+use ureq::http::{Method, StatusCode};
+
+use super::{STOP_CHECK_EVERY, Surroundings};
+use crate::{Api, Request};
+
+/// A follower that has stored nothing for so long lets another one try, which may reach the bucket.
+const FAILING_MAX: Duration = Duration::from_secs(60);
+
+/// While somebody is likely to wait for them, this many reports come at this shorter interval.
+const PROMPT_REPORTS: u64 = 10;
+const PROMPT_REPORT_EVERY: Duration = Duration::from_secs(1);
+
+/// Each report is a write to the Raft log, so an idle cluster gets fewer.
+const IDLE_REPORT_EVERY: Duration = Duration::from_secs(10);
+
+/// The lease on a location, as one follower knows it.
+pub struct Lease(Mutex<State>);
+
+struct State {
+    report: Report,
+    is_held: bool,
+    /// When the follower last got the lease, or stored an instant.
+    progressed: Instant,
+    /// When it last stored files of a base.
+    stored_files: Option<Instant>,
+    /// A restore that has closed its keys waits for the report of that instant.
+    has_closed_keys: bool,
+    is_idle: bool,
+    prompt_reports: u64,
+    /// The next report is its last.
+    has_finished: bool,
+}
+
+impl Lease {
+    /// A follower with the `id` of one that has died takes over its lease at once.
+    pub fn new(id: u64, runner: String, location: String) -> Lease {
+        let report = Report {
+            id,
+            runner,
+            location,
+            stored_ms: 0,
+            error: None,
+            has_stopped: false,
+            is_without_progress: true,
+        };
+        Lease(Mutex::new(State {
+            report,
+            is_held: false,
+            progressed: Instant::now(),
+            stored_files: None,
+            has_closed_keys: false,
+            is_idle: false,
+            prompt_reports: PROMPT_REPORTS,
+            has_finished: false,
+        }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.state().is_held
+    }
+
+    pub(super) fn note_stored_files(&self) {
+        self.state().stored_files = Some(Instant::now());
+    }
+
+    /// Updates the next report, and returns the error that it had before.
+    pub(super) fn note_state(
+        &self,
+        chain: Option<&Chain>,
+        error: Option<String>,
+    ) -> Option<String> {
+        let mut state = self.state();
+        if let Some(chain) = chain {
+            if chain.stored_ms() != state.report.stored_ms {
+                state.report.stored_ms = chain.stored_ms();
+                state.progressed = Instant::now();
+            }
+            if chain.has_closed_keys() && !state.has_closed_keys {
+                state.prompt_reports = PROMPT_REPORTS;
+            }
+            state.has_closed_keys = chain.has_closed_keys();
+        }
+        state.is_idle = error.is_none() && chain.is_some_and(Chain::is_idle);
+        std::mem::replace(&mut state.report.error, error)
+    }
+
+    /// Makes [`Lease::keep`] free the lease, and return.
+    pub(super) fn finish(&self) {
+        self.state().has_finished = true;
+    }
+
+    /// Sends reports until the follower has finished.
+    pub(super) fn keep(&self, api: &dyn Api, surroundings: &dyn Surroundings) {
+        let every = Duration::from_millis(REPORT_EVERY_MS);
+        let mut has_waited = false;
+        loop {
+            let began = Instant::now();
+            let (report, is_last) = self.state().next_report();
+            let request = Request {
+                timeout: every,
+                ..Request::new(Method::PUT, PATH).json(&report)
+            };
+            match api.exchange(&request) {
+                _ if is_last => return,
+                Ok(response) if response.status.is_success() => {
+                    self.state().is_held = true;
+                    has_waited = false;
+                }
+                Ok(response) if response.is_refusal() => {
+                    if !std::mem::replace(&mut has_waited, true) {
+                        let text = format!("the backup is on standby: {}", response.error());
+                        surroundings.say(&text, response.status != StatusCode::CONFLICT);
+                    }
+                    self.state().lose();
+                }
+                // Snapshots need no Raft leader, so the holder goes on.
+                Ok(_) | Err(_) => self.state().repeat_promptly(),
+            }
+            while !self.state().is_report_due(began.elapsed(), every) {
+                std::thread::sleep(STOP_CHECK_EVERY);
+            }
+        }
+    }
+}
+
+impl State {
+    /// With whether it is the last.
+    fn next_report(&mut self) -> (Report, bool) {
+        let is_failing = self.report.error.is_some() && self.progressed.elapsed() > FAILING_MAX;
+        let progress_max = Duration::from_millis(PROGRESS_MS_MAX);
+        let stored_files = self.stored_files;
+        let is_storing = stored_files.is_some_and(|stored| stored.elapsed() < progress_max);
+        self.prompt_reports = self.prompt_reports.saturating_sub(1);
+        let report = Report {
+            has_stopped: self.has_finished || is_failing,
+            is_without_progress: self.report.stored_ms == 0 && !is_storing,
+            ..self.report.clone()
+        };
+        (report, self.has_finished)
+    }
+
+    fn repeat_promptly(&mut self) {
+        self.prompt_reports = self.prompt_reports.max(1);
+    }
+
+    fn is_report_due(&self, elapsed: Duration, every: Duration) -> bool {
+        let every = if self.is_idle {
+            IDLE_REPORT_EVERY
+        } else {
+            every
+        };
+        let is_prompt = self.prompt_reports > 0 && elapsed >= PROMPT_REPORT_EVERY;
+        self.has_finished || is_prompt || elapsed >= every
+    }
+
+    fn lose(&mut self) {
+        self.is_held = false;
+        self.progressed = Instant::now();
+        self.report.stored_ms = 0;
+        self.report.error = None;
+    }
+}

@@ -1,0 +1,162 @@
+//! The continuous backup inside a node, which is the setting `backup`, and opening a location as
+//! the node and the commands do.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mds_backup::follower::{Follower, Lease, Surroundings};
+use mds_backup::{Access, Api, Location, Reads, Request, Response, Unwatched};
+use mds_http::{App, BackupRoutes};
+use mds_transfer::backup::{Catalog, Continuous, SecretKey};
+use mds_transfer::{Error, Result};
+use mds_types::NodeId;
+use tokio::sync::{oneshot, watch};
+use ureq::tls::TlsConfig;
+
+use crate::client::{environment, read_text, system_authorities, tls_trusting};
+use crate::config::NodeConfig;
+use crate::output::Failure;
+
+/// A node that stops waits this long for its follower to store its last delta.
+const STOP_WAIT: Duration = Duration::from_secs(5);
+
+/// A longer file is no key, and is not read.
+const KEY_FILE_BYTES_MAX: u64 = 1024;
+
+/// Opens a directory or a bucket. It sends no request.
+pub(crate) fn open_location(
+    name: &str,
+    key_file: Option<&Path>,
+    asks_metadata: bool,
+    reads: Reads,
+) -> Result<Location, Failure> {
+    let access = Access {
+        key: key_file.map(read_key).transpose()?,
+        asks_metadata,
+        authorities,
+    };
+    Ok(Location::open(name, access, reads)?)
+}
+
+fn read_key(path: &Path) -> Result<SecretKey, Failure> {
+    let wrong = || {
+        Failure::usage(format!(
+            "{}: a key file must contain 64 hexadecimal digits; `openssl rand -hex 32` prints a \
+             new key",
+            path.display()
+        ))
+    };
+    if std::fs::metadata(path).is_ok_and(|file| file.len() > KEY_FILE_BYTES_MAX) {
+        return Err(wrong());
+    }
+    SecretKey::parse(&read_text(&path.to_owned())?).ok_or_else(wrong)
+}
+
+/// The CAs that verify a bucket.
+fn authorities() -> Result<Option<TlsConfig>> {
+    let named = environment("AWS_CA_BUNDLE").or(environment("SSL_CERT_FILE"));
+    let file = named.or_else(|| system_authorities().map(str::to_owned));
+    let tls = file.map(|file| tls_trusting(&file.into())).transpose();
+    tls.map_err(|failure| Error::Refused(failure.to_string()))
+}
+
+/// The routes of the node in this process. They need no port, certificate or password.
+struct Inside(BackupRoutes);
+
+impl Api for Inside {
+    fn exchange(&self, request: &Request) -> Result<Response, String> {
+        let head = ureq::http::Request::builder();
+        let head = head.method(&request.method).uri(&request.path);
+        let sent = head.body(request.body.clone().unwrap_or_default());
+        let sent = sent.map_err(|error| error.to_string())?;
+        let response = self.0.call(sent, request.timeout);
+        let response = response.ok_or("this node is overloaded, or has stopped")?;
+        Ok(Response {
+            status: response.status(),
+            body: response.into_body(),
+        })
+    }
+}
+
+/// Its value says that the node stops.
+struct Log(watch::Receiver<bool>);
+
+impl Surroundings for Log {
+    fn say(&self, text: &str, is_warning: bool) {
+        if is_warning {
+            tracing::warn!(target: "mds_backup", "{text}");
+        } else {
+            tracing::info!(target: "mds_backup", "{text}");
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        *self.0.borrow() || self.0.has_changed().is_err()
+    }
+}
+
+/// A follower that has not started yet.
+pub(crate) struct NodeBackup {
+    location: Arc<Location>,
+    settings: Continuous,
+    runner: String,
+}
+
+impl NodeBackup {
+    /// Checks the settings. It sends no request, so a node starts while its bucket is down.
+    pub(crate) fn open(config: &NodeConfig) -> Result<Option<NodeBackup>, Failure> {
+        if config.backup.is_empty() {
+            return Ok(None);
+        }
+        let key_file = config.backup_key_file.as_deref();
+        let asks_metadata = config.backup_instance_credentials;
+        let location = open_location(&config.backup, key_file, asks_metadata, Reads::Keys)?;
+        Ok(Some(NodeBackup {
+            location: Arc::new(location),
+            settings: config.continuous_backup(),
+            runner: config.node_name(),
+        }))
+    }
+
+    /// Starts its thread. The future stops it, after a last delta.
+    pub(crate) fn start(
+        self,
+        app: Arc<App>,
+        node: NodeId,
+    ) -> std::io::Result<impl Future<Output = ()>> {
+        let location = Arc::clone(&self.location);
+        app.set_backup(location.name(), move || {
+            let catalog = Catalog::read(&location.repository(), &Unwatched);
+            let catalog = catalog.map_err(|error| error.to_string())?;
+            Ok(catalog.listing(mds_runtime::now().wall_ms()))
+        });
+        let api = Inside(BackupRoutes::new(app));
+        let (stop, is_stopped) = watch::channel(false);
+        let (finished, has_finished) = oneshot::channel::<()>();
+        let follow = move || {
+            let follower = Follower {
+                api: &api,
+                location: &self.location,
+                settings: self.settings,
+                // After a crash, the node does not wait for its own lease to expire.
+                lease: Lease::new(node.0, self.runner, self.location.name()),
+                surroundings: &Log(is_stopped),
+            };
+            follower.run();
+            drop(finished);
+        };
+        std::thread::Builder::new()
+            .name("mds-follower".to_owned())
+            .spawn(follow)?;
+        Ok(async move {
+            stop.send_replace(true);
+            if tokio::time::timeout(STOP_WAIT, has_finished).await.is_err() {
+                tracing::warn!(
+                    target: "mds_backup",
+                    "the backup has not stopped in time, and may lack the latest changes"
+                );
+            }
+        })
+    }
+}

@@ -1,0 +1,212 @@
+//! Instants that look right, and are not: other flushes, and chains that have ended.
+
+use mds_types::Hlc;
+
+use super::following::Tracker;
+use super::*;
+
+const MINUTE_MS: u64 = 60_000;
+
+struct Scene<'a> {
+    cluster: &'a Fake,
+    store: &'a Memory,
+    tracker: Tracker<'a>,
+}
+
+impl<'a> Scene<'a> {
+    fn of(cluster: &'a Fake, store: &'a Memory) -> Scene<'a> {
+        Scene {
+            cluster,
+            store,
+            tracker: Tracker::of(cluster, store),
+        }
+    }
+
+    fn fill(&self, database: u8, count: u64) {
+        for number in 0..count {
+            self.cluster
+                .ask(Some(database), format!("SET {number} v").leak());
+        }
+    }
+
+    /// Flushes a database that has up to 200 keys, and lets a minute pass.
+    fn flush(&self, database: u8) {
+        self.store.pause(1);
+        for number in 0..200 {
+            self.cluster
+                .ask(Some(database), format!("DEL {number}").leak());
+        }
+        self.stamp_flush(database);
+        self.store.pause(MINUTE_MS);
+    }
+
+    fn stamp_flush(&self, database: u8) {
+        let stamp = Hlc::from_physical_us(self.store.now_ms() * 1_000).0;
+        self.tracker.flushes.borrow_mut().insert(database, stamp);
+    }
+
+    fn back_up(&self) -> String {
+        let created = self.store.create(&self.tracker, options());
+        created.unwrap().manifest.id
+    }
+
+    fn catalog(&self) -> Catalog {
+        Catalog::read(&self.store.repository(None), self.store).unwrap()
+    }
+
+    /// The name of the instant, or why a restore into this cluster refuses.
+    fn choose(&self, which: Which, keyspaces: &[Keyspace]) -> Result<String, String> {
+        let wish = Wish {
+            keyspaces: keyspaces.to_vec(),
+            target: Some(Target {
+                cluster: self.tracker.cutter.name.to_owned(),
+                present: None,
+            }),
+            ..self.store.wish(which)
+        };
+        let choice = choose(&self.catalog(), &wish).map_err(|refusal| refusal.why)?;
+        choice.doubt.map_or(Ok(choice.name), |doubt| Err(doubt.why))
+    }
+}
+
+#[test]
+fn a_flush_of_keys_that_no_backup_has_does_not_lead_to_an_older_flush() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(5, 20);
+    let before = scene.back_up();
+    scene.flush(5);
+    scene.back_up();
+    assert_eq!(scene.choose(Which::BeforeFlush, &[]), Ok(before.clone()));
+    scene.fill(2, 20);
+    scene.flush(2);
+    scene.back_up();
+    let why = scene.choose(Which::BeforeFlush, &[]).unwrap_err();
+    assert!(why.starts_with("database 2 was flushed"), "{why}");
+    assert_eq!(scene.choose(Which::BeforeFlush, &[Some(5)]), Ok(before));
+}
+
+#[test]
+fn a_flush_of_a_few_keys_does_not_hide_the_large_one_before_it() {
+    for (count, is_refused) in [(3, true), (50, false)] {
+        let (cluster, store) = Default::default();
+        let scene = Scene::of(&cluster, &store);
+        for count in [200, count, count] {
+            scene.fill(0, count);
+            scene.back_up();
+            scene.flush(0);
+        }
+        scene.back_up();
+        assert_eq!(scene.choose(Which::BeforeFlush, &[]).is_err(), is_refused);
+    }
+}
+
+#[test]
+fn a_database_that_was_filled_and_flushed_between_two_deltas_does_not_lead_to_another() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    scene.back_up();
+    scene.flush(0);
+    let mut chain = scene.tracker.chain(None);
+    scene.stamp_flush(1);
+    scene.tracker.step(&mut chain, None).unwrap();
+    assert!(scene.choose(Which::BeforeFlush, &[]).is_err());
+    // A `FLUSHALL` of nothing only repeats the first flush.
+    scene.stamp_flush(0);
+    scene.tracker.step(&mut chain, None).unwrap();
+    assert!(scene.choose(Which::BeforeFlush, &[]).is_ok());
+}
+
+#[test]
+fn a_second_flushall_does_not_hide_a_database_that_the_first_has_emptied() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(1, 200);
+    scene.back_up();
+    scene.flush(1);
+    scene.fill(0, 3);
+    scene.back_up();
+    scene.stamp_flush(1);
+    scene.flush(0);
+    scene.back_up();
+    let why = scene.choose(Which::BeforeFlush, &[]).unwrap_err();
+    assert!(why.ends_with("and an earlier one 200"), "{why}");
+}
+
+#[test]
+fn a_named_database_is_not_left_out_because_it_was_flushed_earlier() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    for database in [0, 1] {
+        scene.fill(database, 20);
+        scene.back_up();
+        scene.flush(database);
+    }
+    scene.back_up();
+    let why = scene.choose(Which::BeforeFlush, &[Some(0), Some(1)]);
+    assert!(why.unwrap_err().contains("at different times"));
+    assert!(
+        scene
+            .choose(Which::BeforeFlush, &[Some(1), Some(2)])
+            .is_ok()
+    );
+}
+
+#[test]
+fn only_a_delta_shows_that_a_chain_has_an_idle_second() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    let mut chain = scene.tracker.chain(None);
+    let idle = (0..30).map(|_| scene.tracker.step(&mut chain, None).unwrap());
+    let at_ms = idle.last().unwrap();
+    assert!(scene.choose(Which::At(at_ms), &[]).is_err());
+    let due_ms = || delta_due_ms(&scene.catalog(), scene.tracker.cutter.name, at_ms);
+    while let Some(due_ms) = due_ms() {
+        assert!(scene.tracker.step(&mut chain, None).unwrap() <= due_ms);
+    }
+    assert!(scene.choose(Which::At(at_ms), &[]).is_ok());
+}
+
+#[test]
+fn an_undo_takes_only_an_instant_whose_keys_were_closed() {
+    let (cluster, store) = Default::default();
+    let mut scene = Scene::of(&cluster, &store);
+    let mut chain = scene.tracker.chain(None);
+    scene.fill(1, 20);
+    let open_ms = scene.tracker.step(&mut chain, None).unwrap();
+    assert!(scene.choose(Which::Undo(open_ms), &[]).is_err());
+    scene.tracker.cutter.loading = vec![1];
+    let closed_ms = scene.tracker.step(&mut chain, None).unwrap();
+    let closed = Ok(format!("{}@{closed_ms}", chain.base().id));
+    assert_eq!(scene.choose(Which::Undo(closed_ms + 500), &[]), closed);
+    scene.tracker.cutter.loading.clear();
+    scene.tracker.step(&mut chain, None).unwrap();
+    assert_eq!(scene.choose(Which::Undo(closed_ms + 500), &[]), closed);
+}
+
+#[test]
+fn a_restore_that_closes_keys_learns_at_once_that_the_base_is_gone() {
+    let (cluster, store) = Default::default();
+    let mut scene = Scene::of(&cluster, &store);
+    let mut chain = scene.tracker.chain(None);
+    store
+        .prune(&Retention::AllBut(chain.base().id.clone()))
+        .unwrap();
+    scene.tracker.cutter.loading = vec![1];
+    assert!(scene.tracker.step(&mut chain, None).is_err());
+}
+
+#[test]
+fn a_command_with_a_clock_that_is_ahead_expires_no_deltas() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    for count in [1, 2] {
+        let mut chain = scene.tracker.chain(None);
+        scene.fill(0, count);
+        scene.tracker.step(&mut chain, None).unwrap();
+    }
+    store.pause(3 * 24 * 60 * MINUTE_MS);
+    store.prune(&Retention::Scheduled(Keep::default())).unwrap();
+    assert_eq!(store.list("deltas").unwrap().len(), 2);
+}
