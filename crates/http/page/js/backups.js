@@ -73,7 +73,12 @@ function tables({ location, backups, spans }) {
 /** @returns {HTMLElement} */
 export function backupList() {
   const content = part('div', { 'aria-live': 'polite' })
-  const root = h('details', { class: 'backup-list' }, h('summary', null, 'All backups and spans'), content.root)
+  const root = h(
+    'details',
+    { class: 'backup-list' },
+    h('summary', null, 'All backups and spans'),
+    content.root,
+  )
   /** @param {string} text @returns {void} */
   const say = (text) => content.say(text, () => h('p', { class: 'dim' }, text))
   root.addEventListener('toggle', async () => {
