@@ -264,8 +264,10 @@ impl Command<'_> {
     ) -> Result<Plan> {
         let manifest = opened.manifest;
         let is_whole = options.keyspaces.is_empty() && options.prefix.is_empty();
-        let shown =
-            all_keyspaces().filter(|keyspace| is_whole || prepared.loads.contains_key(keyspace));
+        // Counting the keys of the Cluster port reads all partitions.
+        let shown = all_keyspaces().filter(|keyspace| {
+            is_whole && keyspace.is_some() || prepared.loads.contains_key(keyspace)
+        });
         let present = self.node.key_counts(shown, &options.prefix)?;
         let mut entries = opened.catalog.entries.iter();
         let base = entries.find(|entry| entry.description.id == manifest.id);
