@@ -209,9 +209,11 @@ class Scenarios:
             caught_up(node)
             caught_up(node)
             before = minio.requests()
-            time.sleep(seconds)
+            # The hourly prune first runs ten minutes after the start, and is not counted.
+            idle_s = min(seconds, 480)
+            time.sleep(idle_s)
             idle = minio.requests() - before
-            check(before and idle <= seconds / 60, f"{idle:.0f} requests to the bucket in {seconds} idle seconds")
+            check(before and idle <= idle_s / 60, f"{idle:.0f} requests to the bucket in {idle_s} idle seconds")
             minio.stop()
             for _ in range(seconds * 20):
                 transfer()
