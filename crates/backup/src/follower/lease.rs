@@ -13,7 +13,8 @@ use crate::{Api, Request};
 /// A follower that has stored nothing for so long lets another one try, which may reach the bucket.
 const FAILING_MAX: Duration = Duration::from_secs(60);
 
-/// While somebody is likely to wait for them, this many reports come at this shorter interval.
+/// The follower sends this many reports at a shorter interval after it starts, and after a restore
+/// has closed keys, because the restore waits for them.
 const PROMPT_REPORTS: u64 = 10;
 const PROMPT_REPORT_EVERY: Duration = Duration::from_secs(1);
 

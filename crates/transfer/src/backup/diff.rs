@@ -93,11 +93,11 @@ impl<'a> Differ<'a> {
         }
         let is_full_read = self.marks[index].is_none();
         let mut last_key = after.clone().unwrap_or_default();
-        let mut tally = match is_full_read {
-            true => base
-                .seek(&[&last_key[..], &[0]].concat())
-                .map(|()| Tally::default())?,
-            false => state.tally.clone(),
+        let mut tally = if is_full_read {
+            base.seek(&[&last_key[..], &[0]].concat())?;
+            Tally::default()
+        } else {
+            state.tally.clone()
         };
         let mut cluster_port_flush = state.flushes.get(&CLUSTER_PORT).copied();
         let (mut tracking, mut open) = (

@@ -23,7 +23,8 @@ pub(super) struct Graph<'a> {
 impl<'a> Graph<'a> {
     pub(super) fn list(repository: &'a Repository<'a>, base: &str) -> Result<Graph<'a>> {
         let files = repository.store.list(&format!("{DELTAS}/{base}"))?;
-        let head = |name: &String| Some(owner_of(name)?.1).filter(|it| *name == name_of(base, *it));
+        let head =
+            |name: &String| Some(owner_of(name)?.1).filter(|edge| *name == name_of(base, *edge));
         Ok(Graph {
             repository,
             base: base.to_owned(),
@@ -36,8 +37,8 @@ impl<'a> Graph<'a> {
     pub(super) fn last_until(&self, at_ms: u64) -> Option<u64> {
         self.edges
             .iter()
-            .map(|it| it.1)
-            .filter(|it| *it <= at_ms)
+            .map(|(_, to_ms)| *to_ms)
+            .filter(|to_ms| *to_ms <= at_ms)
             .max()
     }
 
@@ -46,16 +47,17 @@ impl<'a> Graph<'a> {
     pub(super) fn path(&self, (from, to): Edge, avoided: &[Edge]) -> Result<Vec<Edge>, u64> {
         // For each instant that is reached, the number of steps and the instant before.
         let mut reached = BTreeMap::from([(from, (0, from))]);
-        let edges = self.edges.range((from, 0)..).take_while(|it| it.0 < to);
-        for edge in edges.filter(|it| it.1 <= to && !avoided.contains(it)) {
+        let edges = self.edges.range((from, 0)..).take_while(|edge| edge.0 < to);
+        for edge in edges.filter(|edge| edge.1 <= to && !avoided.contains(edge)) {
             if let Some(way) = reached.get(&edge.0).map(|(steps, _)| (steps + 1, edge.0)) {
                 reached
                     .entry(edge.1)
-                    .and_modify(|it| *it = way.min(*it))
+                    .and_modify(|best| *best = way.min(*best))
                     .or_insert(way);
             }
         }
-        let (mut path, mut at) = (Vec::new(), to);
+        let mut path = Vec::new();
+        let mut at = to;
         while at != from {
             let last = || reached.keys().next_back().copied().unwrap_or(from);
             let (_, before) = reached.get(&at).ok_or_else(last)?;
@@ -73,7 +75,7 @@ impl<'a> Graph<'a> {
     pub(super) fn newest(&self) -> Result<Option<Delta>> {
         let mut edges = Vec::from_iter(&self.edges);
         edges.sort_by_key(|(from, to)| (to, from));
-        let mut deltas = edges.into_iter().rev().map(|it| self.delta(*it));
+        let mut deltas = edges.into_iter().rev().map(|edge| self.delta(*edge));
         deltas
             .find(|delta| !matches!(delta, Err(Error::Input(_) | Error::Archived(_))))
             .transpose()
@@ -85,7 +87,9 @@ impl<'a> Graph<'a> {
             .repository
             .store
             .place(&format!("{DELTAS}/{}", self.base));
-        let (mut intact, mut damaged, mut fault) = (BTreeMap::new(), Vec::new(), None);
+        let mut intact = BTreeMap::new();
+        let mut damaged = Vec::new();
+        let mut fault = None;
         let mut goal = at_ms;
         let path = loop {
             let path = match self.path((base.instant_ms(), goal), &damaged) {
@@ -95,10 +99,11 @@ impl<'a> Graph<'a> {
                     continue;
                 }
             };
-            let Some(&edge) = path.iter().find(|it| !intact.contains_key(*it)) else {
+            let Some(&edge) = path.iter().find(|edge| !intact.contains_key(*edge)) else {
                 break path;
             };
-            let check = |it: Delta| data_file::check_all(self.repository, &it.files).map(|()| it);
+            let check =
+                |delta: Delta| data_file::check_all(self.repository, &delta.files).map(|()| delta);
             match self.delta(edge).and_then(check) {
                 Err(Error::Input(why)) => {
                     damaged.push(edge);
@@ -114,7 +119,7 @@ impl<'a> Graph<'a> {
                 "{why}\nThe last intact instant before it is --at {instant}"
             ));
         }
-        Ok(base.with(path.iter().filter_map(|it| intact.remove(it)).collect()))
+        Ok(base.with(path.iter().filter_map(|edge| intact.remove(edge)).collect()))
     }
 }
 
@@ -127,7 +132,7 @@ impl Repository<'_> {
         let instant = name
             .split_once('@')
             .and_then(|(id, ms)| Some((id, ms.parse().ok()?)));
-        let base = self.manifest(&self.find(Some(instant.map_or(name, |it| it.0)))?)?;
+        let base = self.manifest(&self.find(Some(instant.map_or(name, |(id, _)| id)))?)?;
         match instant {
             Some((_, at_ms)) => Graph::list(self, &base.id)?.open(base, at_ms),
             None => Ok(base),

@@ -306,7 +306,7 @@ impl Manifest {
     pub fn keys(&self) -> BTreeMap<Keyspace, u64> {
         let (keys, keyspaces) = (
             self.outline().keys,
-            all_keyspaces().filter(|it| !self.lacks(*it, &[])),
+            all_keyspaces().filter(|keyspace| !self.lacks(*keyspace, &[])),
         );
         let counts = keyspaces.filter_map(|it| Some((it, *keys.get(&name_of(it))?)));
         counts.filter(|(_, count)| *count > 0).collect()

@@ -149,7 +149,9 @@ fn a_location_has_one_key_or_none() {
 fn a_newer_format_is_left_alone() {
     let (cluster, store) = (strings(5), Memory::default());
     let mut manifest = store.back_up(&cluster);
-    edit(&store, &format!("backups/{}", manifest.id), |it| it[9] = 12);
+    edit(&store, &format!("backups/{}", manifest.id), |bytes| {
+        bytes[9] = 12
+    });
     let before = store.files.borrow().clone();
     let named = Retention::AllBut(manifest.id.clone());
     manifest.feature_level += 1;
