@@ -1,9 +1,11 @@
 //! `start`: one node with a password grows to three under writes, and survives the loss of one.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
@@ -24,6 +26,20 @@ struct Node {
     log: std::path::PathBuf,
 }
 
+/// Tests run at the same time, and a node's number decides its ports. Two tests with one number
+/// would fail only when they overlap. This makes the second one fail always.
+fn reserve(node: u16) {
+    static OWNERS: Mutex<BTreeMap<u16, String>> = Mutex::new(BTreeMap::new());
+    let thread = std::thread::current();
+    let Some(test) = thread.name() else {
+        return;
+    };
+    let mut owners = OWNERS.lock().unwrap();
+    let owner = owners.entry(node).or_insert(test.to_owned()).clone();
+    drop(owners);
+    assert_eq!(owner, test, "two tests use the ports of node {node}");
+}
+
 impl Node {
     fn start(root: &Path, node: u16, arguments: &[&str]) -> Node {
         let local = ["--advertise", "127.0.0.1"];
@@ -32,6 +48,7 @@ impl Node {
 
     /// Without `--advertise`, as the image and the package run it.
     fn installed(root: &Path, node: u16, arguments: &[&str]) -> Node {
+        reserve(node);
         let (port, log) = ((PORT + node).to_string(), root.join(format!("{node}.log")));
         let mut child = program()
             .current_dir(root)
@@ -432,7 +449,7 @@ fn an_unused_node_joins_another_cluster_only_with_its_token() {
 
 #[test]
 fn a_continuous_backup_undoes_a_flush_and_outlives_its_node() {
-    const NODE: u16 = 41;
+    const NODE: u16 = 50;
     let root = tempfile::tempdir().unwrap();
     let start = || {
         let node = Node::start(
