@@ -89,6 +89,8 @@ pub(super) struct Forwarder {
     /// The replicas that the current search has asked, and the most telling refusal.
     tried: Vec<NodeId>,
     refusal: Option<RequestError>,
+    /// Those of them that have answered that they are not the sequencer.
+    declined: Vec<NodeId>,
     is_forced: bool,
     /// The node that has last handed the database over, and until when it is avoided.
     resigned: Option<(NodeId, u64)>,
@@ -259,7 +261,9 @@ impl Forwarder {
             if cx.abilities.is_unstable(cx.view.me) {
                 // The sequencer does not move because this node's own links fail. But this node
                 // declines the role, so the others must not wait for it to resume an earlier term.
+                // Nor must two replicas name each other, as they do after an unused handover.
                 avoided = vec![cx.view.me];
+                avoided.extend(self.declined.iter().filter(|node| **node != cx.view.me));
             }
             let resigned = self
                 .resigned
@@ -292,8 +296,15 @@ impl Forwarder {
         }
     }
 
+    fn note_declined(&mut self, node: NodeId) {
+        if !self.declined.contains(&node) {
+            self.declined.push(node);
+        }
+    }
+
     fn end_search(&mut self, route: Route) {
         self.tried.clear();
+        self.declined.clear();
         (self.route, self.refusal, self.is_forced) = (route, None, false);
     }
 
@@ -345,7 +356,10 @@ impl Forwarder {
                 self.resigned = None;
                 cx.wake_forwarder();
             }
-            (ToForwarder::Elsewhere(next), Route::Asking(node, _)) => self.leave(cx, node, next),
+            (ToForwarder::Elsewhere(next), Route::Asking(node, _)) => {
+                self.note_declined(node);
+                self.leave(cx, node, next);
+            }
             (ToForwarder::Elsewhere(next), Route::Known(node, _)) => {
                 self.note_handover(cx, node, next);
                 let (now_ns, (at_ns, count)) = (cx.now.mono_ns, self.ended);
@@ -360,6 +374,7 @@ impl Forwarder {
                 if !matches!(self.refusal, Some(RequestError::Unavailable { .. })) {
                     self.refusal = Some(error);
                 }
+                self.note_declined(node);
                 self.leave(cx, node, node);
             }
             _ => {}

@@ -126,6 +126,22 @@ fn the_clients_of_a_lossy_node_do_not_move_the_sequencer() {
     assert_eq!(takeovers(&trio), before);
 }
 
+/// The old sequencer names its successor, and the successor names the old sequencer.
+#[test]
+fn a_node_that_was_lossy_finds_a_sequencer_after_a_handover_that_no_client_has_completed() {
+    let (mut trio, [first, second, third]) = measured();
+    for _ in 0..20 {
+        stall(&mut trio, &[(first, second), (first, third)], 450);
+    }
+    trio.pass_ms(12_000);
+    assert!(!leads(&mut trio, first) && !leads(&mut trio, second));
+    for _ in 0..20 {
+        stall(&mut trio, &[(third, first), (third, second)], 450);
+    }
+    assert_eq!(blamed(&mut trio, third), [third]);
+    assert_eq!(ask(&mut trio, third, command("INCR k")), "1");
+}
+
 #[test]
 fn a_node_regains_its_roles_only_after_a_quiet_period() {
     let (mut trio, [first, second, third]) = measured();
