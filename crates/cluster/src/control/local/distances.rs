@@ -3,6 +3,9 @@
 //! It cannot use those of the data plane, which connects only to the members that Raft has told it
 //! of. So it times requests that it sends anyway, one to each node at a time. A reply counts even
 //! if its request has timed out.
+//!
+//! A relay can be a shorter path than the direct link. The estimate is a minimum, so it stays too
+//! low for half a minute after the relay's use has ended. The latest sample corrects that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +25,8 @@ pub(crate) struct Distances {
     round_trips: RoundTrips,
     /// The ID of the timed request to each node, and when it was sent.
     timed: BTreeMap<NodeId, (u64, Duration)>,
+    /// The latest sample of each node.
+    latest: BTreeMap<NodeId, Duration>,
 }
 
 impl Distances {
@@ -45,8 +50,14 @@ impl Distances {
             self.timed.remove(&from);
             let now = Duration::from_nanos(now_ns);
             self.round_trips.sample(from, asked_at, now);
+            self.latest.insert(from, now.saturating_sub(asked_at));
         }
-        self.round_trips.distance(from)
+        let estimate = self.round_trips.distance(from);
+        let latest = self.latest.get(&from).copied().unwrap_or_default();
+        if !estimate.is_zero() && latest > 2 * estimate {
+            return latest.min(DISTANCE_MAX);
+        }
+        estimate
     }
 
     /// The greatest distance of any node.
@@ -57,6 +68,7 @@ impl Distances {
     /// Forgets the nodes that are gone.
     pub(crate) fn retain(&mut self, is_known: impl Fn(&NodeId) -> bool) {
         self.timed.retain(|node, _| is_known(node));
+        self.latest.retain(|node, _| is_known(node));
         self.round_trips.retain(is_known);
     }
 }
@@ -66,5 +78,29 @@ fn needs_no_sync(rpc: &RaftRpc) -> bool {
         RaftRpc::Append(append) => append.entries.is_empty(),
         RaftRpc::PreVote(_) => true,
         RaftRpc::Vote(_) | RaftRpc::Snapshot { .. } => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The distance after replies that have taken so many milliseconds, one each second.
+    fn distance_ms(samples_ms: &[u64]) -> u128 {
+        let node = NodeId(1);
+        let mut distances = Distances::default();
+        let mut distance = Duration::ZERO;
+        for (id, took_ms) in (0..).zip(samples_ms) {
+            distances.timed.insert(node, (id, Duration::from_secs(id)));
+            distance = distances.answered(node, id, (id * 1_000 + took_ms) * 1_000_000);
+        }
+        distance.as_millis()
+    }
+
+    #[test]
+    fn the_short_path_of_a_former_relay_does_not_shorten_the_timeouts() {
+        assert_eq!(distance_ms(&[400, 400, 90, 90]), 90);
+        assert_eq!(distance_ms(&[400, 400, 90, 90, 400]), 400);
+        assert_eq!(distance_ms(&[1, 1, 1, 400]), 0, "a pause on a LAN");
     }
 }
