@@ -3,6 +3,7 @@
 
 use mds_types::FeatureLevel;
 
+use crate::faults::SECOND_NS;
 use crate::random::Random;
 use crate::world::World;
 
@@ -11,6 +12,9 @@ const RESP_ONE_IN: u64 = 4;
 
 /// One run in this many of those that begin without Paxos is an upgrade.
 const FIRST_ONE_IN: u64 = 2;
+
+/// The leader forgets a member that has left within this time.
+const OVERDUE_NS_MAX: u64 = 15 * SECOND_NS;
 
 /// The first release. Its keys are not linearizable, which the Redis clients' model demands, so
 /// the clients of the core run this upgrade.
@@ -70,6 +74,20 @@ impl World {
     pub(crate) fn plan_upgrade(&mut self, random: &Random, within_ns: u64) {
         if let Some(upgrade) = &mut self.env.upgrade {
             upgrade.at_ns = self.env.now_ns + random.part("upgrade", 1).below(within_ns);
+        }
+    }
+
+    /// Waits for an upgrade that is overdue, because a member that has left held it back. The rise
+    /// of the level may close subscribers once.
+    pub(crate) fn await_upgrade(&mut self) {
+        let is_upgraded = |world: &World| {
+            let mut processes = world.processes();
+            processes.all(|process| process.view().level == FeatureLevel::KNOWN)
+        };
+        let is_due = |upgrade: Upgrade| upgrade.at_ns <= self.env.now_ns;
+        if self.env.upgrade.is_some_and(is_due) && !is_upgraded(self) {
+            self.run(self.env.now_ns + OVERDUE_NS_MAX, is_upgraded);
+            self.run_for(SECOND_NS);
         }
     }
 
