@@ -3,10 +3,11 @@
 //! **Invariant**: if the user may mean another flush, the choice has a doubt that names both.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use super::choose::Chooser;
 use super::events::{EventKind, FLUSHALL_MS, Flush, LOST_KEYS_MIN, LOST_PART, Outline, last_flush};
-use super::lineage::{Instant, Seen};
+use super::lineage::{Instant, Seen, Span};
 use super::time::utc;
 use super::wish::{Alternative, Choice, Refusal};
 use crate::{Keyspace, keyspace_name};
@@ -49,7 +50,7 @@ impl<'a> Chooser<'a> {
         } else if let Some((keyspace, flushed_ms)) = self.unseen_flush(&events, &flush) {
             let earlier = Alternative {
                 keyspaces: before_flush.keyspaces,
-                ..self.alternative("the last instant before that earlier flush", before)
+                ..self.alternative("the last instant before that other flush", before)
             };
             let before_gap = gap_around(&events, keyspace, flushed_ms).and_then(|gap| {
                 let before = self.last_of_era(gap.era, gap.event.before_ms)?;
@@ -61,7 +62,7 @@ impl<'a> Chooser<'a> {
             Some(Refusal {
                 why: format!(
                     "{} was flushed or replaced at {}, and no backup shows what that has deleted. \
-                     There was an earlier flush at {}",
+                     Another flush was at {}",
                     keyspace_name(keyspace),
                     utc(flushed_ms),
                     utc(flush.flushed_ms)
@@ -75,6 +76,16 @@ impl<'a> Chooser<'a> {
             Some(Refusal {
                 alternatives: vec![before_flush],
                 ..self.lacks(before, flush.flushed_ms)
+            })
+        } else if self.may_hide_cluster_flush(&flush) {
+            Some(Refusal {
+                why: format!(
+                    "the last flush that the backups show was at {}. The Cluster port forgets its \
+                     flushes after two epochs, so it may have had a later one: `mydatastore backup \
+                     list` shows its numbers of keys, and --at chooses an instant",
+                    utc(flush.flushed_ms)
+                ),
+                alternatives: vec![before_flush],
             })
         } else {
             None
@@ -107,11 +118,55 @@ impl<'a> Chooser<'a> {
         })
     }
 
+    /// The present of the target, if it is this lineage's cluster.
+    fn present(&self) -> Option<&'a Outline> {
+        let target = self.wish.target.as_ref().filter(|_| self.is_own());
+        target?.present.as_ref()
+    }
+
+    /// Whether the Cluster port may have had a later flush, whose marker has been collected.
+    fn may_hide_cluster_flush(&self, flush: &Flush) -> bool {
+        let wanted = &self.wish.keyspaces;
+        let is_wanted = wanted.is_empty() || wanted.contains(&None);
+        let last = self.lineage.last_until(u64::MAX);
+        // A marker that still exists is that of the latest flush.
+        let Some(last) = last.filter(|_| is_wanted && !self.flush_times().contains_key(&None))
+        else {
+            return false;
+        };
+        let entries = self.lineage.entries.iter();
+        let outlines = entries.flat_map(|(_, entry)| [&entry.base, &entry.last]);
+        let outlines = Vec::from_iter(outlines.chain(self.present()));
+        let keys_in = |times: RangeInclusive<u64>| {
+            let within = outlines
+                .iter()
+                .filter(|outline| times.contains(&outline.at_ms));
+            within.map(|outline| outline.keys_of(None)).max()
+        };
+        // In the interval of the flush itself, only the number of keys can tell.
+        let keys_before = keys_in(flush.before_ms..=flush.before_ms);
+        let keys_after = keys_in(flush.seen_ms..=flush.seen_ms);
+        let has_lost_half = keys_before
+            .zip(keys_after)
+            .is_some_and(|(before, after)| after < before.div_ceil(2));
+        let end_ms = self.present().map_or(last.at_ms, |present| present.at_ms);
+        let is_following = end_ms
+            <= last
+                .entry
+                .next_due_ms
+                .unwrap_or(0)
+                .max(last.at_ms + last.entry.slack_ms());
+        let is_followed = |span: &Span| span.from_ms <= flush.seen_ms && span.to_ms >= last.at_ms;
+        let is_observed =
+            flush.seen_ms >= end_ms || is_following && self.lineage.spans().iter().any(is_followed);
+        let has_had_keys = keys_in(flush.seen_ms..=u64::MAX) > Some(0);
+        has_lost_half && !flush.keyspaces.contains(&None) || has_had_keys && !is_observed
+    }
+
     /// The time of the last flush of each wanted keyspace, whether or not it had keys.
     fn flush_times(&self) -> BTreeMap<Keyspace, u64> {
-        let target = self.wish.target.as_ref().filter(|_| self.is_own());
-        let present = target.and_then(|target| target.present.as_ref());
-        let last = present.or_else(|| Some(&self.lineage.last_until(u64::MAX)?.entry.last));
+        let newest = || Some(&self.lineage.last_until(u64::MAX)?.entry.last);
+        let last = self.present().or_else(newest);
         let wanted = &self.wish.keyspaces;
         let times = last.into_iter().flat_map(Outline::flush_times);
         times
@@ -120,7 +175,8 @@ impl<'a> Chooser<'a> {
     }
 
     /// A later flush that is no event. It is harmless only if it has repeated this flush, while a
-    /// follower saw that there were no keys.
+    /// follower saw that there were no keys. A keyspace that was closed has no events at all, so it
+    /// may also be a part of this flush.
     fn unseen_flush(&self, events: &[Seen], flush: &Flush) -> Option<(Keyspace, u64)> {
         let times = self.flush_times();
         let is_unseen = |&(keyspace, flushed_ms): &(Keyspace, u64)| {
@@ -129,8 +185,14 @@ impl<'a> Chooser<'a> {
             let mut earlier = flush.keyspaces.iter();
             let is_repetition = earlier.all(|other| is_flushed_since(&times, *other, flushed_ms));
             let is_open = gap_around(events, keyspace, flushed_ms).is_none();
-            flushed_ms > flush.end_ms.saturating_add(FLUSHALL_MS)
-                && !(is_followed && is_repetition && is_open)
+            let is_later = flushed_ms > flush.end_ms.saturating_add(FLUSHALL_MS);
+            let may_be_part = flushed_ms.saturating_add(SAME_COMMAND_MS) >= flush.flushed_ms
+                && !flush.keyspaces.contains(&keyspace);
+            if is_open {
+                is_later && !(is_followed && is_repetition)
+            } else {
+                is_later || may_be_part
+            }
         };
         let unseen = times.clone().into_iter().filter(is_unseen);
         unseen.max_by_key(|(_, flushed_ms)| *flushed_ms)
@@ -145,14 +207,15 @@ impl<'a> Chooser<'a> {
             flush.keyspaces.contains(&keyspace)
                 || is_flushed_since(&times, keyspace, flush.flushed_ms)
         });
-        let previous = flush_before(&of_same, flush);
         let further = |later: &Flush| {
             let is_recent = |earlier: &Flush| {
                 flush.flushed_ms.saturating_sub(earlier.flushed_ms) <= SERIES_MS_MAX
             };
-            flush_before(&of_same, later).filter(is_recent)
+            flush_before(events, later).filter(is_recent)
         };
-        let larger = std::iter::successors(previous, further)
+        let of_the_day = std::iter::successors(further(flush), further);
+        let larger = of_the_day
+            .chain(flush_before(&of_same, flush))
             .find(|earlier| earlier.keys >= LOST_KEYS_MIN && earlier.keys / LOST_PART > flush.keys);
         let (other, why) = if let Some(larger) = larger {
             let why = format!(
@@ -185,7 +248,7 @@ fn is_flushed_since(times: &BTreeMap<Keyspace, u64>, keyspace: Keyspace, at_ms: 
 
 fn flush_before(events: &[Seen], later: &Flush) -> Option<Flush> {
     let mut earlier = events.to_vec();
-    earlier.retain(|seen| (seen.era, seen.event.before_ms) < (later.era, later.before_ms));
+    earlier.retain(|seen| (seen.era, seen.event.time_ms()) < (later.era, later.flushed_ms));
     last_flush(&earlier)
 }
 

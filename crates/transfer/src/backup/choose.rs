@@ -7,6 +7,7 @@
 //! 2. A choice without a doubt has the state that was asked for. The exception is a scheduled
 //!    backup, which stands for all the time until the next.
 //! 3. Each alternative of a refusal leads to the instant that it describes.
+//! 4. Pruning never turns a wish for one lineage into a choice of another.
 
 use mds_types::planted;
 use mds_units::duration_text;
@@ -113,7 +114,9 @@ pub(super) fn lineage_for<'a>(catalog: &'a Catalog, wish: &Wish) -> Result<Linea
         return Ok(lineages.remove(index));
     }
     if let Which::At(at_ms) = wish.which {
-        let had_begun = |lineage: &Lineage<'_>| lineage.last_until(at_ms).is_some();
+        let had_begun = |lineage: &Lineage<'_>| {
+            lineage.last_until(at_ms).is_some() || lineage.began_ms() <= at_ms
+        };
         if lineages.iter().any(had_begun) {
             lineages.retain(had_begun);
         } else {
@@ -133,9 +136,11 @@ pub(super) fn lineage_for<'a>(catalog: &'a Catalog, wish: &Wish) -> Result<Linea
 
 /// Whether a cluster has taken the place of an earlier one, as after a restore or a `reform`.
 fn succeeds(later: &Lineage<'_>, earlier: &Lineage<'_>) -> bool {
-    let first = later.oldest();
+    let first = later.pruned_first().unwrap_or(later.oldest().id());
+    // An ID has whole seconds.
+    let began_ms = later.began_ms() + later.pruned_first().map_or(0, |_| 1_000);
     let has_ended = earlier.entries.iter().all(|(_, entry)| {
-        entry.id() < first.id() && (!entry.has_deltas() || entry.last_ms() <= first.base.at_ms)
+        entry.id() < first && (!entry.has_deltas() || entry.last_ms() <= began_ms)
     });
     has_ended && later.most_keys() >= earlier.most_keys().div_ceil(SUCCESSOR_PART)
 }

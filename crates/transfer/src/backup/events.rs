@@ -102,6 +102,10 @@ impl Outline {
         })
     }
 
+    pub(super) fn keys_of(&self, keyspace: Keyspace) -> u64 {
+        self.keys.get(&name_of(keyspace)).copied().unwrap_or(0)
+    }
+
     pub(super) fn key_count(&self) -> u64 {
         self.keys.values().copied().fold(0, u64::saturating_add)
     }
@@ -156,7 +160,7 @@ impl Watch {
 
     fn event_in(&mut self, database: Keyspace, now: &Outline) -> Option<Event> {
         let both = [&self.last, now];
-        let keys = both.map(|it| it.keys.get(&name_of(database)).copied().unwrap_or(0));
+        let keys = both.map(|outline| outline.keys_of(database));
         let is_closed = both.map(|it| it.gaps.contains(&gap_of(database)));
         let flushes = both.map(|outline| outline.flushes.get(&database.unwrap_or(CLUSTER_PORT)));
         let event = |kind, (before_ms, before)| Event {
@@ -230,6 +234,11 @@ impl Watch {
 }
 
 impl Event {
+    /// The time of a flush, or else the last instant before it.
+    pub(super) fn time_ms(&self) -> u64 {
+        self.flushed_ms.unwrap_or(self.before_ms)
+    }
+
     fn is_like(&self, other: &Event) -> bool {
         (self.kind, self.database) == (other.kind, other.database)
     }
@@ -249,6 +258,8 @@ pub(super) struct Flush {
     pub(super) flushed_ms: u64,
     /// It had ended by this time.
     pub(super) end_ms: u64,
+    /// The instant that has shown it.
+    pub(super) seen_ms: u64,
     /// The keys of its keyspaces at the last instant before it.
     pub(super) keys: u64,
     pub(super) keyspaces: Vec<Keyspace>,
@@ -256,7 +267,7 @@ pub(super) struct Flush {
 
 /// The latest flush among these events.
 pub(super) fn last_flush(events: &[Seen]) -> Option<Flush> {
-    let time_of = |event: &Event| event.flushed_ms.unwrap_or(event.before_ms);
+    let time_of = Event::time_ms;
     let flushes = events
         .iter()
         .filter(|seen| seen.event.kind == EventKind::Flush);
@@ -282,6 +293,7 @@ pub(super) fn last_flush(events: &[Seen]) -> Option<Flush> {
             (Some(_), Some(flushed_ms)) => flushed_ms,
             _ => last.at_ms,
         },
+        seen_ms: last.at_ms,
         keys: together.values().map(|event| event.keys[0]).sum(),
         keyspaces: together.into_keys().collect(),
     })

@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::catalog::Entry;
 use super::chain::CLOCK_BACK_MS_MAX;
 use super::events::{Event, EventKind, Outline, Watch};
+use super::manifest::time_of;
 
 /// A time in which any second of a cluster can be restored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -108,6 +109,22 @@ impl<'a> Lineage<'a> {
         self.entries[0].1
     }
 
+    /// The ID of its first backup, if that has been pruned.
+    pub(super) fn pruned_first(&self) -> Option<&'a str> {
+        let oldest = self.oldest();
+        oldest
+            .ancestry
+            .first
+            .as_deref()
+            .filter(|first| *first != oldest.id())
+    }
+
+    /// The time of its first backup, whether or not that has been pruned.
+    pub(super) fn began_ms(&self) -> u64 {
+        let of_pruned = self.pruned_first().and_then(time_of);
+        of_pruned.unwrap_or(self.oldest().base.at_ms)
+    }
+
     pub(super) fn newest(&self) -> &'a Entry {
         self.entries[self.entries.len() - 1].1
     }
@@ -119,10 +136,13 @@ impl<'a> Lineage<'a> {
         outlines.map(Outline::key_count).max().unwrap_or(0)
     }
 
-    /// False for a cluster that has been empty for as long as it was backed up.
+    /// False for a cluster that has been empty for as long as it was backed up. Pruned backups may
+    /// have had data.
     pub(super) fn has_had_data(&self) -> bool {
         let has_changed = |entry: &Entry| entry.has_changes || !entry.events.is_empty();
-        self.most_keys() > 0 || self.entries.iter().any(|(_, entry)| has_changed(entry))
+        self.pruned_first().is_some()
+            || self.most_keys() > 0
+            || self.entries.iter().any(|(_, entry)| has_changed(entry))
     }
 
     /// For each backup, its last instant that is not after this time.

@@ -210,3 +210,101 @@ fn a_command_with_a_clock_that_is_ahead_expires_no_deltas() {
     store.prune(&Retention::Scheduled(Keep::default())).unwrap();
     assert_eq!(store.list("deltas").unwrap().len(), 2);
 }
+
+#[test]
+fn a_small_flush_of_another_database_does_not_hide_a_large_one() {
+    for has_backup_between in [true, false] {
+        let (cluster, store) = Default::default();
+        let scene = Scene::of(&cluster, &store);
+        scene.fill(0, 200);
+        scene.fill(1, 3);
+        let before = scene.back_up();
+        scene.flush(0);
+        if has_backup_between {
+            scene.back_up();
+        }
+        scene.flush(1);
+        scene.back_up();
+        let why = scene.choose(Which::BeforeFlush, &[]).unwrap_err();
+        assert!(why.ends_with("and an earlier one 200"), "{why}");
+        assert_eq!(scene.choose(Which::BeforeFlush, &[Some(0)]), Ok(before));
+    }
+}
+
+#[test]
+fn a_closed_database_is_not_left_out_of_a_flushall() {
+    let (cluster, store) = Default::default();
+    let mut scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    scene.fill(3, 20);
+    scene.back_up();
+    scene.tracker.cutter.loading = vec![0];
+    scene.back_up();
+    scene.tracker.cutter.loading.clear();
+    store.pause(MINUTE_MS);
+    scene.stamp_flush(0);
+    scene.flush(3);
+    scene.back_up();
+    let why = scene.choose(Which::BeforeFlush, &[]).unwrap_err();
+    assert!(why.starts_with("database 0 was flushed"), "{why}");
+}
+
+#[test]
+fn an_old_flush_is_not_taken_if_the_cluster_port_may_have_had_a_later_one() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    cluster.ask(None, "SET a v");
+    let before = scene.back_up();
+    scene.flush(0);
+    scene.back_up();
+    assert_eq!(scene.choose(Which::BeforeFlush, &[]), Ok(before.clone()));
+    store.pause(MINUTE_MS);
+    scene.back_up();
+    let why = scene.choose(Which::BeforeFlush, &[]).unwrap_err();
+    assert!(why.contains("The Cluster port forgets"), "{why}");
+    assert_eq!(scene.choose(Which::BeforeFlush, &[Some(0)]), Ok(before));
+}
+
+#[test]
+fn pruning_does_not_lead_to_another_cluster() {
+    let (cluster, store) = Default::default();
+    let mut scene = Scene::of(&cluster, &store);
+    let back_up_as = |scene: &mut Scene<'_>, name: &'static str| {
+        scene.tracker.cutter.name = name;
+        let id = scene.back_up();
+        scene.store.pause(MINUTE_MS);
+        id
+    };
+    let prune = |id: String| store.prune(&Retention::AllBut(id)).unwrap();
+    scene.fill(0, 20);
+    back_up_as(&mut scene, "old");
+    let first_of_new = back_up_as(&mut scene, "new");
+    let early_ms = store.now_ms();
+    store.pause(MINUTE_MS);
+    scene.flush(0);
+    let empty = back_up_as(&mut scene, "new");
+    prune(first_of_new);
+    assert_eq!(scene.choose(Which::Latest, &[]), Ok(empty));
+    scene.tracker.cutter.name = "third";
+    assert!(scene.choose(Which::At(early_ms), &[]).is_err());
+}
+
+#[test]
+fn pruning_does_not_hide_that_two_clusters_have_overlapped() {
+    let (cluster, store) = Default::default();
+    let mut scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    let mut ids = Vec::new();
+    for name in ["production", "staging", "production", "staging"] {
+        scene.tracker.cutter.name = name;
+        ids.push(scene.back_up());
+        store.pause(MINUTE_MS);
+    }
+    for id in ids.drain(..2) {
+        store.prune(&Retention::AllBut(id)).unwrap();
+    }
+    scene.tracker.cutter.name = "third";
+    let why = scene.choose(Which::Latest, &[]).unwrap_err();
+    assert!(why.ends_with("has the backups of 2 clusters"), "{why}");
+}

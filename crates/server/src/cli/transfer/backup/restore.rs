@@ -1,6 +1,7 @@
 //! `backup restore` and `backup abort`.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use mds_backup::{Location, Reads, random};
@@ -60,12 +61,23 @@ fn options(args: &RestoreArgs) -> Result<Restore, Failure> {
             _ => Existing::Refused,
         },
         has_libraries: false,
-        asked: args
-            .undo
-            .as_ref()
-            .map_or_else(|| args.instant.words(), |token| format!("{UNDO} {token}")),
+        asked: asked(args),
         seed: random(),
     })
+}
+
+/// The options that choose the instant, by which a later command recognizes this one.
+fn asked(args: &RestoreArgs) -> String {
+    if let Some(token) = &args.undo {
+        return format!("{UNDO} {token}");
+    }
+    let words = args.instant.words();
+    let named = BTreeSet::from_iter(args.keyspaces.iter().map(|keyspace| keyspace.database()));
+    // The databases decide which flush is meant, and which of its parts.
+    if words == BEFORE_FLUSH && !named.is_empty() {
+        return format!("{words} of {}", keyspaces(named));
+    }
+    words
 }
 
 /// The restore that the cluster has, if any.
@@ -94,7 +106,7 @@ impl Resumed {
             })
         });
         let is_meant = |resumed: &Resumed| {
-            ["", &resumed.asked, &format!("--backup {}", resumed.name)].contains(&asked)
+            asked == resumed.asked || asked == format!("--backup {}", resumed.name)
         };
         Ok(resumed.filter(is_meant))
     }
@@ -224,7 +236,8 @@ impl Command<'_> {
         let is_other_cluster = self.target.cluster != manifest.cluster;
         // Nothing was flushed in a new cluster, which wants all keys.
         let fills_new_cluster = is_other_cluster && options.existing == Existing::Refused;
-        if options.asked == BEFORE_FLUSH && !fills_new_cluster && self.args.into.is_none() {
+        if options.asked.starts_with(BEFORE_FLUSH) && !fills_new_cluster && self.args.into.is_none()
+        {
             let resumed = self.resumed.as_ref();
             let named = Vec::from_iter(options.keyspaces.keys().copied());
             options.keep_to(resumed.map_or(&choice.flushed, |resumed| &resumed.keyspaces));
@@ -241,6 +254,24 @@ impl Command<'_> {
         let is_whole = options.keyspaces.is_empty() && options.prefix.is_empty();
         options.has_libraries =
             self.args.settings || is_whole && is_other_cluster && !self.args.no_settings;
+    }
+
+    /// Refuses a prefix with which the restore would change nothing. It is probably mistyped.
+    fn check_prefix(&self, options: &Restore, prepared: &Prepared<'_, '_>) -> Result<(), Failure> {
+        let is_chosen_here = self.resumed.is_none() && self.args.undo.is_none();
+        if options.prefix.is_empty() || prepared.key_count() > 0 || !is_chosen_here {
+            return Ok(());
+        }
+        let present = self
+            .node
+            .key_counts(prepared.loads.keys().copied(), &options.prefix)?;
+        if options.existing == Existing::Deleted && present.values().any(|count| *count > 0) {
+            return Ok(());
+        }
+        Err(Failure::usage(
+            "this instant has no key that begins with --prefix, so there is nothing to restore: \
+             check the prefix and --db",
+        ))
     }
 
     fn way_back(&self, options: &Restore, prepared: &Prepared<'_, '_>) -> Option<WayBack<'_>> {
@@ -384,6 +415,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     opened
         .check_key_count(prepared.key_count())
         .map_err(refused)?;
+    command.check_prefix(&options, &prepared)?;
     prepared.check_target(&node)?;
     let mut plan = command.plan(&opened, &options, &prepared)?;
     plan.set_settings(&settings);

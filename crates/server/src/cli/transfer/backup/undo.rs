@@ -27,6 +27,9 @@ const FIRST_BASE_WAIT: Duration = Duration::from_secs(3 * 60);
 /// The clocks of the follower's node and of this command's node may differ by this much.
 const SKEW_MS_MAX: u64 = 5_000;
 
+/// A follower that is further behind may hang, although it reports no error.
+const USUAL_LAG_MS_MAX: u64 = 15_000;
+
 fn token(at_ms: u64, cluster: &str, keyspaces: &[Keyspace], prefix: &[u8]) -> String {
     let covered = format!("{at_ms} {cluster} {keyspaces:?} {prefix:?}");
     format!("{at_ms}-{:08x}", xxh3_64(covered.as_bytes()) as u32)
@@ -116,9 +119,13 @@ impl WayBack<'_> {
 
     /// Waits for a backup that is behind before the keys close, so that clients do not wait too.
     pub(super) fn prepare(&self) -> Result<()> {
+        let lag_ms = self
+            .node
+            .snapshot_ms()?
+            .saturating_sub(self.follower.stored_ms);
         if self.follower.stored_ms == 0 {
             self.wait(FIRST_BASE_WAIT, |_| false)?;
-        } else if self.follower.error.is_some() {
+        } else if self.follower.error.is_some() || lag_ms > USUAL_LAG_MS_MAX {
             self.wait(FOLLOWER_WAIT, |_| false)?;
         }
         self.began_ms.set(self.node.snapshot_ms()?);
