@@ -1,27 +1,30 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/redis-to-three-hosts.md under BullMQ load, and checks that no job is lost.
+"""Runs the commands of docs/redis-to-three-hosts.md under systemd and BullMQ load, and checks that no job is lost.
 
-    python3 e2e/three_hosts.py BINARY
+    sudo python3 e2e/three_hosts.py PACKAGE [--upgrade NEWER-PACKAGE]
 
-At the end, each host in turn is killed, and comes back empty with its unchanged command. Signals stand in for
-`systemctl`. It needs Debian's redis-server and haproxy, BullMQ in NODE_PATH, and what hosts.py needs.
+Afterwards each host in turn is rebooted, gets the newer package, and is replaced by an empty one. At the end all three
+boot without their data, and must not serve. It needs BullMQ in NODE_PATH, and what machines.py needs.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 import os
 import re
 import shutil
 import signal
 import subprocess
+import tempfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 from harness import PASSWORD, PATIENCE_S, Client, wait
-from hosts import Host, network
+from hosts import ADDRESSES
+from machines import Machine, create_debian, machines
 
 E2E = Path(__file__).resolve().parent
 BULLMQ = E2E / "clients/queues/bullmq.cjs"
@@ -31,17 +34,16 @@ STALLED_S = 180
 BACKLOG = 50
 
 
-def commands_of_the_manual() -> list[str]:
-    page = (E2E.parent / "docs/redis-to-three-hosts.md").read_text().replace("\\\n", "")
-    lines = "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL)).splitlines()
-    return [line for line in lines if not line.startswith("systemctl")]
+def blocks_of_the_manual() -> list[str]:
+    page = (E2E.parent / "docs/redis-to-three-hosts.md").read_text()
+    return re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
 
 
 class Application:
     """A producer and a worker, with BullMQ's default settings."""
 
-    def __init__(self, host: Host) -> None:
-        self.host, self.notes = host, host.root / "jobs"
+    def __init__(self, notes: Path) -> None:
+        self.notes = notes
         self.attempts = 0
         self.pushed: list[str] = []
         self.notes.touch()
@@ -49,7 +51,7 @@ class Application:
     @contextlib.contextmanager
     def connected_to(self, address: str) -> Iterator[None]:
         os.environ.update(JOBS_HOST=address, JOBS_PASSWORD=PASSWORD)
-        self.worker = self.host.spawn(f"node {BULLMQ} work 6379 {self.notes}")
+        self.worker = subprocess.Popen(["node", BULLMQ, "work", "6379", self.notes], stderr=subprocess.DEVNULL)
         stop = threading.Event()
         producer = threading.Thread(target=self.produce, args=(stop,), daemon=True)
         producer.start()
@@ -97,61 +99,99 @@ class Application:
         self.worker.send_signal(signal.SIGCONT)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binary", type=Path)
-    parser.add_argument("--redis-conf", type=Path, default=Path("/etc/redis/redis.conf"))
-    args = parser.parse_args()
-    # Debian lets only root and redis read the file, and the namespaces have neither.
-    if "E2E_REDIS_CONF" not in os.environ:
-        os.environ["E2E_REDIS_CONF"] = re.sub(r"(?m)^#.*\n", "", args.redis_conf.read_text())
-    make_token, start_beside, follow, finish, start, configure_haproxy, status = commands_of_the_manual()
-    with network(args.binary) as (app, hosts):
-        first, *others = hosts
-        conf = re.sub(r"/(var/lib|var/log|run)/redis", str(first.root), os.environ["E2E_REDIS_CONF"])
-        (first.root / "etc/redis/redis.conf").write_text(f"{conf}\nbind 0.0.0.0\nrequirepass {PASSWORD}\n")
-        redis = first.spawn("redis-server /etc/redis/redis.conf --daemonize no")
-        wait("Redis", lambda: Client(6379, host="db1").pipeline([("SET", "from", "redis")]))
-        # The nodes have to take the password from redis.conf.
-        start_beside, start = (f"env -u MYDATASTORE_PASSWORD {it}" for it in (start_beside, start))
-        jobs = Application(app)
+def install(machine: Machine, command: str, package: Path) -> None:
+    for old in machine.root.glob("root/*.deb"):
+        old.unlink()
+    shutil.copy(package, machine.root / "root")
+    machine.run(f"apt() {{ command apt --yes --reinstall \"$@\"; }}; {command}")
 
-        with jobs.connected_to("db1"):
+
+def copy_files(block: str, first: Machine, other: Machine) -> None:
+    """Runs the manual's commands for db2, with this script in the place of ssh."""
+    for line in block.splitlines():
+        local, _, remote = line.partition("ssh db2 ")
+        other.run(remote, stdin=first.run(local.rstrip("| ")) if local else b"")
+
+
+def await_all_is_well(host: Machine, status: str) -> None:
+    def may_lose_any() -> bool:
+        health = json.loads(host.run("mydatastore status --json"))["health"]
+        answers = health and [node["restart"]["answer"] for node in health["nodes"]]
+        return answers == ["yes"] * 3 and host.run(status).startswith(b"all is well: 3 nodes")
+
+    wait(f"{host.name} says that any of three nodes may stop", may_lose_any, pause_s=1, patience_s=180)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("package", type=Path)
+    parser.add_argument("--upgrade", type=Path, help="the newer package [default: the same one again]")
+    parser.add_argument("--suite", default="bookworm")
+    parser.add_argument("--root", type=Path, help="where the Debian root is created, and kept for further runs")
+    args = parser.parse_args()
+    debian = args.root or Path(tempfile.gettempdir()) / f"mydatastore-debian-{args.suite}"
+    newer = args.upgrade or args.package
+    create_debian(debian, args.suite)
+    apt, beside, follow, cut_over, options, copy, haproxy, status = blocks_of_the_manual()
+    with machines(debian) as (app, hosts):
+        first, *others = hosts
+        first.run(f"printf 'bind 127.0.0.1 {ADDRESSES['db1']}\\nrequirepass {PASSWORD}\\n' >> /etc/redis/redis.conf")
+        first.run("systemctl enable --now redis-server")
+        wait("Redis", lambda: Client(6379, host=ADDRESSES["db1"]).pipeline([("SET", "from", "redis")]))
+        jobs = Application(app.home / "jobs")
+
+        with jobs.connected_to(ADDRESSES["db1"]):
             jobs.await_progress("on Redis")
-            first.run(make_token)
-            node = first.spawn(start_beside)
-            wait("the first node", lambda: "is ready" in first.log.read_text())
-            first.spawn(follow)
-            wait("the import follows", lambda: "following" in first.log.read_text())
+            for machine in (app, *hosts):
+                install(machine, apt, args.package)
+            first.run(beside)
+            said = app.home / "import"
+            with said.open("wb") as log:
+                subprocess.Popen(first.words(follow), stdout=log, stderr=log)
+            wait("the import follows", lambda: "following" in said.read_text())
             jobs.await_progress("during the import")
             with jobs.backlog():
-                first.run(finish)
-            for process in (redis, node):
-                process.send_signal(signal.SIGINT)
-                process.wait(PATIENCE_S)
-            nodes = [first.spawn(start)]
+                first.run(cut_over)
+            first.run(options)
             jobs.await_progress("after the cut-over")
+            wait("a warning of two missing hosts", lambda: b"2 hosts of --join" in first.run(f"({status}) || true"))
             for host in others:
-                shutil.copytree(first.root / "etc", host.root / "etc", dirs_exist_ok=True)
-                nodes.append(host.spawn(start))
-            wait("three copies", lambda: all("3 nodes, 3 copies" in it.log.read_text() for it in hosts))
+                copy_files(copy, first, host)
+            await_all_is_well(first, status)
 
-        app.run(configure_haproxy)
-        app.spawn("haproxy -f /etc/haproxy/haproxy.cfg")
+        app.run(haproxy)
         with jobs.connected_to("127.0.0.1"):
             jobs.await_progress("behind HAProxy")
-            for host, node in zip(hosts, nodes, strict=True):
+            for host in hosts:
                 with jobs.backlog():
-                    node.kill()
-                    node.wait()
-                shutil.rmtree(host.root / "srv/mydatastore")
-                host.spawn(start)
-                host.await_three_sound_nodes()
+                    host.reboot()
+                await_all_is_well(host, status)
+                jobs.await_progress(f"after {host.name} has rebooted")
+            for host in hosts:
+                before = host.run("systemctl show --property MainPID mydatastore")
+                install(host, apt, newer)
+                assert host.run("systemctl show --property MainPID mydatastore") != before, "no restart"
+                await_all_is_well(host, status)
+                jobs.await_progress(f"after the upgrade of {host.name}")
+            for host, survivor in zip(hosts, [*others, first], strict=True):
+                with jobs.backlog():
+                    host.destroy()
+                host.create()
+                install(host, apt, newer)
+                copy_files(copy, survivor, host)
+                await_all_is_well(host, status)
                 jobs.await_progress(f"after {host.name} has come back empty")
-        wait("all is well", lambda: first.run(status).startswith("all is well: 3 nodes"))
         assert Client(6379).pipeline([("GET", "from")]) == ["redis"]
-        twice, refused = len(jobs.done()) - len(set(jobs.done())), jobs.attempts - len(jobs.pushed)
+        twice = len(jobs.done()) - len(set(jobs.done()))
+        refused = jobs.attempts - len(jobs.pushed)
         print(f"all {len(jobs.pushed)} jobs have run, {twice} of them twice; {refused} pushes failed")
+
+        for host in hosts:
+            host.run("systemctl stop mydatastore; mv /var/lib/mydatastore /var/lib/unmounted")
+        for host in hosts:
+            host.reboot()
+        wait("the refusal of a new cluster", lambda: b"--new-cluster never" in first.run(f"({status}) 2>&1 || true"))
+        print("without their data, the hosts form no new cluster")
 
 
 if __name__ == "__main__":
