@@ -4,7 +4,7 @@ use std::io;
 
 use mds_disk::datadir::DataDirError;
 use mds_raft::RaftTiming;
-use mds_raft::state::check_info;
+use mds_raft::state::{Quorums, check_info};
 use mds_types::MemberInfo;
 
 use crate::gossip::{self, GossipTiming};
@@ -28,6 +28,9 @@ pub struct ControlConfig {
     pub auto_add_members: bool,
     /// Who starts ring changes.
     pub ring_mode: RingMode,
+    /// If given, this node asks to enter the ring by itself, in either mode. A ring of fewer nodes
+    /// than this N gets these quorums when it has grown to N.
+    pub wanted_quorums: Option<Quorums>,
 }
 
 /// Who starts ring changes. All nodes of a cluster should have the same mode.

@@ -11,6 +11,7 @@
 //! | `voters`, `bootstrap_plan` | The choice of Raft's voters; the durable plan of a new cluster |
 //! | [`force_new_cluster`] | The decision to continue with the survivors of a lost majority |
 //! | `admin`, `wire`, `outbox` | Administrators' requests; messages between nodes |
+//! | [`membership`] | The policy: when a cluster is founded, who joins and who is replaced |
 //! | [`control`] | The state machine that drives all of this |
 //! | `decoded`, [`hello`] | Messages for the simulator; the handshake of data connections |
 //!
@@ -24,6 +25,7 @@ mod decoded;
 pub mod force_new_cluster;
 mod gossip;
 pub mod hello;
+pub mod membership;
 mod outbox;
 pub mod view;
 mod voters;

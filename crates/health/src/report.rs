@@ -53,6 +53,9 @@ pub struct Report {
     pub round_trips_ms: Vec<(NodeId, u64)>,
     /// Members at whose address it has found a node of another cluster.
     pub foreign: Vec<NodeId>,
+    /// A sentence for each host of its `--join` that is no member. Older versions report none.
+    #[serde(default)]
+    pub missing_hosts: Vec<String>,
     /// Its values of [`Report::COMPARED_SETTINGS`]. Older versions report none.
     pub settings: BTreeMap<String, String>,
     /// The location of its setting `backup`, once it has had time to report that.

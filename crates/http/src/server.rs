@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use axum::Router;
 use axum::extract::FromRequestParts;
@@ -27,12 +28,42 @@ use tower::util::MapRequest;
 use super::limits;
 use super::reply::Refusal;
 
+/// The sockets of one HTTP port, on one address or several.
+pub struct Listeners(Vec<TcpListener>);
+
+impl Listeners {
+    /// Duplicates of these non-blocking sockets, for the current runtime.
+    ///
+    /// # Errors
+    /// The system has refused a further file descriptor.
+    pub fn copies_of(sockets: &[std::net::TcpListener]) -> std::io::Result<Listeners> {
+        let copy = |socket: &std::net::TcpListener| TcpListener::from_std(socket.try_clone()?);
+        Ok(Listeners(
+            sockets.iter().map(copy).collect::<Result<_, _>>()?,
+        ))
+    }
+
+    async fn accept(&self) -> std::io::Result<(TcpStream, SocketAddr)> {
+        std::future::poll_fn(|context| {
+            let mut polled = self.0.iter().map(|socket| socket.poll_accept(context));
+            polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await
+    }
+}
+
+impl From<TcpListener> for Listeners {
+    fn from(socket: TcpListener) -> Listeners {
+        Listeners(vec![socket])
+    }
+}
+
 /// Serves until `shutdown` completes, then lets requests in progress finish, for
 /// [`limits::DRAIN_TIMEOUT`] at most.
 ///
 /// Clients may speak TLS, or have to, as `tls` says.
 pub async fn serve(
-    listener: TcpListener,
+    listener: Listeners,
     router: Router,
     connections_max: u32,
     tls: Tls,
@@ -80,7 +111,7 @@ pub fn unavailable(reason: watch::Receiver<String>) -> Router {
 
 /// The next connection, once there is room for one.
 async fn accept(
-    listener: &TcpListener,
+    listener: &Listeners,
     connections: &Arc<Semaphore>,
 ) -> (TcpStream, SocketAddr, OwnedSemaphorePermit) {
     loop {

@@ -2,6 +2,7 @@
 //! and metrics.
 
 use std::io::IsTerminal as _;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
@@ -26,13 +27,22 @@ pub struct RunArgs {
     namespace: Option<String>,
     /// Listen address for /health and /metrics
     #[arg(long, default_value = "0.0.0.0:8080")]
-    listen: std::net::SocketAddr,
+    listen: SocketAddr,
     /// Namespace of the Lease used for leader election
     #[arg(long, env = "POD_NAMESPACE", default_value = "default")]
     lease_namespace: String,
     /// Unique identity of this process in the Lease [default: generated]
     #[arg(long, env = "POD_NAME")]
     identity: Option<String>,
+}
+
+/// In a cluster whose primary IP family is IPv6, `0.0.0.0` stands for both families.
+fn reachable_by_probes(mut listen: SocketAddr) -> SocketAddr {
+    let api_server = std::env::var("KUBERNETES_SERVICE_HOST").unwrap_or_default();
+    if listen.ip().is_unspecified() && api_server.parse::<Ipv6Addr>().is_ok() {
+        listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
+    }
+    listen
 }
 
 /// Runs until SIGTERM, Ctrl-C or until the lease is lost.
@@ -86,7 +96,7 @@ async fn work(
     let routes = Router::new()
         .route("/health", get(|| async { "ok" }))
         .route("/metrics", get(move || async move { shown.text() }));
-    let listener = tokio::net::TcpListener::bind(args.listen).await?;
+    let listener = tokio::net::TcpListener::bind(reachable_by_probes(args.listen)).await?;
     tokio::spawn(async move { axum::serve(listener, routes).await });
 
     let until = lease.acquire().await;

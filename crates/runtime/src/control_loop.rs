@@ -62,7 +62,7 @@ pub(super) struct ControlLoopParts {
     pub(super) peers: mpsc::Sender<AcceptedPeer>,
     pub(super) view: watch::Sender<Arc<ClusterView>>,
     pub(super) fatal: watch::Sender<Option<String>>,
-    pub(super) foreign_calls: transport::ForeignCalls,
+    pub(super) outsiders: transport::Outsiders,
     pub(super) hello: HelloMaker,
     pub(super) tls: Tls,
     /// What the data thread has to report to those that lead a change of the ring.
@@ -106,7 +106,7 @@ pub(super) async fn run(parts: ControlLoopParts) -> std::io::Result<()> {
         parts.view.subscribe(),
         inbox_tx,
         parts.peers,
-        parts.foreign_calls,
+        parts.outsiders,
         parts.tls.clone(),
     ));
     let control_loop = ControlLoop {
@@ -286,10 +286,19 @@ async fn datagram_task(
     tls: Tls,
 ) {
     let mut resolver = transport::Resolver::default();
+    let is_ipv6 = udp.local_addr().is_ok_and(|own| own.is_ipv6());
+    // Gossip replies go to advertised addresses, so any socket can send to the other IP family.
+    let mut of_other_family = None;
     while let Some((addr, bytes)) = datagrams.recv().await {
         let bytes = tls.seal(&bytes).map_or(bytes, Bytes::from);
         for addr in resolver.resolve(&addr).await {
-            if let Err(error) = udp.send_to(&bytes, addr).await {
+            let is_other_family = addr.is_ipv6() != is_ipv6;
+            if is_other_family && of_other_family.is_none() {
+                let any = if is_ipv6 { "0.0.0.0:0" } else { "[::]:0" };
+                of_other_family = UdpSocket::bind(any).await.ok();
+            }
+            let socket = of_other_family.as_ref().filter(|_| is_other_family);
+            if let Err(error) = socket.unwrap_or(&udp).send_to(&bytes, addr).await {
                 tracing::debug!(%addr, %error, "cannot send a gossip datagram");
             }
         }
@@ -354,7 +363,7 @@ async fn accept_task(
     view: watch::Receiver<Arc<ClusterView>>,
     inbox: mpsc::Sender<Bytes>,
     peers: mpsc::Sender<AcceptedPeer>,
-    foreign_calls: transport::ForeignCalls,
+    outsiders: transport::Outsiders,
     tls: Tls,
 ) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
@@ -373,9 +382,9 @@ async fn accept_task(
         };
         let (places, view) = (places.clone(), view.borrow().clone());
         let (inbox, peers, tls) = (inbox.clone(), peers.clone(), tls.clone());
-        let foreign_calls = foreign_calls.clone();
+        let outsiders = outsiders.clone();
         spawn_local(async move {
-            let accepted = transport::accept(stream, view, &tls, &foreign_calls).await;
+            let accepted = transport::accept(stream, view, &tls, &outsiders).await;
             drop(handshake);
             let Some(accepted) = accepted else { return };
             let Ok(place) = places.try_acquire_owned() else {

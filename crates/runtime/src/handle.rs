@@ -24,6 +24,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::access::Authenticator;
 use super::data_loop::{ActivityCall, Call, Health, LeaveCall};
+use super::introductions::Introductions;
 use super::pipelines::{Pipeline, PipelineCall, PipelineOutput};
 use super::rdb::RdbCalls;
 use super::usage::{Count, Recount, UsageMeter};
@@ -46,6 +47,7 @@ pub struct NodeHandle {
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) fatal: watch::Receiver<Option<String>>,
     pub(super) foreign_calls: watch::Receiver<Option<IpAddr>>,
+    pub(super) introductions: Introductions,
     pub(super) health: Arc<Mutex<Health>>,
     pub(super) reader: Arc<OnceLock<StoreReader>>,
     pub(super) memory: Memory,
@@ -266,6 +268,11 @@ impl NodeHandle {
     /// The caller is not authenticated.
     pub fn foreign_calls(&self) -> watch::Receiver<Option<IpAddr>> {
         self.foreign_calls.clone()
+    }
+
+    /// This node's introduction, and those of the nodes that have asked for it.
+    pub fn introductions(&self) -> &Introductions {
+        &self.introductions
     }
 
     /// The keyspace events that are enabled here, at most a moment old.

@@ -24,6 +24,7 @@ mod directory;
 mod foreign;
 mod gather;
 mod handle;
+mod introductions;
 mod io_threads;
 mod listener;
 mod outputs;
@@ -49,6 +50,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use mds_cluster::membership::Introduction;
 use mds_cluster::{Control, ControlConfig};
 use mds_disk::datadir::DirLock;
 use mds_disk::{Disk, datadir};
@@ -68,11 +70,12 @@ pub use clock::now;
 pub use directory::random_bytes;
 pub use foreign::begins_like_a_node;
 pub use handle::{Inquiries, NodeHandle, NodeStats};
+pub use introductions::Introductions;
 pub use io_threads::default_io_threads;
 pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
 pub use rdb::RdbCalls;
-pub use transport::is_other_cluster;
+pub use transport::{introduce, is_other_cluster};
 pub use usage::{Count, Progress, Recount};
 pub use users::users_of;
 
@@ -113,6 +116,8 @@ pub struct NodeConfig {
     pub layers: LayerConfig,
     /// Gossip and Raft.
     pub control: ControlConfig,
+    /// What it tells other nodes about its options. The runtime adds who it is.
+    pub introduction: Introduction,
     /// The highest feature level that this node lets the cluster rise to.
     pub level_max: FeatureLevel,
     /// `host:port` to listen on for Redis clients.
@@ -223,6 +228,10 @@ impl Runtime {
             incarnation,
             boot_nonce: control.boot_nonce(),
         };
+        let introductions = Introductions::new(Introduction {
+            nonce: hello.boot_nonce,
+            ..config.introduction
+        });
 
         let (stop, stopped) = watch::channel(false);
         retries.last_until(stopped.clone());
@@ -310,7 +319,10 @@ impl Runtime {
         };
         let (foreign_calls_tx, foreign_calls) = watch::channel(None);
         let control_parts = control_loop::ControlLoopParts {
-            foreign_calls: foreign_calls_tx,
+            outsiders: transport::Outsiders {
+                foreign_calls: foreign_calls_tx,
+                introductions: introductions.clone(),
+            },
             control,
             listener: peer,
             datagrams: gossip,
@@ -334,6 +346,7 @@ impl Runtime {
             admin: admin_tx,
             view,
             foreign_calls,
+            introductions,
             fatal,
             health,
             reader,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use mds_cluster::hello::{Hello, OTHER_CLUSTER};
+use mds_cluster::membership::Introduction;
 use mds_cluster::{ClusterView, HelloRefusal};
 use mds_node::handshake::{
     Answer, Channel, FIRST_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check,
@@ -18,6 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::foreign;
+use super::introductions::Introductions;
 use super::peers::Start;
 
 /// A connection whose other side neither acknowledges bytes nor probes for this long is broken.
@@ -38,8 +40,13 @@ pub(super) enum DialError {
     Failed(String),
 }
 
-/// Receives the address of each member of another cluster that calls the peer port.
-pub(super) type ForeignCalls = tokio::sync::watch::Sender<Option<std::net::IpAddr>>;
+/// Where the peer port reports the callers that want no connection of this cluster.
+#[derive(Clone, Default)]
+pub(super) struct Outsiders {
+    /// Receives the address of each member of another cluster that calls.
+    pub(super) foreign_calls: tokio::sync::watch::Sender<Option<std::net::IpAddr>>,
+    pub(super) introductions: Introductions,
+}
 
 /// Waits between tries to reach one peer, and says only new reasons aloud.
 #[derive(Debug, Default)]
@@ -110,9 +117,7 @@ async fn greet(stream: &mut Stream, addr: &str, hello: &Hello) -> Result<BytesMu
     use DialError::{Failed, Foreign};
     let io = |error| Failed(format!("{addr}: {error}"));
     let not_a_node = |error| Failed(format!("{addr} does not speak the peer protocol: {error}"));
-    let mut out = BytesMut::new();
-    wire::encode_frame(&hello.encode(), &mut out);
-    stream.write_all(&out).await.map_err(io)?;
+    write_frame(stream, &hello.encode()).await.map_err(io)?;
     let mut input = BytesMut::new();
     let answer = read_first_frame(stream, &mut input).await;
     let answer = answer.map_err(io)?.map_err(not_a_node)?;
@@ -121,6 +126,31 @@ async fn greet(stream: &mut Stream, addr: &str, hello: &Hello) -> Result<BytesMu
         Answer::Refused(why) if why.starts_with(OTHER_CLUSTER) => Err(Foreign(addr.to_owned())),
         Answer::Refused(why) => Err(Failed(format!("{addr} refused the connection: {why}"))),
     }
+}
+
+async fn write_frame(stream: &mut Stream, payload: &[u8]) -> std::io::Result<()> {
+    let mut out = BytesMut::new();
+    wire::encode_frame(payload, &mut out);
+    stream.write_all(&out).await
+}
+
+/// Exchanges introductions on a new connection to a peer port. None if the node there is of a
+/// version that knows none.
+///
+/// # Errors
+/// The connection has failed, or the node has not answered in time.
+pub async fn introduce(
+    mut stream: Stream,
+    me: &Introduction,
+) -> std::io::Result<Option<Introduction>> {
+    let exchange = async {
+        write_frame(&mut stream, &me.encode()).await?;
+        let answer = read_first_frame(&mut stream, &mut BytesMut::new()).await?;
+        Ok(Introduction::decode(
+            &answer.map_err(std::io::Error::other)?,
+        ))
+    };
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange).await?
 }
 
 /// Whether the node behind a new connection to a peer port says that it is in another cluster.
@@ -153,10 +183,10 @@ pub(super) async fn accept(
     stream: TcpStream,
     view: Arc<ClusterView>,
     tls: &Tls,
-    foreign_calls: &ForeignCalls,
+    outsiders: &Outsiders,
 ) -> Option<Accepted> {
     let from = stream.peer_addr().ok()?;
-    let note_foreign = || foreign_calls.send_replace(Some(from.ip()));
+    let note_foreign = || outsiders.foreign_calls.send_replace(Some(from.ip()));
     let shake = async {
         tune(&stream).ok()?;
         let is_node = foreign::begins_like_a_node(&stream).await;
@@ -185,15 +215,22 @@ pub(super) async fn accept(
                 return None;
             }
         };
+        // Only a caller that has shown a certificate is told about this node.
+        if let Some(visitor) = Introduction::decode(&frame).filter(|_| stream.subject().is_some()) {
+            let own = outsiders.introductions.own(&view);
+            let host = from.ip().to_canonical().to_string();
+            outsiders.introductions.note_visitor(host, visitor);
+            write_frame(&mut stream, &own.encode()).await.ok()?;
+            return None;
+        }
         let checked = check(&view, &frame);
         if let Err(HelloRefusal::NotReady | HelloRefusal::Cluster { .. }) = checked
             && foreign::asks_for_data(&frame)
         {
             note_foreign();
         }
-        let mut out = BytesMut::new();
-        wire::encode_frame(&Answer::to(&checked).encode(), &mut out);
-        stream.write_all(&out).await.ok()?;
+        let answer = Answer::to(&checked).encode();
+        write_frame(&mut stream, &answer).await.ok()?;
         let rejected = |reason: &_| tracing::info!(%from, %reason, "rejected a peer connection");
         let (channel, hello) = checked.inspect_err(rejected).ok()?;
         Some(Accepted {
@@ -344,7 +381,7 @@ mod tests {
                 stream,
                 Arc::new(view),
                 &Tls::default(),
-                &ForeignCalls::default(),
+                &Outsiders::default(),
             )
             .await;
             let mut answer = BytesMut::new();

@@ -119,6 +119,18 @@ impl NodeBackup {
         }))
     }
 
+    /// Whether the location has a backup.
+    pub(crate) fn has_data(self, patience: Duration) -> Result<bool, String> {
+        let (sender, listed) = std::sync::mpsc::channel();
+        // A request retries for minutes, so a late thread is left to end by itself.
+        let list = move || sender.send(self.location.repository().ids());
+        let spawned = std::thread::Builder::new().spawn(list);
+        spawned.map_err(|error| error.to_string())?;
+        let ids = listed.recv_timeout(patience);
+        let ids = ids.map_err(|_| format!("no answer within {} s", patience.as_secs()))?;
+        Ok(!ids.map_err(|error| error.to_string())?.is_empty())
+    }
+
     /// Starts its thread. The future stops it, after a last delta.
     pub(crate) fn start(
         self,

@@ -19,6 +19,7 @@ pub mod config;
 pub mod http;
 pub mod lab;
 mod memory;
+mod network;
 mod output;
 pub mod serve;
 mod start;

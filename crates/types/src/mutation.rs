@@ -440,6 +440,18 @@ mutations! {
     PublisherUnthrottled,
     /// Writes are queued for a replica that is behind, until its link is full.
     ThinLinkFlooded,
+    /// A node that has waited for the other listed hosts founds a cluster without them.
+    MissingHostsTimeOut,
+    /// A new node serves although members of another cluster keep calling it.
+    CallersIgnored,
+    /// A host that has this node's ID is taken for this node itself.
+    CopyTakenForItself,
+    /// A node checks the listed hosts only before it serves.
+    HostsCheckedOnce,
+    /// A node that has met a copy of itself serves when that copy is down.
+    RivalForgotten,
+    /// A ring change begins although a member that it needs is down.
+    JoinsWhileMemberIsDown,
 }
 
 impl Mutation {
@@ -537,6 +549,14 @@ impl Mutation {
                 // `crates/node/src/tests/cleanup.rs` and `scrub.rs` have these.
                 | Mutation::CleanupStepsAside
                 | Mutation::ScrubChasesWatermarks
+                // `crates/cluster/src/control/tests/hosts.rs` has these. Most need several
+                // clusters, which the oracle of a run does not know.
+                | Mutation::MissingHostsTimeOut
+                | Mutation::CallersIgnored
+                | Mutation::CopyTakenForItself
+                | Mutation::HostsCheckedOnce
+                | Mutation::RivalForgotten
+                | Mutation::JoinsWhileMemberIsDown
                 // `crates/node/src/tests/flushes.rs` has these.
                 | Mutation::FlushIgnored
                 | Mutation::PendingFlushIgnored

@@ -25,7 +25,7 @@
 //! | `local/` | This node's identity, gossip, outbox, Raft and round trips |
 //! | `clocks` | The members' wall clocks, for the floors of epochs |
 //! | `bootstrap/` | Creating a cluster, or joining one by invitation |
-//! | `member/` | What every member does: announcing its start, reporting, rejoining gossip |
+//! | `member/` | What every member does: announcing its start, reporting, entering the ring |
 //! | `leader/` | The tasks of the Raft leader |
 //! | `requests/` | Administrators' requests: ring changes, and forcing a new cluster |
 //! | `relay`, `send` | Outgoing messages, and their routes around broken links |
@@ -57,7 +57,7 @@ use mds_types::{Epoch, FeatureLevel, NodeId, TopologyVersion};
 pub use self::local::ControlCounters;
 use self::local::LocalNode;
 use self::local::consensus::Event;
-use self::member::{announce, features, rejoin, report};
+use self::member::{announce, features, rejoin, report, ring_entry};
 use self::requests::{force_new_cluster, ring};
 use crate::admin::{AdminError, AdminReply, AdminRequest};
 use crate::config::{self, ControlConfig, ControlError};
@@ -80,6 +80,7 @@ pub struct Control {
     force_new_cluster: force_new_cluster::ForceNewCluster,
     relays: relay::Relays,
     rejoin: rejoin::Rejoin,
+    ring_entry: ring_entry::RingEntry,
     publisher: publisher::ViewPublisher,
     next_tick_ns: u64,
     is_failure_reported: bool,
@@ -135,6 +136,7 @@ impl Control {
             force_new_cluster: force_new_cluster::ForceNewCluster::new(successor),
             relays: relay::Relays::default(),
             rejoin: rejoin::Rejoin::default(),
+            ring_entry: ring_entry::RingEntry::default(),
             publisher,
             next_tick_ns: mono_ns,
             is_failure_reported: false,
@@ -231,6 +233,10 @@ impl Control {
         }
         self.bootstrap.answer_inits(&mut self.local);
         self.ring_changes.expire(&mut self.local);
+        let answers = &mut self.local.answers;
+        for (_, answer) in answers.extract_if(.., |(id, _)| *id == ring_entry::OWN_REQUEST) {
+            self.ring_entry.on_answer(answer);
+        }
         self.publisher.refresh(&mut self.local);
     }
 
@@ -271,6 +277,10 @@ impl Control {
         self.leader
             .lead(local, plan, &mut self.clocks, &self.levels);
         self.force_new_cluster.tick(local);
+        if let Some((request, ask)) = self.ring_entry.tick(local) {
+            self.ring_changes
+                .begin(local, ring_entry::OWN_REQUEST, request, ask);
+        }
     }
 
     /// When [`Control::turn`] next has work, if no input arrives.

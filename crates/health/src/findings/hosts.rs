@@ -37,6 +37,28 @@ pub(super) fn foreign_node(cluster: &Cluster) -> Option<Draft> {
     })
 }
 
+/// Hosts of `--join` that are no members, so that the cluster is smaller than intended.
+pub(super) fn listed_host_missing(cluster: &Cluster) -> Option<Draft> {
+    let mut nodes = cluster.reporting(|report| !report.missing_hosts.is_empty());
+    nodes.retain(|node| node.is_in_service());
+    let missing = &nodes.first()?.report()?.missing_hosts;
+    let clause = match missing.len() {
+        1 => "a host of --join is missing".to_owned(),
+        count => format!("{count} hosts of --join are missing"),
+    };
+    let draft = Draft::new("listed_host_missing", Level::Warning, clause)
+        .about(&nodes)
+        .why(format!(
+            "The --join of {} lists more hosts than the cluster has: {}.",
+            names(&nodes),
+            missing.join("; ")
+        ))
+        .advise("Start the same command on each missing host. Its log says why it does not join.")
+        .advise("If a host is no longer wanted, restart the nodes without it in --join.")
+        .remedy("start the same command there");
+    Some(draft)
+}
+
 /// Members on different machines that serve only local clients. That may be intended.
 pub(super) fn loopback_only(cluster: &Cluster) -> Option<Draft> {
     let is_loopback = |addr: &str| {

@@ -142,6 +142,7 @@ pub(crate) fn of(
         redundancy::weak_quorums,
         loading::closed_keyspaces,
         backups::not_running,
+        hosts::listed_host_missing,
         hosts::loopback_only,
         hosts::settings_differ,
         redundancy::catching_up,

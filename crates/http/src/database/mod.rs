@@ -111,6 +111,11 @@ pub trait Database: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// A sentence for each host of `--join` that is no member.
+    fn missing_hosts(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The peers to which this node has a working connection.
     fn usable_peers(&self) -> Vec<NodeId>;
 

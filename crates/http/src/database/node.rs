@@ -236,6 +236,10 @@ impl Database for RunningNode {
         self.handle.foreign_peers()
     }
 
+    fn missing_hosts(&self) -> Vec<String> {
+        self.handle.introductions().missing_hosts()
+    }
+
     fn usable_peers(&self) -> Vec<NodeId> {
         self.handle.usable_peers()
     }

@@ -77,7 +77,7 @@ impl Served {
                 let listener = tokio::net::TcpListener::from_std(listener).unwrap();
                 let shutdown = async { drop(stopped.await) };
                 let tls = mds_tls::Tls::default();
-                server::serve(listener, router, CONNECTIONS_MAX, tls, shutdown).await;
+                server::serve(listener.into(), router, CONNECTIONS_MAX, tls, shutdown).await;
             });
         });
         let agent = ureq::Agent::config_builder()

@@ -116,6 +116,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
         "transition": transition::body(app, &view, &view.transition),
         "times": times.look(now_ms, &samples),
         "foreign": Vec::from_iter(app.database.foreign_peers().iter().map(ToString::to_string)),
+        "missing_hosts": app.database.missing_hosts(),
         "settings": compared_settings(app),
         "backup": app.expected_backup(),
         "hints": hints(app, |node| name(&view, node)),

@@ -39,6 +39,8 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         unstable: unstable.filter_map(id).collect(),
         round_trips_ms: by_id(&portrait["round_trips_ms"]).collect(),
         foreign: foreign.filter_map(id).collect(),
+        missing_hosts: serde_json::from_value(portrait["missing_hosts"].clone())
+            .unwrap_or_default(),
         settings: serde_json::from_value(portrait["settings"].clone()).unwrap_or_default(),
         backup: portrait["backup"].as_str().map(str::to_owned),
         hints: hints(view, portrait),

@@ -526,7 +526,8 @@ fn advertised(advertise: &str, listen: SocketAddr) -> String {
     }
 }
 
-fn host_name() -> Option<String> {
+/// This machine's host name.
+pub(crate) fn host_name() -> Option<String> {
     let system = rustix::system::uname();
     let name = system.nodename().to_str().ok()?;
     (!name.is_empty()).then(|| name.to_owned())

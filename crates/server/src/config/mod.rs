@@ -18,6 +18,7 @@ mod value;
 
 pub(crate) use mds_units as units;
 
+pub(crate) use self::fields::host_name;
 pub use fields::{FIELDS, Field, NodeConfig};
 pub use flags::ConfigFlags;
 pub use sources::{ConfigError, Effective, Origin, mistyped};

@@ -109,6 +109,8 @@ pub(crate) struct RedisOptions {
     /// The commands of `rename-command`, in lower case.
     pub(crate) denied_commands: std::collections::BTreeSet<String>,
     pub(crate) maxmemory: mds_resp::Maxmemory,
+    /// The loopback address that `bind` lists beside the one that the HTTP port has.
+    pub(crate) http_loopback: Option<std::net::IpAddr>,
 }
 
 impl Effective {

@@ -27,7 +27,7 @@ pub(crate) mod tests;
 mod unused;
 mod usage;
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::{Arc, mpsc};
@@ -53,6 +53,8 @@ use crate::backup::NodeBackup;
 use crate::config::{Effective, NodeConfig, OnRemoved, OnStop};
 use crate::database::RunningNode;
 use crate::http::App;
+use crate::http::server::Listeners;
+use crate::network::wildcards;
 use crate::resp::{ClientSettings, RespFront, SentinelSettings};
 use crate::{http, memory};
 
@@ -91,7 +93,8 @@ const EXIT_FAILED: u8 = 3;
 ///
 /// # Errors
 /// [`ServeError`], when there is no log to say it in.
-pub fn main(effective: Effective) -> Result<ExitCode, ServeError> {
+pub fn main(mut effective: Effective) -> Result<ExitCode, ServeError> {
+    wildcards::cover_advertised_address(&mut effective.config);
     Ok(match main_with(effective, None)? {
         Exit::Code(code) => code,
         // Only a `Startup` asks for that.
@@ -142,7 +145,7 @@ fn live(mut effective: Effective, mut startup: Option<Startup>) -> Result<Exit, 
     loop {
         match run(effective.clone(), roams, startup.take())? {
             End::Restart => return Ok(Exit::ForRestart),
-            End::Salvage if has_startup => return Ok(Exit::ForRestart),
+            End::GoesOver | End::Salvage if has_startup => return Ok(Exit::ForRestart),
             End::Removed | End::GoesOver | End::Salvage => {}
             End::Signal(_) | End::Left => return Ok(Exit::Code(ExitCode::SUCCESS)),
             End::ForInit => return Ok(Exit::ForInit),
@@ -178,13 +181,27 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let clients = share_open_files(config);
     let tls = secrecy::open(&effective)?;
     let backup = NodeBackup::open(config).map_err(|why| ServeError::new("cannot back up", why))?;
-    let listener = bind_http(config)?;
+    let mut listeners = vec![bind_http(config.http_listen)?];
+    if let Some(ip) = effective.redis.http_loopback {
+        // Another node of this machine may have that address.
+        match bind_http(SocketAddr::new(ip, config.http_listen.port())) {
+            Ok(listener) => listeners.push(listener),
+            Err(error) => tracing::warn!("{error}"),
+        }
+    }
     let is_held = startup
         .as_ref()
         .is_some_and(|startup| startup.holds_clients);
     let (is_open, mut may_open) = watch::channel(!is_held);
     let (reason, why_closed) = watch::channel(String::new());
-    let node = start(&effective, roams, clients, tls.clone(), may_open.clone())?;
+    let node = start(
+        &effective,
+        roams,
+        clients,
+        tls.clone(),
+        may_open.clone(),
+        startup.as_ref(),
+    )?;
     if config.profiling {
         profile::keep_samples_in(&config.data_dir);
     }
@@ -231,11 +248,9 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let router = http::router(app);
     let ended = runtime.block_on(async {
         let cannot_serve = |error| ServeError::new("cannot serve HTTP", error);
-        let early = listener
-            .try_clone()
-            .and_then(tokio::net::TcpListener::from_std);
-        let early = early.map_err(cannot_serve)?;
-        let listener = tokio::net::TcpListener::from_std(listener).map_err(cannot_serve)?;
+        let early = Listeners::copies_of(&listeners).map_err(cannot_serve)?;
+        let listener = Listeners::copies_of(&listeners).map_err(cannot_serve)?;
+        drop(listeners);
         let life = tokio::spawn(life::tell(handle.clone(), !is_held));
         let openness = tokio::spawn(openness);
         let level = tokio::spawn(level);
@@ -335,9 +350,10 @@ fn start(
     clients: ClientShares,
     tls: Tls,
     may_open: watch::Receiver<bool>,
+    startup: Option<&Startup>,
 ) -> Result<Runtime, ServeError> {
     let Effective { config, redis, .. } = effective;
-    let settings = mds_runtime::NodeConfig {
+    let mut settings = mds_runtime::NodeConfig {
         denied_commands: redis.denied_commands.clone(),
         roams,
         clients_max: clients.resp as usize,
@@ -345,6 +361,10 @@ fn start(
         may_open,
         ..settings::of(config, u64::from_le_bytes(entropy()?))
     };
+    if let Some(startup) = startup {
+        settings.introduction = startup.introduction.clone();
+        settings.control.wanted_quorums = startup.wanted_quorums.clone();
+    }
     let seed = u64::from_le_bytes(entropy()?);
     let of_clients = ClientSettings {
         clients_max: settings.clients_max,
@@ -389,13 +409,12 @@ fn entropy<const N: usize>() -> Result<[u8; N], ServeError> {
     bytes.map_err(|error| ServeError::new("cannot read /dev/urandom", error))
 }
 
-fn bind_http(config: &NodeConfig) -> Result<TcpListener, ServeError> {
-    let bound = TcpListener::bind(config.http_listen).and_then(|listener| {
+fn bind_http(addr: SocketAddr) -> Result<TcpListener, ServeError> {
+    let bound = TcpListener::bind(addr).and_then(|listener| {
         listener.set_nonblocking(true)?;
         Ok(listener)
     });
     bound.map_err(|error| {
-        let addr = config.http_listen;
         let what = format!(
             "cannot listen on {addr} (http_listen); `ss -tulpn | grep :{}` shows whether another \
              process uses the port",

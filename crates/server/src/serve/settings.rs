@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mds_cluster::ControlConfig;
+use mds_cluster::membership::Introduction;
 use mds_cluster::{GossipTiming, RaftTiming, RingMode};
 use mds_node::{CoreConfig, GcConfig, LayerConfig};
 use mds_storage::hints::HintLimits;
@@ -82,7 +83,9 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
             seed,
             auto_add_members: true,
             ring_mode: ring_mode(config),
+            wanted_quorums: None,
         },
+        introduction: Introduction::default(),
         level_max: config.level_max(),
         resp_listen: config.resp_listen.to_string(),
         single_listen: config.single_listen.text(),

@@ -4,9 +4,10 @@ use std::future::pending;
 use std::pin::Pin;
 use std::process::ExitCode;
 
+use mds_cluster::Quorums;
+use mds_cluster::membership::Introduction;
 use mds_runtime::NodeHandle;
 use mds_tls::Tls;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::http::server;
@@ -26,6 +27,10 @@ pub(crate) struct Startup {
     pub(crate) holds_clients: bool,
     /// Whether `init` ends the run with [`Exit::ForInit`] if the cluster is unused.
     pub(crate) yields_to_init: bool,
+    /// What the node tells other nodes about its options.
+    pub(crate) introduction: Introduction,
+    /// See [`mds_cluster::ControlConfig::wanted_quorums`].
+    pub(crate) wanted_quorums: Option<Quorums>,
     pub(crate) task: Box<dyn FnOnce(NodeHandle, ClientGate) -> Task>,
 }
 
@@ -35,7 +40,8 @@ pub(crate) enum Exit {
     Code(ExitCode),
     /// A client waits to run `init`: the caller is to start the node again, without its cluster.
     ForInit,
-    /// The caller is to start the node again, to salvage its store or because its task has ended.
+    /// The caller is to start the node again, to salvage its store, after `reform`, or because its
+    /// task has ended.
     ForRestart,
 }
 
@@ -58,7 +64,7 @@ impl ClientGate {
     }
 
     /// Returns when all ports accept clients, and tells the service manager then.
-    pub(crate) async fn open(self) {
+    pub(crate) async fn open(&self) {
         self.is_open.send_replace(true);
         self.is_open.closed().await;
         super::supervisor::ready();
@@ -67,7 +73,7 @@ impl ClientGate {
 
 /// Answers HTTP clients with the reason why the gate is closed, once there is one. Never returns.
 pub(super) async fn refuse_http(
-    listener: TcpListener,
+    listener: server::Listeners,
     mut reason: watch::Receiver<String>,
     tls: Tls,
 ) {

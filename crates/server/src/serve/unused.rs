@@ -26,6 +26,7 @@ pub(crate) fn is_unused(mut effective: Effective) -> Result<bool, ServeError> {
         clients,
         secrecy::open(&effective)?,
         may_open,
+        None,
     )?;
     let handle = node.handle();
     let has_failed = || node.has_failed() || handle.stopped().is_some();

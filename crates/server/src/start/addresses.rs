@@ -7,12 +7,14 @@
 //!    that a node can be joined without a restart. `bind` restricts it to that address.
 //! 3. A loopback `bind` keeps the peer port on loopback too, unless the user has asked for other
 //!    machines with `--join` or `--advertise`.
-//! 4. All default ports move with `port`, so that several nodes can run on one machine.
+//! 4. The HTTP port is on the first address of `bind`, and on its loopback address, where commands
+//!    look for it.
+//! 5. All default ports move with `port`, so that several nodes can run on one machine.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::translation::REDIS_PORT;
-use crate::config::{ConfigValue, Effective, Origin};
+use crate::config::{ConfigValue, Effective, NodeConfig, Origin};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -162,7 +164,8 @@ impl Listeners {
         network: &Network,
     ) -> Result<(), String> {
         let config = effective.config.clone();
-        let given = self.ips(&network.interfaces)?.map(|(ips, by)| (ips[0], by));
+        let binds = self.ips(&network.interfaces)?;
+        let given = binds.as_ref().map(|(ips, by)| (ips[0], *by));
         let bound = given.map(|(ip, _)| ip);
         let host = network.own_host(bound);
         let host_ip = host.parse::<IpAddr>().ok();
@@ -199,7 +202,30 @@ impl Listeners {
                 offer(effective, &advertise, &advertised, Origin::Default)?;
             }
         }
-        Ok(())
+        let http_ip = effective.config.http_listen.ip();
+        let is_apart =
+            Some(http_ip) == bound && !http_ip.is_loopback() && !http_ip.is_unspecified();
+        let mut bound_ips = binds.into_iter().flat_map(|(ips, _)| ips);
+        effective.redis.http_loopback = bound_ips.find(|ip| is_apart && ip.is_loopback());
+        check_advertised(&effective.config, &network.interfaces)
+    }
+}
+
+/// Refuses to advertise an address of this machine on which the peer port does not listen. Any
+/// other address may lead here through NAT.
+fn check_advertised(config: &NodeConfig, interfaces: &[IpAddr]) -> Result<(), String> {
+    let listen = config.peer_listen;
+    let advertised = config.member_info().peer_addr.parse::<SocketAddr>().ok();
+    let is_deaf = |advertised: &SocketAddr| {
+        let is_elsewhere = !listen.ip().is_unspecified() && advertised.ip() != listen.ip();
+        is_elsewhere && advertised.port() == listen.port() && interfaces.contains(&advertised.ip())
+    };
+    match advertised.filter(is_deaf) {
+        Some(advertised) => Err(format!(
+            "this node would advertise {advertised} to its peers, but listen only on {listen}: \
+             give --bind and --advertise the same address, or use --bind 0.0.0.0"
+        )),
+        None => Ok(()),
     }
 }
 
@@ -302,6 +328,27 @@ mod tests {
                 ..network()
             }),
             "0.0.0.0:9101 db1:9101"
+        );
+    }
+
+    #[test]
+    fn an_own_address_that_is_not_listened_on_is_not_advertised() {
+        let advertising = |host: &str| {
+            let network = Network {
+                advertise: Some(host.to_owned()),
+                ..network()
+            };
+            placed("bind 10.0.0.1", &[], &network)
+        };
+        assert!(
+            advertising("192.0.2.1")
+                .unwrap_err()
+                .contains("listen only on 10.0.0.1:9101")
+        );
+        assert!(
+            advertising("203.0.113.1")
+                .unwrap()
+                .ends_with(" 203.0.113.1:9101")
         );
     }
 

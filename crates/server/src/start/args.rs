@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Command};
 
+use super::new_cluster::NewCluster;
 use super::redis_conf::Directive;
 use super::translation::is_directive;
 use crate::client::{PASSWORD_VARIABLE, first_line};
@@ -97,6 +98,11 @@ pub(crate) struct StartArgs {
     /// Host name or IP address by which other machines reach this one [default: detected]
     #[arg(long, env = "MYDATASTORE_ADVERTISE", value_name = "HOST", help_heading = CLUSTER)]
     pub(super) advertise: Option<String>,
+    /// Whether an empty directory may begin a new cluster: `never` suits a service after its first
+    /// start; with `auto`, the hosts of --join refuse if --backup has data
+    #[arg(long, env = "MYDATASTORE_NEW_CLUSTER", value_name = "WHEN", help_heading = CLUSTER)]
+    #[arg(value_enum, default_value_t, ignore_case = true)]
+    pub(super) new_cluster: NewCluster,
     #[command(flatten)]
     flags: ConfigFlags,
 }

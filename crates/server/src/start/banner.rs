@@ -13,8 +13,18 @@ use super::translation::REDIS_PORT;
 use crate::client::reachable;
 use crate::config::{Effective, FIELDS, NodeConfig, Origin, ProtectedMode, TlsMode};
 
+/// The warning of hosts that have founded a cluster together.
+pub(super) const NEW_CLUSTER: &str = "all hosts were empty, and have created a new, empty cluster. \
+    If you expected data, stop them, and check --dir and the mounts. Otherwise add `--new-cluster \
+    never` to the command, so that this cannot happen again";
+
 /// How to reach a node that is ready. The password is a placeholder.
-pub(super) fn ready(config: &NodeConfig, view: &ClusterView, ignored: &[&str]) -> String {
+pub(super) fn ready(
+    config: &NodeConfig,
+    view: &ClusterView,
+    is_new: bool,
+    warnings: &[&str],
+) -> String {
     let tls = if config.tls_clients == TlsMode::Off {
         ""
     } else {
@@ -70,13 +80,16 @@ pub(super) fn ready(config: &NodeConfig, view: &ClusterView, ignored: &[&str]) -
     line("Clients:   ", clients);
     let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
     line("Data:      ", dir.display().to_string());
+    if is_new {
+        line("Created:   ", "a new, empty database".to_owned());
+    }
     if let Some(smallest) = view.bounds.values().min() {
         let (count, size) = (view.bounds.len(), mds_units::size_text(*smallest));
         let limits = format!("in {count} databases, from {size} (see `mydatastore database`)");
         line("Eviction:  ", limits);
     }
     line("Cluster:   ", copies(view));
-    for why in ignored {
+    for why in warnings {
         line("WARNING:   ", (*why).to_owned());
     }
     text
@@ -279,7 +292,7 @@ mod tests {
     fn the_url_says_whether_tls_and_a_password_are_needed() {
         let mut config = config();
         let mut view = ClusterView::unborn(NodeId(1), config.member_info(), 1);
-        let plain = ready(&config, &view, &[]);
+        let plain = ready(&config, &view, false, &[]);
         assert!(
             plain.contains("REDIS_URL=redis://127.0.0.1:6379\n"),
             "{plain}"
@@ -288,7 +301,7 @@ mod tests {
         config.tls_clients = TlsMode::Required;
         let users = &mut Arc::make_mut(&mut view.access).users;
         users.insert("default".into(), "on ~* +@all".into());
-        let secure = ready(&config, &view, &[]);
+        let secure = ready(&config, &view, false, &[]);
         assert!(secure.contains("=rediss://:PASSWORD@db1:6379"), "{secure}");
     }
 

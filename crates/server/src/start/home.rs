@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use mds_cluster::membership::{Probation, Rival};
 use mds_disk::atomic_file;
 use mds_disk::datadir::{DataDir, DirLock};
 use mds_disk::{RealDisk, datadir};
@@ -29,6 +30,9 @@ const MEMBERSHIP_FILE: &str = "membership.json";
 
 /// The [`Probation`]: empty, or the word `called`. Absent when it is over.
 const PROBATION_FILE: &str = "probation";
+
+/// A sentence about the last [`Rival`]. Absent once all listed hosts were found to be none.
+const RIVAL_FILE: &str = "rival";
 
 /// The data directory inside a directory that has other files.
 const SUBDIRECTORY: &str = "mydatastore-data";
@@ -53,6 +57,8 @@ pub(super) struct Stored {
     pub(super) tokens: Vec<Token>,
     /// None if the node has never had peers.
     pub(super) membership: Option<Membership>,
+    /// Whether it has met a [`Rival`].
+    pub(super) has_met_rival: bool,
 }
 
 impl Stored {
@@ -61,32 +67,34 @@ impl Stored {
     }
 }
 
-/// Whether a node that has created a cluster of its own still heeds [callers](super::callers).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Probation {
-    Running,
-    /// Members of another cluster have called.
-    Called,
-    Over,
+/// The stored probation.
+pub(super) fn probation(dir: &Path) -> Result<Probation, String> {
+    Ok(match contents(dir, PROBATION_FILE)?.as_deref() {
+        Some([]) => Probation::Running,
+        Some(_) => Probation::Called,
+        None => Probation::Over,
+    })
 }
 
-impl Probation {
-    pub(super) fn read(dir: &Path) -> Result<Probation, String> {
-        Ok(match contents(dir, PROBATION_FILE)?.as_deref() {
-            Some([]) => Probation::Running,
-            Some(_) => Probation::Called,
-            None => Probation::Over,
-        })
+pub(super) fn store_probation(dir: &Path, probation: Probation) -> Result<(), String> {
+    match probation {
+        Probation::Running => replace(dir, PROBATION_FILE, b""),
+        Probation::Called => replace(dir, PROBATION_FILE, b"called\n"),
+        Probation::Over => remove(dir, PROBATION_FILE),
     }
+}
 
-    pub(super) fn store(self, dir: &Path) -> Result<(), String> {
-        match self {
-            Probation::Running => replace(dir, PROBATION_FILE, b""),
-            Probation::Called => replace(dir, PROBATION_FILE, b"called\n"),
-            Probation::Over => fs::remove_file(dir.join(PROBATION_FILE))
-                .map_err(|error| failed(dir, PROBATION_FILE, error)),
-        }
-    }
+/// Records that another host has, or had, a separate database.
+pub(super) fn note_rival(dir: &Path, rival: &Rival) -> Result<(), String> {
+    replace(dir, RIVAL_FILE, format!("{rival}\n").as_bytes())
+}
+
+pub(super) fn forget_rival(dir: &Path) -> Result<(), String> {
+    remove(dir, RIVAL_FILE)
+}
+
+fn remove(dir: &Path, name: &str) -> Result<(), String> {
+    fs::remove_file(dir.join(name)).map_err(|error| failed(dir, name, error))
 }
 
 /// The data directory for `dir`. Redis' directory often has other files, such as dump.rdb, and a
@@ -119,6 +127,7 @@ pub(super) fn read(dir: &Path, engine: &str) -> Result<Stored, String> {
         node: Some(opened.identity().node_id()),
         cluster: opened.identity().cluster,
         tokens: tokens(dir)?,
+        has_met_rival: contents(dir, RIVAL_FILE)?.is_some(),
         membership: membership
             .transpose()
             .map_err(|error| failed(dir, MEMBERSHIP_FILE, error))?,

@@ -1,21 +1,21 @@
-//! What `start` does while its node runs: it creates or joins the cluster, sets it up, admits
-//! clients and prints the banner.
+//! What `start` does while its node runs: once the [membership policy](super::admission) lets it
+//! serve, it sets the cluster up, admits clients and prints the banner.
 
 use std::future::pending;
 use std::time::Duration;
 
+use mds_cluster::membership::Wanted;
 use mds_cluster::state::EventSetting;
 use mds_cluster::{ClusterView, MemberState};
 use mds_runtime::NodeHandle;
 use mds_types::{FeatureLevel, RingStage};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::callers::{Callers, PROBATION};
-use super::home::{Membership, Probation};
-use super::probe::Probe;
+use super::home::Membership;
 use super::role::Role;
 use super::setup::ClusterSetup;
-use super::{banner, founding, growth, home};
+use super::{admission, banner, home};
 use crate::config::NodeConfig;
 use crate::output;
 use crate::serve::{ClientGate, cluster_settings};
@@ -29,6 +29,7 @@ const SETUP_PATIENCE: Duration = Duration::from_secs(5);
 /// All that was decided before the node started.
 pub(super) struct Launch {
     pub(super) role: Role,
+    pub(super) wanted: Wanted,
     pub(super) config: NodeConfig,
     pub(super) setup: ClusterSetup,
     /// The option `notify-keyspace-events`.
@@ -45,8 +46,30 @@ pub(super) struct Launch {
 
 impl Launch {
     /// Runs beside the node. An error stops the node, and `Ok` restarts it.
-    pub(super) async fn run(self, mut handle: NodeHandle, gate: ClientGate) -> Result<(), String> {
-        self.find_cluster(&mut handle, &gate).await?;
+    pub(super) async fn run(self, handle: NodeHandle, gate: ClientGate) -> Result<(), String> {
+        let (allow, may_serve) = watch::channel(false);
+        let wanted = self.wanted.clone();
+        tokio::select! {
+            ended = admission::run(wanted, &self.config.data_dir, handle.clone(), &gate, allow) => ended,
+            Err(why) = self.serve(handle, &gate, may_serve) => Err(why),
+        }
+    }
+
+    async fn serve(
+        &self,
+        mut handle: NodeHandle,
+        gate: &ClientGate,
+        mut may_serve: watch::Receiver<bool>,
+    ) -> Result<(), String> {
+        if matches!(self.role, Role::Create(_) | Role::JoinOrForm(..)) {
+            until(&mut handle, |view| !view.cluster.is_none()).await;
+        }
+        if !matches!(self.role, Role::Resume(_) | Role::Serve) {
+            await_admission(&mut handle).await;
+        }
+        if may_serve.wait_for(|may| *may).await.is_err() {
+            return Ok(());
+        }
         // A new cluster enables users and Paxos a moment after its creation.
         let level = self.config.level_max().min(FeatureLevel::KNOWN);
         let is_ready = |view: &ClusterView| {
@@ -60,69 +83,24 @@ impl Launch {
         if is_founder {
             let _ = timeout(SETUP_PATIENCE, until(&mut handle, |it| it.level >= level)).await;
         }
-        let mut ignored = self
+        let is_new_ring_of_several = is_founder && view.members.len() > 1;
+        let mut warnings = self
             .setup
             .apply(&handle, &self.config.data_dir, is_founder)
             .await?;
-        ignored.extend(self.await_events(&mut handle).await);
-        ignored.iter().for_each(|why| tracing::warn!("{why}"));
+        warnings.extend(self.await_events(&mut handle).await);
+        if is_new_ring_of_several {
+            warnings.push(banner::NEW_CLUSTER);
+        }
+        warnings.iter().for_each(|why| tracing::warn!("{why}"));
         gate.open().await;
         if self.role == Role::Serve {
-            return pending().await;
+            return Ok(());
         }
         let view = handle.view();
-        let ready = banner::ready(&self.config, &view, &ignored);
+        let ready = banner::ready(&self.config, &view, is_founder, &warnings);
         output::progress(format!("\n{ready}\n{}", self.next_steps(&view)));
-        let entering = async {
-            match is_founder {
-                true => growth::replicate_first_ring(handle.clone()).await,
-                false => growth::enter_ring(handle.clone()).await,
-            }
-            pending().await
-        };
-        tokio::select! {
-            never = entering => never,
-            Err(why) = self.follow(handle.clone(), &view) => Err(why),
-            called = self.heed_callers(handle.clone()) => called,
-        }
-    }
-
-    /// Returns when the node has a cluster that it may serve.
-    async fn find_cluster(&self, handle: &mut NodeHandle, gate: &ClientGate) -> Result<(), String> {
-        let (dir, node) = (&self.config.data_dir, handle.clone());
-        let mut callers = Callers(handle.foreign_calls());
-        let is_called = self.membership.is_some() && Probation::read(dir)? == Probation::Called;
-        let listed = match &self.role {
-            Role::Create(_) => None,
-            Role::JoinOrForm(tokens, hosts) => Some((hosts, Probe::new(tokens)?)),
-            Role::Join(..) => {
-                await_admission(handle).await;
-                return Ok(());
-            }
-            Role::Resume(_) if is_called => {
-                callers.await_silence(gate, dir, true).await;
-                return Ok(());
-            }
-            Role::Resume(_) | Role::Serve => return Ok(()),
-        };
-        let create = async {
-            loop {
-                if let Some((hosts, probe)) = &listed {
-                    founding::await_hosts(hosts, probe, &node, gate).await;
-                }
-                // The list may lack members, which then call.
-                if is_called || listed.is_some() {
-                    callers.await_silence(gate, dir, false).await;
-                }
-                founding::init(&node, listed.as_ref().map_or(1, |it| it.0.len())).await;
-            }
-        };
-        tokio::select! {
-            () = until(handle, |view| !view.cluster.is_none()) => {}
-            () = create => {}
-        }
-        await_admission(handle).await;
-        Ok(())
+        self.follow(handle, &view).await
     }
 
     /// Waits until the cluster has taken note of the option. Says so if it keeps another value.
@@ -137,21 +115,6 @@ impl Launch {
             "the cluster keeps its notify-keyspace-events, which differs from the value given to \
              this node: change it with CONFIG SET",
         )
-    }
-
-    /// Returns only if members of another cluster keep calling during the probation.
-    async fn heed_callers(&self, mut handle: NodeHandle) -> Result<(), String> {
-        let (dir, mut callers) = (&self.config.data_dir, Callers(handle.foreign_calls()));
-        if Probation::read(dir)? != Probation::Over {
-            tokio::select! {
-                () = callers.appear() => return Probation::Called.store(dir),
-                _ = timeout(PROBATION, until(&mut handle, |view| view.members.len() > 1)) => {}
-            }
-            if let Err(why) = Probation::Over.store(dir) {
-                tracing::warn!("{why}");
-            }
-        }
-        pending().await
     }
 
     fn next_steps(&self, view: &ClusterView) -> String {

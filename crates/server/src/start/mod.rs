@@ -1,13 +1,13 @@
 //! `start`: a node that serves at once, takes the options of Redis, and grows to three copies.
 //!
 //! `start` computes the settings of an ordinary node and runs it through [`crate::serve`]. The
-//! requests that an administrator would send (`init`, `user set`, `join`, `quorums`) are sent by
-//! the node itself. [`mds_tls::token`] has the invariants of the join token.
+//! [membership policy](mds_cluster::membership) decides when it founds or joins a cluster.
+//! [`mds_tls::token`] has the invariants of the join token.
 //!
 //! **Invariants**
 //!
 //! 1. A cluster is created only in a data directory that has none, by a node that was never told to
-//!    join one and has no seeds and no [callers], or by [all hosts of `--join` together](founding).
+//!    join one and has no seeds and no [callers], or by all hosts of `--join` together.
 //! 2. A wrong token, or a member that cannot be reached, is reported before anything is written.
 //!    Only a node that may form a cluster waits instead.
 //! 3. A new node, and a node without peers, accepts no client before its password is in force.
@@ -18,16 +18,17 @@
 //!    same reason, a cluster that nobody has used [makes way](unused) for seeds and for `init`.
 
 mod addresses;
+mod admission;
+mod advice;
 mod args;
 mod banner;
 mod callers;
 mod declared;
-mod founding;
-mod growth;
 mod home;
 mod ignored;
-mod interfaces;
 mod launch;
+mod listed;
+mod new_cluster;
 mod probe;
 mod redis_conf;
 mod role;
@@ -39,9 +40,12 @@ use std::io::{ErrorKind, IsTerminal};
 use std::net::{IpAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
+use mds_cluster::membership::{Founding, Introduction, Probation, Wanted};
 use mds_runtime::random_bytes;
 use mds_tls::Token;
+use mds_types::ClusterConfig;
 
 pub(crate) use self::addresses::{host_of, is_loopback};
 pub(crate) use self::args::{StartArgs, TOKEN_VARIABLE, TokenArgs, wrap_directives};
@@ -49,14 +53,19 @@ pub(crate) use self::probe::is_host;
 pub(crate) use self::translation::is_directive;
 
 use self::addresses::{Listeners, Network};
-use self::home::{Membership, Probation, Stored};
+use self::home::{Membership, Stored};
 use self::launch::Launch;
+use self::new_cluster::NewCluster;
 use self::role::{Request, Role};
 use crate::client::environment;
 use crate::config::{ConfigFlags, ConfigValue, Effective, NodeConfig, Origin, TlsMode, unquoted};
+use crate::network::{interfaces, names, wildcards};
 use crate::output::Failure;
 use crate::serve::{Exit, Startup};
 use crate::{output, serve};
+
+/// How long a name of `bind` is waited for while no name server answers.
+const BIND_NAME_PATIENCE: Duration = Duration::from_secs(120);
 
 /// Checks complete settings, and reports those that have no effect.
 pub(crate) type Check = fn(&Effective, &ConfigFlags) -> Result<(), Failure>;
@@ -77,14 +86,16 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
     let (flags, directives) = args.sources()?;
     let effective = Effective::unchecked(&flags, &|name| std::env::var(name).ok());
     let mut effective = effective.map_err(Failure::usage)?;
-    let directives = redis_conf::expand(directives).map_err(Failure::usage)?;
+    let mut directives = redis_conf::expand(directives).map_err(Failure::usage)?;
+    names::wait_for("bind", BIND_NAME_PATIENCE, || {
+        redis_conf::resolve_bind(&mut directives)
+    })?;
     let translation = translation::translate(&directives, &mut effective);
     let mut translation = translation.map_err(Failure::usage)?;
     for line in &translation.report {
         output::note(format!("Redis options: {line}"));
     }
     let mut request = request(args, &effective.config)?;
-    request.listed_as = listed_as(args, &request.join, &translation.listeners, &effective);
     let mut dump = None;
     // A node keeps the directory that an earlier start has chosen for it.
     if !request.has_cluster_settings || home::has_subdirectory(&effective.config.data_dir) {
@@ -96,11 +107,22 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         effective.config.engine.text(),
     );
     let stored = home::read(&dir, &engine).map_err(Failure::unavailable)?;
+    let find_itself = || listed_as(args, &request.join, &translation.listeners, &effective);
+    request.listed_as = listed::await_own_name(&request, &stored, find_itself)?;
     let stored = unused::make_way(stored, &request, &effective)?;
     let role = role::decide(&stored, &request);
     let role = role.map_err(|why| Failure::usage(format!("{}: {why}", dir.display())))?;
-    if matches!(role, Role::Resume(_)) && stored.membership.is_none() {
-        probe::check_same_cluster(&request.join, &stored.tokens, stored.cluster)?;
+    match role {
+        Role::Resume(_) => listed::check_for_rivals(&dir, &request, &stored)?,
+        // A service manager retries after this exit code, and the mount may come late.
+        Role::Create(_) if args.new_cluster == NewCluster::Never => {
+            return Err(Failure::unavailable(format!(
+                "{} has no database, and --new-cluster never forbids a new one: check --dir and \
+                 the mounts",
+                dir.display()
+            )));
+        }
+        _ => {}
     }
     let password = args::password(translation.password, &environment, role != Role::Serve)?;
     if let Some((password, source)) = password {
@@ -131,6 +153,7 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         }
     };
     listeners.announce(&mut effective).map_err(Failure::usage)?;
+    wildcards::cover_advertised_address(&mut effective.config);
     let problems = |problems: Vec<String>| Failure::usage(problems.join("\n"));
     effective.config.validate().map_err(problems)?;
     check(&effective, &flags)?;
@@ -161,15 +184,33 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
             true => Probation::Called,
             false => Probation::Running,
         };
-        probation.store(&dir).map_err(Failure::unavailable)?;
+        home::store_probation(&dir, probation).map_err(Failure::unavailable)?;
     }
     let is_alone = role != Role::Serve && !has_peers;
     let holds_clients = is_alone || joins;
+    let hosts = listed::hosts(&request.join).to_vec();
+    let events = serve::cluster_settings::option(&effective);
+    let mut introduction = Introduction {
+        is_serving: !holds_clients,
+        checks_hosts: !hosts.is_empty(),
+        ..Introduction::default()
+    };
+    let founding = match role {
+        Role::Create(_) => Founding::Alone,
+        Role::JoinOrForm(..) => {
+            introduction.objection = args.new_cluster.objection(&effective.config);
+            introduction.options = new_cluster::option_digests(&translation.setup, events);
+            Founding::WithHosts
+        }
+        Role::Join(..) | Role::Resume(_) | Role::Serve => Founding::Never,
+    };
+    let wanted_quorums = (role != Role::Serve).then(|| ClusterConfig::default().quorums());
     let launch = Launch {
         role,
+        wanted: Wanted { hosts, founding },
         config: effective.config.clone(),
         setup: translation.setup,
-        events: serve::cluster_settings::option(&effective),
+        events,
         options: banner::options_to_repeat(&effective),
         is_listed: request.listed_as.is_some(),
         membership: membership.filter(|_| !has_peers),
@@ -180,6 +221,8 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         holds_clients,
         // `serve` takes neither option.
         yields_to_init: is_alone && !request.has_token_option && given(&args.advertise).is_none(),
+        introduction,
+        wanted_quorums,
         task: Box::new(|handle, gate| Box::pin(launch.run(handle, gate))),
     };
     serve::main_with(effective, Some(startup)).map_err(Failure::unavailable)
@@ -276,7 +319,7 @@ fn listed_as(
         .place_single(&mut placed, &network.interfaces)
         .ok()?;
     listeners.place_others(&mut placed, &network).ok()?;
-    founding::own_ip(join, &placed.config, &network.interfaces)
+    listed::own_ip(join, &placed.config, &network.interfaces)
 }
 
 /// Returns the data of Redis that the configured directory has.

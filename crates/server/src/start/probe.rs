@@ -1,4 +1,4 @@
-//! Checks a token and a member's address before a joining node writes anything to disk.
+//! Asks other hosts who they are. A joining node does that before it writes anything to disk.
 //!
 //! The common name of a node's certificate is its advertised peer address. A joining node learns it
 //! from the handshake, and checks that it can reach the member there too.
@@ -8,9 +8,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mds_cluster::membership::{HostAnswer, HostReply, Introduction};
 use mds_tls::{AmongNodes, Stream, Token};
-use mds_types::ClusterId;
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
 use super::addresses::{host_of, host_port};
 use crate::config::{NodeConfig, with_host};
@@ -62,6 +63,7 @@ enum Refusal {
 }
 
 /// Makes handshakes with other nodes.
+#[derive(Clone)]
 pub(super) struct Probe(AmongNodes);
 
 impl Probe {
@@ -73,10 +75,59 @@ impl Probe {
         Ok(Probe(tls))
     }
 
-    /// The advertised address of the node at `host`, or why there is no node with this token.
-    pub(super) async fn advertised_by(&self, host: &str) -> Result<String, String> {
+    /// Asks these hosts at once. The one that is spelled like `own_address` is not asked: behind
+    /// NAT, a node may not reach its own advertised address.
+    pub(super) async fn ask_all(
+        &self,
+        hosts: &[String],
+        me: &Introduction,
+        own_address: &str,
+    ) -> Vec<HostAnswer> {
+        let mut asking = JoinSet::new();
+        for (place, host) in hosts.iter().cloned().enumerate() {
+            let probe = self.clone();
+            let me = me.clone();
+            let is_own = host == own_address;
+            asking.spawn(async move {
+                let reply = if is_own {
+                    HostReply::Node {
+                        advertised: host.clone(),
+                        introduction: me,
+                    }
+                } else {
+                    probe
+                        .ask(&host, &me)
+                        .await
+                        .unwrap_or_else(HostReply::Failed)
+                };
+                (place, HostAnswer { host, reply })
+            });
+        }
+        let mut answers = asking.join_all().await;
+        answers.sort_by_key(|(place, _)| *place);
+        answers.into_iter().map(|(_, answer)| answer).collect()
+    }
+
+    async fn ask(&self, host: &str, me: &Introduction) -> Result<HostReply, String> {
+        let stream = self.connect(host).await?;
+        let advertised = stream.subject().unwrap_or_default();
+        let introduced = mds_runtime::introduce(stream, me).await;
+        match introduced.map_err(|error| format!("cannot reach {host} ({error})"))? {
+            Some(introduction) => Ok(HostReply::Node {
+                advertised,
+                introduction,
+            }),
+            None => Ok(HostReply::OlderNode {
+                advertised,
+                is_in_other_cluster: !me.cluster.is_none()
+                    && mds_runtime::is_other_cluster(self.connect(host).await?, me.cluster).await,
+            }),
+        }
+    }
+
+    async fn connect(&self, host: &str) -> Result<Stream, String> {
         match handshake(host, &self.0).await {
-            Ok((_, stream)) => Ok(stream.subject().unwrap_or_default()),
+            Ok((_, stream)) => Ok(stream),
             Err(Refusal::Unreachable(why)) => Err(format!("cannot reach {host} ({why})")),
             Err(Refusal::OtherToken) => Err(format!("{host} has another join token")),
             Err(Refusal::NotAPeerPort) => Err(format!("{host} is not a peer port")),
@@ -90,26 +141,18 @@ pub(super) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
         .build()
 }
 
-/// Fails if one of these hosts has the token, and another cluster than this one.
-pub(super) fn check_same_cluster(
+/// The answers of these hosts to a node that does not run yet.
+pub(super) fn ask_before_start(
     hosts: &[String],
     tokens: &[Token],
-    cluster: ClusterId,
-) -> Result<(), Failure> {
-    let Probe(tls) = Probe::new(tokens).map_err(Failure::unavailable)?;
-    runtime()?.block_on(async {
-        for host in hosts {
-            if let Ok((_, stream)) = handshake(host, &tls).await
-                && mds_runtime::is_other_cluster(stream, cluster).await
-            {
-                let why = super::role::OWN_CLUSTER;
-                return Err(Failure::usage(format!(
-                    "{host} is in another cluster: {why}"
-                )));
-            }
-        }
-        Ok(())
-    })
+    me: &Introduction,
+) -> Result<Vec<HostAnswer>, Failure> {
+    let probe = Probe::new(tokens).map_err(Failure::unavailable)?;
+    let runtime = runtime()?;
+    let answers = runtime.block_on(probe.ask_all(hosts, me, ""));
+    // A name lookup may still hang.
+    runtime.shutdown_background();
+    Ok(answers)
 }
 
 /// Returns this machine's address on the route to the first member that answers.

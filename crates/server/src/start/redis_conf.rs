@@ -4,11 +4,12 @@
 
 use std::ffi::CString;
 use std::io::{self, ErrorKind};
-use std::net::ToSocketAddrs;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::{Origin, read_text};
+use crate::network::names;
 
 /// The most files that one configuration may consist of. This also ends a cycle of includes.
 const FILES_MAX: usize = 64;
@@ -57,8 +58,7 @@ impl Directive {
     }
 }
 
-/// Replaces each `include` by the directives of its files and the host names of `bind` by their
-/// addresses, and appends the users of `aclfile`.
+/// Replaces each `include` by the directives of its files, and appends the users of `aclfile`.
 pub(super) fn expand(directives: Vec<Directive>) -> Result<Vec<Directive>, String> {
     let mut expansion = Expansion::default();
     expansion.add(directives, Path::new(""))?;
@@ -69,11 +69,16 @@ pub(super) fn expand(directives: Vec<Directive>) -> Result<Vec<Directive>, Strin
         let users = parse_acl(&read(&aclfile, &path)?, &path.display().to_string())?;
         expansion.directives.extend(users);
     }
-    let mut directives = expansion.directives;
-    if let Some(bind) = directives.iter_mut().rfind(|it| it.name == "bind") {
-        bind.values.iter_mut().for_each(resolve);
-    }
-    Ok(directives)
+    Ok(expansion.directives)
+}
+
+/// Replaces the host names of `bind` by their addresses. Returns those that may resolve later.
+pub(super) fn resolve_bind(directives: &mut [Directive]) -> Vec<String> {
+    let bind = directives
+        .iter_mut()
+        .rfind(|directive| directive.name == "bind");
+    let words = bind.into_iter().flat_map(|bind| &mut bind.values);
+    words.filter_map(resolve).collect()
 }
 
 #[derive(Default)]
@@ -147,15 +152,23 @@ fn read(directive: &Directive, path: &Path) -> Result<String, String> {
     })
 }
 
-/// Replaces a host name by one address, IPv4 if it has one. Anything else stays as it is.
-fn resolve(word: &mut String) {
+/// Replaces a host name by one address, IPv4 if it has one. Anything else stays as it is. Returns
+/// a name that is not optional, and is worth waiting for.
+fn resolve(word: &mut String) -> Option<String> {
     let host = word.trim_start_matches('-');
-    if host.starts_with(char::is_alphabetic)
-        && !host.contains([' ', ','])
-        && let Ok(addresses) = (host, 0).to_socket_addrs()
-        && let Some(address) = addresses.min_by_key(|it| it.is_ipv6())
-    {
-        *word = word.replace(host, &address.ip().to_string());
+    if !host.starts_with(char::is_alphabetic) || host.contains([' ', ',']) {
+        return None;
+    }
+    match (host, 0).to_socket_addrs() {
+        Ok(addresses) => {
+            let address = addresses.min_by_key(SocketAddr::is_ipv6)?;
+            *word = word.replace(host, &address.ip().to_string());
+            None
+        }
+        Err(error) => {
+            let may_appear = names::is_temporary(&error) || names::is_own(host);
+            (may_appear && host == word).then(|| word.clone())
+        }
     }
 }
 
@@ -414,7 +427,8 @@ mod tests {
 
     #[test]
     fn bind_takes_host_names() {
-        let directives = expand(parse("bind -localhost * ::1", "f").unwrap()).unwrap();
+        let mut directives = parse("bind -localhost * ::1", "f").unwrap();
+        assert!(resolve_bind(&mut directives).is_empty());
         assert_eq!(lines(&directives), ["bind=-127.0.0.1|*|::1"]);
     }
 

@@ -13,7 +13,7 @@ pub(super) enum Role {
     Create(Vec<Token>),
     /// Joins the cluster of the nodes at these peer addresses.
     Join(Vec<Token>, Vec<String>),
-    /// Joins too, but [forms a cluster](super::founding) with these nodes if all are empty.
+    /// Joins too, but founds a cluster with these nodes if all are empty.
     JoinOrForm(Vec<Token>, Vec<String>),
     /// Continues in its cluster.
     Resume(Vec<Token>),
@@ -50,8 +50,10 @@ impl Request {
     }
 }
 
-pub(super) const OWN_CLUSTER: &str = "--join cannot merge two clusters, and this data directory \
-    already holds one. Use an empty --dir, or delete this one if you do not need its data";
+const OWN_CLUSTER: &str = "--join cannot merge two clusters, and this data directory already \
+    holds one. To grow this one with its data, list this host and at least two others in --join, \
+    and give all of them its token, which `mydatastore token --dir DIR` prints. To join another \
+    cluster, use another --dir";
 
 const NO_TOKEN: &str = "the cluster's join token is missing: run `mydatastore token` on a member, \
     and give its output with --token, --token-file or MYDATASTORE_TOKEN";
@@ -115,6 +117,7 @@ mod tests {
     fn stored(has_cluster: bool, seeds: &[u8], has_peers: bool) -> Stored {
         Stored {
             node: None,
+            has_met_rival: false,
             cluster: mds_types::ClusterId(has_cluster.into()),
             tokens: tokens(seeds),
             membership: has_peers.then(|| Membership {

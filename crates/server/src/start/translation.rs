@@ -11,7 +11,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::PathBuf;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
 
 use mds_access::{CommandId, DEFAULT, Secret, User};
 
@@ -200,10 +201,22 @@ impl<'a> Translator<'a> {
             } else if name == "dir" || !directive.value()?.is_empty() {
                 let base = dir.clone().filter(|_| is_in_file && name != "dir");
                 let path = base.unwrap_or_default().join(path_of(directive)?);
+                if name == "unixsocket" && is_in_file && self.runs_beside_redis(&path) {
+                    self.skip(name, "Redis still listens on it");
+                    continue;
+                }
                 self.set(directive, setting, &path.text())?;
             }
         }
         Ok(())
+    }
+
+    /// Whether `--port` moves this node out of the way of a Redis that has this socket.
+    fn runs_beside_redis(&self, socket: &Path) -> bool {
+        let is_moved = self
+            .get("port")
+            .is_some_and(|port| port.origin == Origin::Flag);
+        is_moved && UnixStream::connect(socket).is_ok()
     }
 
     fn settings(&mut self) -> Result<(), String> {

@@ -352,6 +352,7 @@ impl Machine {
             seed: self.random.bits(),
             auto_add_members: true,
             ring_mode: self.ring_mode,
+            wanted_quorums: None,
         }
     }
 

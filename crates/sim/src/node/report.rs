@@ -33,6 +33,7 @@ pub(super) fn report(
         reason: condition.to_string(),
         single: None,
         foreign: Vec::new(),
+        missing_hosts: Vec::new(),
         backup: None,
         settings: Default::default(),
         troubles: troubles.map(|it| it.kind().to_owned()).collect(),

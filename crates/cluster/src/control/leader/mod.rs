@@ -5,7 +5,6 @@
 //! 1. One task runs at a time, and the next one is chosen from its result.
 //! 2. Observations of other members are dropped when the leadership ends.
 
-mod liveness;
 mod tasks;
 
 use mds_raft::Raft;
@@ -14,7 +13,6 @@ use mds_types::{Epoch, RequestId};
 use openraft::{ChangeMembers, EmptyNode};
 use openraft_rt::AsyncRuntime;
 
-use self::liveness::Liveness;
 use self::tasks::{LeaderTask, Situation};
 use super::TICK_NS;
 use super::clocks::Clocks;
@@ -22,6 +20,7 @@ use super::local::LocalNode;
 use super::local::consensus::{PROPOSAL_TIMEOUT, propose};
 use super::member::features::FeatureLevels;
 use crate::bootstrap_plan::BootstrapPlan;
+use crate::membership::liveness::Liveness;
 
 /// An epoch that is ended early lasts this long, so that all coordinators learn of it.
 const WANTED_EPOCH_NS_MIN: u64 = 2_000_000_000;

@@ -6,10 +6,10 @@ use mds_raft::state::{ClusterState, Command, NewMember, RepairStage, Response, R
 use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, RequestId, RingStage};
 
 use self::LeaderTask::Propose;
-use super::liveness::successor;
 use crate::bootstrap_plan::BootstrapPlan;
 use crate::config::RingMode;
 use crate::gossip::Peer;
+use crate::membership::growth::{self, Facts};
 use crate::view::MemberStage;
 use crate::voters::{Site, choose_voters, exchange, site_of, voters_wanted};
 
@@ -186,11 +186,7 @@ fn departed(situation: &Situation<'_>) -> Option<LeaderTask> {
             || situation.peers.get(node).is_some_and(|peer| !peer.alive)
     };
     let mut members = state.members.iter();
-    let left = members.find(|(node, member)| {
-        let stage = member.stage;
-        (stage == MemberStage::Left && gone(node))
-            || (stage == MemberStage::Waiting && situation.long_dead.contains(node))
-    });
+    let left = members.find(|(node, member)| member.stage == MemberStage::Left && gone(node));
     left.map(|(node, _)| Propose(Command::RemoveMember { node: *node }))
 }
 
@@ -213,102 +209,19 @@ fn lost(situation: &Situation<'_>) -> Option<LeaderTask> {
 
 /// In auto mode: the ring change that the leader starts or unblocks by itself.
 fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
-    let state = situation.state;
     if !matches!(situation.mode, RingMode::Auto { .. }) || !situation.looks_after_ring {
         return None;
     }
-    if let Some(open) = &state.transition {
-        // The change needs every member's acknowledgement. A member that has reported ready and
-        // then died blocks it too, although it is not listed as a blocker: the others cannot verify
-        // without it.
-        let is_needed =
-            |node: &&NodeId| state.members.contains_key(*node) && !open.excluded.contains(*node);
-        let dead: Vec<NodeId> = situation
-            .long_dead
-            .iter()
-            .filter(is_needed)
-            .copied()
-            .collect();
-        // A joiner that died before it holds anything is better left out than waited for later.
-        let may_abort = open.stage.may_abort();
-        let request = open.request;
-        let abort = Propose(Command::AbortTransition { request });
-        if may_abort && dead.iter().any(|node| open.change.join.contains(node)) {
-            return Some(abort);
-        }
-        let exclude = |&node| {
-            situation.if_possible(Command::Exclude {
-                request,
-                node,
-                forced: false,
-            })
-        };
-        if let Some(task) = dead.iter().find_map(exclude) {
-            return Some(task);
-        }
-        // No further member can be excluded, perhaps only because an excluded one is alive again.
-        // Then it is better to start over.
-        let is_back = |node: &NodeId| situation.is_alive(*node);
-        let is_moot = !dead.is_empty() && open.excluded.iter().any(is_back);
-        return (is_moot && may_abort).then_some(abort);
-    }
-    let join = match situation.joiners_settled {
-        true => joiners(situation),
-        false => BTreeSet::new(),
-    };
-    let on_ring = |node: &&NodeId| state.topology.member(**node).is_some();
-    let dead = situation.long_dead.iter().filter(on_ring);
-    let remove_dead: BTreeSet<NodeId> = dead.copied().collect();
-    // Try the whole change, then one dead node less at a time, and finally the joiners alone.
-    let mut change = RingChange {
-        join,
-        remove_dead,
-        ..RingChange::default()
-    };
-    loop {
-        let begin = Command::BeginTransition {
-            request: situation.request,
-            change: change.clone(),
-        };
-        if could_end(situation, &begin) {
-            return Some(Propose(begin));
-        }
-        change.remove_dead.pop_last()?;
-    }
-}
-
-/// Whether a change may begin, and could do without all members that are down. One that has to
-/// wait for them gains nothing, and would keep the administrator from removing them by force.
-fn could_end(situation: &Situation<'_>, begin: &Command) -> bool {
-    let members = situation.state.members.keys();
-    let mut down = members.filter(|node| !situation.is_alive(**node));
-    let mut state = situation.state.clone();
-    state.apply(begin) == Response::Done
-        && down.all(|&node| {
-            let exclude = Command::Exclude {
-                request: situation.request,
-                node,
-                forced: false,
-            };
-            state.apply(&exclude) == Response::Done
-        })
-}
-
-/// The live waiting members that may join now. One that has the address of a ring member waits
-/// until that member counts as dead, and then replaces it in one change instead of two.
-fn joiners(situation: &Situation<'_>) -> BTreeSet<NodeId> {
-    let state = situation.state;
-    let waiting = state.members.iter().filter(|(node, member)| {
-        member.stage == MemberStage::Waiting && member.boot > 0 && situation.is_alive(**node)
+    let step = growth::next(&Facts {
+        me: situation.me,
+        state: situation.state,
+        peers: situation.peers,
+        gone: situation.long_dead,
+        joiners_settled: situation.joiners_settled,
+        wanted: None,
+        request: situation.request,
     });
-    let mut joiners: BTreeSet<NodeId> = waiting.map(|(node, _)| *node).collect();
-    let on_ring = state.topology.members.iter().map(|member| member.node);
-    for node in on_ring.filter(|node| !situation.long_dead.contains(node)) {
-        if let Some(early) = successor(state, node, &joiners) {
-            joiners.remove(&early);
-        }
-    }
-    joiners
+    step.command().map(Propose)
 }
 
 /// The change of Raft's voters that is due, if any.

@@ -4,3 +4,4 @@ pub(super) mod announce;
 pub(super) mod features;
 pub(super) mod rejoin;
 pub(super) mod report;
+pub(super) mod ring_entry;

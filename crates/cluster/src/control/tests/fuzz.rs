@@ -26,6 +26,7 @@ fn config(info: MemberInfo) -> ControlConfig {
         seed: 5,
         auto_add_members: true,
         ring_mode: RingMode::Operator,
+        wanted_quorums: None,
     }
 }
 

@@ -3,7 +3,7 @@
 use mds_disk::FaultyDisk;
 use mds_types::Epoch;
 
-use super::sim::{MS, SECOND, World, born, gather};
+use super::sim::{MS, SECOND, World, born, copy_in_use, copy_of, gather};
 use crate::admin::AdminError;
 use crate::hello::{Hello, HelloRefusal, PROTOCOL_VERSION, check_hello};
 use crate::view::{MemberStage, MemberState};
@@ -557,31 +557,6 @@ fn refusal(world: &World, node: usize) -> Option<String> {
         MemberState::Refused(reason) => Some(reason.clone()),
         _ => None,
     }
-}
-
-/// A copy that was taken while its node was stopped in order.
-fn copy_of(disk: &FaultyDisk) -> FaultyDisk {
-    let copy = copy_in_use(disk);
-    mds_disk::datadir::note_closed(&copy).unwrap();
-    copy
-}
-
-/// The same bytes on another disk.
-fn copy_in_use(disk: &FaultyDisk) -> FaultyDisk {
-    use mds_disk::Disk;
-    let copy = FaultyDisk::new(77);
-    for (path, _) in disk.files() {
-        if let Some((dir, _)) = path.rsplit_once('/') {
-            copy.create_dir(dir).unwrap();
-            copy.sync_dir("").unwrap();
-        }
-        let mut file = copy.create(&path).unwrap();
-        file.append(&disk.read(&path).unwrap()).unwrap();
-        file.sync().unwrap();
-        copy.sync_dir(path.rsplit_once('/').map_or("", |(dir, _)| dir))
-            .unwrap();
-    }
-    copy
 }
 
 #[test]

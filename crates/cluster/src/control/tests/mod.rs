@@ -6,6 +6,7 @@ mod distance;
 mod features;
 mod force_new_cluster;
 mod fuzz;
+mod hosts;
 mod life;
 mod links;
 mod rings;

@@ -8,7 +8,7 @@ use mds_disk::FaultyDisk;
 use mds_disk::datadir::{DataDir, Place};
 use mds_raft::RaftTiming;
 use mds_raft::exec::lock;
-use mds_raft::state::ClusterState;
+use mds_raft::state::{ClusterState, Quorums};
 use mds_types::random::SplitMix64;
 use mds_types::{
     ClusterConfig, ClusterId, FeatureLevel, IncarnationId, MemberInfo, NodeId, RequestId,
@@ -63,7 +63,7 @@ pub(super) struct Node {
     pub(super) control: Option<Control>,
     /// Why the last start or life ended, if it did not end by the test's hand.
     pub(super) died_of: Option<String>,
-    addr: String,
+    pub(super) addr: String,
     zone: String,
     /// Counts starts, so that what belongs to an earlier life is recognised.
     life: u64,
@@ -97,14 +97,18 @@ pub(super) struct World {
     pub(super) loss_percent: u64,
     pub(super) epoch_interval_ms: Option<u64>,
     pub(super) ring_mode: RingMode,
+    pub(super) wanted_quorums: Option<Quorums>,
     /// Nodes whose data core neither drains nor gets ready.
     pub(super) stuck: BTreeSet<usize>,
     pub(super) snapshot_every: u64,
     /// How long a sync takes, at most.
     pub(super) sync_ns_max: u64,
-    seeds: Vec<String>,
+    /// The seeds of the nodes that start from now on.
+    pub(super) seeds: Vec<String>,
     /// What was applied up to an index is the same wherever it was applied.
     digests: BTreeMap<(ClusterId, u64), u64>,
+    /// Copies of a single node write different logs, so their states are not compared.
+    pub(super) has_copies_of_single_node: bool,
     trace: u64,
     events: u64,
 }
@@ -124,11 +128,13 @@ impl World {
             loss_percent: 2,
             epoch_interval_ms: None,
             ring_mode: RingMode::Operator,
+            wanted_quorums: None,
             stuck: BTreeSet::new(),
             snapshot_every: 40,
             sync_ns_max: 8 * MS,
             seeds: vec!["node-0:1".to_owned(), "node-1:1".to_owned()],
             digests: BTreeMap::new(),
+            has_copies_of_single_node: false,
             trace: seed,
             events: 0,
         };
@@ -215,6 +221,7 @@ impl World {
             seed,
             auto_add_members: true,
             ring_mode: self.ring_mode,
+            wanted_quorums: self.wanted_quorums.clone(),
         }
     }
 
@@ -270,6 +277,14 @@ impl World {
         self.start(node);
     }
 
+    /// A stopped node gets a new address.
+    pub(super) fn rename(&mut self, node: usize) {
+        let addr = format!("node-{node}-at-{}:1", self.now / MS);
+        let old = std::mem::replace(&mut self.nodes[node].addr, addr.clone());
+        self.by_addr.remove(&old);
+        self.by_addr.insert(addr, node);
+    }
+
     pub(super) fn cut_off(&mut self, one: usize) {
         for other in 0..self.nodes.len() {
             if other != one {
@@ -307,6 +322,10 @@ impl World {
             config: ClusterConfig::default(),
             expected_nodes,
         };
+        self.administer(node, request);
+    }
+
+    pub(super) fn administer(&mut self, node: usize, request: AdminRequest) {
         let now = self.now;
         if let Some(control) = &mut self.nodes[node].control {
             control.on_admin(now, 1, request);
@@ -562,7 +581,9 @@ impl World {
             entry.control = None;
             return;
         }
-        self.check_agreement(node);
+        if !self.has_copies_of_single_node {
+            self.check_agreement(node);
+        }
         self.play_core(node);
         for (addr, bytes) in outputs.datagrams {
             self.transmit(node, &addr, bytes, true);
@@ -720,4 +741,29 @@ pub(super) fn gather(world: &mut World) {
             view.peers.values().filter(|peer| peer.alive).count() + 1 == running.len()
         })
     });
+}
+
+/// A copy that was taken while its node was stopped in order.
+pub(super) fn copy_of(disk: &FaultyDisk) -> FaultyDisk {
+    let copy = copy_in_use(disk);
+    mds_disk::datadir::note_closed(&copy).unwrap();
+    copy
+}
+
+/// The same bytes on another disk.
+pub(super) fn copy_in_use(disk: &FaultyDisk) -> FaultyDisk {
+    use mds_disk::Disk;
+    let copy = FaultyDisk::new(77);
+    for (path, _) in disk.files() {
+        if let Some((dir, _)) = path.rsplit_once('/') {
+            copy.create_dir(dir).unwrap();
+            copy.sync_dir("").unwrap();
+        }
+        let mut file = copy.create(&path).unwrap();
+        file.append(&disk.read(&path).unwrap()).unwrap();
+        file.sync().unwrap();
+        copy.sync_dir(path.rsplit_once('/').map_or("", |(dir, _)| dir))
+            .unwrap();
+    }
+    copy
 }

@@ -281,7 +281,7 @@ fn who_is_succeeded_at_its_address_is_gone_at_once_and_others_after_their_time()
     settle_at(&mut world, 3, "c:1");
     wait_at(&mut world, 4, "c:1");
     let auto = |remove_after_ms| RingMode::Auto { remove_after_ms };
-    let mut liveness = crate::control::leader::liveness::Liveness::default();
+    let mut liveness = crate::membership::liveness::Liveness::default();
     let mut look = |world: &World, now_ms: u64, mode| {
         liveness.look(
             now_ms * 1_000_000,
@@ -320,7 +320,7 @@ fn what_is_more_urgent_does_not_take_the_turn_of_the_ring() {
     wait_at(&mut world, 4, "d:1");
     acknowledge(&mut world, 0);
     world.epoch_due = true;
-    let mut liveness = crate::control::leader::liveness::Liveness::default();
+    let mut liveness = crate::membership::liveness::Liveness::default();
     let mut turn = |world: &World, now_ms: u64| {
         let now_ns = now_ms * 1_000_000;
         assert!(liveness.is_due(now_ns));

@@ -1,4 +1,4 @@
-//! The leader's observations over time: which members are gone, and which are ready to join.
+//! A node's observations over time: which members are gone, and which are ready to join.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,14 @@ use crate::view::MemberStage;
 /// many nanoseconds.
 const UNHEARD_NS: u64 = 5_000_000_000;
 
-/// A leader in auto mode considers changes of the ring this often, nanoseconds.
+/// Changes of the ring are considered this often, nanoseconds.
 const LOOK_EVERY_NS: u64 = 1_000_000_000;
 
 /// Joiners that come within this time of each other join in one change, nanoseconds.
 const JOINERS_SETTLE_NS: u64 = 2_000_000_000;
 
 /// The waiting member that has the address of the member `of`.
-pub(super) fn successor(
+pub(crate) fn successor(
     state: &ClusterState,
     of: NodeId,
     waiting: &BTreeSet<NodeId>,
@@ -37,9 +37,9 @@ pub(super) fn successor(
         .copied()
 }
 
-/// The observations of one leadership.
+/// The observations of one leadership, or of one node that waits to enter the ring.
 #[derive(Default)]
-pub(super) struct Liveness {
+pub(crate) struct Liveness {
     /// Since when each member has been dead without a break.
     dead_since_ns: BTreeMap<NodeId, u64>,
     /// The live waiting members, and when that set last changed.
@@ -51,7 +51,7 @@ pub(super) struct Liveness {
 impl Liveness {
     /// Updates the observations from gossip. In auto mode, returns the members to remove: those
     /// that have been dead for long enough, and dead ones whose address another member has.
-    pub(super) fn look(
+    pub(crate) fn look(
         &mut self,
         now_ns: u64,
         me: NodeId,
@@ -108,7 +108,7 @@ impl Liveness {
     }
 
     /// Members that gossip has not shown alive for [`UNHEARD_NS`]: dead, or not known to it at all.
-    pub(super) fn unheard(&self, now_ns: u64) -> BTreeSet<NodeId> {
+    pub(crate) fn unheard(&self, now_ns: u64) -> BTreeSet<NodeId> {
         self.dead_for(now_ns, UNHEARD_NS)
     }
 
@@ -120,19 +120,19 @@ impl Liveness {
     }
 
     /// Whether the ring is to be considered now.
-    pub(super) fn is_due(&self, now_ns: u64) -> bool {
+    pub(crate) fn is_due(&self, now_ns: u64) -> bool {
         now_ns >= self.next_ns
     }
 
     /// Schedules the next check of the ring, if one was due.
-    pub(super) fn looked(&mut self, now_ns: u64) {
+    pub(crate) fn looked(&mut self, now_ns: u64) {
         if self.is_due(now_ns) {
             self.next_ns = now_ns + LOOK_EVERY_NS;
         }
     }
 
     /// Whether the set of joiners has been stable for a while.
-    pub(super) fn joiners_settled(&self, now_ns: u64) -> bool {
+    pub(crate) fn joiners_settled(&self, now_ns: u64) -> bool {
         now_ns.saturating_sub(self.joiners_since_ns) >= JOINERS_SETTLE_NS
     }
 }

@@ -8,7 +8,7 @@ const LOCAL_BRIDGES: [&str; 5] = ["docker", "br-", "virbr", "cni", "podman"];
 
 /// The addresses of the interfaces that are up. The one that other machines most probably reach
 /// comes first, and loopback addresses come last.
-pub(super) fn addresses() -> Vec<IpAddr> {
+pub(crate) fn addresses() -> Vec<IpAddr> {
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
     ranked(listed(), &routes)
 }

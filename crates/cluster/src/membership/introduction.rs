@@ -1,0 +1,120 @@
+//! What a node tells a holder of the join token about itself. Two nodes exchange introductions on
+//! the peer port, whichever cluster each is in.
+//!
+//! ```text
+//! frame   "MDSI" 4 | postcard of the introduction | bytes of later versions, which are ignored
+//! ```
+
+use std::collections::BTreeMap;
+
+use mds_types::{ClusterId, NodeId, planted};
+use serde::{Deserialize, Serialize};
+
+use crate::view::ClusterView;
+
+const MAGIC: &[u8; 4] = b"MDSI";
+
+/// One start of a node, in its own words.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Introduction {
+    /// The node. All copies of a data directory have the same.
+    pub node: NodeId,
+    /// Drawn at this start, so it differs between copies.
+    pub nonce: u64,
+    /// Its cluster, or none.
+    pub cluster: ClusterId,
+    /// The number of nodes on its ring.
+    pub ring_size: usize,
+    /// Whether it admits clients, or is about to.
+    pub is_serving: bool,
+    /// Whether it checks a list of hosts, and so stops for a rival.
+    pub checks_hosts: bool,
+    /// Why it takes no part in founding a cluster.
+    pub objection: Option<Objection>,
+    /// A digest of each option that it was given and that belongs to the whole cluster.
+    pub options: BTreeMap<String, u64>,
+}
+
+/// Why a node takes no part in founding a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Objection {
+    /// Its options forbid that.
+    Forbidden,
+    /// Its backup location has data, so a cluster has existed before.
+    HasBackup,
+}
+
+/// What another node is to this one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Relation {
+    /// This very process.
+    Itself,
+    /// A process on a copy of this node's data directory.
+    Copy,
+    /// A node of a cluster that was founded separately.
+    OtherCluster,
+    /// A node of this cluster, of one that it has succeeded, or of none.
+    Peer,
+}
+
+impl Introduction {
+    /// This introduction, with the facts that a view has.
+    #[must_use]
+    pub fn with_view(mut self, view: &ClusterView) -> Introduction {
+        self.node = view.me;
+        self.cluster = view.cluster;
+        self.ring_size = view.topology.members.len();
+        self
+    }
+
+    /// What `other` is to this node.
+    pub fn relation_to(&self, other: &Introduction) -> Relation {
+        let have_clusters = !self.cluster.is_none() && !other.cluster.is_none();
+        let is_same_start = other.nonce == self.nonce || planted!(CopyTakenForItself);
+        if other.node == self.node && is_same_start {
+            Relation::Itself
+        } else if other.node == self.node {
+            Relation::Copy
+        } else if have_clusters && other.cluster.lineage() != self.cluster.lineage() {
+            Relation::OtherCluster
+        } else {
+            Relation::Peer
+        }
+    }
+
+    /// The payload of a frame.
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_extend(self, MAGIC.to_vec()).unwrap_or_default()
+    }
+
+    /// None if the frame is something else, such as the refusal of an older version.
+    pub fn decode(frame: &[u8]) -> Option<Introduction> {
+        let taken = postcard::take_from_bytes(frame.strip_prefix(MAGIC)?);
+        taken.ok().map(|(introduction, _)| introduction)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn later_fields_are_ignored_and_other_bytes_never_panic(
+            nonce in any::<u64>(),
+            bytes in prop::collection::vec(any::<u8>(), 0..80),
+        ) {
+            let introduction = Introduction {
+                nonce,
+                objection: Some(Objection::HasBackup),
+                options: [("the password".to_owned(), nonce)].into(),
+                ..Introduction::default()
+            };
+            let longer = [introduction.encode(), bytes.clone()].concat();
+            prop_assert_eq!(Introduction::decode(&longer), Some(introduction));
+            let _ = Introduction::decode(&[MAGIC.as_slice(), &bytes].concat());
+        }
+    }
+}
