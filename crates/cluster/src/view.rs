@@ -235,6 +235,13 @@ impl ClusterView {
         peer.or_else(|| self.members.get(&node).map(|member| &member.info))
     }
 
+    /// The region of a node: by the ring, or by its setting if the ring has none for it. Empty if
+    /// it has neither.
+    pub fn region_of(&self, node: NodeId) -> &str {
+        let by_setting = || self.info(node).map_or("", |info| &info.region);
+        self.rings.region_of(node).unwrap_or_else(by_setting)
+    }
+
     /// How many replicas have the result of a vote on a key, at least: a majority of them, and W.
     pub fn replicas_of_vote(&self) -> u8 {
         self.config.as_ref().map_or(0, |config| {

@@ -119,7 +119,7 @@ impl Core {
     /// last durable one. It serves once its store is open.
     pub fn new(config: CoreConfig, view: Arc<ClusterView>, mark: Hlc) -> Core {
         let clock = HlcClock::new(mark, config.clock_skew_us_max);
-        let rings = RingMap::new(view.rings.clone(), &view.my_info.region);
+        let rings = RingMap::new(view.rings.clone(), view.me, &view.my_info.region);
         let time = Timekeeping::new(config.clock_skew_us_max, &rings, view.me);
         let memory = config.memory.clone();
         let budget = memory.budget();

@@ -129,7 +129,7 @@ impl<'a> Cluster<'a> {
             Node {
                 id,
                 name,
-                region: region_of(view, id),
+                region: view.region_of(id),
                 label,
                 argument,
                 answer,
@@ -233,17 +233,6 @@ impl<'a> Cluster<'a> {
             unstable.extend(targets.filter(runs).map(|to| (from, to)));
         }
         unstable
-    }
-}
-
-fn region_of(view: &ClusterView, id: NodeId) -> &str {
-    let rings = view.rings.next.iter().chain([&view.rings.current]);
-    let mut placed = rings
-        .filter(|ring| !ring.config.regions.is_empty())
-        .flat_map(|ring| &ring.topology.members);
-    match placed.find(|member| member.node == id) {
-        Some(member) => &member.region,
-        None => view.info(id).map_or("", |info| &info.region),
     }
 }
 

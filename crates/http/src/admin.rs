@@ -335,7 +335,7 @@ fn member(view: &ClusterView, node: NodeId) -> MemberBody {
         stage: stage.to_owned(),
         alive: view.is_alive(node),
         away_since_ms: None,
-        region: info.region,
+        region: view.region_of(node).to_owned(),
         zone: info.zone,
         weight: info.weight,
         boot,

@@ -174,6 +174,12 @@ pub struct Ring {
 }
 
 impl Ring {
+    /// The region of a member. `None` also if this ring does not count its replicas by region.
+    pub fn region_of(&self, node: NodeId) -> Option<&str> {
+        let member = self.topology.member(node)?;
+        (!self.config.regions.is_empty()).then_some(&member.region)
+    }
+
     /// Whether two rings place everything alike: the same members and the same N.
     pub fn places_like(&self, other: &Ring) -> bool {
         self.topology.members == other.topology.members
@@ -231,6 +237,13 @@ impl Rings {
             RingStage::Stream => self.first_epoch,
             _ => None,
         }
+    }
+
+    /// The region of a node in the present ring, or else in the next one. The node's own setting
+    /// counts only if this is `None`.
+    pub fn region_of(&self, node: NodeId) -> Option<&str> {
+        let mut rings = self.used(RingUse::BOTH);
+        rings.find_map(|ring| ring.region_of(node))
     }
 
     /// Whether a node is on one of the rings that data is written to.

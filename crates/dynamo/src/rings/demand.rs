@@ -272,9 +272,8 @@ impl RingMap {
     /// The fewest replicas that meet this W, whichever they are. Zero if a majority is enough.
     pub(crate) fn count_for(&self, w: Quorum) -> u8 {
         let placements = self.next.iter().chain([&self.current]);
-        let count = |placement: &Placement| {
-            Demand::from(w).as_count(placement, placement.region_number(&self.home))
-        };
+        let count =
+            |placement: &Placement| Demand::from(w).as_count(placement, self.home_in(placement));
         let counts = placements.map(|placement| count(placement));
         counts.max().unwrap_or_default()
     }

@@ -32,25 +32,50 @@ pub struct RingMap {
     rings: Arc<Rings>,
     current: Arc<Placement>,
     next: Option<Arc<Placement>>,
-    /// The region of this node.
-    home: String,
+    me: NodeId,
+    /// This node's setting `region`, which counts only while no ring has a region for it.
+    region_setting: String,
+    /// The number of this node's region in the present ring and in the next, if it has replicas.
+    homes: [Option<u8>; 2],
 }
 
 impl Default for RingMap {
     fn default() -> RingMap {
-        RingMap::new(Arc::default(), "")
+        RingMap::new(Arc::default(), NodeId(0), "")
     }
 }
 
 impl RingMap {
-    pub(crate) fn new(rings: Arc<Rings>, home: &str) -> RingMap {
+    pub(crate) fn new(rings: Arc<Rings>, me: NodeId, region_setting: &str) -> RingMap {
         let placed = |ring: &Ring| Arc::new(Placement::compute(&ring.topology, &ring.config));
-        RingMap {
+        let mut map = RingMap {
             current: placed(&rings.current),
             next: rings.next.as_ref().map(placed),
             rings,
-            home: home.to_owned(),
-        }
+            me,
+            region_setting: region_setting.to_owned(),
+            homes: [None; 2],
+        };
+        map.homes = map.region_numbers(me, region_setting);
+        map
+    }
+
+    /// The number of a node's region in the present ring and in the next, if it has replicas there.
+    /// The rings differ in the node's region while that is renamed.
+    fn region_numbers(&self, node: NodeId, setting: &str) -> [Option<u8>; 2] {
+        let present = self.rings.region_of(node).unwrap_or(setting);
+        let next = self.rings.next.as_ref().zip(self.next.as_ref());
+        let in_next = next.and_then(|(ring, placement)| {
+            placement.region_number(ring.region_of(node).unwrap_or(present))
+        });
+        [self.current.region_number(present), in_next]
+    }
+
+    /// The number of this node's region in one of this map's placements.
+    #[inline]
+    fn home_in(&self, placement: &Placement) -> Option<u8> {
+        let is_next = !std::ptr::eq(placement, &*self.current);
+        self.homes[usize::from(is_next)]
     }
 
     /// Follows the agreed rings. What is placed as before is not placed anew: a stage that only
@@ -76,6 +101,7 @@ impl RingMap {
         };
         let (current, next) = (known(&rings.current), rings.next.as_ref().map(known));
         (self.rings, self.current, self.next) = (rings, current, next);
+        self.homes = self.region_numbers(self.me, &self.region_setting);
     }
 
     /// The rings as Raft has agreed on them.
@@ -91,9 +117,9 @@ impl RingMap {
     /// Placement of the present ring within this node's region, if that holds replicas. Otherwise
     /// that of the whole ring.
     pub fn nearby(&self) -> &Arc<Placement> {
-        let home = self.current.region_number(&self.home);
-        home.map_or(&self.current, |it| {
-            &self.current.regions()[usize::from(it)].1
+        let home = self.home_in(&self.current);
+        home.map_or(&self.current, |number| {
+            &self.current.regions()[usize::from(number)].1
         })
     }
 
@@ -177,7 +203,7 @@ impl RingMap {
             .filter(|_| self.rings.stage.writes().next);
         let placement = next.unwrap_or(&self.current);
         let mut regions = demand::split_by_region(placement, replicas.partition, replicas.nodes());
-        if let Some(home) = placement.region_number(&self.home) {
+        if let Some(home) = self.home_in(placement) {
             regions[usize::from(home)] = ReplicaSet::EMPTY;
         }
         regions
@@ -286,6 +312,7 @@ mod tests {
                 next: Some(ring(&[3, 4, 5], 3)),
                 ..Rings::default()
             }),
+            NodeId(0),
             "",
         )
     }
@@ -324,6 +351,7 @@ mod tests {
                     lost,
                     ..Rings::default()
                 }),
+                NodeId(0),
                 "",
             );
             let replicas = map.write_replicas(PartitionId(0));

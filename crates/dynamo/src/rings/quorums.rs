@@ -57,7 +57,7 @@ impl RingMap {
             Scope::None => Need::of(demand.count, of),
             Scope::Home | Scope::All => {
                 let regions = split_by_region(placement, replicas.partition, replicas.nodes());
-                let home = placement.region_number(&self.home);
+                let home = self.home_in(placement);
                 demand.by_region(config, (of, left.unwrap_or(of)), &regions, home)
             }
         };

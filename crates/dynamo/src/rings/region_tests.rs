@@ -8,6 +8,9 @@ use mds_types::{Quorum, Quorums, Topology, TopologyMember};
 
 use super::*;
 
+/// A coordinator that is on no ring, so that its setting says where it is.
+const OFF_RING: NodeId = NodeId(100);
+
 /// Three nodes in each of us, eu and asia, as a coordinator in `home` sees them.
 fn seen_from(home: &str, n: &str, w: Quorum) -> (RingMap, Replicas) {
     let member = |node: u64| TopologyMember {
@@ -31,7 +34,7 @@ fn seen_from(home: &str, n: &str, w: Quorum) -> (RingMap, Replicas) {
         current,
         ..Rings::default()
     };
-    let map = RingMap::new(Arc::new(rings), home);
+    let map = RingMap::new(Arc::new(rings), OFF_RING, home);
     let replicas = map.write_replicas(PartitionId(1));
     (map, replicas)
 }
@@ -125,7 +128,7 @@ fn without_eu(n: &str) -> (RingMap, Replicas) {
         excluded: [1, 4, 7].map(NodeId).into(),
         ..Rings::clone(map.rings())
     };
-    (RingMap::new(Arc::new(rings), "us"), replicas)
+    (RingMap::new(Arc::new(rings), OFF_RING, "us"), replicas)
 }
 
 #[test]
@@ -158,7 +161,7 @@ fn a_forced_new_cluster_reads_a_database_from_the_remaining_region() {
         lost: Some([1, 4, 7].map(NodeId).into()),
         ..Rings::clone(map.rings())
     };
-    let map = RingMap::new(Arc::new(rings), "us");
+    let map = RingMap::new(Arc::new(rings), OFF_RING, "us");
     let reading = ReadDemand {
         is_internal: true,
         ..ReadDemand::default()
@@ -178,7 +181,7 @@ fn a_read_of_a_database_meets_every_majority_although_the_default_is_local() {
         let mut rings = Rings::clone(map.rings());
         let quorums = Quorums::new("us=3,eu=3".parse().unwrap(), Some(Local), Some(Local));
         rings.current.config = ClusterConfig::default().with_quorums(quorums);
-        let map = RingMap::new(Arc::new(rings), "eu");
+        let map = RingMap::new(Arc::new(rings), OFF_RING, "eu");
         let reading = ReadDemand {
             is_internal: true,
             ..ReadDemand::default()
@@ -195,7 +198,43 @@ fn a_round_meets_the_local_writes_that_an_excluded_replica_has_acknowledged() {
         excluded: [NodeId(1)].into(),
         ..Rings::clone(map.rings())
     };
-    let map = RingMap::new(Arc::new(rings), "eu");
-    let heard = quorums_of(&replicas, map.local_read_needs(&replicas, "eu"));
+    let map = RingMap::new(Arc::new(rings), OFF_RING, "eu");
+    let heard = quorums_of(&replicas, map.local_read_needs(&replicas, OFF_RING, "eu"));
     assert!(always_meet(&heard, &quorums("eu", "us=3,eu=3", Local)));
+}
+
+#[test]
+fn a_member_counts_local_in_its_region_of_each_ring_whatever_its_setting_says() {
+    let in_us = NodeId(3);
+    let (expected, replicas) = seen_from("us", "us=3,eu=3", Local);
+    let local_writes = |map: &RingMap| {
+        let replicas = map.write_replicas(PartitionId(1));
+        quorums_of(&replicas, map.write_needs(&replicas, None))
+    };
+    for setting in ["eu", ""] {
+        let mut map = RingMap::new(Arc::default(), in_us, setting);
+        map.adopt(expected.rings.clone());
+        assert_eq!(local_writes(&map), local_writes(&expected));
+        assert_eq!(
+            map.local_read_needs(&replicas, in_us, setting),
+            map.local_read_needs(&replicas, OFF_RING, "us")
+        );
+    }
+
+    let mut renamed = seen_from("us", "west=3,eu=3", Local)
+        .0
+        .rings
+        .current
+        .clone();
+    let members = Arc::make_mut(&mut renamed.topology).members.iter_mut();
+    for member in members.filter(|member| member.region == "us") {
+        member.region = "west".to_owned();
+    }
+    let rings = Rings {
+        stage: RingStage::Stream,
+        next: Some(renamed),
+        ..Rings::clone(&expected.rings)
+    };
+    let map = RingMap::new(Arc::new(rings), in_us, "west");
+    assert_eq!(local_writes(&map), local_writes(&expected));
 }

@@ -139,6 +139,7 @@ pub(crate) fn of(
         databases::lagging,
         databases::inconsistent,
         nodes::down_without_data,
+        regions::setting_differs,
         redundancy::weak_quorums,
         loading::closed_keyspaces,
         backups::not_running,

@@ -110,6 +110,35 @@ pub(super) fn plain_n(cluster: &Cluster, regions: &[RegionHealth]) -> Option<Dra
     Some(draft.command("Give each region its own replicas:", &command))
 }
 
+/// Members whose setting `region` contradicts the ring. They serve by the ring.
+pub(super) fn setting_differs(cluster: &Cluster) -> Option<Draft> {
+    let setting = |node: &Node| cluster.view.info(node.id).map(|info| info.region.as_str());
+    let differs = |node: &Node| setting(node).is_some_and(|region| region != node.region);
+    let nodes = cluster.those(differs);
+    let first = nodes.first()?;
+    let details = nodes.iter().map(|node| {
+        let option = match setting(node).unwrap_or_default() {
+            "" => "without --region".to_owned(),
+            region => format!("with --region {region}"),
+        };
+        format!("{} is in {}, but runs {option}.", node.label, node.region)
+    });
+    let clause = format!(
+        "{} another region than the ring",
+        subject(&nodes, "names", "name")
+    );
+    let restart = format!("restart {} with --region {}", first.label, first.region);
+    let draft = Draft::new("region_differs", Level::Warning, clause)
+        .about(&nodes)
+        .why(format!(
+            "The ring decides where a node is: {}",
+            Vec::from_iter(details).join(" ")
+        ))
+        .advise(format!("{}.", capital(&restart)))
+        .advise("If the machine has moved, let the node leave, and join it again.");
+    Some(draft.remedy(restart))
+}
+
 /// A region with fewer nodes than replicas.
 pub(super) fn too_few_nodes(cluster: &Cluster) -> Option<Draft> {
     let holders = holders_by_region(cluster);

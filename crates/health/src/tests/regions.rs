@@ -206,3 +206,13 @@ fn advice_on_n_r_and_w_keeps_the_regions() {
         assert_eq!(kinds.contains(&"weak_quorums".into()), is_weak, "{r} {w}");
     }
 }
+
+#[test]
+fn a_node_with_another_region_than_the_ring_stays_where_it_is_and_gets_a_warning() {
+    for setting in ["eu", ""] {
+        let mut scene = local();
+        scene.view.my_info.region = setting.to_owned();
+        assert_eq!(scene.kinds(), ["region_differs"]);
+        assert_eq!(region(&scene, "us").nodes.len(), 3);
+    }
+}

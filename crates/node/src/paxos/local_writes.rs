@@ -51,10 +51,13 @@ pub(super) fn local_writes_of(
     else {
         return LocalWrites::Heard;
     };
-    let Some(member) = cx.view.members.get(&node.unwrap_or(cx.view.me)) else {
+    let coordinator = node.unwrap_or(cx.view.me);
+    let Some(member) = cx.view.members.get(&coordinator) else {
         return LocalWrites::Heard;
     };
-    let needs = cx.rings.local_read_needs(acceptors, &member.info.region);
+    let needs = cx
+        .rings
+        .local_read_needs(acceptors, coordinator, &member.info.region);
     let Some(shortfall) = needs.unmet_by(answers.heard) else {
         return LocalWrites::Heard;
     };

@@ -3,7 +3,8 @@
 //! **Invariants**
 //!
 //! 1. Every member of such a ring has a region. It is taken from the node's setting when the node
-//!    joins, and whenever a change sets the replicas per region.
+//!    joins, and when N first names regions. Later a member moves only into a region that a change
+//!    adds to N, which is how a region is renamed or split. So a wrong setting moves no data.
 //! 2. A region keeps as many members with weight as it has replicas, or as many as it had.
 //! 3. If `local` is a default, only a forced change excludes a majority of a partition's replicas
 //!    in one region. They may be the only ones that have a write.
@@ -11,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use mds_protocol::Placement;
-use mds_types::{ClusterConfig, NodeId, PartitionId, Replication, Topology};
+use mds_types::{ClusterConfig, FeatureLevel, NodeId, PartitionId, Replication, Topology};
 
 use super::{ClusterState, NewMember, RingChange};
 
@@ -57,7 +58,9 @@ impl ClusterState {
             return Ok(());
         }
         for member in next.members.iter_mut().filter(|_| change.quorums.is_some()) {
-            if let Some(known) = self.members.get(&member.node) {
+            if let Some(known) = self.members.get(&member.node)
+                && self.may_move_to(&known.info.region, config)
+            {
                 member.region.clone_from(&known.info.region);
             }
         }
@@ -66,6 +69,16 @@ impl ClusterState {
             names if names.is_empty() => Ok(()),
             names => Err(format!("no region is set for {names}: {SET_REGION}")),
         }
+    }
+
+    /// Invariant 1: whether a change to `next` puts the members with this setting into its region.
+    fn may_move_to(&self, region: &str, next: &ClusterConfig) -> bool {
+        let present = self.config.as_ref().map(|config| &config.regions.replicas);
+        let Some(present) = present.filter(|replicas| !replicas.is_empty()) else {
+            return true;
+        };
+        let is_added = next.regions.replicas.contains_key(region) && !present.contains_key(region);
+        is_added || self.level < FeatureLevel::FIXED_REGIONS
     }
 
     /// The members of a region that hold data.

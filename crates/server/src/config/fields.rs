@@ -165,7 +165,7 @@ config_fields! {
     region: String = String::new(), "text",
         "The node's data centre, such as `eu` or `us-east-1`. It takes effect when the cluster has \
          a number of replicas for each region (`quorums --n us=3,eu=3`).",
-        "If it names another region than the node is in, `local` requests are slow.";
+        "A member stays in the region that it has on the ring. `status` warns if this differs.";
     zone: String = "default".to_owned(), "text",
         "The node's failure domain, such as a rack or zone. Replicas go to different zones if \
          there are enough.",

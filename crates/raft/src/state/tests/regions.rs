@@ -118,3 +118,21 @@ fn values_without_regions_keep_the_bytes_of_the_releases() {
         Ok(info)
     );
 }
+
+#[test]
+fn a_member_takes_the_region_of_its_setting_only_if_a_change_adds_that_region() {
+    let regions = |state: &ClusterState| {
+        let members = state.topology.members.iter();
+        Vec::from_iter(members.map(|member| member.region.clone())).join(" ")
+    };
+    for wrong in ["eu", "", "asia"] {
+        let mut state = two_regions();
+        state.level = mds_types::FeatureLevel::FIXED_REGIONS;
+        state.members.get_mut(&NodeId(1)).unwrap().info.region = wrong.to_owned();
+        change(&mut state, to("us=2,eu=3"));
+        assert_eq!(regions(&state), "us us us eu eu eu");
+        set_region(&mut state, [4, 5, 6], "west");
+        change(&mut state, to("us=2,west=3"));
+        assert_eq!(regions(&state), "us us us west west west");
+    }
+}
