@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`view`], `gossip`, `config` | The published state; SWIM, by foca; the settings |
 //! | `voters`, `bootstrap_plan` | The choice of Raft's voters; the durable plan of a new cluster |
+//! | [`nearest`] | The nodes for a client, nearest first |
 //! | [`force_new_cluster`] | The decision to continue with the survivors of a lost majority |
 //! | `admin`, `wire`, `outbox` | Administrators' requests; messages between nodes |
 //! | [`membership`] | The policy: when a cluster is founded, who joins and who is replaced |
@@ -26,6 +27,7 @@ pub mod force_new_cluster;
 mod gossip;
 pub mod hello;
 pub mod membership;
+pub mod nearest;
 mod outbox;
 pub mod view;
 mod voters;

@@ -6,6 +6,7 @@
 //! order (RESP) keeps ordered slots of its own.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mds_commands::{PageCache, Reply};
@@ -273,7 +274,8 @@ pub trait Submit {
     /// What this node knows of the cluster now.
     fn view(&self) -> &Arc<mds_cluster::ClusterView>;
 
-    /// Where each partition lives, by the view's present ring.
+    /// Where each partition lives in the present ring: within this node's region, if that has
+    /// replicas.
     fn ring(&self) -> Arc<Placement>;
 
     /// Publishes a message on all nodes. True if the caller has to deliver it to the subscribers of
@@ -326,6 +328,11 @@ pub trait Submit {
     /// Whether clients should be sent to a node, as far as this one knows.
     fn serves(&self, node: NodeId) -> bool {
         self.view().is_alive(node)
+    }
+
+    /// The measured round trip to a node. Zero if it is near, or was never reached.
+    fn distance(&self, _node: NodeId) -> Duration {
+        Duration::ZERO
     }
 
     /// Whether this node has announced a graceful stop. It answers until then.

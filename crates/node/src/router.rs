@@ -10,6 +10,7 @@
 //! It has no version until then, so it is routed again afterwards.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
@@ -150,6 +151,10 @@ impl Submit for Node {
         self.core
             .readiness
             .is_ready(node, self.core.view.me, &self.core.links)
+    }
+
+    fn distance(&self, node: NodeId) -> Duration {
+        self.core.links.round_trips().distance(node)
     }
 
     fn is_leaving(&self) -> bool {

@@ -5,10 +5,11 @@
 //! partition that serves is called its master, and the others its replicas. A client that guesses
 //! wrong is still served; now and then one hears `MOVED`, so that it looks at the map ([`moved`]).
 //!
-//! With replicas per region, the map names only those of this node's region.
+//! If this node's region has replicas of its own, no reply names a node of another region
+//! ([`client_nodes`]).
 //!
-//! **Invariant**: as long as any node serves, no other is named: none that is dead, starting, about
-//! to stop or unfit. Clients would get errors there.
+//! **Invariant**: as long as any of those nodes serves, no other is named: none that is dead,
+//! starting, about to stop or unfit. Clients would get errors there.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use mds_types::{NodeId, PartitionId};
 
 use super::{Call, NO_CLUSTER, Planned, keyspace, reply};
 use crate::jobs::WalkKind;
+use crate::nodes::nearest::client_nodes;
 use crate::nodes::routing::Routing;
 
 /// The library that adds up what all masters answer to `DBSIZE`, `KEYS` and `SCAN`.
@@ -208,16 +210,21 @@ struct Range {
 
 fn ranges(core: &dyn Submit, placement: &Placement) -> Vec<Range> {
     let me = core.view().me;
+    let for_client = client_nodes(core);
+    let serving = for_client.for_cluster_client().iter().copied();
+    let serving = serving.filter(|&node| core.serves(node));
+    let nearest = serving.clone().next();
+    let serving = BTreeSet::from_iter(serving);
     let mut ranges: Vec<Range> = Vec::new();
     for partition in (0..placement.partition_count()).map(PartitionId) {
         let replicas = placement.replicas(partition);
-        let serving = replicas.iter().filter(|&&node| core.serves(node));
-        let mut nodes: Vec<NodeId> = serving.copied().collect();
+        let mut nodes = replicas.to_vec();
+        nodes.retain(|node| serving.contains(node));
         if nodes.is_empty() {
             // Any node takes any request. If none is known to serve, this one may be cut off.
-            nodes = match core.serves(me) {
-                true => vec![me],
-                false => replicas.to_vec(),
+            nodes = match nearest {
+                Some(nearest) => vec![nearest],
+                None => replicas.to_vec(),
             };
             nodes.sort_by_key(|node| *node == me);
         }
@@ -317,16 +324,13 @@ fn slots_first_served_by(node: NodeId, ranges: &[Range]) -> Vec<(u16, u16)> {
     slots
 }
 
-/// One line per member that serves and one for this node, all of them masters, each of the slots
-/// that it comes first for.
+/// One line for this node and for each of the client's nodes that serves. All are masters, each of
+/// the slots that it comes first for.
 fn nodes(call: &mut Call<'_>) -> Planned {
     let ranges = ranges_now(call);
     let view = call.view;
-    let mut nodes: Vec<NodeId> = view.members.keys().copied().collect();
-    nodes.extend(view.topology.members.iter().map(|member| member.node));
-    nodes.push(view.me);
+    let mut nodes = client_nodes(call.core).for_cluster_client().to_vec();
     nodes.sort_unstable();
-    nodes.dedup();
     let is_named = |node: &NodeId| {
         let has_slots = ranges.iter().any(|range| range.nodes.first() == Some(node));
         *node == view.me || has_slots || call.core.serves(*node)

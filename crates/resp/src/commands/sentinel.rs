@@ -11,6 +11,7 @@ use mds_types::NodeId;
 use super::cluster::long_id;
 use super::{Call, Planned, reply};
 use crate::nodes::failover::needs_partner;
+use crate::nodes::nearest::client_nodes;
 
 /// Refuses data commands on the Sentinel port, whose subscribers would miss messages silently.
 pub(super) fn refusal(call: &Call<'_>, spec: &Spec) -> Option<Refusal> {
@@ -69,7 +70,7 @@ pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
         }
         b"SENTINELS" => {
             call.expect_len(3..=3)?;
-            let others = others(call);
+            let others = others(call).into_iter();
             let others = others
                 .filter_map(|node| describe(call, node, &call.view.info(node)?.name, "sentinel"));
             reply(Reply::Array(others.collect()))
@@ -110,16 +111,18 @@ fn master_name(call: &mut Call<'_>) -> Result<String, Refusal> {
     Ok(name)
 }
 
-/// Other members, whether they serve or not: a client asks them one after the other.
-fn others<'a>(call: &'a Call<'_>) -> impl Iterator<Item = NodeId> + 'a {
-    let members = call.view.members.keys().copied();
-    members.filter(|node| *node != call.view.me)
+/// Other members, nearest first, whether they serve or not: a client asks them one after the other.
+fn others(call: &Call<'_>) -> Vec<NodeId> {
+    let is_other = |node: &NodeId| *node != call.view.me && call.view.members.contains_key(node);
+    let nodes = client_nodes(call.core);
+    nodes.all().iter().copied().filter(is_other).collect()
 }
 
 /// The fields that clients look at.
 fn describe(call: &Call<'_>, node: NodeId, name: &str, flags: &'static str) -> Option<Reply> {
     let (host, port) = call.shared.failover.address(node, call.core)?;
-    let others = others(call).count();
+    let members = call.view.members.keys();
+    let others = members.filter(|node| **node != call.view.me).count();
     let number = |number: usize| Reply::string(number.to_string());
     Some(Reply::fields([
         ("name", Reply::string(name.to_owned())),

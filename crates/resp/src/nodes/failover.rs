@@ -17,7 +17,8 @@
 //! 4. Nodes tell each other their addresses, the names in use and the hosts of Cluster clients
 //!    ([`News`]). A client may ask one node, and depend on another.
 //! 5. A node names itself as the master while it serves. To a client that cannot survive the loss
-//!    of both at once ([`needs_partner`]) it names another node, and keeps to it while that serves.
+//!    of both at once ([`needs_partner`]) it names the nearest other node. It keeps to that
+//!    while it serves, unless it is in another region and a node of this region has returned.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,6 +29,7 @@ use mds_node::api::{Now, Submit};
 use mds_node::wire::{News, Publish};
 use mds_types::{FifoMap, NodeId};
 
+use super::nearest::client_nodes;
 use crate::commands::host_and_port;
 use crate::connection::Conn;
 use crate::connection::space::Space;
@@ -151,18 +153,20 @@ impl Failover {
 
     /// The node that a Sentinel client should use.
     pub(crate) fn master(&mut self, needs_partner: bool, core: &dyn Submit) -> Option<NodeId> {
-        let first = first_serving(core).filter(|_| !(self.is_cut_off && are_most_down(core)))?;
+        if self.is_cut_off && are_most_down(core) {
+            return None;
+        }
+        let nodes = client_nodes(core);
+        let first = *nodes.all().iter().find(|node| core.serves(**node))?;
         if !needs_partner {
             return Some(first);
         }
-        // Each node begins with its successor, which spreads the clients.
-        let view = core.view();
-        let members = view.members.range(view.me..).chain(&view.members);
-        let mut nodes = self
-            .partner
-            .into_iter()
-            .chain(members.map(|(node, _)| *node));
-        self.partner = nodes.find(|node| core.serves(*node) && self.is_reachable(*node, core));
+        let is_fit = |node: &NodeId| core.serves(*node) && self.is_reachable(*node, core);
+        let choose = |among: &[NodeId]| {
+            let kept = self.partner.filter(|partner| among.contains(partner));
+            kept.iter().chain(among).copied().find(is_fit)
+        };
+        self.partner = choose(nodes.local()).or_else(|| choose(nodes.all()));
         self.partner.or(Some(first))
     }
 
@@ -240,13 +244,6 @@ pub(crate) fn needs_partner(conn: &Conn) -> bool {
 
 fn is_loopback(host: &str) -> bool {
     host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-}
-
-/// This node if it serves, or else another one that does.
-fn first_serving(core: &dyn Submit) -> Option<NodeId> {
-    let view = core.view();
-    let mut nodes = std::iter::once(&view.me).chain(view.members.keys());
-    nodes.find(|node| core.serves(**node)).copied()
 }
 
 fn are_most_down(core: &dyn Submit) -> bool {

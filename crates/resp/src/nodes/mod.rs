@@ -1,5 +1,6 @@
 //! What makes several nodes act as one Redis: shared state, redirects and failover.
 
 pub(crate) mod failover;
+pub(crate) mod nearest;
 pub(crate) mod routing;
 pub(crate) mod sync;

@@ -305,3 +305,49 @@ fn a_cluster_client_hears_of_a_failure_from_before_it_was_recognised() {
     routed.set_down(&ALL[1..2]);
     assert!(!routed.is_moved_within(50, &ALL[1..2]), "once is enough");
 }
+
+/// Puts the nodes 1 and 3 into us, and node 2 into eu.
+fn spread_over_regions(client: &mut Client) {
+    let view = Arc::make_mut(&mut client.core.view);
+    let members = &mut Arc::make_mut(&mut view.topology).members;
+    for (member, region) in members.iter_mut().zip(["us", "eu", "us"]) {
+        member.region = region.to_owned();
+    }
+    let quorums = mds_types::Quorums::new("us=2,eu=1".parse().unwrap(), None, None);
+    let config = view.config.take().unwrap().with_quorums(quorums);
+    Arc::make_mut(&mut view.rings).current = mds_types::Ring {
+        topology: view.topology.clone(),
+        config: config.clone(),
+    };
+    view.config = Some(config);
+}
+
+#[test]
+fn sentinel_names_another_region_only_while_no_node_of_its_own_will_do() {
+    let master = |client: &mut Client| client.text("sentinel get-master-addr-by-name shop");
+    let mut client = go_redis(["db2:6379", "db3:6379"]);
+    spread_over_regions(&mut client);
+    assert!(master(&mut client).contains("db3"));
+    let sentinels = client.text("sentinel sentinels shop");
+    assert!(sentinels.find("db3").unwrap() < sentinels.find("db2").unwrap());
+    client.core.unready = vec![NodeId(3)];
+    assert!(master(&mut client).contains("db2"));
+    client.core.unready.clear();
+    assert!(master(&mut client).contains("db3"));
+
+    let mut plain = single();
+    spread_over_regions(&mut plain);
+    plain.core.unready = vec![NodeId(1)];
+    assert!(master(&mut plain).contains("6103"));
+}
+
+#[test]
+fn a_cluster_client_hears_of_no_node_in_another_region() {
+    let mut client = Client::new();
+    spread_over_regions(&mut client);
+    for command in ["cluster nodes", "cluster slots", "cluster shards"] {
+        let reply = client.text(command);
+        let named = ["7101", "7102", "7103"].map(|port| reply.contains(port));
+        assert_eq!(named, [true, false, true], "{command}");
+    }
+}

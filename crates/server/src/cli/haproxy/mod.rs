@@ -1,11 +1,16 @@
 //! `haproxy`: a configuration that puts the single-Redis ports of all members behind one address.
 
+mod names;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
+use mds_cluster::nearest::{Candidate, ClientNodes, nodes_for_client};
 use mds_health::Health;
 use serde::Serialize;
 
+use self::names::{DnsName, dns_name_here};
 use super::NodeArgs;
 use crate::http::bodies::{MemberBody, StatusBody};
 use crate::output::{self, Failure};
@@ -14,7 +19,14 @@ use crate::start::{host_of, is_host, is_loopback};
 pub(super) const EXAMPLES: &str = "\
 Run HAProxy on each machine of the application, so that it is no single point of failure. The \
 output works alone or at the end of an existing file, and contains no password. All members must \
-be running. Generate it again when their addresses change.
+be running.
+
+Run this command on that machine too, and ask a node of its region: other regions are used only \
+while no node of that one is ready. HAProxy follows the names that DNS knows, and reads those of \
+/etc/hosts when it starts.
+
+Generate the output again when members, their names or their IP addresses change. HAProxy refuses \
+a file that contains it twice, so first delete the old lines from `# Written by` to `# End of`.
 
 Examples:
   mydatastore haproxy --node db1:8101 >> /etc/haproxy/haproxy.cfg
@@ -33,6 +45,14 @@ defaults
   option redispatch 1
 ";
 
+const RESOLVERS: &str = "  parse-resolv-conf
+  # A node keeps its last address while DNS fails. The checks decide whether it is used.
+  hold nx 24d
+  hold timeout 24d
+  hold refused 24d
+  hold other 24d
+";
+
 const CHECKS: &str = "  balance first
   option httpchk GET /ready
   default-server check inter 500ms fastinter 100ms downinter 500ms fall 2 rise 5
@@ -43,6 +63,12 @@ const CHECKS: &str = "  balance first
 const TLS_CHECKS: &str = "  # The checks send no secret. The clients' TLS passes through.
   default-server check-ssl verify none
 ";
+
+const RETURN_TO_REGION: &str = "  # Clients leave another region when a node of their own is back.
+  default-server on-marked-up shutdown-backup-sessions
+";
+
+const END: &str = "# End of `mydatastore haproxy`.\n";
 
 /// Arguments of `haproxy`.
 #[derive(clap::Args, Debug)]
@@ -60,6 +86,10 @@ struct Server {
     name: String,
     redis: (String, u16),
     http: (String, u16),
+    /// It is in another region than the node that was asked.
+    backup: bool,
+    #[serde(skip)]
+    dns: Option<DnsName>,
 }
 
 pub(super) fn haproxy(args: &HaproxyArgs) -> Result<(), Failure> {
@@ -71,12 +101,18 @@ pub(super) fn haproxy(args: &HaproxyArgs) -> Result<(), Failure> {
     members.sort_by_key(|member| (output::name_order(&member.name), &member.peer));
     let hosts = BTreeSet::from_iter(members.iter().map(|member| host_of(&member.peer)));
     let is_one_machine = hosts.len() == 1 || hosts.iter().all(|host| is_loopback(host));
-    let servers = members.iter().map(|member| {
+    let nodes = nearest_first(&status, &health, &members);
+    let servers = nodes.all().iter().enumerate().map(|(place, member)| {
         let node = health.nodes.iter().find(|node| node.id == member.id);
         let redis = node.and_then(|node| node.single.as_deref());
-        server(&member.name, redis, &member.http, is_one_machine)
+        let server = server(&member.name, redis, &member.http, is_one_machine)?;
+        Ok(Server {
+            backup: !nodes.local().is_empty() && place >= nodes.local().len(),
+            dns: dns_name_here(&server.redis.0),
+            ..server
+        })
     });
-    let servers = servers.collect::<Result<Vec<_>, _>>()?;
+    let servers = servers.collect::<Result<Vec<_>, Failure>>()?;
     if servers.is_empty() {
         return Err(Failure::unavailable("this node is not in a cluster yet"));
     }
@@ -84,6 +120,26 @@ pub(super) fn haproxy(args: &HaproxyArgs) -> Result<(), Failure> {
     let document =
         serde_json::json!({ "listen": args.listen, "servers": servers, "config": config });
     output::json_or_line(args.node.json, &document, config.trim_end())
+}
+
+/// These members, for a client beside the node that has answered.
+fn nearest_first<'a>(
+    status: &StatusBody,
+    health: &Health,
+    members: &[&'a MemberBody],
+) -> ClientNodes<&'a MemberBody> {
+    let home = status.node.region.as_str();
+    let from_home = health.regions.iter().find(|region| region.name == home);
+    let candidates = members.iter().map(|&member| {
+        let ms = from_home.and_then(|region| region.round_trips_ms.get(&member.region));
+        Candidate {
+            node: member,
+            region: &member.region,
+            round_trip: ms.copied().map(Duration::from_millis),
+        }
+    });
+    let replicas = status.config.as_ref().map(|config| config.regions.clone());
+    nodes_for_client(home, &replicas.unwrap_or_default(), candidates)
 }
 
 fn server(
@@ -113,26 +169,57 @@ fn server(
         })?;
         Ok::<_, Failure>((host.to_owned(), port))
     };
-    let (redis, http) = (parse(redis)?, parse(http)?);
-    Ok(Server { name, redis, http })
+    Ok(Server {
+        redis: parse(redis)?,
+        http: parse(http)?,
+        name,
+        backup: false,
+        dns: None,
+    })
 }
 
 fn configuration(listen: SocketAddr, servers: &[Server], has_tls: bool) -> String {
-    let tls = if has_tls { TLS_CHECKS } else { "" };
-    let port = listen.port();
-    let mut text = format!("{DEFAULTS}\nlisten mydatastore-{port}\n  bind {listen}\n{CHECKS}{tls}");
-    // The number tells apart nodes of the same name.
-    for (number, Server { name, redis, http }) in (1..).zip(servers) {
-        text += &format!(
-            "  server {number}-{name} {}:{} port {}",
-            redis.0, redis.1, http.1
-        );
-        if http.0 != redis.0 {
-            text += &format!(" addr {}:{}", http.0, http.1);
-        }
-        text.push('\n');
+    let section = format!("mydatastore-{}", listen.port());
+    let mut text = DEFAULTS.to_owned();
+    if servers.iter().any(|server| server.dns.is_some()) {
+        text += &format!("\nresolvers {section}\n{RESOLVERS}");
     }
-    text
+    text += &format!("\nlisten {section}\n  bind {listen}\n{CHECKS}");
+    if has_tls {
+        text += TLS_CHECKS;
+    }
+    if servers.iter().any(|server| server.backup) {
+        text += RETURN_TO_REGION;
+    }
+    for (number, server) in (1..).zip(servers) {
+        text += &server_line(number, server, &section);
+    }
+    text + END
+}
+
+/// The number tells apart nodes of the same name.
+fn server_line(number: usize, server: &Server, resolvers: &str) -> String {
+    let Server {
+        name, redis, http, ..
+    } = server;
+    let host = server.dns.as_ref().map_or(&redis.0, |dns| &dns.name);
+    let mut line = format!(
+        "  server {number}-{name} {host}:{} port {}",
+        redis.1, http.1
+    );
+    if http.0 != redis.0 {
+        line += &format!(" addr {}:{}", http.0, http.1);
+    }
+    if server.backup {
+        line += " backup";
+    }
+    if let Some(dns) = &server.dns {
+        let family = if dns.is_ipv6 { "ipv6" } else { "ipv4" };
+        // Several nodes may run on one host.
+        line +=
+            &format!(" resolvers {resolvers} resolve-prefer {family} resolve-opts allow-dup-ip");
+    }
+    line + "\n"
 }
 
 #[cfg(test)]
@@ -144,8 +231,33 @@ mod tests {
         let odd = server("a\n bind #$", Some("[fd00::1]:6379"), "db:8101", false).unwrap();
         let text = configuration("127.0.0.1:6379".parse().unwrap(), &[odd], false);
         let line = "\n  server 1-a__bind___ fd00::1:6379 port 8101 addr db:8101\n";
-        assert!(text.ends_with(line), "{text}");
+        assert!(text.ends_with(&format!("{line}{END}")), "{text}");
+        assert!(!text.contains("resolvers") && !text.contains("backup"));
         assert!(server("a", Some("db\n bind :1"), "db:8101", true).is_err());
+    }
+
+    #[test]
+    fn names_are_looked_up_again_and_other_regions_are_backups() {
+        let named = Server {
+            dns: Some(DnsName {
+                name: "db1.example".to_owned(),
+                is_ipv6: false,
+            }),
+            ..server("a", Some("db1:6379"), "db1:8101", false).unwrap()
+        };
+        let distant = Server {
+            backup: true,
+            ..server("b", Some("10.0.0.2:6379"), "10.0.0.2:8101", false).unwrap()
+        };
+        let text = configuration("127.0.0.1:6400".parse().unwrap(), &[named, distant], false);
+        for part in [
+            "\nresolvers mydatastore-6400\n  parse-resolv-conf\n",
+            "\n  server 1-a db1.example:6379 port 8101 resolvers mydatastore-6400 ",
+            "\n  server 2-b 10.0.0.2:6379 port 8101 backup\n",
+            RETURN_TO_REGION,
+        ] {
+            assert!(text.contains(part), "{part} in {text}");
+        }
     }
 
     #[test]
