@@ -1,4 +1,4 @@
-"""The hosts db1, db2 and db3, as network namespaces without a route to anything else.
+"""The hosts db1, db2 and db3, or others, as network namespaces without a route to anything else.
 
 It needs iproute2, util-linux, and root or user namespaces.
 """
@@ -12,13 +12,14 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 from harness import PASSWORD, wait
 
-ADDRESSES = {"app": "192.0.2.100", "db1": "192.0.2.1", "db2": "192.0.2.2", "db3": "192.0.2.3"}
+NAMES = ("db1", "db2", "db3", "us1", "us2", "us3", "eu1", "eu2", "eu3")
+ADDRESSES = {"app": "192.0.2.100", **{name: f"192.0.2.{number}" for number, name in enumerate(NAMES, 1)}}
 
 
 class Host:
@@ -77,8 +78,8 @@ class Host:
 
 
 @contextlib.contextmanager
-def network(binary: Path) -> Iterator[tuple[Host, list[Host]]]:
-    """Yields the application's host, on which this script then runs, and the three others.
+def network(binary: Path, names: Sequence[str] = NAMES[:3]) -> Iterator[tuple[Host, list[Host]]]:
+    """Yields the application's host, on which this script then runs, and those with these names.
 
     The script is first started again in new namespaces, whose processes all end with it.
     """
@@ -91,7 +92,7 @@ def network(binary: Path) -> Iterator[tuple[Host, list[Host]]]:
         os.environ.update(PATH=f"{home}:{os.environ['PATH']}:/usr/sbin", MYDATASTORE_PASSWORD=PASSWORD)
         (home / "hosts").write_text("".join(f"{address} {name}\n" for name, address in ADDRESSES.items()))
         subprocess.run(["mount", "--bind", home / "hosts", "/etc/hosts"], check=True)
-        app, *hosts = (Host(name, home, stack) for name in ADDRESSES)
+        app, *hosts = (Host(name, home, stack) for name in ("app", *names))
         app.run("ip link set lo up; ip link add name lan up address 02:00:00:00:00:01 type bridge")
         app.run(f"ip address add {ADDRESSES['app']}/24 dev lan")
         for host in hosts:

@@ -45,3 +45,4 @@ pub use view::{
     ClusterView, MemberStage, MemberState, MemberView, PeerView, RaftRole, RaftStatus,
     TransitionView,
 };
+pub use voters::majority_region;

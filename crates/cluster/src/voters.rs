@@ -1,7 +1,13 @@
 //! The choice of Raft's voters, as pure functions.
+//!
+//! The regions share the voters evenly. A vote that is left over goes to the region with the most
+//! replicas, and among equals to the first by name. So node IDs never decide where the majority is.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use mds_types::limits::VOTERS_MAX;
-use mds_types::{MemberInfo, NodeId, planted};
+use mds_types::{MemberInfo, NodeId, Regions, Rings, planted};
 
 /// The number of voters for this many members. It is odd, because one more voter adds a way to lose
 /// the quorum and tolerates no further failure.
@@ -16,34 +22,76 @@ pub(crate) fn voters_wanted(members: usize) -> usize {
 /// A member's region and zone.
 pub(crate) type Site<'a> = (&'a str, &'a str);
 
+/// The site of a node by its own settings.
 pub(crate) fn site_of(info: &MemberInfo) -> Site<'_> {
-    let region = planted!(VotersIgnoreRegions => "", else info.region.as_str());
-    (region, &info.zone)
+    site_in(&info.region, info)
 }
 
-/// How many of the voters at `taken` share the region of a site, and how many its zone.
-fn crowding(taken: &[Site<'_>], site: Site<'_>) -> (usize, usize) {
-    let in_region = taken.iter().filter(|it| it.0 == site.0);
-    (
-        in_region.clone().count(),
-        in_region.filter(|it| it.1 == site.1).count(),
-    )
+/// The site of a member. Its region is the ring's, if that has one for it.
+pub(crate) fn site_on<'a>(rings: &'a Rings, node: NodeId, info: &'a MemberInfo) -> Site<'a> {
+    site_in(rings.region_of(node).unwrap_or(&info.region), info)
+}
+
+fn site_in<'a>(region: &'a str, info: &'a MemberInfo) -> Site<'a> {
+    (planted!(VotersIgnoreRegions => "", else region), &info.zone)
+}
+
+/// The region that has to have a majority of the voters, among members in these regions: the
+/// primary one of two. With a third region, Raft should rather survive the loss of any one.
+pub fn majority_region<'a>(regions: &'a Regions, of_members: &[&str]) -> Option<&'a str> {
+    let primary = regions.primary()?;
+    let members_there = of_members.iter().filter(|name| **name == primary).count();
+    let is_one_of_two = BTreeSet::from_iter(of_members).len() == 2;
+    (is_one_of_two && members_there >= 2).then_some(primary)
+}
+
+/// [`voters_wanted`], or fewer if the [`majority_region`] has too few members to outvote the other.
+pub(crate) fn voters_among(regions: &Regions, members: &[Site<'_>]) -> usize {
+    let of_members = Vec::from_iter(members.iter().map(|site| site.0));
+    let wanted = voters_wanted(members.len());
+    majority_region(regions, &of_members).map_or(wanted, |primary| {
+        let members_there = of_members.iter().filter(|name| **name == primary).count();
+        wanted.min(2 * members_there - 1)
+    })
+}
+
+/// How well a site is represented by some voters. The least gets the next vote.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Share {
+    in_region: usize,
+    /// The place of its region: most replicas first, and then by name.
+    rank: usize,
+    in_zone: usize,
+}
+
+fn share(regions: &Regions, taken: &[Site<'_>], site: Site<'_>) -> Share {
+    let (region, _) = site;
+    let own = regions.replicas.get(region).copied().unwrap_or(0);
+    let precedes =
+        |(name, count): &(&String, &u8)| (Reverse(**count), name.as_str()) < (Reverse(own), region);
+    Share {
+        in_region: taken.iter().filter(|other| other.0 == region).count(),
+        rank: regions.replicas.iter().filter(precedes).count(),
+        in_zone: taken.iter().filter(|other| **other == site).count(),
+    }
 }
 
 /// Chooses `count` candidates so that the regions, and then the zones, share the voters as evenly
-/// as possible. Ties go to the smallest ID. `taken` are the sites of the present voters.
+/// as possible. Other ties go to the smallest ID. `taken` are the sites of the present voters.
 pub(crate) fn choose_voters<'a>(
+    regions: &Regions,
     taken: &[Site<'a>],
     candidates: &[(NodeId, Site<'a>)],
     count: usize,
 ) -> Vec<NodeId> {
-    let (mut taken, mut rest) = (taken.to_vec(), candidates.to_vec());
+    let mut taken = taken.to_vec();
+    let mut rest = candidates.to_vec();
     let mut chosen = Vec::new();
     while chosen.len() < count {
         let best = rest
             .iter()
             .enumerate()
-            .min_by_key(|(_, (node, site))| (crowding(&taken, *site), *node));
+            .min_by_key(|(_, (node, site))| (share(regions, &taken, *site), *node));
         let Some((index, _)) = best else { break };
         let (node, site) = rest.swap_remove(index);
         taken.push(site);
@@ -53,30 +101,47 @@ pub(crate) fn choose_voters<'a>(
     chosen
 }
 
-/// A voter and the candidate that should replace it, because the voter's region has at least two
-/// more voters than the candidate's. The `leader` keeps its vote.
+/// A voter and the candidate that should replace it. The voter's region has at least two more
+/// voters than the candidate's, or one more and a later rank. The `leader` keeps its vote.
 pub(crate) fn exchange<'a>(
+    regions: &Regions,
     leader: NodeId,
     voters: &[(NodeId, Site<'a>)],
     candidates: &[(NodeId, Site<'a>)],
 ) -> Option<(NodeId, NodeId)> {
-    let taken: Vec<Site<'_>> = voters.iter().map(|it| it.1).collect();
-    let rank = |(node, site): &(NodeId, Site<'_>)| (crowding(&taken, *site), *node);
-    let (crowded, old) = voters.iter().filter(|it| it.0 != leader).map(rank).max()?;
-    let (sparse, new) = candidates.iter().map(rank).min()?;
-    (crowded.0 >= sparse.0 + 2).then_some((old, new))
+    let taken: Vec<Site<'_>> = voters.iter().map(|(_, site)| *site).collect();
+    let with_share = |(node, site): &(NodeId, Site<'_>)| (share(regions, &taken, *site), *node);
+    let followers = voters.iter().filter(|(node, _)| *node != leader);
+    let (crowded, old) = followers.map(with_share).max()?;
+    let (sparse, new) = candidates.iter().map(with_share).min()?;
+    let is_better = (sparse.in_region + 1, sparse.rank) < (crowded.in_region, crowded.rank);
+    is_better.then_some((old, new))
 }
 
-/// The first voters, sorted. The founder is one of them, because Raft takes its first configuration
-/// only from a voter.
-pub(crate) fn first_voters(founder: NodeId, members: &[(NodeId, Site<'_>)]) -> Vec<NodeId> {
-    let (own, others): (Vec<_>, Vec<_>) = members.iter().partition(|(node, _)| *node == founder);
-    let zones: Vec<Site<'_>> = own.iter().map(|(_, zone)| *zone).collect();
-    let missing = voters_wanted(members.len()).saturating_sub(own.len());
-    let mut voters = choose_voters(&zones, &others, missing);
+/// `count` of these members, sorted. The `leader` is one of them: Raft takes its first
+/// configuration only from a voter, and a leader does not give up its own vote.
+pub(crate) fn voters_with(
+    regions: &Regions,
+    leader: NodeId,
+    members: &[(NodeId, Site<'_>)],
+    count: usize,
+) -> Vec<NodeId> {
+    let (own, others): (Vec<_>, Vec<_>) = members.iter().partition(|(node, _)| *node == leader);
+    let taken: Vec<Site<'_>> = own.iter().map(|(_, site)| *site).collect();
+    let mut voters = choose_voters(regions, &taken, &others, count.saturating_sub(own.len()));
     voters.extend(own.iter().map(|(node, _)| *node));
     voters.sort_unstable();
     voters
+}
+
+/// The first voters, sorted. The founder is one of them.
+pub(crate) fn first_voters(
+    regions: &Regions,
+    founder: NodeId,
+    members: &[(NodeId, Site<'_>)],
+) -> Vec<NodeId> {
+    let sites = Vec::from_iter(members.iter().map(|(_, site)| *site));
+    voters_with(regions, founder, members, voters_among(regions, &sites))
 }
 
 #[cfg(test)]
@@ -95,16 +160,24 @@ mod tests {
             [(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c"), (6, "c")]
                 .map(|(node, zone)| (NodeId(node), ("", zone)))
                 .to_vec();
-        assert_eq!(choose_voters(&[], &candidates, 3), [1, 4, 5].map(NodeId));
         assert_eq!(
-            choose_voters(&[], &candidates, 5),
+            choose_voters(&Regions::NONE, &[], &candidates, 3),
+            [1, 4, 5].map(NodeId)
+        );
+        assert_eq!(
+            choose_voters(&Regions::NONE, &[], &candidates, 5),
             [1, 2, 4, 5, 6].map(NodeId)
         );
         assert_eq!(
-            choose_voters(&[("", "b"), ("", "c"), ("", "c")], &candidates, 1),
+            choose_voters(
+                &Regions::NONE,
+                &[("", "b"), ("", "c"), ("", "c")],
+                &candidates,
+                1
+            ),
             [NodeId(1)]
         );
-        assert_eq!(choose_voters(&[], &candidates, 9).len(), 6);
+        assert_eq!(choose_voters(&Regions::NONE, &[], &candidates, 9).len(), 6);
     }
 
     #[test]
@@ -112,8 +185,11 @@ mod tests {
         let at = |node: u64, region| (NodeId(node), (region, ["a", "b", "c"][node as usize % 3]));
         let mut voters: Vec<_> = (1..=5).map(|node| at(node, "us")).collect();
         let mut others = vec![at(6, "eu"), at(7, "eu"), at(8, "eu"), at(9, "asia")];
-        assert_eq!(exchange(NodeId(5), &voters, &[at(10, "us")]), None);
-        while let Some((old, new)) = exchange(NodeId(5), &voters, &others) {
+        assert_eq!(
+            exchange(&Regions::NONE, NodeId(5), &voters, &[at(10, "us")]),
+            None
+        );
+        while let Some((old, new)) = exchange(&Regions::NONE, NodeId(5), &voters, &others) {
             let old = voters.iter().position(|it| it.0 == old).unwrap();
             let new = others.iter().position(|it| it.0 == new).unwrap();
             std::mem::swap(&mut voters[old], &mut others[new]);

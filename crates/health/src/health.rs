@@ -55,6 +55,11 @@ pub struct Finding {
     pub nodes: Vec<String>,
 }
 
+impl Finding {
+    /// The kind that lasts until the primary region has the majority of Raft's voters.
+    pub const VOTERS_ELSEWHERE: &str = "voters_elsewhere";
+}
+
 /// One step towards health.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Advice {
@@ -168,6 +173,10 @@ pub struct RegionHealth {
 /// What a region is known to lack. Writes that are on their way to it are not counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RegionLag {
+    /// The age of the oldest write that it may lack, milliseconds. Absent if that is unknown, or if
+    /// it has no replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub behind_ms: Option<u64>,
     /// Hints that the reachable nodes of other regions store for its nodes. A write counts once for
     /// each replica that has missed it.
     pub hints: u64,

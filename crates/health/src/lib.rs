@@ -56,7 +56,7 @@ pub fn assess(
 ) -> Health {
     let cluster = Cluster::new(view, layout, answers);
     let restarts = restart::of_all(&cluster);
-    let regions = regions::of(&cluster, layout);
+    let regions = regions::of(&cluster, layout, now_ms);
     let drafts = findings::of(&cluster, &restarts, &regions, now_ms);
     let nodes = cluster.nodes.iter().zip(restarts);
     let nodes = nodes.map(|(node, restart)| NodeHealth {

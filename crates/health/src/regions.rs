@@ -13,7 +13,7 @@ use crate::health::{DataLoss, Operation, RegionHealth, RegionLag, RegionLoss};
 use crate::layout::{Layout, Service};
 
 /// All regions, ordered by name. None if regions play no part in this cluster.
-pub(crate) fn of(cluster: &Cluster, layout: &Layout) -> Vec<RegionHealth> {
+pub(crate) fn of(cluster: &Cluster, layout: &Layout, now_ms: u64) -> Vec<RegionHealth> {
     let members = cluster.those(Node::is_in_service);
     let mut names: BTreeSet<&str> = members.iter().map(|node| node.region).collect();
     names.remove("");
@@ -34,7 +34,7 @@ pub(crate) fn of(cluster: &Cluster, layout: &Layout) -> Vec<RegionHealth> {
             voters: voters as u32,
             has_raft_majority: cluster.is_majority(voters),
             round_trips_ms: round_trips.remove(name).unwrap_or_default(),
-            lag: lag(cluster, name, &nodes),
+            lag: lag(cluster, name, &nodes, now_ms),
             if_lost: RegionLoss {
                 stops,
                 continues,
@@ -66,17 +66,54 @@ fn round_trips_ms<'a>(cluster: &Cluster<'a>) -> BTreeMap<&'a str, BTreeMap<Strin
     medians
 }
 
-fn lag(cluster: &Cluster, name: &str, nodes: &[&Node]) -> RegionLag {
+fn lag(cluster: &Cluster, name: &str, nodes: &[&Node], now_ms: u64) -> RegionLag {
     let others = cluster.nodes.iter().filter(|node| node.region != name);
     let hints = others.filter_map(Node::report).flat_map(|it| &it.hints);
     let hints = hints.filter(|(target, _)| nodes.iter().any(|node| node.id == *target));
     let reports = nodes.iter().filter_map(|node| node.report());
-    let since: Option<Vec<u64>> = nodes.iter().map(|node| node.down_since_ms()).collect();
     RegionLag {
+        behind_ms: behind_ms(cluster, name, nodes, now_ms),
         hints: hints.map(|(_, count)| *count).fold(0, u64::saturating_add),
         unverified_epochs: reports.map(|it| it.lag_epochs).max().unwrap_or(0),
-        unreachable_since_ms: since.and_then(|all| all.into_iter().max()),
+        unreachable_since_ms: unreachable_since_ms(nodes),
     }
+}
+
+/// Since when all of these nodes are down, if that is known.
+fn unreachable_since_ms(nodes: &[&Node]) -> Option<u64> {
+    let since: Option<Vec<u64>> = nodes.iter().map(|node| node.down_since_ms()).collect();
+    since?.into_iter().max()
+}
+
+/// The age of the oldest write that a region may lack.
+fn behind_ms(cluster: &Cluster, name: &str, nodes: &[&Node], now_ms: u64) -> Option<u64> {
+    let cut_off_ms = |nodes: &[&Node]| {
+        if nodes.iter().all(|node| node.is_down()) {
+            unreachable_since_ms(nodes).map(|since_ms| now_ms.saturating_sub(since_ms))
+        } else {
+            Some(0)
+        }
+    };
+    let is_vague = |node: &&Node| match node.report() {
+        Some(report) => report.gaps > 0 || node.partitions_missing > 0,
+        None => !node.is_down(),
+    };
+    if !nodes.iter().any(|node| node.holds_data) || nodes.iter().any(is_vague) {
+        return None;
+    }
+    let mut lags_ms = vec![cut_off_ms(nodes)?];
+    // A primary region that cannot be reached may still take writes.
+    if let Some(primary) = cluster.view.rings.current.config.regions.primary() {
+        lags_ms.push(cut_off_ms(&cluster.in_region(primary))?);
+    }
+    let reports = nodes.iter().filter_map(|node| node.report());
+    lags_ms.extend(reports.map(|report| report.database_lag_ms));
+    let is_here = |id| nodes.iter().any(|node| node.id == id && !node.is_down());
+    let others = cluster.nodes.iter().filter(|node| node.region != name);
+    let senders = others.filter_map(Node::report);
+    let senders = senders.filter(|report| report.hints.iter().any(|(to, _)| is_here(*to)));
+    lags_ms.extend(senders.map(|report| report.hints_lag_ms));
+    lags_ms.into_iter().max()
 }
 
 /// What stops without a region's nodes, and what continues.

@@ -153,6 +153,9 @@ impl FeatureLevel {
     /// A member keeps the region that it has on the ring, whatever its setting says.
     pub const FIXED_REGIONS: FeatureLevel = FeatureLevel(14);
 
+    /// Sequencers stay in the primary region, and every leader gives it the majority of the voters.
+    pub const PRIMARY_REGION: FeatureLevel = FeatureLevel(14);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(14);
 }

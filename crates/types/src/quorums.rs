@@ -158,6 +158,14 @@ impl Regions {
         self.replicas.is_empty()
     }
 
+    /// The primary region: the one with more than half of the replicas, if there is one.
+    pub fn primary(&self) -> Option<&str> {
+        let total: u32 = self.replicas.values().copied().map(u32::from).sum();
+        let mut regions = self.replicas.iter();
+        let primary = regions.find(|(_, count)| 2 * u32::from(**count) > total);
+        primary.map(|(name, _)| name.as_str())
+    }
+
     /// The default R of plain reads, in a cluster whose R as a number is `count`.
     #[inline]
     pub(crate) fn r(&self, count: u8) -> Quorum {

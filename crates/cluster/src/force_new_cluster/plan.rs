@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bootstrap_plan::remove_bootstrap_plan;
 use crate::config::ControlError;
-use crate::voters::{Site, first_voters, site_of};
+use crate::voters::{Site, first_voters, site_on};
 
 const PLAN_FILE: &str = "successor";
 const PLAN_FORMAT_1: u8 = 1;
@@ -67,11 +67,18 @@ impl Plan {
         leader: NodeId,
         last: LogId,
     ) -> Plan {
+        let rings = state.rings();
         let zones: Vec<(NodeId, Site<'_>)> = left
             .iter()
-            .filter_map(|node| Some((*node, site_of(&state.members.get(node)?.info))))
+            .filter_map(|node| {
+                Some((
+                    *node,
+                    site_on(&rings, *node, &state.members.get(node)?.info),
+                ))
+            })
             .collect();
-        let voters = first_voters(leader, &zones).into_iter().collect();
+        let voters =
+            BTreeSet::from_iter(first_voters(&rings.current.config.regions, leader, &zones));
         let term = last.committed_leader_id().term + 1;
         let by = openraft::alias::LeaderIdOf::<TypeConfig>::new(term, leader);
         Plan {

@@ -49,6 +49,8 @@ struct Target {
     in_flight: bool,
     backoff_ns: u64,
     not_before_ns: u64,
+    /// The age of the first write of the latest batch that was read for it.
+    lag_ms: u64,
 }
 
 /// A batch of hints on its way.
@@ -88,6 +90,13 @@ impl Hinting {
 
     pub(crate) fn pending_total(&self) -> u64 {
         self.targets.values().map(|target| target.pending).sum()
+    }
+
+    /// The age of the oldest write that is being delivered to a target that can be reached.
+    pub(crate) fn lag_ms(&self, is_usable: impl Fn(NodeId) -> bool) -> u64 {
+        let targets = self.targets.iter();
+        let waiting = targets.filter(|(node, target)| target.pending > 0 && is_usable(**node));
+        waiting.map(|(_, target)| target.lag_ms).max().unwrap_or(0)
     }
 
     /// Ends a delivery; the next waits if this one failed.
@@ -196,6 +205,10 @@ impl Core {
         };
         if records.is_empty() {
             return self.hinting.landed(now.mono_ns, target, true);
+        }
+        if let Some(known) = self.hinting.targets.get_mut(&target) {
+            let written_us = records[0].version.hlc.physical_us();
+            known.lag_ms = now.wall_us.saturating_sub(written_us) / 1_000;
         }
         let count = records.len();
         let delivery = Delivery {

@@ -140,6 +140,7 @@ pub(crate) fn of(
         databases::inconsistent,
         nodes::down_without_data,
         regions::setting_differs,
+        regions::voters_elsewhere,
         redundancy::weak_quorums,
         loading::closed_keyspaces,
         backups::not_running,

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use mds_types::{ClusterConfig, Replication};
+use mds_types::{ClusterConfig, FeatureLevel, Replication};
 
 use super::Draft;
 use super::agreement::continue_without;
 use crate::cluster::{Cluster, Node};
-use crate::health::{DataLoss, Level, Operation, RegionHealth};
+use crate::health::{DataLoss, Finding, Level, Operation, RegionHealth};
 use crate::words::{capital, list, names, subject};
 
 /// Regions that hold data and whose nodes are all down. It replaces the findings about these nodes,
@@ -137,6 +137,34 @@ pub(super) fn setting_differs(cluster: &Cluster) -> Option<Draft> {
         .advise(format!("{}.", capital(&restart)))
         .advise("If the machine has moved, let the node leave, and join it again.");
     Some(draft.remedy(restart))
+}
+
+/// The primary one of two regions lacks the majority of Raft's voters.
+pub(super) fn voters_elsewhere(cluster: &Cluster) -> Option<Draft> {
+    let view = cluster.view;
+    let has_lost_members = view
+        .rings
+        .lost
+        .as_ref()
+        .is_some_and(|lost| !lost.is_empty());
+    if view.level < FeatureLevel::PRIMARY_REGION || has_lost_members {
+        return None;
+    }
+    let members = cluster.those(|node| node.is_in_service() && node.stage.is_some());
+    let of_members = Vec::from_iter(members.iter().map(|node| node.region));
+    let primary = mds_cluster::majority_region(&view.rings.current.config.regions, &of_members)?;
+    let voters = cluster.those(|node| node.is_voter && node.region == primary);
+    if cluster.is_majority(voters.len()) {
+        return None;
+    }
+    let clause = format!("the primary region {primary} lacks the majority of Raft's voters");
+    let draft = Draft::new(Finding::VOTERS_ELSEWHERE, Level::Warning, clause)
+        .why("Without the other region, no node could restart and the ring could not change.")
+        .advise(format!(
+            "The leader moves the votes within seconds, once all voters and the nodes of \
+             {primary} are up."
+        ));
+    Some(draft.remedy("wait until the votes have moved"))
 }
 
 /// A region with fewer nodes than replicas.

@@ -216,3 +216,42 @@ fn a_node_with_another_region_than_the_ring_stays_where_it_is_and_gets_a_warning
         assert_eq!(region(&scene, "us").nodes.len(), 3);
     }
 }
+
+#[test]
+fn a_primary_region_without_the_majority_of_the_voters_is_a_warning() {
+    let kinds = |regions: &[&str], n: &str| scene(regions, n, "3", "3").kinds();
+    assert_eq!(kinds(&TWO, "us=3,eu=2"), ["well"]);
+    assert_eq!(kinds(&TWO, "us=2,eu=3"), ["voters_elsewhere"]);
+    let with_third = ["us", "us", "asia", "eu", "eu", "eu"];
+    assert_eq!(kinds(&with_third, "us=2,eu=3"), ["well"]);
+}
+
+#[test]
+fn the_lag_of_a_standby_is_the_age_of_the_oldest_write_that_it_may_lack() {
+    let standby = || scene(&TWO, "us=3,eu=2", "3", "3");
+    let lags = |scene: &Scene| ["us", "eu"].map(|name| region(scene, name).lag.behind_ms);
+    assert_eq!(lags(&standby()), [Some(0), Some(0)]);
+    let catching_up = standby().says(5, |report| report.database_lag_ms = 4_200);
+    assert_eq!(lags(&catching_up), [Some(0), Some(4_200)]);
+    let with_hints = catching_up.says(2, |report| {
+        report.hints = vec![(NodeId(4), 20)];
+        report.hints_lag_ms = 9_000;
+    });
+    assert_eq!(lags(&with_hints), [Some(0), Some(9_000)]);
+    let with_gap = standby().says(4, |report| report.gaps = 1);
+    assert_eq!(lags(&with_gap), [Some(0), None]);
+
+    let mut cut = standby();
+    let since_ms = Some(NOW_MS - 700);
+    cut.answers
+        .extend((4..=6).map(|number| (NodeId(number), Answer::Down { since_ms })));
+    assert_eq!(lags(&cut), [Some(0), Some(700)]);
+    let mut cut = scene(&TWO, "us=2,eu=3", "3", "3");
+    cut.answers
+        .extend((4..=6).map(|number| (NodeId(number), Answer::Down { since_ms })));
+    assert_eq!(
+        lags(&cut)[0],
+        Some(700),
+        "the primary may still take writes"
+    );
+}

@@ -4,9 +4,10 @@
 //!
 //! 1. a replica that is more [able](mds_dynamo::observe::ability) than its own node;
 //! 2. a replica without a gap;
-//! 3. of distant replicas, the one for which the clients [wait least](super::locality);
-//! 4. for a database with a memory limit, the first able replica nearby, which on a LAN evicts;
-//! 5. the replica nearby that has nearly all the clients, so that they need no extra hop.
+//! 3. a replica in the primary region, while that is a quorum by itself;
+//! 4. of distant replicas, the one for which the clients [wait least](super::locality);
+//! 5. for a database with a memory limit, the first able replica nearby, which on a LAN evicts;
+//! 6. the replica nearby that has nearly all the clients, so that they need no extra hop.
 //!
 //! It hands over between two batches, so no command is interrupted and no replica gets a gap. If
 //! it waits for its own disk, it hands over at once: the commands that wait have had no effect.
@@ -71,6 +72,14 @@ impl Term {
         index.is_some_and(|it| self.complete.contains(it))
     }
 
+    /// Whether a replica is in the primary region, and has a quorum near it. Then no client waits
+    /// less for a sequencer elsewhere, because each batch of that one would cross to this region.
+    fn commits_in_primary(&self, cx: &Scope<'_>, node: NodeId) -> bool {
+        cx.view.level >= FeatureLevel::PRIMARY_REGION
+            && cx.rings.config().regions.primary() == Some(cx.view.region_of(node))
+            && self.majority_ns(cx, node) == Some(0)
+    }
+
     /// The replicas in ring order, but the distant ones last, by what clients here would wait.
     fn nearest_first(&self, cx: &Scope<'_>, candidates: &Replicas) -> Vec<NodeId> {
         let mut nodes = candidates.nodes().to_vec();
@@ -117,7 +126,16 @@ impl Term {
             return self.successor = better;
         }
         let fit = nodes().filter(|node| ability(node) <= own && self.is_complete(*node));
-        let fit: Vec<NodeId> = fit.collect();
+        let mut fit: Vec<NodeId> = fit.collect();
+        let mut in_primary = fit.clone();
+        in_primary.retain(|node| self.commits_in_primary(cx, *node));
+        if let Some(first) = in_primary.first() {
+            if cx.view.region_of(me) != cx.view.region_of(*first) {
+                self.successor = Some(*first);
+                return;
+            }
+            fit = in_primary;
+        }
         let good = fit
             .iter()
             .copied()

@@ -182,6 +182,21 @@ fn distant_replicas_beyond_the_majority_slow_no_batch_and_stay_able_to_take_over
 }
 
 #[test]
+fn the_sequencer_goes_to_the_primary_region_and_stays_wherever_its_clients_are() {
+    for round_trips_ms in [WORLD, [[0; 3]; 3]] {
+        for client in [1, 2, 4] {
+            let mut world = Sites::new(round_trips_ms, &[US, US, EU, EU, EU], "us=2,eu=3");
+            let mut calls = world.load(&[client], 3_000, increment);
+            assert!(matches!(world.sequencers()[..], [3..=5]), "{client}");
+            let before = takeovers(&world);
+            calls.extend(world.load(&[1; 4], 5_000, increment));
+            assert_eq!(takeovers(&world), before);
+            assert_counted(calls);
+        }
+    }
+}
+
+#[test]
 fn a_failover_stays_in_the_region_of_the_sequencer() {
     for first in 1..=4 {
         let mut world = Sites::new(WORLD, &[US, US, US, US, EU], "5");

@@ -256,8 +256,9 @@ Example:
     Reweigh(ring::ReweighArgs),
     /// Change the replication factor N and the quorums R and W
     #[command(after_help = "\
-Example:
-  mydatastore quorums --n 5 --r 3 --w 3 --wait       omitted values stay unchanged")]
+Examples:
+  mydatastore quorums --n 5 --r 3 --w 3 --wait       omitted values stay unchanged
+  mydatastore quorums --n us=2,eu=3 --wait           make eu the primary region")]
     Quorums(ring::QuorumArgs),
     /// Let a ring change continue without a permanently failed member
     #[command(after_help = "\

@@ -1,7 +1,6 @@
 //! The tables of `status` about regions.
 
 use mds_health::{DataLoss, Operation, RegionHealth};
-use mds_units::duration_text;
 
 use crate::output::{self, Failure, good_or_bad};
 
@@ -57,16 +56,19 @@ fn lag(region: &RegionHealth, now_ms: u64) -> String {
         1 => Some(format!("1 {noun}")),
         _ => Some(format!("{count} {noun}s")),
     };
-    let unreachable = match lag.unreachable_since_ms {
-        Some(since_ms) => Some(duration_text(now_ms.saturating_sub(since_ms))),
-        None => (region.nodes_down as usize == region.nodes.len()).then(|| "unknown".to_owned()),
+    // A node of an older version reports only since when a region is unreachable.
+    let unreachable_ms = lag
+        .unreachable_since_ms
+        .map(|since_ms| now_ms.saturating_sub(since_ms));
+    let time = match lag.behind_ms.or(unreachable_ms) {
+        _ if region.replicas == 0 => "none".to_owned(),
+        Some(0) => "0 s".to_owned(),
+        Some(ms) => format!("{:.1} s", ms as f64 / 1e3),
+        None => "unknown".to_owned(),
     };
     let epochs = counted(lag.unverified_epochs, "epoch");
-    let parts = [unreachable, counted(lag.hints, "hint"), epochs];
-    match Vec::from_iter(parts.into_iter().flatten()).join(", ") {
-        text if text.is_empty() => "none".to_owned(),
-        text => text,
-    }
+    let parts = [Some(time), counted(lag.hints, "hint"), epochs];
+    Vec::from_iter(parts.into_iter().flatten()).join(", ")
 }
 
 fn losses(regions: &[RegionHealth]) -> Table {

@@ -7,9 +7,12 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use mds_types::Replication;
 
 use super::NodeArgs;
-use crate::client::{Client, Waiting, acknowledged, ask_blockers, change_ring, fate_in, missing};
+use crate::client::{
+    Client, Waiting, acknowledged, ask_blockers, await_voters, change_ring, fate_in, missing,
+};
 use crate::http::bodies::{QuorumValue, ReplicasValue, RingChangeBody, TransitionBody};
 use crate::output::{self, Failure, good_or_bad};
 
@@ -275,6 +278,11 @@ fn run(mut body: RingChangeBody, args: &AskArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
     body.request.clone_from(&args.request);
     let is_abort = body.action == "abort";
+    let sets_regions = body
+        .n
+        .as_ref()
+        .is_some_and(|n| matches!(n.0, Replication::ByRegion(_)));
+    let may_move_primary = sets_regions && matches!(&*body.action, "quorums" | "join");
     let (request, mut now) = change_ring(&client, body)?;
     let request = request.or_else(|| now.request.clone());
     if args.wait {
@@ -283,6 +291,9 @@ fn run(mut body: RingChangeBody, args: &AskArgs) -> Result<(), Failure> {
             && matches!(fate_in(&now, &request), Some("running" | "aborted"))
         {
             now = Waiting::new(&client, &request, !args.node.json).until_ended(None)?;
+        }
+        if may_move_primary {
+            await_voters(&client)?;
         }
         return done(&client, now, args.node.json);
     }

@@ -9,6 +9,7 @@ mod login;
 mod progress;
 mod ring;
 mod url;
+mod voters;
 
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -30,6 +31,7 @@ pub(crate) use login::{
 pub(crate) use progress::{Waiting, acknowledged, ask_blockers, missing};
 pub(crate) use ring::{change_ring, fate_in};
 pub(crate) use url::RedisUrl;
+pub(crate) use voters::await_voters;
 
 /// How long to wait for a connection to be made.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,7 +1,9 @@
 //! **Raft's voters end up spread over the regions: no region has two voters more than one that has
-//! a member without a vote.**
+//! a member without a vote. The primary one of two regions has the majority.**
 
-use mds_cluster::MemberStage;
+use std::collections::BTreeSet;
+
+use mds_cluster::{ClusterView, MemberStage};
 
 use crate::faults::SECOND_NS;
 use crate::run::{RING_ENDS, RING_NS_MAX, bounded};
@@ -20,6 +22,17 @@ fn are_spread(members: &[(usize, bool)]) -> bool {
     learners.all(|it| voters_in(it.0) + 2 > most)
 }
 
+/// Whether the region with most of the replicas has most of the voters, if there is one other.
+fn has_primary_the_majority(view: &ClusterView) -> bool {
+    let Some(primary) = view.rings.current.config.regions.primary() else {
+        return true;
+    };
+    let regions = BTreeSet::from_iter(view.members.keys().map(|node| view.region_of(*node)));
+    let voters = view.raft.voters.iter();
+    let there = voters.filter(|node| view.region_of(**node) == primary);
+    regions.len() != 2 || 2 * there.count() > view.raft.voters.len()
+}
+
 /// Runs a healthy cluster until its voters are spread.
 pub(crate) fn await_spread(world: &mut World) {
     bounded(world, RING_NS_MAX, RING_ENDS, World::is_ring_at_rest);
@@ -31,7 +44,7 @@ pub(crate) fn await_spread(world: &mut World) {
                 let is_active = view.members.get(&id)?.stage == MemberStage::Active;
                 is_active.then(|| (region, view.raft.voters.contains(&id)))
             });
-            are_spread(&members.collect::<Vec<_>>())
+            are_spread(&members.collect::<Vec<_>>()) && has_primary_the_majority(&view)
         })
     });
 }

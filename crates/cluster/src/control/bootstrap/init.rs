@@ -258,9 +258,9 @@ pub(super) fn plan_of(
         .collect();
     BootstrapPlan {
         cluster: ClusterId(local.rng.next_u128().max(1)),
+        voters: first_voters(&config.regions, local.me, &zones),
         config,
         founder: local.me,
-        voters: first_voters(local.me, &zones),
         members,
     }
 }

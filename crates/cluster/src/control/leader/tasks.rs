@@ -11,7 +11,9 @@ use crate::config::RingMode;
 use crate::gossip::Peer;
 use crate::membership::growth::{self, Facts};
 use crate::view::MemberStage;
-use crate::voters::{Site, choose_voters, exchange, site_of, voters_wanted};
+use crate::voters::{
+    Site, choose_voters, exchange, site_on, voters_among, voters_wanted, voters_with,
+};
 
 /// What the leader does next.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -229,7 +231,7 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
 /// The voters follow the member list. A member that has left, is about to, or was removed loses its
 /// vote to a live learner with a current log. A member that is merely dead keeps its vote, because
 /// it may return. An excluded member keeps it until a learner can replace it. Voters are
-/// exchanged until the regions share them evenly.
+/// exchanged until the regions have [their shares](crate::voters).
 fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
     let state = situation.state;
     let open = state.transition.as_ref();
@@ -244,11 +246,14 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
         state.past.lost.contains(node) || open.is_some_and(|open| open.excluded.contains(node))
     };
     let stays = |node: &NodeId| !leaves(node) && !is_out(node);
+    let rings = state.rings();
+    let regions = &rings.current.config.regions;
     let zone = |node: &NodeId| {
         let member = state.members.get(node);
-        member.map_or(("", ""), |member| site_of(&member.info))
+        member.map_or(("", ""), |member| site_on(&rings, *node, &member.info))
     };
-    let wanted = voters_wanted(state.members.keys().filter(|node| stays(node)).count());
+    let staying = Vec::from_iter(state.members.keys().filter(|node| stays(node)).map(zone));
+    let wanted = voters_among(regions, &staying);
     let candidates: Vec<(NodeId, Site<'_>)> = situation
         .caught_up
         .iter()
@@ -265,12 +270,19 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
             // An exchange needs a majority of the old voters and of the new ones.
             let voters: Vec<_> = fit.iter().map(|node| (*node, zone(node))).collect();
             let are_alive = fit.iter().all(|node| situation.is_alive(*node));
-            let (old, new) = exchange(situation.me, &voters, &candidates).filter(|_| are_alive)?;
+            if !are_alive {
+                return None;
+            }
+            if wanted < fit.len().min(voters_wanted(staying.len())) {
+                let kept = voters_with(regions, situation.me, &voters, wanted);
+                return Some(LeaderTask::SetVoters(kept.into_iter().collect()));
+            }
+            let (old, new) = exchange(regions, situation.me, &voters, &candidates)?;
             let kept = fit.into_iter().filter(|node| *node != old);
             return Some(LeaderTask::SetVoters(kept.chain([new]).collect()));
         }
         let zones: Vec<Site<'_>> = fit.iter().map(zone).collect();
-        let chosen = choose_voters(&zones, &candidates, missing);
+        let chosen = choose_voters(regions, &zones, &candidates, missing);
         return Some(LeaderTask::Promote(chosen.into_iter().collect()));
     }
     let possible = wanted.min(fit.len() + candidates.len());
@@ -288,14 +300,14 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
             let (alive, dead): (Vec<_>, Vec<_>) = rest
                 .map(|node| (*node, zone(node)))
                 .partition(|(node, _)| situation.is_alive(*node));
-            let alive = choose_voters(&zones, &alive, size - zones.len());
+            let alive = choose_voters(regions, &zones, &alive, size - zones.len());
             let missing = size - zones.len() - alive.len();
-            let dead = choose_voters(&zones, &dead, missing);
+            let dead = choose_voters(regions, &zones, &dead, missing);
             kept.into_iter().chain(alive).chain(dead).collect()
         }
     };
     let zones: Vec<Site<'_>> = voters.iter().map(zone).collect();
-    let more = choose_voters(&zones, &candidates, size - voters.len());
+    let more = choose_voters(regions, &zones, &candidates, size - voters.len());
     voters.extend(more);
     Some(LeaderTask::SetVoters(voters))
 }

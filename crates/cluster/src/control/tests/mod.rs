@@ -9,5 +9,6 @@ mod fuzz;
 mod hosts;
 mod life;
 mod links;
+mod regions;
 mod rings;
 mod sim;

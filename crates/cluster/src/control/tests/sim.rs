@@ -64,6 +64,7 @@ pub(super) struct Node {
     /// Why the last start or life ended, if it did not end by the test's hand.
     pub(super) died_of: Option<String>,
     pub(super) addr: String,
+    pub(super) region: String,
     zone: String,
     /// Counts starts, so that what belongs to an earlier life is recognised.
     life: u64,
@@ -162,6 +163,7 @@ impl World {
             died_of: None,
             heard: None,
             addr,
+            region: String::new(),
             zone: format!("zone-{}", node % 3),
             life: 0,
             next_turn: None,
@@ -207,6 +209,7 @@ impl World {
             info: MemberInfo {
                 name: node.addr.trim_end_matches(":1").to_owned(),
                 peer_addr: node.addr.clone(),
+                region: node.region.clone(),
                 zone: node.zone.clone(),
                 weight: 100,
                 ..MemberInfo::default()
@@ -318,8 +321,12 @@ impl World {
     }
 
     pub(super) fn init(&mut self, node: usize, expected_nodes: usize) {
+        self.init_with(node, expected_nodes, ClusterConfig::default());
+    }
+
+    pub(super) fn init_with(&mut self, node: usize, expected_nodes: usize, config: ClusterConfig) {
         let request = AdminRequest::Init {
-            config: ClusterConfig::default(),
+            config,
             expected_nodes,
         };
         self.administer(node, request);
