@@ -19,6 +19,7 @@
 //!
 //! What it does not do: it knows no connection, and draws no random number.
 
+mod absent;
 pub mod asked;
 pub mod catalog;
 mod internal;

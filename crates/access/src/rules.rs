@@ -21,6 +21,7 @@ use std::fmt::Write as _;
 use mds_commands::{Categories, Need, integer};
 use mds_types::FeatureLevel;
 
+use crate::absent::is_absent;
 use crate::catalog::{self, CommandId};
 use crate::password::{Secret, sha256_hex};
 use crate::user::{Commands, KeyPattern, Permission, User};
@@ -174,8 +175,11 @@ impl User {
 
     /// The feature level at which all nodes understand its rules. An older node would turn it off.
     pub fn level(&self) -> FeatureLevel {
-        let rules = self.permissions().flat_map(|one| &one.commands.rules);
-        let commands = rules.filter(|rule| !rule[1..].starts_with('@'));
+        let rules = || self.permissions().flat_map(|one| &one.commands.rules);
+        if rules().any(|rule| is_absent(&rule[1..])) {
+            return FeatureLevel::ABSENT_ACL_NAMES;
+        }
+        let commands = rules().filter(|rule| !rule[1..].starts_with('@'));
         let levels = commands.map(
             |rule| match CommandId::named(&rule[1..].to_ascii_uppercase()) {
                 Some(command) => command
@@ -356,7 +360,9 @@ impl Permission {
 impl Commands {
     /// Allows or forbids a command, a subcommand or a category, named in small letters.
     fn apply(&mut self, name: &str, is_allowed: bool) -> Result<(), &'static str> {
-        if let Some(category) = name.strip_prefix('@') {
+        if is_absent(name) {
+            // Only the rule is kept.
+        } else if let Some(category) = name.strip_prefix('@') {
             let category = Categories::named(category).ok_or(UNKNOWN)?;
             for (place, entry) in catalog::all().iter().enumerate() {
                 if entry.categories.intersects(category) {
@@ -498,6 +504,28 @@ mod tests {
     }
 
     #[test]
+    fn rules_about_absent_commands_of_redis_8_are_kept_and_allow_nothing() {
+        let rules = "+@search -@array +JSON.GET +ft.config|get +vadd +cluster|slot-stats";
+        let expected = format!("off resetchannels -@all {}", rules.to_lowercase());
+        assert_eq!(line(rules), expected);
+        for rule in rules.split(' ') {
+            let mut user = with(&[rule]).unwrap();
+            assert_eq!(user.level(), FeatureLevel::ABSENT_ACL_NAMES, "{rule}");
+            user.root.commands.rules.clear();
+            assert_eq!(user, User::new("alice"), "{rule}");
+        }
+        for rule in [
+            "+jsn.get",
+            "+json.",
+            "+json.get)",
+            "-@serach",
+            "-hotkeys|no",
+        ] {
+            assert!(with(&[rule]).is_err(), "{rule}");
+        }
+    }
+
+    #[test]
     fn an_error_in_a_selector_shows_no_password() {
         for selector in ["(>secret)", "(+nosuch >secret)"] {
             assert!(!with(&[selector]).unwrap_err().contains("secret"));
@@ -529,6 +557,8 @@ mod tests {
             Just("@all"),
             Just("client|id"),
             Just("client"),
+            Just("@json"),
+            Just("json.get"),
         ];
         let simple = prop_oneof![
             Just("on"),

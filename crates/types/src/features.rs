@@ -144,6 +144,12 @@ impl FeatureLevel {
     /// A hash of up to 512 fields can have pages and keep the order of its fields.
     pub const ORDERED_HASHES: FeatureLevel = FeatureLevel(14);
 
+    /// A database can evict only its keys with a TTL.
+    pub const VOLATILE_EVICTION: FeatureLevel = FeatureLevel(14);
+
+    /// ACL rules can name commands and categories of Redis 8 that do not exist here.
+    pub const ABSENT_ACL_NAMES: FeatureLevel = FeatureLevel(14);
+
     /// Backups have format 3, which records their order and their outages.
     pub const LINEAGES: FeatureLevel = FeatureLevel(14);
 
