@@ -295,6 +295,11 @@ pub trait Submit {
         VALUE_BYTES_MAX
     }
 
+    /// Whether this node's disk has room for new data.
+    fn can_store(&self) -> bool {
+        true
+    }
+
     /// Keys that this node has evicted from databases with a bound.
     fn evicted_keys(&self) -> u64 {
         0

@@ -20,6 +20,7 @@ use mds_dynamo::coordinator::OpKind;
 use mds_dynamo::coordinator::write::{PlainWrite, Write, WriteClient, Writer};
 use mds_dynamo::rings::Replicas;
 use mds_protocol::Placement;
+use mds_storage::space::DiskLevel;
 use mds_types::{FeatureLevel, NodeId, Quorum, planted};
 
 use crate::api::{FRONT_RESP, Load, Now, Op, Request, RequestError, RequestOptions, Submit, Tag};
@@ -167,6 +168,10 @@ impl Submit for Node {
 
     fn value_bytes_max(&self) -> usize {
         self.core.config.value_bytes_max
+    }
+
+    fn can_store(&self) -> bool {
+        (self.core.disks.own).is_none_or(|disk| disk.level == DiskLevel::Ample)
     }
 
     fn evicted_keys(&self) -> u64 {

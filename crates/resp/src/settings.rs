@@ -20,6 +20,8 @@ pub struct ClientSettings {
     pub has_old_dump: bool,
     /// The port at which a single Redis is served; 0: none is.
     pub single_port: u16,
+    /// The ID of the node's process.
+    pub process_id: u32,
     /// What each database has until a `CONFIG SET`.
     pub maxmemory: Maxmemory,
 }
@@ -33,6 +35,7 @@ impl Default for ClientSettings {
             is_durable: true,
             has_old_dump: false,
             single_port: 0,
+            process_id: 0,
             maxmemory: Maxmemory::default(),
         }
     }

@@ -36,6 +36,21 @@ const SECTIONS: [(&str, bool, Section); 12] = [
     }),
 ];
 
+/// Monitoring agents expect these fields. A node never forks or defragments, and has neither Redis'
+/// replicas nor its background saves.
+const CONSTANT_MEMORY: &str = "mem_clients_slaves:0\nmem_replication_backlog:0\n\
+    active_defrag_running:0\nlazyfree_pending_objects:0\n";
+const CONSTANT_PERSISTENCE: &str = "rdb_last_bgsave_time_sec:-1\nrdb_current_bgsave_time_sec:-1\n\
+    rdb_last_cow_size:0\naof_last_rewrite_time_sec:-1\naof_current_rewrite_time_sec:-1\n\
+    aof_last_cow_size:0\n";
+const CONSTANT_STATS: &str = "sync_full:0\nsync_partial_ok:0\nsync_partial_err:0\n\
+    latest_fork_usec:0\ntotal_forks:0\nmigrate_cached_sockets:0\nslave_expires_tracked_keys:0\n\
+    active_defrag_hits:0\nactive_defrag_misses:0\nactive_defrag_key_hits:0\n\
+    active_defrag_key_misses:0\n";
+const CONSTANT_REPLICATION: &str = "second_repl_offset:-1\nrepl_backlog_active:0\n\
+    repl_backlog_size:0\nrepl_backlog_first_byte_offset:0\nrepl_backlog_histlen:0\n";
+const CONSTANT_CPU: &str = "used_cpu_sys_children:0.000000\nused_cpu_user_children:0.000000\n";
+
 const KEYSPACE: &str = "Keyspace";
 
 pub(super) fn info(call: &mut Call<'_>) -> Planned {
@@ -85,11 +100,12 @@ fn server(call: &Call<'_>) -> String {
     format!(
         "redis_version:{REDIS_VERSION}\nmydatastore_version:{}\nredis_git_sha1:00000000\n\
          redis_git_dirty:0\nredis_mode:{mode}\nos:{}\narch_bits:{}\n\
-         run_id:{}\ntcp_port:{port}\nhttp_port:{}\nserver_time_usec:{}\n\
+         process_id:{}\nrun_id:{}\ntcp_port:{port}\nhttp_port:{}\nserver_time_usec:{}\n\
          uptime_in_seconds:{uptime_s}\nuptime_in_days:{}\n",
         env!("CARGO_PKG_VERSION"),
         std::env::consts::OS,
         usize::BITS,
+        call.shared.config.settings.process_id,
         cluster::long_id(call.view.me),
         cluster::host_and_port(&call.view.my_info.http_addr).1,
         call.now.wall_us,
@@ -146,6 +162,13 @@ fn memory(call: &Call<'_>) -> String {
         ] {
             let _ = write!(text, "{name}:{bytes}\n{name}_human:{}\n", human(bytes));
         }
+        let of_peak = 100.0 * usage.memory_bytes as f64 / usage.memory_peak_bytes.max(1) as f64;
+        // Redis defines fragmentation by `used_memory_rss` and `used_memory`, which are equal here.
+        let _ = write!(
+            text,
+            "used_memory_peak_perc:{of_peak:.2}%\nmem_fragmentation_ratio:1.00\n\
+             mem_fragmentation_bytes:0\n"
+        );
     }
     let MemoryReport {
         limit_bytes,
@@ -167,7 +190,7 @@ fn memory(call: &Call<'_>) -> String {
     let _ = write!(
         text,
         "maxmemory:{bound}\nmaxmemory_human:{}\nmaxmemory_policy:{policy}\n\
-         mem_clients_normal:{clients}\nnumber_of_cached_scripts:{}\n",
+         mem_clients_normal:{clients}\nnumber_of_cached_scripts:{}\n{CONSTANT_MEMORY}",
         human(bound),
         call.shared.scripts.len(),
     );
@@ -185,10 +208,12 @@ fn persistence(call: &Call<'_>) -> String {
         true => "rdb_changes_since_last_save:0\n",
         false => "",
     };
+    let write_status = if call.core.can_store() { "ok" } else { "err" };
     format!(
         "loading:{}\nasync_loading:0\n{unsaved}rdb_bgsave_in_progress:0\nrdb_last_save_time:{}\n\
          rdb_last_bgsave_status:ok\naof_enabled:1\naof_rewrite_in_progress:0\n\
-         aof_rewrite_scheduled:0\naof_last_bgrewrite_status:ok\n",
+         aof_rewrite_scheduled:0\naof_last_bgrewrite_status:ok\n\
+         aof_last_write_status:{write_status}\n{CONSTANT_PERSISTENCE}",
         u8::from(!ready),
         persistence::saved_until_s(call),
     )
@@ -214,7 +239,7 @@ fn stats(call: &Call<'_>) -> String {
          tracking_total_prefixes:{prefixes}\n\
          client_output_buffer_limit_disconnections:{}\nacl_access_denied_auth:{auth}\n\
          acl_access_denied_cmd:{command}\nacl_access_denied_key:{key}\n\
-         acl_access_denied_channel:{channel}\nacl_access_denied_db:{database}\n",
+         acl_access_denied_channel:{channel}\nacl_access_denied_db:{database}\n{CONSTANT_STATS}",
         shared.stats.total_connections,
         shared.stats.total_commands,
         stats.input_bytes,
@@ -240,8 +265,8 @@ fn replication(call: &Call<'_>) -> String {
     let others = call.view.topology.members.iter().map(|member| member.node);
     let others = others.filter(|node: &NodeId| *node != call.view.me).count();
     format!(
-        "role:master\nconnected_slaves:0\nmaster_repl_offset:0\nmydatastore_ring_version:{}\n\
-        mydatastore_other_nodes:{others}\n\
+        "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n{CONSTANT_REPLICATION}\
+         mydatastore_ring_version:{}\nmydatastore_other_nodes:{others}\n\
          mydatastore_epoch:{}\n",
         call.view.topology.version, call.view.epoch,
     )
@@ -251,7 +276,7 @@ fn processor(call: &Call<'_>) -> String {
     let seconds = |ms: u64| ms as f64 / 1_000.0;
     match call.shared.stats.usage() {
         Some(usage) => format!(
-            "used_cpu_sys:{:.6}\nused_cpu_user:{:.6}\n",
+            "used_cpu_sys:{:.6}\nused_cpu_user:{:.6}\n{CONSTANT_CPU}",
             seconds(usage.system_ms),
             seconds(usage.user_ms)
         ),

@@ -119,6 +119,7 @@ pub(super) fn of_clients(config: &NodeConfig) -> ClientSettings {
         is_durable: config.fsync == FsyncPolicy::Always && config.engine != EngineKind::Memory,
         has_old_dump: config.data_dir.join("dump.rdb").exists(),
         single_port: config.single_listen.map_or(0, |addr| addr.port()),
+        process_id: std::process::id(),
         ..ClientSettings::default()
     }
 }
