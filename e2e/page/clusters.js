@@ -255,7 +255,7 @@ function twoRegions(isCut) {
   return {
     nodes: named(6),
     quorums: { n: 6, r: 4, w: 4 },
-    ...(isCut && down('critical', 'Region eu is unreachable: only plain requests work.', away)),
+    ...(isCut && down('critical', 'Region eu is unreachable: databases and transactions fail.', away)),
     all: ({ config, members, health }) => {
       Object.assign(config, { regions: { eu: 3, us: 3 }, r: 'local', w: 'local' })
       for (const [i, member] of members.members.entries()) member.region = i < 3 ? 'us' : 'eu'

@@ -79,7 +79,7 @@ test('the overview shows regions, and only if there are any', async () => {
   assert.equal(await row('Raft voters'), '2 | 3, the majority')
   assert.equal(await row('Round trip to us'), '71 ms | –')
   assert.equal(await row('Lag'), 'unreachable for 11 min, 5 400 hints | 1 unverified epoch')
-  assert.equal(await row('with local'), 'work | stop')
+  assert.equal(await row('quorum local'), 'work | stop')
   assert.equal(await row('Backups'), 'stop | stop')
   assert.match((await page.locator('.legend').textContent()) ?? '', /quorum/)
   await page.goto(server.url('well'))

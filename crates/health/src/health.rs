@@ -233,13 +233,13 @@ impl Operation {
     /// Its name for people, in the plural.
     pub fn label(self) -> &'static str {
         match self {
-            Operation::Default => "default reads and writes",
-            Operation::Local => "`local` reads and writes",
-            Operation::Majority => "majority reads and writes",
-            Operation::Each => "`each` reads and writes",
-            Operation::Paxos => "Paxos commands and databases",
+            Operation::Default => "GET and SET on the Cluster port",
+            Operation::Local => "GET and SET with the quorum local",
+            Operation::Majority => "GET and SET with a majority",
+            Operation::Each => "GET and SET with the quorum each",
+            Operation::Paxos => "databases, counters and transactions",
             Operation::Backups => "backups",
-            Operation::Raft => "ring changes, epochs, restarts",
+            Operation::Raft => "adding, removing and restarting nodes",
         }
     }
 }

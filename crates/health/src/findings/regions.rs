@@ -26,8 +26,12 @@ pub(super) fn unreachable(cluster: &Cluster, regions: &[RegionHealth]) -> Option
     let (kind, level, effect) = match cluster.quorums.partitions.unavailable {
         0 if stops(Operation::Raft) => ("nodes_down", Level::Warning, "Raft has no majority"),
         0 => ("nodes_down", Level::Warning, "the others serve requests"),
-        _ if stops(Operation::Default) => ("no_quorum", Level::Critical, "plain requests fail"),
-        _ => ("no_quorum", Level::Critical, "only plain requests work"),
+        _ if stops(Operation::Default) => ("no_quorum", Level::Critical, "reads and writes fail"),
+        _ => (
+            "no_quorum",
+            Level::Critical,
+            "databases and transactions fail",
+        ),
     };
     let down = cluster.those(|node| node.is_in_service() && node.is_down());
     let is_elsewhere = |node: &&Node| lost.iter().all(|region| region.name != node.region);

@@ -130,17 +130,17 @@ fn an_unreachable_region_is_one_finding() {
     assert_eq!(cut.kinds(), ["no_quorum"]);
     assert_eq!(
         cut.summary(),
-        "region us is unreachable: only plain requests work; check the network to us"
+        "region us is unreachable: databases and transactions fail; check the network to us"
     );
     let finding = &cut.health().findings[0];
-    let working = "Working: default reads and writes; `local` reads and writes.";
+    let working = "Working: GET and SET on the Cluster port; GET and SET with the quorum local.";
     assert!(finding.why.contains(working), "{}", finding.why);
     assert!(finding.todo[1].text.starts_with("Restart no node"));
     assert!(finding.todo[2].text.contains("will be lost"));
     assert_eq!(last_command(&cut, "no_quorum"), "mydatastore reform");
 
     let by_majority = scene(&TWO, "us=3,eu=3", "4", "4").down(&[4, 5, 6]);
-    assert!(by_majority.summary().contains("plain requests fail"));
+    assert!(by_majority.summary().contains("reads and writes fail"));
     // `reform` is refused while Raft has a majority.
     let command = "mydatastore remove node-4 node-5 node-6 --n us=3 --force --wait";
     assert_eq!(last_command(&by_majority, "no_quorum"), command);

@@ -23,13 +23,13 @@ import { count, h, part, plural, span } from './dom.js'
 
 /** @type {Record<string, string>} */
 const OPERATIONS = {
-  default: 'Reads and writes with the default R and W',
-  local: 'Reads and writes with local',
-  majority: 'Reads and writes with a majority',
-  each: 'Reads and writes with each',
-  paxos: 'Paxos commands and databases',
+  default: 'GET and SET on the Cluster port',
+  local: 'GET and SET with the quorum local',
+  majority: 'GET and SET with a majority',
+  each: 'GET and SET with the quorum each',
+  paxos: 'Databases, counters and transactions',
   backups: 'Backups',
-  raft: 'Ring changes, epochs, restarts of nodes',
+  raft: 'Adding, removing and restarting nodes',
 }
 
 /** @type {Record<string, string>} */
