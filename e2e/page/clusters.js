@@ -136,6 +136,7 @@ export function cluster(wanted = {}, seconds = 0) {
       const node = {
         id: m.id,
         status: {
+          single: m.resp.replace('7101', '6379'),
           standing: 'active',
           ready: true,
           reason: 'ready',
@@ -494,16 +495,16 @@ export function backups() {
   }
 }
 
-/** A day with one outage of ten minutes, as `GET /v1/history`. @returns {import('../../crates/http/page/js/history.js').Day} */
-export function day() {
+/** A day with one outage of ten minutes, as `GET /v1/history`. @param {string | null} node @returns {import('../../crates/http/page/js/history.js').Day} */
+export function day(node) {
   const now = Date.now()
   const at = (/** @type {number} */ minute) => now - (now % 60e3) - (1440 - minute) * 60e3
   const points = Array.from({ length: 1440 }, (_, minute) => {
     const load = 1.3 + Math.sin(minute / 230 + 3) + Math.sin(minute / 9) / 20
     return {
       at_ms: at(minute),
-      requests: load * 2e5,
-      errors: minute === 999 ? 42 : 0,
+      requests: load * (node ? 7e4 : 2e5),
+      errors: minute === 999 ? (node ? 17 : 42) : 0,
       p99_us: minute === 999 ? 9000 : 1500 + load * 500,
       clients: Math.round(load * 8) * 10,
       memory_bytes: 9e8 + load * 1e8,
@@ -519,5 +520,11 @@ export function day() {
     },
     { at_ms: at(1000), kind: 'down', text: 'node-3 became unreachable', seen_by: ['node-2', 'node-1'] },
   ]
-  return { at_ms: now, points: points.toSpliced(1000, 10), events, missing: [] }
+  return {
+    at_ms: now,
+    points: points.toSpliced(1000, 10),
+    events,
+    nodes: named(3).map(({ name }) => name),
+    missing: [],
+  }
 }

@@ -131,6 +131,7 @@ test('a large folder hides no other, and keys are deleted by pattern after a pre
   await press('Find')
   await press('Delete these keys…')
   await says('.purge', 'This deletes 701 keys')
+  assert.equal(await page.locator('.purge li').count(), 10)
   assert.deepEqual(await barriers(page), [])
   await press('Cancel')
   assert.deepEqual(await redis([['DBSIZE']], '5'), [3504])
@@ -147,6 +148,14 @@ test('a large folder hides no other, and keys are deleted by pattern after a pre
   await press('Delete these keys…')
   await press('Delete 11 keys')
   await says('[role=alert]', /^Deleted 11 keys\.$/)
+
+  /** @returns {Promise<string>} */
+  const events = async () => JSON.stringify((await (await fetch(`${lab.url(1)}v1/history`)).json()).events)
+  const last = 'deleted 11 keys of the Cluster port by pattern'
+  for (const until = Date.now() + 20e3; !(await events()).includes(last);) assert.ok(Date.now() < until)
+  await page.goto(`${lab.url(1)}#/history`)
+  await says('.timeline li', /node-1 deleted 701 keys of database 5 by pattern$/)
+  await says('.timeline li', /node-1 asked to flush database 5$/)
   quiet()
   await close()
 })

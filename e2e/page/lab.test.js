@@ -99,9 +99,11 @@ test('the history has these events once, and a node keeps it across a crash', as
   const { page, quiet, close } = await open(browser, lab.url(1))
   await says(page, 'h1', /^All is well/)
   await says(page, '.essentials code', new RegExp(`^redis://127.0.0.1:${lab.singlePort(1)}$`))
+  await says(page, '.essentials .command code', new RegExp(`127.0.0.1:${lab.singlePort(1)},127`))
   await page.getByRole('link', { name: 'History' }).click()
   await says(page, '.timeline li', /node-2 restarted$/)
-  await says(page, '.timeline li', /A ring change finished: join node-5, remove node-5$/)
+  await says(page, '.timeline li', /A ring change finished: replace the lost data of node-5$/)
+  await says(page, '.timeline li', /node-5 has lost its disk or data directory/)
   const restarts = (await events()).filter(({ text }) => text === 'node-4 restarted')
   assert.deepEqual(
     restarts.map(({ seen_by }) => seen_by.includes('node-2')),

@@ -59,7 +59,7 @@ function watch(response, state) {
 /** Listens on this machine alone. @param {number} port 0: a free one */
 export async function serve(port = 0) {
   const server = createServer((request, response) => {
-    const { pathname } = new URL(request.url ?? '/', 'http://localhost')
+    const { pathname, searchParams } = new URL(request.url ?? '/', 'http://localhost')
     const state = (request.headers.host ?? '').split('.')[0]
     if (pathname === '/') return file(response, 'index.html')
     if (pathname.startsWith('/ui/learn/')) return file(response, pathname.slice(10), LEARN)
@@ -68,7 +68,9 @@ export async function serve(port = 0) {
     if (pathname === '/v1/backup/list')
       return response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(backups()))
     if (pathname === '/v1/history')
-      return response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(day()))
+      return response
+        .writeHead(200, { 'content-type': 'application/json' })
+        .end(JSON.stringify(day(searchParams.get('node'))))
     if (pathname === '/v1/disk' && state in STATES)
       return response
         .writeHead(200, { 'content-type': 'application/json' })

@@ -31,6 +31,19 @@ after(async () => {
 /** States that between them show all colours: for the others one theme is enough. */
 const IN_THE_DARK = ['quorum', 'change']
 
+/** The names in the ring that the text in its middle covers. @param {import('./browser.js').Page} page @returns {Promise<(string | null)[]>} */
+const coveredLabels = (page) =>
+  page.evaluate(() => {
+    const covers = [...document.querySelectorAll('.middle > *')].map((one) => one.getBoundingClientRect())
+    const covered = [...document.querySelectorAll('.ring .label')].filter((label) => {
+      const { left, right, top, bottom } = label.getBoundingClientRect()
+      return covers.some(
+        (box) => box.left < right && left < box.right && box.top < bottom && top < box.bottom,
+      )
+    })
+    return covered.map((label) => label.textContent)
+  })
+
 for (const state of Object.keys(STATES)) {
   test(`the state "${state}" fits each screen, and is there for those who do not see it`, async () => {
     const { page, quiet, close } = await open(browser, server.url(state))
@@ -50,6 +63,23 @@ for (const state of Object.keys(STATES)) {
     await close()
   })
 }
+
+test('the text in the middle of the ring covers no name', async () => {
+  for (const state of ['well', 'quorum', 'region-cut']) {
+    const { page, quiet, close } = await open(browser, server.url(state))
+    await page.waitForSelector('.ring .label', { state: 'attached' })
+    await page.locator('details:has(.ring)').evaluate((details) => details.setAttribute('open', ''))
+    await page.waitForSelector('.ring .label')
+    for (const size of SIZES) {
+      await page.setViewportSize(size)
+      const path = `${process.env.SHOTS}/ring-${state}-${size.width}.png`
+      if (process.env.SHOTS) await page.locator('.ringbox').screenshot({ path })
+      assert.deepEqual(await coveredLabels(page), [], `${state} at ${size.width} pixels`)
+    }
+    quiet()
+    await close()
+  }
+})
 
 test('names of nodes stay text, in whatever they are written', async () => {
   const { page, quiet, close } = await open(browser, server.url('names'))
@@ -85,6 +115,22 @@ test('the overview shows regions, and only if there are any', async () => {
   await page.goto(server.url('well'))
   await page.waitForSelector('.nodes tbody a')
   assert.equal(await page.locator('.regions').isVisible(), false)
+  quiet()
+  await close()
+})
+
+test('what is offered for copying survives the loss of a node, and advice has no backticks', async () => {
+  const { page, quiet, close } = await open(browser, server.url('region-cut'))
+  await page.waitForSelector('.essentials .command')
+  const [sentinels, haproxy] = await page.locator('.essentials .command code').allTextContents()
+  assert.equal(sentinels.split(',').length, 3)
+  assert.match(haproxy, /^mydatastore haproxy --node /)
+  const shown = await page.evaluate(async (path) => {
+    const { explanation, h } = await import(path)
+    const text = h('p', null, explanation('Remove `<b>max</b>` on a`b`.'))
+    return [text.textContent, text.querySelector('code').textContent]
+  }, '/ui/js/dom.js')
+  assert.deepEqual(shown, ['Remove <b>max</b> on a`b`.', '<b>max</b>'])
   quiet()
   await close()
 })
@@ -144,7 +190,15 @@ test('the history shows a day with its gaps and events, on each screen', async (
     )
     if (process.env.SHOTS) await page.screenshot({ path: `${process.env.SHOTS}/history-${size.width}.png` })
   }
+  assert.deepEqual(await errors.locator('.scale span').allTextContents(), ['50', '25', '0'])
+  await page
+    .locator('.chart', { hasText: 'Disk free' })
+    .getByText(/^lowest 69\.1\sGiB$/)
+    .waitFor()
+  await page.getByRole('link', { name: 'node-2' }).click()
+  await page.locator('.chart', { hasText: 'peak 17' }).waitFor()
   await page.getByRole('link', { name: '1 hour' }).click()
+  assert.match(page.url(), /history\/1\/node-2$/)
   await page.locator('.chart', { hasText: 'peak 0' }).waitFor()
   assert.equal(await page.locator('.timeline li').count(), 1)
   quiet()

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mds_cluster::ClusterView;
-use mds_commands::{Events, PageCache};
+use mds_commands::{Events, PageCache, flush_marker_key, is_marker};
 use mds_dynamo::Core;
 use mds_dynamo::coordinator::OpKind;
 use mds_dynamo::coordinator::write::{PlainWrite, Write, WriteClient, Writer};
@@ -75,7 +75,18 @@ impl Submit for Node {
                 value,
                 expires_at_ms,
             } => (key, Some(value), expires_at_ms, OpKind::Put),
-            Op::Delete { key } => (key, None, None, OpKind::Delete),
+            Op::Delete { key } => {
+                if is_marker(&key) && key == flush_marker_key() {
+                    core.stats.cluster_port_flushes += 1;
+                }
+                (key, None, None, OpKind::Delete)
+            }
+            Op::Flush { database } => {
+                if let Some(flushes) = core.stats.database_flushes.get_mut(usize::from(database)) {
+                    *flushes += 1;
+                }
+                return layers.submit(core, now, request, tag);
+            }
             _ => return layers.submit(core, now, request, tag),
         };
         let (started_ns, request_id) = (now.mono_ns, request.options.request_id);

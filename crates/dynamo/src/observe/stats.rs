@@ -101,6 +101,10 @@ pub struct CoreStats {
     pub sequencer_count_corrections: u64,
     /// Keys evicted from databases with a bound.
     pub evicted_keys: u64,
+    /// For each database, the flushes that this node's clients have asked for.
+    pub database_flushes: [u64; mds_types::database::DATABASE_COUNT as usize],
+    /// The same for the Cluster port.
+    pub cluster_port_flushes: u64,
     /// Expired keys that garbage collection has deleted.
     pub gc_expired_keys: u64,
     /// Expired hash fields that garbage collection has deleted.

@@ -63,6 +63,14 @@ export function part(name, props) {
 export const prose = (text) =>
   text.split(/(\S*-\S*)/).map((piece, i) => (i % 2 ? h('span', { class: 'whole' }, piece) : piece))
 
+/** Prose of a node, in which backticks enclose commands and settings. @param {string} text @returns {Child} */
+export const explanation = (text) =>
+  text.split(/(?<!\S)`([^`]+)`/).map((piece, i) => (i % 2 ? h('code', null, prose(piece)) : prose(piece)))
+
+/** A URL or a list of addresses. A line breaks after a comma or the password, and not in a port. @param {string} text @returns {Child} */
+export const addresses = (text) =>
+  text.split(/(?<=[,@])/).map((piece) => h('span', { class: 'whole' }, piece))
+
 /** Writes prose into an element, if that says something else. @param {Element} element @param {string} text */
 export function write(element, text) {
   if (element.textContent !== lines(text)) element.replaceChildren(...pieces(prose(text)))
@@ -138,9 +146,9 @@ export function moment(ms, parts = false) {
   return h('time', { datetime: utc, title: utc }, clock(ms, parts))
 }
 
-/** A command to copy. Where copying is not allowed, as over plain HTTP, it is selected. @param {string} text */
-export function command(text) {
-  const code = h('code', null, prose(text))
+/** A command to copy. Where copying is not allowed, as over plain HTTP, it is selected. @param {string} text @param {(text: string) => Child} [wrapped] */
+export function command(text, wrapped = prose) {
+  const code = h('code', null, wrapped(text))
   const button = h('button', { type: 'button', 'aria-label': `Copy: ${text}` }, 'Copy')
   const said = h('span', { class: 'heard', role: 'status' })
   button.addEventListener('click', async () => {

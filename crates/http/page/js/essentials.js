@@ -1,16 +1,16 @@
 // How applications connect, and whether the data is backed up.
 
 import { backupList } from './backups.js'
-import { bytes, command, h, part, plural, span } from './dom.js'
+import { addresses, bytes, command, h, part, plural, span } from './dom.js'
 import { forHere } from './session.js'
 
 /** @typedef {import('./model.js').Model} Model @typedef {import('./dom.js').Child} Child */
 
 const ADDRESSES_MAX = 5
 
-/** @param {string[]} addresses @returns {Child} */
-const codes = (addresses) =>
-  addresses.slice(0, ADDRESSES_MAX).map((one, i) => [i > 0 && ', ', h('code', { class: 'whole' }, one)])
+/** @param {string[]} all @returns {Child} */
+const codes = (all) =>
+  all.slice(0, ADDRESSES_MAX).map((one, i) => [i > 0 && ', ', h('code', { class: 'whole' }, one)])
 
 /** @param {Model} model @returns {Child} */
 function connecting({ nodes: all, via, config, clients: { tls, password, master_name: master } }) {
@@ -21,21 +21,32 @@ function connecting({ nodes: all, via, config, clients: { tls, password, master_
   const address = nodes.find((node) => node.name === via)?.single ?? singles[0]
   if (!address)
     return h('p', null, 'Give a Redis Cluster client ', codes(nodes.map((node) => node.resp)), '.')
+  /** @type {(address: string) => string} */
+  const url = (address) => `${tls ? 'rediss' : 'redis'}://${password ? ':PASSWORD@' : ''}${address}`
+  const isLocal = /^(127\.|\[::1\]|localhost:)/.test(address)
+  const reach = isLocal && h('p', { class: 'dim' }, 'Only programs on the same host can connect.')
+  const isAnyDown = nodes.some((node) => !node.here)
+  // There is one node, or all nodes advertise the address of a load balancer.
+  if (singles.length === 1 && (!isAnyDown || nodes.filter((node) => node.single).length > 1))
+    return [h('p', null, command(url(address), addresses)), reach]
   return [
-    h('p', null, command(`${tls ? 'rediss' : 'redis'}://${password ? ':PASSWORD@' : ''}${address}`)),
+    h('p', null, command(singles.slice(0, ADDRESSES_MAX).join(','), addresses)),
     h(
       'p',
       { class: 'dim' },
-      /^(127\.|\[::1\]|localhost:)/.test(address) && 'Only programs on the same host reach this address. ',
-      singles.length > 1 && [
-        'For failover, give a load balancer or a Sentinel client ',
-        codes(singles),
-        '.',
-        nodes.some((node) => !node.here) && ' Add the nodes that are down.',
-        master && [' The master name is ', h('code', null, master), '.'],
-        password && ' Sentinel needs the password too.',
-      ],
+      'Give these to a Sentinel client, and it moves to another node when one fails.',
+      isAnyDown && ' Add the nodes that are down.',
+      master && [' The master name is ', h('code', null, master), '.'],
+      password && ' Sentinel needs the password too.',
     ),
+    h(
+      'p',
+      { class: 'dim' },
+      h('code', null, addresses(url(address))),
+      ' reaches only one node. For a URL that survives a failover, run HAProxy beside the application with the output of:',
+    ),
+    h('p', null, command(forHere('mydatastore haproxy'))),
+    reach,
   ]
 }
 

@@ -36,12 +36,19 @@ export function findings(model) {
 
 /** What a change does: `join a, weigh b 50, n 5 r 3 w 3`, as a sentence. @param {string} change */
 export function changing(change) {
-  const parts = change.split(', ').map((part) => {
-    const [, what, who, to] = /^(join|leave|remove|weigh) (.+?)(?: (\d+))?$/.exec(part) ?? []
-    if (what === 'join' || what === 'leave') return `${part.slice(what.length + 1)} ${what}s`
-    if (what === 'remove') return `${part.slice(7)} is removed`
-    if (what) return `the weight of ${who} becomes ${to}`
-    return part.replace(/^n (\S+) r (\w+) w (\w+)$/, 'N, R and W become $1, $2 and $3')
-  })
+  const steps = change.split(', ')
+  /** @type {(step: string) => boolean} */
+  const isReplaced = (step) => step.startsWith('remove ') && steps.includes(`join ${step.slice(7)}`)
+  const parts = steps
+    .filter((step) => !isReplaced(step))
+    .map((part) => {
+      if (part.startsWith('join ') && steps.includes(`remove ${part.slice(5)}`))
+        return `the lost data of ${part.slice(5)} is replaced`
+      const [, what, who, to] = /^(join|leave|remove|weigh) (.+?)(?: (\d+))?$/.exec(part) ?? []
+      if (what === 'join' || what === 'leave') return `${part.slice(what.length + 1)} ${what}s`
+      if (what === 'remove') return `${part.slice(7)} is removed`
+      if (what) return `the weight of ${who} becomes ${to}`
+      return part.replace(/^n (\S+) r (\w+) w (\w+)$/, 'N, R and W become $1, $2 and $3')
+    })
   return change ? `${list(parts)}.` : ''
 }

@@ -234,7 +234,8 @@ export function keysScreen(db, address) {
       restart()
       result.textContent = text
     }
-    purge(naming, { db, query: queryOf(''), title, signal: loading.signal, done })
+    const pattern = isPattern ? search : `${search}*`
+    purge(naming, { db, query: queryOf(''), pattern, title, signal: loading.signal, done })
   }
 
   function name() {

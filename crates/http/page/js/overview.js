@@ -1,6 +1,6 @@
 // The first screen: is all well, if not what, and what to do. Read from the top, and stop where you know enough.
 
-import { clock, command, count, h, list, part, plural, prose, write } from './dom.js'
+import { clock, command, count, explanation, h, list, part, plural, prose, write } from './dom.js'
 import { essentials } from './essentials.js'
 import { figures, kept } from './figures.js'
 import { changing, findings } from './health.js'
@@ -25,22 +25,22 @@ const STAGES = {
 }
 
 const advice = (/** @type {Finding['todo']} */ todo) =>
-  todo.map((one) => h('li', null, prose(one.text), one.command && [' ', command(forHere(one.command))]))
+  todo.map((one) => h('li', null, explanation(one.text), one.command && [' ', command(forHere(one.command))]))
 
 /** The gravest finding, as large as it deserves, and the others below it. */
 function verdict() {
   const title = h('h1', { 'aria-live': 'polite' })
-  const why = h('p', { class: 'why' })
+  const why = part('p', { class: 'why' })
   const mark = part('div', { class: 'mark' })
   const todo = part('div', { class: 'todobox' })
   const others = part('ul', { class: 'others' })
   return {
-    root: h('section', { class: 'verdict' }, mark.root, title, why, todo.root, others.root),
+    root: h('section', { class: 'verdict' }, mark.root, title, why.root, todo.root, others.root),
     /** @param {Finding[]} found @param {string} when what it said when it was heard last, if that was before */
     update([first, ...more], when) {
       mark.say([first.level, when], () => (when ? signs(['asked'], 'unknown', 15) : grave(first.level)))
       write(title, when ? `Last report, at ${when}: ${first.title}` : first.title)
-      write(why, first.why)
+      why.say(first.why, () => explanation(first.why))
       todo.say(
         first,
         () =>
@@ -63,7 +63,7 @@ function verdict() {
               null,
               h('strong', null, prose(one.title)),
               ' ',
-              prose(one.why),
+              explanation(one.why),
               one.todo.length > 0 && h('ul', null, advice(one.todo)),
             ),
           ),

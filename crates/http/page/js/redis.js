@@ -30,11 +30,14 @@ const exact = (_name, value, context) =>
 
 /**
  * Runs commands on one connection, and gives one reply for each.
- * @param {Db} db @param {Command[]} commands @param {AbortSignal} [signal] @returns {Promise<Reply[]>}
+ * @param {Db} db @param {Command[]} commands @param {AbortSignal} [signal]
+ * @param {string} [deletes] the pattern whose keys the commands delete, percent-encoded, for the history
+ * @returns {Promise<Reply[]>}
  */
-export async function run(db, commands, signal) {
+export async function run(db, commands, signal, deletes) {
   const body = JSON.stringify({ commands: commands.map((words) => words.map(encoded)) })
-  const answer = await session.ask(`/v1/commands?db=${db}`, { method: 'POST', body, signal })
+  const query = `db=${db}${deletes ? `&deletes=${deletes}` : ''}`
+  const answer = await session.ask(`/v1/commands?${query}`, { method: 'POST', body, signal })
   return JSON.parse(await answer.text(), exact).replies.map(decoded)
 }
 

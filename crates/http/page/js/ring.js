@@ -85,6 +85,15 @@ const short = (/** @type {string} */ name) => (name.length > 18 ? `${name.slice(
 
 const LENGTHS = { other: 5, full: 9, moves: 14, thin: 19, lost: 36 }
 const SEATS = 165 // how far out the nodes are
+const MIDDLE = { x: 96, y: 80 } // how far the text in the middle reaches
+const LETTER = 16 // the usual width of a letter in a label
+
+/**
+ * How far a label moves outwards, so that the text in the middle does not cover it.
+ * @param {string} text @param {number} x @param {number} y its centre @returns {number}
+ */
+const clearance = (text, x, y) =>
+  Math.abs(y) < MIDDLE.y ? Math.sign(x) * Math.max(0, MIDDLE.x + (text.length * LETTER) / 2 - Math.abs(x)) : 0
 
 /** How a partition is: all replicas there, some moving, just enough, or too few. @param {Partition} p */
 export const stateOf = (p) => (p.state === 'full' && p.gains.length ? 'moves' : p.state)
@@ -227,7 +236,8 @@ export function ring() {
     )
     if (!node.here) g.append(sign('away', size * 0.5))
     if (!many || !node.here || keeps) {
-      const [lx, ly] = many ? polar(turn, 30) : [0, size + 28]
+      const aside = clearance(short(node.name), Number(x), Number(y) + size + 20)
+      const [lx, ly] = many ? polar(turn, 30) : [aside, size + 28]
       g.append(s('text', { class: 'label', x: lx, y: many ? ly + 5 : ly }, short(node.name)))
     }
     return g

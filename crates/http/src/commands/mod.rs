@@ -1,7 +1,8 @@
-//! `POST /v1/commands?db=&timeout_ms=`: runs Redis commands as the user of the request.
+//! `POST /v1/commands?db=&timeout_ms=&deletes=`: runs Redis commands as the user of the request.
 //!
 //! The commands of one request are a pipeline on one connection of the node's Redis front-end,
-//! which checks the user's permissions for each.
+//! which checks the user's permissions for each. With `deletes`, they are `DEL` commands for the
+//! keys that match this pattern, and the audit log and the history record the deletion.
 //!
 //! **Invariants**
 //!
@@ -29,16 +30,18 @@ use super::keyspace::Keyspace;
 use super::query::Query;
 use super::reply::{Handled, bad_request};
 use super::server::Peer;
-use super::{App, Shared, kv, limits, reply};
+use super::{App, Shared, key, kv, limits, reply};
 
 pub(super) const PATH: &str = "/v1/commands";
 
 /// Bytes of memory that a byte of output takes, as RESP and as JSON together.
 const OUTPUT_COST: usize = 3;
 
+const LOGGED_PATTERN_BYTES_MAX: usize = 256;
+
 pub(super) async fn run(State(app): Shared, asker: Asker, request: Request) -> Handled {
     let (parts, body) = request.into_parts();
-    let query = Query::strict(parts.uri.query(), &["db", "timeout_ms"])?;
+    let query = Query::strict(parts.uri.query(), &["db", "timeout_ms", "deletes"])?;
     let keyspace = Keyspace::of(&query)?.unwrap_or_default();
     let timeout_ms = query.number("timeout_ms", 1, limits::TIMEOUT_MS_MAX)?;
     if parts.headers.contains_key(&kv::IDEMPOTENCY_KEY) {
@@ -48,7 +51,8 @@ pub(super) async fn run(State(app): Shared, asker: Asker, request: Request) -> H
     }
     let limit = ("request body", limits::COMMANDS_BYTES_MAX);
     let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
-    let (count, input) = words::encode(&body)?;
+    let pattern = query.bytes("deletes");
+    let (count, input) = words::encode(&body, pattern.is_some())?;
     // The rules may have changed while the body was sent.
     let user = asker.now(&app);
     keyspace.admit(user.as_ref().unwrap_or(&asker.user))?;
@@ -62,6 +66,16 @@ pub(super) async fn run(State(app): Shared, asker: Asker, request: Request) -> H
     let mut received = Received::default();
     let timeout_ms = timeout_ms.unwrap_or(limits::COMMANDS_TIMEOUT_MS);
     let why_missing = received.read(&app, output, timeout_ms).await;
+    if let Some(pattern) = pattern
+        && let keys @ 1.. = replies::deleted_keys(&received.output)
+    {
+        let database = keyspace.database();
+        let from = peer.map(|peer| tracing::field::display(peer.addr));
+        let pattern = key::encode(&pattern[..pattern.len().min(LOGGED_PATTERN_BYTES_MAX)]);
+        tracing::info!(target: "mds_audit", user = asker.user.name, from, database, pattern, keys,
+            "keys deleted by pattern");
+        app.history.note_deletion(database, keys);
+    }
     let document = replies::document(&received.output, count, &why_missing);
     Ok(reply::json_text(StatusCode::OK, document))
 }

@@ -28,6 +28,15 @@ pub(super) fn document(mut output: &[u8], count: usize, why_missing: &str) -> Ve
     json
 }
 
+/// The sum of the replies to `DEL` commands, each of which is one line.
+pub(super) fn deleted_keys(output: &[u8]) -> u64 {
+    let text = String::from_utf8_lossy(output);
+    let counts = text
+        .lines()
+        .filter_map(|line| line.strip_prefix(':')?.parse::<u64>().ok());
+    counts.sum()
+}
+
 /// Converts the next reply; none if it is incomplete. A script chooses how deeply its reply is
 /// nested, so this does not recurse.
 fn put_reply(output: &mut &[u8], json: &mut Vec<u8>) -> Option<()> {

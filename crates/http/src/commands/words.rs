@@ -60,7 +60,7 @@ impl<'de> Visitor<'de> for WordVisitor {
 }
 
 /// The number of commands in a body, and their encoding.
-pub(super) fn encode(body: &[u8]) -> Result<(usize, BytesMut), String> {
+pub(super) fn encode(body: &[u8], is_deletion: bool) -> Result<(usize, BytesMut), String> {
     let Body { commands } = serde_json::from_slice(body)
         .map_err(|error| format!("the body must have the form {FORM}: {error}"))?;
     if commands.len() > COMMANDS_MAX {
@@ -73,6 +73,11 @@ pub(super) fn encode(body: &[u8]) -> Result<(usize, BytesMut), String> {
     let mut is_in_transaction = false;
     for (number, words) in (1..).zip(&commands) {
         let upper = |at: usize| words.get(at).map(|word| word.0.to_ascii_uppercase());
+        if is_deletion && upper(0).as_deref() != Some(b"DEL") {
+            return Err(format!(
+                "command {number} is not DEL, which `deletes` requires"
+            ));
+        }
         let name = upper(0).ok_or_else(|| format!("command {number} is empty"))?;
         if let Some(why) = objection(&name, &upper(1).unwrap_or_default()) {
             let name = String::from_utf8_lossy(&name);

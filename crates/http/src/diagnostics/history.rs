@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use axum::extract::State;
-use axum::response::Response;
+use axum::http::Uri;
 use serde::Serialize;
 
 use super::{Gathered, Member, MissingBody, Question, gather};
 use crate::history::{Day, EVENTS_MAX, Event, MINUTE_MS, Point};
+use crate::query::Query;
+use crate::reply::Handled;
 use crate::{Shared, reply};
 
 #[derive(Serialize)]
@@ -17,6 +19,8 @@ struct HistoryBody {
     points: Vec<Point>,
     /// The newest first.
     events: Vec<EventBody>,
+    /// The members that have answered.
+    nodes: Vec<String>,
     missing: Vec<MissingBody>,
 }
 
@@ -28,14 +32,25 @@ struct EventBody {
     seen_by: Vec<String>,
 }
 
-pub(crate) async fn history(State(app): Shared) -> Response {
-    let Gathered { answers, missing } = gather(&app, Question::History).await;
-    reply::ok(&HistoryBody {
+/// With `node`, the points are those of the member with this name.
+pub(crate) async fn history(State(app): Shared, uri: Uri) -> Handled {
+    let query = Query::lenient(uri.query())?;
+    let Gathered {
+        mut answers,
+        missing,
+    } = gather(&app, Question::History).await;
+    let events = events(&answers);
+    let nodes = Vec::from_iter(answers.iter().map(|(member, _)| member.name.clone()));
+    if let Some(name) = query.bytes("node") {
+        answers.retain(|(member, _)| member.name.as_bytes() == name);
+    }
+    Ok(reply::ok(&HistoryBody {
         at_ms: mds_runtime::now().wall_ms(),
         points: points(&answers),
-        events: events(&answers),
+        events,
+        nodes,
         missing,
-    })
+    }))
 }
 
 fn points(days: &[(Member, Day)]) -> Vec<Point> {

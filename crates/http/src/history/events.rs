@@ -1,5 +1,6 @@
 //! Events, as the differences between two observations of a node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mds_cluster::state::{Follower, RequestFate};
@@ -39,6 +40,8 @@ pub(super) struct Observation {
     pub(super) view: Arc<ClusterView>,
     pub(super) condition: Condition,
     pub(super) sequenced_mask: u16,
+    /// The flushes that this node's clients have asked for, by database.
+    pub(super) flushes: BTreeMap<Option<u8>, u64>,
 }
 
 impl Observation {
@@ -99,6 +102,10 @@ impl Observation {
             if member.boot > before.members.get(&node).map_or(0, |it| it.boot) {
                 events.push(self.start_of(node, member.boot));
             }
+            if !before.members.contains_key(&node) && self.replaces_lost_member(node) {
+                let predicate = "has lost its disk or data directory, and has returned empty";
+                events.push(self.about(node, "lost_disk", predicate).with_id(node));
+            }
             let views = [before, &self.view];
             match views.map(|view| view.peers.get(&node).map(|peer| peer.alive)) {
                 [Some(true), Some(false)] => {
@@ -117,6 +124,18 @@ impl Observation {
         }
     }
 
+    /// A new data directory makes a new member, which has the name of the one that is gone. Gossip
+    /// may not have noticed that one's death yet, but two nodes cannot share an address.
+    fn replaces_lost_member(&self, node: NodeId) -> bool {
+        let Some(new) = self.view.info(node).filter(|info| !info.name.is_empty()) else {
+            return false;
+        };
+        self.view.members.iter().any(|(&other, old)| {
+            let is_gone = old.info.peer_addr == new.peer_addr || !self.view.is_alive(other);
+            other != node && old.info.name == new.name && is_gone
+        })
+    }
+
     fn ring(&self, before: &ClusterView, events: &mut Vec<Event>) {
         let requests = self.view.transition.requests.iter();
         for (request, fate) in requests.filter(|it| !before.transition.requests.contains(it)) {
@@ -129,7 +148,7 @@ impl Observation {
             let text = match views.find(|view| view.transition.request == Some(*request)) {
                 Some(view) => format!(
                     "A ring change {verb}: {}",
-                    in_names(view, &view.transition.change)
+                    with_replacements(&in_names(view, &view.transition.change))
                 ),
                 None => format!("A ring change {verb}"),
             };
@@ -166,6 +185,20 @@ impl Observation {
     }
 }
 
+/// Turns "join db3, remove db3" into one step.
+fn with_replacements(change: &str) -> String {
+    let steps = Vec::from_iter(change.split(", "));
+    let has = |verb: &str, node: &str| steps.contains(&format!("{verb} {node}").as_str());
+    let shown = steps.iter().filter_map(|step| match step.split_once(' ') {
+        Some(("join", node)) if has("remove", node) => {
+            Some(format!("replace the lost data of {node}"))
+        }
+        Some(("remove", node)) if has("join", node) => None,
+        _ => Some((*step).to_owned()),
+    });
+    Vec::from_iter(shown).join(", ")
+}
+
 #[cfg(test)]
 mod tests {
     use mds_types::RequestId;
@@ -180,6 +213,7 @@ mod tests {
             view: Arc::new(three_members()),
             condition: Condition::default(),
             sequenced_mask: 0,
+            flushes: BTreeMap::new(),
         };
         let mut step = |change: fn(&mut ClusterView)| {
             let before = now.clone();
@@ -214,6 +248,24 @@ mod tests {
             view.transition.requests[0].1 = RequestFate::Finished;
         };
         assert_eq!(step(finish), "A ring change finished: leave node-3");
+        let return_empty = |view: &mut ClusterView| {
+            let mut member = view.members[&NodeId(2)].clone();
+            member.boot = 1;
+            view.members.insert(NodeId(9), member);
+        };
+        assert_eq!(
+            step(return_empty),
+            "node-2 started; node-2 has lost its disk or data directory, and has returned empty"
+        );
+        let replace = |view: &mut ClusterView| {
+            view.transition.request = Some(RequestId(8));
+            view.transition.change = format!("join {}, remove {}", NodeId(9), NodeId(2));
+            view.transition.requests = vec![(RequestId(8), RequestFate::Running)];
+        };
+        assert_eq!(
+            step(replace),
+            "A ring change began: replace the lost data of node-2"
+        );
         step(|view| view.standing = MemberState::Joining);
         assert_eq!(step(restart), "");
     }

@@ -8,6 +8,7 @@
 //! 2. Memory and files have a fixed number of slots ([`ring_file`]).
 //! 3. Recording sends no message and syncs no file. An idle node writes one slot a minute.
 
+mod deletions;
 mod events;
 mod point;
 mod ring_file;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use mds_runtime::{NodeHandle, now};
 use serde::{Deserialize, Serialize};
 
+use self::deletions::{Deletions, flush_counts};
 pub(crate) use self::events::Event;
 use self::events::Observation;
 pub(crate) use self::point::Point;
@@ -29,7 +31,7 @@ pub(crate) const MINUTE_MS: u64 = 60_000;
 const POINTS_MAX: usize = 24 * 60;
 pub(crate) const EVENTS_MAX: usize = 500;
 
-/// How often readiness and sequencers are checked. A change of the view is seen at once.
+/// How often readiness, sequencers and flushes are checked. A new view is seen at once.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// What a node has recorded, in no order.
@@ -46,11 +48,33 @@ struct Files {
 
 /// Empty until [`record`] is called.
 #[derive(Default)]
-pub(crate) struct History(Mutex<Option<Files>>);
+pub(crate) struct History {
+    files: Mutex<Option<Files>>,
+    deletions: Mutex<Deletions>,
+}
 
 impl History {
     fn files(&self) -> MutexGuard<'_, Option<Files>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn deletions(&self) -> MutexGuard<'_, Deletions> {
+        self.deletions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A request has deleted so many keys of a database, or of the Cluster port, by a pattern.
+    pub(crate) fn note_deletion(&self, database: Option<u8>, keys: u64) {
+        self.deletions()
+            .note_pattern(now().wall_ms(), database, keys);
+    }
+
+    /// The flushes and deletions that are due as events.
+    fn deletion_events(&self, before: &Observation, after: &Observation) -> Vec<Event> {
+        let mut deletions = self.deletions();
+        deletions.note_flushes(after.at_ms, &before.flushes, &after.flushes);
+        deletions.take_events(after.at_ms, &crate::watch::name(&after.view, after.view.me))
     }
 
     fn add(&self, point: Option<Point>, events: Vec<Event>) {
@@ -79,11 +103,15 @@ pub fn record(app: Arc<App>, mut node: NodeHandle, dir: &Path) -> impl Future<Ou
         points: RingFile::open(&dir.join("history-points"), POINTS_MAX, |it| it.at_ms),
         events: RingFile::open(&dir.join("history-events"), EVENTS_MAX, |it| it.at_ms),
     });
-    let observe = |node: &NodeHandle| Observation {
-        at_ms: now().wall_ms(),
-        view: node.view(),
-        condition: node.condition(),
-        sequenced_mask: node.stats().core.sequenced_mask,
+    let observe = |node: &NodeHandle| {
+        let stats = node.stats().core;
+        Observation {
+            at_ms: now().wall_ms(),
+            view: node.view(),
+            condition: node.condition(),
+            sequenced_mask: stats.sequenced_mask,
+            flushes: flush_counts(&stats),
+        }
     };
     let (mut before, mut counted) = (observe(&node), node.stats().core);
     app.history.add(
@@ -99,7 +127,9 @@ pub fn record(app: Arc<App>, mut node: NodeHandle, dir: &Path) -> impl Future<Ou
                 let earlier = std::mem::replace(&mut counted, stats.core);
                 Point::of(minute * MINUTE_MS, &earlier, &stats)
             });
-            app.history.add(point, after.events_since(&before));
+            let mut events = after.events_since(&before);
+            events.extend(app.history.deletion_events(&before, &after));
+            app.history.add(point, events);
             before = after;
         }
     }

@@ -26,6 +26,7 @@ fn a_request_that_cannot_run_as_a_whole_runs_nothing() {
     for (query, last, cause) in [
         ("?db=16", json!(["PING"]), "0 to 15"),
         ("?r=1", json!(["PING"]), "unknown parameter"),
+        ("?deletes=a*", json!(["DEL", "a"]), "command 1 is not DEL"),
         ("", json!([]), "command 2 is empty"),
         ("", json!("PING"), "must have the form"),
         ("", json!(["ECHO", 1.5]), "a string, an integer or"),

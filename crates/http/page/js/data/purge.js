@@ -19,10 +19,10 @@ function* chunks(keys) {
 
 /**
  * @param {HTMLElement} place
- * @param {{db: import('../redis.js').Db, query: string, title: import('../dom.js').Child, signal: AbortSignal, done: (result: string) => void}} search
+ * @param {{db: import('../redis.js').Db, query: string, pattern: string, title: import('../dom.js').Child, signal: AbortSignal, done: (result: string) => void}} search
  * @returns {Promise<void>}
  */
-export async function purge(place, { db, query, title, signal: leaving, done }) {
+export async function purge(place, { db, query, pattern, title, signal: leaving, done }) {
   const stopping = new AbortController()
   const signal = AbortSignal.any([leaving, stopping.signal])
   const said = h('p', { role: 'status' }, 'Counting…')
@@ -66,6 +66,8 @@ export async function purge(place, { db, query, title, signal: leaving, done }) 
           const replies = await run(
             db,
             keys.map((key) => ['DEL', decode(key)]),
+            undefined,
+            pattern,
           )
           deleted += replies.filter((reply) => reply === 1).length
           said.textContent = `Deleted ${plural(deleted, 'key')} so far…`
@@ -81,13 +83,15 @@ export async function purge(place, { db, query, title, signal: leaving, done }) 
 
   let [keys, size] = [0, 0]
   try {
-    for await (const { total, folders = {}, records } of batches(`/v1/tree?${query}`)) {
+    for await (const { total } of batches(`/v1/tree?${query}`)) {
       keys += total?.keys ?? 0
       size += total?.value_bytes ?? 0
       said.textContent = `Counting… ${plural(keys, 'key')} so far.`
-      const some = [...Object.values(folders).map(({ first }) => first), ...records]
-      for (const { key } of some.slice(0, EXAMPLES - examples.children.length))
+    }
+    for await (const { records } of keys ? batches(`/v1/list?${query}&limit=${EXAMPLES}`) : []) {
+      for (const { key } of records.slice(0, EXAMPLES - examples.children.length))
         examples.append(h('li', null, h('code', null, keyText(key) || '""')))
+      if (examples.children.length >= Math.min(keys, EXAMPLES)) break
     }
   } catch (error) {
     said.textContent = `The request failed: ${/** @type {Error} */ (error).message}.`
