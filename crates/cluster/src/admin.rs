@@ -125,6 +125,15 @@ pub enum RingRequest {
     BeginPrefixLoad(crate::state::Load, Vec<Vec<u8>>),
     /// Change the cluster's settings.
     MergeSettings(crate::state::Settings),
+    /// Set the size limit of a database together with its policy.
+    SetEviction {
+        /// Its number.
+        database: u8,
+        /// Its limit.
+        bytes_max: u64,
+        /// The keys that it evicts.
+        policy: mds_types::EvictionPolicy,
+    },
 }
 
 /// The answer to an administrator.

@@ -4,15 +4,15 @@
 //! are never mixed: `members` and `topology` come from Raft and decide where data lives; `peers`
 //! comes from gossip and only says whom it is worth asking right now.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mds_raft::Chain;
 use mds_raft::state::{Access, Blocker, ClusterState, GOES_OVER, Obstacle, REMOVED, RequestFate};
 pub use mds_raft::state::{MemberStage, MemberView};
 use mds_types::{
-    ClusterConfig, ClusterId, Epoch, EpochFloors, FeatureLevel, MemberInfo, NodeId, RequestId,
-    RingStage, Rings, Topology, TopologyVersion,
+    ClusterConfig, ClusterId, Epoch, EpochFloors, EvictionPolicy, FeatureLevel, MemberInfo, NodeId,
+    RequestId, RingStage, Rings, Topology, TopologyVersion,
 };
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,8 @@ pub struct ClusterView {
     pub access: Arc<Access>,
     /// Bytes that databases may hold, by their numbers: these are caches.
     pub bounds: BTreeMap<u8, u64>,
+    /// Those of them that evict only keys with a TTL.
+    pub volatile_databases: BTreeSet<u8>,
     /// The cluster's settings.
     pub settings: crate::state::Settings,
     /// The keyspaces that are closed to clients while they are loaded.
@@ -183,6 +185,16 @@ impl TransitionView {
 }
 
 impl ClusterView {
+    /// The size limit of a database in bytes and its policy, if it has a limit.
+    pub fn limit_of(&self, database: u8) -> Option<(u64, EvictionPolicy)> {
+        let policy = if self.volatile_databases.contains(&database) {
+            EvictionPolicy::Volatile
+        } else {
+            EvictionPolicy::AllKeys
+        };
+        Some((*self.bounds.get(&database)?, policy))
+    }
+
     /// Why a member's damaged store cannot be repaired now, by the time of the latest epoch.
     pub fn repair_obstacle(&self, member: NodeId) -> Option<Obstacle> {
         let now_ms = self.floors.latest().physical_us() / 1_000;
@@ -205,6 +217,7 @@ impl ClusterView {
             level: FeatureLevel::default(),
             access: Arc::default(),
             bounds: BTreeMap::new(),
+            volatile_databases: BTreeSet::new(),
             settings: crate::state::Settings::default(),
             load: None,
             load_prefixes: Vec::new(),

@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use mds_node::front::Errand;
+use mds_types::EvictionPolicy;
 use mds_types::database::DATABASE_COUNT;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,9 @@ pub struct DatabaseBody {
     pub database: u8,
     /// Beyond this, keys are evicted; none: nothing ever is.
     pub bytes_max: Option<u64>,
+    /// The keys that it evicts. Absent without a limit, and in the answers of older nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<EvictionPolicy>,
 }
 
 /// All databases.
@@ -36,6 +40,8 @@ struct Wanted {
     /// It has to be said, also if it is null.
     #[serde(deserialize_with = "Option::deserialize")]
     bytes_max: Option<u64>,
+    /// Without it, an existing limit keeps its policy.
+    policy: Option<EvictionPolicy>,
 }
 
 pub(super) async fn list(State(app): Shared) -> Response {
@@ -43,6 +49,7 @@ pub(super) async fn list(State(app): Shared) -> Response {
     let body = |database| DatabaseBody {
         database,
         bytes_max: view.bounds.get(&database).copied(),
+        policy: view.limit_of(database).map(|(_, policy)| policy),
     };
     let databases = (0..DATABASE_COUNT).map(body).collect();
     reply::ok(&DatabasesBody { databases })
@@ -57,7 +64,7 @@ pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: By
         return Err(Refusal::new(StatusCode::NOT_FOUND, why));
     };
     let form = r#"{"bytes_max": 1000000000} or {"bytes_max": null}"#;
-    let Wanted { bytes_max } = serde_json::from_slice(&body)
+    let Wanted { bytes_max, policy } = serde_json::from_slice(&body)
         .map_err(|error| format!("the body must have the form {form}: {error}"))?;
     if let Some(bytes @ ..BOUND_BYTES_MIN) = bytes_max {
         return Err(reply::bad_request(format!(
@@ -65,14 +72,23 @@ pub(super) async fn set(State(app): Shared, Path(number): Path<String>, body: By
              {BOUND_BYTES_MIN}"
         )));
     }
+    if policy.is_some() && bytes_max.is_none() {
+        return Err(reply::bad_request(
+            "a policy needs a limit, but bytes_max is null",
+        ));
+    }
     let errand = Errand::SetBound {
         database,
         bytes_max,
+        policy,
     };
     let done = app.database.run_errand(errand).await;
     done.map_err(|error| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    let kept = app.database.view().limit_of(database);
+    let kept = kept.map_or(EvictionPolicy::AllKeys, |(_, policy)| policy);
     Ok(reply::ok(&DatabaseBody {
         database,
         bytes_max,
+        policy: bytes_max.map(|_| policy.unwrap_or(kept)),
     }))
 }

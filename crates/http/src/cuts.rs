@@ -90,6 +90,8 @@ async fn source(State(app): Shared, asker: Asker) -> Handled {
     let partition_count = scan::partition_count(&app)?;
     let view = app.database.view();
     let users = users_of(&view);
+    let (volatile_limits, bounds) =
+        (view.bounds.iter()).partition(|(database, _)| view.volatile_databases.contains(database));
     let source = cut::Source {
         cluster: view.cluster.to_string(),
         level: view.level.0,
@@ -98,7 +100,8 @@ async fn source(State(app): Shared, asker: Asker) -> Handled {
             .iter()
             .map(|it| (it.name.clone(), it.describe()))
             .collect(),
-        bounds: view.bounds.clone(),
+        bounds,
+        volatile_limits,
         bytes_estimate: bytes_estimate(&app, &view),
     };
     Ok(reply::ok(&source))

@@ -92,6 +92,9 @@ pub enum Errand {
         database: u8,
         /// What it may hold; none: all that is written.
         bytes_max: Option<u64>,
+        /// The keys that it evicts. `None` keeps the policy of an existing limit, and means all
+        /// keys for a new one.
+        policy: Option<mds_types::EvictionPolicy>,
     },
     /// A password that nobody can guess.
     DrawPassword {

@@ -28,7 +28,7 @@ use mds_cluster::RingRequest;
 use mds_cluster::state::USER_CHANGED;
 use mds_cluster::{AdminError, AdminRequest, ClusterView};
 use mds_node::front::{Errand, ErrandDone, ErrandError};
-use mds_types::{FeatureLevel, RequestId};
+use mds_types::{EvictionPolicy, FeatureLevel, RequestId};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::control_loop::AdminCall;
@@ -149,8 +149,9 @@ impl Authenticator {
             Errand::SetBound {
                 database,
                 bytes_max,
+                policy,
             } => {
-                self.bound(database, bytes_max).await?;
+                self.bound(database, bytes_max, policy).await?;
                 Ok(ErrandDone::Changed)
             }
             Errand::DeleteUsers { names } => {
@@ -300,7 +301,12 @@ impl Authenticator {
         }
     }
 
-    async fn bound(&self, database: u8, bytes_max: Option<u64>) -> Result<(), ErrandError> {
+    async fn bound(
+        &self,
+        database: u8,
+        bytes_max: Option<u64>,
+        policy: Option<EvictionPolicy>,
+    ) -> Result<(), ErrandError> {
         // A leader of an older version could not even read the request.
         if !self
             .comes_to(|view| view.level >= FeatureLevel::BOUNDS)
@@ -310,13 +316,34 @@ impl Authenticator {
                 "some members do not support database size limits yet: upgrade them first",
             ));
         }
-        let ask = RingRequest::SetBound {
-            database,
-            bytes_max,
+        let has_policies = |view: &ClusterView| view.level >= FeatureLevel::VOLATILE_EVICTION;
+        let limit = bytes_max.zip(policy);
+        if matches!(limit, Some((_, EvictionPolicy::Volatile)))
+            && !self.comes_to(has_policies).await
+        {
+            return Err(refused(&format!(
+                "volatile-lru needs feature level {}: finish the upgrade first",
+                FeatureLevel::VOLATILE_EVICTION
+            )));
+        }
+        // Below that level, every limit evicts all keys.
+        let ask = match limit.filter(|_| has_policies(&self.view.borrow())) {
+            Some((bytes_max, policy)) => RingRequest::SetEviction {
+                database,
+                bytes_max,
+                policy,
+            },
+            None => RingRequest::SetBound {
+                database,
+                bytes_max,
+            },
         };
         self.agree(ask).await.map_err(|why| refused(&why))?;
-        self.comes_to(|view| view.bounds.get(&database).copied() == bytes_max)
-            .await;
+        let is_known = |view: &ClusterView| match limit {
+            Some(_) => view.limit_of(database) == limit,
+            None => view.bounds.get(&database).copied() == bytes_max,
+        };
+        self.comes_to(is_known).await;
         Ok(())
     }
 

@@ -109,6 +109,10 @@ pub fn settings_for(mutation: Mutation) -> Settings {
             has_rollback: true,
             ..Settings::resp().damaging()
         },
+        Mutation::FieldExpiryEvicts | Mutation::VolatileEvictsAll => Settings {
+            has_volatile_cache: true,
+            ..Settings::resp()
+        },
         Mutation::GapEvicts => Settings {
             has_mixed_cache: true,
             ..Settings::resp()

@@ -116,6 +116,8 @@ pub struct Settings {
     /// After the faults, Redis clients use a cache with values of mixed sizes while its replicas
     /// leave and return.
     pub has_mixed_cache: bool,
+    /// After the faults, Redis clients fill a database that evicts only keys with a TTL.
+    pub has_volatile_cache: bool,
     /// Nodes assess the health of the cluster again and again, and that is checked.
     pub checks_health: bool,
     /// Clients take backups, and these are checked. Beside Redis clients there may be an import.
@@ -261,6 +263,7 @@ impl Default for Settings {
             has_damage: None,
             has_rollback: false,
             has_mixed_cache: false,
+            has_volatile_cache: false,
             backups: None,
             has_followers: false,
             recipe: None,
@@ -446,6 +449,9 @@ fn live(seed: u64, settings: &Settings) -> Report {
     }
     if settings.has_mixed_cache && world.env.violations.is_empty() {
         progress::check_mixed_cache(&mut world, &random);
+    }
+    if settings.has_volatile_cache && world.env.violations.is_empty() {
+        progress::check_volatile_cache(&mut world, &random);
     }
     let is_preset = features.is_none();
     if let Some(deployment) = deployment.filter(|_| is_preset && world.env.violations.is_empty()) {

@@ -20,8 +20,12 @@ pub struct Source {
     pub partition_count: u16,
     /// The rules of each user, with the hashes of its passwords.
     pub users: BTreeMap<String, String>,
-    /// The size limits of the databases that have one, in bytes.
+    /// The size limits of the databases that evict any key, in bytes.
     pub bounds: BTreeMap<u8, u64>,
+    /// Those of the databases that evict only keys with a TTL. They are kept apart, so that a
+    /// reader that does not know the policy sets no limit that evicts more.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volatile_limits: BTreeMap<u8, u64>,
     /// A rough size of one copy of all data, for a progress bar.
     pub bytes_estimate: u64,
 }

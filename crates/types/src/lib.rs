@@ -26,6 +26,7 @@ pub mod census;
 pub mod changes;
 pub mod database;
 pub mod epochs;
+pub mod eviction;
 pub mod features;
 pub mod fifo;
 pub mod format;
@@ -43,6 +44,7 @@ pub mod topology;
 
 pub use census::Census;
 pub use epochs::EpochFloors;
+pub use eviction::EvictionPolicy;
 pub use features::FeatureLevel;
 pub use fifo::FifoMap;
 pub use hlc::{Hlc, HlcClock, HlcError, StampKind};

@@ -402,6 +402,10 @@ mutations! {
     RollbackUnnoticed,
     /// A replica that has missed batches evicts by the size of its own store.
     GapEvicts,
+    /// `volatile-lru` takes a hash whose fields all expire for a key with a TTL.
+    FieldExpiryEvicts,
+    /// `volatile-lru` evicts keys without a TTL too.
+    VolatileEvictsAll,
     /// A local quorum counts the replicas of other regions.
     LocalCountsAnyRegion,
     /// A local read answers before what it saw is on a majority of its region.

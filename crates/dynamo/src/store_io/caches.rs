@@ -12,6 +12,8 @@ pub struct KeyInfo {
     pub bytes: u64,
     /// Its expiry, milliseconds since 1970.
     pub expires_at_ms: Option<u64>,
+    /// Whether `TTL` reports one. A hash whose fields all expire has an expiry, but no TTL.
+    pub has_ttl: bool,
 }
 
 /// A merge has created, overwritten or deleted a key of a cache.

@@ -351,8 +351,15 @@ impl Database for FakeDatabase {
             Errand::SetBound {
                 database,
                 bytes_max,
+                policy,
             } => {
-                let bounds = &mut Arc::make_mut(&mut state.view).bounds;
+                let view = Arc::make_mut(&mut state.view);
+                if bytes_max.is_none() || policy == Some(mds_types::EvictionPolicy::AllKeys) {
+                    view.volatile_databases.remove(&database);
+                } else if policy.is_some() {
+                    view.volatile_databases.insert(database);
+                }
+                let bounds = &mut view.bounds;
                 bounds.remove(&database);
                 bounds.extend(bytes_max.map(|bytes| (database, bytes)));
                 ErrandDone::Changed

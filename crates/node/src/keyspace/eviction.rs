@@ -16,6 +16,8 @@
 //!    how many.
 //! 5. A replica evicts, and reports a size, only if it is [complete](completeness). The others know
 //!    of its gap from its pongs, and the next of them takes over.
+//! 6. With `volatile-lru`, no key without a TTL is evicted. Removing a TTL is a write, so 2 covers
+//!    a key that loses it after it was chosen. A new policy begins with a new cache.
 
 mod cache;
 mod completeness;
@@ -34,7 +36,7 @@ use mds_dynamo::rings::RingMap;
 use mds_exec::Maintenance;
 use mds_storage::store::PartitionState;
 use mds_types::database::{client_key, database_of, prefix};
-use mds_types::{FeatureLevel, Hlc};
+use mds_types::{EvictionPolicy, FeatureLevel, Hlc};
 
 use super::gc::Flow;
 use super::{Context, Job};
@@ -240,10 +242,16 @@ impl Evictor {
                 && entry_of(*number).is_some_and(|it| it.state == PartitionState::Held)
         };
         let mut has_changed = false;
-        for (_, it) in self.databases.extract_if(.., |it, _| !is_wanted(it)) {
-            (self.dropped, has_changed) = (it.cache.into_pool(), true);
+        let policy_of = |number: u8| Some(cx.view.limit_of(number)?.1);
+        let is_obsolete = |number: &u8, database: &mut Database| {
+            !is_wanted(number) || policy_of(*number) != Some(database.cache.policy())
+        };
+        for (_, database) in self.databases.extract_if(.., is_obsolete) {
+            self.dropped = database.cache.into_pool();
+            has_changed = true;
         }
-        for number in cx.view.bounds.keys().copied().filter(is_wanted) {
+        let wanted = cx.view.bounds.keys().copied().filter(is_wanted);
+        for (number, policy) in wanted.filter_map(|number| Some((number, policy_of(number)?))) {
             let acceptor = cx.sequencers.acceptor(number);
             let settled = entry_of(number).map(|entry| entry.settled);
             let has_gap = cx.sequencers.is_catching_up(number)
@@ -251,7 +259,7 @@ impl Evictor {
             let is_mine = !has_gap && cx.evictor(number) == Some(cx.view.me);
             let it = self.databases.entry(number).or_insert_with(|| {
                 has_changed = true;
-                let mut database = Database::new(number, self.last_id + 1, is_mine);
+                let mut database = Database::new(number, policy, self.last_id + 1, is_mine);
                 database.freshness.doubt(acceptor);
                 database
             });
@@ -307,7 +315,9 @@ impl Evictor {
         for change in changes {
             if let Some(it) = database_of(&change.key).and_then(|it| self.databases.get_mut(&it)) {
                 it.cache.on_change(cx.now, change);
-                let [old, new] = [change.old, change.new].map(|it| it.map_or(0, |it| it.bytes));
+                let counted =
+                    [change.old, change.new].map(|info| info.filter(|info| it.cache.counts(info)));
+                let [old, new] = counted.map(|info| info.map_or(0, |info| info.bytes));
                 self.flow.created += i64::from(it.is_mine) * new.saturating_sub(old) as i64;
             }
         }
@@ -376,9 +386,13 @@ impl Evictor {
     /// Begins rounds if the database exceeds its limit by more than `tolerance` bytes.
     fn evict(&mut self, cx: &mut Context<'_>, number: u8, tolerance: u64) {
         let it = self.databases.get_mut(&number);
-        let (Some(it), Some(&bytes_max)) = (it, cx.view.bounds.get(&number)) else {
+        let (Some(it), Some((bytes_max, policy))) = (it, cx.view.limit_of(number)) else {
             return;
         };
+        if policy != it.cache.policy() {
+            // The next tick replaces the cache.
+            return;
+        }
         let now_ns = cx.now.mono_ns;
         let is_current = it.cache.expire(cx.now.wall_ms());
         let is_paused = now_ns < self.paused_until_ns || cx.is_draining;
@@ -463,9 +477,9 @@ impl Evictor {
 }
 
 impl Database {
-    fn new(number: u8, watch_id: u64, is_mine: bool) -> Database {
+    fn new(number: u8, policy: EvictionPolicy, watch_id: u64, is_mine: bool) -> Database {
         Database {
-            cache: Cache::new(number),
+            cache: Cache::new(number, policy),
             is_mine,
             has_gap: false,
             freshness: Freshness::default(),

@@ -2,11 +2,11 @@
 //! these keys without their values.
 
 use bytes::Bytes;
-use mds_commands::bytes_in_pages;
+use mds_commands::{bytes_in_pages, key_expiry};
 use mds_protocol::sequence::is_key;
 use mds_storage::store::{Previous, StoreError, StoreReader};
 use mds_types::database::{database_of, prefix};
-use mds_types::{Kind, Record};
+use mds_types::{Kind, Record, planted};
 
 use super::{CacheChange, CachePage, CacheQuery, CacheWatch, KeyInfo, PAGE_BYTES_MAX};
 
@@ -18,12 +18,18 @@ const PAGE_BYTES: u64 = 4 * 1024 * 1024;
 /// Records that are read from the store at a time.
 const READ_RECORDS: usize = 1_024;
 
+fn has_ttl(record: &Record) -> bool {
+    let expiry = key_expiry(&record.body, record.expires_at_ms);
+    planted!(FieldExpiryEvicts => record.expires_at_ms, else expiry).is_some()
+}
+
 /// `None` for a tombstone or a page.
 fn info_of(record: &Record) -> Option<KeyInfo> {
     is_key(record).then(|| KeyInfo {
         version: record.version,
         bytes: (record.encoded_len() + bytes_in_pages(&record.body)) as u64,
         expires_at_ms: record.expires_at_ms,
+        has_ttl: has_ttl(record),
     })
 }
 
@@ -33,6 +39,7 @@ fn info_of_previous(previous: &Previous) -> Option<KeyInfo> {
         version: previous.version,
         bytes: (previous.bytes + record.map_or(0, |it| bytes_in_pages(&it.body))) as u64,
         expires_at_ms: record.and_then(|it| it.expires_at_ms),
+        has_ttl: record.is_some_and(has_ttl),
     })
 }
 

@@ -218,6 +218,16 @@ pub enum Command {
     BeginPrefixLoad(Load, Vec<Vec<u8>>),
     /// Changes settings. Only once [`FeatureLevel::CLUSTER_SETTINGS`] is in force.
     MergeSettings(super::Settings),
+    /// Sets the size limit of a database together with its policy. Only once
+    /// [`FeatureLevel::VOLATILE_EVICTION`] is in force.
+    SetEviction {
+        /// Its number.
+        database: u8,
+        /// Its limit.
+        bytes_max: u64,
+        /// The keys that it evicts.
+        policy: mds_types::EvictionPolicy,
+    },
 }
 
 impl fmt::Display for Command {
@@ -258,6 +268,14 @@ impl fmt::Display for Command {
                 Some(bytes) => write!(f, "limit database {database} to {bytes} bytes"),
                 None => write!(f, "remove the size limit of database {database}"),
             },
+            Command::SetEviction {
+                database,
+                bytes_max,
+                policy,
+            } => write!(
+                f,
+                "limit database {database} to {bytes_max} bytes with {policy}"
+            ),
             Command::SetLoad { becomes, .. } => match becomes {
                 Some(load) => write!(f, "close keyspaces for load {:016x}", load.id),
                 None => write!(f, "end the load"),

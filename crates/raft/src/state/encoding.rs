@@ -42,6 +42,9 @@ pub(super) const STATE_FORMAT_8: u8 = 8;
 /// quorums may name regions. Only where there are any of these.
 pub(super) const STATE_FORMAT_9: u8 = 9;
 
+/// Format 9 with the databases that evict only keys with a TTL behind it. Only where there are any.
+pub(super) const STATE_FORMAT_10: u8 = 10;
+
 /// What format 1 held.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StateFormat1 {
@@ -95,12 +98,17 @@ impl ClusterState {
                 bytes,
             )?;
         }
+        if format >= STATE_FORMAT_10 {
+            bytes = postcard::to_extend(&self.volatile_databases, bytes)?;
+        }
         Ok(bytes)
     }
 
     /// The oldest format that holds all of this state.
     fn oldest_format(&self) -> u8 {
-        if self.has_regions()
+        if !self.volatile_databases.is_empty() {
+            STATE_FORMAT_10
+        } else if self.has_regions()
             || !self.followers.is_empty()
             || !self.load_prefixes.is_empty()
             || self.settings != super::Settings::default()
@@ -134,7 +142,7 @@ impl ClusterState {
         };
         let mut state = match format {
             STATE_FORMAT_1 => ClusterState::from(take::<StateFormat1>(&mut rest)?),
-            STATE_FORMAT_2..=STATE_FORMAT_9 => take(&mut rest)?,
+            STATE_FORMAT_2..=STATE_FORMAT_10 => take(&mut rest)?,
             _ => return Err(StateDecodeError::UnknownFormat(format)),
         };
         if format >= STATE_FORMAT_3 {
@@ -157,6 +165,9 @@ impl ClusterState {
         }
         if format >= STATE_FORMAT_9 {
             (state.followers, state.load_prefixes, state.settings) = take(&mut rest)?;
+        }
+        if format >= STATE_FORMAT_10 {
+            state.volatile_databases = take(&mut rest)?;
         }
         if !rest.is_empty() {
             return damaged("trailing bytes");

@@ -24,6 +24,7 @@ mod change;
 mod command;
 mod encoding;
 mod follower;
+mod limits;
 mod load;
 mod member;
 mod past;
@@ -34,7 +35,7 @@ mod settings;
 mod tests;
 mod transition;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mds_disk::datadir::KEEP;
@@ -105,6 +106,9 @@ pub struct ClusterState {
     /// any.
     #[serde(skip)]
     pub bounds: BTreeMap<u8, u64>,
+    /// Those of them that evict only keys with a TTL. Encoded behind the others, if there are any.
+    #[serde(skip)]
+    pub volatile_databases: BTreeSet<u8>,
     /// The cluster's settings. Encoded behind the others, if there are any.
     #[serde(skip)]
     pub settings: Settings,
@@ -168,13 +172,12 @@ impl ClusterState {
             Command::SetBound {
                 database,
                 bytes_max,
-            } => {
-                match bytes_max {
-                    Some(bytes) => self.bounds.insert(*database, *bytes),
-                    None => self.bounds.remove(database),
-                };
-                Response::Done
-            }
+            } => self.set_bound(*database, *bytes_max),
+            Command::SetEviction {
+                database,
+                bytes_max,
+                policy,
+            } => self.set_eviction(*database, *bytes_max, *policy),
             Command::SetLoad { was, becomes } => self.set_load(was.as_ref(), becomes.as_ref()),
             Command::BeginPrefixLoad(load, prefixes) => self.begin_prefix_load(load, prefixes),
             Command::NoteBackup(backup) => self.note_backup(backup),

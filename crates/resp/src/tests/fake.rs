@@ -90,7 +90,13 @@ impl FakeCore {
             Errand::SetBound {
                 database,
                 bytes_max,
+                policy,
             } => {
+                if bytes_max.is_none() || policy == Some(mds_types::EvictionPolicy::AllKeys) {
+                    view.volatile_databases.remove(&database);
+                } else if policy.is_some() {
+                    view.volatile_databases.insert(database);
+                }
                 let bounds = &mut view.bounds;
                 bounds.remove(&database);
                 bounds.extend(bytes_max.map(|bytes| (database, bytes)));

@@ -160,19 +160,40 @@ fn a_command_for_another_database_waits_for_the_earlier_ones() {
 }
 
 #[test]
-fn a_database_evicts_while_it_has_a_limit_and_an_allkeys_policy() {
+fn a_database_evicts_while_it_has_a_limit_and_a_policy() {
+    use mds_types::EvictionPolicy::{AllKeys, Volatile};
+
     let mut client = Client::new();
     client.front.open_single(CONN, String::new());
-    for (setting, bound) in [
+    std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::KNOWN;
+    for (setting, limit) in [
         ("maxmemory 1m", None),
-        ("maxmemory-policy allkeys-lfu", Some(1_000_000)),
-        ("maxmemory-policy volatile-lru", None),
-        ("maxmemory-policy allkeys-lru", Some(1_000_000)),
+        ("maxmemory-policy allkeys-lfu", Some((1_000_000, AllKeys))),
+        ("maxmemory-policy volatile-ttl", Some((1_000_000, Volatile))),
+        ("maxmemory 3m", Some((3_000_000, Volatile))),
         ("maxmemory 0", None),
-        ("maxmemory 2m", Some(2_000_000)),
+        ("maxmemory 1m", Some((1_000_000, Volatile))),
+        ("maxmemory-policy allkeys-lru", Some((1_000_000, AllKeys))),
+        ("maxmemory 0", None),
+        ("maxmemory 2m", Some((2_000_000, AllKeys))),
         ("maxmemory-policy noeviction", None),
     ] {
         assert_eq!(client.text(&format!("config set {setting}")), "+OK\r\n");
-        assert_eq!(client.core.view.bounds.get(&0), bound.as_ref(), "{setting}");
+        assert_eq!(client.core.view.limit_of(0), limit, "{setting}");
     }
+}
+
+#[test]
+fn a_volatile_policy_evicts_nothing_during_an_upgrade_and_the_upgrade_does_not_turn_it_on() {
+    let mut client = Client::new();
+    client.front.open_single(CONN, String::new());
+    std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel(13);
+    for policy in ["allkeys-lru", "volatile-lru"] {
+        let command = format!("config set maxmemory 1m maxmemory-policy {policy}");
+        assert_eq!(client.text(&command), "+OK\r\n");
+    }
+    assert_eq!(client.core.view.limit_of(0), None);
+    std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel::KNOWN;
+    assert!(client.text("info memory").contains("maxmemory:0\r\n"));
+    assert_eq!(client.core.view.limit_of(0), None);
 }

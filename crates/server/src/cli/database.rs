@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use mds_http::bounds::{DatabaseBody, DatabasesBody};
+use mds_types::EvictionPolicy;
 use serde::Serialize;
 use ureq::http::Method;
 
@@ -25,6 +26,10 @@ pub(super) struct DatabaseArgs {
     /// above the limit
     #[arg(long, value_name = "SIZE", requires = "number", value_parser = size)]
     bytes_max: Option<u64>,
+    /// With volatile-lru, only keys with a TTL count against the limit and are evicted; with
+    /// allkeys-lru, all keys [default: the database's policy, or allkeys-lru]
+    #[arg(long, requires = "bytes_max", conflicts_with = "unbounded", value_parser = policy)]
+    policy: Option<EvictionPolicy>,
     /// Remove the size limit, so that the database keeps all keys
     #[arg(long, requires = "number", conflicts_with = "bytes_max")]
     unbounded: bool,
@@ -35,6 +40,12 @@ pub(super) struct DatabaseArgs {
 fn size(text: &str) -> Result<u64, String> {
     let size = mds_units::bytes(text);
     size.map_err(|_| "expected a number with a unit, such as 500MB or 1.5GiB".to_owned())
+}
+
+fn policy(text: &str) -> Result<EvictionPolicy, &'static str> {
+    let mut known = [EvictionPolicy::AllKeys, EvictionPolicy::Volatile].into_iter();
+    let found = known.find(|policy| policy.name() == text);
+    found.ok_or("expected allkeys-lru or volatile-lru")
 }
 
 /// One row of the output. Keys and bytes are none if the database was not counted.
@@ -50,7 +61,11 @@ pub(super) fn database(args: &DatabaseArgs) -> Result<(), Failure> {
     let client = args.node.client()?;
     let limits = match args.number {
         Some(number) if args.unbounded || args.bytes_max.is_some() => {
-            let wanted = serde_json::json!({ "bytes_max": args.bytes_max });
+            let mut wanted = serde_json::json!({ "bytes_max": args.bytes_max });
+            // An older node refuses the field.
+            if let Some(policy) = args.policy {
+                wanted["policy"] = policy.name().into();
+            }
             let call = Call::new(Method::PUT, format!("/v1/databases/{number}"));
             vec![client.call(&call.json(&wanted))?.success()?.json()?]
         }
@@ -76,6 +91,10 @@ pub(super) fn database(args: &DatabaseArgs) -> Result<(), Failure> {
     let mut table = output::table(&["database", "keys", "size", "size limit", "evicts"]);
     for Row { limit, keys, bytes } in rows {
         let (bound, evicts) = match limit.bytes_max {
+            Some(bytes) if limit.policy == Some(EvictionPolicy::Volatile) => (
+                mds_units::size_text(bytes),
+                "least recently used with a TTL",
+            ),
             Some(bytes) => (mds_units::size_text(bytes), "least recently used"),
             None => ("none".to_owned(), "nothing"),
         };

@@ -413,11 +413,13 @@ the workload's parameters, the metrics and six experiments.")]
     /// Show the key counts and sizes of the 16 databases, or set a size limit
     #[command(after_help = "\
 A database with a size limit is a cache: above the limit, it evicts the least recently used keys \
-of any type. A database without a limit never evicts, so use one of those for queues and sessions.
+of any type. With --policy volatile-lru it evicts only keys with a TTL. A database without a limit \
+never evicts, so use one of those for queues and sessions.
 
 Examples:
   mydatastore database
   mydatastore database 3 --bytes-max 10GB
+  mydatastore database 0 --bytes-max 2GB --policy volatile-lru
   mydatastore database 3 --unbounded")]
     Database(database::DatabaseArgs),
     /// Import an RDB file, an AOF directory, JSON Lines, or a running Redis or Valkey

@@ -77,7 +77,8 @@ pub(crate) struct StartArgs {
     /// Memory limit of the node, such as 2gb; the data is on disk and can be larger
     #[arg(long, value_name = "SIZE", help_heading = REDIS)]
     maxmemory: Option<String>,
-    /// With allkeys-lru, each database evicts keys above --maxmemory [default: noeviction]
+    /// With allkeys-lru, each database evicts keys above --maxmemory; with volatile-lru, only
+    /// keys with a TTL [default: noeviction]
     #[arg(long, value_name = "POLICY", help_heading = REDIS)]
     maxmemory_policy: Option<String>,
     /// Port for TLS clients; needs --tls-cert-file and --tls-key-file

@@ -10,6 +10,8 @@
 //! 4. Despite 2 and 3, a user that was edited or deleted in this node's files since its last start
 //!    is changed or deleted, and `rename-command` applies to all users.
 
+mod limits;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
@@ -25,9 +27,6 @@ use super::declared::Declared;
 const ATTEMPTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
 
-/// The databases of the single-Redis port.
-const DATABASES: u8 = 16;
-
 /// What the options ask of the cluster.
 #[derive(Clone, Default)]
 pub(super) struct ClusterSetup {
@@ -41,6 +40,8 @@ pub(super) struct ClusterSetup {
     pub(super) denied_commands: BTreeSet<String>,
     /// The size limit of every database. `Some(None)` removes the limits.
     pub(super) database_bytes_max: Option<Option<u64>>,
+    /// Whether only keys with a TTL are to be evicted.
+    pub(super) is_volatile: bool,
 }
 
 impl ClusterSetup {
@@ -78,14 +79,6 @@ impl ClusterSetup {
             }
         }
         changes
-    }
-
-    /// The databases whose size limit differs from the options.
-    fn differing_databases(&self, view: &ClusterView) -> Vec<(u8, Option<u64>)> {
-        let wanted = |database| Some((database, self.database_bytes_max?));
-        let all = (0..DATABASES).filter_map(wanted);
-        all.filter(|(database, limit)| view.bounds.get(database) != limit.as_ref())
-            .collect()
     }
 
     /// Applies the options through a node that serves. Returns a sentence for each ignored one.
@@ -133,21 +126,7 @@ impl ClusterSetup {
                 );
             }
         }
-        for (database, bytes_max) in self.differing_databases(&view) {
-            if !is_alone {
-                ignored.push(
-                    "the cluster keeps the size limits of its databases, which differ from \
-                     maxmemory and maxmemory-policy: change them with `mydatastore database`",
-                );
-                break;
-            }
-            let errand = Errand::SetBound {
-                database,
-                bytes_max,
-            };
-            let done = handle.run_errand(errand).await;
-            done.map_err(|error| format!("cannot limit database {database}: {error}"))?;
-        }
+        ignored.extend(limits::apply(self, handle, is_founder).await?);
         Ok(ignored)
     }
 }

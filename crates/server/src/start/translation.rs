@@ -352,6 +352,7 @@ impl<'a> Translator<'a> {
         let policy = policy.unwrap_or_default();
         self.effective.redis.maxmemory = mds_resp::Maxmemory::new(bytes.unwrap_or(0), &policy);
         let evicts = policy.starts_with("allkeys");
+        self.result.setup.is_volatile = policy.starts_with("volatile") && bytes != Some(0);
         if bytes == Some(0) || !policy.is_empty() && !evicts {
             self.result.setup.database_bytes_max = Some(None);
         }
@@ -369,10 +370,9 @@ impl<'a> Translator<'a> {
             let bound = mds_units::size_text(bytes);
             format!("Each database evicts its least recently used keys above {bound}")
         } else if policy.starts_with("volatile") {
-            format!(
-                "Nothing is evicted, because {policy} is not supported: `mydatastore database N \
-                 --bytes-max SIZE` makes a database evict keys with and without a TTL"
-            )
+            self.result.setup.database_bytes_max = Some(Some(bytes));
+            let bound = mds_units::size_text(bytes);
+            format!("In a new cluster, each database evicts keys with a TTL above {bound}")
         } else {
             "Data is stored on disk and can be larger".to_owned()
         };

@@ -430,6 +430,42 @@ fn edits_of_the_acl_file_reach_a_cluster_and_an_unchanged_line_reverts_nothing()
 }
 
 #[test]
+fn volatile_lru_applies_to_a_new_cluster_survives_a_restore_and_is_not_begun_by_a_restart() {
+    const NEW: u16 = 70;
+    const OLD: u16 = 71;
+    let root = tempfile::tempdir().unwrap();
+    let options = ["--maxmemory", "105k", "--maxmemory-policy", "volatile-ttl"];
+    let value = "x".repeat(10_000);
+    let fill = |node| {
+        for number in 0..20 {
+            assert_eq!(reply(node, &format!("SET kept{number} {value}")), "+OK");
+            assert_eq!(
+                reply(node, &format!("SETEX ttl{number} 9999 {value}")),
+                "+OK"
+            );
+        }
+        eventually(|| reply(node, "DBSIZE") == ":30");
+        assert_eq!(reply(node, "EXISTS kept0 kept1 ttl19"), ":3");
+    };
+    let new = Node::start(root.path(), NEW, &options);
+    new.says("Eviction:");
+    fill(NEW);
+    let (_, resized) = ask(NEW, &["database", "3", "--bytes-max", "1MB"]);
+    assert!(resized.contains("with a TTL"), "{resized}");
+    let location = root.path().join("backups");
+    let location = location.to_str().unwrap();
+    assert_eq!(ask(NEW, &["backup", "create", location]).0, 0);
+
+    drop(fresh(root.path(), OLD));
+    let old = Node::start(root.path(), OLD, &options);
+    old.says("--policy volatile-lru");
+    assert_eq!(reply(OLD, "CONFIG GET maxmemory"), "maxmemory 0");
+    assert_eq!(ask(OLD, &["backup", "restore", location]).0, 0);
+    assert_eq!(ask(OLD, &["database"]).1.matches("with a TTL").count(), 16);
+    fill(OLD);
+}
+
+#[test]
 fn an_unused_node_joins_another_cluster_only_with_its_token() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();

@@ -290,6 +290,7 @@ impl Cuts for Archive<'_> {
             partition_count: PARTITION_COUNT,
             users: BTreeMap::new(),
             bounds: BTreeMap::new(),
+            volatile_limits: BTreeMap::new(),
             bytes_estimate: 0,
         })
     }

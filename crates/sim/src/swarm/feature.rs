@@ -75,6 +75,8 @@ features! {
     /// After the faults, a cache with values of mixed sizes is used while its replicas leave and
     /// return.
     MixedCache: "mixed-cache", 15, ["mixed cache checked"];
+    /// After the faults, a database with `volatile-lru` is filled while its replicas restart.
+    VolatileCache: "volatile-cache", 15, ["volatile cache checked"];
     /// Clients publish and subscribe.
     PubSub: "pubsub", 35, ["message received"];
     /// Clients take snapshots, and store backups.

@@ -146,6 +146,7 @@ pub(crate) fn settings(features: Features, random: &Random, given: &Settings) ->
         has_damage: Some(features.has_repair() && !cluster::has_lone_copies(features)),
         has_rollback: features.has(Feature::Rollback),
         has_mixed_cache: features.has(Feature::MixedCache),
+        has_volatile_cache: features.has(Feature::VolatileCache),
         backups: Some(features.has(Feature::Backups)),
         has_followers: features.has(Feature::Deltas),
         recipe: features.has(Feature::Recipes).then_some(Destroyed::Drawn),

@@ -164,6 +164,7 @@ impl Chain {
         let has_same_head = newest.is_some_and(|newest| {
             newest.users == source.users
                 && newest.database_limits == source.bounds
+                && newest.volatile_limits == source.volatile_limits
                 && newest.outline.gaps == outline.gaps
                 && newest.outline.closed_prefixes == outline.closed_prefixes
                 && newest.outline.flushes == outline.flushes
@@ -188,6 +189,7 @@ impl Chain {
                 feature_level: source.level,
                 users: source.users,
                 database_limits: source.bounds,
+                volatile_limits: source.volatile_limits,
                 events: watch.events.clone(),
                 holes,
                 has_changes: !writer.is_empty() || newest.is_some_and(|newest| newest.has_changes),

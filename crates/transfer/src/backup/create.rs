@@ -131,6 +131,7 @@ impl Create {
                 feature_level: source.level,
                 users: source.users,
                 database_limits: source.bounds,
+                volatile_limits: source.volatile_limits,
                 gaps: Vec::new(),
                 closed_prefixes: Vec::new(),
                 ancestry: survey.ancestry,

@@ -36,8 +36,11 @@ pub struct Manifest {
     pub feature_level: u32,
     /// The ACL rules of each user, with the hashes of its passwords.
     pub users: BTreeMap<String, String>,
-    /// The size limits of the databases that have one, in bytes.
+    /// The size limits of the databases that evict any key, in bytes.
     pub database_limits: BTreeMap<u8, u64>,
+    /// Those of the databases that evict only keys with a TTL.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volatile_limits: BTreeMap<u8, u64>,
     /// What it lacks or may lack, in sentences. Empty if it is complete.
     pub gaps: Vec<String>,
     /// If any, the keyspaces in `gaps` lack only the keys that begin with one of these.
@@ -215,6 +218,7 @@ impl Manifest {
             self.closed_prefixes = last.outline.closed_prefixes;
             (self.feature_level, self.gaps) = (last.feature_level, last.outline.gaps);
             (self.users, self.database_limits) = (last.users, last.database_limits);
+            self.volatile_limits = last.volatile_limits;
         }
         Manifest { deltas, ..self }
     }

@@ -129,6 +129,10 @@ pub struct Settings {
     pub kept_users: Vec<String>,
     /// The size limits to set.
     pub database_limits: BTreeMap<u8, u64>,
+    /// Those of them that evict only keys with a TTL.
+    pub volatile_databases: Vec<u8>,
+    /// The databases that evict any key in the target, but only keys with a TTL in the backup.
+    pub evicting_more: Vec<u8>,
 }
 
 impl Settings {
@@ -144,8 +148,22 @@ impl Settings {
                 _ => _ = settings.users.insert(name.clone(), rules.clone()),
             }
         }
-        settings.database_limits = manifest.database_limits.clone();
-        (settings.database_limits).retain(|database, _| !target.bounds.contains_key(database));
+        for (database, bytes) in manifest
+            .database_limits
+            .iter()
+            .chain(&manifest.volatile_limits)
+        {
+            let volatile = manifest
+                .volatile_limits
+                .contains_key(database)
+                .then_some(*database);
+            if target.bounds.contains_key(database) {
+                settings.evicting_more.extend(volatile);
+            } else if !target.volatile_limits.contains_key(database) {
+                settings.database_limits.insert(*database, *bytes);
+                settings.volatile_databases.extend(volatile);
+            }
+        }
         settings
     }
 }

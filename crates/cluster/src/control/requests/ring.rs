@@ -332,6 +332,20 @@ fn command_for(
                 bytes_max,
             });
         }
+        &RingRequest::SetEviction {
+            database,
+            bytes_max,
+            policy,
+        } => {
+            if state.level < FeatureLevel::VOLATILE_EVICTION {
+                return Err("some members do not support eviction policies yet".to_owned());
+            }
+            return Ok(Command::SetEviction {
+                database,
+                bytes_max,
+                policy,
+            });
+        }
         RingRequest::MergeSettings(change) => {
             if state.level < FeatureLevel::CLUSTER_SETTINGS {
                 return Err("some members do not support cluster settings yet".to_owned());

@@ -13,12 +13,14 @@
 //!    that is at least half full, and [`SAMPLES`] records have been read for it.
 //! 3. So while new keys replace old ones, at most that many records are read for each evicted key,
 //!    however many tombstones the store has.
+//! 4. With `volatile-lru`, a key without a TTL is treated like a tombstone: it is in neither the
+//!    size nor the pool.
 
 #[cfg(test)]
 mod tests;
 
-use mds_types::Hlc;
 use mds_types::database::before_keys;
+use mds_types::{EvictionPolicy, Hlc, planted};
 
 use super::KEYS_PER_EVENT;
 use super::page::PageRead;
@@ -62,6 +64,7 @@ enum Purpose {
 
 pub(super) struct Cache {
     database: u8,
+    policy: EvictionPolicy,
     size: Size,
     pool: Pool,
     ranges: Ranges,
@@ -79,9 +82,10 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    pub(super) fn new(database: u8) -> Cache {
+    pub(super) fn new(database: u8, policy: EvictionPolicy) -> Cache {
         Cache {
             database,
+            policy,
             size: Size::default(),
             pool: Pool::default(),
             ranges: Ranges::new(before_keys(database)),
@@ -99,6 +103,15 @@ impl Cache {
     pub(super) fn bytes(&self) -> Option<u64> {
         let bytes = self.size.bytes()?;
         Some(bytes.saturating_sub(self.pool.leaving_bytes()))
+    }
+
+    pub(super) fn policy(&self) -> EvictionPolicy {
+        self.policy
+    }
+
+    /// Whether a key counts against the limit, and can be evicted.
+    pub(super) fn counts(&self, info: &KeyInfo) -> bool {
+        self.policy == EvictionPolicy::AllKeys || info.has_ttl || planted!(VolatileEvictsAll)
     }
 
     pub(super) fn newest(&self) -> Hlc {
@@ -124,7 +137,7 @@ impl Cache {
         if flushed <= self.flushed {
             return None;
         }
-        let old = std::mem::replace(self, Cache::new(self.database));
+        let old = std::mem::replace(self, Cache::new(self.database, self.policy));
         // A replica with a gap can get later records before it hears of the flush.
         if old.bytes().is_some() && old.newest < flushed {
             (self.size, self.counted_ns) = (Size::empty(), old.counted_ns);
@@ -135,7 +148,7 @@ impl Cache {
     }
 
     pub(super) fn on_change(&mut self, now: Now, change: &CacheChange) {
-        let is_live = |info: &KeyInfo| info.version.hlc >= self.flushed;
+        let is_live = |info: &KeyInfo| info.version.hlc >= self.flushed && self.counts(info);
         // If the store could not read the old record, the pool may know it. Otherwise eviction
         // would never lower the size. A sample can put a key there before its change is reported.
         let in_pool = || {
@@ -220,7 +233,8 @@ impl Cache {
             return;
         };
         let mut page = read.into_current_page();
-        page.keys.retain(|(_, it)| it.version.hlc >= self.flushed);
+        page.keys
+            .retain(|(_, info)| info.version.hlc >= self.flushed && self.counts(info));
         match purpose {
             Purpose::Count => {
                 let keys = page.keys.iter().map(|(_, info)| *info);

@@ -1,17 +1,17 @@
 //! `maxmemory` and `maxmemory-policy`: the size limit of the selected database.
 //!
-//! As in redis.conf, a database evicts its least recently used keys once it has both a limit and an
-//! `allkeys` policy. The cluster stores that limit. Either value alone has no effect, and this node
+//! As in redis.conf, a database evicts its least recently used keys once it has both a limit and a
+//! policy that evicts. The cluster stores both. Either value alone has no effect, and this node
 //! remembers it until the other one arrives, so the two can be set in any order.
 
 use std::borrow::Cow;
 
 use mds_node::front::Errand;
+use mds_types::{EvictionPolicy, FeatureLevel};
 
 use super::{Action, Call, failed};
 use crate::pipeline::action::AfterErrand;
 
-const LRU: &str = "allkeys-lru";
 const NO_EVICTION: &str = "noeviction";
 
 pub(super) const POLICIES: [&str; 8] = [
@@ -19,7 +19,7 @@ pub(super) const POLICIES: [&str; 8] = [
     "volatile-lfu",
     "volatile-random",
     "volatile-ttl",
-    LRU,
+    "allkeys-lru",
     "allkeys-lfu",
     "allkeys-random",
     NO_EVICTION,
@@ -42,20 +42,25 @@ impl Default for Maxmemory {
 }
 
 impl Maxmemory {
-    /// A policy that Redis 7 does not have counts as `noeviction`.
+    /// A policy that Redis 7 does not have counts as the one that stands in for it.
     pub fn new(bytes: u64, policy: &str) -> Maxmemory {
-        let policy = POLICIES.into_iter().find(|known| *known == policy);
-        let policy = policy.unwrap_or(NO_EVICTION);
+        let known = POLICIES.into_iter().find(|known| *known == policy);
+        let stand_in = EvictionPolicy::of_redis(policy).map(EvictionPolicy::name);
+        let policy = known.or(stand_in).unwrap_or(NO_EVICTION);
         Maxmemory { bytes, policy }
     }
 
-    fn evicts(self) -> bool {
-        self.policy.starts_with("allkeys")
+    /// A `volatile` policy evicts nothing until all nodes support it.
+    fn eviction(self, level: FeatureLevel) -> Option<EvictionPolicy> {
+        EvictionPolicy::of_redis(self.policy).filter(|policy| {
+            *policy == EvictionPolicy::AllKeys || level >= FeatureLevel::VOLATILE_EVICTION
+        })
     }
 
     /// The size limit that these values put into force.
-    pub(crate) fn bound(self) -> Option<u64> {
-        (self.evicts() && self.bytes > 0).then_some(self.bytes)
+    pub(crate) fn limit(self, level: FeatureLevel) -> Option<(u64, EvictionPolicy)> {
+        let policy = self.eviction(level).filter(|_| self.bytes > 0)?;
+        Some((self.bytes, policy))
     }
 }
 
@@ -65,9 +70,11 @@ pub(crate) fn maxmemory(call: &Call<'_>) -> Maxmemory {
     let chosen = config.maxmemory.get(&database).copied();
     let chosen = chosen.or(database.map(|_| config.settings.maxmemory));
     let chosen = chosen.unwrap_or_default();
-    match database.and_then(|database| call.view.bounds.get(&database).copied()) {
-        bound if chosen.evicts() => Maxmemory::new(bound.unwrap_or(0), chosen.policy),
-        Some(bytes) => Maxmemory::new(bytes, LRU),
+    let eviction = chosen.eviction(call.view.level);
+    match database.and_then(|database| call.view.limit_of(database)) {
+        Some((bytes, policy)) if eviction == Some(policy) => Maxmemory::new(bytes, chosen.policy),
+        Some((bytes, policy)) => Maxmemory::new(bytes, policy.name()),
+        None if eviction.is_some() => Maxmemory::new(0, chosen.policy),
         None => chosen,
     }
 }
@@ -80,12 +87,17 @@ pub(super) fn choose(
 ) -> Result<Option<Action>, Cow<'static, str>> {
     let old = maxmemory(call);
     let new = Maxmemory::new(limit.unwrap_or(old.bytes), policy.unwrap_or(old.policy));
+    let old_limit = old.limit(call.view.level);
+    let new_limit = new.limit(call.view.level);
     match call.conn.space.database() {
         None if new.bytes > 0 => Err(failed("maxmemory", NEEDS_DATABASE)),
-        Some(database) if new.bound() != old.bound() => {
+        Some(database) if new_limit != old_limit => {
+            // A new size alone keeps the cluster's policy, even if this node's view of it is late.
+            let sets_policy = policy.is_some() || old_limit.is_none();
             let errand = Errand::SetBound {
                 database,
-                bytes_max: new.bound(),
+                bytes_max: new_limit.map(|(bytes, _)| bytes),
+                policy: new_limit.map(|(_, policy)| policy).filter(|_| sets_policy),
             };
             Ok(Some(Action::Errand(errand, AfterErrand::Remember(new))))
         }

@@ -55,7 +55,7 @@ fn a_native_flag_or_variable_overrides_the_file() {
 }
 
 #[test]
-fn only_an_allkeys_policy_evicts() {
+fn a_size_with_a_policy_that_evicts_is_a_limit() {
     for (text, memory_max, bound) in [
         ("maxmemory 1gb", 1 << 30, None),
         ("maxmemory 1G", 1_000_000_000, None),
@@ -69,12 +69,14 @@ fn only_an_allkeys_policy_evicts() {
         (
             "maxmemory 2GiB\nmaxmemory-policy volatile-lru",
             2 << 30,
-            Some(None),
+            Some(Some(2 << 30)),
         ),
+        ("maxmemory-policy volatile-ttl", 0, Some(None)),
     ] {
         let (config, translation) = translated(text).unwrap();
         assert_eq!(config.memory_max, memory_max, "{text}");
         assert_eq!(translation.setup.database_bytes_max, bound, "{text}");
+        assert_eq!(translation.setup.is_volatile, text.contains("volatile"));
     }
 }
 

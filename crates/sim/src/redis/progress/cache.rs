@@ -2,8 +2,8 @@
 //! its limit, and at least as many keys as Redis would keep in that much memory.
 
 use mds_cluster::{AdminRequest, RingRequest};
-use mds_types::RequestId;
 use mds_types::database::DATABASE_COUNT;
+use mds_types::{EvictionPolicy, RequestId};
 
 use super::super::reply::Reply;
 use super::contents::live_keys;
@@ -48,18 +48,29 @@ pub(super) fn set_limit(world: &mut World, cache: Cache) {
 
 /// Sets the limit of one database, and waits until all nodes know it.
 pub(super) fn set_limit_of(world: &mut World, database: u8, bytes_max: u64) {
+    let ask = RingRequest::SetBound {
+        database,
+        bytes_max: Some(bytes_max),
+    };
+    agree_on_limit(world, &ask, database, (bytes_max, EvictionPolicy::AllKeys));
+}
+
+/// Repeats a request until all nodes know that the database has this limit.
+pub(super) fn agree_on_limit(
+    world: &mut World,
+    ask: &RingRequest,
+    database: u8,
+    limit: (u64, EvictionPolicy),
+) {
     let until_ns = world.env.now_ns + WAIT_NS_MAX;
     let is_known = |process: &Process| {
         let view = process.view();
         // A node that has left the cluster learns nothing.
-        view.bounds.get(&database) == Some(&bytes_max) || !view.members.contains_key(&view.me)
+        view.limit_of(database) == Some(limit) || !view.members.contains_key(&view.me)
     };
     let mut turn = 0;
     while world.env.violations.is_empty() && !world.processes().all(is_known) {
-        let ask = RingRequest::SetBound {
-            database,
-            bytes_max: Some(bytes_max),
-        };
+        let ask = ask.clone();
         let request = RequestId(u128::MAX - u128::from(world.env.now_ns));
         let node = turn % world.machines.len();
         turn += 1;

@@ -25,6 +25,7 @@ mod mixed_cache;
 mod probes;
 pub(crate) mod pubsub;
 mod sessions;
+mod volatile_cache;
 mod waiting;
 
 use super::history::library;
@@ -40,6 +41,7 @@ pub(crate) use mixed_cache::check_mixed_cache;
 use probes::Demand;
 pub(crate) use probes::{FIRST_CLIENT, Probes};
 pub(crate) use sessions::{Keyspace, Sessions};
+pub(crate) use volatile_cache::check_volatile_cache;
 
 /// The longest wait of a client while a majority is healthy.
 const WAIT_NS_MAX: u64 = SECOND_NS;

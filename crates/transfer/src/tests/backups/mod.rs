@@ -280,6 +280,7 @@ impl Cuts for Cutter<'_> {
             partition_count: PARTITIONS,
             users: BTreeMap::new(),
             bounds: BTreeMap::new(),
+            volatile_limits: BTreeMap::new(),
             bytes_estimate: 0,
         })
     }

@@ -237,14 +237,18 @@ fn settings_of_the_target_stay() {
     let (mut manifest, cutter) = (Memory::default().back_up(&cluster), Cutter::of(&cluster));
     let users = |all: &[(&str, &str)]| all.iter().map(|it| (it.0.into(), it.1.into())).collect();
     manifest.users = users(&[("admin", "on #old"), ("app", "on"), ("default", "off")]);
-    manifest.database_limits = [(1, 10), (2, 20)].into();
+    manifest.database_limits = [(1, 10), (2, 20), (3, 30)].into();
+    manifest.volatile_limits = [(4, 40), (5, 50)].into();
     let mut target = cutter.source().unwrap();
     target.users = users(&[("admin", "on #new"), ("default", "on nopass ~* &* +@all")]);
-    target.bounds = [(2, 5)].into();
+    target.bounds = [(2, 5), (5, 5)].into();
+    target.volatile_limits = [(3, 5)].into();
     let expected = Settings {
         users: users(&[("app", "on"), ("default", "off")]),
         kept_users: vec!["admin".to_owned()],
-        database_limits: [(1, 10)].into(),
+        database_limits: [(1, 10), (4, 40)].into(),
+        volatile_databases: vec![4],
+        evicting_more: vec![5],
     };
     assert_eq!(Settings::missing(&manifest, &target), expected);
     target.users = users(&[("default", "on #own ~* &* +@all")]);

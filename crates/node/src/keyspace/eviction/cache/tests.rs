@@ -35,12 +35,14 @@ struct Model {
     now: Now,
     store: BTreeMap<Bytes, Option<KeyInfo>>,
     records_read: u64,
+    /// Whether the next writes have a TTL.
+    has_ttl: bool,
 }
 
 impl Model {
     fn new(memory_max: usize) -> Model {
         let mut model = Model {
-            cache: Cache::new(0),
+            cache: Cache::new(0, EvictionPolicy::AllKeys),
             reads: ReadTimes::default(),
             now: Now {
                 mono_ns: 0,
@@ -48,13 +50,15 @@ impl Model {
             },
             store: BTreeMap::new(),
             records_read: 0,
+            has_ttl: false,
         };
         model.restart(memory_max);
         model
     }
 
     fn restart(&mut self, memory_max: usize) {
-        (self.cache, self.reads) = (Cache::new(0), ReadTimes::default());
+        self.cache = Cache::new(0, self.cache.policy);
+        self.reads = ReadTimes::default();
         self.cache.limit_memory(memory_max);
         self.reads.set_bytes(64 * 1024);
     }
@@ -71,7 +75,8 @@ impl Model {
         let new = bytes.map(|bytes| KeyInfo {
             version: Version { hlc: stamp, node },
             bytes,
-            expires_at_ms: None,
+            expires_at_ms: self.has_ttl.then_some(u64::MAX),
+            has_ttl: self.has_ttl,
         });
         let old = self.store.insert(key.clone(), new).flatten();
         CacheChange {
@@ -280,4 +285,25 @@ fn deleting_a_record_that_cannot_be_read_lowers_the_size() {
     change.old = None;
     model.cache.on_change(model.now, &change);
     assert_eq!(model.cache.bytes(), Some(9 * KEY_BYTES));
+}
+
+#[test]
+fn volatile_lru_neither_counts_nor_evicts_keys_without_a_ttl() {
+    for naming in [ascending, scattered] {
+        let mut model = Model::new(SMALL_POOL);
+        model.cache.policy = EvictionPolicy::Volatile;
+        model.stream(naming, 0..2_000, 1_000);
+        model.has_ttl = true;
+        model.stream(naming, 2_000..2_500, 1_000);
+        // These lose their TTL.
+        model.has_ttl = false;
+        model.stream(naming, 2_000..2_100, 1_000);
+        assert_eq!(model.cache.bytes(), Some(400 * KEY_BYTES));
+        model.has_ttl = true;
+        model.stream(naming, 2_500..4_000, 1_000);
+        model.restart(SMALL_POOL);
+        model.stream(naming, 4_000..6_000, 1_000);
+        assert_eq!(model.left(naming, 0..2_100), 2_100);
+        assert_eq!(model.left(naming, 2_100..6_000), 1_000);
+    }
 }

@@ -35,6 +35,9 @@ pub(super) struct Plan {
     pub(super) keys_are_estimated: bool,
     pub(super) users: Vec<String>,
     pub(super) database_limits: BTreeMap<u8, u64>,
+    pub(super) volatile_databases: Vec<u8>,
+    /// The databases that evict any key in the target, but only keys with a TTL in the backup.
+    pub(super) evicting_more: Vec<u8>,
     pub(super) libraries: usize,
     /// The continuous backup that keeps the deleted keys.
     pub(super) way_back: Option<String>,
@@ -56,6 +59,9 @@ impl Plan {
     pub(super) fn set_settings(&mut self, settings: &Settings) {
         self.users = settings.users.keys().cloned().collect();
         self.database_limits.clone_from(&settings.database_limits);
+        self.volatile_databases
+            .clone_from(&settings.volatile_databases);
+        self.evicting_more.clone_from(&settings.evicting_more);
     }
 
     fn step_text(&self, step: &Step) -> String {
@@ -143,6 +149,13 @@ impl Plan {
                 format!("set for database {}", databases.join(", ")),
             );
         }
+        for database in &self.evicting_more {
+            let warning = format!(
+                "database {database} keeps allkeys-lru and evicts keys without a TTL too; the \
+                 backup has volatile-lru"
+            );
+            add("eviction", warning);
+        }
         if self.libraries > 0 {
             let libraries = counted(self.libraries as u64, "library", "libraries");
             add("functions", format!("load {libraries}"));
@@ -183,6 +196,8 @@ mod tests {
             keys_are_estimated: false,
             users: Vec::new(),
             database_limits: BTreeMap::new(),
+            volatile_databases: Vec::new(),
+            evicting_more: Vec::new(),
             libraries: 0,
             way_back: None,
         };

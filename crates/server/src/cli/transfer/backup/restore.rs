@@ -323,6 +323,8 @@ impl Command<'_> {
             keys_are_estimated: prepared.is_estimated,
             users: Vec::new(),
             database_limits: Default::default(),
+            volatile_databases: Vec::new(),
+            evicting_more: Vec::new(),
             libraries: prepared.library_count(),
             way_back: (self.way_back(options, prepared)).map(|way| way.follower.location),
         })

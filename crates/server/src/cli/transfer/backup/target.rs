@@ -53,7 +53,11 @@ impl Node {
         }
         for (database, bytes) in &settings.database_limits {
             let path = format!("/v1/databases/{database}");
-            self.put(path, &json!({ "bytes_max": bytes }))?;
+            let mut limit = json!({ "bytes_max": bytes });
+            if settings.volatile_databases.contains(database) {
+                limit["policy"] = mds_types::EvictionPolicy::Volatile.name().into();
+            }
+            self.put(path, &limit)?;
         }
         Ok(())
     }
