@@ -63,7 +63,9 @@ pub(super) fn option_digests(
         ("the users", users.map(|users| format!("{users:?}"))),
         (
             "maxmemory and maxmemory-policy",
-            setup.database_bytes_max.map(|limit| format!("{limit:?}")),
+            setup
+                .database_bytes_max
+                .map(|limit| format!("{limit:?} {}", setup.is_volatile)),
         ),
         (
             "notify-keyspace-events",

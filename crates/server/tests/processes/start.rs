@@ -431,8 +431,8 @@ fn edits_of_the_acl_file_reach_a_cluster_and_an_unchanged_line_reverts_nothing()
 
 #[test]
 fn volatile_lru_applies_to_a_new_cluster_survives_a_restore_and_is_not_begun_by_a_restart() {
-    const NEW: u16 = 70;
-    const OLD: u16 = 71;
+    const NEW: u16 = 60;
+    const OLD: u16 = 61;
     let root = tempfile::tempdir().unwrap();
     let options = ["--maxmemory", "105k", "--maxmemory-policy", "volatile-ttl"];
     let value = "x".repeat(10_000);
