@@ -75,6 +75,8 @@ class Machine:
         (self.root / "etc/machine-id").write_text(os.urandom(16).hex() + "\n")
         for service in ("redis-server", "haproxy"):
             (self.root / f"etc/systemd/system/multi-user.target.wants/{service}.service").unlink()
+        # With this alias, Redis would still count as enabled.
+        (self.root / "etc/systemd/system/redis.service").unlink(missing_ok=True)
         self.boot()
 
     def boot(self) -> None:
@@ -142,7 +144,7 @@ def machines(debian: Path) -> Iterator[tuple[Machine, list[Machine]]]:
         shell("mount -t tmpfs tmpfs /run")
         shell("ip link set lo up; ip link add name lan up address 02:00:00:00:00:01 type bridge")
         shell(f"ip address add {ADDRESSES['app']}/24 dev lan")
-        app, *hosts = (Machine(name, debian, Path(folder), stack) for name in ADDRESSES)
+        app, *hosts = (Machine(name, debian, Path(folder), stack) for name in ("app", "db1", "db2", "db3"))
         try:
             yield app, hosts
         except BaseException:

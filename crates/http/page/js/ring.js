@@ -85,7 +85,7 @@ const short = (/** @type {string} */ name) => (name.length > 18 ? `${name.slice(
 
 const LENGTHS = { other: 5, full: 9, moves: 14, thin: 19, lost: 36 }
 const SEATS = 165 // how far out the nodes are
-const MIDDLE = { x: 96, y: 80 } // how far the text in the middle reaches
+const MIDDLE = { x: 96, y: 96 } // how far the text in the middle reaches
 const LETTER = 16 // the usual width of a letter in a label
 
 /**

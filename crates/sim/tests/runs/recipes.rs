@@ -23,7 +23,7 @@ fn the_cluster_recovers_from_the_loss_of_a_region() {
     let expected = ["ring change forced", "cluster reformed"];
     check(
         &settings.only_destroying(Destroyed::Drawn),
-        &[2, 9],
+        &[2, 4, 9],
         &expected,
     );
 }

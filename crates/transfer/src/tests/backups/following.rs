@@ -428,7 +428,14 @@ fn a_follower_continues_in_a_location_of_format_2() {
     cluster.ask(Some(1), "SET new 1");
     let at_ms = tracker.step(&mut chain, None).unwrap();
     assert_eq!(store.at(at_ms, None), Ok(content(&cluster)));
-    let before_flush = store.restore_as(Which::BeforeFlush, &Restore::default(), &Fake::default());
+    // No follower ran between the two chains, so the Cluster port may have had a later flush.
+    let restore = |which| store.restore_as(which, &Restore::default(), &Fake::default());
+    let refusal = restore(Which::BeforeFlush).unwrap_err().to_string();
+    assert!(
+        refusal.ends_with("--at 2026-12-29T11:47:56.457Z --db 3"),
+        "{refusal}"
+    );
+    let before_flush = restore(Which::At(1_798_544_876_457));
     assert_eq!(before_flush.unwrap().keys.values().sum::<u64>(), 7);
 }
 
