@@ -103,7 +103,7 @@ pub struct CoreStats {
     pub evicted_keys: u64,
     /// For each database, the flushes that this node's clients have asked for.
     pub database_flushes: [u64; mds_types::database::DATABASE_COUNT as usize],
-    /// The same for the Cluster port.
+    /// The flushes of the Cluster port that this node's clients have asked for.
     pub cluster_port_flushes: u64,
     /// Expired keys that garbage collection has deleted.
     pub gc_expired_keys: u64,

@@ -167,7 +167,11 @@ mod tests {
         assert_eq!(settings.core.scrub_rows_per_s, core.scrub_rows_per_s);
         assert_eq!(settings.layers.events, LayerConfig::default().events);
         let clients = of_clients(&NodeConfig::default());
-        assert_eq!(clients, ClientSettings::default());
+        let expected = ClientSettings {
+            process_id: std::process::id(),
+            ..ClientSettings::default()
+        };
+        assert_eq!(clients, expected);
         let raft = RaftTiming::default();
         assert_eq!(settings.control.raft.heartbeat_ms, raft.heartbeat_ms);
         assert_eq!(settings.control.raft.election_min_ms, raft.election_min_ms);

@@ -48,9 +48,10 @@ impl Launch {
     /// Runs beside the node. An error stops the node, and `Ok` restarts it.
     pub(super) async fn run(self, handle: NodeHandle, gate: ClientGate) -> Result<(), String> {
         let (allow, may_serve) = watch::channel(false);
-        let wanted = self.wanted.clone();
+        let dir = &self.config.data_dir;
+        let policy = admission::run(self.wanted.clone(), dir, handle.clone(), &gate, allow);
         tokio::select! {
-            ended = admission::run(wanted, &self.config.data_dir, handle.clone(), &gate, allow) => ended,
+            ended = policy => ended,
             Err(why) = self.serve(handle, &gate, may_serve) => Err(why),
         }
     }

@@ -71,7 +71,7 @@ pub(super) fn await_own_name(
 }
 
 /// Refuses the start of a node that is a cluster by itself, if a listed host has another database
-/// or may still have one. Such a node must not even gossip, or empty hosts could join the wrong one.
+/// or may still have one. Such a node must not even gossip: empty hosts could join the wrong one.
 pub(super) fn check_for_rivals(
     dir: &Path,
     request: &Request,
