@@ -38,8 +38,16 @@ impl<'a> Chooser<'a> {
             keyspaces: flush.keyspaces.clone(),
             ..self.alternative("the last instant before the flush", before)
         };
-        let is_recent = flush.flushed_ms.saturating_sub(flush.before_ms) <= before.entry.slack_ms()
-            || before.at_ms == before.entry.last_ms() && self.has_second(before, flush.flushed_ms);
+        // Format 2 does not record the time of a flush, which may be as late as its next instant.
+        let has_time = flush.flushed_ms != flush.before_ms;
+        let latest_ms = if has_time {
+            flush.flushed_ms
+        } else {
+            flush.seen_ms.saturating_sub(1)
+        };
+        let is_recent = latest_ms.saturating_sub(flush.before_ms) <= before.entry.slack_ms()
+            || (!has_time || before.at_ms == before.entry.last_ms())
+                && self.has_second(before, latest_ms);
         let doubt = if let Some(before_deletion) = before_deletion {
             let why = "after the latest flush, the Cluster port has lost many keys, perhaps by a \
                        flush of its own";
@@ -75,7 +83,7 @@ impl<'a> Chooser<'a> {
         } else if before.entry.is_continuous() && !is_recent {
             Some(Refusal {
                 alternatives: vec![before_flush],
-                ..self.lacks(before, flush.flushed_ms)
+                ..self.lacks(before, latest_ms)
             })
         } else if self.may_hide_cluster_flush(&flush) {
             Some(Refusal {

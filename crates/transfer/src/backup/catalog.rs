@@ -180,6 +180,17 @@ impl Catalog {
         lineages
     }
 
+    /// Whether a follower is adding deltas to the one backup that begins with `wanted`.
+    pub fn is_in_use(&self, wanted: &str, now_ms: u64) -> bool {
+        let id = self.find(wanted).unwrap_or_default();
+        let lineages = self.lineages();
+        let mut newest_chains = lineages.iter().filter_map(|lineage| {
+            let mut entries = lineage.entries.iter().map(|(_, entry)| entry);
+            entries.rfind(|entry| entry.is_continuous())
+        });
+        newest_chains.any(|chain| chain.id() == id && chain.next_due_ms >= Some(now_ms))
+    }
+
     /// The ID of the one backup that begins with `wanted`.
     ///
     /// # Errors

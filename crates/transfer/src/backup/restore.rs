@@ -131,8 +131,6 @@ pub struct Settings {
     pub database_limits: BTreeMap<u8, u64>,
     /// Those of them that evict only keys with a TTL.
     pub volatile_databases: Vec<u8>,
-    /// The databases that evict any key in the target, but only keys with a TTL in the backup.
-    pub evicting_more: Vec<u8>,
 }
 
 impl Settings {
@@ -157,9 +155,9 @@ impl Settings {
                 .volatile_limits
                 .contains_key(database)
                 .then_some(*database);
-            if target.bounds.contains_key(database) {
-                settings.evicting_more.extend(volatile);
-            } else if !target.volatile_limits.contains_key(database) {
+            if !target.bounds.contains_key(database)
+                && !target.volatile_limits.contains_key(database)
+            {
                 settings.database_limits.insert(*database, *bytes);
                 settings.volatile_databases.extend(volatile);
             }

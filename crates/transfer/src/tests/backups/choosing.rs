@@ -308,3 +308,23 @@ fn pruning_does_not_hide_that_two_clusters_have_overlapped() {
     let why = scene.choose(Which::Latest, &[]).unwrap_err();
     assert!(why.ends_with("has the backups of 2 clusters"), "{why}");
 }
+
+#[test]
+fn only_the_newest_base_of_a_running_follower_is_in_use() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    let bases = [1, 2].map(|count| {
+        let mut chain = scene.tracker.chain(None);
+        scene.fill(0, count);
+        scene.tracker.step(&mut chain, None).unwrap();
+        chain.base().id.clone()
+    });
+    let in_use = || {
+        bases
+            .each_ref()
+            .map(|id| scene.catalog().is_in_use(id, store.now_ms()))
+    };
+    assert_eq!(in_use(), [false, true]);
+    store.pause(10 * MINUTE_MS);
+    assert_eq!(in_use(), [false, false]);
+}

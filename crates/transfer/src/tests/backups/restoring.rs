@@ -248,7 +248,6 @@ fn settings_of_the_target_stay() {
         kept_users: vec!["admin".to_owned()],
         database_limits: [(1, 10), (4, 40)].into(),
         volatile_databases: vec![4],
-        evicting_more: vec![5],
     };
     assert_eq!(Settings::missing(&manifest, &target), expected);
     target.users = users(&[("default", "on #own ~* &* +@all")]);

@@ -3,7 +3,9 @@
 use std::time::Instant;
 
 use mds_backup::{COMMAND, Reads, Request, Snapshots, attempt, lower_priority, random};
-use mds_transfer::backup::{Create, Description, Keep, Manifest, Prune, Pruned, Retention};
+use mds_transfer::backup::{
+    Catalog, Create, Description, Keep, Manifest, Prune, Pruned, Retention,
+};
 use mds_transfer::cut::LastBackup;
 use mds_transfer::{Error, Result};
 use serde_json::json;
@@ -140,6 +142,14 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), Failure> {
             return Err(Failure::usage(why));
         }
     };
+    if let Retention::AllBut(id) = &retention
+        && Catalog::read(&location.repository(), &Terminal::default())?.is_in_use(id, now_ms())
+    {
+        return Err(Failure::usage(format!(
+            "backup {id} is the base on which a continuous backup stores its deltas: stop that \
+             first, or wait for its next base"
+        )));
+    }
     catch_interrupts();
     let options = Prune {
         retention,

@@ -105,6 +105,11 @@ impl InstantArgs {
         }
     }
 
+    /// The beginning of the ID of the cluster that the user has named.
+    pub(super) fn cluster(&self) -> Option<&str> {
+        self.cluster.as_deref()
+    }
+
     /// `--before-flush` looks at these keyspaces, or else at all.
     pub(super) fn wish(&self, keyspaces: Vec<Keyspace>) -> Wish {
         Wish {

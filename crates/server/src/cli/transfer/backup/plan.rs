@@ -36,7 +36,7 @@ pub(super) struct Plan {
     pub(super) users: Vec<String>,
     pub(super) database_limits: BTreeMap<u8, u64>,
     pub(super) volatile_databases: Vec<u8>,
-    /// The databases that evict any key in the target, but only keys with a TTL in the backup.
+    /// The restored databases that evict any key in the target, and did not in the backup.
     pub(super) evicting_more: Vec<u8>,
     pub(super) libraries: usize,
     /// The continuous backup that keeps the deleted keys.
@@ -61,7 +61,6 @@ impl Plan {
         self.database_limits.clone_from(&settings.database_limits);
         self.volatile_databases
             .clone_from(&settings.volatile_databases);
-        self.evicting_more.clone_from(&settings.evicting_more);
     }
 
     fn step_text(&self, step: &Step) -> String {
@@ -151,8 +150,8 @@ impl Plan {
         }
         for database in &self.evicting_more {
             let warning = format!(
-                "database {database} keeps allkeys-lru and evicts keys without a TTL too; the \
-                 backup has volatile-lru"
+                "database {database} has allkeys-lru here and not in the backup: it will evict \
+                 restored keys above its limit"
             );
             add("eviction", warning);
         }

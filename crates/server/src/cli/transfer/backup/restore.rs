@@ -71,13 +71,16 @@ fn asked(args: &RestoreArgs) -> String {
     if let Some(token) = &args.undo {
         return format!("{UNDO} {token}");
     }
-    let words = args.instant.words();
+    let mut words = args.instant.words();
     let named = BTreeSet::from_iter(args.keyspaces.iter().map(|keyspace| keyspace.database()));
     // The databases decide which flush is meant, and which of its parts.
     if words == BEFORE_FLUSH && !named.is_empty() {
-        return format!("{words} of {}", keyspaces(named));
+        words += &format!(" of {}", keyspaces(named));
     }
-    words
+    if let Some(cluster) = args.instant.cluster() {
+        words += &format!(" --cluster {cluster}");
+    }
+    words.trim_start().to_owned()
 }
 
 /// The restore that the cluster has, if any.
@@ -300,6 +303,10 @@ impl Command<'_> {
             is_whole && keyspace.is_some() || prepared.loads.contains_key(keyspace)
         });
         let present = self.node.key_counts(shown, &options.prefix)?;
+        let evicting_more = prepared.loads.keys().flatten().copied().filter(|database| {
+            self.target.bounds.contains_key(database)
+                && !manifest.database_limits.contains_key(database)
+        });
         let mut entries = opened.catalog.entries.iter();
         let base = entries.find(|entry| entry.description.id == manifest.id);
         let is_named = matches!(opened.wish.which, Which::Named(_));
@@ -324,7 +331,7 @@ impl Command<'_> {
             users: Vec::new(),
             database_limits: Default::default(),
             volatile_databases: Vec::new(),
-            evicting_more: Vec::new(),
+            evicting_more: evicting_more.collect(),
             libraries: prepared.library_count(),
             way_back: (self.way_back(options, prepared)).map(|way| way.follower.location),
         })

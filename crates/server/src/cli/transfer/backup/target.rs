@@ -26,6 +26,11 @@ pub(super) const DEFAULT_USER: &str = "default";
 pub(super) const FOLLOWER_WAIT: Duration = Duration::from_secs(75);
 const FOLLOWER_POLL: Duration = Duration::from_millis(100);
 
+/// A follower that has ended, and is less far behind, may get a successor within this wait. The
+/// other nodes ask for the lease every 5 s.
+const JUST_ENDED_MS_MAX: u64 = 60_000;
+const TAKEOVER_WAIT: Duration = Duration::from_secs(8);
+
 /// How long counting the keys of the Cluster port may take.
 const COUNT_TIMEOUT_MS: u32 = 10_000;
 
@@ -132,6 +137,13 @@ impl Node {
     pub(super) fn followers(&self, level: u32) -> Result<Vec<Status>> {
         if level < FeatureLevel::FOLLOWERS.0 {
             return Ok(Vec::new());
+        }
+        // Another node may be about to take the lease over.
+        for follower in self.all_followers()? {
+            if !follower.is_running && follower.lag_ms.is_some_and(|ms| ms < JUST_ENDED_MS_MAX) {
+                let is_running = |status: &Status| status.is_running;
+                self.wait_for_follower(&follower.location, TAKEOVER_WAIT, is_running)?;
+            }
         }
         let mut followers = self.all_followers()?;
         // One that has failed for long gives up its lease, and keeps trying.
