@@ -12,6 +12,7 @@
 //! 4. If rivals serve all the same, because they were cut off, both stop when they meet. A serving
 //!    node does not stop for a stray single node that would then be the only one left.
 //! 5. A ring of several nodes never stops for a rival. It reports that host as missing.
+//! 6. A founder that was given no password serves only once that of the others is in force.
 
 use mds_types::{ClusterConfig, planted};
 
@@ -22,6 +23,9 @@ use crate::admin::AdminRequest;
 use crate::view::{ClusterView, MemberState};
 
 const SECOND_NS: u64 = 1_000_000_000;
+
+/// The user whose password `start` sets.
+const DEFAULT_USER: &str = "default";
 
 /// Long enough for the other machines to boot after a power failure.
 const PROBATION_NS: u64 = 600 * SECOND_NS;
@@ -91,6 +95,8 @@ pub enum Wait {
     ForAdmission(String),
     /// The listed hosts cannot found a cluster, for these reasons.
     ForHosts(Vec<String>),
+    /// Another founder has yet to set the password.
+    ForPassword,
     /// This listed host objects to a new cluster.
     Objection(String, Objection),
     /// The listed hosts were given different values of these cluster-wide options.
@@ -113,6 +119,7 @@ pub struct Admission {
     callers: Callers,
     /// The latest answers of the listed hosts, once they have been asked.
     answers: Option<Vec<HostAnswer>>,
+    has_host_with_password: bool,
     /// The nodes that have introduced themselves to this one since the last step.
     visitors: Vec<HostAnswer>,
 }
@@ -127,6 +134,7 @@ impl Admission {
             is_serving,
             callers: Callers::new(now_ns),
             answers: None,
+            has_host_with_password: false,
             visitors: Vec::new(),
         }
     }
@@ -143,6 +151,9 @@ impl Admission {
 
     /// All listed hosts have been asked, and have answered or failed.
     pub fn on_answers(&mut self, answers: Vec<HostAnswer>) {
+        let mut introductions = answers.iter().filter_map(HostAnswer::introduction);
+        self.has_host_with_password |=
+            introductions.any(|said| said.options.contains_key(Introduction::PASSWORD));
         self.answers = Some(answers);
     }
 
@@ -176,10 +187,7 @@ impl Admission {
         if !matches!(view.standing, MemberState::Waiting | MemberState::Active) {
             return Step::Wait(Wait::Briefly);
         }
-        if view.topology.members.len() == 1
-            && view.topology.member(view.me).is_some()
-            && !self.wanted.hosts.is_empty()
-        {
+        if me.is_whole_ring && !self.wanted.hosts.is_empty() {
             let mut known = self.answers.iter().flatten().chain(&visitors);
             if let Some(rival) = known.find_map(|other| self.rival_to_stop_for(other, me)) {
                 return Step::StopForRival(rival);
@@ -191,8 +199,22 @@ impl Admission {
         if let Some(step) = self.during_probation(now_ns, view) {
             return step;
         }
+        if !self.is_serving && self.awaits_password(view, me) {
+            return Step::Wait(Wait::ForPassword);
+        }
         self.is_serving = true;
         Step::Serve
+    }
+
+    /// Whether another founder was given the password, and has not set it yet.
+    fn awaits_password(&self, view: &ClusterView, me: &Introduction) -> bool {
+        let is_founder = self.wanted.founding == Founding::WithHosts
+            && view.topology.version.0 == 1
+            && view.standing == MemberState::Active;
+        is_founder
+            && self.has_host_with_password
+            && !me.options.contains_key(Introduction::PASSWORD)
+            && !view.access.users.contains_key(DEFAULT_USER)
     }
 
     fn rival_to_stop_for(&self, other: &HostAnswer, me: &Introduction) -> Option<Rival> {

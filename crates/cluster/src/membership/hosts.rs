@@ -151,9 +151,10 @@ pub(super) fn obstacles_to_founding(answers: &[HostAnswer], view: &ClusterView) 
             Ok(_) if is_copy => Some(format!(
                 "{host} runs on a copy of another host's data directory, and needs one of its own"
             )),
-            Ok(address) if !is_known_by_gossip(address) => {
-                Some(format!("{address} has not answered by UDP"))
-            }
+            Ok(address) if !is_known_by_gossip(address) => Some(format!(
+                "{address} has not answered by UDP (check the firewalls, and that all hosts have \
+                 an IP family in common)"
+            )),
             Ok(_) if has_cluster => Some(format!("{host} is in a cluster already")),
             Ok(_) => None,
         });
@@ -194,7 +195,7 @@ pub(super) fn differing_options(answers: &[HostAnswer]) -> Vec<String> {
 /// A sentence for each listed host that is no member.
 ///
 /// A host that does not answer may be a member that is down, or whose name does not resolve. So
-/// nothing is reported while the other members suffice to account for such hosts.
+/// only rivals are reported while the other members suffice to account for such hosts.
 pub(super) fn missing(
     answers: &[HostAnswer],
     view: &ClusterView,
@@ -204,28 +205,65 @@ pub(super) fn missing(
     let mut unmatched =
         Vec::from_iter(members.filter(|(_, member)| member.stage != MemberStage::Left));
     let mut matched = BTreeSet::new();
+    let mut rivals = Vec::new();
     let mut missing = Vec::new();
     for answer in answers {
-        let address = match (answer.rival_of(me), answer.advertised()) {
-            (Some(rival), _) => Err(rival.to_string()),
-            (None, advertised) => advertised.map_err(str::to_owned),
-        };
+        if let Some(rival) = answer.rival_of(me) {
+            rivals.push(rival.to_string());
+            continue;
+        }
         let is_member = |address: &str| {
             let mut members = unmatched.iter();
             members.any(|(_, member)| member.info.peer_addr == address)
         };
-        match address {
+        match answer.advertised() {
             Ok(address) if is_member(address) => {
                 unmatched.retain(|(_, member)| member.info.peer_addr != address);
                 matched.insert(address);
             }
             Ok(address) if matched.contains(address) => {}
             Ok(_) => missing.push(format!("{} is not a member", answer.host)),
-            Err(why) => missing.push(why),
+            Err(why) => missing.push(why.to_owned()),
         }
     }
     if missing.len() <= unmatched.len() {
         missing.clear();
     }
-    missing
+    [rivals, missing].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use mds_types::{ClusterId, IncarnationId, MemberInfo};
+
+    use super::*;
+    use crate::view::MemberView;
+
+    #[test]
+    fn a_member_that_is_not_listed_excuses_a_silent_host_and_no_rival() {
+        let mut view = ClusterView::unborn(NodeId(1), MemberInfo::default(), 1);
+        view.cluster = ClusterId(7);
+        let member = MemberView {
+            incarnation: IncarnationId(1),
+            boot: 1,
+            boot_nonce: 1,
+            info: MemberInfo::default(),
+            stage: MemberStage::Active,
+        };
+        view.members.insert(view.me, member);
+        let me = Introduction::default().with_view(&view);
+        let with_reply = |reply| {
+            let host = "db3".to_owned();
+            missing(&[HostAnswer { host, reply }], &view, &me)
+        };
+        assert!(with_reply(HostReply::Failed("no answer".to_owned())).is_empty());
+        let rival = HostReply::Node {
+            advertised: "db3".to_owned(),
+            introduction: Introduction {
+                cluster: ClusterId(8),
+                ..Introduction::default()
+            },
+        };
+        assert_eq!(with_reply(rival), ["db3 is in another cluster"]);
+    }
 }

@@ -25,6 +25,8 @@ pub struct Introduction {
     pub cluster: ClusterId,
     /// The number of nodes on its ring.
     pub ring_size: usize,
+    /// Whether it is the only one of them.
+    pub is_whole_ring: bool,
     /// Whether it admits clients, or is about to.
     pub is_serving: bool,
     /// Whether it checks a list of hosts, and so stops for a rival.
@@ -51,31 +53,38 @@ pub enum Relation {
     Itself,
     /// A process on a copy of this node's data directory.
     Copy,
-    /// A node of a cluster that was founded separately.
+    /// A node of a cluster that was founded or reformed separately.
     OtherCluster,
     /// A node of this cluster, of one that it has succeeded, or of none.
     Peer,
 }
 
 impl Introduction {
+    /// The name of the password among the [options](Introduction::options).
+    pub const PASSWORD: &str = "the password";
+
     /// This introduction, with the facts that a view has.
     #[must_use]
     pub fn with_view(mut self, view: &ClusterView) -> Introduction {
         self.node = view.me;
         self.cluster = view.cluster;
         self.ring_size = view.topology.members.len();
+        self.is_whole_ring = self.ring_size == 1 && view.topology.member(view.me).is_some();
         self
     }
 
     /// What `other` is to this node.
     pub fn relation_to(&self, other: &Introduction) -> Relation {
         let have_clusters = !self.cluster.is_none() && !other.cluster.is_none();
+        // The nodes that a `reform` has given up are refused by it, unless they were reformed too.
+        let is_separate = other.cluster.lineage() != self.cluster.lineage()
+            || other.cluster != self.cluster && other.is_whole_ring && self.is_whole_ring;
         let is_same_start = other.nonce == self.nonce || planted!(CopyTakenForItself);
         if other.node == self.node && is_same_start {
             Relation::Itself
         } else if other.node == self.node {
             Relation::Copy
-        } else if have_clusters && other.cluster.lineage() != self.cluster.lineage() {
+        } else if have_clusters && is_separate {
             Relation::OtherCluster
         } else {
             Relation::Peer
@@ -99,6 +108,21 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn two_survivors_that_were_each_reformed_are_separate_clusters() {
+        let old = ClusterId(7);
+        let node = |number, cluster, is_whole_ring| Introduction {
+            node: NodeId(number),
+            cluster,
+            is_whole_ring,
+            ..Introduction::default()
+        };
+        let survivor = node(1, old.successor(2), true);
+        assert_eq!(survivor.relation_to(&node(2, old, false)), Relation::Peer);
+        let other = node(2, old.successor(8), true);
+        assert_eq!(survivor.relation_to(&other), Relation::OtherCluster);
+    }
 
     proptest! {
         #[test]

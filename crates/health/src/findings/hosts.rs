@@ -49,13 +49,13 @@ pub(super) fn listed_host_missing(cluster: &Cluster) -> Option<Draft> {
     let draft = Draft::new("listed_host_missing", Level::Warning, clause)
         .about(&nodes)
         .why(format!(
-            "The --join of {} lists more hosts than the cluster has: {}.",
+            "The --join of {} lists hosts that are not in this cluster: {}.",
             names(&nodes),
             missing.join("; ")
         ))
-        .advise("Start the same command on each missing host. Its log says why it does not join.")
+        .advise("Give each of them the same command and token. Its log says why it does not join.")
         .advise("If a host is no longer wanted, restart the nodes without it in --join.")
-        .remedy("start the same command there");
+        .remedy("give all hosts the same command and token, or shorten --join");
     Some(draft)
 }
 

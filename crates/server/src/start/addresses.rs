@@ -169,7 +169,9 @@ impl Listeners {
         let bound = given.map(|(ip, _)| ip);
         let host = network.own_host(bound);
         let host_ip = host.parse::<IpAddr>().ok();
-        let peer_ip = match bound {
+        let is_bound = |ip: &IpAddr| binds.as_ref().is_some_and(|(ips, _)| ips.contains(ip));
+        let advertised_bind = host_ip.filter(|ip| is_bound(ip) && !ip.is_loopback());
+        let peer_ip = match advertised_bind.or(bound) {
             Some(ip) if !ip.is_loopback() => ip,
             _ if is_loopback(&host) => host_ip.unwrap_or(LOOPBACK),
             _ if host_ip.is_some_and(|ip| ip.is_ipv6()) => Ipv6Addr::UNSPECIFIED.into(),
@@ -207,13 +209,13 @@ impl Listeners {
             Some(http_ip) == bound && !http_ip.is_loopback() && !http_ip.is_unspecified();
         let mut bound_ips = binds.into_iter().flat_map(|(ips, _)| ips);
         effective.redis.http_loopback = bound_ips.find(|ip| is_apart && ip.is_loopback());
-        check_advertised(&effective.config, &network.interfaces)
+        Ok(())
     }
 }
 
 /// Refuses to advertise an address of this machine on which the peer port does not listen. Any
 /// other address may lead here through NAT.
-fn check_advertised(config: &NodeConfig, interfaces: &[IpAddr]) -> Result<(), String> {
+pub(super) fn check_advertised(config: &NodeConfig, interfaces: &[IpAddr]) -> Result<(), String> {
     let listen = config.peer_listen;
     let advertised = config.member_info().peer_addr.parse::<SocketAddr>().ok();
     let is_deaf = |advertised: &SocketAddr| {
@@ -271,6 +273,7 @@ mod tests {
         listeners.place_single(&mut effective, &network.interfaces)?;
         listeners.place_others(&mut effective, network)?;
         let config = effective.config;
+        check_advertised(&config, &network.interfaces)?;
         assert_eq!(config.validate(), Ok(()));
         let single = config.single_listen.into_iter();
         let single: Vec<_> = single.chain(config.single_listen_extra.clone()).collect();
@@ -338,8 +341,13 @@ mod tests {
                 advertise: Some(host.to_owned()),
                 ..network()
             };
-            placed("bind 10.0.0.1", &[], &network)
+            placed("bind 10.0.0.1 10.0.0.2", &[], &network)
         };
+        let second = advertising("10.0.0.2").unwrap();
+        assert!(
+            second.ends_with("; 10.0.0.2:9101 10.0.0.2:9101"),
+            "{second}"
+        );
         assert!(
             advertising("192.0.2.1")
                 .unwrap_err()

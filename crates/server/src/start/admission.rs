@@ -6,6 +6,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
+use mds_cluster::MemberState;
 use mds_cluster::membership::{Admission, HostAnswer, Probation, Step, Wanted};
 use mds_runtime::NodeHandle;
 use tokio::sync::watch;
@@ -36,11 +37,20 @@ pub(super) async fn run(
     let is_serving = introductions.own(&handle.view()).is_serving;
     let hosts = wanted.hosts.clone();
     let mut admission = Admission::new(wanted, home::probation(dir)?, is_serving, now_ns());
+    let mut noted_whole_ring = None;
     let mut calls = handle.foreign_calls();
     let mut asking = pin!(ask(&hosts, dir, handle.clone(), Duration::ZERO));
     loop {
         let view = handle.view();
         let me = introductions.own(&view);
+        let is_current = matches!(view.standing, MemberState::Waiting | MemberState::Active);
+        if is_current
+            && noted_whole_ring.replace(me.is_whole_ring) != Some(me.is_whole_ring)
+            && let Err(why) = home::note_whole_ring(dir, me.is_whole_ring)
+        {
+            // A node has to start on a full disk.
+            tracing::warn!("{why}");
+        }
         match admission.next(now_ns(), &view, &me) {
             Step::Wait(wait) => {
                 if let Some(reason) = advice::about_wait(&wait, dir) {

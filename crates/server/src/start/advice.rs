@@ -19,6 +19,7 @@ pub(super) fn about_wait(wait: &Wait, dir: &Path) -> Option<String> {
             "waiting for a member, or for all hosts of --join to form a cluster: {}",
             problems.join("; ")
         ),
+        Wait::ForPassword => "waiting until another host of --join has set the password".to_owned(),
         Wait::Objection(host, objection) => {
             let why = match objection {
                 Objection::Forbidden => "was started with --new-cluster never",

@@ -34,6 +34,9 @@ const PROBATION_FILE: &str = "probation";
 /// A sentence about the last [`Rival`]. Absent once all listed hosts were found to be none.
 const RIVAL_FILE: &str = "rival";
 
+/// Empty. Present while the node was last seen to be the only one on its ring.
+const WHOLE_RING_FILE: &str = "whole-ring";
+
 /// The data directory inside a directory that has other files.
 const SUBDIRECTORY: &str = "mydatastore-data";
 
@@ -59,9 +62,16 @@ pub(super) struct Stored {
     pub(super) membership: Option<Membership>,
     /// Whether it has met a [`Rival`].
     pub(super) has_met_rival: bool,
+    /// Whether it was the only node on its ring, although it may have had peers.
+    pub(super) was_whole_ring: bool,
 }
 
 impl Stored {
+    /// Whether no other node has a say in what this one serves.
+    pub(super) fn is_cluster_by_itself(&self) -> bool {
+        self.membership.is_none() || self.was_whole_ring
+    }
+
     pub(super) fn has_cluster(&self) -> bool {
         !self.cluster.is_none()
     }
@@ -91,6 +101,17 @@ pub(super) fn note_rival(dir: &Path, rival: &Rival) -> Result<(), String> {
 
 pub(super) fn forget_rival(dir: &Path) -> Result<(), String> {
     remove(dir, RIVAL_FILE)
+}
+
+/// Records whether the node is the only one on its ring.
+pub(super) fn note_whole_ring(dir: &Path, is_whole_ring: bool) -> Result<(), String> {
+    if is_whole_ring {
+        replace(dir, WHOLE_RING_FILE, b"")
+    } else if contents(dir, WHOLE_RING_FILE)?.is_some() {
+        remove(dir, WHOLE_RING_FILE)
+    } else {
+        Ok(())
+    }
 }
 
 fn remove(dir: &Path, name: &str) -> Result<(), String> {
@@ -127,6 +148,7 @@ pub(super) fn read(dir: &Path, engine: &str) -> Result<Stored, String> {
         node: Some(opened.identity().node_id()),
         cluster: opened.identity().cluster,
         tokens: tokens(dir)?,
+        was_whole_ring: contents(dir, WHOLE_RING_FILE)?.is_some(),
         has_met_rival: contents(dir, RIVAL_FILE)?.is_some(),
         membership: membership
             .transpose()

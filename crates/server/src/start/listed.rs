@@ -77,15 +77,17 @@ pub(super) fn check_for_rivals(
     request: &Request,
     stored: &Stored,
 ) -> Result<(), Failure> {
-    if stored.membership.is_some() && !stored.has_met_rival {
+    let listed = hosts(&request.join);
+    if listed.is_empty() || !stored.is_cluster_by_itself() && !stored.has_met_rival {
         return Ok(());
     }
     let me = Introduction {
         node: stored.node.unwrap_or_default(),
         cluster: stored.cluster,
+        is_whole_ring: true,
         ..Introduction::default()
     };
-    let answers = probe::ask_before_start(hosts(&request.join), &stored.tokens, &me)?;
+    let answers = probe::ask_before_start(listed, &stored.tokens, &me)?;
     let checked = membership::check_start(&me, stored.has_met_rival, &answers);
     let noted = match &checked {
         Err(StartRefusal::Rival(rival)) => home::note_rival(dir, rival),

@@ -187,8 +187,8 @@ fn run(args: &StartArgs, check: Check, is_init_pending: bool) -> Result<Exit, Fa
         home::store_probation(&dir, probation).map_err(Failure::unavailable)?;
     }
     let is_alone = role != Role::Serve && !has_peers;
-    let holds_clients = is_alone || joins;
     let hosts = listed::hosts(&request.join).to_vec();
+    let holds_clients = is_alone || joins || !hosts.is_empty() && stored.is_cluster_by_itself();
     let events = serve::cluster_settings::option(&effective);
     let mut introduction = Introduction {
         is_serving: !holds_clients,
@@ -391,6 +391,13 @@ fn configure(
     let placed = listeners.place_single(effective, &network.interfaces);
     let placed = placed.and_then(|()| listeners.place_others(effective, &network));
     placed.map_err(Failure::usage)?;
+    if let Err(why) = addresses::check_advertised(&effective.config, &network.interfaces) {
+        // A single node has served its clients all the same.
+        if !stored.has_cluster() {
+            return Err(Failure::usage(why));
+        }
+        output::note(format!("warning: {why}"));
+    }
     let has_certificate = !effective.config.tls_cert_file.is_empty();
     if has_certificate && effective.origin("tls_clients") == Origin::Default {
         effective.config.tls_clients = TlsMode::Required;

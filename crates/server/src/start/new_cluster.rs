@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use mds_access::Secret;
 use mds_access::password::{salt_of, sha256_hex};
-use mds_cluster::membership::Objection;
+use mds_cluster::membership::{Introduction, Objection};
 use mds_cluster::state::EventSetting;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -59,7 +59,13 @@ pub(super) fn option_digests(
 ) -> BTreeMap<String, u64> {
     let users = (!setup.users.is_empty()).then_some(&setup.users);
     let given = [
-        ("the password", setup.password.clone()),
+        (
+            Introduction::PASSWORD,
+            setup
+                .password
+                .clone()
+                .filter(|password| !password.is_empty()),
+        ),
         ("the users", users.map(|users| format!("{users:?}"))),
         (
             "maxmemory and maxmemory-policy",

@@ -143,6 +143,7 @@ impl Hosts {
         let stored = Introduction {
             node: directory.identity().node_id(),
             cluster: directory.identity().cluster,
+            is_whole_ring: true,
             ..Introduction::default()
         };
         let is_listed = self.hosts[host].command == Command::Listed;
@@ -457,6 +458,16 @@ fn one_objection_or_one_other_password_prevents_a_founding() {
         );
         // A host that was given no password takes that of the others.
         hosts.hosts[2].given = Introduction::default();
+        hosts.run_until(|hosts| hosts.serving() == [0, 1]);
+        hosts.run_for(3 * SECOND);
+        assert_eq!(hosts.hosts[2].last_wait, Some(Wait::ForPassword));
+        assert_eq!(hosts.serving(), [0, 1]);
+        let set_password = RingRequest::SetUser {
+            name: "default".to_owned(),
+            was: None,
+            becomes: Some("on ~* +@all".to_owned()),
+        };
+        hosts.world.ask(0, 1, set_password);
         hosts.run_until_three_copies();
     }
 }

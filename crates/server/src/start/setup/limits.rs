@@ -1,8 +1,8 @@
 //! How `maxmemory` and `maxmemory-policy` change the size limits of the databases.
 //!
-//! **Invariant**: a `volatile` policy gives a limit to a database without one only when the cluster
-//! is created. Releases up to 0.4.0 accepted the option and evicted nothing, so an upgrade with the
-//! same options must not begin to delete keys.
+//! **Invariant**: a `volatile` policy is turned on only when the cluster is created. Releases up to
+//! 0.4.0 accepted the option and evicted nothing, so an upgrade with the same options must not
+//! begin to delete keys.
 
 use mds_cluster::ClusterView;
 use mds_node::front::Errand;
@@ -38,12 +38,14 @@ fn plan(setup: &ClusterSetup, view: &ClusterView, is_founder: bool) -> Plan {
         return plan;
     };
     let is_supported = view.level >= FeatureLevel::VOLATILE_EVICTION;
+    let if_volatile =
+        |limit: Limit| limit.filter(|(_, policy)| *policy == EvictionPolicy::Volatile);
     let wanted = |present: Limit| match bytes_max {
         _ if !setup.is_volatile => bytes_max.zip(Some(EvictionPolicy::AllKeys)),
-        Some(bytes) if is_supported && (is_founder || present.is_some()) => {
+        Some(bytes) if is_supported && (is_founder || if_volatile(present).is_some()) => {
             Some((bytes, EvictionPolicy::Volatile))
         }
-        _ => present.filter(|(_, policy)| *policy == EvictionPolicy::Volatile),
+        _ => if_volatile(present),
     };
     for database in 0..DATABASE_COUNT {
         let present = view.limit_of(database);
@@ -57,7 +59,7 @@ fn plan(setup: &ClusterSetup, view: &ClusterView, is_founder: bool) -> Plan {
     } else if setup.is_volatile && bytes_max.is_some() {
         if !is_supported {
             plan.ignored.push(NOT_SUPPORTED);
-        } else if !is_founder && view.bounds.is_empty() {
+        } else if !is_founder && view.volatile_databases.is_empty() {
             plan.ignored.push(NOT_TURNED_ON);
         }
     }
@@ -135,12 +137,12 @@ mod tests {
     }
 
     #[test]
-    fn a_single_node_changes_only_the_limits_that_exist() {
+    fn a_single_node_resizes_volatile_limits_and_turns_no_other_into_one() {
         let mut view = cluster(1);
         view.bounds = [(2, 500), (3, 900), (4, 500)].into();
         view.volatile_databases = [2, 3].into();
         let changes = |bytes_max| plan(&volatile(bytes_max), &view, false).changes;
-        assert_eq!(changes(Some(500)), [(3, WANTED), (4, WANTED)]);
+        assert_eq!(changes(Some(500)), [(3, WANTED), (4, None)]);
         assert_eq!(changes(None), [(4, None)]);
         view.members = cluster(3).members;
         let member = plan(&volatile(Some(500)), &view, false);
