@@ -87,7 +87,9 @@ class Machine:
 
         words = ["systemd-nspawn", "--boot", "--register=no", "--keep-unit", "--quiet", "--resolv-conf=off"]
         words += [f"--machine={self.name}", f"--directory={self.root}", *self.network]
-        self.container = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, preexec_fn=enter_cgroups)
+        self.container = subprocess.Popen(
+            words, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, preexec_fn=enter_cgroups
+        )
         is_up = "systemctl is-active --quiet multi-user.target && echo up"
         wait(f"{self.name} has booted", lambda: self.run(is_up), pause_s=0.5, patience_s=3 * PATIENCE_S)
 
