@@ -143,7 +143,8 @@ def lose_primary(app: Host, us: list[Host], eu: list[Host], nodes: list[subproce
     wait("the standby continues alone", lambda: app.run(f"{reform} --yes"), pause_s=1)
     for command in others:
         app.run(command)
-    await_well(us[0], 3)
+    wait("`status` misses the hosts of eu", lambda: status(us[0]).startswith("3 hosts of --join are missing"), 0.5)
+    require(regions(us[0])["us"]["replicas"] == 3, "us does not have three replicas")
 
 
 def main() -> None:
