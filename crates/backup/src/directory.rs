@@ -1,10 +1,13 @@
 //! A directory as the location of backups. Only its owner can read the files.
+//!
+//! What root stores there is given to that owner, so that one command with `sudo` does not lock a
+//! service out of its own backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::{panic, thread};
 
@@ -55,18 +58,6 @@ fn folder_of(name: &str) -> &Path {
     Path::new(name.rsplit_once('/').map_or("", |(folder, _)| folder))
 }
 
-/// Creates the directories above a file, durably.
-fn create_parents(path: &Path) -> io::Result<()> {
-    let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
-    let missing = Vec::from_iter(path.ancestors().skip(1).take_while(is_missing));
-    for directory in missing.into_iter().rev() {
-        let mut builder = DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(directory)?;
-        sync_parent(directory)?;
-    }
-    Ok(())
-}
-
 impl Directory {
     /// The directory is created with its first file.
     pub(super) fn at(path: &Path) -> Result<Directory> {
@@ -77,6 +68,32 @@ impl Directory {
             ))),
             _ => Ok(Directory(path.to_owned())),
         }
+    }
+
+    /// The user and group that own the location, if it exists.
+    fn owner(&self) -> Option<(u32, u32)> {
+        let location = fs::metadata(&self.0).ok()?;
+        Some((location.uid(), location.gid()))
+    }
+
+    /// Stores a file and the directories above it, durably. Only root may give them to the owner,
+    /// and not on every file system, so a failure of that is no error.
+    fn write(&self, path: &Path, parts: &[Bytes]) -> io::Result<()> {
+        let (user, group) = self.owner().unzip();
+        let is_missing = |above: &&Path| !above.as_os_str().is_empty() && !above.exists();
+        let missing = Vec::from_iter(path.ancestors().skip(1).take_while(is_missing));
+        for directory in missing.into_iter().rev() {
+            let mut builder = DirBuilder::new();
+            builder.recursive(true).mode(0o700).create(directory)?;
+            let _ = lchown(directory, user, group);
+            sync_parent(directory)?;
+        }
+        atomic_file::create(path, "partial", |file| {
+            let _ = fchown(&file, user, group);
+            let mut file = BufWriter::new(file);
+            parts.iter().try_for_each(|part| file.write_all(part))?;
+            file.flush()
+        })
     }
 
     /// Removes a folder and those above it, as far as they are empty. The top-level ones stay.
@@ -108,8 +125,7 @@ impl Directory {
 impl Store for Directory {
     fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<()> {
         let path = self.0.join(name);
-        let write =
-            || create_parents(&path).and_then(|()| atomic_file::write(&path, "partial", &parts));
+        let write = || self.write(&path, &parts);
         let stored = (1..PUT_ATTEMPTS).find_map(|_| unless_absent(write()).transpose());
         let stored = stored.unwrap_or_else(write).map_err(in_file(&path));
         stored.inspect_err(|_| self.remove_empty(folder_of(name)))
@@ -200,6 +216,17 @@ mod tests {
         files[2 * WRITERS_MAX].0 = format!("a/b/{}", "x".repeat(1_000));
         assert!(store.put_all(files).is_err());
         store.put_all(Vec::new()).unwrap();
+    }
+
+    #[test]
+    fn files_and_folders_belong_to_the_owner_of_the_location() {
+        let root = tempfile::tempdir().unwrap();
+        // Without root, the owner stays the user of this test.
+        let _ = lchown(root.path(), Some(65_534), None);
+        let store = Directory::at(root.path()).unwrap();
+        store.put("a/b/file", Vec::new()).unwrap();
+        let owner_of = |name| fs::metadata(root.path().join(name)).unwrap().uid();
+        assert_eq!(["a", "a/b", "a/b/file"].map(owner_of), [owner_of(""); 3]);
     }
 
     #[test]

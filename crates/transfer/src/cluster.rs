@@ -73,6 +73,10 @@ pub trait Cluster: Sync {
     /// Runs `FUNCTION LOAD REPLACE`.
     fn install_library(&self, text: &[u8]) -> Result<()>;
 
+    /// Runs `FUNCTION LOAD`. Returns Redis' error if the name of the library or of one of its
+    /// functions is taken.
+    fn add_library(&self, text: &[u8]) -> Result<Option<String>>;
+
     /// Waits before the next of consecutive attempts, or gives up with this reason.
     fn back_off(&self, attempt: u32, why: &str) -> Result<()>;
 

@@ -46,6 +46,20 @@ pub(super) fn not_running(cluster: &Cluster) -> Option<Draft> {
     })
 }
 
+/// The follower reports an error before it lags. Bases can fail for ever while deltas are stored.
+pub(super) fn failing(follower: &Follower, now_ms: u64) -> Option<Draft> {
+    let is_current = follower.stored_ms > 0 && follower.lag_ms(now_ms)? <= LAG_MS_MAX;
+    let error = follower.error.as_ref().filter(|_| is_current)?;
+    let location = &follower.location;
+    let runner = &follower.runner;
+    let clause = format!("the backup in {location} is failing");
+    let draft = Draft::new("backup_failing", Level::Warning, clause)
+        .why(format!("The backup process on {runner} reports: {error}"))
+        .remedy("check its location")
+        .advise(format!("Read its log on {runner}, and check its location."));
+    Some(draft)
+}
+
 pub(super) fn lag(follower: &Follower, now_ms: u64) -> Option<Draft> {
     if planted!(StalledBackupIsWell) {
         return None;

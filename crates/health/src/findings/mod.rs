@@ -157,7 +157,9 @@ pub(crate) fn of(
         found.retain(|it| it.kind != "verification_lag" && (it.kind != "no_leader" || has_voters));
     }
     let followers = cluster.view.followers.values();
-    found.extend(followers.filter_map(|follower| backups::lag(follower, now_ms)));
+    found.extend(followers.filter_map(|follower| {
+        backups::lag(follower, now_ms).or_else(|| backups::failing(follower, now_ms))
+    }));
     if found.iter().all(|draft| draft.level == Level::Note) {
         found.push(well(cluster, restarts));
     }

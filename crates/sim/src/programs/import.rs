@@ -341,6 +341,10 @@ impl Cluster for Import<'_> {
         Err(Error::Refused("this source copies no key".to_owned()))
     }
 
+    fn add_library(&self, text: &[u8]) -> Result<Option<String>> {
+        self.install_library(text).map(|()| None)
+    }
+
     fn install_library(&self, _: &[u8]) -> Result<()> {
         Err(Error::Refused("this source has no library".to_owned()))
     }

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use mds_units::duration_text;
+
 use super::choose::Chooser;
 use super::events::{EventKind, FLUSHALL_MS, Flush, LOST_KEYS_MIN, LOST_PART, Outline, last_flush};
 use super::lineage::{Instant, Seen, Span};
@@ -20,6 +22,26 @@ const SAME_COMMAND_MS: u64 = 1_000;
 
 impl<'a> Chooser<'a> {
     pub(super) fn before_flush(&self) -> Result<Choice, Refusal> {
+        let mut outcome = self.before_latest_flush();
+        let refusal = match &mut outcome {
+            Ok(choice) => choice.doubt.as_mut(),
+            Err(refusal) => Some(refusal),
+        };
+        if let Some(refusal) = refusal.filter(|_| self.fills_new_cluster()) {
+            for alternative in &mut refusal.alternatives {
+                alternative.keyspaces.clear();
+            }
+        }
+        outcome
+    }
+
+    /// Nothing was flushed in a new cluster, so it wants the other keyspaces too.
+    fn fills_new_cluster(&self) -> bool {
+        let target = self.wish.target.as_ref();
+        target.is_some_and(|target| target.is_empty) && !self.is_own()
+    }
+
+    fn before_latest_flush(&self) -> Result<Choice, Refusal> {
         let events = self.events();
         let flush = last_flush(&events);
         let before_deletion = self.before_deletion(&events, flush.as_ref());
@@ -85,6 +107,14 @@ impl<'a> Chooser<'a> {
                 alternatives: vec![before_flush],
                 ..self.lacks(before, latest_ms)
             })
+        } else if let Some(of_last) = self.last_part(&events, &flush) {
+            Some(Refusal {
+                why: format!(
+                    "the latest flushes were {} apart, so they may be separate commands",
+                    duration_text(flush.end_ms - flush.flushed_ms)
+                ),
+                alternatives: vec![before_flush, of_last],
+            })
         } else if self.may_hide_cluster_flush(&flush) {
             Some(Refusal {
                 why: format!(
@@ -107,6 +137,21 @@ impl<'a> Chooser<'a> {
 
     fn last_before(&self, flush: &Flush) -> Option<Instant<'a>> {
         self.last_of_era(flush.era, flush.before_ms)
+    }
+
+    /// The last database alone, if the flush took longer than one `FLUSHALL` usually does.
+    fn last_part(&self, events: &[Seen], flush: &Flush) -> Option<Alternative> {
+        let is_last = |seen: &Seen| seen.event.flushed_ms == Some(flush.end_ms);
+        let last = events.iter().rfind(|seen| is_last(seen))?;
+        let is_long = flush.end_ms > flush.flushed_ms.saturating_add(SAME_COMMAND_MS);
+        if !is_long || flush.keyspaces.len() == 1 || !self.wish.keyspaces.is_empty() {
+            return None;
+        }
+        let before = self.last_of_era(last.era, last.event.before_ms)?;
+        Some(Alternative {
+            keyspaces: vec![last.event.database],
+            ..self.alternative("the last instant before the last of them", before)
+        })
     }
 
     /// Between two backups, a flush of the Cluster port may have left no other trace.

@@ -14,12 +14,13 @@
 use mds_types::planted;
 
 use super::catalog::slack_ms;
-use super::delta::{Delta, DeltaWriter, Hole, name_of};
+use super::create::lost_file;
+use super::delta::{DELTAS, Delta, DeltaWriter, Hole, name_of};
 use super::diff::{Differ, Target};
 use super::events::Watch;
 use super::layers::Layers;
 use super::manifest::{Partition, gap_of, outline_of};
-use super::repository::manifest_name;
+use super::repository::{DATA, manifest_name};
 use super::{Cuts, Host, Manifest, Repository, Sizes};
 use crate::cut::{Cut, Source, Wanted};
 use crate::error::bad_input;
@@ -32,10 +33,14 @@ const MERGED_DELTAS: usize = 16;
 const BASE_EVERY_MS: u64 = 60 * 60 * 1_000;
 const IDLE_BASE_EVERY_MS: u64 = 24 * BASE_EVERY_MS;
 
-/// So often the follower checks that its base exists, with changes and without. It also does when a
-/// restore closes keys, because that deletes them on its word.
+/// So often the follower checks that its manifest exists, with changes and without.
 const BASE_CHECK_EVERY_MS: u64 = 60 * 1_000;
 const IDLE_BASE_CHECK_EVERY_MS: u64 = 10 * 60 * 1_000;
+
+/// So often it also lists the location, and looks for all other files of its newest instant. It
+/// does both when a restore closes keys, because that deletes them on its word.
+const FILES_CHECK_EVERY_MS: u64 = 10 * 60 * 1_000;
+const IDLE_FILES_CHECK_EVERY_MS: u64 = 60 * 60 * 1_000;
 
 /// Without changes, the follower stores an empty delta after this time, to show that it is running.
 pub(super) const FIRST_HEARTBEAT_MS: u64 = 15_000;
@@ -67,6 +72,7 @@ pub struct Chain {
     /// The instant of the last snapshot that was stored, or had no changes.
     confirmed_ms: u64,
     base_checked_ms: u64,
+    files_checked_ms: u64,
     /// The time after the newest delta at which an empty one is stored.
     heartbeat_ms: u64,
     is_stopping: bool,
@@ -96,6 +102,7 @@ impl Chain {
             attempted_ms: base.instant_ms(),
             confirmed_ms: base.instant_ms(),
             base_checked_ms: base.instant_ms(),
+            files_checked_ms: base.instant_ms(),
             heartbeat_ms: 0,
             is_stopping: false,
             sizes,
@@ -149,16 +156,21 @@ impl Chain {
         outline.closed_prefixes.clone_from(&cut.loading_prefixes);
         let mut watch = self.watch.clone();
         watch.see(&outline);
-        let check_every_ms = if !outline.gaps.is_empty() && !self.has_closed_keys() {
-            0
+        let (base_every_ms, files_every_ms) = if !outline.gaps.is_empty() && !self.has_closed_keys()
+        {
+            (0, 0)
         } else if writer.is_empty() {
-            IDLE_BASE_CHECK_EVERY_MS
+            (IDLE_BASE_CHECK_EVERY_MS, IDLE_FILES_CHECK_EVERY_MS)
         } else {
-            BASE_CHECK_EVERY_MS
+            (BASE_CHECK_EVERY_MS, FILES_CHECK_EVERY_MS)
         };
-        if self.attempted_ms - self.base_checked_ms >= check_every_ms {
+        if self.attempted_ms - self.base_checked_ms >= base_every_ms {
             repository.read(&manifest_name(&self.base.id), 0..1)?;
             self.base_checked_ms = self.attempted_ms;
+        }
+        if self.attempted_ms - self.files_checked_ms >= files_every_ms {
+            self.check_files(repository)?;
+            self.files_checked_ms = self.attempted_ms;
         }
         let newest = self.path.last();
         let has_same_head = newest.is_some_and(|newest| {
@@ -234,6 +246,27 @@ impl Chain {
         self.path
             .last()
             .map_or(self.base.instant_ms(), |it| it.outline.at_ms)
+    }
+
+    /// Fails if a file of the newest instant is missing. It reads none of them.
+    fn check_files(&self, repository: &Repository<'_>) -> Result<()> {
+        let stored = repository.store.list(DATA)?;
+        let mut partitions = self.base.partitions.iter();
+        if let Some(why) =
+            partitions.find_map(|partition| lost_file(repository, &stored, partition))
+        {
+            return bad_input(why);
+        }
+        let id = &self.base.id;
+        let stored = repository.store.list(&format!("{DELTAS}/{id}"))?;
+        for delta in &self.path {
+            let parts = delta.files.iter().map(|file| file.name.clone());
+            let mut names = parts.chain([name_of(id, delta.edge())]);
+            if let Some(lost) = names.find(|name| !stored.contains_key(name)) {
+                return bad_input(format!("{} is missing", repository.store.place(&lost)));
+            }
+        }
+        Ok(())
     }
 
     fn read<'a>(

@@ -195,6 +195,14 @@ impl<'a> Chooser<'a> {
         target.is_some_and(|target| target.cluster == self.lineage.cluster())
     }
 
+    /// See [`Opened::larger_cluster`](super::Opened::larger_cluster).
+    pub(super) fn larger_cluster(&self) -> Option<Alternative> {
+        let others = self.catalog.lineages().into_iter();
+        let largest = others.max_by_key(Lineage::most_keys)?;
+        let is_larger = self.lineage.most_keys() < largest.most_keys().div_ceil(SUCCESSOR_PART);
+        is_larger.then(|| of_cluster(&largest, self.wish))
+    }
+
     fn horizon_ms(&self) -> u64 {
         self.wish.now_ms.saturating_add(AHEAD_MS_MAX)
     }

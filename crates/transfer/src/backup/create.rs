@@ -207,7 +207,7 @@ fn start_over(host: &dyn Host, partitions: &mut [Partition], number: usize, why:
     partitions[number] = Partition::default();
 }
 
-fn lost_file(
+pub(super) fn lost_file(
     repository: &Repository<'_>,
     stored: &BTreeMap<String, u64>,
     partition: &Partition,

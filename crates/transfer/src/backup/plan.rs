@@ -128,6 +128,15 @@ impl Opened<'_> {
         })
     }
 
+    /// The same wish for a cluster that had far more keys than the chosen one. A node that has lost
+    /// its disk founds a new cluster, whose backups are the newest.
+    pub fn larger_cluster(&self) -> Option<Alternative> {
+        let is_open =
+            self.wish.cluster.is_none() && matches!(self.wish.which, Which::Latest | Which::At(_));
+        let chooser = Chooser::new(self.catalog, self.wish).ok();
+        chooser.filter(|_| is_open)?.larger_cluster()
+    }
+
     /// Refuses to restore nothing, unless the user has asked for that instant. A scheduled backup
     /// may have run since the keys were lost.
     ///

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::block::{Blocks, FORMAT, FORMAT_1, FORMAT_2};
+use super::delta::DELTAS;
 use super::manifest::{Partition, check_partitions, time_of};
 use super::{FILE_BYTES_MAX, Manifest, SecretKey, Store};
 use crate::error::{bad_input, refuse};
@@ -145,14 +146,21 @@ impl Repository<'_> {
         serde_json::from_slice(&json).or_else(|why| bad_input(format!("it is malformed: {why}")))
     }
 
-    /// The IDs of the backups, the oldest first.
+    /// The IDs of the backups, the oldest first. Deltas that are newer than all manifests count as
+    /// a backup whose manifest is missing, so that no reader takes an older one for the newest.
     ///
     /// # Errors
     /// The location cannot be listed.
     pub fn ids(&self) -> Result<Vec<String>> {
+        // A base is stored before its deltas, so a folder that is listed first has its manifest.
+        let chains = self.store.folders(DELTAS)?;
         let names = self.store.list(MANIFESTS)?.into_keys();
         let ids = names.filter_map(|name| Some(name.strip_prefix(&manifest_name(""))?.to_owned()));
-        Ok(ids.filter(|id| time_of(id).is_some()).collect())
+        let mut ids = Vec::from_iter(ids.filter(|id| time_of(id).is_some()));
+        let newest_chain = chains.into_iter().rfind(|id| time_of(id).is_some());
+        let without_manifest = newest_chain.filter(|chain| Some(chain) > ids.last());
+        ids.extend(without_manifest);
+        Ok(ids)
     }
 
     /// The ID of the one backup that begins with `wanted`, or else of the newest.

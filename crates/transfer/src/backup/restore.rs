@@ -88,6 +88,8 @@ pub struct Restored {
     pub expired: u64,
     /// The number of function libraries.
     pub libraries: usize,
+    /// For each library that was left out, the name that the target has already.
+    pub library_conflicts: Vec<String>,
     /// The keys that were not restored, because the target has them.
     pub skipped: Skipped,
 }
@@ -166,6 +168,21 @@ impl Settings {
     }
 }
 
+impl Manifest {
+    /// Whether a database of the target may evict keys that `from` has kept: its limit is lower, or
+    /// applies to more keys.
+    pub fn evicts_less(&self, from: Keyspace, target: &Source, into: u8) -> bool {
+        let limit_in = |limits: &BTreeMap<u8, u64>| limits.get(&from?).copied();
+        let of_all_keys = limit_in(&self.database_limits);
+        let of_expiring_keys = of_all_keys.or(limit_in(&self.volatile_limits));
+        let is_lower = |limits: &BTreeMap<u8, u64>, before: Option<u64>| {
+            let now = limits.get(&into);
+            now.is_some_and(|now| before.is_none_or(|before| *now < before))
+        };
+        is_lower(&target.bounds, of_all_keys) || is_lower(&target.volatile_limits, of_expiring_keys)
+    }
+}
+
 impl Prepared<'_, '_> {
     /// The number of keys to restore.
     pub fn key_count(&self) -> u64 {
@@ -225,7 +242,13 @@ impl Prepared<'_, '_> {
         } else {
             let loader = self.load(&session, host, &mut restored)?;
             hooks.before_opening()?;
-            session.finish(&self.libraries, &mut [loader])?;
+            for text in &self.libraries {
+                restored
+                    .library_conflicts
+                    .extend(cluster.add_library(text)?);
+            }
+            restored.libraries -= restored.library_conflicts.len();
+            session.finish(&[], &mut [loader])?;
         }
         for (keyspace, skipped) in &restored.skipped.counts {
             let count = restored.keys.entry(*keyspace).or_default();

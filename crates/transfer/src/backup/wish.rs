@@ -28,6 +28,8 @@ pub struct Target {
     pub cluster: String,
     /// Its flushes and its numbers of keys now. Only [`Which::BeforeFlush`] needs them.
     pub present: Option<Outline>,
+    /// Whether the restore refuses existing keys. A new cluster then wants all keyspaces.
+    pub is_empty: bool,
 }
 
 /// What a user asks for.

@@ -265,6 +265,15 @@ impl Cluster for Fake {
         Ok(())
     }
 
+    fn add_library(&self, text: &[u8]) -> Result<Option<String>> {
+        let first_line = |text: &[u8]| text.split(|byte| *byte == b'\n').next().map(Vec::from);
+        let is_same = |own: &Bytes| first_line(own) == first_line(text);
+        if self.lock().libraries.iter().any(is_same) {
+            return Ok(Some("Library already exists".to_owned()));
+        }
+        self.install_library(text).map(|()| None)
+    }
+
     fn back_off(&self, _: u32, _: &str) -> Result<()> {
         Ok(())
     }

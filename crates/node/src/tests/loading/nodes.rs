@@ -232,6 +232,10 @@ impl Cluster for Nodes {
         unreachable!("no command here is copied between databases")
     }
 
+    fn add_library(&self, _: &[u8]) -> Result<Option<String>> {
+        unreachable!("no source here has a library")
+    }
+
     fn install_library(&self, _: &[u8]) -> Result<()> {
         unreachable!("no source here has a library")
     }

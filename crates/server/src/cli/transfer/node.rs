@@ -165,6 +165,23 @@ impl Api for Node {
     }
 }
 
+impl Node {
+    /// Runs `FUNCTION LOAD`, and returns its error reply.
+    fn load_library(&self, options: &[&str], text: &[u8]) -> Result<Option<String>> {
+        let mut command = vec![json!("FUNCTION"), json!("LOAD")];
+        command.extend(options.iter().map(|option| json!(option)));
+        command.push(json!({ "base64": BASE64_STANDARD.encode(text) }));
+        let body = json!({ "commands": [command] }).to_string();
+        let body = self.post("/v1/commands".to_owned(), body.as_bytes())?;
+        let body: Value = serde_json::from_slice(&body).map_err(|_| strange("JSON"))?;
+        Ok(body["replies"][0]["error"].as_str().map(str::to_owned))
+    }
+}
+
+fn library_not_loaded(why: &str) -> Error {
+    Error::Unavailable(format!("a function library was not loaded: {why}"))
+}
+
 impl Cluster for Node {
     fn state(&self) -> Result<State> {
         let reply = self.call(&Call::get("/v1/load"), Error::Refused)?;
@@ -204,15 +221,15 @@ impl Cluster for Node {
     }
 
     fn install_library(&self, text: &[u8]) -> Result<()> {
-        let text = json!({ "base64": BASE64_STANDARD.encode(text) });
-        let body = json!({ "commands": [["FUNCTION", "LOAD", "REPLACE", text]] }).to_string();
-        let body = self.post("/v1/commands".to_owned(), body.as_bytes())?;
-        let body: Value = serde_json::from_slice(&body).map_err(|_| strange("JSON"))?;
-        body["replies"][0]["error"].as_str().map_or(Ok(()), |why| {
-            Err(Error::Unavailable(format!(
-                "a function library was not loaded: {why}"
-            )))
-        })
+        let error = self.load_library(&["REPLACE"], text)?;
+        error.map_or(Ok(()), |why| Err(library_not_loaded(&why)))
+    }
+
+    fn add_library(&self, text: &[u8]) -> Result<Option<String>> {
+        match self.load_library(&[], text)? {
+            Some(why) if !why.ends_with(" already exists") => Err(library_not_loaded(&why)),
+            error => Ok(error.map(|why| why.trim_start_matches("ERR ").to_owned())),
+        }
     }
 
     fn back_off(&self, attempt: u32, why: &str) -> Result<()> {

@@ -60,7 +60,7 @@ impl<'a> Scene<'a> {
             keyspaces: keyspaces.to_vec(),
             target: Some(Target {
                 cluster: self.tracker.cutter.name.to_owned(),
-                present: None,
+                ..Target::default()
             }),
             ..self.store.wish(which)
         };
@@ -327,4 +327,95 @@ fn only_the_newest_base_of_a_running_follower_is_in_use() {
     assert_eq!(in_use(), [false, true]);
     store.pause(10 * MINUTE_MS);
     assert_eq!(in_use(), [false, false]);
+}
+
+#[test]
+fn a_restore_that_closes_keys_learns_at_once_that_other_files_are_gone() {
+    for folder in ["data", "deltas"] {
+        let (cluster, store) = Default::default();
+        let mut scene = Scene::of(&cluster, &store);
+        scene.fill(0, 20);
+        let mut chain = scene.tracker.chain(None);
+        scene.fill(1, 20);
+        scene.tracker.step(&mut chain, None).unwrap();
+        let (name, _) = store.list(folder).unwrap().pop_first().unwrap();
+        store.delete(&name).unwrap();
+        scene.tracker.cutter.loading = vec![1];
+        let error = scene.tracker.step(&mut chain, None).unwrap_err();
+        assert!(error.to_string().contains(&name), "{error}");
+    }
+}
+
+#[test]
+fn deltas_without_their_manifest_do_not_lead_to_an_older_backup() {
+    let (cluster, store) = Default::default();
+    let mut scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    scene.back_up();
+    let mut chain = scene.tracker.chain(None);
+    scene.fill(1, 20);
+    scene.tracker.step(&mut chain, None).unwrap();
+    let id = chain.base().id.clone();
+    store.delete(&format!("backups/{id}")).unwrap();
+    scene.tracker.cutter.name = "new";
+    let why = scene.choose(Which::Latest, &[]).unwrap_err();
+    assert_eq!(why, format!("backup {id} cannot be read"));
+    store.prune(&Retention::AllBut(id)).unwrap();
+    assert!(scene.choose(Which::Latest, &[]).is_ok());
+}
+
+#[test]
+fn flushes_that_are_seconds_apart_are_not_taken_for_one_flushall() {
+    for (pause_ms, is_refused) in [(10, false), (3_000, true)] {
+        let (cluster, store) = Default::default();
+        let scene = Scene::of(&cluster, &store);
+        scene.fill(0, 20);
+        scene.fill(1, 20);
+        scene.back_up();
+        store.pause(1);
+        scene.stamp_flush(0);
+        store.pause(pause_ms);
+        scene.flush(1);
+        scene.back_up();
+        assert_eq!(scene.choose(Which::BeforeFlush, &[]).is_err(), is_refused);
+        let named = [Some(0), Some(1)];
+        assert!(scene.choose(Which::BeforeFlush, &named).is_ok());
+    }
+}
+
+#[test]
+fn commands_that_are_offered_to_a_new_cluster_restore_all_keyspaces() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    for count in [200, 3] {
+        scene.fill(0, count);
+        scene.back_up();
+        scene.flush(0);
+    }
+    scene.back_up();
+    for is_empty in [false, true] {
+        let target = Target {
+            is_empty,
+            ..Target::default()
+        };
+        let wish = Wish {
+            target: Some(target),
+            ..store.wish(Which::BeforeFlush)
+        };
+        let doubt = choose(&scene.catalog(), &wish).unwrap().doubt.unwrap();
+        assert_eq!(doubt.alternatives[0].keyspaces.is_empty(), is_empty);
+    }
+}
+
+#[test]
+fn a_lower_limit_evicts_more_and_a_higher_one_does_not() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    let mut manifest = store.repository(None).open(&scene.back_up()).unwrap();
+    manifest.database_limits = [(0, 100)].into();
+    let mut target = scene.tracker.source().unwrap();
+    for (from, limit, expected) in [(0, 99, true), (0, 100, false), (1, 100, true)] {
+        target.bounds = [(5, limit)].into();
+        assert_eq!(manifest.evicts_less(Some(from), &target, 5), expected);
+    }
 }

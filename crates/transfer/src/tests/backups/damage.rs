@@ -278,6 +278,16 @@ fn backups_of_format_1_are_read_and_restored() {
         store.load(&options, &contents, &target).unwrap();
         assert_eq!(content(&target), expected_content);
         assert_eq!(target.lock().libraries.len(), 1);
+        let again = Restore {
+            existing: Existing::Deleted,
+            ..options
+        };
+        let restored = store.load(&again, &contents, &target).unwrap();
+        assert_eq!(
+            (restored.libraries, restored.library_conflicts.len()),
+            (0, 1)
+        );
+        assert_eq!(target.lock().libraries.len(), 1);
         let mut writer = json_lines::Writer::new(Cursor::new(Vec::new()));
         let name = Bytes::from("long:list");
         assert_eq!(

@@ -435,7 +435,7 @@ impl<'a> Life<'a> {
         let own = Wish {
             target: Some(Target {
                 cluster: cluster.name.clone(),
-                present: None,
+                ..Target::default()
             }),
             now_ms: self.now_ms(),
             ..Wish::default()

@@ -88,14 +88,19 @@ fn with_options(typed: Vec<Word>, options: &[String]) -> String {
     format!("mydatastore {}", quoted(&words))
 }
 
-/// The error for a refusal, with a command for each of its alternatives.
-pub(super) fn refused(refusal: Refusal) -> Failure {
+/// A refusal in words, with a command for each of its alternatives.
+pub(super) fn explained(refusal: Refusal) -> String {
     let mut text = refusal.why;
     for alternative in refusal.alternatives {
         let command = with_options(typed(), &alternative.options());
         text += &format!("\nFor {}:\n  {command}", alternative.what);
     }
-    Failure::usage(text)
+    text
+}
+
+/// The error for a refusal.
+pub(super) fn refused(refusal: Refusal) -> Failure {
+    Failure::usage(explained(refusal))
 }
 
 /// This restore with other arguments, which are quoted already. Its login and its node stay.

@@ -83,15 +83,18 @@ pub(super) fn follow(args: &FollowArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn forget(args: &ForgetArgs) -> Result<(), Failure> {
-    let path = format!(
-        "{}?location={}",
-        PATH,
-        percent_encode(args.location.as_bytes())
-    );
-    args.node
-        .client()?
-        .call(&Call::new(Method::DELETE, path))?
-        .success()?;
+    let client = args.node.client()?;
+    let forget = |location: &[u8]| {
+        let path = format!("{PATH}?location={}", percent_encode(location));
+        client.call(&Call::new(Method::DELETE, path))?.success()
+    };
+    // `follow` reports a directory under its absolute path.
+    forget(args.location.as_bytes()).or_else(|failure| {
+        match std::path::absolute(&args.location) {
+            Ok(path) => forget(path.as_os_str().as_encoded_bytes()),
+            Err(_) => Err(failure),
+        }
+    })?;
     let text = format!(
         "the cluster no longer expects a backup in {}; its files stay",
         args.location

@@ -36,7 +36,7 @@ pub(super) struct Plan {
     pub(super) users: Vec<String>,
     pub(super) database_limits: BTreeMap<u8, u64>,
     pub(super) volatile_databases: Vec<u8>,
-    /// The restored databases that evict any key in the target, and did not in the backup.
+    /// The restored databases whose size limit is stricter in the target than in the backup.
     pub(super) evicting_more: Vec<u8>,
     pub(super) libraries: usize,
     /// The continuous backup that keeps the deleted keys.
@@ -150,14 +150,17 @@ impl Plan {
         }
         for database in &self.evicting_more {
             let warning = format!(
-                "database {database} has allkeys-lru here and not in the backup: it will evict \
-                 restored keys above its limit"
+                "database {database} has a stricter size limit here than in the backup: it will \
+                 evict restored keys above that"
             );
             add("eviction", warning);
         }
         if self.libraries > 0 {
             let libraries = counted(self.libraries as u64, "library", "libraries");
-            add("functions", format!("load {libraries}"));
+            add(
+                "functions",
+                format!("load {libraries}, except those whose names are taken"),
+            );
         }
         if let Some(text) = self.way_back_text() {
             add("way back", text);

@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use mds_backup::{Location, Reads, random};
 use mds_transfer::backup::{
-    Catalog, Choice, Contents, Existing, Hooks, Manifest, Opened, Prepared, Restore, Restored,
-    Settings, Skipped, Target, Which, Wish, all_keyspaces, choose, delta_due_ms, steps,
+    Catalog, Choice, Contents, Existing, Hooks, Manifest, Opened, Prepared, Refusal, Restore,
+    Restored, Settings, Skipped, Target, Which, Wish, all_keyspaces, choose, delta_due_ms, steps,
 };
 use mds_transfer::cut::Source;
 use mds_transfer::follower::Status;
 use mds_transfer::{Error, Keyspace, Result, Session};
 use serde_json::json;
 
-use super::advice::{refused, restore_with};
+use super::advice::{explained, refused, restore_with};
 use super::args::RestoreArgs;
 use super::plan::Plan;
 use super::target::{DEFAULT_USER, FOLLOWER_WAIT};
@@ -173,6 +173,7 @@ impl Command<'_> {
         wish.target = Some(Target {
             cluster: self.target.cluster.clone(),
             present: needs_present.then(|| self.node.outline()).transpose()?,
+            is_empty: options.existing == Existing::Refused,
         });
         Ok(wish)
     }
@@ -303,9 +304,8 @@ impl Command<'_> {
             is_whole && keyspace.is_some() || prepared.loads.contains_key(keyspace)
         });
         let present = self.node.key_counts(shown, &options.prefix)?;
-        let evicting_more = prepared.loads.keys().flatten().copied().filter(|database| {
-            self.target.bounds.contains_key(database)
-                && !manifest.database_limits.contains_key(database)
+        let evicting_more = prepared.loads.iter().filter_map(|(into, (from, _))| {
+            into.filter(|into| manifest.evicts_less(*from, &self.target, *into))
         });
         let mut entries = opened.catalog.entries.iter();
         let base = entries.find(|entry| entry.description.id == manifest.id);
@@ -404,6 +404,12 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         manifest: &manifest,
     };
     opened.check(&options).map_err(refused)?;
+    if let Some(larger) = opened.larger_cluster() {
+        output::note(explained(Refusal {
+            why: "this location also has the backups of a cluster with far more keys".to_owned(),
+            alternatives: vec![larger],
+        }));
+    }
     let settings = if options.has_libraries {
         Settings::missing(&manifest, &command.target)
     } else {
@@ -486,6 +492,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         "skipped_changed": restored.skipped.changed,
         "skipped_changed_keys": restored.skipped.names,
         "libraries": restored.libraries,
+        "library_conflicts": restored.library_conflicts,
         "users": Vec::from_iter(settings.users.keys()),
         "kept_users": settings.kept_users,
         "database_limits": settings.database_limits,
@@ -503,6 +510,10 @@ fn remarks(restored: &Restored, settings: &Settings) -> String {
     let lines = [
         ("expired since the backup", number(restored.expired)),
         ("function libraries", number(restored.libraries as u64)),
+        (
+            "function libraries left out",
+            list(restored.library_conflicts.clone()),
+        ),
         ("size limits of databases", list(limits.collect())),
         ("users", list(settings.users.keys().cloned().collect())),
         (
