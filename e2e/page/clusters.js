@@ -245,7 +245,7 @@ function twoRegions(isCut) {
       round_trips_ms: { [isUs ? 'eu' : 'us']: 71 },
       lag: isDown
         ? { hints: 5400, unverified_epochs: 0, unreachable_since_ms: 1797529334000 }
-        : { hints: 0, unverified_epochs: Number(isCut) },
+        : { behind_ms: isCut ? 2500 : 0, hints: 0, unverified_epochs: Number(isCut) },
       if_lost: {
         stops: all.filter((one) => !working.includes(one)),
         continues: working,

@@ -108,7 +108,7 @@ test('the overview shows regions, and only if there are any', async () => {
       .replace(/\s/g, ' ')
   assert.equal(await row('Raft voters'), '2 | 3, the majority')
   assert.equal(await row('Round trip to us'), '71 ms | –')
-  assert.equal(await row('Lag'), 'unreachable for 11 min, 5 400 hints | 1 unverified epoch')
+  assert.equal(await row('Lag'), 'unreachable for 11 min, 5 400 hints | 2.5 s behind, 1 unverified epoch')
   assert.equal(await row('quorum local'), 'work | stop')
   assert.equal(await row('Backups'), 'stop | stop')
   assert.match((await page.locator('.legend').textContent()) ?? '', /quorum/)

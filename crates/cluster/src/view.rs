@@ -29,6 +29,8 @@ pub struct ClusterView {
     pub standing: MemberState,
     /// The cluster, or [`ClusterId::NONE`] before this node is part of one.
     pub cluster: ClusterId,
+    /// How many former clusters it remembers: each `reform` adds one.
+    pub reforms: usize,
     /// The agreed configuration, once the cluster is born and this node has learnt it.
     pub config: Option<ClusterConfig>,
     /// The epoch, as this node last heard.
@@ -218,6 +220,7 @@ impl ClusterView {
             access: Arc::default(),
             bounds: BTreeMap::new(),
             volatile_databases: BTreeSet::new(),
+            reforms: 0,
             settings: crate::state::Settings::default(),
             load: None,
             load_prefixes: Vec::new(),

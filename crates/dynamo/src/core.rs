@@ -523,7 +523,7 @@ impl Core {
             pending_bytes: self.pending_bytes as u64,
             store_backlog: self.store.merges_unanswered() as u64,
             hints_pending: self.hinting.pending_total(),
-            hints_lag_ms: self.hinting.lag_ms(|node| self.is_usable(node)),
+            hints_oldest_ms: self.hinting.oldest_ms().unwrap_or(0),
             replies_dropped: self.links.replies_dropped,
             hint_backlog_bytes: self.store.hint_bytes_unanswered() as u64,
             link_backlog_bytes: self.links.greatest_backlog() as u64,

@@ -34,7 +34,7 @@ pub(crate) fn of(cluster: &Cluster, layout: &Layout, now_ms: u64) -> Vec<RegionH
             voters: voters as u32,
             has_raft_majority: cluster.is_majority(voters),
             round_trips_ms: round_trips.remove(name).unwrap_or_default(),
-            lag: lag(cluster, name, &nodes, now_ms),
+            lag: lag(cluster, name, &nodes, share.0, now_ms),
             if_lost: RegionLoss {
                 stops,
                 continues,
@@ -66,13 +66,13 @@ fn round_trips_ms<'a>(cluster: &Cluster<'a>) -> BTreeMap<&'a str, BTreeMap<Strin
     medians
 }
 
-fn lag(cluster: &Cluster, name: &str, nodes: &[&Node], now_ms: u64) -> RegionLag {
+fn lag(cluster: &Cluster, name: &str, nodes: &[&Node], replicas: usize, now_ms: u64) -> RegionLag {
     let others = cluster.nodes.iter().filter(|node| node.region != name);
     let hints = others.filter_map(Node::report).flat_map(|it| &it.hints);
     let hints = hints.filter(|(target, _)| nodes.iter().any(|node| node.id == *target));
     let reports = nodes.iter().filter_map(|node| node.report());
     RegionLag {
-        behind_ms: behind_ms(cluster, name, nodes, now_ms),
+        behind_ms: behind_ms(cluster, name, nodes, replicas, now_ms),
         hints: hints.map(|(_, count)| *count).fold(0, u64::saturating_add),
         unverified_epochs: reports.map(|it| it.lag_epochs).max().unwrap_or(0),
         unreachable_since_ms: unreachable_since_ms(nodes),
@@ -85,15 +85,16 @@ fn unreachable_since_ms(nodes: &[&Node]) -> Option<u64> {
     since?.into_iter().max()
 }
 
-/// The age of the oldest write that a region may lack.
-fn behind_ms(cluster: &Cluster, name: &str, nodes: &[&Node], now_ms: u64) -> Option<u64> {
-    let cut_off_ms = |nodes: &[&Node]| {
-        if nodes.iter().all(|node| node.is_down()) {
-            unreachable_since_ms(nodes).map(|since_ms| now_ms.saturating_sub(since_ms))
-        } else {
-            Some(0)
-        }
-    };
+/// The age of the oldest write that a region with this number of replicas may lack.
+fn behind_ms(
+    cluster: &Cluster,
+    name: &str,
+    nodes: &[&Node],
+    replicas: usize,
+    now_ms: u64,
+) -> Option<u64> {
+    let age_ms = |since_ms: u64| now_ms.saturating_sub(since_ms);
+    let cut_off_ms = |nodes: &[&Node]| unreachable_since_ms(nodes).map(age_ms);
     let is_vague = |node: &&Node| match node.report() {
         Some(report) => report.gaps > 0 || node.partitions_missing > 0,
         None => !node.is_down(),
@@ -101,18 +102,31 @@ fn behind_ms(cluster: &Cluster, name: &str, nodes: &[&Node], now_ms: u64) -> Opt
     if !nodes.iter().any(|node| node.holds_data) || nodes.iter().any(is_vague) {
         return None;
     }
-    let mut lags_ms = vec![cut_off_ms(nodes)?];
-    // A primary region that cannot be reached may still take writes.
-    if let Some(primary) = cluster.view.rings.current.config.regions.primary() {
-        lags_ms.push(cut_off_ms(&cluster.in_region(primary))?);
-    }
-    let reports = nodes.iter().filter_map(|node| node.report());
-    lags_ms.extend(reports.map(|report| report.database_lag_ms));
-    let is_here = |id| nodes.iter().any(|node| node.id == id && !node.is_down());
+    let mut down = nodes.to_vec();
+    down.retain(|node| node.is_down());
+    // Some keys have all their replicas on the nodes that are down.
+    let is_cut_off = down.len() >= replicas.clamp(1, nodes.len());
+    let is_needed = |node: &Node| is_cut_off || !node.is_down();
+    let is_here = |id| nodes.iter().any(|node| node.id == id && is_needed(node));
     let others = cluster.nodes.iter().filter(|node| node.region != name);
     let senders = others.filter_map(Node::report);
     let senders = senders.filter(|report| report.hints.iter().any(|(to, _)| is_here(*to)));
-    lags_ms.extend(senders.map(|report| report.hints_lag_ms));
+    let oldest_ms = senders.map(|report| report.hints_oldest_ms);
+    // On a saturated link nodes are down again and again, so only their hints show the whole lag.
+    let hints_ms = oldest_ms.filter(|ms| *ms > 0).map(age_ms).max();
+    let mut lags_ms = vec![hints_ms.unwrap_or(0)];
+    if is_cut_off {
+        lags_ms.push(cut_off_ms(&down).or(hints_ms)?);
+    }
+    // A primary region that cannot be reached may still take writes.
+    if let Some(primary) = cluster.view.rings.current.config.regions.primary() {
+        let primary = cluster.in_region(primary);
+        if primary.iter().all(|node| node.is_down()) {
+            lags_ms.push(cut_off_ms(&primary)?);
+        }
+    }
+    let reports = nodes.iter().filter_map(|node| node.report());
+    lags_ms.extend(reports.map(|report| report.database_lag_ms));
     lags_ms.into_iter().max()
 }
 

@@ -63,9 +63,9 @@ pub struct Report {
     pub backup: Option<String>,
     /// The number of hints that it stores for each node.
     pub hints: Vec<(NodeId, u64)>,
-    /// The age of the oldest write that it is delivering as a hint, milliseconds.
+    /// The time of the oldest of them, milliseconds since 1970. Zero if that is unknown.
     #[serde(default)]
-    pub hints_lag_ms: u64,
+    pub hints_oldest_ms: u64,
     /// Partitions of which it has a complete replica.
     pub partitions_held: u64,
     /// Partitions that it still has to copy from other replicas.

@@ -12,7 +12,9 @@
 //! 4. If rivals serve all the same, because they were cut off, both stop when they meet. A serving
 //!    node does not stop for a stray single node that would then be the only one left.
 //! 5. A ring of several nodes never stops for a rival. It reports that host as missing.
-//! 6. A founder that was given no password serves only once that of the others is in force.
+//! 6. A node that is alone on its ring does not begin to serve while a listed host knows a larger
+//!    ring of the same cluster.
+//! 7. A founder that was given no password serves only once that of the others is in force.
 
 use mds_types::{ClusterConfig, planted};
 
@@ -95,6 +97,8 @@ pub enum Wait {
     ForAdmission(String),
     /// The listed hosts cannot found a cluster, for these reasons.
     ForHosts(Vec<String>),
+    /// This node is alone on its ring, but this listed host of its cluster knows a larger one.
+    LargerRing(String),
     /// Another founder has yet to set the password.
     ForPassword,
     /// This listed host objects to a new cluster.
@@ -195,6 +199,9 @@ impl Admission {
             if self.answers.is_none() && !self.is_serving {
                 return Step::Wait(Wait::Briefly);
             }
+            if let Some(host) = self.host_with_larger_ring(me).filter(|_| !self.is_serving) {
+                return Step::Wait(Wait::LargerRing(host.to_owned()));
+            }
         }
         if let Some(step) = self.during_probation(now_ns, view) {
             return step;
@@ -204,6 +211,14 @@ impl Admission {
         }
         self.is_serving = true;
         Step::Serve
+    }
+
+    /// A listed host that has seen this cluster grow. This node may run on a copy from before.
+    fn host_with_larger_ring(&self, me: &Introduction) -> Option<&str> {
+        let is_larger = |other: &Introduction| other.cluster == me.cluster && other.ring_size > 1;
+        let mut answers = self.answers.iter().flatten();
+        let answer = answers.find(|answer| answer.introduction().is_some_and(is_larger))?;
+        Some(&answer.host)
     }
 
     /// Whether another founder was given the password, and has not set it yet.

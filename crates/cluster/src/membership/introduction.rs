@@ -35,6 +35,8 @@ pub struct Introduction {
     pub objection: Option<Objection>,
     /// A digest of each option that it was given and that belongs to the whole cluster.
     pub options: BTreeMap<String, u64>,
+    /// See [`ClusterView::reforms`].
+    pub reforms: usize,
 }
 
 /// Why a node takes no part in founding a cluster.
@@ -68,6 +70,7 @@ impl Introduction {
     pub fn with_view(mut self, view: &ClusterView) -> Introduction {
         self.node = view.me;
         self.cluster = view.cluster;
+        self.reforms = view.reforms;
         self.ring_size = view.topology.members.len();
         self.is_whole_ring = self.ring_size == 1 && view.topology.member(view.me).is_some();
         self
@@ -77,8 +80,9 @@ impl Introduction {
     pub fn relation_to(&self, other: &Introduction) -> Relation {
         let have_clusters = !self.cluster.is_none() && !other.cluster.is_none();
         // The nodes that a `reform` has given up are refused by it, unless they were reformed too.
+        let was_reformed_too = other.is_whole_ring || other.reforms >= self.reforms;
         let is_separate = other.cluster.lineage() != self.cluster.lineage()
-            || other.cluster != self.cluster && other.is_whole_ring && self.is_whole_ring;
+            || other.cluster != self.cluster && self.is_whole_ring && was_reformed_too;
         let is_same_start = other.nonce == self.nonce || planted!(CopyTakenForItself);
         if other.node == self.node && is_same_start {
             Relation::Itself
@@ -116,12 +120,15 @@ mod tests {
             node: NodeId(number),
             cluster,
             is_whole_ring,
+            reforms: usize::from(cluster != old),
             ..Introduction::default()
         };
         let survivor = node(1, old.successor(2), true);
         assert_eq!(survivor.relation_to(&node(2, old, false)), Relation::Peer);
-        let other = node(2, old.successor(8), true);
-        assert_eq!(survivor.relation_to(&other), Relation::OtherCluster);
+        for is_whole_ring in [true, false] {
+            let other = node(2, old.successor(8), is_whole_ring);
+            assert_eq!(survivor.relation_to(&other), Relation::OtherCluster);
+        }
     }
 
     proptest! {

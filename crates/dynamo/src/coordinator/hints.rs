@@ -49,8 +49,9 @@ struct Target {
     in_flight: bool,
     backoff_ns: u64,
     not_before_ns: u64,
-    /// The age of the first write of the latest batch that was read for it.
-    lag_ms: u64,
+    /// The wall time of its oldest hint: that of the first write of the latest batch that was read
+    /// for it, or else the time at which its hints were first counted.
+    oldest_ms: Option<u64>,
 }
 
 /// A batch of hints on its way.
@@ -92,11 +93,10 @@ impl Hinting {
         self.targets.values().map(|target| target.pending).sum()
     }
 
-    /// The age of the oldest write that is being delivered to a target that can be reached.
-    pub(crate) fn lag_ms(&self, is_usable: impl Fn(NodeId) -> bool) -> u64 {
-        let targets = self.targets.iter();
-        let waiting = targets.filter(|(node, target)| target.pending > 0 && is_usable(**node));
-        waiting.map(|(_, target)| target.lag_ms).max().unwrap_or(0)
+    /// The wall time of the oldest hint for any target.
+    pub(crate) fn oldest_ms(&self) -> Option<u64> {
+        let waiting = self.targets.values().filter(|target| target.pending > 0);
+        waiting.filter_map(|target| target.oldest_ms).min()
     }
 
     /// Ends a delivery; the next waits if this one failed.
@@ -132,6 +132,9 @@ impl Core {
     pub(crate) fn on_hints_pending(&mut self, now: Now, pending: Vec<(NodeId, u64)>) {
         let before = self.hinting.pending();
         self.hinting.set_pending(pending);
+        for target in self.hinting.targets.values_mut() {
+            target.oldest_ms.get_or_insert(now.wall_us / 1_000);
+        }
         if before.iter().any(|it| !self.hinting.has_some_for(it.0)) {
             self.send_pongs(now);
         }
@@ -208,7 +211,7 @@ impl Core {
         }
         if let Some(known) = self.hinting.targets.get_mut(&target) {
             let written_us = records[0].version.hlc.physical_us();
-            known.lag_ms = now.wall_us.saturating_sub(written_us) / 1_000;
+            known.oldest_ms = Some(written_us / 1_000);
         }
         let count = records.len();
         let delivery = Delivery {

@@ -147,8 +147,8 @@ pub struct CoreStats {
     pub hints_delivered: u64,
     /// Hints waiting on disk now.
     pub hints_pending: u64,
-    /// The age of the oldest write that is being delivered as a hint, milliseconds.
-    pub hints_lag_ms: u64,
+    /// The time of the oldest hint that waits, milliseconds since 1970. Zero if there is none.
+    pub hints_oldest_ms: u64,
     /// Stamps refused because they lie too far in the future: some node's clock is wrong.
     pub clock_skew_refusals: u64,
     /// By how much this machine's clock is ahead of the members' median, microseconds; negative if

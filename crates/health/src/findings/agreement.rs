@@ -82,15 +82,19 @@ pub(super) fn blocked_change(cluster: &Cluster) -> Option<Draft> {
 pub(super) fn continue_without(cluster: &Cluster, draft: Draft, node: &Node) -> Draft {
     let (label, name) = (&node.label, &node.argument);
     let may_abort = cluster.view.rings.stage.may_abort();
+    let neighbours = cluster.in_region(node.region);
+    let is_region_down = !node.region.is_empty() && neighbours.iter().all(|node| node.is_down());
     let (action, command) = if !cluster.is_majority(cluster.voters_up()) {
         (
             "let the running nodes form a new cluster",
             "reform".to_owned(),
         )
-    } else if node.stage == Some(MemberStage::Joining) && may_abort {
+    } else if may_abort && (is_region_down || node.stage == Some(MemberStage::Joining)) {
         ("abort the ring change", "transition abort".to_owned())
     } else if !node.holds_data {
         ("remove it", format!("remove {name}"))
+    } else if cluster.is_changing() && is_region_down {
+        ("continue without it", format!("exclude {name} --force"))
     } else if cluster.is_changing() {
         ("continue without it", format!("exclude {name}"))
     } else {

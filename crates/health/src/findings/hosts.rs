@@ -46,13 +46,18 @@ pub(super) fn listed_host_missing(cluster: &Cluster) -> Option<Draft> {
         1 => "a host of --join is missing".to_owned(),
         count => format!("{count} hosts of --join are missing"),
     };
-    let draft = Draft::new("listed_host_missing", Level::Warning, clause)
+    let mut draft = Draft::new("listed_host_missing", Level::Warning, clause)
         .about(&nodes)
         .why(format!(
             "The --join of {} lists hosts that are not in this cluster: {}.",
             names(&nodes),
             missing.join("; ")
-        ))
+        ));
+    if cluster.view.reforms > 0 {
+        draft =
+            draft.advise("If `reform` has given a host up, first move its data directory aside.");
+    }
+    let draft = draft
         .advise("Give each of them the same command and token. Its log says why it does not join.")
         .advise("If a host is no longer wanted, restart the nodes without it in --join.")
         .remedy("give all hosts the same command and token, or shorten --join");

@@ -152,6 +152,7 @@ pub(crate) fn of(
     ];
     found.extend(checks.iter().filter_map(|check| check(cluster)));
     found.extend(regions::plain_n(cluster, regions));
+    found.extend(regions::without_replicas(cluster, regions));
     if is_region_down {
         let has_voters = cluster.is_majority(cluster.voters_up());
         found.retain(|it| it.kind != "verification_lag" && (it.kind != "no_leader" || has_voters));

@@ -71,8 +71,11 @@ pub(super) fn unreachable(cluster: &Cluster, regions: &[RegionHealth]) -> Option
     let mut left = cluster.view.rings.current.config.regions.replicas.clone();
     left.retain(|name, _| lost.iter().all(|region| region.name != *name));
     let gone = cluster.those(|node| node.is_in_service() && !is_elsewhere(&node));
-    if left.is_empty() {
-        return Some(continue_without(cluster, draft, gone.first()?));
+    // An open ring change has to end before nodes can be removed.
+    let excluded = &cluster.view.transition.excluded;
+    let awaited = gone.iter().find(|node| !excluded.contains(&node.id));
+    if left.is_empty() || cluster.is_changing() {
+        return Some(continue_without(cluster, draft, awaited.or(gone.first())?));
     }
     let nodes = Vec::from_iter(gone.iter().map(|node| node.argument.as_str())).join(" ");
     let command = format!(
@@ -112,6 +115,23 @@ pub(super) fn plain_n(cluster: &Cluster, regions: &[RegionHealth]) -> Option<Dra
         Replication::ByRegion(counts.collect())
     );
     Some(draft.command("Give each region its own replicas:", &command))
+}
+
+/// A region of several nodes that N leaves out. A single one is usually there for its vote.
+pub(super) fn without_replicas(cluster: &Cluster, regions: &[RegionHealth]) -> Option<Draft> {
+    let is_unused = |region: &&RegionHealth| region.replicas == 0 && region.nodes.len() > 1;
+    let name = &regions.iter().find(is_unused)?.name;
+    if !cluster.is_placed_by_region() || cluster.is_changing() {
+        return None;
+    }
+    let mut replicas = cluster.view.rings.current.config.regions.replicas.clone();
+    replicas.insert(name.clone(), 2);
+    let command = format!("quorums --n {} --wait", Replication::ByRegion(replicas));
+    let clause = format!("region {name} has no replicas");
+    let draft = Draft::new("region_empty", Level::Note, clause)
+        .why("N does not name it, so it cannot take over from another region.")
+        .command("To give it replicas:", &command);
+    Some(draft)
 }
 
 /// Members whose setting `region` contradicts the ring. They serve by the ring.

@@ -105,7 +105,7 @@ fn a_region_that_n_does_not_name_holds_nothing() {
     assert_eq!(region(&scene, "eu").replicas, 0);
     assert_eq!(loss(&scene, "eu"), (vec![], DataLoss::Nothing));
     assert_eq!(loss(&scene, "us"), (Operation::ALL.into(), DataLoss::Keys));
-    assert_eq!(scene.down(&[4, 5]).kinds(), ["member_down"]);
+    assert_eq!(scene.down(&[4, 5]).kinds(), ["member_down", "region_empty"]);
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn the_lag_of_a_standby_is_the_age_of_the_oldest_write_that_it_may_lack() {
     assert_eq!(lags(&catching_up), [Some(0), Some(4_200)]);
     let with_hints = catching_up.says(2, |report| {
         report.hints = vec![(NodeId(4), 20)];
-        report.hints_lag_ms = 9_000;
+        report.hints_oldest_ms = NOW_MS - 9_000;
     });
     assert_eq!(lags(&with_hints), [Some(0), Some(9_000)]);
     let with_gap = standby().says(4, |report| report.gaps = 1);
@@ -246,6 +246,18 @@ fn the_lag_of_a_standby_is_the_age_of_the_oldest_write_that_it_may_lack() {
     cut.answers
         .extend((4..=6).map(|number| (NodeId(number), Answer::Down { since_ms })));
     assert_eq!(lags(&cut), [Some(0), Some(700)]);
+    let flapping = cut.says(2, |report| {
+        report.hints = vec![(NodeId(4), 20)];
+        report.hints_oldest_ms = NOW_MS - 17_000;
+    });
+    assert_eq!(lags(&flapping), [Some(0), Some(17_000)]);
+    let mut partly = standby();
+    for (number, expected) in [(4, 0), (5, 700)] {
+        partly
+            .answers
+            .insert(NodeId(number), Answer::Down { since_ms });
+        assert_eq!(lags(&partly)[1], Some(expected));
+    }
     let mut cut = scene(&TWO, "us=2,eu=3", "3", "3");
     cut.answers
         .extend((4..=6).map(|number| (NodeId(number), Answer::Down { since_ms })));
@@ -254,4 +266,33 @@ fn the_lag_of_a_standby_is_the_age_of_the_oldest_write_that_it_may_lack() {
         Some(700),
         "the primary may still take writes"
     );
+}
+
+#[test]
+fn the_advice_for_a_lost_region_ends_an_open_ring_change_first() {
+    for (stage, excluded, expected) in [
+        (RingStage::Stream, vec![], "transition abort"),
+        (RingStage::ReadBoth, vec![], "exclude node-4 --force"),
+        (
+            RingStage::ReadBoth,
+            vec![NodeId(4)],
+            "exclude node-5 --force",
+        ),
+    ] {
+        let mut scene = scene(&TWO, "us=3,eu=2", "3", "3").down(&[4, 5, 6]);
+        let rings = Arc::make_mut(&mut scene.view.rings);
+        rings.next = Some(rings.current.clone());
+        rings.stage = stage;
+        scene.view.transition.stage = stage;
+        scene.view.transition.excluded = excluded;
+        assert_eq!(scene.commands()[0], format!("mydatastore {expected}"));
+    }
+}
+
+#[test]
+fn a_standby_without_replicas_is_noted() {
+    let scene = scene(&TWO, "us=3", "2", "2");
+    assert_eq!(scene.kinds(), ["well", "region_empty"]);
+    let command = scene.health().findings.remove(1).todo.remove(0).command;
+    assert_eq!(command.unwrap(), "mydatastore quorums --n eu=2,us=3 --wait");
 }

@@ -13,7 +13,7 @@ import { count, h, part, plural, span } from './dom.js'
  * @property {number} voters
  * @property {boolean} has_raft_majority
  * @property {Record<string, number>} round_trips_ms by the name of another region
- * @property {{hints: number, unverified_epochs: number, unreachable_since_ms?: number}} lag
+ * @property {{behind_ms?: number, hints: number, unverified_epochs: number, unreachable_since_ms?: number}} lag
  * @property {{stops: string[], continues: string[], loses: string}} if_lost
  *
  * A table cell's text, and whether that is bad news.
@@ -48,11 +48,13 @@ export function whichReplicas(quorum) {
 }
 
 /** @param {Region} region @param {number} now milliseconds since 1970 @returns {Cell} */
-function lag({ lag, nodes, nodes_down }, now) {
+function lag({ lag, nodes, nodes_down, replicas }, now) {
   const isDown = nodes_down === nodes.length
   const since = lag.unreachable_since_ms
   const parts = [
     isDown && (since ? `unreachable for ${span(Math.max(0, now - since))}` : 'unreachable'),
+    lag.behind_ms && `${span(lag.behind_ms)} behind`,
+    !isDown && replicas > 0 && lag.behind_ms === undefined && 'unknown',
     lag.hints > 0 && plural(lag.hints, 'hint'),
     lag.unverified_epochs > 0 && plural(lag.unverified_epochs, 'unverified epoch'),
   ]

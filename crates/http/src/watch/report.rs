@@ -25,7 +25,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
     let clock_ahead_s = numbers["clock_ahead_seconds"].as_f64().unwrap_or(0.0);
     let undecided = whole(&numbers["scrub_undecided"]);
     let lag_s = numbers["sequencer_lag_seconds"].as_f64().unwrap_or(0.0);
-    let hints_lag_s = numbers["hints_lag_seconds"].as_f64().unwrap_or(0.0);
+    let hints_oldest_s = numbers["hints_oldest_timestamp_seconds"].as_f64();
     let databases = serde_json::from_value(portrait["databases"].clone()).ok();
     Some(Report {
         ready: status["ready"].as_bool()?,
@@ -45,7 +45,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         settings: serde_json::from_value(portrait["settings"].clone()).unwrap_or_default(),
         backup: portrait["backup"].as_str().map(str::to_owned),
         hints: hints(view, portrait),
-        hints_lag_ms: (hints_lag_s * 1e3).round() as u64,
+        hints_oldest_ms: (hints_oldest_s.unwrap_or(0.0) * 1e3).round() as u64,
         partitions_held: whole(&epochs["partitions"]["held"]),
         partitions_to_copy: whole(&portrait["transition"]["copying"]["left"]),
         gaps: whole(&numbers["sequencer_gaps"]),

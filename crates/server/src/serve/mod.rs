@@ -14,6 +14,7 @@ mod leave;
 mod level;
 mod life;
 mod log;
+mod refused;
 mod rejoin;
 mod repair;
 mod secrecy;
@@ -140,6 +141,7 @@ fn live(mut effective: Effective, mut startup: Option<Startup>) -> Result<Exit, 
     if let Some(slot) = &slot {
         effective.config.data_dir = slot.data_dir.clone();
     }
+    refused::check(&effective.config.data_dir, effective.config.on_removed)?;
     let roams = slot.is_some() || startup.as_ref().is_some_and(|startup| startup.is_alone);
     let has_startup = startup.is_some();
     loop {
@@ -310,6 +312,9 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let (end, stopping) = ended;
     let stopped = stopping.and_then(Stopping::wait);
     match end {
+        End::Failure(ref reason) if handle.view().standing.is_removed() => {
+            refused::note(&data_dir, reason);
+        }
         End::Failure(_) => {}
         End::Removed => {
             // Before all else: should a thread hang, the next start begins anew.

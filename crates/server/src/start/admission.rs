@@ -46,7 +46,7 @@ pub(super) async fn run(
         let is_current = matches!(view.standing, MemberState::Waiting | MemberState::Active);
         if is_current
             && noted_whole_ring.replace(me.is_whole_ring) != Some(me.is_whole_ring)
-            && let Err(why) = home::note_whole_ring(dir, me.is_whole_ring)
+            && let Err(why) = home::note_whole_ring(dir, &me)
         {
             // A node has to start on a full disk.
             tracing::warn!("{why}");

@@ -19,6 +19,10 @@ pub(super) fn about_wait(wait: &Wait, dir: &Path) -> Option<String> {
             "waiting for a member, or for all hosts of --join to form a cluster: {}",
             problems.join("; ")
         ),
+        Wait::LargerRing(host) => format!(
+            "this node admits no clients: it is alone on its ring, but {host} knows a larger one. \
+             {dir} may be a copy from before the cluster grew"
+        ),
         Wait::ForPassword => "waiting until another host of --join has set the password".to_owned(),
         Wait::Objection(host, objection) => {
             let why = match objection {

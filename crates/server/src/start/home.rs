@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use mds_cluster::membership::{Probation, Rival};
+use mds_cluster::membership::{Introduction, Probation, Rival};
 use mds_disk::atomic_file;
 use mds_disk::datadir::{DataDir, DirLock};
 use mds_disk::{RealDisk, datadir};
@@ -62,14 +62,14 @@ pub(super) struct Stored {
     pub(super) membership: Option<Membership>,
     /// Whether it has met a [`Rival`].
     pub(super) has_met_rival: bool,
-    /// Whether it was the only node on its ring, although it may have had peers.
-    pub(super) was_whole_ring: bool,
+    /// If it was the only node on its ring, the number of its cluster's reforms.
+    pub(super) whole_ring: Option<usize>,
 }
 
 impl Stored {
     /// Whether no other node has a say in what this one serves.
     pub(super) fn is_cluster_by_itself(&self) -> bool {
-        self.membership.is_none() || self.was_whole_ring
+        self.membership.is_none() || self.whole_ring.is_some()
     }
 
     pub(super) fn has_cluster(&self) -> bool {
@@ -104,9 +104,9 @@ pub(super) fn forget_rival(dir: &Path) -> Result<(), String> {
 }
 
 /// Records whether the node is the only one on its ring.
-pub(super) fn note_whole_ring(dir: &Path, is_whole_ring: bool) -> Result<(), String> {
-    if is_whole_ring {
-        replace(dir, WHOLE_RING_FILE, b"")
+pub(super) fn note_whole_ring(dir: &Path, me: &Introduction) -> Result<(), String> {
+    if me.is_whole_ring {
+        replace(dir, WHOLE_RING_FILE, me.reforms.to_string().as_bytes())
     } else if contents(dir, WHOLE_RING_FILE)?.is_some() {
         remove(dir, WHOLE_RING_FILE)
     } else {
@@ -148,7 +148,8 @@ pub(super) fn read(dir: &Path, engine: &str) -> Result<Stored, String> {
         node: Some(opened.identity().node_id()),
         cluster: opened.identity().cluster,
         tokens: tokens(dir)?,
-        was_whole_ring: contents(dir, WHOLE_RING_FILE)?.is_some(),
+        whole_ring: contents(dir, WHOLE_RING_FILE)?
+            .map(|text| String::from_utf8_lossy(&text).parse().unwrap_or(0)),
         has_met_rival: contents(dir, RIVAL_FILE)?.is_some(),
         membership: membership
             .transpose()

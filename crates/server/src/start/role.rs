@@ -118,7 +118,7 @@ mod tests {
         Stored {
             node: None,
             has_met_rival: false,
-            was_whole_ring: false,
+            whole_ring: None,
             cluster: mds_types::ClusterId(has_cluster.into()),
             tokens: tokens(seeds),
             membership: has_peers.then(|| Membership {

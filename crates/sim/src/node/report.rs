@@ -49,7 +49,7 @@ pub(super) fn report(
             .map(|(node, took)| (node, took.as_millis() as u64))
             .collect(),
         hints: core.hints_pending(),
-        hints_lag_ms: stats.hints_lag_ms,
+        hints_oldest_ms: stats.hints_oldest_ms,
         partitions_held: settled.len() as u64,
         partitions_to_copy: sync.copying.left,
         gaps: stats.sequencer_gaps,

@@ -291,6 +291,7 @@ impl Hosts {
 
 /// The number of clusters beside the first, over a drawn life of three hosts.
 fn further_clusters(seed: u64) -> usize {
+    println!("seed {seed}");
     let mut hosts = Hosts::founded(seed);
     let mut clusters = hosts.world.clusters();
     for _ in 0..4 {
@@ -325,10 +326,15 @@ fn further_clusters(seed: u64) -> usize {
     clusters.len() - 1
 }
 
+/// `MDS_SEEDS=1000` runs more seeds.
 #[test]
 fn hosts_that_are_wiped_renamed_and_cut_off_stay_one_cluster() {
     let harm = || (0..6).map(further_clusters).sum();
     assert_noticed(Mutation::MissingHostsTimeOut, harm);
+    let seeds = std::env::var("MDS_SEEDS").map_or(0, |count| count.parse().unwrap());
+    for seed in 6..seeds {
+        assert_eq!(further_clusters(seed), 0);
+    }
 }
 
 #[test]
@@ -405,6 +411,24 @@ fn a_copy_that_was_refused_does_not_serve_when_the_original_is_down() {
         hosts.run_for(4 * SECOND);
         hosts.serving().len()
     });
+}
+
+#[test]
+fn a_copy_from_before_the_growth_does_not_serve() {
+    let mut hosts = Hosts::cloned(1);
+    let disk = copy_of(&hosts.world.nodes[2].disk);
+    let files = hosts.hosts[2].files;
+    hosts.wipe(1);
+    hosts.wipe(2);
+    HOSTS.into_iter().for_each(|host| hosts.start(host));
+    hosts.run_until_three_copies();
+    hosts.stop(0);
+    hosts.stop(2);
+    hosts.world.nodes[2].disk = disk;
+    hosts.hosts[2].files = files;
+    hosts.start(2);
+    hosts.run_until(|hosts| matches!(hosts.hosts[2].last_wait, Some(Wait::LargerRing(_))));
+    assert_eq!(hosts.serving(), [1]);
 }
 
 #[test]

@@ -68,8 +68,8 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         counter "hints_delivered" = core.hints_delivered,
             "Hints delivered to their replica by hinted handoff.";
         gauge "hints_pending" = core.hints_pending, "Hints on disk that are waiting for delivery.";
-        fraction "hints_lag_seconds" = core.hints_lag_ms as f64 / 1e3,
-            "The age of the oldest write that is being delivered as a hint.";
+        fraction "hints_oldest_timestamp_seconds" = core.hints_oldest_ms as f64 / 1e3,
+            "The time of the oldest write that waits as a hint. It is 0 if there is none.";
         counter "scrub_passes" = core.scrub.passes,
             "Scrub passes that read all local data to compare it with the other replicas.";
         counter "scrub_incomplete_passes" = core.scrub.incomplete_passes,

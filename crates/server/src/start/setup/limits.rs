@@ -53,7 +53,9 @@ fn plan(setup: &ClusterSetup, view: &ClusterView, is_founder: bool) -> Plan {
             plan.changes.push((database, wanted(present)));
         }
     }
-    if !plan.changes.is_empty() && !is_founder && view.members.len() != 1 {
+    // In a larger cluster, commands have set the limits. They stay when it shrinks to one node.
+    let has_always_been_alone = view.members.len() == 1 && view.topology.version.0 <= 1;
+    if !plan.changes.is_empty() && !is_founder && !has_always_been_alone {
         plan.changes.clear();
         plan.ignored.push(KEPT);
     } else if setup.is_volatile && bytes_max.is_some() {
@@ -144,6 +146,9 @@ mod tests {
         let changes = |bytes_max| plan(&volatile(bytes_max), &view, false).changes;
         assert_eq!(changes(Some(500)), [(3, WANTED), (4, None)]);
         assert_eq!(changes(None), [(4, None)]);
+        let mut survivor = view.clone();
+        std::sync::Arc::make_mut(&mut survivor.topology).version.0 = 9;
+        assert_eq!(plan(&volatile(None), &survivor, false).ignored, [KEPT]);
         view.members = cluster(3).members;
         let member = plan(&volatile(Some(500)), &view, false);
         assert_eq!((member.changes, member.ignored), (vec![], vec![KEPT]));
