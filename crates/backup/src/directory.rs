@@ -70,10 +70,11 @@ impl Directory {
         }
     }
 
-    /// The user and group that own the location, if it exists.
+    /// The user and group that own the earlier backups, or else the location, if that exists.
     fn owner(&self) -> Option<(u32, u32)> {
-        let location = fs::metadata(&self.0).ok()?;
-        Some((location.uid(), location.gid()))
+        let earlier = fs::symlink_metadata(self.0.join("backups"));
+        let owned = earlier.or_else(|_| fs::metadata(&self.0)).ok()?;
+        Some((owned.uid(), owned.gid()))
     }
 
     /// Stores a file and the directories above it, durably. Only root may give them to the owner,

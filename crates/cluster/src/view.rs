@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mds_raft::Chain;
-use mds_raft::state::{Access, Blocker, ClusterState, GOES_OVER, Obstacle, REMOVED, RequestFate};
+use mds_raft::state::{
+    Access, Blocker, ClusterState, GOES_OVER, Obstacle, REMOVED, RequestFate, start_number_used,
+};
 pub use mds_raft::state::{MemberStage, MemberView};
 use mds_types::{
     ClusterConfig, ClusterId, Epoch, EpochFloors, EvictionPolicy, FeatureLevel, MemberInfo, NodeId,
@@ -29,8 +31,8 @@ pub struct ClusterView {
     pub standing: MemberState,
     /// The cluster, or [`ClusterId::NONE`] before this node is part of one.
     pub cluster: ClusterId,
-    /// How many former clusters it remembers: each `reform` adds one.
-    pub reforms: usize,
+    /// The clusters that it has taken the place of by `reform`.
+    pub former_clusters: Vec<ClusterId>,
     /// The agreed configuration, once the cluster is born and this node has learnt it.
     pub config: Option<ClusterConfig>,
     /// The epoch, as this node last heard.
@@ -112,6 +114,11 @@ impl MemberState {
     /// node begin in its place.
     pub fn is_removed(&self) -> bool {
         matches!(self, MemberState::Refused(reason) if reason == REMOVED)
+    }
+
+    /// Whether it is refused because the cluster has seen a later start of its directory.
+    pub fn is_outdated_copy(&self, boot: u64) -> bool {
+        matches!(self, MemberState::Refused(reason) if *reason == start_number_used(boot))
     }
 
     /// Whether this start is over because the node goes over into a cluster that is formed anew:
@@ -220,7 +227,7 @@ impl ClusterView {
             access: Arc::default(),
             bounds: BTreeMap::new(),
             volatile_databases: BTreeSet::new(),
-            reforms: 0,
+            former_clusters: Vec::new(),
             settings: crate::state::Settings::default(),
             load: None,
             load_prefixes: Vec::new(),

@@ -688,8 +688,9 @@ fn a_continuous_backup_warns_after_a_minute_of_lag() {
     };
     assert_eq!(first_finding(0, None).kind, "well");
     assert_eq!(first_finding(0, Some("denied")).kind, "backup_lag");
-    assert_eq!(first_finding(NOW_MS - 60_000, None).kind, "well");
-    assert_eq!(first_finding(NOW_MS, Some("denied")).kind, "backup_failing");
+    assert_eq!(first_finding(NOW_MS - 60_000, Some("denied")).kind, "well");
+    let of_bases = Some(mds_types::backup::UPKEEP_FAILS);
+    assert_eq!(first_finding(NOW_MS, of_bases).kind, "backup_failing");
     let finding = first_finding(NOW_MS - 61_000, Some("denied"));
     assert!(finding.why.ends_with("denied"), "{finding:?}");
     let command = finding.todo[1].command.as_deref();

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use crate::decide::Health;
 
 /// Kinds of findings that persist until a person acts, and that pods do not show.
-const PROBLEMS: [&str; 7] = [
+const PROBLEMS: [&str; 8] = [
     "verification_lag",
     "disk_low",
     "disk_space",
@@ -13,6 +13,7 @@ const PROBLEMS: [&str; 7] = [
     "clock_offset",
     "repair_refused",
     "backup_lag",
+    "backup_failing",
 ];
 
 /// `/v1/health`.

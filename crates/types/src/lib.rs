@@ -22,6 +22,7 @@
 //! - [`limits`]: every bound that more than one crate respects, with its unit;
 //! - [`mutation`]: planted bugs for the simulator, compiled into nothing else.
 
+pub mod backup;
 pub mod census;
 pub mod changes;
 pub mod database;

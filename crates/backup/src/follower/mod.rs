@@ -20,6 +20,7 @@ use mds_transfer::backup::{
     Chain, Continuous, Create, Cuts, Delta, Host, INTERVAL_MS_DEFAULT, Prune, Retention, Sizes,
 };
 use mds_transfer::{Error, Result};
+use mds_types::backup::UPKEEP_FAILS;
 
 use self::clock::SteadyClock;
 pub use self::lease::Lease;
@@ -82,6 +83,16 @@ impl State {
     fn mono_ms(&self) -> u64 {
         self.started.elapsed().as_millis() as u64
     }
+
+    /// Why the last base or merge has failed.
+    fn upkeep_error(&self) -> Option<Error> {
+        match self.schedule.lasting_error(self.mono_ms()) {
+            Some(error) if self.chain.is_some() => {
+                Some(Error::Refused(format!("{UPKEEP_FAILS}: {error}")))
+            }
+            _ => self.schedule.error().cloned(),
+        }
+    }
 }
 
 impl Follower<'_> {
@@ -104,7 +115,7 @@ impl Follower<'_> {
                 let steady_ms = state.clock.read(wall_ms(), state.mono_ms());
                 if self.lease.is_held() {
                     let failure = self.store_delta(&mut state.chain);
-                    let failure = failure.or_else(|| state.schedule.error().cloned());
+                    let failure = failure.or_else(|| state.upkeep_error());
                     self.note_state(state.chain.as_ref(), failure.as_ref());
                     self.start_upkeep(&mut state, failure.is_some(), steady_ms, scope, &done);
                     self.start_merge(&mut state, scope, &done);

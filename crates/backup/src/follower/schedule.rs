@@ -21,6 +21,9 @@ const PRUNE_WHILE_FAILING_EVERY_MS: u64 = 10 * 60 * 1_000;
 /// without a delta. Otherwise a restart of that cluster would cost it its location.
 const OCCUPIED_MS: u64 = 60 * 60 * 1_000;
 
+/// A location or a lock may be unavailable for this long, as beside a large scheduled backup.
+const UNAVAILABLE_MS_MAX: u64 = 60 * 60 * 1_000;
+
 /// Work of which one instance runs at a time.
 #[derive(Default, Debug)]
 pub(super) struct Job {
@@ -28,6 +31,8 @@ pub(super) struct Job {
     pause_ms: u64,
     /// The monotonic time and the cause of its last failure, unless it has succeeded since.
     failure: Option<(u64, Error)>,
+    /// The monotonic time of the first of these failures.
+    failing_since_ms: Option<u64>,
 }
 
 impl Job {
@@ -43,6 +48,7 @@ impl Job {
             is_running: false,
             pause_ms: (2 * self.pause_ms).clamp(RETRY_MS_MIN, RETRY_MS_MAX),
             failure: Some((mono_ms, error.clone())),
+            failing_since_ms: self.failing_since_ms.or(Some(mono_ms)),
         });
     }
 
@@ -50,8 +56,16 @@ impl Job {
         self.failure.as_ref().map(|(_, error)| error)
     }
 
+    /// Its error, if that is unlikely to pass by itself.
+    fn lasting_error(&self, mono_ms: u64) -> Option<&Error> {
+        let is_old = mono_ms >= self.failing_since_ms? + UNAVAILABLE_MS_MAX;
+        let error = self.error();
+        error.filter(|error| is_old || !matches!(error, Error::Unavailable(_)))
+    }
+
     pub(super) fn forget_error(&mut self) {
         self.failure = None;
+        self.failing_since_ms = None;
     }
 }
 
@@ -105,6 +119,12 @@ impl Schedule {
     /// Why the last base or merge has failed.
     pub(super) fn error(&self) -> Option<&Error> {
         self.base.error().or(self.merge.error())
+    }
+
+    /// As [`Schedule::error`], unless that may pass by itself.
+    pub(super) fn lasting_error(&self, mono_ms: u64) -> Option<&Error> {
+        let of_base = self.base.lasting_error(mono_ms);
+        of_base.or(self.merge.lasting_error(mono_ms))
     }
 
     /// The work that starts now.
@@ -179,5 +199,20 @@ mod tests {
         assert_eq!(prunes(true, Some(&full))[..3], [1, 601, 1_201]);
         let occupied = Error::Occupied("another cluster".to_owned());
         assert_eq!(prunes(true, Some(&occupied)), [0; 0]);
+    }
+
+    #[test]
+    fn a_refusal_lasts_at_once_and_a_held_lock_only_after_an_hour() {
+        let mut schedule = Schedule::new(0);
+        let held = Error::Unavailable("the lock is held".to_owned());
+        for mono_ms in [0, UNAVAILABLE_MS_MAX - 1] {
+            schedule.end_base(mono_ms, Some(&held));
+            assert_eq!(schedule.lasting_error(mono_ms), None);
+        }
+        assert_eq!(schedule.lasting_error(UNAVAILABLE_MS_MAX), Some(&held));
+        let mut schedule = Schedule::new(0);
+        let denied = Error::Refused("permission denied".to_owned());
+        schedule.end_base(0, Some(&denied));
+        assert_eq!(schedule.lasting_error(0), Some(&denied));
     }
 }

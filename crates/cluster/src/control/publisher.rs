@@ -71,7 +71,7 @@ impl ViewPublisher {
             view.epoch = state.epoch;
             view.level = state.level;
             view.bounds = state.bounds.clone();
-            view.reforms = state.past.clusters.len();
+            view.former_clusters = state.past.clusters.clone();
             view.volatile_databases = state.volatile_databases.clone();
             view.settings = state.settings.clone();
             view.load = state.load.clone();

@@ -35,8 +35,8 @@ pub struct Introduction {
     pub objection: Option<Objection>,
     /// A digest of each option that it was given and that belongs to the whole cluster.
     pub options: BTreeMap<String, u64>,
-    /// See [`ClusterView::reforms`].
-    pub reforms: usize,
+    /// See [`ClusterView::former_clusters`].
+    pub former_clusters: Vec<ClusterId>,
 }
 
 /// Why a node takes no part in founding a cluster.
@@ -70,7 +70,7 @@ impl Introduction {
     pub fn with_view(mut self, view: &ClusterView) -> Introduction {
         self.node = view.me;
         self.cluster = view.cluster;
-        self.reforms = view.reforms;
+        self.former_clusters.clone_from(&view.former_clusters);
         self.ring_size = view.topology.members.len();
         self.is_whole_ring = self.ring_size == 1 && view.topology.member(view.me).is_some();
         self
@@ -79,10 +79,12 @@ impl Introduction {
     /// What `other` is to this node.
     pub fn relation_to(&self, other: &Introduction) -> Relation {
         let have_clusters = !self.cluster.is_none() && !other.cluster.is_none();
-        // The nodes that a `reform` has given up are refused by it, unless they were reformed too.
-        let was_reformed_too = other.is_whole_ring || other.reforms >= self.reforms;
-        let is_separate = other.cluster.lineage() != self.cluster.lineage()
-            || other.cluster != self.cluster && self.is_whole_ring && was_reformed_too;
+        // A `reform` refuses the nodes that it has given up, and takes the survivors along. A node
+        // that is a whole ring needs no other, so neither may reach it.
+        let is_given_up = self.former_clusters.contains(&other.cluster)
+            && !(self.is_whole_ring && other.is_whole_ring);
+        let is_successor = other.former_clusters.contains(&self.cluster) && !self.is_whole_ring;
+        let is_separate = other.cluster != self.cluster && !is_given_up && !is_successor;
         let is_same_start = other.nonce == self.nonce || planted!(CopyTakenForItself);
         if other.node == self.node && is_same_start {
             Relation::Itself
@@ -120,7 +122,7 @@ mod tests {
             node: NodeId(number),
             cluster,
             is_whole_ring,
-            reforms: usize::from(cluster != old),
+            former_clusters: Vec::from_iter((cluster != old).then_some(old)),
             ..Introduction::default()
         };
         let survivor = node(1, old.successor(2), true);
@@ -128,6 +130,7 @@ mod tests {
         for is_whole_ring in [true, false] {
             let other = node(2, old.successor(8), is_whole_ring);
             assert_eq!(survivor.relation_to(&other), Relation::OtherCluster);
+            assert_eq!(other.relation_to(&survivor), Relation::OtherCluster);
         }
     }
 

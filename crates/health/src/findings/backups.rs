@@ -1,6 +1,7 @@
 //! Findings about continuous backups.
 
 use mds_cluster::state::Follower;
+use mds_types::backup::UPKEEP_FAILS;
 use mds_types::{FeatureLevel, planted};
 
 use super::Draft;
@@ -46,10 +47,10 @@ pub(super) fn not_running(cluster: &Cluster) -> Option<Draft> {
     })
 }
 
-/// The follower reports an error before it lags. Bases can fail for ever while deltas are stored.
-pub(super) fn failing(follower: &Follower, now_ms: u64) -> Option<Draft> {
-    let is_current = follower.stored_ms > 0 && follower.lag_ms(now_ms)? <= LAG_MS_MAX;
-    let error = follower.error.as_ref().filter(|_| is_current)?;
+/// Bases can fail for ever while deltas are stored, so that no lag shows it.
+pub(super) fn failing(follower: &Follower) -> Option<Draft> {
+    let error = follower.error.as_ref();
+    let error = error.filter(|error| error.starts_with(UPKEEP_FAILS))?;
     let location = &follower.location;
     let runner = &follower.runner;
     let clause = format!("the backup in {location} is failing");

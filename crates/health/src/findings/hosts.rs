@@ -53,7 +53,7 @@ pub(super) fn listed_host_missing(cluster: &Cluster) -> Option<Draft> {
             names(&nodes),
             missing.join("; ")
         ));
-    if cluster.view.reforms > 0 {
+    if !cluster.view.former_clusters.is_empty() {
         draft =
             draft.advise("If `reform` has given a host up, first move its data directory aside.");
     }

@@ -159,7 +159,7 @@ pub(crate) fn of(
     }
     let followers = cluster.view.followers.values();
     found.extend(followers.filter_map(|follower| {
-        backups::lag(follower, now_ms).or_else(|| backups::failing(follower, now_ms))
+        backups::lag(follower, now_ms).or_else(|| backups::failing(follower))
     }));
     if found.iter().all(|draft| draft.level == Level::Note) {
         found.push(well(cluster, restarts));

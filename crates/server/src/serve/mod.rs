@@ -312,10 +312,7 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
     let (end, stopping) = ended;
     let stopped = stopping.and_then(Stopping::wait);
     match end {
-        End::Failure(ref reason) if handle.view().standing.is_removed() => {
-            refused::note(&data_dir, reason);
-        }
-        End::Failure(_) => {}
+        End::Failure(ref reason) => refused::note(&data_dir, &handle.view(), reason),
         End::Removed => {
             // Before all else: should a thread hang, the next start begins anew.
             datadir::note_removal(&data_dir, handle.view().me).map_err(|error| {

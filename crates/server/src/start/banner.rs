@@ -138,9 +138,15 @@ fn is_replacing(members: &[&MemberInfo]) -> bool {
         .any(|it| it[0].peer_addr == it[1].peer_addr)
 }
 
+/// The copies of each key. After a `reform`, the ring can have fewer nodes than N.
+fn replicas(view: &ClusterView) -> usize {
+    let wanted = view.config.as_ref().map_or(0, |config| config.replicas);
+    view.topology.members.len().min(wanted.into())
+}
+
 /// How many nodes and copies there are.
 pub(super) fn copies(view: &ClusterView) -> String {
-    let replicas = view.config.as_ref().map_or(0, |config| config.replicas);
+    let replicas = replicas(view);
     let members = members(view);
     let by_region = view.config.as_ref().filter(|it| !it.regions.is_empty());
     let by_region = by_region.map_or(String::new(), |it| format!(" ({})", it.quorums().n()));
@@ -156,10 +162,7 @@ pub(super) fn copies(view: &ClusterView) -> String {
 /// How applications connect so that they survive the loss of a node, once the cluster does.
 pub(super) fn failover(config: &NodeConfig, view: &ClusterView, is_listed: bool) -> Option<String> {
     let (members, copies) = (members(view), ClusterConfig::default().replicas);
-    if view.config.as_ref()?.replicas < copies
-        || members.len() < copies.into()
-        || is_replacing(&members)
-    {
+    if replicas(view) < copies.into() || members.len() < copies.into() || is_replacing(&members) {
         return None;
     }
     let hosts = BTreeSet::from_iter(members.iter().map(|it| host_of(&it.peer_addr)));

@@ -62,8 +62,8 @@ pub(super) struct Stored {
     pub(super) membership: Option<Membership>,
     /// Whether it has met a [`Rival`].
     pub(super) has_met_rival: bool,
-    /// If it was the only node on its ring, the number of its cluster's reforms.
-    pub(super) whole_ring: Option<usize>,
+    /// If it was the only node on its ring, the clusters that its own has taken the place of.
+    pub(super) whole_ring: Option<Vec<ClusterId>>,
 }
 
 impl Stored {
@@ -75,6 +75,11 @@ impl Stored {
     pub(super) fn has_cluster(&self) -> bool {
         !self.cluster.is_none()
     }
+}
+
+/// Whether the node of this directory has ever had a peer.
+pub(super) fn has_had_peers(dir: &Path) -> bool {
+    dir.join(MEMBERSHIP_FILE).exists()
 }
 
 /// The stored probation.
@@ -106,7 +111,9 @@ pub(super) fn forget_rival(dir: &Path) -> Result<(), String> {
 /// Records whether the node is the only one on its ring.
 pub(super) fn note_whole_ring(dir: &Path, me: &Introduction) -> Result<(), String> {
     if me.is_whole_ring {
-        replace(dir, WHOLE_RING_FILE, me.reforms.to_string().as_bytes())
+        let json = serde_json::to_vec(&me.former_clusters);
+        let json = json.map_err(|error| failed(dir, WHOLE_RING_FILE, error))?;
+        replace(dir, WHOLE_RING_FILE, &json)
     } else if contents(dir, WHOLE_RING_FILE)?.is_some() {
         remove(dir, WHOLE_RING_FILE)
     } else {
@@ -149,7 +156,7 @@ pub(super) fn read(dir: &Path, engine: &str) -> Result<Stored, String> {
         cluster: opened.identity().cluster,
         tokens: tokens(dir)?,
         whole_ring: contents(dir, WHOLE_RING_FILE)?
-            .map(|text| String::from_utf8_lossy(&text).parse().unwrap_or(0)),
+            .map(|bytes| serde_json::from_slice(&bytes).unwrap_or_default()),
         has_met_rival: contents(dir, RIVAL_FILE)?.is_some(),
         membership: membership
             .transpose()

@@ -85,7 +85,7 @@ pub(super) fn check_for_rivals(
         node: stored.node.unwrap_or_default(),
         cluster: stored.cluster,
         is_whole_ring: true,
-        reforms: stored.whole_ring.unwrap_or(0),
+        former_clusters: stored.whole_ring.clone().unwrap_or_default(),
         ..Introduction::default()
     };
     let answers = probe::ask_before_start(listed, &stored.tokens, &me)?;

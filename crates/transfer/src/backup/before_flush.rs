@@ -11,7 +11,7 @@ use super::choose::Chooser;
 use super::events::{EventKind, FLUSHALL_MS, Flush, LOST_KEYS_MIN, LOST_PART, Outline, last_flush};
 use super::lineage::{Instant, Seen, Span};
 use super::time::utc;
-use super::wish::{Alternative, Choice, Refusal};
+use super::wish::{Alternative, Choice, Refusal, Which};
 use crate::{Keyspace, keyspace_name};
 
 /// Flushes within this time of the latest may belong to the same accident.
@@ -23,6 +23,11 @@ const SAME_COMMAND_MS: u64 = 1_000;
 impl<'a> Chooser<'a> {
     pub(super) fn before_flush(&self) -> Result<Choice, Refusal> {
         let mut outcome = self.before_latest_flush();
+        if let Some(mut later) = self.flush_in_other_cluster() {
+            let found = outcome.ok().and_then(|choice| self.before_choice(choice));
+            later.alternatives.extend(found);
+            outcome = Err(later);
+        }
         let refusal = match &mut outcome {
             Ok(choice) => choice.doubt.as_mut(),
             Err(refusal) => Some(refusal),
@@ -33,6 +38,43 @@ impl<'a> Chooser<'a> {
             }
         }
         outcome
+    }
+
+    /// The target is another cluster, which was flushed after the last instant of this lineage. It
+    /// may have been restored or reformed from that, and have no backup of its own yet.
+    fn flush_in_other_cluster(&self) -> Option<Refusal> {
+        let target = self.wish.target.as_ref().filter(|_| !self.is_own())?;
+        let last = self.lineage.last_until(u64::MAX)?;
+        let wanted = &self.wish.keyspaces;
+        let later = target
+            .present
+            .as_ref()?
+            .flush_times()
+            .filter(|(keyspace, flushed_ms)| {
+                *flushed_ms > last.at_ms && (wanted.is_empty() || wanted.contains(keyspace))
+            });
+        let later = BTreeMap::from_iter(later);
+        Some(Refusal {
+            why: format!(
+                "this cluster was flushed at {}, and these backups are of another, which ends \
+                 earlier",
+                utc(*later.values().max()?)
+            ),
+            alternatives: vec![Alternative {
+                keyspaces: later.into_keys().collect(),
+                ..self.alternative("the last instant of that cluster", last)
+            }],
+        })
+    }
+
+    /// The wish that leads to a choice without naming a flush.
+    fn before_choice(&self, choice: Choice) -> Option<Alternative> {
+        choice.doubt.is_none().then(|| Alternative {
+            what: "the last instant before a flush of that cluster".to_owned(),
+            which: Which::Named(choice.name),
+            cluster: None,
+            keyspaces: choice.flushed,
+        })
     }
 
     /// Nothing was flushed in a new cluster, so it wants the other keyspaces too.
@@ -139,17 +181,18 @@ impl<'a> Chooser<'a> {
         self.last_of_era(flush.era, flush.before_ms)
     }
 
-    /// The last database alone, if the flush took longer than one `FLUSHALL` usually does.
+    /// The databases that were flushed last, if the flush took longer than a usual `FLUSHALL`.
     fn last_part(&self, events: &[Seen], flush: &Flush) -> Option<Alternative> {
-        let is_last = |seen: &Seen| seen.event.flushed_ms == Some(flush.end_ms);
-        let last = events.iter().rfind(|seen| is_last(seen))?;
-        let is_long = flush.end_ms > flush.flushed_ms.saturating_add(SAME_COMMAND_MS);
-        if !is_long || flush.keyspaces.len() == 1 || !self.wish.keyspaces.is_empty() {
+        let from_ms = flush.end_ms.saturating_sub(SAME_COMMAND_MS);
+        if from_ms <= flush.flushed_ms || !self.wish.keyspaces.is_empty() {
             return None;
         }
-        let before = self.last_of_era(last.era, last.event.before_ms)?;
+        let mut last = events.to_vec();
+        last.retain(|seen| seen.event.flushed_ms >= Some(from_ms));
+        let last = last_flush(&last).filter(|last| last.keyspaces != flush.keyspaces)?;
+        let before = self.last_before(&last)?;
         Some(Alternative {
-            keyspaces: vec![last.event.database],
+            keyspaces: last.keyspaces,
             ..self.alternative("the last instant before the last of them", before)
         })
     }

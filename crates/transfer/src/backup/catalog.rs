@@ -188,7 +188,11 @@ impl Catalog {
             let mut entries = lineage.entries.iter().map(|(_, entry)| entry);
             entries.rfind(|entry| entry.is_continuous())
         });
-        newest_chains.any(|chain| chain.id() == id && chain.next_due_ms >= Some(now_ms))
+        let due_ms = |chain: &Entry| match chain.description.sequence {
+            Some(_) => chain.next_due_ms,
+            None => Some(chain.last_ms() + FORMAT_2_HEARTBEAT_MS + chain.slack_ms()),
+        };
+        newest_chains.any(|chain| chain.id() == id && due_ms(chain) >= Some(now_ms))
     }
 
     /// The ID of the one backup that begins with `wanted`.

@@ -248,8 +248,9 @@ impl Chain {
             .map_or(self.base.instant_ms(), |it| it.outline.at_ms)
     }
 
-    /// Fails if a file of the newest instant is missing. It reads none of them.
+    /// Fails if a file of the newest instant is missing. Of them it reads only the manifest.
     fn check_files(&self, repository: &Repository<'_>) -> Result<()> {
+        repository.manifest(&self.base.id)?;
         let stored = repository.store.list(DATA)?;
         let mut partitions = self.base.partitions.iter();
         if let Some(why) =

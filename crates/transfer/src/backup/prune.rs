@@ -1,10 +1,11 @@
-//! `backup prune`: deletes manifests, and then the data files and deltas that no manifest needs.
+//! `backup prune`: deletes deltas, their manifests, and then the data files that no manifest needs.
 //!
 //! **Invariants**
 //!
 //! 1. No data file is deleted that a remaining backup may need, even one that cannot be read.
 //! 2. Data files are deleted only under the lock. Manifests and deltas need none, so a location
 //!    without room for a lock still gets room.
+//! 3. A manifest outlives its deltas, so deltas without one are a sign of damage.
 
 use std::collections::BTreeSet;
 
@@ -129,14 +130,14 @@ impl Run<'_> {
             .verdict(&catalog, self.options.now_ms);
         let verdict = verdict.or_else(refuse)?;
         self.note_kept(&catalog, &verdict)?;
-        let manifests = Vec::from_iter(verdict.backups.iter().map(|id| manifest_name(id)));
-        self.delete(&manifests)?;
-        self.pruned.deleted.extend(verdict.backups);
         for base in chains.iter().filter(|base| time_of(base).is_some()) {
             if verdict.chains.contains(base) || !self.pruned.kept.contains(base) {
                 self.delete_chain(base)?;
             }
         }
+        let manifests = Vec::from_iter(verdict.backups.iter().map(|id| manifest_name(id)));
+        self.delete(&manifests)?;
+        self.pruned.deleted.extend(verdict.backups);
         Ok(())
     }
 

@@ -8,6 +8,7 @@
 //! locks/NUMBER                a command that is changing the location
 //! ```
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::block::{Blocks, FORMAT, FORMAT_1, FORMAT_2};
 use super::delta::DELTAS;
+use super::graph::Graph;
 use super::manifest::{Partition, check_partitions, time_of};
 use super::{FILE_BYTES_MAX, Manifest, SecretKey, Store};
 use crate::error::{bad_input, refuse};
@@ -146,8 +148,8 @@ impl Repository<'_> {
         serde_json::from_slice(&json).or_else(|why| bad_input(format!("it is malformed: {why}")))
     }
 
-    /// The IDs of the backups, the oldest first. Deltas that are newer than all manifests count as
-    /// a backup whose manifest is missing, so that no reader takes an older one for the newest.
+    /// The IDs of the backups, the oldest first. Deltas without a manifest count as a damaged
+    /// backup, so that no reader takes an older one in its place.
     ///
     /// # Errors
     /// The location cannot be listed.
@@ -156,11 +158,13 @@ impl Repository<'_> {
         let chains = self.store.folders(DELTAS)?;
         let names = self.store.list(MANIFESTS)?.into_keys();
         let ids = names.filter_map(|name| Some(name.strip_prefix(&manifest_name(""))?.to_owned()));
-        let mut ids = Vec::from_iter(ids.filter(|id| time_of(id).is_some()));
-        let newest_chain = chains.into_iter().rfind(|id| time_of(id).is_some());
-        let without_manifest = newest_chain.filter(|chain| Some(chain) > ids.last());
-        ids.extend(without_manifest);
-        Ok(ids)
+        let mut ids = BTreeSet::from_iter(ids.filter(|id| time_of(id).is_some()));
+        for chain in chains.into_iter().filter(|id| time_of(id).is_some()) {
+            if !ids.contains(&chain) && !Graph::list(self, &chain)?.edges.is_empty() {
+                ids.insert(chain);
+            }
+        }
+        Ok(Vec::from_iter(ids))
     }
 
     /// The ID of the one backup that begins with `wanted`, or else of the newest.

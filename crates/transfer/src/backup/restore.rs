@@ -194,6 +194,29 @@ impl Prepared<'_, '_> {
         self.libraries.len()
     }
 
+    /// Removes the limits of databases in which keys of the target may stay, and returns these
+    /// databases. `present` has the target's numbers of keys, as far as they are known.
+    pub fn spare_existing_keys(
+        &self,
+        settings: &mut Settings,
+        present: &BTreeMap<Keyspace, u64>,
+    ) -> Vec<u8> {
+        let replaces_all =
+            self.options.existing != Existing::Kept && self.options.prefix.is_empty();
+        let keeps_keys = |database: &u8| {
+            let is_replaced = replaces_all && self.loads.contains_key(&Some(*database));
+            !is_replaced && present.get(&Some(*database)) != Some(&0)
+        };
+        let spared = Vec::from_iter(settings.database_limits.keys().copied().filter(keeps_keys));
+        settings
+            .database_limits
+            .retain(|database, _| !spared.contains(database));
+        settings
+            .volatile_databases
+            .retain(|database| !spared.contains(database));
+        spared
+    }
+
     /// The keyspaces of the backup, each with its target.
     fn targets(&self) -> BTreeMap<Keyspace, Keyspace> {
         let loads = self.loads.iter();

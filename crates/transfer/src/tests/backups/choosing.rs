@@ -349,7 +349,7 @@ fn a_restore_that_closes_keys_learns_at_once_that_other_files_are_gone() {
 #[test]
 fn deltas_without_their_manifest_do_not_lead_to_an_older_backup() {
     let (cluster, store) = Default::default();
-    let mut scene = Scene::of(&cluster, &store);
+    let scene = Scene::of(&cluster, &store);
     scene.fill(0, 20);
     scene.back_up();
     let mut chain = scene.tracker.chain(None);
@@ -357,11 +357,14 @@ fn deltas_without_their_manifest_do_not_lead_to_an_older_backup() {
     scene.tracker.step(&mut chain, None).unwrap();
     let id = chain.base().id.clone();
     store.delete(&format!("backups/{id}")).unwrap();
-    scene.tracker.cutter.name = "new";
-    let why = scene.choose(Which::Latest, &[]).unwrap_err();
+    store.pause(MINUTE_MS);
+    let asked = Which::At(store.now_ms());
+    store.pause(MINUTE_MS);
+    scene.back_up();
+    let why = scene.choose(asked.clone(), &[]).unwrap_err();
     assert_eq!(why, format!("backup {id} cannot be read"));
     store.prune(&Retention::AllBut(id)).unwrap();
-    assert!(scene.choose(Which::Latest, &[]).is_ok());
+    assert!(scene.choose(asked, &[]).is_ok());
 }
 
 #[test]
@@ -417,5 +420,64 @@ fn a_lower_limit_evicts_more_and_a_higher_one_does_not() {
     for (from, limit, expected) in [(0, 99, true), (0, 100, false), (1, 100, true)] {
         target.bounds = [(5, limit)].into();
         assert_eq!(manifest.evicts_less(Some(from), &target, 5), expected);
+    }
+}
+
+#[test]
+fn a_flush_of_a_successor_does_not_lead_to_an_older_flush_of_its_predecessor() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    scene.back_up();
+    scene.flush(0);
+    scene.fill(0, 30);
+    scene.back_up();
+    store.pause(MINUTE_MS);
+    for is_refused in [false, true] {
+        if is_refused {
+            scene.stamp_flush(0);
+        }
+        let wanted = Wanted {
+            tracks_changes: true,
+            ..Wanted::default()
+        };
+        let cut = scene.tracker.take(&wanted).unwrap();
+        let present = Outline::of_cut(&scene.tracker, &cut, &BTreeMap::new()).unwrap();
+        let target = Target {
+            present: Some(present),
+            ..Target::default()
+        };
+        let wish = Wish {
+            target: Some(target),
+            ..store.wish(Which::BeforeFlush)
+        };
+        assert_eq!(choose(&scene.catalog(), &wish).is_err(), is_refused);
+    }
+}
+
+#[test]
+fn a_limit_is_restored_only_where_no_key_of_the_target_stays() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    let repository = store.repository(None);
+    let manifest = repository.open(&scene.back_up()).unwrap();
+    let contents = Contents::open(&repository, &manifest).unwrap();
+    let present = [(Some(0), 5), (Some(1), 0), (Some(2), 5)].into();
+    for (existing, spared) in [(Existing::Deleted, vec![2]), (Existing::Kept, vec![0, 2])] {
+        let options = Restore {
+            existing,
+            ..Restore::default()
+        };
+        let mut settings = Settings {
+            database_limits: [(0, 9), (1, 9), (2, 9)].into(),
+            ..Settings::default()
+        };
+        let prepared = options.prepare(&contents, &store).unwrap();
+        assert_eq!(
+            prepared.spare_existing_keys(&mut settings, &present),
+            spared
+        );
+        assert_eq!(settings.database_limits.len(), 3 - spared.len());
     }
 }

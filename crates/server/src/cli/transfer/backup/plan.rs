@@ -9,6 +9,9 @@ use serde::Serialize;
 use super::instant::local;
 use crate::cli::transfer::summary::counted;
 
+/// The gaps that are named without `--json`.
+const SHOWN_GAPS_MAX: usize = 17;
+
 /// What a restore is going to do.
 #[derive(Debug, Serialize)]
 pub(super) struct Plan {
@@ -128,8 +131,13 @@ impl Plan {
                 format!("{later} of deltas; --backup {name} has them"),
             );
         }
-        for gap in &self.gaps {
+        for gap in self.gaps.iter().take(SHOWN_GAPS_MAX) {
             add("incomplete", gap.clone());
+        }
+        if let more @ 1.. = self.gaps.len().saturating_sub(SHOWN_GAPS_MAX) {
+            let text =
+                format!("and {more} more, which --json lists; whole databases may be missing");
+            add("incomplete", text);
         }
         if let Some(prefix) = &self.prefix {
             add("only keys", format!("that begin with `{prefix}`"));

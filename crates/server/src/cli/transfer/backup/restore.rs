@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use mds_backup::{Location, Reads, random};
 use mds_transfer::backup::{
     Catalog, Choice, Contents, Existing, Hooks, Manifest, Opened, Prepared, Refusal, Restore,
@@ -278,6 +279,23 @@ impl Command<'_> {
         ))
     }
 
+    /// Leaves out the size limits that could evict keys of the target, and says so.
+    fn spare_existing_keys(
+        &self,
+        settings: &mut Settings,
+        prepared: &Prepared<'_, '_>,
+    ) -> Result<()> {
+        let limited = settings.database_limits.keys().copied().map(Some);
+        let present = self.node.key_counts(limited, &Bytes::new())?;
+        for database in prepared.spare_existing_keys(settings, &present) {
+            output::note(format!(
+                "database {database} does not get the size limit of the backup, which could evict \
+                 keys that it has now: `mydatastore database` sets one"
+            ));
+        }
+        Ok(())
+    }
+
     fn way_back(&self, options: &Restore, prepared: &Prepared<'_, '_>) -> Option<WayBack<'_>> {
         let deletes = options.existing == Existing::Deleted && !prepared.loads.is_empty();
         let follower = self.own_follower().or(self.followers.first());
@@ -410,7 +428,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
             alternatives: vec![larger],
         }));
     }
-    let settings = if options.has_libraries {
+    let mut settings = if options.has_libraries {
         Settings::missing(&manifest, &command.target)
     } else {
         Settings::default()
@@ -432,6 +450,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         .map_err(refused)?;
     command.check_prefix(&options, &prepared)?;
     prepared.check_target(&node)?;
+    command.spare_existing_keys(&mut settings, &prepared)?;
     let mut plan = command.plan(&opened, &options, &prepared)?;
     plan.set_settings(&settings);
     if args.dry_run {
