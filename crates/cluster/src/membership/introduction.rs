@@ -14,6 +14,10 @@ use crate::view::ClusterView;
 
 const MAGIC: &[u8; 4] = b"MDSI";
 
+/// The former clusters that a frame names, since it may have only a kilobyte. A node of an even
+/// older one counts as another cluster.
+const FORMER_CLUSTERS_MAX: usize = 16;
+
 /// One start of a node, in its own words.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Introduction {
@@ -99,7 +103,10 @@ impl Introduction {
 
     /// The payload of a frame.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, MAGIC.to_vec()).unwrap_or_default()
+        let mut sent = self.clone();
+        let excess = sent.former_clusters.len().saturating_sub(FORMER_CLUSTERS_MAX);
+        sent.former_clusters.drain(..excess);
+        postcard::to_extend(&sent, MAGIC.to_vec()).unwrap_or_default()
     }
 
     /// None if the frame is something else, such as the refusal of an older version.
@@ -132,6 +139,19 @@ mod tests {
             assert_eq!(survivor.relation_to(&other), Relation::OtherCluster);
             assert_eq!(other.relation_to(&survivor), Relation::OtherCluster);
         }
+    }
+
+    #[test]
+    fn a_frame_names_only_the_latest_former_clusters() {
+        let former_clusters = Vec::from_iter((0..64).map(|age| ClusterId(u128::MAX - age)));
+        let introduction = Introduction {
+            former_clusters: former_clusters.clone(),
+            ..Introduction::default()
+        };
+        let frame = introduction.encode();
+        assert!(frame.len() < 400, "{}", frame.len());
+        let received = Introduction::decode(&frame).unwrap();
+        assert_eq!(received.former_clusters, former_clusters[48..]);
     }
 
     proptest! {
