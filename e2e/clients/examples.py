@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Runs the examples of docs/clients.md against a lab, and fails if one of them does.
+"""Runs the programs in examples/, to which docs/clients.md links, against a lab, and fails if one of them does.
 
     python3 e2e/clients/examples.py BINARY [LANGUAGE...]
 
-The code of a language's section is one program. It needs what the page says. Languages that are not installed are
-left out, with a message. .NET is never tried.
+Each needs the library that docs/reference/clients.md names. Languages that are not installed are left out, with a
+message. .NET is never tried.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-PAGE = HERE.parents[1] / "docs" / "clients.md"
+EXAMPLES = HERE / "examples"
 #: So that a lab on the usual ports can run beside this one.
 OFFSET = 5_700
 CARGO = """
@@ -33,30 +33,26 @@ redis = { version = "1", features = ["cluster"] }
 INSTALL = ["npm", "install", "--no-audit", "--no-fund", "--no-package-lock", "--silent"]
 JARS = ["mvn", "-q", "dependency:copy-dependencies"]
 ASSERT = ["-d", "zend.assertions=1", "-d", "assert.exception=1"]
-#: By language: the mark of its code, the file that it is put in, and the commands that make it ready and run it.
+#: By language: its example, the file that it is copied to, and the commands that make it ready and run it.
 LANGUAGES = {
-    "python": ("python", "example.py", [[sys.executable, "example.py"]]),
-    "node": ("js", "example.mjs", [INSTALL, ["node", "example.mjs"]]),
-    "go": ("go", "example.go", [["go", "run", "-mod=mod", "example.go"]]),
-    "java": ("java", "Example.java", [JARS, ["java", "-cp", "target/dependency/*", "Example.java"]]),
-    "ruby": ("ruby", "example.rb", [["ruby", "example.rb"]]),
-    "php": ("php", "example.php", [["php", *ASSERT, "example.php"]]),
-    "rust": ("rust", "src/main.rs", [["cargo", "run", "--quiet"]]),
+    "python": ("example.py", "example.py", [[sys.executable, "example.py"]]),
+    "node": ("example.mjs", "example.mjs", [INSTALL, ["node", "example.mjs"]]),
+    "go": ("example.go", "example.go", [["go", "run", "-mod=mod", "example.go"]]),
+    "java": ("Example.java", "Example.java", [JARS, ["java", "-cp", "target/dependency/*", "Example.java"]]),
+    "ruby": ("example.rb", "example.rb", [["ruby", "example.rb"]]),
+    "php": ("example.php", "example.php", [["php", *ASSERT, "example.php"]]),
+    "rust": ("example.rs", "src/main.rs", [["cargo", "run", "--quiet"]]),
 }
 
 
-def program(mark: str) -> str:
-    """The example in one language, for the ports of this lab."""
-    # The blocks before this heading are fragments of settings.
-    _, libraries = PAGE.read_text().split("\n## Libraries\n")
-    blocks = re.findall(rf"```{mark}\n(.*?)```", libraries, re.DOTALL)
-    if not blocks:
-        sys.exit(f"{PAGE} has no example marked `{mark}`")
-    return re.sub(r"\b[67]10\d\b", lambda port: str(int(port.group()) + OFFSET), "\n".join(blocks))
+def program(example: str) -> str:
+    """The text of an example, for the ports of this lab."""
+    text = (EXAMPLES / example).read_text()
+    return re.sub(r"\b[67]10\d\b", lambda port: str(int(port.group()) + OFFSET), text)
 
 
 def fails(language: str, work: Path) -> bool:
-    mark, file, commands = LANGUAGES[language]
+    example, file, commands = LANGUAGES[language]
     missing = [command[0] for command in commands if shutil.which(command[0]) is None]
     if missing:
         print(f"{language}: left out, there is no {missing[0]}", flush=True)
@@ -68,7 +64,7 @@ def fails(language: str, work: Path) -> bool:
             folder.mkdir(exist_ok=True)
             shutil.copy(HERE / language / manifest, folder)
     (folder / file).parent.mkdir(parents=True, exist_ok=True)
-    (folder / file).write_text(program(mark))
+    (folder / file).write_text(program(example))
     if language == "rust":
         (folder / "Cargo.toml").write_text(CARGO)
     for command in commands:
