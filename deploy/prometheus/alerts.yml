@@ -1,4 +1,4 @@
-# docs/monitoring.md describes how to respond to each alert.
+# docs/reference/findings.md describes how to respond to each alert.
 groups:
   - name: mydatastore
     rules:
