@@ -6,7 +6,7 @@
     benches/compare/compare.py --json run.json --resume        # continue after an interruption
     benches/compare/compare.py --json run.json --only latency  # repeat one section, and keep the others
     benches/compare/compare.py --json run.json --render        # measure nothing; print the tables
-    benches/compare/compare.py --only one-node,three-nodes --rounds 1 --write    # the README; about 8 minutes
+    benches/compare/compare.py --only one-node,three-nodes --rounds 1 --write    # the manual; about 8 minutes
     benches/compare/compare.py --only plain --systems mydatastore,valkey --rounds 1
 
 Sections:
@@ -20,8 +20,9 @@ Sections:
     latency        an open loop at half of the maximum load
     beyond-memory  many keys under a memory limit, beside Kvrocks
 
-docs/benchmarks.md describes the method. Progress goes to stderr, and the tables to stdout. A peer that is not installed
-is skipped. The exit code is 1 if a measurement of MyDataStore failed. Needs Linux and Python 3.11.
+The manual shows the first two sections. docs/benchmarks.md describes their method, and README.md beside this script
+that of the others. Progress goes to stderr, and the tables to stdout. A peer that is not installed is skipped. The exit
+code is 1 if a measurement of MyDataStore failed. Needs Linux and Python 3.11.
 """
 
 import argparse
@@ -98,7 +99,8 @@ def arguments() -> argparse.Namespace:
         help="the memory of a node in beyond-memory (default: %(default)s)")
     add("--json", type=Path, metavar="FILE", help="save each finished section in FILE, and keep its other sections")
     add("--write", action="store_true",
-        help=f"replace these sections in {PUBLISHED.name}, and update the README, docs/benchmarks.md and its chart")
+        help=f"replace {' and '.join(LEADING)} in {PUBLISHED.name}, and update the README and docs/benchmarks.md")
+    add("--chart", type=Path, metavar="FILE", help="draw the CPU times of plain, applications and beyond-memory as SVG")
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--resume", action="store_true", help="skip the sections that are in the --json file")
     mode("--render", action="store_true", help=f"measure nothing; use the --json file, or else {PUBLISHED.name}")
@@ -113,9 +115,9 @@ def arguments() -> argparse.Namespace:
     args = parser.parse_args()
     if args.resume and not args.json:
         parser.error("--resume needs --json FILE")
-    if args.check and (args.write or args.json):
-        parser.error("--check takes neither --write nor --json")
-    for directory in (args.dir, args.json and args.json.parent):
+    if args.check and (args.write or args.json or args.chart):
+        parser.error("--check takes none of --write, --json and --chart")
+    for directory in (args.dir, args.json and args.json.parent, args.chart and args.chart.parent):
         if directory and not os.path.isdir(directory):
             parser.error(f"{directory} is not a directory")
     return args
@@ -176,12 +178,14 @@ def main() -> None:
             if path.read_text(encoding="utf-8") != text:
                 raise Failed(f"{path} differs from {PUBLISHED.name}: run benches/compare/compare.py --render --write")
         return
-    print(report.paragraphs(*(text for text in report.blocks(found).values() if text != report.NOT_MEASURED)))
+    print(report.printed(found))
+    if args.chart:
+        args.chart.write_text(report.picture(found), encoding="utf-8")
     if args.write:
         merged = results.load(PUBLISHED) | found
-        found = {name: merged[name] for name in SECTIONS if name in merged}
-        results.save(found, PUBLISHED)
-        for path, text in report.files(found, ROOT).items():
+        published = {name: merged[name] for name in LEADING if name in merged}
+        results.save(published, PUBLISHED)
+        for path, text in report.files(published, ROOT).items():
             path.write_text(text, encoding="utf-8")
             say(f"wrote {path}")
     if not args.render and any(report.OURS in found[name].failures for name in args.only):

@@ -1,4 +1,4 @@
-"""Turns results into the generated blocks of docs/benchmarks.md and the README, and into the chart."""
+"""Turns results into tables, into the generated blocks of docs/benchmarks.md and the README, and into a chart."""
 
 import re
 import statistics
@@ -13,22 +13,21 @@ from compare.workloads import Workload
 from measure.generator import Failed
 
 COLUMNS = 120
-CHART = "docs/images/benchmarks.svg"
 OURS = "mydatastore"
 NOT_MEASURED = "This run did not measure it."
 REASON_COLUMNS_MAX = 160
 BIG_WRITES = [workload.name for workload in workloads.BEYOND_MEMORY if workload.writes]
 CORNER = "CPU time in µs (operations per second)"
-#: The README's rows of `one-node`.
-HEADLINE_TESTS = ("set", "get", "incr")
+#: Runs differ by up to a third, so the manual shows no third digit.
+PUBLISHED_DIGITS = 2
 
 
-def number(value: float | None) -> str:
-    """Three significant digits, or two below 10."""
+def number(value: float | None, digits: int = 3) -> str:
+    """So many significant digits, but at most two below 10."""
     if value is None:
         return ""
-    value = float(f"{value:.3g}")
-    return f"{value:,.{0 if value >= 100 or value == 0 else 1 if value >= 1 else 2}f}"
+    value = float(f"{value:.{digits}g}")
+    return f"{value:,.{0 if value >= 10 ** (digits - 1) or value == 0 else 1 if value >= 1 else 2}f}"
 
 
 def table(heads: Sequence[str], rows: Iterable[Sequence[str]], align: str = "---:") -> str:
@@ -81,11 +80,11 @@ def cpu_us(results: Results, name: str, system: str, workload: Workload) -> floa
     return statistics.median(found.values()) if found else None
 
 
-def cell(results: Results, name: str, system: str, workload: Workload) -> str:
+def cell(results: Results, name: str, system: str, workload: Workload, digits: int = 3) -> str:
     if workload.name in results[name].failures.get(system, {}):
         return "failed"
     cost, rate = cpu_us(results, name, system, workload), results[name].median(system, workload.name, "per_s")
-    return f"{number(cost)} ({number(rate)})" if cost else ""
+    return f"{number(cost, digits)} ({number(rate, digits)})" if cost else ""
 
 
 def trial_note(results: Results) -> str:
@@ -93,17 +92,21 @@ def trial_note(results: Results) -> str:
     return "**These figures are from a shortened trial run, and are not reliable.**" if is_trial else ""
 
 
+def releases(section: Section) -> list[str]:
+    """The measured products. The hash of a binary tells a reader nothing, so it stays in the file of the results."""
+    return [f"{product.title} {product.version.partition(' (SHA-256')[0]}" for product in section.products.values()]
+
+
 def with_conditions(section: Section, figures: str) -> str:
     """A table of a leading section, which has its own date and build."""
-    versions = [f"{product.title} {product.version}" for product in section.products.values()]
-    versions += [f"{name} {version}" for name, version in section.libraries.items()]
+    versions = [*releases(section), *(f"{name} {version}" for name, version in section.libraries.items())]
     rounds = "one measurement" if section.rounds == 1 else f"the median of {section.rounds} measurements"
     return paragraphs(trial_note({"": section}), figures, wrap(
         f"Each figure is {rounds} of {section.seconds:g} s, on {section.date}: {', '.join(versions)}. The machine has "
         f"{section.hardware}. An append with `fdatasync` takes {section.sync_us:.0f} µs."))
 
 
-def one_node(section: Section, is_brief: bool = False) -> str:
+def one_node(section: Section) -> str:
     tests, loads = workloads.ONE_NODE, workloads.LOADS
 
     def ratio(name: str) -> float | None:
@@ -113,24 +116,24 @@ def one_node(section: Section, is_brief: bool = False) -> str:
     def rate(name: str) -> str:
         if any(name in failures for failures in section.failures.values()):
             return "failed"
-        return number(section.median(OURS, name, "per_s")) + (f" ({found:.2f})" if (found := ratio(name)) else "")
+        per_s = number(section.median(OURS, name, "per_s"), PUBLISHED_DIGITS)
+        return f"{per_s} ({found:.1f})" if (found := ratio(name)) else per_s
 
-    rows = [[test.title, *(rate(load.name_of(test)) for load in loads)]
-            for test in tests if not is_brief or test.name in HEADLINE_TESTS]
+    rows = [[test.title, *(rate(load.name_of(test)) for load in loads)] for test in tests]
     columns = [[found for test in tests if (found := ratio(load.name_of(test)))] for load in loads]
     # A summary without the failed tests would look better than the run was.
     if all(len(column) == len(tests) for column in columns):
-        means = (f"**{statistics.geometric_mean(column):.2f}**" for column in columns)
+        means = (f"**{statistics.geometric_mean(column):.1f}**" for column in columns)
         rows.append([f"**Geometric mean of all {len(tests)} ratios**", *means])
-        rows.append(["Lowest ratio", *(f"{min(column):.2f}" for column in columns)])
     peer = titles([section]).get("valkey", "Valkey")
     return table([f"Requests per second (ratio to {peer})", *(load.title for load in loads)], rows)
 
 
 def three_nodes(section: Section) -> str:
     systems = titles([section])
+    results = {"three-nodes": section}
     return table([CORNER, *systems.values()], [
-        [workload.title, *(cell({"three-nodes": section}, "three-nodes", system, workload) for system in systems)]
+        [workload.title, *(cell(results, "three-nodes", system, workload, PUBLISHED_DIGITS) for system in systems)]
         for workload in workloads.THREE_NODES])
 
 
@@ -268,21 +271,15 @@ def problems(results: Results) -> list[str]:
 
 def headline(results: Results) -> str:
     """The figures of the README."""
-    shown, parts = {name: results[name] for name in LEADING if name in results and results[name].samples}, []
-    if section := shown.get("one-node"):
-        parts += [wrap("**One node:** `redis-benchmark` against `mydatastore start`, and against a Valkey that also "
-                       "syncs each write. A ratio above 1 means that MyDataStore is faster."), one_node(section, True)]
-    if section := shown.get("three-nodes"):
-        parts += [wrap("**Three nodes:** the CPU time is that of all three processes. Valkey syncs a write on its "
-                       "primary only, and reads only from it. MyDataStore uses a majority for both."),
-                  three_nodes(section)]
-    dates = " and ".join(sorted({section.date for section in shown.values()}))
-    hardware = "; ".join(dict.fromkeys(section.hardware for section in shown.values()))
-    return paragraphs(trial_note(shown), *parts,
-                      wrap(f"Measured on {dates}. Servers and clients share one machine: {hardware}."))
+    section = results.get("three-nodes")
+    if section is None or not section.samples:
+        return NOT_MEASURED
+    return paragraphs(trial_note({"": section}), three_nodes(section), wrap(
+        f"The CPU time is that of all three servers: {' and '.join(releases(section))}, on {section.date}. They share "
+        f"one machine with their clients: {section.hardware}. Runs differ by up to a third."))
 
 
-def blocks(results: Results) -> dict[str, str]:
+def published_blocks(results: Results) -> dict[str, str]:
     """The blocks of docs/benchmarks.md."""
     def leading(name: str, render: Callable[[Section], str]) -> str:
         if (section := results.get(name)) is None:
@@ -290,14 +287,23 @@ def blocks(results: Results) -> dict[str, str]:
         figures = with_conditions(section, render(section)) if section.samples else NOT_MEASURED
         return paragraphs(figures, bullets(problems({name: section})))
 
+    return {
+        "three-nodes": leading("three-nodes", three_nodes),
+        "promises": promises({name: section for name, section in results.items() if name == "three-nodes"}),
+        "one-node": leading("one-node", one_node),
+    }
+
+
+def printed(results: Results) -> str:
+    """The tables of all sections that were measured."""
     rest = {name: section for name, section in results.items() if name not in LEADING}
     details = {"commands": commands, "threads": threads, "latency": latency, "beyond-memory": beyond_memory}
-    return {
-        "one-node": leading("one-node", one_node), "three-nodes": leading("three-nodes", three_nodes),
-        "table": main_table(rest), "promises": promises(rest), "ratios": ratios(rest),
-        **{name: render(rest[name]) if name in rest else NOT_MEASURED for name, render in details.items()},
-        "conditions": conditions(rest) if rest else NOT_MEASURED,
-    }
+    texts = list(published_blocks(results).values())
+    if rest:
+        texts += [main_table(rest), promises(rest), ratios(rest)]
+        texts += [render(rest[name]) for name, render in details.items() if name in rest]
+        texts.append(conditions(rest))
+    return paragraphs(*(text for text in texts if text != NOT_MEASURED))
 
 
 def picture(results: Results) -> str:
@@ -324,5 +330,4 @@ def filled(path: Path, contents: dict[str, str]) -> str:
 def files(results: Results, root: Path) -> dict[Path, str]:
     """What each file that shows figures has to contain."""
     page, readme = root / "docs/benchmarks.md", root / "README.md"
-    return {page: filled(page, blocks(results)), readme: filled(readme, {"headline": headline(results)}),
-            root / CHART: picture(results)}
+    return {page: filled(page, published_blocks(results)), readme: filled(readme, {"headline": headline(results)})}

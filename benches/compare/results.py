@@ -10,7 +10,7 @@ from pathlib import Path
 from measure.generator import Failed
 
 FORMAT = 1
-#: The sections that the README shows. They need no peer but Valkey, and are renewed more often than the others.
+#: The sections that the manual shows. They need no peer but Valkey, and are short enough to renew for each release.
 LEADING = ("one-node", "three-nodes")
 
 
