@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/redis-to-three-hosts.md under systemd and BullMQ load, and checks that no job is lost.
+"""Runs the steps of docs/from-redis.md under systemd and BullMQ load, and checks that no job is lost.
 
     sudo python3 e2e/three_hosts.py PACKAGE [--upgrade NEWER-PACKAGE]
 
@@ -35,8 +35,9 @@ BACKLOG = 50
 
 
 def blocks_of_the_manual() -> list[str]:
-    page = (E2E.parent / "docs/redis-to-three-hosts.md").read_text()
-    return re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
+    sections = (E2E.parent / "docs/from-redis.md").read_text().split("\n## ")
+    (steps,) = (section for section in sections if section.startswith("From a running Redis to three hosts\n"))
+    return re.findall(r"```sh\n(.*?)```", steps, re.DOTALL)
 
 
 class Application:
