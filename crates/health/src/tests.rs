@@ -464,6 +464,17 @@ fn each_defect_of_one_node_is_a_finding() {
 }
 
 #[test]
+fn a_node_that_waits_for_raft_is_told_to_start_the_others() {
+    let joining = |report: &mut Report| {
+        report.ready = false;
+        report.troubles = vec!["joining".to_owned()];
+    };
+    let health = Scene::three().says(3, joining).health();
+    let findings = format!("{:?}", health.findings);
+    assert!(findings.contains("start the nodes that are"), "{findings}");
+}
+
+#[test]
 fn verification_that_stays_behind_is_not_well() {
     let level = |lag_epochs, lag_ms| {
         let lag = |it: &mut Report| (it.lag_epochs, it.lag_ms) = (lag_epochs, lag_ms);

@@ -104,7 +104,10 @@ impl Introduction {
     /// The payload of a frame.
     pub fn encode(&self) -> Vec<u8> {
         let mut sent = self.clone();
-        let excess = sent.former_clusters.len().saturating_sub(FORMER_CLUSTERS_MAX);
+        let excess = sent
+            .former_clusters
+            .len()
+            .saturating_sub(FORMER_CLUSTERS_MAX);
         sent.former_clusters.drain(..excess);
         postcard::to_extend(&sent, MAGIC.to_vec()).unwrap_or_default()
     }

@@ -22,7 +22,7 @@ const CHECK_NETWORK: &str = "Check for packet loss, a wrong MTU, and a process t
     CPU time. The warning ends after 10 s of answers in time.";
 
 /// What to do about each kind of trouble, the most fundamental first.
-const ADVICE: [(&str, &str); 14] = [
+const ADVICE: [(&str, &str); 15] = [
     (
         "stopped",
         "Its disk has failed. Repair it and restart the node. If in doubt, keep its data \
@@ -46,6 +46,11 @@ const ADVICE: [(&str, &str); 14] = [
     (
         "no_quorum",
         "Check its network connections to the other nodes.",
+    ),
+    (
+        "joining",
+        "It serves once a majority of Raft's voters has acknowledged its start. If this lasts, \
+         start the nodes that are down.",
     ),
 ];
 

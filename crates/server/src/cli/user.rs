@@ -156,11 +156,13 @@ fn is_new(client: &Client, name: &str) -> Result<bool, Failure> {
 }
 
 fn ask_twice(name: &str) -> Result<String, Failure> {
-    let password = ask(&format!("New password for {name}: "))?;
-    match password == ask("Repeat the password: ")? && !password.is_empty() {
-        true => Ok(password),
-        false => Err(Failure::usage(
+    let alternative = "--new-password-file";
+    let password = ask(&format!("New password for {name}: "), alternative)?;
+    let repeated = ask("Repeat the password: ", alternative)?;
+    if password != repeated || password.is_empty() {
+        return Err(Failure::usage(
             "the passwords are empty or do not match; nothing was changed",
-        )),
+        ));
     }
+    Ok(password)
 }

@@ -261,7 +261,8 @@ impl LoginArgs {
                 Some((DEFAULT_USER.to_owned(), password))
             }
             (Some(user), None) => {
-                let password = ask(&format!("Password for {user}: "))?;
+                let alternative = format!("--password-file or {PASSWORD_VARIABLE}");
+                let password = ask(&format!("Password for {user}: "), &alternative)?;
                 Some((user, password))
             }
             (None, _) => None,
@@ -344,12 +345,12 @@ pub(crate) fn first_line(path: &PathBuf) -> Result<String, Failure> {
     }
 }
 
-/// Asks at the terminal, which does not show what is typed.
-pub(crate) fn ask(question: &str) -> Result<String, Failure> {
+/// Asks at the terminal, which does not show what is typed. Without one, the error advises
+/// `alternative`.
+pub(crate) fn ask(question: &str, alternative: &str) -> Result<String, Failure> {
     rpassword::prompt_password(question).map_err(|error| {
         Failure::usage(format!(
-            "cannot prompt for a password without a terminal ({error}): use --password-file or \
-             {PASSWORD_VARIABLE}"
+            "cannot prompt for a password without a terminal ({error}): use {alternative}"
         ))
     })
 }
