@@ -18,7 +18,12 @@ fn main() -> RedisResult<()> {
     // A standalone client for database 3.
     let mut single = Client::open("redis://127.0.0.1:6101/3")?.get_connection()?;
     single.set_read_timeout(Some(Duration::from_secs(3)))?;
-    let (count,): (i64,) = redis::pipe().atomic().set("a", 1).ignore().incr("b", 1).query(&mut single)?;
+    let (count,): (i64,) = redis::pipe()
+        .atomic()
+        .set("a", 1)
+        .ignore()
+        .incr("b", 1)
+        .query(&mut single)?;
     assert!(count > 0);
     Ok(())
 }
