@@ -363,7 +363,7 @@ impl Store {
                 .filter(|one| one.what == What::Record);
             self.note_kept(merges, &judged.outcomes, records.map(|one| one.replaced));
         }
-        if self.shared.options.fsync == FsyncPolicy::Always && !planted!(AckBeforeSync) {
+        if self.syncs_before_answering() {
             // What a record was found equal to may come from a batch whose commit is not synced.
             self.sync()?;
         }
@@ -506,10 +506,15 @@ impl Store {
     fn append(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         let appended = self.log.append(bytes);
         self.note_append(appended, bytes)?;
-        if self.shared.options.fsync == FsyncPolicy::Always && !planted!(AckBeforeSync) {
+        if self.syncs_before_answering() {
             self.sync()?;
         }
         Ok(())
+    }
+
+    /// Whether the `fsync` setting requires a sync before a write is acknowledged.
+    fn syncs_before_answering(&self) -> bool {
+        self.shared.options.fsync == FsyncPolicy::Always && !planted!(AckBeforeSync)
     }
 
     /// Appends frames that may be lost in a crash of the process until the next sync.

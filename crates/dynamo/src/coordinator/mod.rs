@@ -2,7 +2,7 @@
 //!
 //! - [`write`](mod@write), then [`write_acks`]: a write; [`retries`]: repeating one;
 //!   [`large_writes`]: admission control; [`relay`]: its way to other regions;
-//! - [`read`]: a read, with hedging and read repair; [`shared_quorum`]: its fast path;
+//! - [`read`]: a read, which asks, compares and repairs; [`shared_quorum`]: its fast path;
 //! - [`scan`], [`listing`] and [`cursors`]: pages of a partition; [`merge`]: their k-way merge;
 //! - [`hints`]: hinted handoff;
 //! - [`reply_memory`]: answers that do not fit into memory.

@@ -8,7 +8,9 @@
 
 use bytes::Bytes;
 use mds_protocol::quorum::{ReplicaSet, WriteQuorum, check_quorum};
-use mds_types::{Body, Epoch, FeatureLevel, Hlc, HlcError, Record, StampKind, Version, planted};
+use mds_types::{
+    Body, Epoch, FeatureLevel, Hlc, HlcError, Quorum, Record, StampKind, Version, planted,
+};
 
 use super::large_writes::COUNTED_BYTES_MIN;
 use super::write_acks::{Refusals, WriteOp, WriteState};
@@ -179,11 +181,7 @@ impl Core {
         }
         let replicas = self.rings.write_replicas(self.partition_of(&write.key));
         let asked_w = write.options.write_quorum;
-        let w = planted!(DeadLeaveQuorum => {
-            let usable = replicas.nodes().iter().filter(|it| self.is_usable(**it)).count();
-            let w = asked_w.unwrap_or(self.rings.config().w());
-            Some(w.count().map_or(w, |w| mds_types::Quorum::Count(w.min(usable.max(1) as u8))))
-        }, else asked_w);
+        let w = self.required_w(&replicas, asked_w);
         let quorum = self.rings.write_quorum(&replicas, w);
         self.check_reachable(&replicas, &quorum)?;
         let is_usable = |node| self.is_usable(node);
@@ -191,7 +189,9 @@ impl Core {
         let adds_data = write.content.value.is_some();
         self.disks.check(&replicas, is_usable, needs, adds_data)?;
         let is_strict = self.view.level >= FeatureLevel::VOTES
-            && (self.rings).is_majority(|config| Demand::write(config, asked_w));
+            && self
+                .rings
+                .is_majority(|config| Demand::write(config, asked_w));
         Ok(Admitted {
             replicas,
             quorum,
@@ -209,9 +209,10 @@ impl Core {
         now: Now,
         write: &Write,
     ) -> Result<Option<Stamped>, RequestError> {
-        match write.may_be_retry() {
-            true => self.stamp_repeatable(now, write),
-            false => self.new_stamp(now, write),
+        if write.may_be_retry() {
+            self.stamp_repeatable(now, write)
+        } else {
+            self.new_stamp(now, write)
         }
     }
 
@@ -224,7 +225,8 @@ impl Core {
         admitted: Admitted,
         stamped: Stamped,
     ) {
-        let (replicas, deadline_ns) = (admitted.replicas, write.deadline_ns);
+        let replicas = admitted.replicas;
+        let deadline_ns = write.deadline_ns;
         let skipped = if self.links.behind().is_empty() {
             ReplicaSet::EMPTY
         } else {
@@ -234,15 +236,17 @@ impl Core {
         let (id, record) = self.register_write(now, write, admitted, stamped);
         // A Paxos round on the first attempt may assume that a replica never had this record. So a
         // retry is sent as a hint, whose arrival a replica remembers.
-        let purpose = match stamped.is_new || self.view.level < FeatureLevel::VOTES {
-            true => Purpose::Write,
-            false => Purpose::Hint,
+        let purpose = if stamped.is_new || self.view.level < FeatureLevel::VOTES {
+            Purpose::Write
+        } else {
+            Purpose::Hint
         };
         let timeout_ms = (deadline_ns.saturating_sub(now.mono_ns) / 1_000_000) as u32;
         let mut encoded = Encoded::new(&record);
-        let relayed = match self.uses_relays() && stamped.is_new && !self.traces.has(id) {
-            true => self.send_through_relays(now, (id, &replicas), &mut encoded, timeout_ms),
-            false => ReplicaSet::EMPTY,
+        let relayed = if self.uses_relays() && stamped.is_new && !self.traces.has(id) {
+            self.send_through_relays(now, (id, &replicas), &mut encoded, timeout_ms)
+        } else {
+            ReplicaSet::EMPTY
         };
         for (index, &node) in replicas.nodes().iter().enumerate() {
             let is_sent = relayed.contains(index)
@@ -274,7 +278,8 @@ impl Core {
             expires_at_ms: stamped.expires_at_ms,
             body: write.content.value.map_or(Body::Tombstone, Body::Value),
         };
-        let (replicas, needed) = (admitted.replicas, admitted.quorum.needed());
+        let replicas = admitted.replicas;
+        let needed = admitted.quorum.needed();
         let id = self.pending.insert(Pending::Write(WriteOp {
             writer: write.writer,
             record: record.clone(),
@@ -319,7 +324,18 @@ impl Core {
         self.coordinating()?;
         let config = self.rings.config();
         let w = write.options.write_quorum.unwrap_or(config.w());
-        check_quorum("w", w, config.replicas).map_err(|it| RequestError::BadRequest(it.to_string()))
+        check_quorum("w", w, config.replicas)
+            .map_err(|error| RequestError::BadRequest(error.to_string()))
+    }
+
+    /// The W of a write, or `None` for the cluster's. It does not shrink when replicas are down.
+    #[inline]
+    fn required_w(&self, replicas: &Replicas, asked_w: Option<Quorum>) -> Option<Quorum> {
+        planted!(DeadLeaveQuorum => {
+            let usable = replicas.nodes().iter().filter(|node| self.is_usable(**node)).count();
+            let w = asked_w.unwrap_or(self.rings.config().w());
+            Some(w.count().map_or(w, |w| Quorum::Count(w.min(usable.max(1) as u8))))
+        }, else asked_w)
     }
 
     /// Refuses a write whose quorum needs a replica that cannot be reached.
@@ -345,7 +361,8 @@ impl Core {
         now: Now,
         write: &Write,
     ) -> Result<Option<Stamped>, RequestError> {
-        let (clock, mark) = (&mut self.clock, &mut self.store.batch.mark);
+        let clock = &mut self.clock;
+        let mark = &mut self.store.batch.mark;
         let drawn = (self.time).draw_stamp(now, Hlc(0), clock, &self.view, &self.links, mark);
         let drawn = drawn.inspect_err(|_| self.stats.clock_skew_refusals += 1)?;
         let Some((mut version, epoch)) = drawn else {
@@ -374,9 +391,10 @@ impl Core {
             .physical_us()
             .saturating_sub(self.time.stamping_us(now));
         let max_us = self.config.clock_skew_us_max / 2;
-        let believed = match ahead_us > max_us && seen.hlc > self.clock.last() {
-            true => Err(HlcError::TooFarAhead { ahead_us, max_us }),
-            false => self.clock.observe(self.time.stamping_us(now), seen.hlc),
+        let believed = if ahead_us > max_us && seen.hlc > self.clock.last() {
+            Err(HlcError::TooFarAhead { ahead_us, max_us })
+        } else {
+            self.clock.observe(self.time.stamping_us(now), seen.hlc)
         };
         believed.map_err(|error| {
             self.stats.clock_skew_refusals += 1;

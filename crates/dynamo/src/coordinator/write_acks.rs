@@ -120,6 +120,18 @@ impl WriteOp {
         self.state != WriteState::Waiting
     }
 
+    /// Counts the acknowledgement of the replica `from`. A relay acknowledges only its own copy.
+    #[inline]
+    fn count_ack(&mut self, index: usize, from: NodeId) {
+        self.quorum.ack(index);
+        planted!(RelayAcksForAll => {
+            let routes = self.routes.iter().filter(|route| route.relay == from);
+            for behind in routes.filter_map(|route| self.replicas.index_of(route.replica)) {
+                self.quorum.ack(behind);
+            }
+        });
+    }
+
     /// These replicas get a second copy. They may store one copy and refuse the other.
     pub(super) fn note_sent_twice(&mut self, replicas: ReplicaSet) {
         self.refusals.sent_twice = self.refusals.sent_twice.union(replicas);
@@ -191,13 +203,7 @@ impl Core {
             return;
         };
         if status == Status::Ok {
-            op.quorum.ack(index);
-            planted!(RelayAcksForAll => {
-                let routes = op.routes.iter().filter(|it| it.relay == from);
-                for behind in routes.filter_map(|it| op.replicas.index_of(it.replica)) {
-                    op.quorum.ack(behind);
-                }
-            });
+            op.count_ack(index, from);
             return self.settle_write(hooks, now, id);
         }
         if status == Status::EpochClosed {
@@ -217,7 +223,8 @@ impl Core {
             match op.quorum.outcome() {
                 Quorum::Pending => {}
                 Quorum::Met => {
-                    let (version, acked) = (op.record.version, op.quorum.acked_count());
+                    let version = op.record.version;
+                    let acked = op.quorum.acked_count();
                     self.answer_write(hooks, now, id, Ok(Outcome::Written { version, acked }));
                 }
                 Quorum::Impossible { .. } if op.suits_round() => match self.judge_rejected(op) {
@@ -297,7 +304,7 @@ impl Core {
         self.answer_writer(hooks, now, writer, result);
     }
 
-    pub(super) fn answer_writer(
+    pub(crate) fn answer_writer(
         &mut self,
         hooks: &mut dyn Hooks,
         now: Now,
