@@ -8,8 +8,12 @@
 //! outputs collect in buffers until the end of a *turn*. All requests of a turn therefore share one
 //! write to each peer, and one sync of the store.
 //!
-//! This crate knows nothing of Redis, and has no Paxos proposer and no sequencer. The crate
-//! `mds-node` adds these through [`Hooks`]. Their messages and stored state pass through here.
+//! This crate has no Redis commands, no Paxos proposer and no sequencer. The crate `mds-node` adds
+//! these through [`Hooks`]. Their messages and stored state pass through here, and the keys of
+//! Redis databases are recognised by their prefix.
+//!
+//! [`standalone`] runs the store without them. `cargo run -p mds-dynamo --example three_cores`
+//! shows a quorum write and a read repair on three such nodes.
 //!
 //! In reading order:
 //!
@@ -45,6 +49,7 @@ pub mod observe;
 pub mod replica;
 pub mod rings;
 pub mod slab;
+pub mod standalone;
 pub mod store_io;
 pub mod sync_io;
 pub mod ticker;
