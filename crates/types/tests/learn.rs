@@ -1,4 +1,5 @@
 //! The course in `docs/learn` names functions, files and experiments. They have to be there.
+//! The excerpts in `docs/tour.md` have to be the code of today.
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
@@ -25,8 +26,15 @@ const LAB: &str = "http://127.0.0.1:8101/#/lab/";
 /// Screens of the lab that are no experiments.
 const SCREENS: [&str; 3] = ["free", "puzzles", "charts"];
 
+/// In an excerpt of the tour, this line stands for lines that are left out.
+const ELLIPSIS: &str = "// …";
+
+fn docs() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
+}
+
 fn course() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/learn")
+    docs().join("learn")
 }
 
 fn page_file(name: &str) -> String {
@@ -152,4 +160,92 @@ fn what_is_missing_is_found() {
             "slot_o in ../../crates/types/src/slot.rs"
         ]
     );
+}
+
+/// The lines of each function or struct of this name, without their indentation. It relies on the
+/// layout of rustfmt.
+fn definitions<'a>(source: &'a str, name: &str) -> Vec<Vec<&'a str>> {
+    let heads = ["fn _(", "fn _<", "struct _ "].map(|form| form.replace('_', name));
+    let lines: Vec<&str> = source.lines().collect();
+    let mut found = Vec::new();
+    for (first, line) in lines.iter().enumerate() {
+        if !heads.iter().any(|head| line.contains(head)) {
+            continue;
+        }
+        let indentation = &line[..line.len() - line.trim_start().len()];
+        let closing = format!("{indentation}}}");
+        let body = lines[first..].iter().take_while(|line| **line != closing);
+        found.push(body.map(|line| line.trim()).chain(["}"]).collect());
+    }
+    found
+}
+
+/// Whether a definition has the parts of an excerpt, each in one piece and all in their order.
+fn has_excerpt(definition: &[&str], excerpt: &str) -> bool {
+    let lines: Vec<&str> = excerpt.lines().map(str::trim).collect();
+    let mut rest = definition;
+    for part in lines.split(|line| *line == ELLIPSIS) {
+        if part.is_empty() {
+            return false;
+        }
+        let Some(start) = rest.windows(part.len()).position(|window| window == part) else {
+            return false;
+        };
+        rest = &rest[start + part.len()..];
+    }
+    true
+}
+
+/// Checks an excerpt against the definition that its caption names: "`name` in [file](path):".
+fn check_excerpt(caption: &str, excerpt: &str) -> Result<(), &'static str> {
+    let (mut names, path) = code(caption).ok_or("the caption links no source file")?;
+    let name = names.next().ok_or("the caption names no definition")?;
+    let source = fs::read_to_string(docs().join(path)).map_err(|_| "the file does not exist")?;
+    let definition = definitions(&source, name)
+        .into_iter()
+        .find(|definition| has_excerpt(definition, excerpt))
+        .ok_or("the source differs; update the excerpt and the text around it")?;
+    if definition.iter().any(|line| line.contains("planted!")) {
+        return Err("a planted bug interrupts the function; move it into a helper");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_tour_shows_the_real_code() {
+    let tour = fs::read_to_string(docs().join("tour.md")).unwrap();
+    let pieces: Vec<&str> = tour.split("```rust\n").collect();
+    assert!(pieces.len() > 10, "the tour has lost its excerpts");
+    let mut found = String::new();
+    for pair in pieces.windows(2) {
+        let caption = pair[0].trim_end().lines().last().unwrap();
+        let (excerpt, _) = pair[1].split_once("```").unwrap();
+        if let Err(problem) = check_excerpt(caption, excerpt) {
+            found += &format!("\n{caption} {problem}");
+        }
+    }
+    for target in links(&tour) {
+        let path = target.split('#').next().unwrap_or_default();
+        if !docs().join(path).exists() {
+            found += &format!("\nthe file {path} does not exist");
+        }
+    }
+    assert!(found.is_empty(), "{found}\n");
+}
+
+#[test]
+fn an_outdated_excerpt_is_found() {
+    let source =
+        "fn sum() {\n    one();\n    two();\n    three();\n}\nfn other() {\n    four();\n}\n";
+    let sum = &definitions(source, "sum")[0];
+    assert!(has_excerpt(sum, "fn sum() {\n  one();\n  // …\n}"));
+    for outdated in [
+        "",
+        "one(1);",
+        "one();\nthree();",
+        "two();\n// …\none();",
+        "one();\n// …\nfour();",
+    ] {
+        assert!(!has_excerpt(sum, outdated), "{outdated}");
+    }
 }
