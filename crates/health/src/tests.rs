@@ -1,4 +1,5 @@
-//! Clusters and what is said about them. `sim/src/run/health.rs` tests the same against real nodes.
+//! Clusters and what is said about them. `sim/src/checks/run/health.rs` tests the same against real
+//! nodes.
 
 mod regions;
 

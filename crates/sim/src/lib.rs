@@ -11,61 +11,30 @@
 //!
 //! Not simulated: the real engines (the reference engine in memory stands in for them), the kernel,
 //! the shell with its threads and sockets, and HTTP.
+//!
+//! | Group | Job |
+//! |---|---|
+//! | [`world`] | Machines, network, clocks and faults around one queue of events |
+//! | [`workloads`] | The clients, and the history of their requests |
+//! | [`checks`] | The phases of a run, and the invariants that it has to keep |
+//! | [`teaching`] | Plays and measured sweeps for the course |
 
-pub mod batch;
-pub mod checkers;
-pub mod cores;
-pub mod coverage;
-pub mod distribution;
-pub mod faults;
-pub mod mutations;
-pub mod play;
-pub mod rings;
-pub mod run;
-pub mod shrink;
-pub mod swarm;
-pub mod sweep;
-
-mod acts;
-mod backups;
-mod client;
-mod clock;
-mod counters;
-mod crowd;
-mod deployment;
-mod env;
-mod event;
-mod history;
-mod lists;
-mod network;
-mod node;
-mod oracle;
-mod programs;
-mod promises;
-mod queue;
-mod random;
-mod recipes;
-mod redis;
-mod regions;
-mod repairs;
-mod sick_links;
-mod sites;
-mod stalls;
-mod trace;
-mod tuning;
-mod under_hood;
-mod upgrade;
-mod weak_writers;
+mod checks;
+mod teaching;
+mod workloads;
 mod world;
 
-pub use client::Workload;
+pub use checks::oracle::Violation;
+pub use checks::run::{Report, Settings, run};
+pub use checks::shrink::shrink;
+pub use checks::{batch, checkers, cores, coverage, mutations, run, shrink};
 pub use coverage::Coverage;
-pub use deployment::Trial;
-pub use network::Conditions;
-pub use oracle::Violation;
-pub use recipes::Destroyed;
-pub use regions::RegionTrial;
-pub use run::{Report, Settings, run};
-pub use shrink::shrink;
-pub use sick_links::LinkFault;
-pub use trace::Detail;
+pub use teaching::{play, sweep};
+pub use workloads::client::Workload;
+pub use workloads::recipes::Destroyed;
+pub use world::deployment::Trial;
+pub use world::network::Conditions;
+pub use world::regions::RegionTrial;
+pub use world::sick_links::LinkFault;
+pub use world::trace::Detail;
+pub use world::{distribution, faults, rings, swarm};

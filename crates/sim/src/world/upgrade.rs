@@ -1,0 +1,102 @@
+//! Upgrades: a cluster begins at the feature level of a release, and rises to the newest level
+//! during the faults. All nodes run this version, and hold the level as `feature_level_max` does.
+
+use mds_types::FeatureLevel;
+
+use crate::world::World;
+use crate::world::faults::SECOND_NS;
+use crate::world::random::Random;
+
+/// One run with Redis clients in this many is an upgrade.
+const RESP_ONE_IN: u64 = 4;
+
+/// One run in this many of those that begin without Paxos is an upgrade.
+const FIRST_ONE_IN: u64 = 2;
+
+/// The leader forgets a member that has left within this time.
+const OVERDUE_NS_MAX: u64 = 15 * SECOND_NS;
+
+/// The first release. Its keys are not linearizable, which the Redis clients' model demands, so
+/// the clients of the core run this upgrade.
+const FIRST: Upgrade = Upgrade::of_release(0, "upgraded from level 0");
+
+/// The releases with Paxos.
+const LATER: [Upgrade; 2] = [
+    Upgrade::of_release(6, "upgraded from level 6"),
+    Upgrade::of_release(12, "upgraded from level 12"),
+];
+
+/// The latest release. Only a swarm draws it.
+const LATEST: Upgrade = Upgrade::of_release(13, "upgraded from level 13");
+
+/// The upgrade of a run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Upgrade {
+    /// The level that the nodes hold at first.
+    pub(crate) from: FeatureLevel,
+    /// When they stop holding it.
+    pub(crate) at_ns: u64,
+    /// Counts for coverage once the newest level is in force.
+    state: &'static str,
+}
+
+impl Upgrade {
+    const fn of_release(level: u32, state: &'static str) -> Upgrade {
+        Upgrade {
+            from: FeatureLevel(level),
+            at_ns: u64::MAX,
+            state,
+        }
+    }
+
+    /// For a run that begins without Paxos.
+    pub(crate) fn draw_first(random: &Random) -> Option<Upgrade> {
+        (random.part("upgrade", 0).below(FIRST_ONE_IN) == 0).then_some(FIRST)
+    }
+
+    /// From a release that has at least this level.
+    pub(crate) fn draw_from(least: FeatureLevel, random: &Random) -> Upgrade {
+        let mut releases = Vec::from(LATER);
+        releases.retain(|release| release.from >= least);
+        releases.push(LATEST);
+        releases[random.part("upgrade", 2).index(releases.len())]
+    }
+
+    /// For a run with Redis clients.
+    pub(crate) fn draw_later(random: &Random) -> Option<Upgrade> {
+        let mut random = random.part("upgrade", 0);
+        (random.below(RESP_ONE_IN) == 0).then(|| LATER[random.index(LATER.len())])
+    }
+}
+
+impl World {
+    /// Draws the moment of the upgrade, if the run has one.
+    pub(crate) fn plan_upgrade(&mut self, random: &Random, within_ns: u64) {
+        if let Some(upgrade) = &mut self.env.upgrade {
+            upgrade.at_ns = self.env.now_ns + random.part("upgrade", 1).below(within_ns);
+        }
+    }
+
+    /// Waits for an upgrade that is overdue, because a member that has left held it back. The rise
+    /// of the level may close subscribers once.
+    pub(crate) fn await_upgrade(&mut self) {
+        let is_upgraded = |world: &World| {
+            let mut processes = world.processes();
+            processes.all(|process| process.view().level == FeatureLevel::KNOWN)
+        };
+        let is_due = |upgrade: Upgrade| upgrade.at_ns <= self.env.now_ns;
+        if self.env.upgrade.is_some_and(is_due) && !is_upgraded(self) {
+            self.run(self.env.now_ns + OVERDUE_NS_MAX, is_upgraded);
+            self.run_for(SECOND_NS);
+        }
+    }
+
+    /// Counts the upgrade, if the run has one and it has taken effect.
+    pub(crate) fn count_upgrade(&mut self) {
+        if let Some(upgrade) = self.env.upgrade
+            && (self.processes()).any(|process| process.view().level == FeatureLevel::KNOWN)
+        {
+            self.env.reached.count(upgrade.state);
+        }
+    }
+}
