@@ -14,7 +14,7 @@
 //! write if that record is the result of a round. A write that misses its quorum for these reasons
 //! goes to [`Hooks::take_write`].
 
-use mds_protocol::quorum::{InDoubt, Outcome as Quorum, ReplicaSet, WriteQuorum};
+use mds_protocol::quorum::{InDoubt, Outcome as Quorum, ReplicaSet, Shortfall, WriteQuorum};
 use mds_types::{FeatureLevel, Hlc, NodeId, Record, StampKind, TopologyVersion, planted};
 
 use super::Pending;
@@ -151,17 +151,19 @@ impl WriteOp {
 
     /// Why the replicas refuse its version, if they would accept a new one.
     fn stale_version(&self) -> Option<&'static str> {
-        match self.refusals.is_epoch_closed {
-            true => Some(EPOCH_CLOSED),
-            false => self.refusals.is_clock_behind.then_some(CLOCK_BEHIND),
+        if self.refusals.is_epoch_closed {
+            Some(EPOCH_CLOSED)
+        } else {
+            self.refusals.is_clock_behind.then_some(CLOCK_BEHIND)
         }
     }
 
     /// The error of a write that cannot reach its quorum. `None` while the remaining replicas
     /// decide between "nothing was done" and "unknown".
     fn error(&self) -> Option<RequestError> {
-        let short = self.quorum.shortfall();
-        let (needed, got, of) = (short.needed, short.got, short.of);
+        let Shortfall {
+            needed, got, of, ..
+        } = self.quorum.shortfall();
         if !self.is_undone() {
             let record = &self.record;
             let stamp = Stamp {
@@ -282,7 +284,8 @@ impl Core {
             return;
         };
         op.state = WriteState::Answered;
-        let (writer, is_ok) = (op.writer, result.is_ok());
+        let writer = op.writer;
+        let is_ok = result.is_ok();
         let ended = EndedWrite {
             record: &op.record,
             tag: writer.tag(),
@@ -299,7 +302,7 @@ impl Core {
         self.traces
             .note_answer((id, self.time.own_wall_us), is_ok, None);
         if !op.quorum.outstanding().is_empty() {
-            (self.answered_writes).push(id, |it| self.pending.contains(it));
+            (self.answered_writes).push(id, |earlier| self.pending.contains(earlier));
         }
         self.answer_writer(hooks, now, writer, result);
     }
@@ -312,7 +315,14 @@ impl Core {
         result: Result<Outcome, RequestError>,
     ) {
         match writer {
-            Writer::Client(it) => self.finish(hooks, now, it.started_ns, it.kind, it.tag, result),
+            Writer::Client(client) => self.finish(
+                hooks,
+                now,
+                client.started_ns,
+                client.kind,
+                client.tag,
+                result,
+            ),
             Writer::Peer { link, id, .. } => hooks.answer_peer(&mut self.links, link, id, result),
         }
     }

@@ -4,7 +4,7 @@
 //! as one fails, and when one is slow (**hedging**; Dean and Barroso, *The Tail at Scale*, 2013).
 //!
 //! The other replicas send their record only if it differs from this node's
-//! ([conditional reads](crate::net::batched)).
+//! (conditional reads, in `net/batched.rs`).
 
 use std::time::Duration;
 
