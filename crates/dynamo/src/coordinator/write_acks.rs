@@ -14,7 +14,7 @@
 //! write if that record is the result of a round. A write that misses its quorum for these reasons
 //! goes to [`Hooks::take_write`].
 
-use mds_protocol::quorum::{InDoubt, Outcome as Quorum, ReplicaSet, WriteQuorum};
+use mds_protocol::quorum::{InDoubt, Outcome as Quorum, ReplicaSet, Shortfall, WriteQuorum};
 use mds_types::{FeatureLevel, Hlc, NodeId, Record, StampKind, TopologyVersion, planted};
 
 use super::Pending;
@@ -120,6 +120,18 @@ impl WriteOp {
         self.state != WriteState::Waiting
     }
 
+    /// Counts the acknowledgement of the replica `from`. A relay acknowledges only its own copy.
+    #[inline]
+    fn count_ack(&mut self, index: usize, from: NodeId) {
+        self.quorum.ack(index);
+        planted!(RelayAcksForAll => {
+            let routes = self.routes.iter().filter(|route| route.relay == from);
+            for behind in routes.filter_map(|route| self.replicas.index_of(route.replica)) {
+                self.quorum.ack(behind);
+            }
+        });
+    }
+
     /// These replicas get a second copy. They may store one copy and refuse the other.
     pub(super) fn note_sent_twice(&mut self, replicas: ReplicaSet) {
         self.refusals.sent_twice = self.refusals.sent_twice.union(replicas);
@@ -139,17 +151,19 @@ impl WriteOp {
 
     /// Why the replicas refuse its version, if they would accept a new one.
     fn stale_version(&self) -> Option<&'static str> {
-        match self.refusals.is_epoch_closed {
-            true => Some(EPOCH_CLOSED),
-            false => self.refusals.is_clock_behind.then_some(CLOCK_BEHIND),
+        if self.refusals.is_epoch_closed {
+            Some(EPOCH_CLOSED)
+        } else {
+            self.refusals.is_clock_behind.then_some(CLOCK_BEHIND)
         }
     }
 
     /// The error of a write that cannot reach its quorum. `None` while the remaining replicas
     /// decide between "nothing was done" and "unknown".
     fn error(&self) -> Option<RequestError> {
-        let short = self.quorum.shortfall();
-        let (needed, got, of) = (short.needed, short.got, short.of);
+        let Shortfall {
+            needed, got, of, ..
+        } = self.quorum.shortfall();
         if !self.is_undone() {
             let record = &self.record;
             let stamp = Stamp {
@@ -191,13 +205,7 @@ impl Core {
             return;
         };
         if status == Status::Ok {
-            op.quorum.ack(index);
-            planted!(RelayAcksForAll => {
-                let routes = op.routes.iter().filter(|it| it.relay == from);
-                for behind in routes.filter_map(|it| op.replicas.index_of(it.replica)) {
-                    op.quorum.ack(behind);
-                }
-            });
+            op.count_ack(index, from);
             return self.settle_write(hooks, now, id);
         }
         if status == Status::EpochClosed {
@@ -217,7 +225,8 @@ impl Core {
             match op.quorum.outcome() {
                 Quorum::Pending => {}
                 Quorum::Met => {
-                    let (version, acked) = (op.record.version, op.quorum.acked_count());
+                    let version = op.record.version;
+                    let acked = op.quorum.acked_count();
                     self.answer_write(hooks, now, id, Ok(Outcome::Written { version, acked }));
                 }
                 Quorum::Impossible { .. } if op.suits_round() => match self.judge_rejected(op) {
@@ -275,7 +284,8 @@ impl Core {
             return;
         };
         op.state = WriteState::Answered;
-        let (writer, is_ok) = (op.writer, result.is_ok());
+        let writer = op.writer;
+        let is_ok = result.is_ok();
         let ended = EndedWrite {
             record: &op.record,
             tag: writer.tag(),
@@ -292,12 +302,12 @@ impl Core {
         self.traces
             .note_answer((id, self.time.own_wall_us), is_ok, None);
         if !op.quorum.outstanding().is_empty() {
-            (self.answered_writes).push(id, |it| self.pending.contains(it));
+            (self.answered_writes).push(id, |earlier| self.pending.contains(earlier));
         }
         self.answer_writer(hooks, now, writer, result);
     }
 
-    pub(super) fn answer_writer(
+    pub(crate) fn answer_writer(
         &mut self,
         hooks: &mut dyn Hooks,
         now: Now,
@@ -305,7 +315,14 @@ impl Core {
         result: Result<Outcome, RequestError>,
     ) {
         match writer {
-            Writer::Client(it) => self.finish(hooks, now, it.started_ns, it.kind, it.tag, result),
+            Writer::Client(client) => self.finish(
+                hooks,
+                now,
+                client.started_ns,
+                client.kind,
+                client.tag,
+                result,
+            ),
             Writer::Peer { link, id, .. } => hooks.answer_peer(&mut self.links, link, id, result),
         }
     }
