@@ -23,10 +23,9 @@ const SAME_COMMAND_MS: u64 = 1_000;
 impl<'a> Chooser<'a> {
     pub(super) fn before_flush(&self) -> Result<Choice, Refusal> {
         let mut outcome = self.before_latest_flush();
-        if let Some(mut later) = self.flush_in_other_cluster() {
-            let found = outcome.ok().and_then(|choice| self.before_choice(choice));
-            later.alternatives.extend(found);
-            outcome = Err(later);
+        if let Some(mut refusal) = self.flush_in_other_cluster() {
+            refusal.alternatives.extend(self.offers_of(outcome));
+            outcome = Err(refusal);
         }
         let refusal = match &mut outcome {
             Ok(choice) => choice.doubt.as_mut(),
@@ -40,41 +39,50 @@ impl<'a> Chooser<'a> {
         outcome
     }
 
-    /// The target is another cluster, which was flushed after the last instant of this lineage. It
-    /// may have been restored or reformed from that, and have no backup of its own yet.
+    /// The target is another cluster, and its latest flush is not that of this lineage. The user
+    /// may mean either, whichever came first.
     fn flush_in_other_cluster(&self) -> Option<Refusal> {
         let target = self.wish.target.as_ref().filter(|_| !self.is_own())?;
-        let last = self.lineage.last_until(u64::MAX)?;
-        let wanted = &self.wish.keyspaces;
-        let later = target
-            .present
-            .as_ref()?
-            .flush_times()
-            .filter(|(keyspace, flushed_ms)| {
-                *flushed_ms > last.at_ms && (wanted.is_empty() || wanted.contains(keyspace))
-            });
-        let later = BTreeMap::from_iter(later);
+        let times = self.wanted_flush_times(target.present.as_ref());
+        let latest_ms = *times.values().max()?;
+        // A cluster that was reformed from this one has inherited its flushes.
+        let is_inherited = |flush: Flush| (flush.flushed_ms..=flush.end_ms).contains(&latest_ms);
+        if last_flush(&self.events()).is_some_and(is_inherited) {
+            return None;
+        }
+        let is_named = !self.wish.keyspaces.is_empty();
+        let mut flushed = times;
+        flushed.retain(|_, flushed_ms| is_named || latest_ms - *flushed_ms <= SAME_COMMAND_MS);
+        let first_ms = *flushed.values().min()?;
+        let before = self.lineage.last_until(first_ms.saturating_sub(1));
+        let before = before.map(|instant| Alternative {
+            keyspaces: flushed.into_keys().collect(),
+            ..self.alternative("the last instant before the flush of this cluster", instant)
+        });
         Some(Refusal {
             why: format!(
-                "this cluster was flushed at {}, and these backups are of another, which ends \
-                 earlier",
-                utc(*later.values().max()?)
+                "this cluster was flushed or replaced at {}, but these backups are of another",
+                utc(latest_ms)
             ),
-            alternatives: vec![Alternative {
-                keyspaces: later.into_keys().collect(),
-                ..self.alternative("the last instant of that cluster", last)
-            }],
+            alternatives: Vec::from_iter(before),
         })
     }
 
-    /// The wish that leads to a choice without naming a flush.
-    fn before_choice(&self, choice: Choice) -> Option<Alternative> {
-        choice.doubt.is_none().then(|| Alternative {
-            what: "the last instant before a flush of that cluster".to_owned(),
-            which: Which::Named(choice.name),
-            cluster: None,
-            keyspaces: choice.flushed,
-        })
+    /// The wishes that lead to the flushes of this lineage without naming a flush.
+    fn offers_of(&self, outcome: Result<Choice, Refusal>) -> Vec<Alternative> {
+        match outcome {
+            Ok(Choice {
+                doubt: Some(refusal),
+                ..
+            })
+            | Err(refusal) => refusal.alternatives,
+            Ok(choice) => vec![Alternative {
+                what: "the last instant before a flush of that cluster".to_owned(),
+                which: Which::Named(choice.name),
+                cluster: None,
+                keyspaces: choice.flushed,
+            }],
+        }
     }
 
     /// Nothing was flushed in a new cluster, so it wants the other keyspaces too.
@@ -95,7 +103,10 @@ impl<'a> Chooser<'a> {
                      too, and how recent the backup is",
                     self.catalog.place
                 ),
-                alternatives: Vec::from_iter(before_deletion),
+                alternatives: before_deletion
+                    .into_iter()
+                    .chain(self.of_other_clusters(u64::MAX))
+                    .collect(),
             });
         };
         let before_flush = Alternative {
@@ -112,7 +123,17 @@ impl<'a> Chooser<'a> {
         let is_recent = latest_ms.saturating_sub(flush.before_ms) <= before.entry.slack_ms()
             || (!has_time || before.at_ms == before.entry.last_ms())
                 && self.has_second(before, latest_ms);
-        let doubt = if let Some(before_deletion) = before_deletion {
+        let unreadable = self.unreadable_between(before, u64::MAX);
+        let doubt = if let Some(id) = unreadable {
+            Some(Refusal {
+                why: format!(
+                    "there was a flush at {}, but backup {id} may have a later one, or a closer \
+                     instant, and cannot be read",
+                    utc(flush.flushed_ms)
+                ),
+                alternatives: vec![before_flush],
+            })
+        } else if let Some(before_deletion) = before_deletion {
             let why = "after the latest flush, the Cluster port has lost many keys, perhaps by a \
                        flush of its own";
             Some(Refusal {
@@ -171,9 +192,11 @@ impl<'a> Chooser<'a> {
             None
         };
         Ok(Choice {
+            // Opening it says what is wrong.
+            name: unreadable.map_or_else(|| before.name(), str::to_owned),
             asked_ms: Some(flush.flushed_ms),
             flushed: flush.keyspaces,
-            ..self.choice(before, flush.flushed_ms, doubt)
+            doubt,
         })
     }
 
@@ -262,9 +285,12 @@ impl<'a> Chooser<'a> {
     /// The time of the last flush of each wanted keyspace, whether or not it had keys.
     fn flush_times(&self) -> BTreeMap<Keyspace, u64> {
         let newest = || Some(&self.lineage.last_until(u64::MAX)?.entry.last);
-        let last = self.present().or_else(newest);
+        self.wanted_flush_times(self.present().or_else(newest))
+    }
+
+    fn wanted_flush_times(&self, outline: Option<&Outline>) -> BTreeMap<Keyspace, u64> {
         let wanted = &self.wish.keyspaces;
-        let times = last.into_iter().flat_map(Outline::flush_times);
+        let times = outline.into_iter().flat_map(Outline::flush_times);
         times
             .filter(|(keyspace, _)| wanted.is_empty() || wanted.contains(keyspace))
             .collect()

@@ -228,7 +228,7 @@ impl<'a> Chooser<'a> {
     }
 
     /// A backup that cannot be read, and may have a later instant up to this time.
-    fn unreadable_between(&self, chosen: Instant<'_>, until_ms: u64) -> Option<&'a str> {
+    pub(super) fn unreadable_between(&self, chosen: Instant<'_>, until_ms: u64) -> Option<&'a str> {
         let mut backups = self.catalog.unreadable.iter().rev();
         let rival = backups.find(|backup| {
             let is_newer = *backup.id > *chosen.entry.id();
@@ -240,12 +240,7 @@ impl<'a> Chooser<'a> {
     }
 
     /// If a backup that cannot be read may be the right one, opening it says what is wrong.
-    pub(super) fn choice(
-        &self,
-        instant: Instant<'_>,
-        until_ms: u64,
-        doubt: Option<Refusal>,
-    ) -> Choice {
+    fn choice(&self, instant: Instant<'_>, until_ms: u64, doubt: Option<Refusal>) -> Choice {
         let Some(id) = self.unreadable_between(instant, until_ms) else {
             return Choice {
                 name: instant.name(),
@@ -269,14 +264,15 @@ impl<'a> Chooser<'a> {
         let doubt = if last.at_ms > self.horizon_ms() {
             Some(self.in_future(last))
         } else if last.entry.is_continuous() && self.is_own() {
-            let why = "this is the continuous backup of this cluster, so the newest instant may \
-                       have its latest changes too. Choose one with --at or --before-flush";
+            let mut why = "this is the continuous backup of this cluster, so the newest instant \
+                           may have its latest changes too. Choose one with --at or --before-flush"
+                .to_owned();
+            if let Some(unreadable) = self.catalog.unreadable.last() {
+                why += &format!(". Another backup cannot be read: {}", unreadable.error);
+            }
             let mut alternatives = self.of_other_clusters(u64::MAX);
             alternatives.push(self.alternative("the newest instant", last));
-            Some(Refusal {
-                why: why.to_owned(),
-                alternatives,
-            })
+            Some(Refusal { why, alternatives })
         } else {
             None
         };
@@ -300,7 +296,7 @@ impl<'a> Chooser<'a> {
     }
 
     /// The same wish for each other cluster that had begun by this time.
-    fn of_other_clusters(&self, at_ms: u64) -> Vec<Alternative> {
+    pub(super) fn of_other_clusters(&self, at_ms: u64) -> Vec<Alternative> {
         let mut others = self.catalog.lineages();
         others.retain(|other| {
             other.cluster() != self.lineage.cluster()

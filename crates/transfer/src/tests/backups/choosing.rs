@@ -54,6 +54,25 @@ impl<'a> Scene<'a> {
         Catalog::read(&self.store.repository(None), self.store).unwrap()
     }
 
+    /// The choice for another cluster, which has the present flushes of this one.
+    fn before_flush_elsewhere(&self) -> Result<Choice, Refusal> {
+        let wanted = Wanted {
+            tracks_changes: true,
+            ..Wanted::default()
+        };
+        let cut = self.tracker.take(&wanted).unwrap();
+        let present = Outline::of_cut(&self.tracker, &cut, &BTreeMap::new()).unwrap();
+        let target = Target {
+            present: Some(present),
+            ..Target::default()
+        };
+        let wish = Wish {
+            target: Some(target),
+            ..self.store.wish(Which::BeforeFlush)
+        };
+        choose(&self.catalog(), &wish)
+    }
+
     /// The name of the instant, or why a restore into this cluster refuses.
     fn choose(&self, which: Which, keyspaces: &[Keyspace]) -> Result<String, String> {
         let wish = Wish {
@@ -437,22 +456,52 @@ fn a_flush_of_a_successor_does_not_lead_to_an_older_flush_of_its_predecessor() {
         if is_refused {
             scene.stamp_flush(0);
         }
-        let wanted = Wanted {
-            tracks_changes: true,
-            ..Wanted::default()
-        };
-        let cut = scene.tracker.take(&wanted).unwrap();
-        let present = Outline::of_cut(&scene.tracker, &cut, &BTreeMap::new()).unwrap();
-        let target = Target {
-            present: Some(present),
-            ..Target::default()
-        };
-        let wish = Wish {
-            target: Some(target),
-            ..store.wish(Which::BeforeFlush)
-        };
-        assert_eq!(choose(&scene.catalog(), &wish).is_err(), is_refused);
+        assert_eq!(scene.before_flush_elsewhere().is_err(), is_refused);
     }
+}
+
+#[test]
+fn a_flush_of_a_successor_counts_while_its_predecessor_goes_on() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    scene.back_up();
+    scene.flush(0);
+    scene.fill(0, 30);
+    scene.back_up();
+    let inherited = scene.tracker.flushes.borrow().clone();
+    for database in [0, 2] {
+        store.pause(MINUTE_MS);
+        scene.stamp_flush(database);
+    }
+    let of_successor = scene.tracker.flushes.replace(inherited);
+    store.pause(MINUTE_MS);
+    scene.back_up();
+    scene.tracker.flushes.replace(of_successor);
+    let refusal = scene.before_flush_elsewhere().unwrap_err();
+    let offered = refusal.alternatives.into_iter();
+    let keyspaces = Vec::from_iter(offered.map(|offer| offer.keyspaces));
+    assert_eq!(keyspaces, [[Some(2)], [Some(0)]]);
+}
+
+#[test]
+fn a_backup_that_cannot_be_read_may_hide_the_latest_flush() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    scene.back_up();
+    scene.flush(0);
+    scene.back_up();
+    store.pause(MINUTE_MS);
+    let mut chain = scene.tracker.chain(None);
+    scene.fill(0, 20);
+    scene.tracker.step(&mut chain, None).unwrap();
+    let id = chain.base().id.clone();
+    store.delete(&format!("backups/{id}")).unwrap();
+    let choice = choose(&scene.catalog(), &store.wish(Which::BeforeFlush)).unwrap();
+    let doubt = choice.doubt.unwrap();
+    assert!(doubt.why.contains(&id), "{}", doubt.why);
+    assert_eq!(doubt.alternatives[0].keyspaces, [Some(0)]);
 }
 
 #[test]
