@@ -5,8 +5,11 @@
 #
 # To use a binary built on the host, see Dockerfile.scratch.
 FROM rust:1.95-alpine AS build
-RUN apk add --no-cache musl-dev
+RUN apk add --no-cache bash musl-dev python3
 WORKDIR /src
+# Before the sources, so that the tool is compiled only once.
+COPY .ci/tool .ci/
+RUN .ci/tool cargo-about --version
 COPY Cargo.toml Cargo.lock ./
 COPY crates crates
 # The web page shows the course.
@@ -18,6 +21,9 @@ ARG MDS_COMMIT
 # --no-default-features omits the simulator, which a production node does not need.
 RUN cargo build --release --locked --no-default-features --features s3 -p mydatastore && mkdir -p /root-of-image/data && \
     cp target/release/mydatastore /root-of-image/
+COPY LICENSE deny.toml ./
+COPY deploy/notices deploy/notices
+RUN deploy/notices/write crates/server /root-of-image/licenses
 
 FROM scratch
 # For backups to S3.
