@@ -2,7 +2,7 @@
 {
   const blocks = document.querySelectorAll('code.language-mermaid')
   const draw = async () => {
-    mermaid.initialize({ startOnLoad: false, theme: 'neutral' })
+    mermaid.initialize({ startOnLoad: false, theme: 'default' })
     for (const [index, block] of blocks.entries()) {
       const diagram = document.createElement('div')
       diagram.className = 'diagram'

@@ -65,7 +65,7 @@ def summary(pages: set[Path]) -> str:
     rest = sorted(pages - {FRONT, MANUAL} - manual.keys() - course.keys())
     if unlisted := [str(page.relative_to(ROOT)) for page in rest if page.parent != ROOT]:
         sys.exit(f"neither docs/README.md nor docs/learn/README.md lists {', '.join(unlisted)}")
-    manual |= {page: ("Project", heading(page)) for page in rest}
+    manual |= {page: ("More", heading(page)) for page in rest}
 
     lines = [f"- [Overview]({place(FRONT)})", f"- [All pages]({place(MANUAL)})"]
     current = ""
@@ -79,7 +79,7 @@ def summary(pages: set[Path]) -> str:
     return "\n".join(["# Summary\n", *lines, ""])
 
 
-def with_links_of_site(page: Path, pages: set[Path], out: Path) -> str:
+def with_links_of_site(page: Path, pages: set[Path], out: Path, errors: list[str]) -> str:
     """The text of a page. Copies the files that it needs beside the pages."""
 
     def relative(path: Path | str) -> str:
@@ -99,7 +99,8 @@ def with_links_of_site(page: Path, pages: set[Path], out: Path) -> str:
         name, mark, anchor = target.partition("#")
         file = (page.parent / name).resolve()
         if not file.exists() or not file.is_relative_to(ROOT):
-            sys.exit(f"{page.relative_to(ROOT)} links to {name}, which is not in the repository")
+            errors.append(f"{page.relative_to(ROOT)} links to {name}, which is not in the repository")
+            return link[0]
         path = file.relative_to(ROOT)
         if file in pages:
             address = relative(place(file)) + mark + anchor
@@ -124,9 +125,12 @@ def with_links_of_site(page: Path, pages: set[Path], out: Path) -> str:
 
 def main(out: Path) -> None:
     pages = {*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")}
+    errors: list[str] = []
     for page in sorted(pages):
         (out / place(page)).parent.mkdir(parents=True, exist_ok=True)
-        (out / place(page)).write_text(with_links_of_site(page, pages, out))
+        (out / place(page)).write_text(with_links_of_site(page, pages, out, errors))
+    if errors:
+        sys.exit("\n".join(errors))
     (out / "SUMMARY.md").write_text(summary(pages))
 
 
