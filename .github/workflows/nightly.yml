@@ -1,0 +1,32 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    name: ${{ matrix.job }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [seeds, fuzz, soak, upgrade, advisories]
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          # The upgrade builds the last release.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: .ci/nightly ${{ matrix.job }}
+      - if: failure() && matrix.job == 'fuzz'
+        uses: actions/upload-artifact@v7
+        with:
+          name: failing-inputs
+          path: fuzz/artifacts
