@@ -11,6 +11,12 @@ if [[ ${MDS_REPOSITORY:-} =~ ^https://github\.com/([^/]+/[^/]+)/?$ ]]; then
     image=ghcr.io/${github,,}
 fi
 
+# describe FOLDER: writes the checksums of its packages, and the release notes.
+describe() {
+    (cd "$1" && sha256sum mydatastore*"$version"* >SHA256SUMS)
+    sed "s|@VERSION@|$version|g; s|@IMAGE@|$image|g" deploy/NOTES.md >"$1/NOTES.md"
+}
+
 fail() {
     echo "$*" >&2
     exit 1
