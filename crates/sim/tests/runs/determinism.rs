@@ -24,6 +24,7 @@ fn trace(seed: u64) -> (String, bool) {
 }
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn each_seed_is_the_same_run_in_every_process_and_passes() {
     let traces: Vec<_> = SEEDS.map(trace).collect();
     for (report, (text, is_good)) in REPORTS.iter().zip(&traces) {
@@ -44,6 +45,7 @@ fn each_seed_is_the_same_run_in_every_process_and_passes() {
 }
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn the_seeds_together_reach_what_they_are_there_for() {
     let reports = &*REPORTS;
     for name in [

@@ -1,7 +1,8 @@
 //! Each experiment of the page's lab (`crates/http/page/experiments.json`) ends as its text says,
 //! whatever the seed. The page reads the same file, and does the same acts at the same moments.
 //!
-//! More of them: `EXPERIMENT_SEEDS=1000 cargo test --release -p mds-sim --test runs experiments`.
+//! More of them:
+//! `EXPERIMENT_SEEDS=1000 cargo test --release -p mds-sim --test runs experiments -- --ignored`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -87,6 +88,7 @@ fn untrue(experiment: &Experiment, setup: &Setup, seed: u64) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn experiments_end_as_their_texts_say() {
     let seeds = std::env::var("EXPERIMENT_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
     let only = std::env::var("EXPERIMENT").ok();

@@ -6,6 +6,7 @@ use mds_sim::faults::{Action, FaultConfig, SECOND_NS, Traffic};
 use mds_sim::{Detail, Settings, run};
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn health_tells_the_truth_under_faults_and_ring_changes() {
     let settings = Settings::checking_health();
     let mut reached = BTreeSet::new();

@@ -122,6 +122,7 @@ fn a_node_joins_while_the_absent_one_catches_up() {
 }
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn an_absence_overflows_the_index_among_drawn_faults_and_ring_changes() {
     let settings = Settings {
         long_fault: Some(LongFault::ABSENCE),

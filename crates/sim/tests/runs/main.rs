@@ -1,5 +1,5 @@
-//! Runs of the simulator that are tried each time: one program, so that all processors have
-//! something to do until the longest is over.
+//! Runs of the simulator: one program, so that all processors have something to do until the
+//! longest is over. The long sweeps of seeds need `--ignored`, which `.ci/run` gives.
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 

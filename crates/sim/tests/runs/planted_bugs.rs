@@ -54,6 +54,7 @@ fn each_planted_bug_has_a_targeted_test_or_a_recorded_seed() {
 }
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn the_simulator_catches_the_bugs_with_recorded_seeds() {
     let (recorded, hunter) = (recorded(), Hunter::default());
     let bugs = recorded.bugs();

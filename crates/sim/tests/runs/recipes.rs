@@ -5,6 +5,7 @@ use mds_sim::{Destroyed, RegionTrial, Settings};
 use crate::regions::check;
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn the_cluster_recovers_from_the_loss_of_one_node_or_several() {
     let settings = Settings::default().only_destroying(Destroyed::Drawn);
     let expected = [
@@ -18,6 +19,7 @@ fn the_cluster_recovers_from_the_loss_of_one_node_or_several() {
 }
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn the_cluster_recovers_from_the_loss_of_a_region() {
     let settings = Settings::default().in_regions(RegionTrial::RandomFaults);
     let expected = ["ring change forced", "cluster reformed"];

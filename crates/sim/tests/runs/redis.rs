@@ -4,6 +4,7 @@ use mds_sim::batch::{cores, for_each_seed};
 use mds_sim::{Coverage, Settings, run};
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn redis_clients_see_serializable_histories_under_faults() {
     let (settings, mut coverage) = (Settings::resp(), Coverage::default());
     let make = |seed| run(seed, &settings);

@@ -18,6 +18,7 @@ pub(crate) fn check(settings: &Settings, seeds: &[u64], expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn local_quorums_hold_while_regions_are_cut_off_added_and_removed() {
     let settings = Settings::default().in_regions(RegionTrial::RandomFaults);
     let expected = [
@@ -37,6 +38,7 @@ fn databases_are_serializable_although_the_default_is_local() {
 }
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn a_region_that_is_cut_off_serves_local_requests() {
     let settings = Settings::default().in_regions(RegionTrial::CutOff);
     let expected = [

@@ -28,6 +28,7 @@ fn a_run_has_no_feature_that_is_off() {
 
 /// Otherwise its pairs would never meet, because a counter is misspelt or nothing switches it on.
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn each_feature_shows_in_the_counters_of_a_run() {
     for &feature in Feature::ALL {
         let settings = Settings::of_swarm(Swarm::only(&[Feature::SinglePort, feature]));
