@@ -21,6 +21,7 @@
 mod foreign;
 mod place;
 mod removed;
+mod starts;
 
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;
@@ -36,6 +37,7 @@ use self::foreign::is_system_file;
 pub use self::place::{PLACE, Place, SystemFile, note_closed};
 use self::removed::ASIDE_PREFIX;
 pub use self::removed::{is_inhabited, note_removal, set_aside_removed};
+pub use self::starts::{STARTS_KEPT, keep_start, note_start};
 use crate::Disk;
 use crate::cell::{CellError, DurableCell, TEMPORARY_SUFFIX};
 
@@ -391,31 +393,6 @@ pub fn read_hlc_mark(disk: &dyn Disk) -> Result<Option<Hlc>, DataDirError> {
 /// be given out.
 pub fn write_hlc_mark(disk: &dyn Disk, mark: Hlc) -> Result<(), DataDirError> {
     Ok(DurableCell::new(HLC).write(disk, &mark.0.to_le_bytes())?)
-}
-
-/// Starts that a directory remembers: more than ever fail in a row before one is acknowledged.
-pub const STARTS_KEPT: usize = 64;
-
-/// Notes, durably, the number drawn at this start; the numbers of the latest starts before it,
-/// oldest first. A start that the cluster has acknowledged is in this list for ever after, but for
-/// its [`STARTS_KEPT`]; in a copy that was taken before that start it never is: so a copy is told
-/// from its original, however often it is started.
-///
-/// # Errors
-/// If the cell is damaged or the disk fails; this start must not be announced then.
-pub fn note_start(disk: &dyn Disk, number: u64) -> Result<Vec<u64>, DataDirError> {
-    let cell = DurableCell::new(STARTS);
-    let bytes = cell.read(disk)?.unwrap_or_default();
-    let (numbers, []) = bytes.as_chunks() else {
-        let why = format!("{STARTS} is not a list of numbers");
-        return Err(DataDirError::Damaged(why));
-    };
-    let earlier: Vec<u64> = numbers.iter().copied().map(u64::from_le_bytes).collect();
-    let kept = earlier.len().saturating_sub(STARTS_KEPT - 1);
-    let now = earlier[kept..].iter().chain([&number]);
-    let bytes: Vec<u8> = now.flat_map(|number| number.to_le_bytes()).collect();
-    cell.write(disk, &bytes)?;
-    Ok(earlier)
 }
 
 /// The number of partitions that this directory's store is laid out for; none before the directory

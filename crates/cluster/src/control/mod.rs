@@ -263,6 +263,7 @@ impl Control {
     fn tick(&mut self) {
         let local = &mut self.local;
         self.announcer.watch_for_copies(local);
+        self.announcer.keep_committed_start(local);
         self.relays.retain(|node| local.knows(node));
         local.forget_distances();
         self.bootstrap.advance(local);

@@ -10,6 +10,7 @@
 //!    So a copy does not replace its original unnoticed.
 //! 2. Only the reply to the latest announcement counts.
 
+use mds_disk::datadir::{STARTS_KEPT, keep_start};
 use mds_raft::state::{Command, Response, start_number_used};
 use mds_types::NodeId;
 
@@ -35,6 +36,8 @@ pub(crate) struct Announcer {
     id: u64,
     /// There are signs of a start of this node's directory that is not this one.
     is_in_doubt: bool,
+    /// The nonce of the committed start that the directory is known to keep.
+    kept_nonce: u64,
 }
 
 impl Announcer {
@@ -48,6 +51,20 @@ impl Announcer {
             && (known_boot > boot || (known_boot == boot && known_nonce != nonce))
         {
             local.refuse(start_number_used(boot));
+        }
+    }
+
+    /// Has the directory keep its last committed start, however many starts fail after it.
+    pub(crate) fn keep_committed_start(&mut self, local: &LocalNode) {
+        if local.start.earlier.len() < STARTS_KEPT {
+            return;
+        }
+        // After an error, as on a full disk, the next tick tries again.
+        if let Some((_, nonce)) = local.committed_start(local.me)
+            && nonce != self.kept_nonce
+            && keep_start(&*local.disk, nonce).is_ok()
+        {
+            self.kept_nonce = nonce;
         }
     }
 

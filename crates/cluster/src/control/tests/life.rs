@@ -1,6 +1,7 @@
 //! What happens to nodes of a cluster that lives.
 
 use mds_disk::FaultyDisk;
+use mds_disk::datadir::{STARTS_KEPT, note_start};
 use mds_types::Epoch;
 
 use super::sim::{MS, SECOND, World, born, copy_in_use, copy_of, gather};
@@ -47,6 +48,23 @@ fn a_restart_keeps_the_identity_and_counts() {
         assert_ne!(world.control(2).boot_nonce(), nonce);
     }
     assert_eq!(world.view(0).members.len(), 3);
+}
+
+#[test]
+fn a_crash_loop_does_not_make_a_directory_look_like_a_copy() {
+    let mut world = born(311, 3);
+    let mut nonces = 1..;
+    for _ in 0..2 {
+        world.crash(2, true);
+        for nonce in nonces.by_ref().take(2 * STARTS_KEPT) {
+            note_start(&world.nodes[2].disk, nonce).unwrap();
+        }
+        world.start(2);
+        world.run_until(10 * SECOND, |world| {
+            world.standing_is(&MemberState::Active, &[2])
+        });
+        world.run_for(SECOND);
+    }
 }
 
 #[test]
