@@ -33,6 +33,8 @@ pub struct ClusterView {
     pub cluster: ClusterId,
     /// The clusters that it has taken the place of by `reform`.
     pub former_clusters: Vec<ClusterId>,
+    /// Whether a member has ever left it, or was removed or given up.
+    pub has_lost_members: bool,
     /// The agreed configuration, once the cluster is born and this node has learnt it.
     pub config: Option<ClusterConfig>,
     /// The epoch, as this node last heard.
@@ -228,6 +230,7 @@ impl ClusterView {
             bounds: BTreeMap::new(),
             volatile_databases: BTreeSet::new(),
             former_clusters: Vec::new(),
+            has_lost_members: false,
             settings: crate::state::Settings::default(),
             load: None,
             load_prefixes: Vec::new(),

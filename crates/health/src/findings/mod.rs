@@ -191,7 +191,10 @@ fn no_cluster(cluster: &Cluster) -> Draft {
     Draft::new("no_cluster", Level::Warning, "no cluster yet")
         .why(why)
         .solve("When all nodes are listed, run this on one of them:", &init)
-        .advise("If a node is missing, check the seeds that it was started with.")
+        .advise(
+            "If a node is missing, check the seeds that it was started with. If these nodes are to \
+             join an existing cluster, do not run `init`: they have to reach one of its members.",
+        )
 }
 
 /// The nodes that must not stop.

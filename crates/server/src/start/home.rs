@@ -77,11 +77,6 @@ impl Stored {
     }
 }
 
-/// Whether the node of this directory has ever had a peer.
-pub(super) fn has_had_peers(dir: &Path) -> bool {
-    dir.join(MEMBERSHIP_FILE).exists()
-}
-
 /// The stored probation.
 pub(super) fn probation(dir: &Path) -> Result<Probation, String> {
     Ok(match contents(dir, PROBATION_FILE)?.as_deref() {

@@ -126,14 +126,7 @@ impl ClusterSetup {
                 );
             }
         }
-        let history = if is_founder {
-            limits::History::Founder
-        } else if super::home::has_had_peers(dir) {
-            limits::History::WithPeers
-        } else {
-            limits::History::Alone
-        };
-        ignored.extend(limits::apply(self, handle, history).await?);
+        ignored.extend(limits::apply(self, handle, is_founder).await?);
         Ok(ignored)
     }
 }

@@ -32,19 +32,7 @@ struct Plan {
     ignored: Vec<&'static str>,
 }
 
-/// What the node has been to its cluster.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum History {
-    /// It has founded it at this start.
-    Founder,
-    /// It has never had a peer.
-    Alone,
-    /// It has, or has had, peers.
-    WithPeers,
-}
-
-fn plan(setup: &ClusterSetup, view: &ClusterView, history: History) -> Plan {
-    let is_founder = history == History::Founder;
+fn plan(setup: &ClusterSetup, view: &ClusterView, is_founder: bool) -> Plan {
     let mut plan = Plan::default();
     let Some(bytes_max) = setup.database_bytes_max else {
         return plan;
@@ -66,8 +54,8 @@ fn plan(setup: &ClusterSetup, view: &ClusterView, history: History) -> Plan {
         }
     }
     // In a larger cluster, commands have set the limits. They stay when it shrinks to one node.
-    let has_shrunk = history == History::WithPeers && view.topology.version.0 > 1;
-    if !plan.changes.is_empty() && !is_founder && (view.members.len() != 1 || has_shrunk) {
+    let has_always_been_alone = view.members.len() == 1 && !view.has_lost_members;
+    if !plan.changes.is_empty() && !is_founder && !has_always_been_alone {
         plan.changes.clear();
         plan.ignored.push(KEPT);
     } else if setup.is_volatile && bytes_max.is_some() {
@@ -84,9 +72,9 @@ fn plan(setup: &ClusterSetup, view: &ClusterView, history: History) -> Plan {
 pub(super) async fn apply(
     setup: &ClusterSetup,
     handle: &NodeHandle,
-    history: History,
+    is_founder: bool,
 ) -> Result<Vec<&'static str>, String> {
-    let Plan { changes, ignored } = plan(setup, &handle.view(), history);
+    let Plan { changes, ignored } = plan(setup, &handle.view(), is_founder);
     for (database, limit) in changes {
         let errand = Errand::SetBound {
             database,
@@ -138,14 +126,14 @@ mod tests {
         for members in [1, 3] {
             let mut view = cluster(members);
             let all = Vec::from_iter((0..DATABASE_COUNT).map(|database| (database, WANTED)));
-            assert_eq!(plan(&setup, &view, History::Founder).changes, all);
-            let existing = plan(&setup, &view, History::Alone);
+            assert_eq!(plan(&setup, &view, true).changes, all);
+            let existing = plan(&setup, &view, false);
             assert_eq!(
                 (existing.changes, existing.ignored),
                 (vec![], vec![NOT_TURNED_ON])
             );
             view.level = FeatureLevel(13);
-            let held = plan(&setup, &view, History::Founder);
+            let held = plan(&setup, &view, true);
             assert_eq!((held.changes, held.ignored), (vec![], vec![NOT_SUPPORTED]));
         }
     }
@@ -155,22 +143,14 @@ mod tests {
         let mut view = cluster(1);
         view.bounds = [(2, 500), (3, 900), (4, 500)].into();
         view.volatile_databases = [2, 3].into();
-        let changes = |bytes_max| plan(&volatile(bytes_max), &view, History::Alone).changes;
+        let changes = |bytes_max| plan(&volatile(bytes_max), &view, false).changes;
         assert_eq!(changes(Some(500)), [(3, WANTED), (4, None)]);
         assert_eq!(changes(None), [(4, None)]);
         let mut survivor = view.clone();
-        std::sync::Arc::make_mut(&mut survivor.topology).version.0 = 9;
-        assert_eq!(
-            plan(&volatile(None), &survivor, History::WithPeers).ignored,
-            [KEPT]
-        );
-        assert!(
-            plan(&volatile(None), &survivor, History::Alone)
-                .ignored
-                .is_empty()
-        );
+        survivor.has_lost_members = true;
+        assert_eq!(plan(&volatile(None), &survivor, false).ignored, [KEPT]);
         view.members = cluster(3).members;
-        let member = plan(&volatile(Some(500)), &view, History::Alone);
+        let member = plan(&volatile(Some(500)), &view, false);
         assert_eq!((member.changes, member.ignored), (vec![], vec![KEPT]));
     }
 }
