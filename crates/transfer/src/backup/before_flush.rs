@@ -23,10 +23,6 @@ const SAME_COMMAND_MS: u64 = 1_000;
 impl<'a> Chooser<'a> {
     pub(super) fn before_flush(&self) -> Result<Choice, Refusal> {
         let mut outcome = self.before_latest_flush();
-        if let Some(mut refusal) = self.flush_in_other_cluster() {
-            refusal.alternatives.extend(self.offers_of(outcome));
-            outcome = Err(refusal);
-        }
         let refusal = match &mut outcome {
             Ok(choice) => choice.doubt.as_mut(),
             Err(refusal) => Some(refusal),
@@ -36,35 +32,52 @@ impl<'a> Chooser<'a> {
                 alternative.keyspaces.clear();
             }
         }
+        if let Some(mut refusal) = self.flush_in_other_cluster() {
+            refusal.alternatives.extend(self.offers_of(outcome));
+            return Err(refusal);
+        }
         outcome
     }
 
     /// The target is another cluster, and its latest flush is not that of this lineage. The user
-    /// may mean either, whichever came first.
+    /// may mean any of their flushes, so each has its own offer.
     fn flush_in_other_cluster(&self) -> Option<Refusal> {
         let target = self.wish.target.as_ref().filter(|_| !self.is_own())?;
-        let times = self.wanted_flush_times(target.present.as_ref());
+        let mut times = self.wanted_flush_times(target.present.as_ref());
         let latest_ms = *times.values().max()?;
         // A cluster that was reformed from this one has inherited its flushes.
         let is_inherited = |flush: Flush| (flush.flushed_ms..=flush.end_ms).contains(&latest_ms);
         if last_flush(&self.events()).is_some_and(is_inherited) {
             return None;
         }
-        let is_named = !self.wish.keyspaces.is_empty();
-        let mut flushed = times;
-        flushed.retain(|_, flushed_ms| is_named || latest_ms - *flushed_ms <= SAME_COMMAND_MS);
-        let first_ms = *flushed.values().min()?;
-        let before = self.lineage.last_until(first_ms.saturating_sub(1));
-        let before = before.map(|instant| Alternative {
-            keyspaces: flushed.into_keys().collect(),
-            ..self.alternative("the last instant before the flush of this cluster", instant)
-        });
+        let mut alternatives = Vec::new();
+        while let Some(&end_ms) = times.values().max() {
+            let is_part = |_: &Keyspace, ms: &mut u64| end_ms - *ms <= SAME_COMMAND_MS;
+            let command = BTreeMap::from_iter(times.extract_if(.., is_part));
+            alternatives.extend(self.before_command(&command));
+        }
         Some(Refusal {
             why: format!(
                 "this cluster was flushed or replaced at {}, but these backups are of another",
                 utc(latest_ms)
             ),
-            alternatives: Vec::from_iter(before),
+            alternatives,
+        })
+    }
+
+    /// The offer to restore the keyspaces that one command has flushed at these times, if the
+    /// backup before it has any of their keys.
+    fn before_command(&self, times: &BTreeMap<Keyspace, u64>) -> Option<Alternative> {
+        let flushed_ms = *times.values().min()?;
+        let before = self.lineage.last_until(flushed_ms.saturating_sub(1))?;
+        let entry = before.entry;
+        let has_keys = |keyspace: &Keyspace| {
+            entry.base.keys_of(*keyspace) > 0 || entry.last.keys_of(*keyspace) > 0
+        };
+        let what = format!("the last instant before its flush at {}", utc(flushed_ms));
+        times.keys().any(has_keys).then(|| Alternative {
+            keyspaces: times.keys().copied().collect(),
+            ..self.alternative(&what, before)
         })
     }
 
@@ -77,7 +90,10 @@ impl<'a> Chooser<'a> {
             })
             | Err(refusal) => refusal.alternatives,
             Ok(choice) => vec![Alternative {
-                what: "the last instant before a flush of that cluster".to_owned(),
+                what: format!(
+                    "the last instant before the other cluster's flush at {}",
+                    utc(choice.asked_ms.unwrap_or_default())
+                ),
                 which: Which::Named(choice.name),
                 cluster: None,
                 keyspaces: choice.flushed,
@@ -97,16 +113,17 @@ impl<'a> Chooser<'a> {
         let before_deletion = self.before_deletion(&events, flush.as_ref());
         let before = flush.as_ref().and_then(|flush| self.last_before(flush));
         let (Some(flush), Some(before)) = (flush, before) else {
+            let mut why = format!(
+                "{} has seen no such flush. `mydatastore backup list` shows mass deletions too, \
+                 and how recent the backup is",
+                self.catalog.place
+            );
+            if self.catalog.entries.len() > self.lineage.entries.len() {
+                why += ". It also shows the backups of other clusters, which --backup can name";
+            }
             return Err(Refusal {
-                why: format!(
-                    "{} has seen no such flush. `mydatastore backup list` shows mass deletions \
-                     too, and how recent the backup is",
-                    self.catalog.place
-                ),
-                alternatives: before_deletion
-                    .into_iter()
-                    .chain(self.of_other_clusters(u64::MAX))
-                    .collect(),
+                why,
+                alternatives: Vec::from_iter(before_deletion),
             });
         };
         let before_flush = Alternative {
@@ -124,16 +141,11 @@ impl<'a> Chooser<'a> {
             || (!has_time || before.at_ms == before.entry.last_ms())
                 && self.has_second(before, latest_ms);
         let unreadable = self.unreadable_between(before, u64::MAX);
-        let doubt = if let Some(id) = unreadable {
-            Some(Refusal {
-                why: format!(
-                    "there was a flush at {}, but backup {id} may have a later one, or a closer \
-                     instant, and cannot be read",
-                    utc(flush.flushed_ms)
-                ),
-                alternatives: vec![before_flush],
-            })
-        } else if let Some(before_deletion) = before_deletion {
+        let damage = self.damage_after(unreadable, &flush).map(|why| Refusal {
+            why,
+            alternatives: vec![before_flush.clone()],
+        });
+        let doubt = if let Some(before_deletion) = before_deletion {
             let why = "after the latest flush, the Cluster port has lost many keys, perhaps by a \
                        flush of its own";
             Some(Refusal {
@@ -191,6 +203,13 @@ impl<'a> Chooser<'a> {
         } else {
             None
         };
+        let doubt = match (doubt, damage) {
+            (Some(doubt), Some(damage)) => Some(Refusal {
+                why: format!("{}. Besides, {}", doubt.why, damage.why),
+                ..doubt
+            }),
+            (doubt, damage) => doubt.or(damage),
+        };
         Ok(Choice {
             // Opening it says what is wrong.
             name: unreadable.map_or_else(|| before.name(), str::to_owned),
@@ -198,6 +217,24 @@ impl<'a> Chooser<'a> {
             flushed: flush.keyspaces,
             doubt,
         })
+    }
+
+    /// Why files that cannot be read may hide a later flush, or a closer instant before this one.
+    fn damage_after(&self, unreadable: Option<&str>, flush: &Flush) -> Option<String> {
+        let what = if let Some(id) = unreadable {
+            format!("backup {id}")
+        } else {
+            // The cluster itself would show a later flush.
+            let newest = self.lineage.last_until(u64::MAX)?.entry;
+            if self.present().is_some() || newest.last.at_ms >= newest.last_ms() {
+                return None;
+            }
+            format!("the last delta of {}", newest.id())
+        };
+        Some(format!(
+            "the flush at {} may not be the latest, because {what} cannot be read",
+            utc(flush.flushed_ms)
+        ))
     }
 
     fn last_before(&self, flush: &Flush) -> Option<Instant<'a>> {
@@ -248,6 +285,15 @@ impl<'a> Chooser<'a> {
         let wanted = &self.wish.keyspaces;
         let is_wanted = wanted.is_empty() || wanted.contains(&None);
         let last = self.lineage.last_until(u64::MAX);
+        // These backups do not show what another cluster has done with its copy of the keys.
+        let is_other_in_use =
+            self.wish.target.is_some() && !self.is_own() && !self.fills_new_cluster();
+        if is_wanted
+            && is_other_in_use
+            && last.is_some_and(|last| last.entry.last.keys_of(None) > 0)
+        {
+            return true;
+        }
         // A marker that still exists is that of the latest flush.
         let Some(last) = last.filter(|_| is_wanted && !self.flush_times().contains_key(&None))
         else {

@@ -296,7 +296,7 @@ impl<'a> Chooser<'a> {
     }
 
     /// The same wish for each other cluster that had begun by this time.
-    pub(super) fn of_other_clusters(&self, at_ms: u64) -> Vec<Alternative> {
+    fn of_other_clusters(&self, at_ms: u64) -> Vec<Alternative> {
         let mut others = self.catalog.lineages();
         others.retain(|other| {
             other.cluster() != self.lineage.cluster()

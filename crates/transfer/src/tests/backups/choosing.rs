@@ -468,9 +468,11 @@ fn a_flush_of_a_successor_counts_while_its_predecessor_goes_on() {
     scene.back_up();
     scene.flush(0);
     scene.fill(0, 30);
+    scene.fill(2, 30);
     scene.back_up();
     let inherited = scene.tracker.flushes.borrow().clone();
-    for database in [0, 2] {
+    // No backup has keys of database 3.
+    for database in [0, 2, 3] {
         store.pause(MINUTE_MS);
         scene.stamp_flush(database);
     }
@@ -481,7 +483,54 @@ fn a_flush_of_a_successor_counts_while_its_predecessor_goes_on() {
     let refusal = scene.before_flush_elsewhere().unwrap_err();
     let offered = refusal.alternatives.into_iter();
     let keyspaces = Vec::from_iter(offered.map(|offer| offer.keyspaces));
-    assert_eq!(keyspaces, [[Some(2)], [Some(0)]]);
+    // Its own two flushes, the latest first, and then that of the predecessor.
+    assert_eq!(keyspaces, [[Some(2)], [Some(0)], [Some(0)]]);
+}
+
+#[test]
+fn a_damaged_last_delta_may_hide_the_latest_flush() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    scene.back_up();
+    scene.flush(0);
+    let mut chain = scene.tracker.chain(None);
+    scene.fill(0, 20);
+    scene.tracker.step(&mut chain, None).unwrap();
+    let doubt = || {
+        let choice = choose(&scene.catalog(), &store.wish(Which::BeforeFlush));
+        choice.unwrap().doubt
+    };
+    assert_eq!(doubt(), None);
+    for (name, bytes) in &mut *store.files.borrow_mut() {
+        if name.starts_with("deltas/") {
+            bytes.truncate(10);
+        }
+    }
+    assert!(doubt().unwrap().why.contains("the last delta"));
+}
+
+#[test]
+fn another_cluster_in_use_may_have_forgotten_a_flush_of_its_cluster_port() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    scene.back_up();
+    scene.flush(0);
+    cluster.ask(None, "SET key v");
+    scene.back_up();
+    for is_empty in [true, false] {
+        let target = Target {
+            is_empty,
+            ..Target::default()
+        };
+        let wish = Wish {
+            target: Some(target),
+            ..store.wish(Which::BeforeFlush)
+        };
+        let choice = choose(&scene.catalog(), &wish).unwrap();
+        assert_eq!(choice.doubt.is_none(), is_empty);
+    }
 }
 
 #[test]
