@@ -48,6 +48,8 @@ pub(super) struct Preparing {
     is_preempted: bool,
     /// An acceptor's records do not fit into one message.
     is_too_large: bool,
+    /// An acceptor has closed the epoch of the prepare. This node will learn of a later one.
+    is_epoch_closed: bool,
     /// Until then the round waits for acceptors that may know more.
     pub(super) wait_until_ns: u64,
 }
@@ -142,6 +144,7 @@ impl Proposer {
             had_intent: false,
             is_preempted: false,
             is_too_large: false,
+            is_epoch_closed: false,
             wait_until_ns: cx.now.mono_ns + STRAGGLER_WAIT_NS + cx.farthest_ns(&round.acceptors),
         });
         // Other proposers may have written several times since an earlier attempt.
@@ -205,6 +208,7 @@ impl Proposer {
                     round.preempted_by = round.preempted_by.max(rejection.top);
                 }
                 preparing.is_too_large |= rejection.status == Status::Malformed;
+                preparing.is_epoch_closed |= rejection.status == Status::EpochClosed;
                 preparing.fail(index);
             }
         }
@@ -239,10 +243,14 @@ impl Proposer {
             Quorum::Impossible { .. } if preparing.is_preempted || !round.attempts.is_empty() => {
                 return self.on_preempted(cx, round);
             }
+            Quorum::Impossible { .. } if preparing.is_epoch_closed => {
+                return self.back_off(cx, round);
+            }
             Quorum::Impossible { .. } => {
-                let error = match preparing.is_too_large {
-                    true => RequestError::BadRequest(TOO_LARGE.to_owned()),
-                    false => unavailable(quorum.shortfall()),
+                let error = if preparing.is_too_large {
+                    RequestError::BadRequest(TOO_LARGE.to_owned())
+                } else {
+                    unavailable(quorum.shortfall())
                 };
                 round.abort_if_single_key(cx);
                 return self.finish(cx, round, Err(error));
