@@ -123,7 +123,7 @@ test('a change of the ring as a sentence', () => {
     changing('weigh node-1 50, n 5 r 3 w 3'),
     'the weight of node-1 becomes 50 and N, R and W become 5, 3 and 3.',
   )
-  assert.equal(changing('join a, remove a, remove b'), 'the lost data of a is replaced and b is removed.')
+  assert.equal(changing('join a, remove a, remove b'), 'a gets its lost data back and b is removed.')
   assert.equal(changing(''), '')
 })
 

@@ -374,6 +374,20 @@ fn a_node_with_a_new_disk_is_not_taken_for_the_old_one() {
 }
 
 #[test]
+fn a_join_that_waits_for_a_lost_disk_is_aborted_before_the_replacement() {
+    let mut scene = Scene::three().down(&[3]);
+    scene.add(0xab << 56, info(3), MemberStage::Joining);
+    scene.view.transition.blocked_by.push(Blocker {
+        node: NodeId(3),
+        waits_for: WaitsFor::Ack,
+    });
+    let rings = Arc::make_mut(&mut scene.view.rings);
+    rings.stage = RingStage::Prepare;
+    rings.next = Some(ring(3, (3, 2, 2)));
+    assert_eq!(scene.commands()[0], "mydatastore transition abort");
+}
+
+#[test]
 fn a_second_node_on_a_host_is_not_taken_for_a_lost_disk() {
     let mut scene = Scene::three().down(&[3]);
     let neighbour = MemberInfo {

@@ -158,7 +158,14 @@ fn recovery(cluster: &Cluster, mut draft: Draft, down: &[&Node], holders: usize)
         return draft.solve(text, "reform");
     }
     for node in &emptied {
-        let (old, new) = (node.id, successor(cluster, node).unwrap_or(node.id));
+        let old = node.id;
+        let new = successor(cluster, node).unwrap_or(old);
+        let blockers = &cluster.view.transition.blocked_by;
+        let is_blocking = blockers.iter().any(|blocker| blocker.node == old);
+        if is_blocking && cluster.view.rings.stage.may_abort() {
+            let text = format!("A ring change waits for the old {}. Abort it:", node.name);
+            draft = draft.solve(text, "transition abort");
+        }
         let text = format!("Replace the old {} with the new one:", node.name);
         draft = draft.solve(text, &format!("replace {old} --with {new} --wait"));
     }

@@ -43,7 +43,7 @@ export function changing(change) {
     .filter((step) => !isReplaced(step))
     .map((part) => {
       if (part.startsWith('join ') && steps.includes(`remove ${part.slice(5)}`))
-        return `the lost data of ${part.slice(5)} is replaced`
+        return `${part.slice(5)} gets its lost data back`
       const [, what, who, to] = /^(join|leave|remove|weigh) (.+?)(?: (\d+))?$/.exec(part) ?? []
       if (what === 'join' || what === 'leave') return `${part.slice(what.length + 1)} ${what}s`
       if (what === 'remove') return `${part.slice(7)} is removed`
