@@ -117,7 +117,8 @@ groups:
           summary: "A ring change has been in progress for an hour"
       # A cluster that was never backed up reports 0, and raises nothing.
       - alert: BackupTooOld
-        expr: time() - max by (namespace, job) (mydatastore_last_backup_timestamp_seconds > 0) > 26 * 3600
+        # A time in the future comes from a wrong clock, and must not hide that backups have stopped.
+        expr: abs(time() - max by (namespace, job) (mydatastore_last_backup_timestamp_seconds > 0)) > 26 * 3600
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -90,6 +90,15 @@ tests:
         eval_time: 27h
         exp_samples:
           - {labels: '{job="stale"}', value: 1}
+  - name: a backup from the future does not count as recent
+    interval: 1m
+    input_series:
+      - {series: 'mydatastore_last_backup_timestamp_seconds{job="ahead",instance="a"}', values: '2592000x20'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="BackupTooOld",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{job="ahead"}', value: 1}
   - name: a cluster that vanishes or refuses the login is noticed beside a healthy one
     interval: 1m
     input_series:

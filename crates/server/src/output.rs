@@ -6,6 +6,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use comfy_table::{ContentArrangement, Table, presets};
+use mds_transfer::backup::AHEAD_MS_MAX;
 use serde::Serialize;
 
 /// Why a command ends without its result, and with which exit code.
@@ -166,6 +167,10 @@ pub(crate) fn columns() -> Option<u16> {
 /// whoever noted it.
 pub(crate) fn ago(moment_ms: u64) -> String {
     let now_ms = mds_runtime::now().wall_ms();
+    if moment_ms > now_ms.saturating_add(AHEAD_MS_MAX) {
+        let ahead = mds_units::duration_text(moment_ms - now_ms);
+        return format!("{ahead} in the future");
+    }
     format!(
         "{} ago",
         mds_units::duration_text(now_ms.saturating_sub(moment_ms))

@@ -56,13 +56,17 @@ impl<'a> Chooser<'a> {
             let command = BTreeMap::from_iter(times.extract_if(.., is_part));
             alternatives.extend(self.before_command(&command));
         }
-        Some(Refusal {
-            why: format!(
-                "this cluster was flushed or replaced at {}, but these backups are of another",
-                utc(latest_ms)
-            ),
-            alternatives,
-        })
+        let mut why = format!(
+            "this cluster was flushed or replaced at {}, but these backups are of another",
+            utc(latest_ms)
+        );
+        if let Some(unreadable) = self.catalog.unreadable.last() {
+            why += &format!(
+                ". Backup {} may be closer to it than those offered, but cannot be read: {}",
+                unreadable.id, unreadable.error
+            );
+        }
+        Some(Refusal { why, alternatives })
     }
 
     /// The offer to restore the keyspaces that one command has flushed at these times, if the

@@ -120,9 +120,9 @@ impl Retention {
         if let Retention::AllBut(wanted) = self {
             verdict.backups.insert(catalog.find(wanted)?.to_owned());
         }
-        // A command may run on a machine with a wrong clock, so it goes by the backups too.
+        // A command may run on a machine with a wrong clock, so its ages count from the newest backup.
         let newest_ms = catalog.entries.iter().map(Entry::last_ms).max();
-        let deltas_now_ms = match self {
+        let ages_from_ms = match self {
             Retention::Follower { .. } => now_ms,
             _ => now_ms.min(newest_ms.unwrap_or(0)),
         };
@@ -131,7 +131,7 @@ impl Retention {
             let kinds: (Vec<_>, Vec<_>) = newest_first.partition(|entry| entry.is_continuous());
             for entries in [kinds.0, kinds.1] {
                 if let Some(policy) = entries.first().and_then(|newest| self.policy_for(newest)) {
-                    policy.apply(&entries, now_ms, deltas_now_ms, &mut verdict);
+                    policy.apply(&entries, now_ms, ages_from_ms, &mut verdict);
                 }
             }
         }
@@ -144,7 +144,7 @@ impl Policy {
         &self,
         newest_first: &[&Entry],
         now_ms: u64,
-        deltas_now_ms: u64,
+        ages_from_ms: u64,
         verdict: &mut Verdict,
     ) {
         let mut kept = Kept::default();
@@ -154,10 +154,10 @@ impl Policy {
             }
             let deltas_kept_ms = self.deltas_kept_ms.unwrap_or(entry.deltas_kept_ms);
             let keeps_deltas =
-                kept.is_empty() || deltas_now_ms.saturating_sub(entry.last_ms()) < deltas_kept_ms;
+                kept.is_empty() || ages_from_ms.saturating_sub(entry.last_ms()) < deltas_kept_ms;
             let is_complete = entry.base.gaps.is_empty();
             let rules = self.keep.unwrap_or_default();
-            let is_kept = kept.keeps(&rules, entry.base.at_ms, is_complete, now_ms);
+            let is_kept = kept.keeps(&rules, entry.base.at_ms, is_complete, ages_from_ms);
             if keeps_deltas {
                 continue;
             }

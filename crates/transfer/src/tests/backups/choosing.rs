@@ -231,6 +231,23 @@ fn a_command_with_a_clock_that_is_ahead_expires_no_deltas() {
 }
 
 #[test]
+fn a_command_with_a_clock_that_is_ahead_expires_no_backups() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    for count in [1, 2, 3] {
+        scene.fill(0, count);
+        scene.back_up();
+    }
+    store.pause(30 * 24 * 60 * MINUTE_MS);
+    let keep = Keep {
+        within_ms: 60 * MINUTE_MS,
+        ..Keep::default()
+    };
+    store.prune(&Retention::Scheduled(keep)).unwrap();
+    assert_eq!(scene.catalog().entries.len(), 3);
+}
+
+#[test]
 fn a_small_flush_of_another_database_does_not_hide_a_large_one() {
     for has_backup_between in [true, false] {
         let (cluster, store) = Default::default();

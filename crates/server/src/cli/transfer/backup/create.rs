@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use mds_backup::{COMMAND, Reads, Request, Snapshots, attempt, lower_priority, random};
 use mds_transfer::backup::{
-    Catalog, Create, Description, Keep, Manifest, Prune, Pruned, Retention,
+    AHEAD_MS_MAX, Catalog, Create, Description, Keep, Manifest, Prune, Pruned, Retention,
 };
 use mds_transfer::cut::LastBackup;
 use mds_transfer::{Error, Result};
@@ -93,12 +93,18 @@ pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
     );
     let mut document = json!(backup);
     document["resumed"] = created.is_resumed.into();
+    if manifest.instant_ms() > now_ms().saturating_add(AHEAD_MS_MAX) {
+        output::note(
+            "the time of this backup is in the future: the cluster's clock or this machine's is \
+             wrong. Pruning keeps such backups, and does not count them",
+        );
+    }
     let pruned = args.keep.rules().map(|keep| {
         let cluster = manifest.cluster.clone();
         let options = Prune {
             retention: Retention::Schedule { keep, cluster },
-            // The cluster's clock dates the backups, and this machine's may be wrong.
-            now_ms: manifest.instant_ms(),
+            // The cluster's clock or this machine's may be wrong. The earlier time deletes less.
+            now_ms: manifest.instant_ms().min(now_ms()),
             is_dry_run: false,
             seed: random(),
         };
