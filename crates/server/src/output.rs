@@ -325,7 +325,9 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_in_the_future_has_just_passed() {
-        assert_eq!(ago(u64::MAX), "0 s ago", "clocks differ");
+    fn only_a_moment_far_ahead_is_in_the_future() {
+        let now_ms = mds_runtime::now().wall_ms();
+        assert_eq!(ago(now_ms + AHEAD_MS_MAX), "0 s ago", "clocks differ");
+        assert!(ago(u64::MAX).ends_with(" in the future"));
     }
 }

@@ -120,7 +120,7 @@ impl Retention {
         if let Retention::AllBut(wanted) = self {
             verdict.backups.insert(catalog.find(wanted)?.to_owned());
         }
-        // A command may run on a machine with a wrong clock, so its ages count from the newest backup.
+        // A command's machine may have a wrong clock, so its ages count from the newest backup.
         let newest_ms = catalog.entries.iter().map(Entry::last_ms).max();
         let ages_from_ms = match self {
             Retention::Follower { .. } => now_ms,
