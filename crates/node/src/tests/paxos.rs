@@ -77,6 +77,31 @@ fn bulk(text: &'static str) -> Reply {
 }
 
 #[test]
+fn a_proposer_that_learns_of_an_epoch_late_fails_no_command() {
+    let enter_epoch_3 = |trio: &mut Trio, number| {
+        let core = &mut trio.node(number).core;
+        let mut view = (*core.view).clone();
+        view.epoch = Epoch(3);
+        core.on_view(Arc::new(view));
+    };
+    let mut trio = voting();
+    enter_epoch_3(&mut trio, 2);
+    enter_epoch_3(&mut trio, 3);
+    trio.run();
+    // Node 1 is the proposer of some of these keys.
+    let tags = Vec::from_iter((0..12).map(|key| {
+        let op = update(&format!("INCR k{key}"));
+        trio.submit(1, op, RequestOptions::default())
+    }));
+    trio.pass_ms(20);
+    enter_epoch_3(&mut trio, 1);
+    for tag in tags {
+        let reply = trio.wait_for(tag, "INCR").map(reply_of);
+        assert_eq!(reply, Ok(Reply::Integer(1)));
+    }
+}
+
+#[test]
 fn commands_through_any_node_see_what_those_before_have_left() {
     let mut trio = voting();
     for (number, (words, expected)) in [

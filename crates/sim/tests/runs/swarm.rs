@@ -104,11 +104,3 @@ fn a_restarted_node_in_a_region_soon_closes_short_epochs() {
     let report = run(1_001_007, &Settings::of_swarm(Swarm::default()));
     assert_eq!(report.violations, []);
 }
-
-/// A distant node learned of the epochs late, so the acceptors refused its prepare. It failed the
-/// command with QUORUM, although all replicas were healthy.
-#[test]
-fn a_proposer_that_is_behind_in_epochs_tries_again() {
-    let report = run(15_001_753, &Settings::of_swarm(Swarm::default()));
-    assert_eq!(report.violations, []);
-}
