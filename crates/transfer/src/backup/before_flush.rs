@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 
 use mds_units::duration_text;
 
+use super::catalog::AHEAD_MS_MAX;
 use super::choose::Chooser;
 use super::events::{EventKind, FLUSHALL_MS, Flush, LOST_KEYS_MIN, LOST_PART, Outline, last_flush};
 use super::lineage::{Instant, Seen, Span};
@@ -194,6 +195,17 @@ impl<'a> Chooser<'a> {
                 ),
                 alternatives: vec![before_flush, of_last],
             })
+        } else if self.may_merge_flushes(&flush) {
+            let singly = flush.keyspaces.iter().map(|keyspace| Alternative {
+                keyspaces: vec![*keyspace],
+                ..self.alternative("the same for one of them", before)
+            });
+            Some(Refusal {
+                why: "the cluster's clock was set back, so it is unknown whether one command or \
+                      several have flushed these databases"
+                    .to_owned(),
+                alternatives: [before_flush].into_iter().chain(singly).collect(),
+            })
         } else if self.may_hide_cluster_flush(&flush) {
             Some(Refusal {
                 why: format!(
@@ -239,6 +251,12 @@ impl<'a> Chooser<'a> {
             "the flush at {} may not be the latest, because {what} cannot be read",
             utc(flush.flushed_ms)
         ))
+    }
+
+    /// After a clock was ahead, timestamps stay ahead and advance more slowly than time.
+    fn may_merge_flushes(&self, flush: &Flush) -> bool {
+        let is_ahead = flush.flushed_ms > flush.seen_ms.saturating_add(AHEAD_MS_MAX);
+        is_ahead && flush.keyspaces.len() > 1 && self.wish.keyspaces.is_empty()
     }
 
     fn last_before(&self, flush: &Flush) -> Option<Instant<'a>> {

@@ -281,8 +281,9 @@ pub(super) fn last_flush(events: &[Seen]) -> Option<Flush> {
             .map(|seen| (seen.event.database, &seen.event)),
     );
     together.retain(|database, event| {
+        // If the clock was set back, an event ends before it begins.
         database.is_some() == last.database.is_some()
-            && event.at_ms >= last.before_ms
+            && event.at_ms.max(event.before_ms) >= last.before_ms
             && time_of(last) - time_of(event) <= FLUSHALL_MS
     });
     Some(Flush {

@@ -121,7 +121,9 @@ impl Retention {
             verdict.backups.insert(catalog.find(wanted)?.to_owned());
         }
         // A command's machine may have a wrong clock, so its ages count from the newest backup.
-        let newest_ms = catalog.entries.iter().map(Entry::last_ms).max();
+        let horizon_ms = now_ms.saturating_add(AHEAD_MS_MAX);
+        let times = catalog.entries.iter().map(Entry::last_ms);
+        let newest_ms = times.filter(|at_ms| *at_ms <= horizon_ms).max();
         let ages_from_ms = match self {
             Retention::Follower { .. } => now_ms,
             _ => now_ms.min(newest_ms.unwrap_or(0)),

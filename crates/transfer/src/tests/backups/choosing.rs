@@ -248,6 +248,36 @@ fn a_command_with_a_clock_that_is_ahead_expires_no_backups() {
 }
 
 #[test]
+fn a_backup_from_the_future_is_reported_and_neither_hides_a_flush_nor_ages_the_others() {
+    const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    for count in [1, 2, 3] {
+        scene.fill(0, count);
+        scene.back_up();
+    }
+    let elapsed_ms = store.elapsed_ms.get();
+    store.pause(365 * DAY_MS);
+    let ahead = scene.back_up();
+    store.elapsed_ms.set(elapsed_ms + MINUTE_MS);
+    let why = scene.choose(Which::At(store.now_ms()), &[]).unwrap_err();
+    assert!(why.contains("in the future"), "{why}");
+
+    scene.flush(0);
+    scene.back_up();
+    let name = scene.choose(Which::BeforeFlush, &[]).unwrap();
+    assert!(name.starts_with(&ahead), "{name}");
+
+    store.pause(30 * DAY_MS);
+    let keep = Keep {
+        within_ms: DAY_MS,
+        ..Keep::default()
+    };
+    store.prune(&Retention::Scheduled(keep)).unwrap();
+    assert_eq!(scene.catalog().entries.len(), 5);
+}
+
+#[test]
 fn a_small_flush_of_another_database_does_not_hide_a_large_one() {
     for has_backup_between in [true, false] {
         let (cluster, store) = Default::default();
