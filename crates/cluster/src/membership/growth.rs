@@ -5,7 +5,8 @@
 //! 1. A member is replaced or removed only if it is [gone](super::liveness). That is never forced:
 //!    the cluster refuses it if the member is alive, or if data could be lost.
 //! 2. No change begins while another member is down, because it would block the change, and the
-//!    change would block the administrator's `replace`.
+//!    change would block the administrator's `replace`. For the same reason, the join of a node
+//!    under the name of a member is aborted if that member turns out to be down.
 //! 3. With wanted quorums, a ring of one node grows to three in one change, which also raises N. A
 //!    second node alone stores no data: a quorum of two replicas needs both, so it would only add
 //!    a way to fail.
@@ -18,7 +19,7 @@ use mds_types::{NodeId, RequestId, planted};
 
 use super::liveness::successor;
 use crate::gossip::Peer;
-use crate::view::MemberStage;
+use crate::view::{MemberStage, MemberView};
 
 /// The inputs of the choice.
 pub(crate) struct Facts<'a> {
@@ -118,7 +119,29 @@ fn unblock(facts: &Facts<'_>, open: &Transition) -> Step {
     if may_abort && is_one_back && !blocking.is_empty() {
         return Step::Abort(open.request);
     }
+    if may_abort && waits_for_namesake(facts, open) && !planted!(JoinsWhileMemberIsDown) {
+        return Step::Abort(open.request);
+    }
     Step::Idle
+}
+
+/// Whether a plain join waits for a member that is down, and whose name a joiner has at another
+/// address. That host has probably returned empty before gossip had noticed its death.
+fn waits_for_namesake(facts: &Facts<'_>, open: &Transition) -> bool {
+    let members = &facts.state.members;
+    let change = &open.change;
+    let has_namesake = |down: &MemberView| {
+        let mut joiners = change.join.iter().filter_map(|node| members.get(node));
+        joiners.any(|joiner| {
+            joiner.info.name == down.info.name && joiner.info.peer_addr != down.info.peer_addr
+        })
+    };
+    let is_awaited = |node: NodeId| {
+        !facts.is_alive(node) && !facts.gone.contains(&node) && !open.excluded.contains(&node)
+    };
+    let is_plain = change.leave.is_empty() && change.remove_dead.is_empty();
+    let mut awaited = members.iter().filter(|(node, _)| is_awaited(**node));
+    is_plain && awaited.any(|(_, member)| has_namesake(member))
 }
 
 /// Lets the waiting members join, and removes as many gone ones as the cluster allows.

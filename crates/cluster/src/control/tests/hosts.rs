@@ -497,6 +497,29 @@ fn one_objection_or_one_other_password_prevents_a_founding() {
 }
 
 #[test]
+fn a_join_that_began_before_the_death_of_its_namesake_was_noticed_is_aborted() {
+    let mut hosts = Hosts::new(6);
+    hosts.world.wanted_quorums = None;
+    hosts.world.ring_mode = RingMode::Auto {
+        remove_after_ms: None,
+    };
+    HOSTS.into_iter().for_each(|host| hosts.start(host));
+    hosts.run_until_three_copies();
+    hosts.wipe(2);
+    hosts.world.rename(2);
+    hosts.start(2);
+    let joiner = hosts.world.id(2);
+    let mut stages = Vec::new();
+    for _ in 0..300 {
+        hosts.run_for(SECOND / 10);
+        let view = hosts.world.view(0);
+        stages.extend(view.members.get(&joiner).map(|member| member.stage));
+    }
+    assert!(stages.contains(&MemberStage::Joining), "no join began");
+    assert_eq!(stages.last(), Some(&MemberStage::Waiting));
+}
+
+#[test]
 fn a_node_that_returns_empty_at_another_address_leaves_the_ring_free_for_replace() {
     let blocked_changes = |is_auto: bool| {
         let mut hosts = Hosts::new(6);

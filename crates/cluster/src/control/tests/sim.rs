@@ -207,7 +207,7 @@ impl World {
         let node = &self.nodes[node];
         ControlConfig {
             info: MemberInfo {
-                name: node.addr.trim_end_matches(":1").to_owned(),
+                name: name_at(&node.addr),
                 peer_addr: node.addr.clone(),
                 region: node.region.clone(),
                 zone: node.zone.clone(),
@@ -773,4 +773,10 @@ pub(super) fn copy_in_use(disk: &FaultyDisk) -> FaultyDisk {
             .unwrap();
     }
     copy
+}
+
+/// A host keeps its name when it gets a new address.
+fn name_at(addr: &str) -> String {
+    let host = addr.trim_end_matches(":1");
+    host.split("-at-").next().unwrap_or(host).to_owned()
 }
