@@ -196,15 +196,11 @@ impl<'a> Chooser<'a> {
                 alternatives: vec![before_flush, of_last],
             })
         } else if self.may_merge_flushes(&flush) {
-            let singly = flush.keyspaces.iter().map(|keyspace| Alternative {
-                keyspaces: vec![*keyspace],
-                ..self.alternative("the same for one of them", before)
-            });
             Some(Refusal {
                 why: "the cluster's clock was set back, so it is unknown whether one command or \
-                      several have flushed these databases"
+                      several have flushed these databases. --db chooses one of them"
                     .to_owned(),
-                alternatives: [before_flush].into_iter().chain(singly).collect(),
+                alternatives: vec![before_flush],
             })
         } else if self.may_hide_cluster_flush(&flush) {
             Some(Refusal {

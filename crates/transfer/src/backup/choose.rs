@@ -317,10 +317,7 @@ impl<'a> Chooser<'a> {
         let (chosen, doubt) = match exact {
             Some(_) if !last.entry.is_continuous() || self.has_second(last, at_ms) => (last, None),
             Some(exact) => (exact, None),
-            None if !last.entry.is_continuous() => {
-                let doubt = self.disputed(last, at_ms);
-                (last, doubt.or_else(|| self.next_in_future(last)))
-            }
+            None if !last.entry.is_continuous() => (last, self.disputed(last, at_ms)),
             None => (last, Some(self.lacks(last, at_ms))),
         };
         Ok(Choice {
@@ -401,29 +398,6 @@ impl<'a> Chooser<'a> {
                 utc(at_ms)
             ),
             alternatives: vec![self.alternative("the later backup", chosen), other],
-        })
-    }
-
-    /// The backup after `chosen` is dated in the future, so it may precede the asked time too.
-    fn next_in_future(&self, chosen: Instant<'_>) -> Option<Refusal> {
-        let mut entries = self.lineage.entries.iter().map(|(_, entry)| entry);
-        let next = entries.find(|entry| entry.id() > chosen.entry.id())?;
-        let named = |what: &str, name: String| Alternative {
-            what: what.to_owned(),
-            which: Which::Named(name),
-            cluster: None,
-            keyspaces: Vec::new(),
-        };
-        (next.base.at_ms > self.horizon_ms()).then(|| Refusal {
-            why: format!(
-                "the next backup is dated {}, in the future, so it may be the last one before \
-                 that time",
-                utc(next.base.at_ms)
-            ),
-            alternatives: vec![
-                named("that backup", next.id().to_owned()),
-                named("the one before it", chosen.name()),
-            ],
         })
     }
 

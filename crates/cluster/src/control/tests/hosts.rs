@@ -505,18 +505,19 @@ fn a_join_that_began_before_the_death_of_its_namesake_was_noticed_is_aborted() {
     };
     HOSTS.into_iter().for_each(|host| hosts.start(host));
     hosts.run_until_three_copies();
-    hosts.wipe(2);
-    hosts.world.rename(2);
-    hosts.start(2);
-    let joiner = hosts.world.id(2);
-    let mut stages = Vec::new();
-    for _ in 0..300 {
-        hosts.run_for(SECOND / 10);
-        let view = hosts.world.view(0);
-        stages.extend(view.members.get(&joiner).map(|member| member.stage));
-    }
-    assert!(stages.contains(&MemberStage::Joining), "no join began");
-    assert_eq!(stages.last(), Some(&MemberStage::Waiting));
+    let world = &mut hosts.world;
+    let namesake = world.add_stopped(FaultyDisk::new(7));
+    world.take_name(namesake, 2);
+    world.start(namesake);
+    let joiner = world.id(namesake);
+    let has_stage = |world: &World, stage| {
+        let view = world.view(0);
+        view.members.get(&joiner).map(|member| member.stage) == Some(stage)
+    };
+    world.run_until(30 * SECOND, |world| has_stage(world, MemberStage::Joining));
+    world.crash(2, true);
+    world.run_for(30 * SECOND);
+    assert!(has_stage(world, MemberStage::Waiting));
 }
 
 #[test]

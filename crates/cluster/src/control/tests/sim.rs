@@ -282,7 +282,12 @@ impl World {
 
     /// A stopped node gets a new address.
     pub(super) fn rename(&mut self, node: usize) {
-        let addr = format!("node-{node}-at-{}:1", self.now / MS);
+        self.take_name(node, node);
+    }
+
+    /// A stopped node gets a new address, and the name of another.
+    pub(super) fn take_name(&mut self, node: usize, other: usize) {
+        let addr = format!("node-{other}-at-{}:1", self.now / MS);
         let old = std::mem::replace(&mut self.nodes[node].addr, addr.clone());
         self.by_addr.remove(&old);
         self.by_addr.insert(addr, node);

@@ -248,7 +248,7 @@ fn a_command_with_a_clock_that_is_ahead_expires_no_backups() {
 }
 
 #[test]
-fn a_backup_from_the_future_is_reported_and_neither_hides_a_flush_nor_ages_the_others() {
+fn a_backup_from_the_future_neither_hides_a_flush_nor_ages_the_others() {
     const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
     let (cluster, store) = Default::default();
     let scene = Scene::of(&cluster, &store);
@@ -259,11 +259,9 @@ fn a_backup_from_the_future_is_reported_and_neither_hides_a_flush_nor_ages_the_o
     let elapsed_ms = store.elapsed_ms.get();
     store.pause(365 * DAY_MS);
     let ahead = scene.back_up();
-    store.elapsed_ms.set(elapsed_ms + MINUTE_MS);
-    let why = scene.choose(Which::At(store.now_ms()), &[]).unwrap_err();
-    assert!(why.contains("in the future"), "{why}");
-
+    // Timestamps stay ahead when the clock is set back.
     scene.flush(0);
+    store.elapsed_ms.set(elapsed_ms + MINUTE_MS);
     scene.back_up();
     let name = scene.choose(Which::BeforeFlush, &[]).unwrap();
     assert!(name.starts_with(&ahead), "{name}");
