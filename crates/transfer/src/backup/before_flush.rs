@@ -195,6 +195,13 @@ impl<'a> Chooser<'a> {
                 ),
                 alternatives: vec![before_flush, of_last],
             })
+        } else if flush.before_ms > flush.seen_ms {
+            Some(Refusal {
+                why: "the cluster's clock was set back after the last backup before the flush, so \
+                      it is unknown how much older that is"
+                    .to_owned(),
+                alternatives: vec![before_flush],
+            })
         } else if self.may_merge_flushes(&flush) {
             Some(Refusal {
                 why: "the cluster's clock was set back, so it is unknown whether one command or \

@@ -263,8 +263,9 @@ fn a_backup_from_the_future_neither_hides_a_flush_nor_ages_the_others() {
     scene.flush(0);
     store.elapsed_ms.set(elapsed_ms + MINUTE_MS);
     scene.back_up();
-    let name = scene.choose(Which::BeforeFlush, &[]).unwrap();
-    assert!(name.starts_with(&ahead), "{name}");
+    let choice = choose(&scene.catalog(), &store.wish(Which::BeforeFlush)).unwrap();
+    assert!(choice.name.starts_with(&ahead), "{}", choice.name);
+    assert!(choice.doubt.unwrap().why.contains("clock was set back"));
 
     store.pause(30 * DAY_MS);
     let keep = Keep {
