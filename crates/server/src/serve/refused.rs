@@ -41,7 +41,8 @@ pub(super) fn note(dir: &Path, view: &ClusterView, reason: &str) {
     }
 }
 
-/// Repeats a stored refusal. A removed node that may rejoin begins anew instead.
+/// Fails the start with the stored refusal, if there is one. With `on_removed = "rejoin"`, a
+/// removed node starts with an empty directory and a new ID instead.
 pub(super) fn check(dir: &Path, on_removed: OnRemoved) -> Result<(), ServeError> {
     let path = dir.join(FILE);
     let Ok(json) = std::fs::read(&path) else {
