@@ -278,12 +278,16 @@ impl<'a> Chooser<'a> {
         if !has_reached_all || flush.keyspaces.contains(&None) {
             return None;
         }
-        let recent = events.iter().filter(|Seen { event, .. }| {
+        let is_recent = |Seen { event, .. }: &&Seen| {
             event.kind == EventKind::Flush
                 && event.database.is_some()
                 && event.flushed_ms.unwrap_or(event.at_ms) >= start_ms
-        });
-        let databases = BTreeSet::from_iter(recent.clone().map(|seen| seen.event.database));
+        };
+        let recent = events.iter().filter(is_recent);
+        // A database that the user has not named may be the one for which the command has waited.
+        let of_all_keyspaces = self.lineage.events(self.present());
+        let all_recent = of_all_keyspaces.iter().filter(is_recent);
+        let databases = BTreeSet::from_iter(all_recent.map(|seen| seen.event.database));
         let has_several = databases.len() > 1;
         let is_unfinished = |Seen { event, .. }: &&Seen| {
             // A client that gets no answer repeats the command, so a database may recur.
@@ -372,7 +376,7 @@ impl<'a> Chooser<'a> {
     }
 
     /// The present of the target, if it is this lineage's cluster.
-    fn present(&self) -> Option<&'a Outline> {
+    pub(super) fn present(&self) -> Option<&'a Outline> {
         let target = self.wish.target.as_ref().filter(|_| self.is_own());
         target?.present.as_ref()
     }
@@ -475,12 +479,17 @@ impl<'a> Chooser<'a> {
             flush_before(events, later).filter(is_recent)
         };
         let of_the_day = std::iter::successors(further(flush), further);
+        let is_far_larger = |earlier: &Flush| {
+            let is_massive = earlier.keys >= LOST_KEYS_MIN && earlier.keys / LOST_PART > flush.keys;
+            is_massive || flush.keys == 0 && earlier.keys > 0
+        };
         let larger = of_the_day
             .chain(flush_before(&of_same, flush))
-            .find(|earlier| earlier.keys >= LOST_KEYS_MIN && earlier.keys / LOST_PART > flush.keys);
+            .find(is_far_larger);
         let (other, why) = if let Some(larger) = larger {
             let why = format!(
-                "the latest flush has deleted about {} keys, and an earlier one {}",
+                "the latest flush has deleted far fewer keys than an earlier one: about {} \
+                 against {}",
                 flush.keys, larger.keys
             );
             (larger, why)

@@ -487,9 +487,7 @@ impl<'a> Chooser<'a> {
 
     /// The events in the keyspaces of the wish.
     pub(super) fn events(&self) -> Vec<Seen> {
-        let target = self.wish.target.as_ref().filter(|_| self.is_own());
-        let present = target.and_then(|target| target.present.as_ref());
-        let mut events = self.lineage.events(present);
+        let mut events = self.lineage.events(self.present());
         let wanted = &self.wish.keyspaces;
         events.retain(|seen| wanted.is_empty() || wanted.contains(&seen.event.database));
         events

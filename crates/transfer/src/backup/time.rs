@@ -24,12 +24,11 @@ pub fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<u64, St
     let now_ms = now.timestamp_millis();
     let ms = match (
         text.strip_suffix("ago"),
-        text.trim_start_matches('@').parse::<i64>(),
+        unix_ms(text.trim_start_matches('@')),
     ) {
         _ if text == "now" => now_ms,
         (Some(age), _) => now_ms.saturating_sub(duration_ms(age).ok_or(EXAMPLES)?),
-        (_, Ok(seconds @ 1_000_000_000..10_000_000_000)) => seconds * 1_000,
-        (_, Ok(ms @ 1_000_000_000_000..10_000_000_000_000)) => ms,
+        (_, Some(ms)) => ms,
         _ => match split_zone(&text) {
             Some((rest, zone)) => on_calendar(rest, &now.with_timezone(&zone))?,
             None => on_calendar(&text, now)?,
@@ -46,6 +45,20 @@ pub fn depends_on_zone(text: &str) -> bool {
         parse(text, &noon.with_timezone(&zone)).ok()
     };
     in_zone(0) != in_zone(1)
+}
+
+/// Unix time in seconds or milliseconds. A fraction of a millisecond is dropped.
+fn unix_ms(text: &str) -> Option<i64> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let thousandths = format!("{fraction:0<3.3}").parse::<i64>().ok()?;
+    match whole.parse::<i64>().ok()? {
+        seconds @ 1_000_000_000..10_000_000_000 => Some(seconds * 1_000 + thousandths),
+        ms @ 1_000_000_000_000..10_000_000_000_000 => Some(ms),
+        _ => None,
+    }
 }
 
 /// Such as `10m`, `1h 30m` or `2 days`.
@@ -137,7 +150,7 @@ mod tests {
                 "28T13:05:00.000",
             ),
             (
-                "2026-12-28T13:05:09.250Z|2026-12-28 18:35:09,25 +0530",
+                "2026-12-28T13:05:09.250Z|2026-12-28 18:35:09,25 +0530|1798463109.25|1798463109.2509",
                 "28T13:05:09.250",
             ),
             ("2026-12-28|today|yesterday 23:00z", "27T23:00:00.000"),

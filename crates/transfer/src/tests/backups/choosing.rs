@@ -196,6 +196,38 @@ fn the_offer_for_a_repeated_flushall_goes_back_beyond_a_delta_that_has_split_it(
 }
 
 #[test]
+fn a_repeated_slow_flushall_in_format_2_is_doubted_whichever_database_is_named() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    scene.fill(0, 20);
+    scene.fill(1, 20);
+    let mut chain = scene.tracker.chain(None);
+    let mut store_deltas = || {
+        for _ in 0..3 {
+            scene.tracker.step(&mut chain, None).unwrap();
+        }
+    };
+    store.pause(1);
+    for database in (0..DATABASE_COUNT).filter(|database| *database != 1) {
+        scene.stamp_flush(database);
+    }
+    store_deltas();
+    scene.stamp_flushall();
+    store_deltas();
+    let mut catalog = scene.catalog();
+    catalog.forget_what_format_2_lacks_of_flushes();
+    for keyspaces in [vec![], vec![Some(0)]] {
+        let wish = Wish {
+            keyspaces,
+            ..store.wish(Which::BeforeFlush)
+        };
+        let doubt = choose(&catalog, &wish).unwrap().doubt.unwrap();
+        assert!(doubt.why.ends_with("a slow FLUSHALL"), "{}", doubt.why);
+        assert_eq!(doubt.alternatives[0].which, scene.time_of_backup(0));
+    }
+}
+
+#[test]
 fn a_flushall_of_nothing_repeats_only_a_flushall() {
     for is_first_flushall in [false, true] {
         let (cluster, store) = Default::default();
@@ -260,7 +292,7 @@ fn a_second_flushall_does_not_hide_a_database_that_the_first_has_emptied() {
     scene.flush(0);
     scene.back_up();
     let why = scene.choose(Which::BeforeFlush, &[]).unwrap_err();
-    assert!(why.ends_with("and an earlier one 200"), "{why}");
+    assert!(why.ends_with("about 3 against 200"), "{why}");
 }
 
 #[test]
@@ -403,7 +435,7 @@ fn a_small_flush_of_another_database_does_not_hide_a_large_one() {
         scene.flush(1);
         scene.back_up();
         let why = scene.choose(Which::BeforeFlush, &[]).unwrap_err();
-        assert!(why.ends_with("and an earlier one 200"), "{why}");
+        assert!(why.ends_with("about 3 against 200"), "{why}");
         assert_eq!(scene.choose(Which::BeforeFlush, &[Some(0)]), Ok(before));
     }
 }

@@ -254,7 +254,7 @@ impl Command<'_> {
             let named = Vec::from_iter(options.keyspaces.keys().copied());
             options.keep_to(resumed.map_or(&choice.flushed, |resumed| &resumed.keyspaces));
             for keyspace in named {
-                if !options.keyspaces.contains_key(&keyspace) {
+                if !options.keyspaces.contains_key(&keyspace) && choice.doubt.is_none() {
                     let name = keyspaces([keyspace]);
                     output::note(format!(
                         "that flush has not touched {name}, and neither does this restore"
