@@ -11,6 +11,14 @@ pub(crate) struct Mistake {
     pub(crate) verdict: &'static str,
 }
 
+// Together, these make a ballot of stage 8 a round and a node's ID. A crash resets the round.
+const BALLOT_HAS_NODE: (&str, &str) = ("request: RequestId,", "node: NodeId,");
+const BALLOT_TAKES_NODE: (&str, &str) = ("{ round, request }", "{ round, node: ctx.id() }");
+const REPLY_WITHOUT_BALLOT: (&str, &str) = (
+    "ctx.reply(ballot.request, response.clone());",
+    "let response = response.clone(); ctx.reply(self.queues[&key][0].0, response);",
+);
+
 pub(crate) const MISTAKES: &[Mistake] = &[
     Mistake {
         stage: 1,
@@ -242,6 +250,19 @@ pub(crate) const MISTAKES: &[Mistake] = &[
         verdict: "FAILED  a lost node",
     },
     Mistake {
+        stage: 5,
+        name: "acknowledges a handoff before the sync",
+        file: "dynamo/handoff.rs",
+        edits: &[
+            ("ctx.send(stand_in, Message::HandedOff(hints));", ""),
+            (
+                "self.store(ctx,",
+                "ctx.send(stand_in, Message::HandedOff(hints)); self.store(ctx,",
+            ),
+        ],
+        verdict: "FAILED  crashes in a handoff",
+    },
+    Mistake {
         stage: 6,
         name: "keeps every sibling",
         file: "dynamo/siblings.rs",
@@ -286,6 +307,30 @@ pub(crate) const MISTAKES: &[Mistake] = &[
         verdict: "Lost write:",
     },
     Mistake {
+        stage: 7,
+        name: "sends its last 20 writes",
+        file: "dynamo/mod.rs",
+        edits: &[
+            ("hints: Vec<Hint>,", "hints: Vec<Hint>, written: Vec<Key>,"),
+            ("hints: Vec::new(),", "hints: Vec::new(), written: vec![],"),
+            (
+                "self.update_trees(me, &key, &versions);",
+                "self.written.push(key.clone());",
+            ),
+            (
+                "node.send_roots(ctx);",
+                "for peer in ctx.peers() { ctx.send(peer, Message::Hashes(vec![])); }",
+            ),
+            (
+                "self.on_hashes(ctx, from, hashes),",
+                "{ let last = self.written.iter().rev().take(20); \
+                 let copies = last.map(|key| (key.clone(), self.copy(key))); \
+                 ctx.send(from, Message::Repair(copies.collect())); }",
+            ),
+        ],
+        verdict: "FAILED  a damaged disk",
+    },
+    Mistake {
         stage: 8,
         name: "ignores its promise",
         file: "paxos.rs",
@@ -304,6 +349,32 @@ pub(crate) const MISTAKES: &[Mistake] = &[
             "if matches!(answer, Message::Accepted(..)) { ctx.sync(); }",
         )],
         verdict: "FAILED  a shared acceptor",
+    },
+    Mistake {
+        stage: 8,
+        name: "reuses its ballots after a restart",
+        file: "paxos.rs",
+        edits: &[BALLOT_HAS_NODE, BALLOT_TAKES_NODE, REPLY_WITHOUT_BALLOT],
+        verdict: "FAILED  a restarted proposer",
+    },
+    Mistake {
+        stage: 8,
+        name: "reuses its ballots, and counts promises from before the restart",
+        file: "paxos.rs",
+        edits: &[
+            BALLOT_HAS_NODE,
+            BALLOT_TAKES_NODE,
+            REPLY_WITHOUT_BALLOT,
+            (
+                "promised > ballot",
+                "(promised > ballot || promised == ballot && proposal.is_none())",
+            ),
+            (
+                "self.on_rejected(ctx, key, ballot, round),",
+                "if from != ctx.id() { self.on_rejected(ctx, key, ballot, round) },",
+            ),
+        ],
+        verdict: "FAILED  late answers",
     },
     Mistake {
         stage: 8,

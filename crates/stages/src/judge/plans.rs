@@ -11,7 +11,7 @@ use crate::node::NodeId;
 use crate::random::Random;
 use crate::request::Key;
 use crate::sim::delay::Delay;
-use crate::sim::plan::{Act, Action, Plan, SETTLING};
+use crate::sim::plan::{Act, Action, Fault, Plan, SETTLING};
 
 /// When the new node of stage 3 joins.
 pub(super) const JOIN_AT: Duration = Duration::from_secs(3);
@@ -53,7 +53,7 @@ pub(super) fn new_node(seed: u64) -> Plan {
     const KEYS: u64 = 600;
     let mut draft = Draft::new(seed, 4);
     draft.plan.value_bytes = 500;
-    draft.load(KEYS, ms(4));
+    draft.load(0..KEYS, Duration::ZERO, ms(4));
     draft.plan.faults.push(vec![(JOIN_AT, Act::Join)]);
     draft.targets.push(5);
     let join_ms = JOIN_AT.as_millis() as u64;
@@ -73,10 +73,7 @@ pub(super) fn dead_node(seed: u64) -> Plan {
 /// Writes stay on a single replica for long, while some reads are very fast.
 pub(super) fn slow_writes(seed: u64) -> Plan {
     let mut draft = Draft::new(seed, 5);
-    draft.plan.link = Delay::Mixture(vec![
-        (0.5, Delay::Uniform(0.5, 2.0)),
-        (0.5, Delay::Uniform(30.0, 100.0)),
-    ]);
+    draft.plan.link = fast_or_slow_link();
     draft.plan.duplication = 0.1;
     draft.requests(60, 0..300, 1, &[Action::Get]);
     draft.requests(10, 0..300, 1, &[Action::Put]);
@@ -145,6 +142,23 @@ pub(super) fn lost_node(seed: u64) -> Plan {
     draft.finish()
 }
 
+/// Two nodes take writes in a partition. When it heals, the others cannot finish a sync: their
+/// disks stall, and they crash, again and again. So it does not matter when a design hands off.
+pub(super) fn crashes_in_handoff(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 5);
+    let heal_at = ms(1_000);
+    let mut receivers = draft.targets.clone();
+    draft.targets = draft.partition(Duration::ZERO..heal_at);
+    // A stalled node handles no further message, so each crash may cost only one write.
+    draft.requests(4, 150..300, 30, &[Action::Put]);
+    receivers.retain(|node| !draft.targets.contains(node));
+    for &node in &receivers {
+        draft.stalls(node, heal_at..ms(2_500));
+    }
+    draft.targets = receivers;
+    draft.finish()
+}
+
 fn writing_cluster(seed: u64) -> Draft {
     let mut draft = Draft::new(seed, 5);
     draft.requests(80, 0..2_000, 30, MOSTLY_WRITES);
@@ -166,13 +180,13 @@ pub(super) fn carts_with_faults(seed: u64) -> Plan {
 }
 
 pub(super) fn long_absence(seed: u64) -> Plan {
-    stale_replica(seed, |node| {
+    stale_replica(seed, 0, |node| {
         vec![(ms(3_000), Act::Kill(node)), (RETURN_AT, Act::Start(node))]
     })
 }
 
 pub(super) fn old_backup(seed: u64) -> Plan {
-    stale_replica(seed, |node| {
+    stale_replica(seed, 0, |node| {
         vec![
             (ms(3_000), Act::Backup(node)),
             (RETURN_AT - ms(20), Act::Kill(node)),
@@ -182,9 +196,23 @@ pub(super) fn old_backup(seed: u64) -> Plan {
     })
 }
 
+/// The missing writes lie in the middle of the log, and either half is far over budget.
+pub(super) fn damaged_disk(seed: u64) -> Plan {
+    stale_replica(seed, 1_000, |node| {
+        vec![
+            (RETURN_AT - ms(20), Act::Kill(node)),
+            (RETURN_AT - ms(10), Act::Damage(node, ms(2_000)..ms(3_000))),
+            (RETURN_AT, Act::Start(node)),
+        ]
+    })
+}
+
 /// One of three nodes lacks a few writes among many keys. After it had time to catch up, it is cut
 /// off and asked for its own copies.
-fn stale_replica(seed: u64, fault: fn(NodeId) -> Vec<(Duration, Act)>) -> Plan {
+///
+/// A key is loaded each millisecond. After a quiet second, the next second has the few writes, and
+/// then the last `later_keys` are loaded.
+fn stale_replica(seed: u64, later_keys: u64, fault: fn(NodeId) -> Fault) -> Plan {
     const KEYS: u64 = 2_000;
     let mut draft = Draft::new(seed, 3);
     draft.plan.value_bytes = 100;
@@ -192,17 +220,20 @@ fn stale_replica(seed: u64, fault: fn(NodeId) -> Vec<(Duration, Act)>) -> Plan {
     let stale = draft.any_node();
     // A node that goes back to a backup would reuse the versions that it has given out since.
     draft.targets.retain(|&node| node != stale);
-    draft.load(KEYS, ms(1));
+    let earlier_keys = KEYS - later_keys;
+    let gap_ms = earlier_keys + 1_000;
+    draft.load(0..earlier_keys, Duration::ZERO, ms(1));
+    draft.load(earlier_keys..KEYS, ms(gap_ms + 1_000), ms(1));
     draft.plan.faults.push(fault(stale));
     let cut_at = RETURN_AT + SETTLING;
     let cut = (cut_at, Act::Partition(vec![stale]));
     draft.plan.faults.push(vec![cut]);
-    let changed = [0; 4].map(|_| draft.random.below(KEYS));
+    let changed = [0; 4].map(|_| draft.random.below(earlier_keys));
     let created = KEYS;
     let unchanged = [0; 20].map(|_| draft.random.below(KEYS));
     let read_at = cut_at + ms(200);
     for number in changed.into_iter().chain([created]) {
-        let at = draft.random.millis(3_200..3_900);
+        let at = draft.random.millis(gap_ms + 200..gap_ms + 900);
         draft.step(at, key(number), Action::Put);
     }
     for number in changed.into_iter().chain([created]).chain(unchanged) {
@@ -242,6 +273,38 @@ pub(super) fn rivals_with_shared_acceptor(seed: u64) -> Plan {
     draft.finish()
 }
 
+/// A node writes a new key before and after a restart, and another node misses the second write.
+/// If both writes have the same ballot, a reader cannot tell which is the later one.
+pub(super) fn restarted_proposer(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    let proposer = draft.any_node();
+    draft.targets.retain(|&node| node != proposer);
+    let crash_at = draft.random.millis(20..150);
+    draft.crash(proposer, crash_at..crash_at + ms(5));
+    for at in [Duration::ZERO, crash_at + ms(10)] {
+        draft.plan.add_step(at, proposer, key(0), Action::Put);
+    }
+    let cut = (crash_at, Act::Cut(proposer, draft.any_node()));
+    draft.plan.faults.push(vec![cut, (ms(800), Act::Heal)]);
+    draft.step(ms(500), key(0), Action::Get);
+    draft.finish()
+}
+
+/// A node writes a new key, restarts and reads it, while answers to the write are still on their
+/// way. This exposes a reused ballot even if acceptors refuse to promise it twice.
+pub(super) fn late_answers(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = fast_or_slow_link();
+    draft.plan.duplication = 0.5;
+    let proposer = draft.any_node();
+    draft.targets = vec![proposer];
+    let crash_at = draft.random.millis(20..35);
+    draft.step(Duration::ZERO, key(0), Action::Put);
+    draft.crash(proposer, crash_at..crash_at + ms(1));
+    draft.step(crash_at + ms(2), key(0), Action::Get);
+    draft.finish()
+}
+
 pub(super) fn rivals_in_chaos(seed: u64) -> Plan {
     let mut draft = Draft::new(seed, 3);
     draft.plan.link = lagging_link();
@@ -258,6 +321,13 @@ fn lagging_link() -> Delay {
     Delay::Mixture(vec![
         (0.8, Delay::Uniform(1.0, 6.0)),
         (0.2, Delay::Uniform(10.0, 100.0)),
+    ])
+}
+
+fn fast_or_slow_link() -> Delay {
+    Delay::Mixture(vec![
+        (0.5, Delay::Uniform(0.5, 2.0)),
+        (0.5, Delay::Uniform(30.0, 100.0)),
     ])
 }
 
@@ -296,9 +366,9 @@ impl Draft {
     }
 
     /// Writes each key once.
-    fn load(&mut self, keys: u64, interval: Duration) {
-        for number in 0..keys {
-            self.step(interval * number as u32, key(number), Action::Put);
+    fn load(&mut self, keys: Range<u64>, start: Duration, interval: Duration) {
+        for (place, number) in (0..).zip(keys) {
+            self.step(start + interval * place, key(number), Action::Put);
         }
     }
 
@@ -337,14 +407,31 @@ impl Draft {
         }
     }
 
-    /// Cuts two nodes off from the others.
-    fn partition(&mut self, period: Range<Duration>) {
+    /// The node's disk stalls until it crashes, and again soon after each restart.
+    fn stalls(&mut self, node: NodeId, period: Range<Duration>) {
+        let mut at = period.start;
+        while at < period.end {
+            let crash_at = at + self.random.millis(100..300);
+            let restart_at = crash_at + ms(1);
+            self.plan.faults.push(vec![
+                (at, Act::Stall(node)),
+                (crash_at, Act::Kill(node)),
+                (restart_at, Act::Start(node)),
+            ]);
+            // Enough for a sync in `start`, which would otherwise keep the node from all messages.
+            at = restart_at + ms(5);
+        }
+    }
+
+    /// Cuts two nodes off from the others, and returns them.
+    fn partition(&mut self, period: Range<Duration>) -> Vec<NodeId> {
         let mut side = self.targets.clone();
         self.random.shuffle(&mut side);
         side.truncate(2);
         side.sort_unstable();
-        let cut = (period.start, Act::Partition(side));
+        let cut = (period.start, Act::Partition(side.clone()));
         self.plan.faults.push(vec![cut, (period.end, Act::Heal)]);
+        side
     }
 
     /// Adds a final read of every key.

@@ -170,6 +170,13 @@ pub(crate) const STAGES: [Stage; 8] = [
                 rules: SLOPPY_RULES,
             },
             Trial {
+                name: "crashes in a handoff",
+                seeds: 30,
+                generate: plans::crashes_in_handoff,
+                // No budget: among so few requests, it would measure only the background work.
+                rules: &[Available { reachable: 2 }, NoLostWrites],
+            },
+            Trial {
                 name: "no faults",
                 seeds: 5,
                 generate: plans::no_faults,
@@ -213,6 +220,12 @@ pub(crate) const STAGES: [Stage; 8] = [
                 generate: plans::old_backup,
                 rules: MERKLE_RULES,
             },
+            Trial {
+                name: "a damaged disk",
+                seeds: 1,
+                generate: plans::damaged_disk,
+                rules: MERKLE_RULES,
+            },
         ],
     },
     Stage {
@@ -234,6 +247,18 @@ pub(crate) const STAGES: [Stage; 8] = [
                 name: "a shared acceptor",
                 seeds: 60,
                 generate: plans::rivals_with_shared_acceptor,
+                rules: &[Linearizable],
+            },
+            Trial {
+                name: "a restarted proposer",
+                seeds: 60,
+                generate: plans::restarted_proposer,
+                rules: &[Linearizable],
+            },
+            Trial {
+                name: "late answers",
+                seeds: 600,
+                generate: plans::late_answers,
                 rules: &[Linearizable],
             },
             Trial {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::delay::Delay;
@@ -17,6 +18,9 @@ pub(crate) const CLIENT_DELAY: Duration = Duration::from_micros(500);
 
 /// The database gets this time without requests and faults before the final reads.
 pub(crate) const SETTLING: Duration = Duration::from_secs(2);
+
+/// The duration of a sync on a disk that stalls.
+pub(crate) const STALLED_SYNC: Duration = Duration::from_millis(500);
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Plan {
@@ -96,6 +100,10 @@ pub(crate) enum Act {
     Backup(NodeId),
     /// The disk of a dead node goes back to its backup.
     Restore(NodeId),
+    /// The disk of a dead node loses the records that were appended in this period, and no others.
+    Damage(NodeId, Range<Duration>),
+    /// Until the node crashes, each sync that it begins takes [`STALLED_SYNC`].
+    Stall(NodeId),
 }
 
 impl Plan {
@@ -165,6 +173,13 @@ impl fmt::Display for Act {
             }
             Act::Backup(node) => write!(f, "the disk of node {node} is backed up"),
             Act::Restore(node) => write!(f, "the disk of node {node} is restored from the backup"),
+            Act::Damage(node, period) => write!(
+                f,
+                "the disk of node {node} loses what was appended from {} to {} ms",
+                period.start.as_millis(),
+                period.end.as_millis()
+            ),
+            Act::Stall(node) => write!(f, "the disk of node {node} stalls"),
         }
     }
 }

@@ -1,9 +1,10 @@
 //! The invariants of the simulator, with nodes that are made to show them.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::history::Operation;
-use super::plan::{Act, Action, Plan};
+use super::plan::{Act, Action, Plan, STALLED_SYNC};
 use super::trace::Event;
 use super::{Halt, Run, run};
 use crate::sim::delay::Delay;
@@ -99,6 +100,30 @@ fn a_crash_loses_exactly_what_was_not_synced() {
 #[test]
 fn a_crash_during_a_sync_loses_the_record_and_the_reply() {
     assert_eq!(outcomes("sync", &restart_at(5)), ["no response", "nothing"]);
+}
+
+#[test]
+fn a_disk_stalls_until_its_node_crashes() {
+    let write_ends = |acts: &[(u64, Act)]| probe(&plan("sync", acts)).history[0].end;
+    let stall = (0, Act::Stall(1));
+    let restarted = [stall.clone(), (0, Act::Kill(1)), (0, Act::Start(1))];
+    assert_eq!(write_ends(&[stall]), STALLED_SYNC + ms(1));
+    assert_eq!(write_ends(&restarted), ms(11));
+}
+
+#[test]
+fn damage_loses_the_records_of_its_period_and_no_others() {
+    let after_damage = |period: Range<u64>| {
+        let damage = (101, Act::Damage(1, ms(period.start)..ms(period.end)));
+        let [kill, start] = restart_at(100);
+        let mut plan = plan("sync", &[kill, damage, start]);
+        plan.add_step(ms(50), 1, "sync".to_owned(), Action::Put);
+        let run = probe(&plan);
+        (run.history[2].outcome(), run.disk_bytes[0])
+    };
+    assert_eq!(after_damage(20..40), ("v3".to_owned(), 32));
+    assert_eq!(after_damage(0..40), ("v3".to_owned(), 16));
+    assert_eq!(after_damage(40..60), ("v1".to_owned(), 16));
 }
 
 #[test]

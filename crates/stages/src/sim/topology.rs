@@ -54,7 +54,8 @@ impl Topology {
                 }
             }
             Act::Heal => self.cuts.clear(),
-            Act::Clock { .. } | Act::Backup(_) | Act::Restore(_) => {}
+            Act::Clock { .. } => {}
+            Act::Backup(_) | Act::Restore(_) | Act::Damage(..) | Act::Stall(_) => {}
         }
     }
 

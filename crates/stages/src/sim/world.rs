@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::call::{Call, Effect, Input};
 use super::clients::{Clients, Intent};
 use super::disk::Disk;
-use super::plan::{Act, CLIENT_DELAY, Plan, TIMEOUT};
+use super::plan::{Act, CLIENT_DELAY, Plan, STALLED_SYNC, TIMEOUT};
 use super::queue::Queue;
 use super::topology::Topology;
 use super::trace::{Event, Sent, Trace};
@@ -53,6 +53,7 @@ struct Machine {
     crashes: u32,
     clock_ahead_ms: i64,
     is_syncing: bool,
+    is_stalled: bool,
     /// The rest of the last call's effects, each with its cause.
     effects: VecDeque<(Effect, Random)>,
     /// What has arrived and is not handled yet.
@@ -177,6 +178,8 @@ impl World<'_> {
             Act::Clock { node, ahead_ms } => self.machine(node).clock_ahead_ms = ahead_ms,
             Act::Backup(node) => self.machine(node).disk.back_up(),
             Act::Restore(node) => self.machine(node).disk.restore(),
+            Act::Damage(node, period) => self.machine(node).disk.damage(period),
+            Act::Stall(node) => self.machine(node).is_stalled = true,
             // These change only the topology.
             Act::Start(_) | Act::Remove(_) => {}
             Act::Cut(..) | Act::Mend(..) | Act::Partition(_) | Act::Heal => {}
@@ -191,6 +194,7 @@ impl World<'_> {
         machine.process = None;
         machine.crashes += 1;
         machine.is_syncing = false;
+        machine.is_stalled = false;
         machine.effects.clear();
         machine.inbox.clear();
         if unsynced > 0 {
@@ -328,11 +332,16 @@ impl World<'_> {
             }
             Effect::Append { record, bytes } => {
                 self.record(Event::Appended(node, Rc::clone(&record)));
-                self.machine(node).disk.append(record, bytes);
+                let now = self.now;
+                self.machine(node).disk.append(record, bytes, now);
             }
             Effect::Sync if self.machine(node).disk.unsynced() == 0 => {}
             Effect::Sync => {
-                let duration = self.plan.disk.sample(&mut cause);
+                let duration = if self.machine(node).is_stalled {
+                    STALLED_SYNC
+                } else {
+                    self.plan.disk.sample(&mut cause)
+                };
                 self.record(Event::SyncBegan(node, duration));
                 self.machine(node).is_syncing = true;
                 let crashes = self.machine(node).crashes;
