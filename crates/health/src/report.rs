@@ -61,6 +61,9 @@ pub struct Report {
     pub missing_hosts: Vec<String>,
     /// Its values of [`Report::COMPARED_SETTINGS`]. Older versions report none.
     pub settings: BTreeMap<String, String>,
+    /// Whether its TLS certificate has expired, by its own clock. Older versions do not tell.
+    #[serde(default)]
+    pub has_expired_certificate: bool,
     /// The location of its setting `backup`, once it has had time to report that.
     #[serde(default)]
     pub backup: Option<String>,

@@ -96,6 +96,10 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
         } else if node.holds_data && (node.missed_writes > 0 || report.gaps + report.lagging > 0) {
             add(Some(node.id), true, format!("{label} is catching up"));
         }
+        if report.has_expired_certificate {
+            // A node that restarts needs new connections to all others.
+            add(None, false, format!("{label} has an expired certificate"));
+        }
         if report.ring_version != version {
             // If it is ahead, the ring that everything here was counted in is out of date.
             let except = (report.ring_version < version).then_some(node.id);

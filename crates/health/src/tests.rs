@@ -308,6 +308,13 @@ fn a_slow_disk_delays_the_restarts_of_others_and_a_stalled_one_forbids_them() {
 }
 
 #[test]
+fn an_expired_certificate_is_not_well_and_delays_all_restarts() {
+    let scene = Scene::three().says(2, |report| report.has_expired_certificate = true);
+    assert_eq!(scene.kinds(), ["certificate_expired"]);
+    assert_eq!(scene.restarts(), [Later, Later, Later]);
+}
+
+#[test]
 fn the_requests_that_fail_are_named() {
     let title = |scene: Scene| scene.health().findings.remove(0).title;
     assert_eq!(

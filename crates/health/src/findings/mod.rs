@@ -124,6 +124,7 @@ pub(crate) fn of(
     let checks = [
         nodes::unknown,
         agreement::stale_view,
+        nodes::expired_certificates,
         nodes::broken_links,
         nodes::unstable_links,
         redundancy::rebuilding,

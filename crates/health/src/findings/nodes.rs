@@ -142,6 +142,20 @@ pub(super) fn down_without_data(cluster: &Cluster) -> Option<Draft> {
     Some(super::agreement::continue_without(cluster, draft, first))
 }
 
+/// Open connections outlive a certificate, so nothing else shows this until one of them breaks.
+pub(super) fn expired_certificates(cluster: &Cluster) -> Option<Draft> {
+    let nodes = cluster.reporting(|report| report.has_expired_certificate);
+    let clause = format!("{} an expired certificate", subject(&nodes, "has", "have"));
+    (!nodes.is_empty()).then(|| {
+        Draft::new("certificate_expired", Level::Warning, clause)
+            .about(&nodes)
+            .why("New TLS connections fail with such a certificate. Open ones stay open.")
+            .advise("Replace the certificate files. A node loads them within five seconds.")
+            .advise("Until then, restart no node.")
+            .remedy("replace it, and restart no node")
+    })
+}
+
 /// Nodes that run and cannot reach each other.
 pub(super) fn broken_links(cluster: &Cluster) -> Option<Draft> {
     let links = cluster.broken_links();

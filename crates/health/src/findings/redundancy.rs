@@ -80,6 +80,11 @@ pub(super) fn missing_replicas(cluster: &Cluster, restarts: &[Restart]) -> Optio
         Draft::new(kind, Level::Warning, clause).why(why)
     };
     let draft = recovery(cluster, draft.about(&down), &down, holders);
+    let draft = if refusing.is_empty() {
+        draft
+    } else {
+        draft.advise(format!("Follow the advice for {} below.", names(&refusing)))
+    };
     let needed = needed(cluster, restarts);
     Some(match needed.len() {
         0 => draft,

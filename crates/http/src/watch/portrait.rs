@@ -62,6 +62,10 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
     let (view, condition) = (app.database.view(), app.database.condition());
     let samples = app.database.samples();
     let mut numbers = admin::numbers(&samples);
+    // It is zero without a certificate.
+    let expiry_seconds = numbers.get("certificate_expiry_timestamp_seconds");
+    let has_expired_certificate =
+        expiry_seconds.is_some_and(|seconds| *seconds > 0.0 && *seconds * 1e3 < now_ms as f64);
     numbers.retain(|name, number| {
         let name = name.split(' ').next().unwrap_or_default();
         if name == CLOCK {
@@ -117,6 +121,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
         "times": times.look(now_ms, &samples),
         "foreign": Vec::from_iter(app.database.foreign_peers().iter().map(ToString::to_string)),
         "missing_hosts": app.database.missing_hosts(),
+        "has_expired_certificate": has_expired_certificate.then_some(true),
         "settings": compared_settings(app),
         "backup": app.expected_backup(),
         "hints": hints(app, |node| name(&view, node)),

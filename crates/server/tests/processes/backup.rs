@@ -113,6 +113,8 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     shell.expect(create, 0, "deleted 1 backup");
     lab.stop();
 
+    full_disks_refuse_a_restore(directory);
+
     let lab = Lab::start("restore");
     let plain = Shell::of(&lab, directory).with("MYDATASTORE_BACKUP_LOCATION", "b");
     let shell = plain.with("MYDATASTORE_BACKUP_KEY_FILE", "key");
@@ -134,6 +136,16 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     shell.expect("database 3 --json", 0, "1000000");
     shell.expect("user list", 0, "(~a* resetchannels -@all +get)");
     drop(lab);
+}
+
+fn full_disks_refuse_a_restore(directory: &Path) {
+    let petabyte = ("MYDATASTORE_DISK_RESERVE_BYTES", "1000000000000000");
+    let lab = Lab::start_set("full", &[], &[petabyte]);
+    let shell = Shell::of(&lab, directory).with("MYDATASTORE_BACKUP_KEY_FILE", "key");
+    let refuses_writes = || shell.expect("status", 0, "").contains("writes fail");
+    lab.wait_until("the nodes have measured their disks", refuses_writes);
+    shell.expect("backup restore b --replace", 2, "out of disk space");
+    lab.stop();
 }
 
 fn damage_changes_nothing(shell: &Shell<'_>) {

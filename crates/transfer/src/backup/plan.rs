@@ -71,6 +71,12 @@ impl Restore {
         }
     }
 
+    /// A named keyspace of which an instant has none of the wanted keys, because they were closed.
+    pub(super) fn missing_keyspace(&self, manifest: &Manifest) -> Option<Keyspace> {
+        let mut named = self.keyspaces.keys().copied();
+        named.find(|keyspace| manifest.lacks(*keyspace, &self.prefix))
+    }
+
     /// What an instant lacks of the keys that this restore wants.
     fn gap_in(&self, manifest: &Manifest) -> Option<String> {
         let is_wanted = |keyspace: &Keyspace| {
@@ -121,7 +127,9 @@ impl Opened<'_> {
             return Ok(());
         };
         let mut alternatives = Vec::from_iter(self.before(&[EventKind::Gap], "complete instant"));
-        alternatives.push(by_name("what this instant has", self.manifest));
+        if restore.missing_keyspace(self.manifest).is_none() {
+            alternatives.push(by_name("what this instant has", self.manifest));
+        }
         Err(Refusal {
             why: format!("backup {} is incomplete: {gap}", self.manifest.id),
             alternatives,

@@ -328,11 +328,10 @@ impl Restore {
         host: &dyn Host,
     ) -> Result<Prepared<'a, 'b>> {
         let manifest = contents.manifest;
-        let mut targets = self.keyspaces.clone();
-        let mut named = targets.keys();
-        if let Some(closed) = named.find(|from| manifest.lacks(**from, &self.prefix)) {
-            return refuse(format!("in backup {}, {}", manifest.id, gap_of(*closed)));
+        if let Some(closed) = self.missing_keyspace(manifest) {
+            return refuse(format!("in backup {}, {}", manifest.id, gap_of(closed)));
         }
+        let mut targets = self.keyspaces.clone();
         if targets.is_empty() {
             targets.extend(all_keyspaces().map(|keyspace| (keyspace, keyspace)));
         }

@@ -34,6 +34,7 @@ pub(super) fn report(
         single: None,
         foreign: Vec::new(),
         missing_hosts: Vec::new(),
+        has_expired_certificate: false,
         backup: None,
         settings: Default::default(),
         troubles: troubles.map(|it| it.kind().to_owned()).collect(),

@@ -198,9 +198,13 @@ fn a_doubtful_backup_changes_nothing() {
         ..Cutter::of(&cluster)
     };
     store.create(&cutter, super::options()).unwrap();
-    assert!(refusal(&store, &options).contains("is incomplete"));
+    let why = refusal(&store, &options);
+    assert!(why.contains("is incomplete") && why.contains("--backup"));
     options.keyspaces = [(Some(4), Some(1))].into();
-    assert!(refusal(&store, &options).contains("database 4 is left out"));
+    let why = refusal(&store, &options);
+    assert!(why.contains("database 4 is left out"), "{why}");
+    // Naming that instant would be refused too.
+    assert!(!why.contains("--backup"), "{why}");
 }
 
 #[test]

@@ -44,6 +44,8 @@ pub(super) struct Plan {
     pub(super) libraries: usize,
     /// The continuous backup that keeps the deleted keys.
     pub(super) way_back: Option<String>,
+    /// The last error of that backup, if it is failing.
+    pub(super) way_back_error: Option<String>,
 }
 
 /// A time between two instants.
@@ -93,14 +95,18 @@ impl Plan {
 
     fn way_back_text(&self) -> Option<String> {
         let deletes = self.steps.iter().any(|step| step.deleted != Some(0));
-        match &self.way_back {
-            Some(location) => Some(format!("{location} gets the present state first")),
-            None if deletes => Some(
+        match (&self.way_back, &self.way_back_error) {
+            (Some(location), None) => Some(format!("{location} gets the present state first")),
+            (Some(location), Some(error)) => Some(format!(
+                "none yet: the restore waits for {location}, and refuses if that backup keeps \
+                 failing: {error}"
+            )),
+            (None, _) if deletes => Some(
                 "none: the deleted keys are lost. To keep them, first run `mydatastore backup \
                  create` with another location"
                     .to_owned(),
             ),
-            None => None,
+            (None, _) => None,
         }
     }
 
@@ -213,6 +219,7 @@ mod tests {
             evicting_more: Vec::new(),
             libraries: 0,
             way_back: None,
+            way_back_error: None,
         };
         let text = plan.text();
         let expected = "0.4 s before the time asked for
@@ -221,5 +228,12 @@ mod tests {
   Cluster port delete its keys, load 1 key
   way back     none: the deleted keys are lost.";
         assert!(text.contains(expected), "{text}");
+        let failing = Plan {
+            way_back: Some("/backups".to_owned()),
+            way_back_error: Some("wrong key".to_owned()),
+            ..plan
+        };
+        let text = failing.text();
+        assert!(text.ends_with("keeps failing: wrong key"), "{text}");
     }
 }

@@ -336,6 +336,7 @@ impl Command<'_> {
         let base = entries.find(|entry| entry.description.id == manifest.id);
         let is_named = matches!(opened.wish.which, Which::Named(_));
         let last_ms = base.filter(|_| is_named).map(|base| base.last_ms());
+        let way_back = self.way_back(options, prepared).map(|way| way.follower);
         Ok(Plan {
             id: manifest.id.clone(),
             cluster: manifest.cluster.clone(),
@@ -358,7 +359,8 @@ impl Command<'_> {
             volatile_databases: Vec::new(),
             evicting_more: evicting_more.collect(),
             libraries: prepared.library_count(),
-            way_back: (self.way_back(options, prepared)).map(|way| way.follower.location),
+            way_back: way_back.as_ref().map(|status| status.location.clone()),
+            way_back_error: way_back.and_then(|status| status.error),
         })
     }
 
@@ -457,6 +459,9 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         .map_err(refused)?;
     command.check_prefix(&options, &prepared)?;
     prepared.check_target(&node)?;
+    if command.resumed.is_none() && prepared.key_count() > 0 {
+        node.check_disk_space()?;
+    }
     command.spare_existing_keys(&mut settings, &prepared)?;
     let mut plan = command.plan(&opened, &options, &prepared)?;
     plan.set_settings(&settings);

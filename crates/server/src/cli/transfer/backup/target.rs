@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mds_backup::{COMMAND, Snapshots};
+use mds_health::Health;
 use mds_transfer::backup::{Cuts, Outline, Settings, all_keyspaces};
 use mds_transfer::cut::{Cut, Wanted};
 use mds_transfer::follower::{self, Status};
@@ -65,6 +66,24 @@ impl Node {
             self.put(path, &limit)?;
         }
         Ok(())
+    }
+
+    /// Refuses if full disks leave no write quorum. Such a cluster still deletes, so `--replace`
+    /// would empty it and load nothing.
+    pub(super) fn check_disk_space(&self) -> Result<()> {
+        // An older release cannot tell.
+        let Ok(health) = self.client.get::<Health>("/v1/health") else {
+            return Ok(());
+        };
+        let find = |kind: &str| health.findings.iter().find(|finding| finding.kind == kind);
+        match (find("no_quorum"), find("disk_low")) {
+            (Some(_), Some(full)) => Err(Error::Refused(format!(
+                "nothing was restored, because the cluster is out of disk space: {} Enlarge the \
+                 disks or delete data, until `mydatastore status` shows that writes succeed.",
+                full.title
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// `DBSIZE`. `None` if the cluster cannot tell now.
