@@ -1,13 +1,48 @@
-//! Gossip datagrams and control messages, decoded for display.
+//! Gossip datagrams, control messages and Raft's log, decoded for display.
 //!
-//! The simulator draws the traffic between nodes, of which it sees only bytes. No node uses this
-//! module.
+//! The simulator draws the traffic between nodes, of which it sees only bytes, and their logs. No
+//! node uses this module.
 
 use foca::Message;
-use mds_raft::{RaftReply, RaftRpc, Vote};
+use mds_raft::{Entry, RaftReply, RaftRpc, Vote};
+use openraft::EntryPayload;
 
 use crate::gossip::message_in;
 use crate::wire::{Body, Envelope};
+
+/// The end of a node's Raft log.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DecodedLog {
+    /// The index of the last entry that the node has applied.
+    pub applied: u64,
+    /// The entries, committed or not, oldest first. Those that a snapshot has replaced are missing.
+    pub entries: Vec<DecodedEntry>,
+}
+
+/// An entry of Raft's log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DecodedEntry {
+    /// Its place in the log.
+    pub index: u64,
+    /// The term of the leader that created it.
+    pub term: u64,
+    /// What it does, in words. `None` for the empty entry with which a leader begins its term.
+    pub command: Option<String>,
+}
+
+impl From<&Entry> for DecodedEntry {
+    fn from(entry: &Entry) -> DecodedEntry {
+        DecodedEntry {
+            index: entry.log_id.index,
+            term: entry.log_id.leader_id.term,
+            command: match &entry.payload {
+                EntryPayload::Blank => None,
+                EntryPayload::Normal(command) => Some(command.to_string()),
+                EntryPayload::Membership(_) => Some("change Raft's members".to_owned()),
+            },
+        }
+    }
+}
 
 /// The kind of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

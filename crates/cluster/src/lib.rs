@@ -36,7 +36,7 @@ mod wire;
 pub use admin::{AdminError, AdminReply, AdminRequest, RingRequest};
 pub use config::{ControlConfig, ControlError, RingMode};
 pub use control::{Control, ControlCounters, ControlOutputs};
-pub use decoded::DecodedMessage;
+pub use decoded::{DecodedEntry, DecodedLog, DecodedMessage};
 pub use gossip::{GossipCounters, GossipTiming};
 pub use hello::{Hello, HelloRefusal, check_hello};
 pub use mds_raft::state::{Quorums, RequestFate, RingChange};

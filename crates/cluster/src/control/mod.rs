@@ -61,6 +61,7 @@ use self::member::{announce, features, rejoin, report, ring_entry};
 use self::requests::{force_new_cluster, ring};
 use crate::admin::{AdminError, AdminReply, AdminRequest};
 use crate::config::{self, ControlConfig, ControlError};
+use crate::decoded::DecodedLog;
 use crate::view::ClusterView;
 
 /// The interval of periodic work, such as invitations, announcements and the leader's tasks.
@@ -341,6 +342,11 @@ impl Control {
     /// What this node knows of its cluster.
     pub fn view(&self) -> &Arc<ClusterView> {
         self.publisher.view()
+    }
+
+    /// Raft's log behind the entry `after`, for display. `None` until the node is in a cluster.
+    pub fn decoded_log(&self, after: u64) -> Option<DecodedLog> {
+        self.local.consensus.decoded_log(after)
     }
 
     /// The random nonce of this start: part of this node's [`crate::Hello`].

@@ -29,6 +29,7 @@ use openraft::{EmptyNode, EntryPayload, LogIdOptionExt, RaftMetrics, ServerState
 use openraft_rt::AsyncRuntime;
 
 use crate::config::ControlError;
+use crate::decoded::{DecodedEntry, DecodedLog};
 use crate::outbox::Outbox;
 use crate::view::{RaftRole, RaftStatus};
 use crate::wire::{Body, Proposed, RingOutcome};
@@ -261,6 +262,15 @@ impl Consensus {
     /// What this node has applied, for a task that looks at it later.
     pub(crate) fn applied(&self) -> Option<Arc<Mutex<Applied>>> {
         self.running.as_ref().map(|running| running.applied.clone())
+    }
+
+    /// The log behind the entry `after`, for display.
+    pub(crate) fn decoded_log(&self, after: u64) -> Option<DecodedLog> {
+        let running = self.running.as_ref()?;
+        let applied = lock(&running.applied).last.map_or(0, |last| last.index);
+        let (entries, _) = running.log.behind(after);
+        let entries = entries.iter().map(DecodedEntry::from).collect();
+        Some(DecodedLog { applied, entries })
     }
 
     /// What the whole log leads to.
