@@ -225,6 +225,38 @@ fn the_keys_of_a_database_are_named_as_their_clients_name_them() {
 }
 
 #[test]
+fn only_a_reply_that_no_order_explains_is_impossible() {
+    let impossible = |acts: &str| -> Vec<u64> {
+        let start = "0.put.1.cart.milk,100.disk.3.300,110.put.1.cart.bread";
+        let events = events(&format!("nodes=3&r=1&w=3&until=900&acts={start},{acts}"));
+        let requests = events.iter().filter_map(|event| match event.what {
+            What::Impossible { request } => Some(request),
+            _ => None,
+        });
+        requests.collect()
+    };
+    let bread_then_milk = "200.get.2.cart,300.get.3.cart,350.get.3.cart";
+    assert_eq!(impossible(bread_then_milk), [4]);
+    assert_eq!(impossible("200.get.3.cart,300.get.2.cart"), [0; 0]);
+    let unknown_to_the_checker = "450.disk.3.0,600.add.1.door.ann,800.get.1.door";
+    assert_eq!(impossible(unknown_to_the_checker), [0; 0]);
+}
+
+#[test]
+fn a_round_is_told_for_the_request_that_reached_the_proposer_first() {
+    let events = events("until=300&acts=0.add.1.lock.ann,0.add.5.lock.ben");
+    let heard = heard(&events);
+    let winner = heard
+        .iter()
+        .find(|told| told.reply.as_deref() == Some("OK"));
+    let stamped = events.iter().find_map(|event| match event.what {
+        What::Stamped { request, .. } => Some(request),
+        _ => None,
+    });
+    assert_eq!(stamped, Some(winner.unwrap().request));
+}
+
+#[test]
 fn layers_can_be_left_out() {
     let events = events("until=1000&layers=raft&acts=10.put.1.cart.milk");
     let layers: BTreeSet<_> = events

@@ -188,7 +188,7 @@ impl Play {
             "layers" => {
                 let layer = |name: &str| {
                     let found = Layer::ALL.into_iter().find(|layer| layer.name() == name);
-                    let all = "expected data, gossip, raft or epochs";
+                    let all = "expected data, gossip, raft, epochs or history";
                     found.ok_or_else(|| wrong(format!("unknown layer `{name}`; {all}")))
                 };
                 let names = value.split(',').filter(|name| !name.is_empty());

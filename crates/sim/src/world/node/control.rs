@@ -137,6 +137,7 @@ impl Process {
         env.note(|tape| {
             let suspects = self.control.control.suspects().collect();
             tape.doubts(self.node, &self.control.shown, &suspects);
+            tape.look_at_log(self.node, self.node_id(), &self.control.control);
         });
         if let Some(reason) = outputs.fatal {
             env.node_failed(self.name(), format!("its control plane stopped: {reason}"));

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use mds_commands::Reply;
 use mds_exec::Watched;
 use mds_node::api::{Op, Outcome, Request, RequestError};
-use mds_types::ClusterConfig;
 
 use super::Tape;
 use super::event::{Layer, Told, What, text};
@@ -26,7 +25,7 @@ impl Tape {
 
     /// A client sends a request to a node, where it is after so long.
     pub(crate) fn asked(&mut self, from: Asker, node: usize, request: &Request, takes_ns: u64) {
-        let (n, _, w) = self.quorums();
+        let (n, _, _) = self.quorums();
         let options = &request.options;
         let wished = self.requests.wishes.remove(&from.client);
         let (op, key, value) = match &request.op {
@@ -49,21 +48,27 @@ impl Tape {
         if !self.follows(key) {
             return;
         }
-        let need = match op {
-            "get" => self.needed(node, options.read_quorum, ClusterConfig::r),
-            "put" | "delete" => self.needed(node, options.write_quorum, ClusterConfig::w),
-            _ => w.max(n / 2 + 1),
-        };
         let index = self.requests.asks.len();
         let number = index as u64 + 1;
-        self.requests.asks.push(Asks {
+        let quorum = if op == "get" {
+            options.read_quorum
+        } else {
+            options.write_quorum
+        };
+        let asks = Asks {
             op,
             key: key.clone(),
-            need,
+            quorum,
             of: n,
             hands: vec![node],
+            came_ns: self.now_ns + takes_ns,
             ..Asks::default()
-        });
+        };
+        let need = self.needed(&asks);
+        self.requests.asks.push(Asks { need, ..asks });
+        if let Some((key, wish)) = &wished {
+            self.invokes(number, key, wish);
+        }
         let asker = (from.client, from.attempt);
         self.requests.by_asker.insert(asker, index);
         let (key, value) = (self.name(key), value.map(text));
@@ -126,7 +131,11 @@ impl Tape {
                 );
                 self.requests.last_reads.insert(reader, live);
             }
+            let verdict = self.judge(&told, event);
             self.tell(What::Done(told));
+            if let Some(verdict) = verdict {
+                self.tell(verdict);
+            }
         }
     }
 

@@ -99,11 +99,19 @@ pub enum Layer {
     Raft,
     /// The proof that replicas are equal.
     Epochs,
+    /// The verdict on what clients have seen.
+    History,
 }
 
 impl Layer {
     /// All of them.
-    pub const ALL: [Layer; 4] = [Layer::Data, Layer::Gossip, Layer::Raft, Layer::Epochs];
+    pub const ALL: [Layer; 5] = [
+        Layer::Data,
+        Layer::Gossip,
+        Layer::Raft,
+        Layer::Epochs,
+        Layer::History,
+    ];
 
     /// As it is written in an address.
     pub fn name(self) -> &'static str {
@@ -112,6 +120,7 @@ impl Layer {
             Layer::Gossip => "gossip",
             Layer::Raft => "raft",
             Layer::Epochs => "epochs",
+            Layer::History => "history",
         }
     }
 }
@@ -158,6 +167,17 @@ pub struct Sent {
     /// It was lost before: the stream sends it again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub again: bool,
+}
+
+/// How far a request is with its quorum in one ring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+pub struct Tally {
+    /// The replicas that have been counted.
+    pub got: usize,
+    /// How many are a quorum.
+    pub need: u8,
+    /// The replicas of the key.
+    pub of: u8,
 }
 
 /// What has become of a request.
@@ -248,13 +268,16 @@ pub enum What {
         record: Seen,
         how: &'static str,
     },
-    /// A coordinator counts one answer more.
+    /// A coordinator counts one answer more. If it needs a quorum in two rings, `got`, `need` and
+    /// `of` are those of the current ring.
     Counted {
         request: u64,
         from: usize,
         got: usize,
         need: u8,
         of: u8,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        next: Option<Tally>,
         #[serde(skip_serializing_if = "Option::is_none")]
         what: Option<&'static str>,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -304,6 +327,8 @@ pub enum What {
     Answer(Told),
     /// The client has heard it.
     Done(Told),
+    /// With this request's reply, the history of its key is no longer linearizable.
+    Impossible { request: u64 },
     /// A write is kept for somebody who missed it, or has been delivered.
     Hint {
         node: usize,
@@ -343,6 +368,14 @@ pub enum What {
         term: u64,
         leader: usize,
     },
+    /// A node has appended an entry to its Raft log, has applied it, or has dropped it.
+    Entry {
+        node: usize,
+        index: u64,
+        term: u64,
+        command: Option<String>,
+        is: &'static str,
+    },
     /// A node has learnt of an epoch; up to `closed` no client's write comes in any more.
     Epoch {
         node: usize,
@@ -371,6 +404,11 @@ pub enum What {
         ring: u64,
         stage: String,
         change: String,
+    },
+    /// A change of the ring begins, after which the keys will lie here.
+    Planned {
+        ring: u64,
+        keys: BTreeMap<String, Place>,
     },
     /// Keys lie elsewhere now.
     Placed {
@@ -402,7 +440,8 @@ impl What {
         match self {
             What::Message(Sent { layer, .. }) | What::Lost { layer, .. } => Some(*layer),
             What::Believes { .. } => Some(Layer::Gossip),
-            What::Raft { .. } => Some(Layer::Raft),
+            What::Raft { .. } | What::Entry { .. } => Some(Layer::Raft),
+            What::Impossible { .. } => Some(Layer::History),
             What::Epoch { .. }
             | What::Compared { .. }
             | What::Settled { .. }
@@ -414,6 +453,11 @@ impl What {
 
 /// What stays true until something else is told of the same place.
 pub(super) type State = (&'static str, usize, usize, String);
+
+/// The place of an entry in a node's Raft log.
+pub(super) fn entry_state(node: usize, index: u64) -> State {
+    ("entry", node, index as usize, String::new())
+}
 
 /// What an event does to what was true before.
 pub(super) enum Change {
@@ -436,6 +480,9 @@ impl What {
             What::Clock { node, offset } => (place("clock", node, &0), *offset == 0.0),
             What::Believes { node, of, is } => (place("believes", node, of), *is == "alive"),
             What::Raft { node, .. } => (place("raft", node, &0), false),
+            What::Entry {
+                node, index, is, ..
+            } => (entry_state(*node, *index), *is == "dropped"),
             What::Sequencer { is: "serving", .. } => (place("sequencer", &0, &0), false),
             What::Epoch { node, .. } => (place("epoch", node, &0), false),
             What::Stage { node, stage, .. } => (place("stage", node, &0), stage == "stable"),

@@ -392,7 +392,7 @@ impl Tape {
                 key: self.name(&key),
                 is: "delivered",
             }),
-            Meaning::HandedOver(request) => self.requests.handed_over(request, to - 1),
+            Meaning::HandedOver(request) => self.requests.handed_over(request, to - 1, self.now_ns),
             Meaning::Compared(sets) => {
                 for (partition, epoch, equal) in sets {
                     if self.follows_partition(partition) {

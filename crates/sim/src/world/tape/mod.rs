@@ -11,22 +11,28 @@ mod clients;
 pub(crate) mod contents;
 pub(crate) mod event;
 mod frames;
+mod history;
+mod joint;
 mod nodes;
+mod raft_log;
 mod requests;
 mod sequence;
 pub(crate) mod wish;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_cluster::DecodedMessage;
 use mds_types::database::client_key;
 use mds_types::slot::partition_of;
-use mds_types::{Body, NodeId, PartitionId, Record, Version};
+use mds_types::{Body, NodeId, PartitionId, Record, Rings, Version};
 
 use self::event::{Change, Cluster, Event, Layer, Place, Seen, Sent, State, What, ms, text};
 use self::frames::Streams;
+use self::history::History;
 use self::nodes::{Placed, Shown};
+use self::raft_log::ToldLog;
 use self::requests::Requests;
 use self::sequence::Sequence;
 use crate::checks::true_time::true_wall_us;
@@ -75,6 +81,12 @@ pub(crate) struct Tape {
     sequence: Sequence,
     shown: BTreeMap<usize, Shown>,
     placed: Option<Placed>,
+    /// The rings of each machine that knows of a change.
+    changing: BTreeMap<usize, Arc<Rings>>,
+    /// Where the next ring places the keys.
+    planned: BTreeMap<String, Place>,
+    logs: BTreeMap<NodeId, ToldLog>,
+    history: History,
 }
 
 impl Tape {

@@ -66,21 +66,31 @@ impl Tape {
         })
     }
 
-    /// How many replicas have to answer a plain request through this node.
-    pub(super) fn needed(
+    /// How many replicas of the present ring have to answer a request.
+    pub(super) fn needed(&self, asks: &Asks) -> u8 {
+        match &self.placed {
+            Some(placed) => self.needed_of(&placed.config, &placed.members, asks),
+            None => asks.quorum.and_then(Quorum::count).unwrap_or(0),
+        }
+    }
+
+    /// How many replicas of a ring have to answer a request.
+    pub(super) fn needed_of(
         &self,
-        node: usize,
-        asked: Option<Quorum>,
-        default: fn(&ClusterConfig) -> Quorum,
+        config: &ClusterConfig,
+        members: &[TopologyMember],
+        asks: &Asks,
     ) -> u8 {
-        let Some(placed) = &self.placed else {
-            return asked.and_then(Quorum::count).unwrap_or(0);
+        let default = match asks.op {
+            "get" => config.r(),
+            "put" | "delete" => config.w(),
+            _ => return config.write_quorum.max(majority(config.replicas)),
         };
-        let (config, regions) = (&placed.config, &placed.config.regions.replicas);
-        let mut members = placed.members.iter();
-        let member = members.find(|member| self.ids.get(&member.node) == Some(&node));
+        let regions = &config.regions.replicas;
+        let mut members = members.iter();
+        let member = members.find(|member| self.ids.get(&member.node) == asks.hands.first());
         let local = member.and_then(|member| regions.get(&member.region));
-        match asked.unwrap_or(default(config)) {
+        match asks.quorum.unwrap_or(default) {
             Quorum::Count(count) => count,
             // Databases go by a majority of all replicas.
             _ if self.database.is_some() || regions.is_empty() => majority(config.replicas),
@@ -163,6 +173,7 @@ impl Tape {
         if ring.topology.members.is_empty() || self.placed.as_ref().is_some_and(is_known) {
             return;
         }
+        self.look_at_plan(&view.rings);
         let before = self.places();
         self.placed = Some(Placed {
             version,
@@ -192,6 +203,7 @@ impl Tape {
     pub(crate) fn started(&mut self, node: usize, id: NodeId) {
         self.ids.insert(id, node);
         self.requests.forget(node);
+        self.changing.remove(&node);
         self.node_is(node, "up");
         let shown = self.shown.entry(node).or_default();
         let doubts = std::mem::take(&mut shown.doubts);
@@ -232,6 +244,7 @@ impl Tape {
     /// A node shows a new view of the cluster.
     pub(crate) fn view(&mut self, node: usize, view: &ClusterView) {
         self.look_at_ring(view);
+        self.look_at_change(node, &view.rings);
         let role = match view.raft.role {
             RaftRole::None => "none",
             RaftRole::Learner => "learner",
@@ -244,7 +257,10 @@ impl Tape {
         let ring = (view.rings.version, view.transition.stage);
         let epoch = view.epoch.0;
         let shown = self.shown.entry(node).or_default();
-        let has_changed = (shown.raft != raft, shown.epoch != epoch, shown.ring != ring);
+        // A new node that learns of a stable ring has not seen a change end.
+        let is_first_ring = shown.ring.0 == TopologyVersion(0) && ring.1 == RingStage::Stable;
+        let is_new_stage = shown.ring != ring && !is_first_ring;
+        let has_changed = (shown.raft != raft, shown.epoch != epoch, is_new_stage);
         (shown.raft, shown.epoch, shown.ring) = (raft, epoch, ring);
         let node = node + 1;
         if has_changed.0 {

@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use mds_node::store_io::{MergeResult, ReadAnswer, ReplyTo, StoreBatch, StoreDone, Ticket};
 use mds_storage::store::{PrepareReply, Purpose};
-use mds_types::{PartitionId, Record, Version};
+use mds_types::{PartitionId, Quorum, Record, Version};
 
 use super::Tape;
-use super::event::What;
+use super::event::{Tally, What};
+use super::joint::RingQuorum;
 use super::wish::Wish;
 
 /// An operation of a coordinator: the machine, and its number there.
@@ -45,10 +46,16 @@ pub(super) enum Phase {
 pub(super) struct Asks {
     pub(super) op: &'static str,
     pub(super) key: Bytes,
+    /// The R or W that its client has asked for.
+    pub(super) quorum: Option<Quorum>,
     pub(super) need: u8,
     pub(super) of: u8,
+    /// During a ring change, these take the place of `need` and `of`.
+    pub(super) rings: Vec<RingQuorum>,
     /// Machines that have it in their hands, the client's first.
     pub(super) hands: Vec<usize>,
+    /// When it came to the last of them.
+    pub(super) came_ns: u64,
     /// Those of which an operation for it has been seen.
     pub(super) known_at: BTreeSet<usize>,
     pub(super) phase: Phase,
@@ -65,6 +72,17 @@ pub(super) struct Asks {
 impl Asks {
     pub(super) fn is_read(&self) -> bool {
         self.op == "get"
+    }
+
+    /// The count in its first ring, and in the second if it needs two.
+    fn tallies(&self) -> (Tally, Option<Tally>) {
+        let mut tallies = self.rings.iter().map(|ring| ring.tally(&self.counted));
+        let first = tallies.next().unwrap_or(Tally {
+            got: self.counted.len(),
+            need: self.need,
+            of: self.of,
+        });
+        (first, tallies.next())
     }
 }
 
@@ -117,10 +135,11 @@ impl Requests {
     }
 
     /// Another node has a request in its hands too.
-    pub(super) fn handed_over(&mut self, request: u64, to: usize) {
+    pub(super) fn handed_over(&mut self, request: u64, to: usize, now_ns: u64) {
         let asks = &mut self.asks[request as usize - 1];
         if !asks.hands.contains(&to) {
             asks.hands.push(to);
+            asks.came_ns = now_ns;
         }
     }
 
@@ -146,8 +165,8 @@ impl Requests {
                 let is_its = asks.key == *key && asks.is_read() == is_read;
                 is_its && asks.hands.contains(&op.0) && !asks.is_answered
             });
-            // One without an operation there yet; else one that has begun anew.
-            let found = fits.min_by_key(|(index, asks)| (asks.known_at.contains(&op.0), *index));
+            // The first to come of those without an operation there; else one that has begun anew.
+            let found = fits.min_by_key(|(_, asks)| (asks.known_at.contains(&op.0), asks.came_ns));
             let index = found?.0;
             self.asks[index].known_at.insert(op.0);
             self.by_op.insert(op, index);
@@ -159,16 +178,27 @@ impl Requests {
 impl Tape {
     // ---- coordinators --------------------------------------------------------------------------
 
+    /// The request that a coordinator's operation serves. A new operation fixes its quorums.
+    fn serves(&mut self, op: Op, key: &Bytes, is_read: bool) -> Option<u64> {
+        let is_new = self.requests.of(op).is_none();
+        let request = self.requests.find(op, key, is_read)?;
+        if is_new {
+            let index = request as usize - 1;
+            self.requests.asks[index].rings = self.ring_quorums(op.0, &self.requests.asks[index]);
+        }
+        Some(request)
+    }
+
     /// A coordinator writes a record for a client.
     pub(super) fn writes(&mut self, op: Op, record: &Record) -> Option<u64> {
-        let request = self.requests.find(op, &record.key, false)?;
+        let request = self.serves(op, &record.key, false)?;
         self.stamped(op, request, record, Phase::Plain);
         Some(request)
     }
 
     /// A vote stores what it has come to.
     pub(super) fn stores(&mut self, op: Op, record: &Record) -> Option<u64> {
-        let request = self.requests.find(op, &record.key, false)?;
+        let request = self.serves(op, &record.key, false)?;
         self.stamped(op, request, record, Phase::Accepts);
         Some(request)
     }
@@ -198,7 +228,7 @@ impl Tape {
         ballot: Version,
     ) -> Option<u64> {
         let is_new = self.requests.of(op).is_none();
-        let request = self.requests.find(op, key, false)?;
+        let request = self.serves(op, key, false)?;
         if is_new {
             let asks = &mut self.requests.asks[request as usize - 1];
             asks.phase = Phase::Promises;
@@ -216,7 +246,7 @@ impl Tape {
 
     /// A coordinator asks a replica for what it has.
     pub(super) fn reads(&mut self, op: Op, key: &Bytes) -> Option<u64> {
-        self.requests.find(op, key, true)
+        self.serves(op, key, true)
     }
 
     /// A reader writes the newest back to who is behind.
@@ -249,7 +279,8 @@ impl Tape {
         };
         let is_strict = self.is_strict();
         let asks = &self.requests.asks[request as usize - 1];
-        let is_of_use = asks.phase != Phase::Plain || !self.is_beyond_quorum(asks, from);
+        let is_replica = asks.rings.is_empty() || asks.rings.iter().any(|ring| ring.has(from));
+        let is_beyond = asks.phase == Phase::Plain && self.is_beyond_quorum(asks, from);
         let asks = &mut self.requests.asks[request as usize - 1];
         let (what, record) = match (count, asks.phase) {
             (Count::Read(record), Phase::Plain) if asks.is_read() => (None, record),
@@ -266,8 +297,8 @@ impl Tape {
         if asks.is_read() {
             asks.answers.insert(from, record.clone());
         }
-        if is_of_use && asks.counted.insert(from) {
-            let (got, need, of) = (asks.counted.len(), asks.need, asks.of);
+        if is_replica && !is_beyond && asks.counted.insert(from) {
+            let (Tally { got, need, of }, next) = asks.tallies();
             let record = record.as_ref().map(|record| self.seen(record));
             self.tell(What::Counted {
                 request,
@@ -275,6 +306,7 @@ impl Tape {
                 got,
                 need,
                 of,
+                next,
                 what,
                 record,
             });
