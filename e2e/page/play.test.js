@@ -7,6 +7,7 @@ import { parse, query, read, write } from '../../crates/http/page/js/lab/acts.js
 import { fits, fill, parts } from '../../crates/http/page/js/lab/experiments.js'
 import { label } from '../../crates/http/page/js/lab/flights.js'
 import { Folds } from '../../crates/http/page/js/lab/folds.js'
+import { calls } from '../../crates/http/page/js/lab/history.js'
 import { Moments } from '../../crates/http/page/js/lab/state.js'
 import { sentence } from '../../crates/http/page/js/lab/story.js'
 import { told } from '../../crates/http/page/js/lab/trace.js'
@@ -229,4 +230,34 @@ test('the messages of Paxos have their usual names', () => {
     'abort',
     'result',
   ])
+})
+
+test('a request that was added by hand does not belong to the client of a step', () => {
+  const events = [
+    { at: 0, kind: 'request', request: 1, key: 'cart', by: 1 },
+    { at: 0, kind: 'request', request: 2, key: 'cart', by: 3 },
+    { at: 9, kind: 'done', request: 2 },
+    { at: 9, kind: 'impossible', request: 2 },
+    { at: 9, kind: 'request', request: 3, key: 'other', by: 1 },
+  ]
+  const found = calls(events, 'cart', [{ at: 0, client: 'Ann' }])
+  assert.deepEqual(
+    found.map(({ client, done, isImpossible }) => [client, done?.at, isImpossible]),
+    [
+      ['Ann', undefined, false],
+      ['At 3', 9, true],
+    ],
+  )
+})
+
+test('a joint quorum is told ring by ring', () => {
+  const told = (got = 0, next = 0) =>
+    sentence(
+      { at: 0, kind: 'counted', from: 6, got, need: 2, of: 3, next: { got: next, need: 2, of: 3 } },
+      '',
+    )
+  assert.match(told(1, 1) ?? '', /Neither has a quorum/)
+  assert.match(told(1, 2) ?? '', /The current ring has no quorum/)
+  assert.match(told(2, 1) ?? '', /The next ring has no quorum/)
+  assert.match(told(2, 3) ?? '', /2 of 3 in the current ring, and 3 of 3 in the next. Both have a quorum/)
 })

@@ -69,12 +69,13 @@ test('a recorded experiment is played step by step, and again with other quorums
   const { page, quiet, close } = await visit('#/lab/stale?seed=7')
   await page.locator('.story').filter({ hasText: 'Nothing has happened yet' }).waitFor()
   await hurry(page)
-  await page.locator('.story li').first().filter({ hasText: 'receives: milk' }).waitFor()
+  await page.locator('.story li').nth(1).filter({ hasText: 'receives: milk' }).waitFor()
   await page.getByRole('button', { name: 'Repeat with R = 2' }).click()
   await page.locator('.transport .play').filter({ hasText: 'Pause' }).waitFor()
   await page.locator('h1').click()
   await page.keyboard.press('End')
   await page.locator('.story button').filter({ hasText: 'receives: bread' }).waitFor()
+  assert.doesNotMatch(await page.locator('.steps').innerText(), /which is stale/)
   quiet()
   await close()
 })
@@ -92,11 +93,31 @@ test('the tables of the experiments show what their texts say', async () => {
     ['skew?step=4', '.panel', /ann\soff\sbob\soff/],
     ['watch?step=4', '.panel', /ann\soff\sbob\son/],
     ['fencing?step=5', '.panel', /file\sben\slock\sben/],
+    ['monotonic?step=4&at=440', '.culprit', /^impossible read\smilk$/],
+    ['causal?step=4&at=1130', '.culprit', /^impossible read\smilk$/],
+    ['overlap?step=5&at=670', '.board', /Ann\sread\sbread\sBob\simpossible read\smilk$/],
+    ['rivals?step=5&at=625', '.board', /^Ann\swrite 7\sOK\sincr\s9\sBob\sincr\s8$/],
+    ['log?step=2&at=3500', '.board', /node 1.*2 epoch 3\s+node 2.*3 empty/s],
+    ['log?step=3&at=4900', '.board', /node 1.*3 empty.*node 2/s],
+    ['join?step=3&at=2470', '.story', /1 of 3 in the current ring, and 2 of 3 in the next/],
     ['lsm?step=6', '.layers', /9 records for 4 keys.*tea returns nothing/],
     ['lsm?step=7', '.layers', /4 records for 4 keys/],
   ])) {
     const { page, close } = await visit(`#/lab/${path}`)
     assert.match(await page.locator(part).innerText(), wanted)
+    await close()
+  }
+})
+
+test('the diagrams of an anomaly fit a laptop together, and a phone', async () => {
+  for (const path of ['causal?step=4&at=1130', 'leader?step=3&at=3720', 'join?step=3&at=2470']) {
+    const { page, quiet, close } = await visit(`#/lab/${path}`, { viewport: { width: 1366, height: 768 } })
+    const last = await page.locator('.spacetime').boundingBox()
+    assert.ok(last && last.y + last.height <= 768, `${path}: ${JSON.stringify(last)}`)
+    assert.deepEqual(await barriers(page), [])
+    await page.setViewportSize({ width: 360, height: 740 })
+    assert.equal(await overflow(page), 0, path)
+    quiet()
     await close()
   }
 })

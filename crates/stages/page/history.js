@@ -1,8 +1,7 @@
-// The clients' history: a bar for each request from its start to its end, and a mark for each fault. A bar
-// that ends before another begins is drawn to the left of it. Long pauses are shortened.
+// The clients' history: a bar for each request from its start to its end, and a mark per fault.
 
 import { h } from '../../http/page/js/dom.js'
-import { Folds } from '../../http/page/js/lab/folds.js'
+import { Timeline } from '../../http/page/js/lab/bars.js'
 
 /** @typedef {import('../../http/page/js/lab/types.js').Happening} Happening */
 
@@ -19,11 +18,7 @@ export function historyBars(events, seek) {
   const all = events.filter((event) => event.kind === 'request' || event.kind === 'fault')
   const rows = aroundCulprit(all)
   const moments = rows.flatMap((event) => [event.at, event.end ?? event.at])
-  moments.sort((left, right) => left - right)
-  const folds = new Folds(moments, PAUSE_MS)
-  const first = folds.place(moments[0] ?? 0)
-  const span = folds.place(moments.at(-1) ?? 0) - first || 1
-  const percent = (/** @type {number} */ at) => (100 * (folds.place(at) - first)) / span
+  const timeline = new Timeline(moments, PAUSE_MS)
 
   const root = h(
     'section',
@@ -31,13 +26,13 @@ export function historyBars(events, seek) {
     h('h2', null, 'What the clients saw'),
     rows.length < all.length &&
       h('p', { class: 'dim' }, `${rows.length} of ${all.length} requests and faults`),
-    rows.map((event) => row(event, percent, seek)),
+    rows.map((event) => row(event, timeline, seek)),
   )
   return {
     root,
     /** @param {number} at */
     moveNeedle(at) {
-      root.style.setProperty('--now', `${Math.min(100, Math.max(0, percent(at)))}%`)
+      timeline.moveNeedle(root, at)
     },
   }
 }
@@ -49,13 +44,12 @@ function aroundCulprit(rows) {
   return rows.slice(end - ROWS_MAX, end)
 }
 
-/** @param {Happening} event @param {(at: number) => number} percent @param {(at: number) => void} seek */
-function row(event, percent, seek) {
+/** @param {Happening} event @param {Timeline} timeline @param {(at: number) => void} seek */
+function row(event, timeline, seek) {
   const isFault = event.kind === 'fault'
   const end = event.end ?? event.at
   const bar = h('span', { class: 'bar' })
-  bar.style.left = `${percent(event.at)}%`
-  bar.style.width = `${percent(end) - percent(event.at)}%`
+  timeline.stretch(bar, event.at, end)
   const remark = REMARKS[event.role]
   return h(
     'button',

@@ -9,10 +9,10 @@ use std::fmt::Write;
 use std::ops::ControlFlow;
 
 use mds_sim::batch::{cores, for_each_seed};
-use mds_sim::play::{Cast, Experiment, Pattern, Setup, tell};
+use mds_sim::play::{Cast, Claims, Experiment, Pattern, Recording, Setup, tell};
 use mds_types::{RingStage, RingUse};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Seeds of an ordinary run.
 const SEEDS: u64 = 8;
@@ -31,60 +31,147 @@ struct Stage {
     reads: Vec<String>,
 }
 
-fn fits(event: &Value, pattern: &Pattern, cast: &Cast) -> bool {
-    pattern.iter().all(|(path, wanted)| {
-        let is = event.pointer(&format!("/{}", path.replace('.', "/")));
-        let is = is.unwrap_or(&Value::Null);
-        match (wanted, is) {
-            (Value::String(wanted), Value::String(is)) => cast.fill(wanted) == *is,
-            (Value::String(wanted), Value::Number(is)) => cast.fill(wanted) == is.to_string(),
-            _ => wanted == is,
-        }
-    })
+/// Compares the claims of a text with one run.
+struct Reader<'a> {
+    cast: &'a Cast,
+    /// The values of the variables that an event has fixed.
+    bound: BTreeMap<String, Value>,
 }
 
-/// The first pattern without an event of its own.
-fn unmet<'a>(events: &[&Value], patterns: &'a [Pattern], cast: &Cast) -> Option<&'a Pattern> {
-    let mut left = events.to_vec();
-    patterns.iter().find(|pattern| {
-        let found = left.iter().position(|event| fits(event, pattern, cast));
-        found.map(|index| left.remove(index)).is_none()
-    })
+fn field<'a>(event: &'a Value, path: &str) -> &'a Value {
+    let found = event.pointer(&format!("/{}", path.replace('.', "/")));
+    found.unwrap_or(&Value::Null)
+}
+
+fn variable(wanted: &Value) -> Option<&str> {
+    wanted.as_str()?.strip_prefix('$')
+}
+
+impl Reader<'_> {
+    fn fits(&self, event: &Value, pattern: &Pattern) -> bool {
+        pattern.iter().all(|(path, wanted)| {
+            let is = field(event, path);
+            if let Some(name) = variable(wanted) {
+                return !is.is_null() && self.bound.get(name).is_none_or(|bound| bound == is);
+            }
+            let wanted = match wanted {
+                Value::String(wanted) => self.cast.fill(wanted),
+                _ => return wanted == is,
+            };
+            match (is, wanted.strip_suffix('*')) {
+                (Value::String(is), Some(beginning)) => is.starts_with(beginning),
+                (Value::String(is), None) => wanted == *is,
+                (Value::Number(is), _) => wanted == is.to_string(),
+                _ => false,
+            }
+        })
+    }
+
+    /// The place of the first event that fits, which fixes the pattern's variables.
+    fn find(&mut self, events: &[&Value], pattern: &Pattern) -> Option<usize> {
+        let place = events.iter().position(|event| self.fits(event, pattern))?;
+        for (path, wanted) in pattern {
+            if let Some(name) = variable(wanted) {
+                let value = field(events[place], path).clone();
+                self.bound.insert(name.to_owned(), value);
+            }
+        }
+        Some(place)
+    }
+
+    /// The claims that these events contradict.
+    fn untrue(&mut self, events: &[&Value], claims: &Claims) -> Vec<String> {
+        let mut untrue = Vec::new();
+        let mut left = events.to_vec();
+        for pattern in &claims.shows {
+            match self.find(&left, pattern) {
+                Some(place) => _ = left.remove(place),
+                None => untrue.push(format!("does not show {}", json!(pattern))),
+            }
+        }
+        for patterns in &claims.order {
+            let mut later = events;
+            for pattern in patterns {
+                let Some(place) = self.find(later, pattern) else {
+                    untrue.push(format!("does not show {} in its order", json!(pattern)));
+                    break;
+                };
+                later = &later[place + 1..];
+            }
+        }
+        for pattern in &claims.never {
+            if events.iter().any(|event| self.fits(event, pattern)) {
+                untrue.push(format!("shows {}", json!(pattern)));
+            }
+        }
+        // The player points these out, so the text has to expect them.
+        let is_alarm = |event: &&Value| event["kind"] == "broken" || event["kind"] == "impossible";
+        for event in left.into_iter().filter(is_alarm) {
+            untrue.push(format!("does not expect {event}"));
+        }
+        untrue
+    }
 }
 
 /// What a text says and a run does not show.
-fn untrue(experiment: &Experiment, setup: &Setup, seed: u64) -> Vec<String> {
-    let run = experiment.record(seed, setup).unwrap();
-    let (cast, events, windows) = (run.cast, run.events, run.windows);
-    let mut untrue = Vec::new();
-    if let Some(broken) = events.iter().find(|event| event["kind"] == "broken") {
-        untrue.push(format!("an invariant is broken: {broken}"));
+fn untrue(experiment: &Experiment, setup: &Setup, run: &Recording) -> Vec<String> {
+    let mut reader = Reader {
+        cast: &run.cast,
+        bound: BTreeMap::new(),
+    };
+    if let Some(again) = &experiment.again
+        && again.setup == *setup
+    {
+        return reader.untrue(&Vec::from_iter(&run.events), &again.claims);
     }
-    let as_written = *setup == experiment.setup;
-    for (index, (step, (from, to))) in experiment.steps.iter().zip(windows).enumerate() {
-        let is_within = |event: &&Value| {
-            let at = event["at"].as_f64().unwrap();
-            from <= at && at <= to
-        };
-        let within: Vec<&Value> = events.iter().filter(is_within).collect();
-        let is_last = index + 1 == experiment.steps.len();
-        let shows = match &experiment.again {
-            Some(again) if !as_written && is_last => &again.shows,
-            _ if !as_written => continue,
-            _ => &step.shows,
-        };
-        let number = index + 1;
-        if let Some(pattern) = unmet(&within, shows, &cast) {
-            let pattern = serde_json::to_string(pattern).unwrap();
-            untrue.push(format!("step {number} does not show {pattern}"));
-        }
-        let seen = |pattern: &&Pattern| within.iter().any(|event| fits(event, pattern, &cast));
-        if let Some(pattern) = step.never.iter().find(seen).filter(|_| as_written) {
-            let pattern = serde_json::to_string(pattern).unwrap();
-            untrue.push(format!("step {number} shows {pattern}"));
-        }
+    let mut untrue = Vec::new();
+    for (number, (step, (from, to))) in (1..).zip(experiment.steps.iter().zip(&run.windows)) {
+        let is_within = |event: &&Value| (*from..=*to).contains(&event["at"].as_f64().unwrap());
+        let within: Vec<&Value> = run.events.iter().filter(is_within).collect();
+        let found = reader.untrue(&within, &step.claims);
+        untrue.extend(found.iter().map(|what| format!("step {number} {what}")));
     }
     untrue
+}
+
+#[test]
+fn each_text_makes_a_claim() {
+    let experiments: Vec<Experiment> = serde_json::from_str(EXPERIMENTS).unwrap();
+    for experiment in experiments {
+        let steps = experiment.steps.iter().map(|step| &step.claims);
+        for claims in steps.chain(experiment.again.iter().map(|again| &again.claims)) {
+            assert!(!claims.shows.is_empty(), "{}", experiment.id);
+        }
+    }
+}
+
+#[test]
+fn a_text_that_the_run_contradicts_is_found() {
+    let with = |mut step: Value| -> Experiment {
+        step["acts"] = json!(["put.{a}.cart.milk"]);
+        step["watch_ms"] = json!(90);
+        let experiment = json!({
+            "id": "", "course": "", "key": "cart", "scenario": "nodes=3", "steps": [step],
+        });
+        serde_json::from_value(experiment).unwrap()
+    };
+    let silent = with(json!({}));
+    let run = silent.record(1, &silent.setup).unwrap();
+    let holds = json!({"kind": "holds", "node": "{a}", "record.value": "mi*"});
+    let done = json!({"kind": "done"});
+    let any_node = json!({"kind": "holds", "node": "$node"});
+    for (claims, wrong) in [
+        (json!({"shows": [holds], "order": [[holds, done]]}), 0),
+        (json!({"shows": [any_node], "order": [[any_node]]}), 0),
+        (json!({"shows": [holds, holds]}), 1),
+        (json!({"shows": [any_node, any_node]}), 1),
+        (json!({"shows": [{"record.value": "br*"}]}), 1),
+        (json!({"order": [[done, holds]]}), 1),
+        (json!({"never": [holds]}), 1),
+    ] {
+        let found = untrue(&with(claims.clone()), &silent.setup, &run);
+        assert_eq!(found.len(), wrong, "{claims}: {found:?}");
+    }
 }
 
 #[test]
@@ -103,7 +190,10 @@ fn experiments_end_as_their_texts_say() {
         let again = experiment.again.iter().map(|again| &again.setup);
         for setup in [&experiment.setup].into_iter().chain(again) {
             let mut failed = BTreeMap::<String, Vec<u64>>::new();
-            let make = |seed| (seed, untrue(&experiment, setup, seed));
+            let make = |seed| {
+                let run = experiment.record(seed, setup).unwrap();
+                (seed, untrue(&experiment, setup, &run))
+            };
             for_each_seed(1..seeds + 1, cores(), make, |(seed, untrue)| {
                 for untrue in untrue {
                     failed.entry(untrue).or_default().push(seed);

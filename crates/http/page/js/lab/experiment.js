@@ -3,6 +3,7 @@
 import { h } from '../dom.js'
 import { keep, moment, wanted } from './address.js'
 import { TIME_MAX, rounded } from './acts.js'
+import { BOARDS } from './boards.js'
 import { parse, simulate } from './events.js'
 import { NODES, begins, parts, script } from './experiments.js'
 import { guide } from './guide.js'
@@ -46,31 +47,37 @@ export async function experiment(e, course) {
   const cast = parts(cluster, e.key)
   /** What was done by hand besides. */
   let own = start.acts
-  let runs = false,
-    isOther = false
+  let runs = false
+  let isOther = String([start.n, start.r, start.w]) === String(e.again?.quorum)
   const said = trouble()
 
-  const scene = new Scene(isRecorded ? { moved, stopped } : { act, more, moved, stopped })
+  const board = e.board ? BOARDS[e.board](e) : undefined
+  const watcher = { moved, stopped, drawn: board?.draw }
+  const scene = new Scene(isRecorded ? watcher : { act, more, ...watcher })
   const text = guide()
   const root = h(
     'div',
     { class: 'lab' },
     text.root,
     scene.scene,
+    board?.root,
     scene.told,
     scene.bar,
     scene.times,
     said.root,
   )
 
+  const done = () => e.steps.slice(0, step).map(({ client }, i) => ({ at: begins(e, i), client }))
   const end = () => begins(e, step)
-  const marks = () => e.steps.slice(0, step).map((_, i) => ({ at: begins(e, i), text: String(i + 1) }))
+  const marks = () => done().map(({ at }, i) => ({ at, text: String(i + 1) }))
 
   /** @param {number} until */
   async function fetch(until) {
     recipe.acts = [...script(e, cast, step), ...own].sort((a, b) => a.at - b.at)
     const run = await said.during(isRecorded ? replayed() : Run.of(recipe, until))
-    if (run) scene.show(run, { key: e.steps[step - 1]?.key ?? e.key, marks: marks() })
+    if (!run) return run
+    board?.show(run, done())
+    scene.show(run, { key: e.steps[step - 1]?.key ?? e.key, marks: marks() })
     return run
   }
 
@@ -161,7 +168,7 @@ export async function experiment(e, course) {
   }
 
   function restart() {
-    Object.assign(recipe, { n: start.n, r: start.r, w: start.w, scenario: e.scenario })
+    Object.assign(recipe, { n, r, w, scenario: e.scenario })
     isOther = false
     own = []
     step = 0

@@ -6,10 +6,10 @@ import { parse } from './acts.js'
 /**
  * @typedef {import('./types.js').Happening} Happening @typedef {import('./types.js').Act} Act
  * What an event has to be like: its fields, a dot leading further in. @typedef {Record<string, any>} Pattern
- * @typedef {{do: string, acts: string[], watch_ms: number, see: string, key?: string, shows?: Pattern[], never?: Pattern[]}} Step
+ * @typedef {{do: string, acts: string[], watch_ms: number, see: string, key?: string, client?: string, shows?: Pattern[], order?: Pattern[][], never?: Pattern[]}} Step
  * @typedef {{
  *   id: string, title: string, course: string, question: string, given?: string, key: string, db?: number, scenario?: string, quorum?: [number, number, number], layer: string,
- *   guess: {ask: string, options: string[], right: number}, steps: Step[], learnt: string, from_ms?: number, panel?: string,
+ *   guess: {ask: string, options: string[], right: number}, steps: Step[], learnt: string, from_ms?: number, panel?: string, board?: string,
  *   again?: {do: string, scenario?: string, quorum?: [number, number, number], learnt: string, shows: Pattern[]},
  * }} Experiment
  * Who plays which part: `a`, `b`, `c` keep the key, `x` and `y` do not. @typedef {Record<string, string>} Cast
@@ -41,12 +41,13 @@ export function parts(cluster, key) {
   const others = cluster.nodes
     .map((/** @type {any} */ _, /** @type {number} */ i) => i + 1)
     .filter((/** @type {number} */ id) => !keeps.includes(id))
-  const follower = [...others, ...keeps].find((id) => id !== cluster.leader)
+  const [follower, other] = [...others, ...keeps].filter((id) => id !== cluster.leader)
   return Object.fromEntries([
     ...keeps.map((/** @type {number} */ id, /** @type {number} */ i) => ['abcdefg'[i], String(id)]),
     ...others.map((/** @type {number} */ id, /** @type {number} */ i) => ['xyzuv'[i], String(id)]),
     ['leader', String(cluster.leader)],
     ['follower', String(follower)],
+    ['other', String(other)],
   ])
 }
 
@@ -67,12 +68,14 @@ export function script(e, cast, count) {
 export const begins = (e, step) =>
   e.steps.slice(0, step).reduce((at, { watch_ms }) => at + watch_ms, e.from_ms ?? 0)
 
-/** Whether an event is as a pattern says. @param {Happening} event @param {Pattern} pattern @param {Cast} cast */
+/** Whether an event is as a pattern says. Here a variable fits any value. @param {Happening} event @param {Pattern} pattern @param {Cast} cast */
 export function fits(event, pattern, cast) {
   return Object.entries(pattern).every(([path, wanted]) => {
     const is = path.split('.').reduce((/** @type {any} */ value, field) => value?.[field], event)
     if (typeof wanted !== 'string') return is === wanted
-    return String(is) === fill(wanted, cast)
+    if (wanted.startsWith('$')) return is !== undefined
+    const text = fill(wanted, cast)
+    return text.endsWith('*') ? String(is).startsWith(text.slice(0, -1)) : String(is) === text
   })
 }
 

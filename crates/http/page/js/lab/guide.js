@@ -92,7 +92,7 @@ export function guide() {
   }
 
   /** @param {View} view @param {(t: string) => string} text */
-  function steps({ experiment: e, cast, step, runs, events, next, go }, text) {
+  function steps({ experiment: e, cast, step, runs, events, next, go, isOther }, text) {
     return h(
       'ol',
       { class: 'steps' },
@@ -110,7 +110,9 @@ export function guide() {
           'li',
           { class: now ? 'past runs' : 'past' },
           h('span', { class: 'do' }, text(one.do)),
+          // The sentences describe the first run, and not that with other quorums.
           !now &&
+            !isOther &&
             h(
               'p',
               null,

@@ -11,7 +11,7 @@ import { once, sentence } from './story.js'
 /** @typedef {import('./types.js').Happening} Happening @typedef {import('./types.js').Recipe} Recipe */
 
 /** What is told at the very beginning is how things were, no news. */
-const OPENING = new Set(['epoch', 'raft', 'stage', 'sequencer'])
+const OPENING = new Set(['epoch', 'raft', 'entry', 'stage', 'sequencer'])
 /** So long is a message shown where there is none to measure by, milliseconds. */
 const USUAL_MS = 1
 
@@ -83,9 +83,8 @@ export class Run {
 
 /** How long a message between nodes usually takes. @param {Happening[]} events */
 function typical(events) {
-  const takes = events
-    .filter((e) => e.kind === 'message' && e.layer === 'data' && e.from && e.to)
-    .map((e) => e.takes)
-    .sort((a, b) => a - b)
+  const all = events.filter((e) => e.kind === 'message' && e.from && e.to)
+  const data = all.filter((e) => e.layer === 'data')
+  const takes = (data.length > 0 ? data : all).map((e) => e.takes).sort((a, b) => a - b)
   return takes[takes.length >> 1] || USUAL_MS
 }

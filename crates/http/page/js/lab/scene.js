@@ -12,6 +12,7 @@ import { sentence } from './story.js'
  * @typedef {import('./run.js').Run} Run
  * @typedef {{
  *   act?: (what: string, args: string[]) => void, more?: (until: number) => void, moved?: () => void, stopped?: () => void,
+ *   drawn?: (state: import('./state.js').State, seen: number) => void,
  * }} Owner `act`: somebody does something by hand; `more`: the run is played to its end; `moved`: another moment is shown
  */
 
@@ -26,7 +27,17 @@ const STORY_MAX = 60
 /** So long a button says what it has done. */
 const LINK_MS = 2500
 /** What is announced besides being written. */
-const LOUD = new Set(['done', 'disagree', 'node', 'settled', 'raft', 'sequencer', 'stage', 'broken'])
+const LOUD = new Set([
+  'done',
+  'disagree',
+  'node',
+  'settled',
+  'raft',
+  'sequencer',
+  'stage',
+  'broken',
+  'impossible',
+])
 
 export class Scene {
   /** @param {Owner} owner */
@@ -199,6 +210,7 @@ export class Scene {
     this.seen = Math.max(this.seen, at)
     const state = run.moments.at(at)
     this.picture.draw({ state, key: this.key, layer: this.layer, total: run.total, open: this.open })
+    this.owner.drawn?.(state, this.seen)
     this.readout.textContent = at < 10e3 ? `${at.toFixed(at < 100 ? 1 : 0)} ms` : span(at)
     this.time.draw(at, this.seen, this.tell())
   }

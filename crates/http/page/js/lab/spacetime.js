@@ -12,7 +12,7 @@ import { family, isShown } from './flights.js'
  * }} Run
  */
 
-const LANE = 28,
+const LANE = 20,
   TOP = 52,
   LEFT = 62
 /** The sign of a step at the left edge reaches so far beyond it, pixels. */

@@ -127,7 +127,7 @@ export function stage(choose) {
     moving.replaceChildren(...parts)
     for (const [i, g] of discs.entries()) dress(g, state.node(i + 1), has.get(i + 1), view, disc)
     above.replaceChildren(
-      ...asked.filter((q) => isCounted(q, state)).map((q) => counter(q, total, disc)),
+      ...asked.filter((q) => isCounted(q, state)).flatMap((q) => counters(q, total, disc)),
       ...(asked.length ? asked.map((q) => client(q, clients.get(q.id) ?? [0, 0])) : [nobody()]),
       ...tokens,
     )
@@ -202,6 +202,8 @@ function notes(node, { state, key, layer }) {
   )
   const dead = doubts.filter((o) => o.believes[node.id] === 'dead').length
   const hinted = [...new Set(node.hints.map((x) => x.for))]
+  const isCurrent = state.replicas[key]?.includes(node.id)
+  const isNext = state.planned[key]?.includes(node.id) ?? isCurrent
   return [
     { down: 'down', paused: 'frozen', left: 'has left' }[node.is],
     layer === 'raft' &&
@@ -213,6 +215,7 @@ function notes(node, { state, key, layer }) {
           : 'no leader'),
     { candidate: 'taking over', serving: 'sequencer' }[node.role],
     node.pending?.key === key && `batch ${node.pending.batch} pending`,
+    isCurrent !== isNext && `${isCurrent ? 'current' : 'next'} ring only`,
     node.slow > 0 && 'slow disk',
     node.offset !== 0 && `clock ${node.offset > 0 ? '+' : '−'}${span(Math.abs(node.offset))}`,
     node.hints.length &&
@@ -285,12 +288,22 @@ function dress(g, node, mine, view, disc) {
 /** Whether the client's node counts the replicas. For the writes of a database, the sequencer does. @param {Asked} q @param {State} state */
 const isCounted = (q, state) => state.cluster.db === undefined || q.op === 'get'
 
-/** The coordinator counts. The bar stands where it is enough. @param {Asked} q @param {number} total @param {number} disc */
-function counter(q, total, disc) {
+/**
+ * The coordinator counts, in each ring by itself.
+ * @param {Asked} q @param {number} total @param {number} disc
+ */
+function counters(q, total, disc) {
   const [x, y] = seat(q.by, total)
+  const below = y + disc + 16
+  if (!q.next) return [counter(q, [x, below])]
+  return [counter(q, [x - q.of * 8 - 8, below]), counter(q.next, [x + q.next.of * 8 + 8, below])]
+}
+
+/** The bar stands where it is enough. @param {import('./types.js').Tally} q @param {Point} at */
+function counter(q, at) {
   const g = s(
     'g',
-    { class: 'counter', transform: `translate(${spot([x, y + disc + 16])})` },
+    { class: 'counter', transform: `translate(${spot(at)})` },
     s('rect', { x: -q.of * 8 - 5, y: -10, width: q.of * 16 + 10, height: 20, rx: 10 }),
   )
   for (let i = 0; i < q.of; i++) {

@@ -13,7 +13,13 @@
  *   id: number, is: string, slow: number, offset: number, holds: Map<string, Stored>, hints: {for: number, key: string}[],
  *   believes: Record<number, string>, term: number, leader: number, epoch: number, settled: number,
  *   syncs: {from: number, to: number}[], role: string, pending: {batch: number, key: string} | null,
+ *   log: Record<number, Entry>,
  * }} Peer
+ */
+
+/**
+ * An entry of a Raft log. `is`: appended or applied.
+ * @typedef {{term: number, command: string | null, is: string}} Entry
  */
 
 /** Messages that are lost stay to be seen for so long, as a part of the time that they would have taken. */
@@ -35,6 +41,7 @@ const newcomer = (id, cluster) => ({
   syncs: [],
   role: '',
   pending: null,
+  log: {},
 })
 
 export class State {
@@ -57,6 +64,8 @@ export class State {
     this.replicas = Object.fromEntries(
       Object.entries(cluster.keys ?? {}).map(([key, { replicas }]) => [key, replicas]),
     )
+    /** The replicas in the next ring, while the ring changes. @type {Record<string, number[]>} */
+    this.planned = {}
     this.stage = 'stable'
     this.law = { n: cluster.n, r: cluster.r, w: cluster.w }
   }
@@ -70,7 +79,7 @@ export class State {
 
   /** What each replica of a key has, in the words of the signs. @param {string} key */
   standing(key) {
-    const replicas = this.replicas[key] ?? []
+    const replicas = [...new Set([...(this.replicas[key] ?? []), ...(this.planned[key] ?? [])])]
     /** @type {Stored | undefined} */
     let best
     for (const id of replicas) {
@@ -101,6 +110,8 @@ export class State {
 /** Whether a version is greater than another. @param {Stored} a @param {Stored} b */
 export const newer = (a, b) => a.stamp > b.stamp || (a.stamp === b.stamp && a.by > b.by)
 
+const UNCOUNTED = { got: 0, from: [], next: undefined }
+
 const pair = (/** @type {number} */ a, /** @type {number} */ b) => `${Math.min(a, b)}-${Math.max(a, b)}`
 
 /** @type {Record<string, (state: State, event: any) => void>} */
@@ -124,15 +135,17 @@ const APPLY = {
     })
     x.replicas[e.key] = e.replicas
   },
-  stamped: (x, e) => change(x, e, () => ({ record: e.record })),
+  // A Paxos round counts anew when it goes from promises to acceptances.
+  stamped: (x, e) => change(x, e, (q) => ({ record: e.record, ...(q.votes && UNCOUNTED) })),
   counted: (x, e) =>
     change(x, e, (q) => ({
       got: e.got,
       need: e.need ?? q.need,
       of: e.of ?? q.of,
+      next: e.next,
       from: [...q.from, e.from],
     })),
-  vote: (x, e) => change(x, e, () => ({ votes: true, got: 0, from: [] })),
+  vote: (x, e) => change(x, e, () => ({ votes: true, ...UNCOUNTED })),
   done: (x, e) => change(x, e, () => ({ outcome: e.outcome, result: e.record, reply: e.reply, ended: e.at })),
   holds: (x, e) => {
     x.node(e.node).holds.set(e.key, { ...e.record, since: e.at })
@@ -180,6 +193,10 @@ const APPLY = {
   raft: (x, e) => {
     Object.assign(x.node(e.node), { term: e.term, leader: e.role === 'leader' ? e.node : (e.leader ?? 0) })
   },
+  entry: (x, { node, index, term, command, is }) => {
+    if (is === 'dropped') delete x.node(node).log[index]
+    else x.node(node).log[index] = { term, command, is }
+  },
   epoch: (x, e) => {
     x.node(e.node).epoch = e.epoch
   },
@@ -188,6 +205,10 @@ const APPLY = {
   },
   stage: (x, e) => {
     x.stage = e.stage
+    if (e.stage === 'stable') x.planned = {}
+  },
+  planned: (x, e) => {
+    for (const [key, place] of Object.entries(e.keys)) x.planned[key] = place.replicas
   },
   placed: (x, e) => {
     for (const [key, place] of Object.entries(e.keys)) x.replicas[key] = place.replicas

@@ -68,6 +68,22 @@ const COUNTS = {
   accepted: (e) => `${Node(e.from)} accepts the proposal`,
 }
 
+/** How far a request is with its quorum, or with those of two rings. @param {Happening} e */
+function tally({ got, need, of, next }) {
+  if (next) {
+    const both = `${got} of ${of} in the current ring, and ${next.got} of ${next.of} in the next`
+    const lacking = [got < need && 'current', next.got < next.need && 'next'].filter(Boolean)
+    const [ring, other] = lacking
+    if (other) return `${both}. Neither has a quorum yet`
+    return `${both}. ${ring ? `The ${ring} ring has no quorum yet` : 'Both have a quorum'}`
+  }
+  if (got < need) return `${got} of ${of}, ${need} are needed`
+  return `${got} of ${of}, ${got === need ? 'which is a quorum' : `${got - need} more than needed`}`
+}
+
+/** What happens to an entry of a Raft log. @type {Record<string, string>} */
+const ENTRIES = { appended: 'appends', applied: 'applies the committed', dropped: 'drops the uncommitted' }
+
 /** A batch with what it writes. @param {Happening} e */
 const batch = (e) => `batch ${e.batch} (${e.record ? name(e.record) : 'no change of this key'})`
 
@@ -105,13 +121,7 @@ const TELL = {
     `${Node(e.node)} discards ${name(e.record)}, because its stored version has a later timestamp.`,
   refused: (e) => `${Node(e.node)} refuses ${name(e.record)}${e.why ? `: ${e.why}` : ''}.`,
   counted: (e) => {
-    const rest =
-      e.got < e.need
-        ? `${e.need} are needed`
-        : e.got === e.need
-          ? 'which is a quorum'
-          : `${e.got - e.need} more than needed`
-    return `${COUNTS[e.what]?.(e) ?? (e.record === undefined ? `The acknowledgement from node ${e.from} arrives` : `${Node(e.from)} returns ${name(e.record)}`)}: ${e.got} of ${e.of}, ${rest}.`
+    return `${COUNTS[e.what]?.(e) ?? (e.record === undefined ? `The acknowledgement from node ${e.from} arrives` : `${Node(e.from)} returns ${name(e.record)}`)}: ${tally(e)}.`
   },
   disagree: (e) =>
     `The answers differ. Read repair sends the newest version, ${name(e.record)}, to ${nodes(e.behind)}.`,
@@ -125,6 +135,7 @@ const TELL = {
   batch: (e) => BATCHES[e.is]?.(e) ?? null,
   forward: (e) => COMMANDS[e.is]?.(e) ?? null,
   done: (e) => `The client at node ${e.by} receives: ${heard(e)}.`,
+  impossible: () => 'No single copy could have given this reply: the history is not linearizable.',
   hint: (e) =>
     ({
       kept: `Node ${e.node} stores a hint for node ${e.for}.`,
@@ -146,6 +157,8 @@ const TELL = {
       candidate: `Node ${e.node} requests votes in term ${e.term}.`,
       leader: `Node ${e.node} is the Raft leader in term ${e.term}.`,
     })[/** @type {string} */ (e.role)] ?? null,
+  entry: (e) =>
+    `${Node(e.node)} ${ENTRIES[e.is]} entry ${e.index} of term ${e.term} (${plain(e.command ?? 'empty')}).`,
   epoch: (e) => `Epoch ${e.epoch} begins. Epochs up to ${e.closed} are closed to new writes.`,
   compared: (e) => (e.equal ? null : `Nodes ${e.node} and ${e.with} differ in epoch ${e.epoch}.`),
   settled: (e) => `Node ${e.node} has verified that all replicas are equal up to epoch ${e.epoch}.`,
@@ -157,7 +170,7 @@ const TELL = {
 }
 
 /** What is only told where its messages are shown. @type {Record<string, string>} */
-const ONLY = { believes: 'gossip', epoch: 'epochs', compared: 'epochs', settled: 'epochs' }
+const ONLY = { believes: 'gossip', entry: 'raft', epoch: 'epochs', compared: 'epochs', settled: 'epochs' }
 
 /** The sentence, or null for what is not worth one. @param {Happening} event @param {string} layer */
 export function sentence(event, layer) {

@@ -15,7 +15,9 @@
  * @typedef {{seed: number, nodes: number, n: number, r: number, w: number, db?: number, scenario?: string, acts: Act[]}} Recipe
  */
 
-/** A request of a client, as far as it has come. @typedef {{id: string, op: string, key: string, value?: string, condition?: string, by: number, need: number, of: number, replicas: number[], at: number, got: number, from: number[], record?: Stored | null, outcome: string | null, ended: number | null, result?: Stored | null, reply?: string, votes: boolean}} Asked */
+/** A request of a client, as far as it has come. @typedef {{id: string, op: string, key: string, value?: string, condition?: string, by: number, need: number, of: number, replicas: number[], at: number, got: number, from: number[], record?: Stored | null, outcome: string | null, ended: number | null, result?: Stored | null, reply?: string, votes: boolean, next?: Tally}} Asked */
+
+/** The count of a quorum in one ring. @typedef {{got: number, need: number, of: number}} Tally */
 
 /** A message under way. @typedef {{id: number, at: number, takes: number, from: number, to: number, what: string, layer: string, key?: string, request?: string, record?: Stored | null, lost?: number, [field: string]: any}} Flight */
 

@@ -14,9 +14,13 @@ use serde_json::{Map, Value};
 const NODES: u64 = 5;
 
 /// The fields that an event must have. A dot in a name leads further in.
+///
+/// In a value, `{a}` is the node that plays that part, and a final `*` stands for any text. `$name`
+/// is a variable: the first event that fits gives it a value for the rest of the run.
 pub type Pattern = Map<String, Value>;
 
 /// Which node plays which part: `a`, `b` and `c` store the key, and `x` and `y` do not.
+/// `leader` leads Raft, and `follower` and `other` do not.
 pub struct Cast(BTreeMap<String, u64>);
 
 /// The fields of an experiment that determine its runs, and what its text says about them.
@@ -69,10 +73,21 @@ pub struct Step {
     acts: Vec<String>,
     #[serde(default)]
     watch_ms: f64,
-    /// Events that have to happen during the step.
+    /// What its sentence says about the time of the step.
+    #[serde(flatten)]
+    pub claims: Claims,
+}
+
+/// A text, as statements about events.
+#[derive(Deserialize)]
+pub struct Claims {
+    /// Each of these happens, as an event of its own.
     #[serde(default)]
     pub shows: Vec<Pattern>,
-    /// Events that must not happen during the step.
+    /// The events of each list happen in this order.
+    #[serde(default)]
+    pub order: Vec<Vec<Pattern>>,
+    /// None of these happens.
     #[serde(default)]
     pub never: Vec<Pattern>,
 }
@@ -83,8 +98,9 @@ pub struct Again {
     /// Its cluster.
     #[serde(flatten)]
     pub setup: Setup,
-    /// Events that have to happen during the last step.
-    pub shows: Vec<Pattern>,
+    /// What its conclusion says about the whole run.
+    #[serde(flatten)]
+    pub claims: Claims,
 }
 
 /// All steps of an experiment, played.
@@ -154,12 +170,18 @@ impl Cast {
         let others = (1..=nodes).filter(|node| !replicas.contains(node));
         let others: Vec<u64> = others.collect();
         let leader = cluster["leader"].as_u64()?;
-        let follower = *others.iter().chain(&replicas).find(|it| **it != leader)?;
+        let all = others.iter().chain(&replicas).copied();
+        let followers: Vec<u64> = all.filter(|node| *node != leader).collect();
         let letters = "abcdefg".chars().zip(replicas);
         let letters = letters.chain("xyzuv".chars().zip(others));
         let mut parts: BTreeMap<_, _> = letters.map(|(part, node)| (part.into(), node)).collect();
         parts.insert("leader".to_owned(), leader);
-        parts.insert("follower".to_owned(), follower);
+        parts.extend(
+            ["follower", "other"]
+                .map(String::from)
+                .into_iter()
+                .zip(followers),
+        );
         Some(Cast(parts))
     }
 

@@ -23,12 +23,12 @@ pub use act::Act;
 pub(crate) use act::time_ns;
 pub use address::{Play, PlayError};
 pub(crate) use address::{distribution, fraction};
-pub use experiment::{Again, Cast, Experiment, Pattern, Recording, Setup, Step};
+pub use experiment::{Again, Cast, Claims, Experiment, Pattern, Recording, Setup, Step};
 pub(crate) use stage::{PATIENCE_NS, Stage};
 
 pub use crate::world::tape::Focus;
 use crate::world::tape::event::ms;
-pub use crate::world::tape::event::{Event, Layer, Place, Seen, Sent, Told, What};
+pub use crate::world::tape::event::{Event, Layer, Place, Seen, Sent, Tally, Told, What};
 pub use crate::world::tape::wish::Wish;
 
 /// Performs a play, and tells all that happened.

@@ -5,6 +5,7 @@
 //! 1. An entry is told as `appended`, and then at most once more: as `applied` or as `dropped`.
 //!    So the entries that a restarted node applies again are not told again.
 //! 2. An entry that a snapshot has replaced is not told as dropped.
+//! 3. Of the entries that were applied before it, a recording opens only with the last.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +14,6 @@ use mds_types::NodeId;
 
 use super::Tape;
 use super::event::{What, entry_state};
-
-/// A recording begins with so many applied entries of each log.
-const OPENING_ENTRIES: u64 = 2;
 
 /// What has been told of one node's log.
 #[derive(Default)]
@@ -46,7 +44,7 @@ impl Tape {
                 self.entry_is(node, &entry, "applied");
                 told.open.remove(&entry.index);
                 if !self.has_begun() {
-                    let old = entry.index.saturating_sub(OPENING_ENTRIES);
+                    let old = entry.index.saturating_sub(1);
                     self.standing.remove(&entry_state(node + 1, old));
                 }
             } else {
