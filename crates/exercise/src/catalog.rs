@@ -116,7 +116,8 @@ that lack it, and replies only when no later read can miss what it returns.
 
 - Read \"What a read may promise\" in mod.rs, and the comments of the fields of `ReadQuorum`.
 - `take_record` keeps `newest`, `holders` and `repaired`. A record that is replaced goes to the
-  front of `older`, with its holders. `take_older` files one that arrives too late.
+  front of `older`, with its holders. `take_older` files one that arrives too late. Two records
+  may have one version, so compare them by `merge_order`.
 - `stale` leaves out the `deniers`, which would refuse a repair.
 - `may_answer` waits while there is a `dispute`. If `may_be_missed_later`, equal answers are not
   enough. See also `is_unanimous` and `repair_acks_needed`.

@@ -160,6 +160,12 @@ mod tests {
 
     const NOW_MS: u64 = 1_000;
 
+    const RULE: &str = "\
+A record is dismissed if too many replicas have settled its epoch without it. The next older one
+counts then, so a read has to keep every record with its holders, whenever it arrives.
+Each letter is an answer: `v` a value, `t` its tombstone, `n` a newer value that is not settled,
+`e` an expired value, and `-` nothing.";
+
     /// `v`: a value; `n`: a newer one of an epoch that is not settled; `t`: a tombstone of `v`;
     /// `e`: an expired value; `-`: nothing.
     fn record(name: char) -> Option<Record> {
@@ -220,7 +226,8 @@ mod tests {
     fn assert_all(of: u8, cases: &[&str], expected: Option<char>) {
         for held in cases {
             for conclusion in conclusions(of, held) {
-                assert_eq!(conclusion, expected.map(record), "{held} of {of}");
+                let why = format!("{of} replicas, of which the first answer `{held}`. {RULE}");
+                assert_eq!(conclusion, expected.map(record), "{why}");
             }
         }
     }
@@ -258,7 +265,7 @@ mod tests {
         #[test]
         fn a_read_concludes_the_same_in_any_order(held in "[vtn-]{1,5}") {
             let [fetched, read, _] = conclusions(5, &held);
-            prop_assert_eq!(read, fetched);
+            prop_assert_eq!(read, fetched, "the order of the answers must not matter. {}", RULE);
         }
     }
 }

@@ -37,6 +37,27 @@ fn version(v: u64) -> Version {
     }
 }
 
+#[test]
+fn a_read_orders_records_of_one_version_as_replicas_do() {
+    let value = record(1);
+    let tombstone = Record {
+        body: Body::Tombstone,
+        ..value.clone()
+    };
+    let mut records = [value, tombstone];
+    records.sort_by(Record::merge_order);
+    for order in [[0, 1], [1, 0]] {
+        let mut quorum = ReadQuorum::new(2, 3);
+        for replica in order {
+            quorum.answer(replica, Some(records[replica].clone()));
+        }
+        let why = "two records may have one version and different contents. Replicas keep the \
+                   greater by `merge_order`, so a read has to return that, and repair the other";
+        assert_eq!(quorum.newest(), Some(&records[1]), "{why}");
+        assert_eq!(Vec::from_iter(quorum.stale().iter()), [0], "{why}");
+    }
+}
+
 /// What one block of a script drives.
 #[expect(clippy::large_enum_variant, reason = "there is one of it")]
 enum Subject {

@@ -155,19 +155,28 @@ fn the_numbers_are_those_of_the_ring_that_failed() {
     };
     let mut write = WriteQuorum::joint(shape.writes(RingStage::Stream), 5);
     assert_eq!(write.ack(0), Outcome::Pending);
-    assert_eq!(write.ack(1), Outcome::Pending);
+    assert_eq!(
+        write.ack(1),
+        Outcome::Pending,
+        "during a ring change a write needs a quorum of each ring. Replicas 0 and 1 are W of the \
+         current ring, but the next ring has only 2, 3 and 4, and a read there would miss it"
+    );
     let short = write.shortfall();
     assert_eq!(
         (short.ring, short.needed, short.got, short.of),
-        (RingSide::Next, 3, 0, 3)
+        (RingSide::Next, 3, 0, 3),
+        "each ring counts only the acknowledgements of its own replicas"
     );
     let failed = Outcome::Impossible {
         needed: 3,
         got: 2,
         of: 3,
     };
-    assert_eq!(write.fail(4), failed);
-    assert_eq!(write.failed_ring(), Some(RingSide::Next));
+    let why = "the next ring needs all of 2, 3 and 4. One failure there ends the write, and the \
+               outcome has the numbers of that ring";
+    assert_eq!(write.fail(4), failed, "{why}");
+    let why = "`failed_ring` names the ring whose quorum is impossible";
+    assert_eq!(write.failed_ring(), Some(RingSide::Next), "{why}");
 }
 
 #[test]

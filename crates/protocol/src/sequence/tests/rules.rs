@@ -129,6 +129,34 @@ fn an_acceptor_holds_a_new_batch_as_pending() {
     );
 }
 
+#[test]
+fn an_acceptor_notes_the_gap_that_missed_batches_leave() {
+    let first = batch(10, 1);
+    let why = "a new acceptor does not know what it has missed, and its first batch says so";
+    assert_eq!(holding(&first).gap(), Some(Epoch(0)), "{why}");
+    let before = holding(&first).applied_by(&Commits::default());
+    for (number, expected, why) in [
+        (2, Epoch(0), "it has missed nothing, so its gap stays"),
+        (
+            4,
+            Epoch(5),
+            "its records are incomplete up to the epoch of batch 3",
+        ),
+    ] {
+        let header = Header {
+            previous: batch(10, number - 1).id(),
+            previous_epoch: Epoch(5),
+            ..batch(10, number).header().clone()
+        };
+        let after = before.accept(ballot(10), RING, &Arc::new(Batch::new(header, Vec::new())));
+        assert_eq!(
+            after.unwrap().unwrap().gap(),
+            Some(expected),
+            "it has merged batch 1, and accepts batch {number}: {why}"
+        );
+    }
+}
+
 /// The batch that a sequencer with the ballot 50 proposes again.
 fn adopted(promises: &[Acceptor], epoch: Epoch) -> Batch {
     match Takeover::of(promises, ballot(50), epoch) {
