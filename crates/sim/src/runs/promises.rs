@@ -32,7 +32,12 @@ impl World {
         let mut rings = placed.replicas(partition, used);
         rings.find_map(|(replicas, config)| {
             let holds = |node| self.holds_or_may_not(node, told, partition);
-            quorums_are_held::check(told, replicas, config, holds, |it| placed.region_of(it))
+            let region_of = |node| placed.region_of(node);
+            let number_of = |node| {
+                let mut machines = self.machines.iter();
+                Some(machines.position(|machine| machine.id == Some(node))? + 1)
+            };
+            quorums_are_held::check(told, replicas, config, holds, region_of, number_of)
         })
     }
 

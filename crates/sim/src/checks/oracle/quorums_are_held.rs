@@ -86,27 +86,35 @@ pub(crate) fn rings_of(stage: RingStage, is_write: bool) -> RingUse {
 }
 
 /// `replicas` of the key in one ring; `holds` says which of them have the version or a newer one.
+/// `number_of` gives the number by which people know a node.
 pub(crate) fn check<'a>(
     told: &Told,
     replicas: &[NodeId],
     config: &ClusterConfig,
     holds: impl Fn(NodeId) -> bool,
     region_of: impl Fn(NodeId) -> &'a str,
+    number_of: impl Fn(NodeId) -> Option<usize>,
 ) -> Option<Broken> {
     let holders = || replicas.iter().copied().filter(|replica| holds(*replica));
     let regions: Vec<&str> = holders().map(region_of).collect();
     let quorums = told.quorums(config);
     let is_held = |quorum: &Quorum| is_quorum(&regions, *quorum, &told.region, config);
     (!quorums.iter().any(is_held)).then(|| {
-        let holders: Vec<NodeId> = holders().collect();
+        let name = |node: NodeId| number_of(node).map_or(node.to_string(), |at| at.to_string());
+        let holders = Vec::from_iter(holders().map(name)).join(", ");
+        let replicas = Vec::from_iter(replicas.iter().copied().map(name)).join(", ");
+        let rule = match quorums[..] {
+            [r, w] => format!("R is {r} and W is {w}, and one of these quorums has to store it"),
+            _ => format!("W is {}, and that quorum has to store it", quorums[0]),
+        };
         let what = match told.is_write {
             true => "acknowledged",
             false => "returned",
         };
         let Told { key, version, .. } = told;
         let detail = format!(
-            "node {} has {what} {key:?} at {version}, which is stored on {holders:?} of \
-             {replicas:?}, but one of {quorums:?} was needed",
+            "node {} has {what} {key:?} at {version}, which is stored on the nodes [{holders}] of \
+             its replicas [{replicas}], but {rule}",
             told.node + 1
         );
         (INVARIANT, detail)
@@ -125,7 +133,7 @@ mod tests {
         holds: impl Fn(NodeId) -> bool,
     ) -> Option<Broken> {
         let region_of = |node: NodeId| if node.0 <= 3 { "us" } else { "eu" };
-        super::check(told, replicas, config, holds, region_of)
+        super::check(told, replicas, config, holds, region_of, |_| None)
     }
 
     #[test]
