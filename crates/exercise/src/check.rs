@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::Result;
+use crate::catalog::Exercise;
 use crate::compile::Build;
 
 /// A test that takes longer is taken for an endless loop.
@@ -32,8 +33,7 @@ const NOISE: [&str; 2] = ["RUST_BACKTRACE", "UPDATE_GOLDEN"];
 const INPUT: &str = "minimal failing input: ";
 
 /// Returns whether all tests pass.
-pub(crate) fn check(build: &Build) -> Result<bool> {
-    let exercise = build.copy.exercise;
+pub(crate) fn check(exercise: &Exercise, build: &Build) -> Result<bool> {
     let program = build.cargo(&["test", "--no-run", "--lib", "-p", exercise.package])?;
     let program = program.ok_or("cargo has built no tests")?;
     let listed = Command::new(&program).arg("--list").output()?.stdout;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::Result;
-use crate::copy::{WorkingCopy, mirror};
+use crate::copy::{mirror, shown};
 
 /// The shortest time from an edit to a verdict. Blank functions would cause many warnings.
 const SETTINGS: [(&str, &str); 4] = [
@@ -20,39 +20,45 @@ const SETTINGS: [(&str, &str); 4] = [
     ("RUSTFLAGS", "-Awarnings"),
 ];
 
-/// The shared build directory, while it holds one student's copy.
+/// The shared build directory, while no other process uses it.
 pub(crate) struct Build {
-    pub(crate) copy: WorkingCopy,
     /// Cargo's target directory.
     pub(crate) target: PathBuf,
+    /// The copy that it holds.
+    copy: PathBuf,
     /// The mirror of the copy.
     source: PathBuf,
     _lock: File,
 }
 
 impl Build {
-    /// Waits until no other exercise is built in `target`.
-    pub(crate) fn of(copy: WorkingCopy, target: &Path) -> Result<Build> {
-        if !copy.path.join("Cargo.toml").exists() {
-            let name = copy.exercise.name;
-            return Err(
-                format!("{copy} has no copy yet: run `cargo exercise start {name}`").into(),
-            );
-        }
+    /// Waits until nothing else is built in `target`.
+    pub(crate) fn lock(target: &Path) -> Result<Build> {
         fs::create_dir_all(target)?;
         let lock = File::create(target.join("lock"))?;
         if lock.try_lock().is_err() {
             eprintln!("Waiting for another `cargo exercise` to finish");
             lock.lock()?;
         }
-        let source = target.join("source");
-        mirror(&copy.path, &source).map_err(|error| format!("cannot read {copy}: {error}"))?;
         Ok(Build {
-            copy,
             target: target.to_owned(),
-            source,
+            copy: PathBuf::new(),
+            source: target.join("source"),
             _lock: lock,
         })
+    }
+
+    /// Makes it hold the sources in this directory.
+    pub(crate) fn hold(&mut self, copy: &Path) -> Result<()> {
+        self.copy = shown(copy).to_owned();
+        let unreadable = |error| format!("cannot read {}: {error}", self.copy.display());
+        Ok(mirror(copy, &self.source).map_err(unreadable)?)
+    }
+
+    /// Builds `mds-sim`, and returns its path.
+    pub(crate) fn simulator(&self) -> Result<PathBuf> {
+        self.cargo(&["build", "-p", "mds-sim", "--bin", "mds-sim"])?;
+        Ok(self.target.join("debug/mds-sim"))
     }
 
     /// Runs Cargo and shows its messages. Returns the test program that it names, if any.
@@ -84,6 +90,6 @@ impl Build {
     /// Makes the paths in a message lead to the student's files, not to the solution.
     pub(crate) fn with_paths_of_copy(&self, message: &str) -> String {
         let relative = message.replace(&format!("{}/", self.source.display()), "");
-        relative.replace("crates/", &format!("{}/crates/", self.copy))
+        relative.replace("crates/", &self.copy.join("crates/").to_string_lossy())
     }
 }

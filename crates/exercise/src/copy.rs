@@ -1,5 +1,6 @@
 //! The student's copy of the source.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::{env, fmt, fs, io, process};
 
@@ -7,6 +8,7 @@ use mds_exercise::source::{NOT_WRITTEN, blank, expand_planted, function};
 
 use crate::Result;
 use crate::catalog::Exercise;
+use crate::compile::Build;
 
 /// The file in a copy that has its task.
 pub(crate) const TASK_FILE: &str = "TASK.txt";
@@ -23,10 +25,26 @@ pub(crate) struct WorkingCopy {
 /// Its path, from the current directory if it is below that.
 impl fmt::Display for WorkingCopy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let here = env::current_dir().unwrap_or_default();
-        let path = self.path.strip_prefix(here).unwrap_or(&self.path);
-        path.display().fmt(f)
+        shown(&self.path).display().fmt(f)
     }
+}
+
+/// A path from the current directory, if it is below that.
+pub(crate) fn shown(path: &Path) -> &Path {
+    let here = env::current_dir().unwrap_or_default();
+    path.strip_prefix(here).unwrap_or(path)
+}
+
+/// Makes a directory, which `fill` writes under another name: an interruption leaves no part of it.
+pub(crate) fn create(path: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+    let name = path.file_name().unwrap_or_default().display();
+    let partial = path.with_file_name(format!(".{name}-{}", process::id()));
+    // Renaming fails if a directory with files has appeared there meanwhile.
+    let created = fill(&partial).and_then(|()| Ok(fs::rename(&partial, path)?));
+    created.map_err(|error| {
+        let _ = fs::remove_dir_all(&partial);
+        format!("cannot create {}: {error}", shown(path).display()).into()
+    })
 }
 
 impl WorkingCopy {
@@ -39,17 +57,20 @@ impl WorkingCopy {
         self.path.symlink_metadata().is_ok()
     }
 
-    /// Copies the repository and blanks the exercise. An interruption leaves no partial copy.
+    /// Copies the repository and blanks the exercise.
     pub(crate) fn create(&self, root: &Path) -> Result<()> {
-        let name = format!(".{}-{}", self.exercise.name, process::id());
-        let partial = self.path.with_file_name(name);
-        let filled = self.fill(root, &partial);
-        // Renaming fails if a directory with files has appeared there meanwhile.
-        let created = filled.and_then(|()| Ok(fs::rename(&partial, &self.path)?));
-        created.map_err(|error| {
-            let _ = fs::remove_dir_all(&partial);
-            format!("cannot create {self}: {error}").into()
-        })
+        create(&self.path, |partial| self.fill(root, partial))
+    }
+
+    /// Mirrors it to the build directory in `target`.
+    pub(crate) fn build(&self, target: &Path) -> Result<Build> {
+        if !self.path.join("Cargo.toml").exists() {
+            let command = format!("cargo exercise start {}", self.exercise.name);
+            return Err(format!("{self} has no copy yet: run `{command}`").into());
+        }
+        let mut build = Build::lock(target)?;
+        build.hold(&self.path)?;
+        Ok(build)
     }
 
     fn fill(&self, root: &Path, to: &Path) -> Result<()> {
@@ -125,6 +146,22 @@ fn mirror_entry(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// A number that changes with the sources in a directory.
+pub(crate) fn fingerprint(directory: &Path) -> io::Result<u64> {
+    let mut hasher = DefaultHasher::new();
+    let mut waiting = Vec::from(SOURCES.map(PathBuf::from));
+    while let Some(name) = waiting.pop() {
+        let path = directory.join(&name);
+        if path.is_file() {
+            (name, fs::read(path)?).hash(&mut hasher);
+        } else if path.is_dir() && !path.is_symlink() {
+            let entries = fs::read_dir(path)?.map(|entry| Ok(name.join(entry?.file_name())));
+            waiting.extend(entries.collect::<io::Result<std::collections::BTreeSet<_>>>()?);
+        }
+    }
+    Ok(hasher.finish())
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::SystemTime;
@@ -146,7 +183,10 @@ mod tests {
             .open(to.join("same"))
             .unwrap();
         same.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        let number = |crates: &Path| fingerprint(crates.parent().unwrap()).unwrap();
+        assert_eq!(number(&from), number(&to));
         fs::write(from.join("edited"), "new").unwrap();
+        assert_ne!(number(&from), number(&to));
         fs::remove_dir_all(from.join("gone")).unwrap();
         update();
         let modified = fs::metadata(to.join("same")).unwrap().modified().unwrap();

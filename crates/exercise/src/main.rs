@@ -2,7 +2,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. A student's copy is written once, by `start`. Nothing changes it or builds in it afterwards.
+//! 1. A student's copy is written once, by `start` or `copy`. Nothing changes it or builds in it
+//!    afterwards.
 //! 2. The repository holds neither blanks nor a second copy of a solution. An exercise is a list of
 //!    function names and test names ([`catalog`]).
 
@@ -11,6 +12,8 @@ mod check;
 mod compile;
 mod copy;
 mod simulate;
+mod sweep;
+mod variants;
 mod viewer;
 
 use std::error::Error;
@@ -22,7 +25,6 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap::{Parser, Subcommand};
 
 use catalog::{EXERCISES, Exercise};
-use compile::Build;
 use copy::WorkingCopy;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -33,7 +35,7 @@ Example:
   cargo exercise check write-quorum      after each edit
   cargo exercise simulate write-quorum   when the tests pass
 
-See docs/learn/exercises.md.";
+See docs/learn/exercises.md, and docs/learn/research.md for `copy` and `sweep`.";
 
 /// Write a piece of the database yourself. The project's tests and its simulator judge it.
 #[derive(Parser)]
@@ -68,6 +70,13 @@ enum Command {
         #[arg(long)]
         no_open: bool,
     },
+    /// Copies the whole source, for a change of your own. An existing copy is kept.
+    Copy {
+        /// The name of the copy, for `code=NAME` in a sweep.
+        name: String,
+    },
+    /// Measures a workload on copies and on the original, as `mydatastore simulate` does.
+    Sweep(sweep::SweepArgs),
 }
 
 #[derive(clap::Args)]
@@ -102,6 +111,11 @@ fn run(args: Args) -> Result<bool> {
     let dir = args.dir.unwrap_or_else(|| root.join("exercises"));
     let target = env::var_os("CARGO_TARGET_DIR").map_or(root.join("target"), PathBuf::from);
     let target = std::path::absolute(target)?.join("exercise");
+    let places = variants::Places {
+        root: &root,
+        copies: &dir,
+        target: &target,
+    };
     match args.command {
         Command::List => list(&dir),
         Command::Start(Named { exercise }) => {
@@ -113,17 +127,20 @@ fn run(args: Args) -> Result<bool> {
             println!("{}", copy.task());
         }
         Command::Check(Named { exercise }) => {
-            return check::check(&Build::of(WorkingCopy::of(exercise, &dir), &target)?);
+            return check::check(exercise, &WorkingCopy::of(exercise, &dir).build(&target)?);
         }
+        Command::Copy { name } => variants::create(&name, &places)?,
+        Command::Sweep(args) => return sweep::sweep(args, &places),
         Command::Simulate {
             named,
             seeds,
             start,
             no_open,
         } => {
-            let build = Build::of(WorkingCopy::of(named.exercise, &dir), &target)?;
+            let copy = WorkingCopy::of(named.exercise, &dir);
+            let build = copy.build(&target)?;
             let seeds = u64::from(start)..u64::from(start) + u64::from(seeds);
-            let Some(failure) = simulate::simulate(&build, seeds)? else {
+            let Some(failure) = simulate::simulate(&copy, &build, seeds)? else {
                 return Ok(true);
             };
             // Other checks may run while the student looks at the page.

@@ -8,6 +8,7 @@ use std::{fs, thread};
 
 use crate::Result;
 use crate::compile::Build;
+use crate::copy::WorkingCopy;
 
 /// The recording begins this long before the violation, in simulated time.
 const RECORDED_MS: u64 = 3_000;
@@ -23,16 +24,20 @@ pub(crate) struct Failure {
 }
 
 /// Returns the first failure among the seeds.
-pub(crate) fn simulate(build: &Build, seeds: Range<u64>) -> Result<Option<Failure>> {
-    let exercise = build.copy.exercise;
-    if build.copy.has_blanks() {
+pub(crate) fn simulate(
+    copy: &WorkingCopy,
+    build: &Build,
+    seeds: Range<u64>,
+) -> Result<Option<Failure>> {
+    let exercise = copy.exercise;
+    if copy.has_blanks() {
         let name = exercise.name;
         return Err(format!("a function is still blank: see `cargo exercise check {name}`").into());
     }
     eprintln!("Building the simulator with your code. The first time, this takes some minutes.");
-    build.cargo(&["build", "-p", "mds-sim", "--bin", "mds-sim"])?;
+    let simulator = build.simulator()?;
     let replay = |seed: u64| {
-        let mut command = Command::new(build.target.join("debug/mds-sim"));
+        let mut command = Command::new(&simulator);
         command.args(["replay", &seed.to_string()]);
         command.args(exercise.simulator).env("RUST_BACKTRACE", "0");
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -54,7 +59,7 @@ pub(crate) fn simulate(build: &Build, seeds: Range<u64>) -> Result<Option<Failur
                 println!("ok      seed {seed}");
                 continue;
             }
-            return report(build, seed, &output, replay(seed)).map(Some);
+            return report(exercise.name, build, seed, &output, replay(seed)).map(Some);
         }
     }
     println!("\nAll invariants held in {} seeds.", seeds.count());
@@ -62,7 +67,13 @@ pub(crate) fn simulate(build: &Build, seeds: Range<u64>) -> Result<Option<Failur
 }
 
 /// Prints why a seed has failed, and records it with the command `replay`.
-fn report(build: &Build, seed: u64, output: &Output, mut replay: Command) -> Result<Failure> {
+fn report(
+    name: &str,
+    build: &Build,
+    seed: u64,
+    output: &Output,
+    mut replay: Command,
+) -> Result<Failure> {
     let timeline = String::from_utf8_lossy(&output.stdout);
     let errors = build.with_paths_of_copy(String::from_utf8_lossy(&output.stderr).trim());
     let failure = timeline.lines().find_map(parse);
@@ -73,7 +84,7 @@ fn report(build: &Build, seed: u64, output: &Output, mut replay: Command) -> Res
         return Ok(failure);
     }
     println!("{}\n", failure.detail);
-    let file = |ending| (build.target).join(format!("{}.{ending}", build.copy.exercise.name));
+    let file = |ending| (build.target).join(format!("{name}.{ending}"));
     let (text, recording) = (file("txt"), file("ndjson"));
     // The simulator's last line is a command that would replay the seed with the project's code.
     let run = timeline.split("  replay it: ").next().unwrap_or_default();

@@ -50,11 +50,25 @@ fn a_second_start_keeps_the_students_work() {
 }
 
 #[test]
+fn a_second_copy_keeps_the_researchers_work() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(exercise(dir.path(), &["copy", "mine"]).0, 0);
+    let file = dir.path().join("mine/crates/types/src/lib.rs");
+    fs::write(&file, "// my work").unwrap();
+    let (code, printed) = exercise(dir.path(), &["copy", "mine"]);
+    assert!(code == 0 && printed.contains("exists already"), "{printed}");
+    assert_eq!(fs::read_to_string(file).unwrap(), "// my work");
+}
+
+#[test]
 fn a_wrong_command_says_what_to_do() {
     let dir = tempfile::tempdir().unwrap();
     for (arguments, advice) in [
         (["check", "clock"], "run `cargo exercise start clock`"),
         (["start", "raft"], "possible values: clock, merge"),
+        (["sweep", "code=mine"], "run `cargo exercise copy mine`"),
+        (["copy", "original"], "is taken"),
+        (["copy", "../mine"], "a name has only letters"),
     ] {
         let (code, printed) = exercise(dir.path(), &arguments);
         assert!(code == 2 && printed.contains(advice), "{printed}");

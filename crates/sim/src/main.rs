@@ -1,5 +1,7 @@
 //! Runs simulated clusters from the command line.
 
+#[path = "main/measure.rs"]
+mod measure;
 #[path = "main/page.rs"]
 mod page;
 #[path = "main/presets.rs"]
@@ -112,6 +114,8 @@ enum Command {
         #[arg(default_value = "")]
         address: String,
     },
+    /// Measures one run of a workload for `cargo exercise sweep`, and prints its metrics.
+    Measure(measure::MeasureArgs),
     /// Runs the planted bugs and prints which seed caught each. Needs
     /// `--features mds-types/mutations`. Exits with 1 if one is not caught.
     Mutations {
@@ -315,6 +319,7 @@ fn run_command(command: Command) -> Result<bool, Box<dyn Error>> {
             true
         }
         Command::Play { address } => perform(&address),
+        Command::Measure(args) => measure::measure(&args),
         Command::Mutations {
             seeds,
             start,

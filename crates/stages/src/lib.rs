@@ -9,7 +9,7 @@
 //! 2. A verdict depends only on what clients saw, and on counts of messages and bytes. No rule
 //!    looks into a node, a message or a record, so any design that reaches the goal passes.
 //! 3. A panic, an endless loop or an endless exchange of messages ends in a verdict.
-//! 4. This crate uses nothing of the database, and the database uses nothing of this crate.
+//! 4. This crate shares only [`mds_sweep`] with the database, which uses nothing of this crate.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -18,7 +18,7 @@
 //! | `rules` | Finds a violation in a run |
 //! | `judge` | Defines the stages, runs their seeds, and shrinks a failure |
 //! | `report` | Shows a failure as text, or in the lab |
-//! | `sweep` | Measures runs, and draws charts |
+//! | `sweep` | Measures runs |
 
 mod cli;
 mod hash;

@@ -16,6 +16,7 @@ use crate::world::deployment::Deployment;
 use crate::world::event::{Asker, ClientEvent, Event, NodeEvent, Part, Undo};
 use crate::world::faults::{Counts, Traffic};
 use crate::world::feature::{Feature, Features};
+use crate::world::meter::Meter;
 use crate::world::network::{ConnId, Network, Side};
 use crate::world::queue::Queue;
 use crate::world::regions::Layout;
@@ -73,6 +74,8 @@ pub(crate) struct Env {
     pub(crate) crossings: Option<Crossings>,
     /// The settings of the nodes, if their performance is measured.
     pub(crate) tuning: Option<Tuning>,
+    /// It counts only in runs with a `tuning`.
+    pub(crate) meter: Meter,
     /// Machines whose wall clock was ever made wrong: they may refuse tokens.
     pub(crate) wrong_clocks: BTreeSet<usize>,
     /// Those among them that were ever wrong by more than [`FAR_US`].
@@ -361,6 +364,11 @@ impl Env {
 
     /// Writes data to a stream.
     pub(crate) fn write(&mut self, conn: ConnId, to: Side, bytes: Bytes) {
+        if self.tuning.is_some()
+            && let Some((_, node)) = self.network.pair_to(conn, to)
+        {
+            self.meter.wrote((conn, to), node, &bytes);
+        }
         if let Some(crossings) = &mut self.crossings
             && let Some(ends) = self.network.conn(conn)
         {

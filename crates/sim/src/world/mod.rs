@@ -9,7 +9,7 @@
 //! - [`deployment`], [`feature`], [`regions`] and [`tuning`]: the configuration of a run;
 //! - [`faults`], [`sick_links`], [`stalls`] and [`repairs`]: what may go wrong; [`rings`] and
 //!   [`upgrade`]: what an administrator may change;
-//! - [`trace`] and [`tape`]: the records of a run, for people and for programs.
+//! - [`trace`], [`tape`] and [`meter`]: the records of a run, for people and for programs.
 //!
 //! The world imports only the [checks](crate::checks): the nodes report to their oracle.
 
@@ -21,6 +21,7 @@ pub(crate) mod env;
 pub(crate) mod event;
 pub mod faults;
 pub(crate) mod feature;
+pub(crate) mod meter;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod queue;

@@ -9,6 +9,9 @@ use mds_storage::store::{BUCKET_COUNT, StoreOptions};
 /// Smaller than the product's, because the simulated disk keeps every segment in memory.
 const SEGMENT_BYTES_MAX: usize = 1 << 20;
 
+/// Few, as in all other runs of the simulator.
+const PARTITION_COUNT: u16 = 8;
+
 /// What an experiment may vary in the nodes.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct Tuning {
@@ -16,6 +19,7 @@ pub(crate) struct Tuning {
     pub(crate) hedge_us: Option<u64>,
     /// Leaves of a Merkle tree.
     pub(crate) buckets: u16,
+    pub(crate) partitions: u16,
     pub(crate) keeps_hints: bool,
 }
 
@@ -23,6 +27,7 @@ impl Tuning {
     pub(crate) const DEFAULT: Tuning = Tuning {
         hedge_us: None,
         buckets: BUCKET_COUNT,
+        partitions: PARTITION_COUNT,
         keeps_hints: true,
     };
 

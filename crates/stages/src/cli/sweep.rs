@@ -5,9 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, thread};
 
+use mds_sweep::Axis;
+use mds_sweep::metrics::{self, OF_STAGES};
+
 use super::Outcome;
 use super::arguments::Arguments;
-use crate::sweep::{Axis, Metric, Stop, Sweep, chart, table};
+use crate::sweep::{Stop, Sweep};
 use crate::system::System;
 
 const DEFAULT_SEEDS: usize = 10;
@@ -15,13 +18,15 @@ const DEFAULT_PLOT: &str = "read_p50,write_p50,stale,writes_ok,lost,messages";
 
 pub(super) fn run(systems: &[System], mut arguments: Arguments) -> Result<Outcome, String> {
     let axes = arguments.values("--vary")?;
-    let axes: Result<Vec<Axis>, String> = axes.iter().map(|text| Axis::parse(text)).collect();
+    let axes: Result<Vec<Axis>, String> = axes.iter().map(|text| parse_axis(text)).collect();
     let window_ms = arguments.count("--over-time")?;
     let seeds = arguments.count("--seeds")?.unwrap_or(DEFAULT_SEEDS);
     let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let jobs = arguments.count("--jobs")?.unwrap_or(cores);
     let plot = arguments.value("--plot")?;
-    let metrics = Metric::parse_list(plot.as_deref().unwrap_or(DEFAULT_PLOT))?;
+    let names = plot.as_deref().unwrap_or(DEFAULT_PLOT).split(',');
+    let places = names.map(|name| metrics::place(OF_STAGES, name));
+    let shown: Vec<usize> = places.collect::<Result<_, _>>()?;
     let out = arguments.value("--out")?;
     let title = arguments.value("--title")?;
     let may_replace = arguments.flag("--force");
@@ -53,14 +58,25 @@ pub(super) fn run(systems: &[System], mut arguments: Arguments) -> Result<Outcom
             return Ok(Outcome::Failure);
         }
     };
-    print!("{}", table::summary(&results, &metrics));
+    print!("{}", results.table(&shown));
     if let Some([csv, svg]) = files {
         let title = title.as_deref().unwrap_or("Sweep");
-        write(&csv, &table::csv(&results))?;
-        write(&svg, &chart::svg(&results, &metrics, title, &sweep))?;
+        write(&csv, &results.csv())?;
+        write(&svg, &results.svg(title, &shown, &sweep.base))?;
         println!("\nWrote {csv} and {svg}.");
     }
     Ok(Outcome::Success)
+}
+
+fn parse_axis(text: &str) -> Result<Axis, String> {
+    let axis = Axis::parse(text).map_err(|why| format!("--vary {text}: {why}"))?;
+    if axis.has_bare_acts() {
+        let example = "--vary 'acts=(),(10.kill.3,20.start.3)'";
+        return Err(format!(
+            "put each list of acts in parentheses, such as {example}"
+        ));
+    }
+    Ok(axis)
 }
 
 fn write(file: &str, content: &str) -> Result<(), String> {

@@ -4,132 +4,14 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use mds_sweep::Measured;
+use mds_sweep::metrics::{self, OF_STAGES, Share, ratio};
+
 use crate::rules::freshness::Writes;
 use crate::rules::linearizability;
 use crate::sim::Run;
 use crate::sim::history::{Operation, by_key};
 use crate::sim::plan::Action;
-
-pub(crate) struct Metric {
-    /// Its name in files and on the command line.
-    pub(super) name: &'static str,
-    /// Its name in a chart, with its unit.
-    pub(super) label: &'static str,
-    /// None: there was nothing to measure.
-    compute: fn(&Tally) -> Option<f64>,
-}
-
-/// The first eight are those of `mydatastore simulate`, in the same order.
-pub(super) const METRICS: [Metric; 13] = [
-    Metric {
-        name: "read_p50",
-        label: "Read latency, median (ms)",
-        compute: |tally| tally.reads.percentile_ms(50),
-    },
-    Metric {
-        name: "read_p99",
-        label: "Read latency, p99 (ms)",
-        compute: |tally| tally.reads.percentile_ms(99),
-    },
-    Metric {
-        name: "write_p50",
-        label: "Write latency, median (ms)",
-        compute: |tally| tally.writes.percentile_ms(50),
-    },
-    Metric {
-        name: "write_p99",
-        label: "Write latency, p99 (ms)",
-        compute: |tally| tally.writes.percentile_ms(99),
-    },
-    Metric {
-        name: "stale",
-        label: "Stale reads (%)",
-        compute: |tally| tally.stale.percent(),
-    },
-    Metric {
-        name: "reads_ok",
-        label: "Successful reads (%)",
-        compute: |tally| tally.reads.successful.percent(),
-    },
-    Metric {
-        name: "writes_ok",
-        label: "Successful writes (%)",
-        compute: |tally| tally.writes.successful.percent(),
-    },
-    Metric {
-        name: "fresh",
-        label: "Fresh reads (%)",
-        compute: |tally| Some(100.0 - tally.stale.percent()?),
-    },
-    Metric {
-        name: "lost",
-        label: "Lost writes (%)",
-        compute: |tally| tally.lost.percent(),
-    },
-    Metric {
-        name: "nonlinearizable",
-        label: "Keys not linearizable (%)",
-        compute: |tally| tally.nonlinearizable.percent(),
-    },
-    Metric {
-        name: "messages",
-        label: "Messages per request",
-        compute: |tally| ratio(tally.messages_to.iter().sum(), tally.requests),
-    },
-    Metric {
-        name: "bytes",
-        label: "Bytes per request",
-        compute: |tally| ratio(tally.bytes, tally.requests),
-    },
-    Metric {
-        name: "balance",
-        label: "Busiest node / average node",
-        compute: |tally| {
-            let busiest = tally.messages_to.iter().max()?;
-            ratio(
-                busiest * tally.messages_to.len(),
-                tally.messages_to.iter().sum(),
-            )
-        },
-    },
-];
-
-/// The value of each of [`METRICS`].
-pub(super) type Measured = [Option<f64>; METRICS.len()];
-
-impl Metric {
-    /// Parses names that are separated by commas, and returns their places in [`METRICS`].
-    pub(crate) fn parse_list(text: &str) -> Result<Vec<usize>, String> {
-        let names = METRICS.map(|metric| metric.name);
-        let find = |wanted: &str| {
-            let place = names.iter().position(|name| *name == wanted);
-            place.ok_or_else(|| format!("no metric `{wanted}`; there are: {}", names.join(", ")))
-        };
-        text.split(',').map(find).collect()
-    }
-
-    pub(super) fn is_percentage(&self) -> bool {
-        self.label.ends_with("(%)")
-    }
-}
-
-/// How many of some things have a property.
-#[derive(Default)]
-struct Share {
-    part: usize,
-    whole: usize,
-}
-
-impl Share {
-    fn count(&mut self, has_property: bool) {
-        self.part += usize::from(has_property);
-        self.whole += 1;
-    }
-
-    fn percent(&self) -> Option<f64> {
-        ratio(100 * self.part, self.whole)
-    }
-}
 
 #[derive(Default)]
 struct Requests {
@@ -146,12 +28,8 @@ impl Requests {
         }
     }
 
-    /// By the nearest rank.
     fn percentile_ms(&self, percent: usize) -> Option<f64> {
-        let mut latencies = self.latencies.clone();
-        latencies.sort_unstable();
-        let rank = (latencies.len() * percent).div_ceil(100);
-        Some(latencies[rank.checked_sub(1)?].as_secs_f64() * 1_000.0)
+        Some(metrics::percentile(&self.latencies, percent)?.as_secs_f64() * 1_000.0)
     }
 }
 
@@ -172,13 +50,34 @@ struct Tally {
     bytes: usize,
 }
 
+impl Tally {
+    /// None: there was nothing to measure.
+    fn value(&self, metric: &str) -> Option<f64> {
+        match metric {
+            "read_p50" => self.reads.percentile_ms(50),
+            "read_p99" => self.reads.percentile_ms(99),
+            "write_p50" => self.writes.percentile_ms(50),
+            "write_p99" => self.writes.percentile_ms(99),
+            "stale" => self.stale.percent(),
+            "reads_ok" => self.reads.successful.percent(),
+            "writes_ok" => self.writes.successful.percent(),
+            "fresh" => Some(100.0 - self.stale.percent()?),
+            "lost" => self.lost.percent(),
+            "nonlinearizable" => self.nonlinearizable.percent(),
+            "messages" => ratio(self.messages_to.iter().sum(), self.requests),
+            "bytes" => ratio(self.bytes, self.requests),
+            "balance" => metrics::balance(&self.messages_to),
+            _ => unreachable!("the metric {metric} is not computed"),
+        }
+    }
+}
+
 /// Measures each period. The final reads and their messages serve only to find lost writes.
 pub(super) fn measure(run: &Run, periods: impl Iterator<Item = Range<Duration>>) -> Vec<Measured> {
     let findings = Findings::of(run);
     let measure_period = |period: Range<Duration>| {
         let tally = findings.tally(period.start..period.end.min(findings.final_reads_at));
-        let round = |value: f64| (value * 1_000.0).round() / 1_000.0;
-        METRICS.map(|metric| (metric.compute)(&tally).map(round))
+        metrics::measure(OF_STAGES, |name| tally.value(name))
     };
     periods.map(measure_period).collect()
 }
@@ -262,8 +161,4 @@ impl<'a> Findings<'a> {
             tally.writes.successful.count(false);
         }
     }
-}
-
-fn ratio(numerator: usize, denominator: usize) -> Option<f64> {
-    (denominator > 0).then(|| numerator as f64 / denominator as f64)
 }

@@ -1,5 +1,5 @@
 //! Measures a workload for every combination of some parameters, with several seeds each. The
-//! notation and the files follow `mydatastore simulate`.
+//! notation and the files are those of [`mds_sweep`].
 //!
 //! **Invariants**
 //!
@@ -11,32 +11,22 @@
 //! 4. A sweep with a parameter or an act that has no effect gives no results ([`effect`]).
 
 mod acts;
-mod axis;
-pub(crate) mod chart;
 mod effect;
-mod estimate;
 mod metrics;
-mod results;
 mod scenario;
-pub(crate) mod table;
 mod workload;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 use std::{panic, thread};
 
+use mds_sweep::metrics::OF_STAGES;
+use mds_sweep::{Axis, Measured, RUNS_MAX, Results, Run, WINDOWS_MAX};
+
 use crate::rules::{self, Violation};
 use crate::sim;
 use crate::system::System;
-use metrics::Measured;
-use results::{Results, Row};
 use scenario::Scenario;
-
-pub(crate) use axis::Axis;
-pub(crate) use metrics::Metric;
-
-const RUNS_MAX: usize = 100_000;
-const WINDOWS_MAX: u128 = 1_000;
 
 pub(crate) struct Sweep {
     /// The part of the scenario that all runs share.
@@ -94,7 +84,7 @@ impl Sweep {
             return Err(format!("a sweep has at most {RUNS_MAX} runs"));
         }
         let mut combinations = Vec::new();
-        for values in axis::combinations(&self.axes) {
+        for values in Axis::combinations(&self.axes) {
             let mut settings = scenario::split(&self.base)?;
             for (axis, value) in self.axes.iter().zip(&values) {
                 settings.extend(
@@ -140,7 +130,7 @@ impl Sweep {
         let window = self.window.unwrap_or(Duration::MAX);
         // The rest at the end would have too few requests to be compared with a whole window.
         let windows = (duration.as_micros() / window.as_micros()).max(1);
-        if windows > WINDOWS_MAX {
+        if windows > WINDOWS_MAX.into() {
             return Err(format!("--over-time makes more than {WINDOWS_MAX} windows").into());
         }
         let run = sim::run(scenario.system, &plan);
@@ -159,32 +149,18 @@ impl Sweep {
     }
 
     fn results(&self, jobs: &[Job], measurements: Vec<Measurement>) -> Results {
-        let time_of = |index: usize| {
-            let start = self.window? * index as u32;
-            Some(start.as_millis().to_string())
+        let run = |(job, measurement): (&Job, Measurement)| Run {
+            values: job.values.clone(),
+            seed: job.scenario.cluster.seed,
+            scenario: job.scenario.to_string(),
+            periods: measurement.periods,
         };
-        let mut axes = self.axes.clone();
-        if self.window.is_some() {
-            // Runs differ in length. Only the windows that all of them reach are in the summary.
-            let counts = measurements.iter().map(|run| run.periods.len());
-            let values = (0..counts.min().unwrap_or(0)).filter_map(time_of).collect();
-            let name = axis::TIME.to_owned();
-            axes.insert(0, Axis { name, values });
+        Results {
+            axes: self.axes.clone(),
+            metrics: OF_STAGES,
+            window_ms: self.window.map(|window| window.as_millis() as u64),
+            seeds: self.seeds,
+            runs: jobs.iter().zip(measurements).map(run).enumerate().collect(),
         }
-        let mut rows = Vec::new();
-        for (job, measurement) in jobs.iter().zip(measurements) {
-            for (index, measured) in measurement.periods.into_iter().enumerate() {
-                rows.push(Row {
-                    values: time_of(index)
-                        .into_iter()
-                        .chain(job.values.clone())
-                        .collect(),
-                    seed: job.scenario.cluster.seed,
-                    scenario: job.scenario.to_string(),
-                    measured,
-                });
-            }
-        }
-        Results { axes, rows }
     }
 }

@@ -6,6 +6,8 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use mds_sweep::Zipf;
+
 use super::acts;
 use crate::sim::delay::Delay;
 use crate::sim::plan::{Act, Action, Plan};
@@ -71,8 +73,8 @@ impl Scenario {
                 Some("cas") => Action::Swap,
                 Some(_) => return Err("`write` must be put, cart or cas".to_owned()),
             },
-            keys: unread.number("keys", 100, 1..=1_000_000)?,
-            zipf: unread.number("zipf", 0.0, 0.0..=10.0)?,
+            keys: unread.number("keys", 100, 1..=Zipf::KEYS_MAX)?,
+            zipf: unread.number("zipf", 0.0, 0.0..=Zipf::EXPONENT_MAX)?,
             down: unread.number("down", 0, 0..=nodes - 1)?,
             partition: Duration::from_millis(unread.number("partition", 0, 0..=600_000)?),
             acts: acts::parse(&unread.take("acts").unwrap_or_default(), nodes)?,

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mds_sweep::Zipf;
+
 use super::scenario::{Load, Scenario};
 use crate::node::NodeId;
 use crate::random::Random;
@@ -71,7 +73,7 @@ fn add_operations(plan: &mut Plan, load: &Load) -> Duration {
         let random = Random::new(plan.seed).fork(("operation", number));
         at += load.every.sample(&mut random.fork("time"));
         let via = 1 + random.fork("node").below(nodes) as NodeId;
-        let key = format!("key-{}", popularity.sample(&mut random.fork("key")));
+        let key = format!("key-{}", popularity.key(random.fork("key").fraction()));
         let is_read = random.fork("action").chance(load.reads);
         let action = if is_read { Action::Get } else { load.write };
         plan.add_step(at, via, key, action);
@@ -97,46 +99,5 @@ fn add_recovery_and_final_reads(plan: &mut Plan, recovery_at: Duration) {
     for key in keys {
         plan.add_step(at, random.pick(&topology.members), key, Action::FinalGet);
         at += FINAL_READ_INTERVAL;
-    }
-}
-
-/// Chooses the key of rank k with a probability proportional to 1 / k^exponent.
-struct Zipf {
-    /// The sum of the weights up to each key.
-    cumulative: Vec<f64>,
-}
-
-impl Zipf {
-    fn new(keys: usize, exponent: f64) -> Zipf {
-        let mut total = 0.0;
-        let accumulate = |rank: usize| {
-            total += (rank as f64).powf(-exponent);
-            total
-        };
-        let cumulative = (1..=keys).map(accumulate).collect();
-        Zipf { cumulative }
-    }
-
-    fn sample(&self, random: &mut Random) -> usize {
-        let point = random.fraction() * self.cumulative[self.cumulative.len() - 1];
-        self.cumulative.partition_point(|&sum| sum < point)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_follow_zipfs_law() {
-        let zipf = Zipf::new(3, 1.0);
-        let mut random = Random::new(1);
-        let mut counts = [0_u32; 3];
-        for _ in 0..11_000 {
-            counts[zipf.sample(&mut random)] += 1;
-        }
-        for (count, expected) in counts.into_iter().zip([6_000, 3_000, 2_000]) {
-            assert!(count.abs_diff(expected) < 200, "{counts:?}");
-        }
     }
 }

@@ -90,6 +90,7 @@ impl Stage {
     /// A cluster at rest, of which no events are told. Its clients are next to the nodes.
     pub(crate) fn for_workload(play: &Play, tuning: Tuning) -> Result<Stage, String> {
         let mut stage = Stage::new(play);
+        stage.world.config.partition_count = tuning.partitions;
         let env = &mut stage.world.env;
         (env.tape, env.tuning, env.client_ns) = (None, Some(tuning), (0, 0));
         stage.be_born(play).map(|()| stage)

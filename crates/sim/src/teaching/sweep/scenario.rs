@@ -1,9 +1,8 @@
 //! The scenario of a measured run: the parameters of a [`Play`], and those of a workload.
 
-use std::panic::catch_unwind;
+use mds_sweep::{Zipf, settings};
 
-use super::metrics::Measured;
-use super::{wars, workload};
+use super::wars;
 use crate::teaching::play::{Play, distribution, fraction, time_ns};
 use crate::world::distribution::Distribution;
 use crate::world::tuning::Tuning;
@@ -13,12 +12,16 @@ const KEYS_MAX: u64 = 1_000_000_000;
 const VALUE_BYTES_MAX: u64 = 4_096;
 const BUCKETS_MAX: u64 = 4_096;
 const MISSED_MAX: u64 = 10_000;
+const PARTITIONS_MAX: u64 = 1_024;
+
+/// The default length of a value.
+pub(super) const VALUE_BYTES: usize = 16;
 
 /// Longer than any request takes, microseconds.
 const NEVER_US: u64 = 60_000_000;
 
-const PARAMETERS: &str =
-    "ops, every, reads, keys, value, after, via, down, missed, hedge, buckets or system";
+const PARAMETERS: &str = "ops, every, reads, keys, zipf, value, after, via, down, missed, hedge, \
+                          buckets, partitions, invariants or system";
 
 /// Which nodes clients ask.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -39,6 +42,8 @@ pub(super) struct Scenario {
     pub(super) every: Distribution,
     pub(super) reads_ppm: u32,
     pub(super) keys: u64,
+    /// The exponent of the keys' popularity.
+    pub(super) zipf: f64,
     pub(super) value_bytes: usize,
     /// Each write is read this long after its acknowledgement.
     pub(super) after_ns: Option<u64>,
@@ -47,32 +52,10 @@ pub(super) struct Scenario {
     pub(super) down: usize,
     /// Writes that a node misses after the last request, and gets by anti-entropy.
     pub(super) missed: usize,
+    /// A violated invariant is counted, and does not stop the run.
+    pub(super) counts_violations: bool,
     /// The WARS model runs in place of the nodes.
-    is_model: bool,
-}
-
-fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
-    let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-}
-
-/// Whether a scenario is measured, and not told event by event.
-pub fn has_workload(query: &str) -> bool {
-    pairs(query).any(|(name, _)| name == "ops")
-}
-
-/// Performs the run of a scenario.
-///
-/// # Errors
-/// The scenario makes no sense, its cluster does not work, or an invariant is violated.
-pub fn measure(query: &str) -> Result<Measured, String> {
-    let scenario = Scenario::parse(query)?;
-    let tally = match scenario.is_model {
-        true => wars::run(&scenario)?,
-        false => catch_unwind(|| workload::run(&scenario))
-            .map_err(|_| "the simulation failed: see the panic message above")??,
-    };
-    Ok(tally.measured())
+    pub(super) is_model: bool,
 }
 
 impl Scenario {
@@ -84,15 +67,26 @@ impl Scenario {
             every: "exp(10)".parse()?,
             reads_ppm: 500_000,
             keys: 100,
-            value_bytes: 16,
+            zipf: 0.0,
+            value_bytes: VALUE_BYTES,
             after_ns: None,
             via: Via::Any,
             down: 0,
             missed: 0,
+            counts_violations: false,
             is_model: false,
         };
+        if settings(query).filter(|(name, _)| *name == "acts").count() > 1 {
+            return Err("`acts` is set twice, so the first has no effect".to_owned());
+        }
         let mut of_play = String::new();
-        for (name, value) in pairs(query) {
+        for (name, mut value) in settings(query) {
+            if name == "acts" {
+                let list = value.strip_prefix('(');
+                value = list
+                    .and_then(|rest| rest.strip_suffix(')'))
+                    .unwrap_or(value);
+            }
             let is_set = scenario.set(name, value);
             if !is_set.map_err(|why| format!("{name}={value}: {why}"))? {
                 of_play += &format!("&{name}={value}");
@@ -120,6 +114,12 @@ impl Scenario {
             ("every", _) => self.every = distribution(value)?,
             ("reads", _) => self.reads_ppm = fraction(value, 1.0)?,
             ("keys", _) => self.keys = number(1, KEYS_MAX)?,
+            ("zipf", _) => {
+                let most = Zipf::EXPONENT_MAX;
+                let exponent = value.parse().ok();
+                let exponent = exponent.filter(|exponent| (0.0..=most).contains(exponent));
+                self.zipf = exponent.ok_or_else(|| format!("it must be from 0 to {most}"))?;
+            }
             ("value", _) => self.value_bytes = number(0, VALUE_BYTES_MAX)? as usize,
             ("after", _) => self.after_ns = Some(time_ns(value)?),
             ("via", "any") => self.via = Via::Any,
@@ -135,6 +135,14 @@ impl Scenario {
                 self.tuning.hedge_us = Some(ns / 1_000);
             }
             ("buckets", _) => self.tuning.buckets = number(1, BUCKETS_MAX)? as u16,
+            ("partitions", _) => {
+                self.tuning.partitions = number(1, PARTITIONS_MAX)? as u16;
+                if !self.tuning.partitions.is_power_of_two() {
+                    return Err("it must be a power of two".to_owned());
+                }
+            }
+            ("invariants", "stop" | "count") => self.counts_violations = value == "count",
+            ("invariants", _) => return Err("it must be stop or count".to_owned()),
             ("system", "code" | "wars") => self.is_model = value == "wars",
             ("system", _) => return Err("it must be code or wars".to_owned()),
             ("until" | "layers", _) => {
@@ -158,9 +166,12 @@ impl Scenario {
         if self.missed > 0 && (down > 0 || self.play.database.is_some()) {
             return Err("missed cannot be combined with down or db".to_owned());
         }
-        match self.is_model {
-            true => wars::inputs(self).map(drop),
-            false => Ok(()),
+        if self.zipf > 0.0 && self.keys > Zipf::KEYS_MAX as u64 {
+            return Err(format!("zipf needs at most {} keys", Zipf::KEYS_MAX));
         }
+        if self.is_model {
+            wars::inputs(self)?;
+        }
+        Ok(())
     }
 }

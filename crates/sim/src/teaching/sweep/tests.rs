@@ -1,23 +1,23 @@
+use std::collections::BTreeMap;
+
+use mds_types::mutation::{Mutation, switch};
+
 use super::*;
 
-fn sweep(base: &str, axes: &[&str], seeds: usize) -> Result<Sweep, String> {
-    let axes = axes.iter().map(|axis| Axis::parse(axis));
-    Sweep::new(base, axes.collect::<Result<_, _>>()?, seeds)
-}
+type Named = BTreeMap<&'static str, f64>;
 
-fn finish(sweep: &mut Sweep, runs: impl IntoIterator<Item = usize>) -> String {
-    let finish = |run| sweep.finish(run, measure(&sweep.scenario(run)).unwrap());
-    runs.into_iter().map(finish).collect()
-}
-
-/// The metrics of one run, by name.
-fn measured(scenario: &str) -> BTreeMap<&'static str, f64> {
-    let values = METRICS.iter().zip(measure(scenario).unwrap());
+fn named(measured: Measured) -> Named {
+    let values = metrics::OF_CODE.iter().zip(measured);
     let known = values.filter_map(|(metric, value)| Some((metric.name, value?)));
     known.collect()
 }
 
-const MODEL: &str = "system=wars&ops=50&reads=0&after=0&link=1&seed=5";
+/// The metrics of one run, by name.
+fn measured(scenario: &str) -> Named {
+    named(Code.measure(scenario, None).unwrap().remove(0))
+}
+
+const MODEL: &str = "system=wars&reads=0&after=0&link=1&disk=1";
 
 /// The paper's LNKD-DISK, with coordinators that hold no replica.
 const LNKD_DISK: &str = "r=1&w=1&reads=0&via=non-replica&every=50&keys=1000000\
@@ -25,72 +25,94 @@ const LNKD_DISK: &str = "r=1&w=1&reads=0&via=non-replica&every=50&keys=1000000\
     &disk=0.38*pareto(1.05,1.51)+0.62*exp(rate=0.183)";
 
 #[test]
-fn a_resumed_sweep_gives_the_files_of_an_uninterrupted_one() {
-    let plan = || sweep(MODEL, &["r,w=1,2", "disk=exp(5),uniform(1,9)"], 3).unwrap();
-    let (mut whole, mut first, mut second) = (plan(), plan(), plan());
-    assert!(
-        whole
-            .scenario(7)
-            .ends_with("&r=2&w=2&disk=uniform(1,9)&seed=6")
-    );
-    finish(&mut whole, 0..12);
-    let mut csv = first.csv() + &finish(&mut first, [3, 0, 7, 1]);
-    assert!(first.svg("", &[0]).contains("8 of 12 runs are missing"));
-    csv.truncate(csv.len() - 9);
-    second.resume(&csv).unwrap();
-    let left = second.unfinished();
-    assert_eq!(left, [1, 2, 4, 5, 6, 8, 9, 10, 11]);
-    finish(&mut second, left);
-    assert_eq!(second.csv(), whole.csv());
-    assert_eq!(second.svg("a", &[0, 4]), whole.svg("a", &[0, 4]));
-    let other = plan().resume(&csv.replace("link=1", "link=2"));
-    assert_eq!(other.unwrap_err(), "line 2 is not a run of this sweep");
-    assert!(plan().resume("").is_err());
-}
-
-#[test]
-fn intervals_follow_the_t_distribution() {
-    let interval = |metric: usize, values: &[f64]| METRICS[metric].estimate(values)?.interval;
-    // The standard error of these is 0.9574, and t is 2.262 at nine degrees of freedom.
-    let (low, high) = interval(0, &Vec::from_iter((1..=10).map(f64::from))).unwrap();
-    assert!((low - 3.334).abs() < 0.002 && (high - 7.666).abs() < 0.002);
-    assert_eq!(interval(4, &[90.0, 100.0]).unwrap().1, 100.0);
-    assert_eq!(interval(0, &[1.0]), None);
-    assert_eq!(METRICS[0].estimate(&[]), None);
-}
-
-#[test]
-fn a_chart_has_a_bar_for_each_point_and_keeps_text_as_text() {
-    let mut sweep = sweep(MODEL, &["disk=1,2,3", "r=1,2"], 2).unwrap();
-    assert!(!sweep.svg("", &[0, 9]).contains("NaN"));
-    finish(&mut sweep, 0..12);
-    let svg = sweep.svg("<b> & c", &[2]);
-    assert!(svg.contains("<title>&lt;b&gt; &amp; c</title>") && !svg.contains("<b>"));
-    assert!(svg.contains("<title>disk = 3, r = 2: 4.00 ± 0.00 ms</title>"));
-    assert_eq!(svg.matches("m-3 0V").count(), 6);
-}
-
-#[test]
 fn what_is_wrong_is_named_before_anything_runs() {
-    for (base, axis, why) in [
-        ("ops=0", "r=1", "ops=0: it must be a number from 1"),
-        ("reads=2", "r=1", "reads=2: it must be a probability"),
-        ("until=5", "r=1", "a workload ends with its last request"),
-        ("", "opps=1", "for the workload, ops, every"),
-        ("", "r=1,4", "r is 4"),
-        ("", "r", "expected a parameter and its values"),
-        ("", "r=1,1", "the value 1 is given twice"),
-        ("", "seed=1,2", "--seeds varies the seed"),
-        ("", "down=4,5", "one of the 5 nodes must stay up"),
-        ("", "hedge=soon", "auto, off or milliseconds"),
-        ("", "system=wars", "needs link, disk, after and reads=0"),
-        ("nodes=3", "via=non-replica", "needs more nodes than n"),
+    for (scenario, why) in [
+        ("ops=0", "ops=0: it must be a number from 1"),
+        ("reads=2", "reads=2: it must be a probability"),
+        ("until=5", "a workload ends with its last request"),
+        ("opps=1", "for the workload, ops, every"),
+        ("r=4", "r is 4"),
+        ("down=5", "one of the 5 nodes must stay up"),
+        ("hedge=soon", "auto, off or milliseconds"),
+        ("system=wars", "needs link, disk, after and reads=0"),
+        ("nodes=3&via=non-replica", "needs more nodes than n"),
+        ("partitions=6", "a power of two"),
+        ("zipf=1&keys=1000001", "at most 1000000 keys"),
+        ("ops=100&acts=2000.kill.3", "Raise `ops`"),
+        ("acts=20.start.3", "the node runs already"),
+        ("acts=1.kill.3,2.kill.3", "the node is down already"),
+        ("acts=1.cut.1.2,2.mend.1.3", "the link is not cut"),
+        ("acts=1.thaw.1", "the node is not frozen"),
+        ("acts=1.kill.1&acts=2.kill.2", "`acts` is set twice"),
+        ("acts=1.delete.1.key-7", "belong to the workload"),
     ] {
-        let said = sweep(base, &[axis], 1).unwrap_err();
-        assert!(said.contains(why), "{base} {axis}: {said}");
+        let said = Code.check(scenario, None).unwrap_err();
+        assert!(said.contains(why), "{scenario}: {said}");
     }
-    let said = measure("ops=1&link=20000").unwrap_err();
+    assert!(Code.check("ops=10&every=10", Some(60)).is_err());
+    assert!(Code.check(MODEL, Some(60)).is_err());
+    let said = format!("{:?}", Code.measure("ops=1&link=20000", None));
     assert!(said.contains("the cluster did not form"), "{said}");
+}
+
+#[test]
+fn only_what_can_have_no_effect_is_idle() {
+    for (scenario, expected) in [
+        ("reads=1&after=5&value=99&hedge=5", "after,value"),
+        ("reads=0&hedge=5&keys=1&zipf=1", "hedge,zipf"),
+        ("reads=0&hedge=auto&acts=(10.kill.3,20.start.3)", ""),
+        ("down=1&acts=10.start.1,10.start.2", ""),
+        (&format!("{MODEL}&every=50&buckets=4"), "buckets"),
+    ] {
+        let idle = Vec::from_iter(Code.check(scenario, None).unwrap().into_keys());
+        assert_eq!(idle.join(","), expected, "{scenario}");
+    }
+}
+
+#[test]
+fn a_write_that_loses_to_an_earlier_one_is_missed() {
+    let base = "ops=60&every=100&reads=0&after=0&keys=1&nodes=9&r=3&w=1&via=non-replica";
+    let skewed = measured(&format!("{base}&acts=0.clock.1.-400,0.clock.2.-400"));
+    assert!(skewed["stale"] > 0.0, "{skewed:?}");
+}
+
+#[test]
+fn traffic_follows_the_replicas_of_the_keys() {
+    let base = "ops=200&every=1&reads=0&link=1&disk=1&via=non-replica&keys=1000";
+    let even = measured(&format!("{base}&partitions=64&value=1000"));
+    // A write goes to three replicas, and each acknowledges it.
+    assert!((6.0..6.5).contains(&even["messages"]), "{even:?}");
+    assert!((3_000.0..3_500.0).contains(&even["bytes"]), "{even:?}");
+    assert!(even["balance"] < 1.15, "{even:?}");
+    // With one partition or one popular key, two nodes get all acknowledgements.
+    for narrow in ["partitions=1", "zipf=10"] {
+        let run = measured(&format!("{base}&{narrow}"));
+        assert!(run["balance"] > 1.2, "{narrow}: {run:?}");
+    }
+}
+
+#[test]
+fn windows_show_when_a_node_was_down() {
+    let scenario = "ops=80&every=50&nodes=3&w=3&link=1&disk=1&acts=990.kill.2,1990.start.2";
+    let windows = Code.measure(scenario, Some(1_000)).unwrap();
+    let windows = Vec::from_iter(windows.into_iter().map(named));
+    let successful = [0, 1, 3].map(|index| windows[index]["writes_ok"]);
+    assert_eq!((windows.len(), successful), (4, [100.0, 0.0, 100.0]));
+    assert!(windows[1]["balance"] > 1.4, "{windows:?}");
+    assert_eq!(windows[0]["lost"], 0.0);
+}
+
+#[test]
+fn a_violated_invariant_stops_the_run_or_is_counted() {
+    let scenario = "ops=20&every=20&reads=0&link=1&disk=exp(5)";
+    switch(Some(Mutation::WriteQuorumShort));
+    let stopped = Code.measure(scenario, None);
+    let counted = measured(&format!("{scenario}&invariants=count"));
+    switch(None);
+    let said = format!("{stopped:?}");
+    assert!(said.contains("but W is 2"), "{said}");
+    assert!(counted["violations"] > 5.0, "{counted:?}");
+    assert_eq!(counted["writes_ok"], 100.0);
 }
 
 #[test]

@@ -5,8 +5,8 @@
 //! **a**cknowledgement, the **r**ead, and its re**s**ponse. The write takes `disk`, the others take
 //! `link`. The read asks R replicas, as this database does; the paper's asks all N.
 
-use super::metrics::Tally;
 use super::scenario::Scenario;
+use super::tally::Tally;
 use crate::random::Random;
 use crate::world::distribution::Distribution;
 
@@ -44,7 +44,7 @@ pub(super) fn run(scenario: &Scenario) -> Result<Tally, String> {
         }
         tally.writes.latencies_ns.push(committed_ns);
         tally.reads.latencies_ns.push(read_ns);
-        tally.stale += usize::from(!is_fresh);
+        tally.stale.count(!is_fresh);
     }
     Ok(tally)
 }

@@ -1,31 +1,38 @@
-//! Runs a workload on the real nodes, and counts what its clients see.
+//! Runs a workload on the real nodes, and keeps the history of its clients.
 //!
 //! The load is an open loop: requests arrive on schedule, however slow the cluster is. Clients are
-//! next to the node that they ask, so a latency is the coordinator's.
+//! next to the node that they ask, so a latency is the coordinator's. After the last answer all
+//! faults end, and each written key gets a final read, which serves only to find lost writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_node::api::{Op, Outcome, Request, RequestOptions};
-use mds_types::{Epoch, Version};
+use mds_types::{Epoch, NodeId, Quorum};
 
-use super::metrics::Tally;
+use super::arrivals::{Arrival, Arrivals, KEY_PREFIX};
+use super::history::{self, History, Operation};
 use super::scenario::{Scenario, Via};
+use super::tally::Tally;
 use crate::random::Random;
 use crate::runs::PLAY_CLIENTS;
 use crate::teaching::play::{Act, PATIENCE_NS, Stage};
 use crate::world::event::{Asker, ClientEvent};
 use crate::world::faults::SECOND_NS;
-use crate::world::node::Process;
+use crate::world::meter::Load;
+use crate::world::node::{HEDGED, Process};
 
-/// All requests of a workload come from this client. They are numbered as its attempts.
+/// All requests of a workload come from this client. Its attempts are places in the history.
 const CLIENT: usize = PLAY_CLIENTS;
-
-/// A workload lasts at most so long, simulated time.
-const HOURS_MAX: u64 = 1;
 
 /// Enough for packets to arrive, and for the death of a process to be noticed, nanoseconds.
 const PAUSE_NS: u64 = SECOND_NS;
+
+/// After faults, nodes get this long to come back and to deliver their hints, nanoseconds.
+const RECOVERY_NS: u64 = 5 * SECOND_NS;
+
+/// Final reads that are under way at a time, at most.
+const FINAL_READS_MAX: usize = 256;
 
 /// Anti-entropy has to finish within this time, nanoseconds.
 const REPAIR_NS_MAX: u64 = 120 * SECOND_NS;
@@ -33,47 +40,84 @@ const REPAIR_NS_MAX: u64 = 120 * SECOND_NS;
 /// Keys that are tried for each one that a certain node holds, at most.
 const TRIES_PER_KEY_MAX: usize = 100;
 
-/// A request without an answer.
-struct Open {
-    key: Bytes,
-    node: usize,
-    is_read: bool,
-    began_ns: u64,
+/// What has been counted by some time.
+struct Counters {
+    at_ns: u64,
+    hedges: u64,
+    violations: usize,
+    load: Load,
+}
+
+/// What a client asks for.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Write,
+    Read,
+    /// A read of all replicas.
+    FinalRead,
 }
 
 struct Run<'a> {
     scenario: &'a Scenario,
     stage: Stage,
     random: Random,
-    sent: u64,
-    open: BTreeMap<u64, Open>,
-    /// For each key, when the greatest acknowledged version rose, and to what.
-    acknowledged: BTreeMap<Bytes, Vec<(u64, Version)>>,
+    history: Vec<Operation>,
+    /// The places of the requests without an answer, each with the node that was asked.
+    open: BTreeMap<usize, usize>,
     /// A write that succeeds is read after this long.
     after_ns: Option<u64>,
-    tally: Tally,
+    /// The acts that end the faults so far.
+    cures: Vec<Act>,
+    violations: usize,
+    /// The ends of the windows that are still to come, the last first.
+    window_ends_ns: Vec<u64>,
+    /// At the beginning of the workload, and at the end of each period.
+    counters: Vec<Counters>,
 }
 
-pub(super) fn run(scenario: &Scenario) -> Result<Tally, String> {
+/// Returns the tally of the whole run, or of each window.
+pub(super) fn run(scenario: &Scenario, arrivals: &Arrivals) -> Result<Vec<Tally>, String> {
     let mut run = Run {
         scenario,
         stage: Stage::for_workload(&scenario.play, scenario.tuning)?,
         random: Random::new(scenario.play.seed).part("workload", 0),
-        sent: 0,
+        history: Vec::new(),
         open: BTreeMap::new(),
-        acknowledged: BTreeMap::new(),
         after_ns: scenario.after_ns,
-        tally: Tally::default(),
+        cures: Vec::new(),
+        violations: 0,
+        window_ends_ns: Vec::new(),
+        counters: Vec::new(),
     };
-    run.kill_nodes();
-    let hedges_before = run.sum(Process::hedges);
-    run.send_all()?;
-    let mut tally = std::mem::take(&mut run.tally);
-    tally.hedges = run.sum(Process::hedges).saturating_sub(hedges_before) as usize;
-    if scenario.missed > 0 {
-        tally.repair_bytes = Some(run.repair()?);
+    // A violation has ended the cluster's birth, so there is nothing to measure.
+    run.stop_at_violation()?;
+    run.kill_nodes()?;
+    run.send_all(arrivals)?;
+    let requests = run.history.len();
+    run.after_ns = None;
+    let repair_bytes = (scenario.missed > 0).then(|| run.repair()).transpose()?;
+    let first_final_read = run.history.len();
+    run.read_finally(requests)?;
+
+    let history = History::new(&run.history[..requests], &run.history[first_final_read..]);
+    let is_whole = arrivals.window_ends_ns.is_empty();
+    let mut tallies = Vec::new();
+    for (first, last) in run.counters.iter().zip(&run.counters[1..]) {
+        let end_ns = if is_whole { u64::MAX } else { last.at_ns };
+        let violations = if is_whole {
+            run.violations
+        } else {
+            last.violations - first.violations
+        };
+        tallies.push(Tally {
+            hedges: (last.hedges - first.hedges) as usize,
+            repair_bytes: repair_bytes.filter(|_| is_whole),
+            load: Some(last.load.since(&first.load)),
+            violations: scenario.counts_violations.then_some(violations),
+            ..history.tally(&(first.at_ns..end_ns))
+        });
     }
-    Ok(tally)
+    Ok(tallies)
 }
 
 impl Run<'_> {
@@ -85,39 +129,94 @@ impl Run<'_> {
         self.stage.world.processes().map(counter).sum()
     }
 
-    fn kill_nodes(&mut self) {
-        let play = &self.scenario.play;
-        let mut nodes = Vec::from_iter(0..play.nodes);
-        let mut random = self.random.part("down", 0);
-        for _ in 0..self.scenario.down {
-            let node = nodes.remove(random.index(nodes.len()));
-            self.stage.act(play, &Act::Kill(node));
-        }
-        if self.scenario.down > 0 {
-            self.stage.world.run_for(PAUSE_NS);
+    fn take_counters(&mut self) {
+        let env = &self.stage.world.env;
+        let of_dead_processes = env.reached.0.get(HEDGED).copied().unwrap_or(0);
+        self.counters.push(Counters {
+            at_ns: env.now_ns,
+            hedges: of_dead_processes + self.sum(Process::hedges),
+            violations: self.violations,
+            load: env.meter.load.clone(),
+        });
+    }
+
+    fn act(&mut self, act: &Act) {
+        self.stage.act(&self.scenario.play, act);
+        match *act {
+            Act::Kill(node) => self.cures.push(Act::Start(node)),
+            Act::Freeze(node) => self.cures.push(Act::Thaw(node)),
+            Act::Cut(one, other) => self.cures.push(Act::Mend(one, other)),
+            Act::Disk(node, _) => self.cures.push(Act::Disk(node, 0)),
+            _ => {}
         }
     }
 
+    fn kill_nodes(&mut self) -> Result<(), String> {
+        if self.scenario.down == 0 {
+            return Ok(());
+        }
+        let mut nodes = Vec::from_iter(0..self.scenario.play.nodes);
+        let mut random = self.random.part("down", 0);
+        for _ in 0..self.scenario.down {
+            self.act(&Act::Kill(nodes.remove(random.index(nodes.len()))));
+        }
+        self.run_to(self.now_ns() + PAUSE_NS)
+    }
+
     /// Sends the requests, performs the acts that are due meanwhile, and awaits all answers.
-    fn send_all(&mut self) -> Result<(), String> {
-        let (scenario, zero_ns) = (self.scenario, self.now_ns());
-        let mut acts = scenario.play.acts.iter().peekable();
-        // Of its own, so that a seed has the same requests under all other parameters.
-        let mut random = self.random.part("requests", 0);
-        let mut at_ns = 0;
-        for _ in 0..scenario.ops {
-            at_ns += scenario.every.draw_ns(&mut random);
-            if at_ns > HOURS_MAX * 3_600 * SECOND_NS {
-                return Err(format!("ops times every is more than {HOURS_MAX} hour"));
-            }
-            while let Some((act_ns, act)) = acts.next_if(|(act_ns, _)| *act_ns <= at_ns) {
+    fn send_all(&mut self, arrivals: &Arrivals) -> Result<(), String> {
+        let play = &self.scenario.play;
+        let zero_ns = self.now_ns();
+        let ends_ns = arrivals.window_ends_ns.iter().rev();
+        self.window_ends_ns = ends_ns.map(|end_ns| zero_ns + end_ns).collect();
+        self.take_counters();
+        let mut acts = play.acts.iter().peekable();
+        for Arrival {
+            at_ns,
+            key,
+            is_read,
+        } in &arrivals.requests
+        {
+            while let Some((act_ns, act)) = acts.next_if(|(act_ns, _)| act_ns <= at_ns) {
                 self.run_to(zero_ns + act_ns)?;
-                self.stage.act(&scenario.play, act);
+                self.act(act);
             }
             self.run_to(zero_ns + at_ns)?;
-            let name = Bytes::from(format!("key-{}", random.below(scenario.keys)));
-            let is_read = random.chance(scenario.reads_ppm);
-            self.send(scenario.play.stored(&name), is_read, 0, None);
+            let name = Bytes::from(format!("{KEY_PREFIX}{key}"));
+            let kind = if *is_read { Kind::Read } else { Kind::Write };
+            self.send(play.stored(&name), kind, 0, None);
+        }
+        self.await_answers()?;
+        if arrivals.window_ends_ns.is_empty() {
+            self.take_counters();
+        }
+        Ok(())
+    }
+
+    /// Ends the faults, so that a write counts as lost only if it stays lost in a healthy cluster.
+    /// Then reads each key that one of the first so many requests has written.
+    fn read_finally(&mut self, requests: usize) -> Result<(), String> {
+        let requests = self.history[..requests].iter();
+        let writes = requests.filter(|request| !request.is_read && request.ended_ns.is_some());
+        let keys: BTreeSet<Bytes> = writes.map(|write| write.key.clone()).collect();
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let cures = std::mem::take(&mut self.cures);
+        for cure in &cures {
+            self.act(cure);
+        }
+        let pause_ns = if cures.is_empty() {
+            PAUSE_NS
+        } else {
+            RECOVERY_NS
+        };
+        self.run_to(self.now_ns() + pause_ns)?;
+        for key in keys {
+            while self.open.len() >= FINAL_READS_MAX {
+                self.step(u64::MAX)?;
+            }
+            self.send(key, Kind::FinalRead, 0, None);
         }
         self.await_answers()
     }
@@ -136,15 +235,33 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Runs until a client hears something, or until the time has come.
+    fn stop_at_violation(&self) -> Result<(), String> {
+        let Some(broken) = self.stage.world.env.violations.first() else {
+            return Ok(());
+        };
+        let invariant = broken.invariant;
+        Err(format!(
+            "invariant violated: {invariant}: {}",
+            broken.detail
+        ))
+    }
+
+    /// Runs until a client hears something, a window ends, or the time has come.
     fn step(&mut self, until_ns: u64) -> Result<(), String> {
+        let window_end_ns = self.window_ends_ns.last().copied().unwrap_or(u64::MAX);
         let world = &mut self.stage.world;
-        world.run(until_ns, |world| !world.heard.is_empty());
-        if let Some(broken) = world.env.violations.first() {
-            let (invariant, detail) = (broken.invariant, &broken.detail);
-            return Err(format!("invariant violated: {invariant}: {detail}"));
+        world.run(until_ns.min(window_end_ns), |world| !world.heard.is_empty());
+        if self.scenario.counts_violations {
+            self.violations += std::mem::take(&mut world.env.violations).len();
         }
-        for event in std::mem::take(&mut world.heard) {
+        let advice = "With invariants=count, violations are counted and the run goes on";
+        self.stop_at_violation()
+            .map_err(|why| format!("{why}\n{advice}"))?;
+        if self.now_ns() >= window_end_ns {
+            self.window_ends_ns.pop();
+            self.take_counters();
+        }
+        for event in std::mem::take(&mut self.stage.world.heard) {
             match event {
                 ClientEvent::Reply { attempt, result } => self.end(attempt, result.ok()),
                 ClientEvent::Refused { attempt }
@@ -156,11 +273,15 @@ impl Run<'_> {
         Ok(())
     }
 
+    fn holders(&self, key: &[u8]) -> Vec<NodeId> {
+        let process = self.stage.world.processes().next();
+        process.map_or(Vec::new(), |process| process.holders(key))
+    }
+
     /// Draws a running node: one that `via` allows if there is any, and not `avoided` if possible.
     fn coordinator(&mut self, key: &[u8], avoided: Option<usize>) -> usize {
         let world = &self.stage.world;
-        let holders = world.processes().next().map(|it| it.holders(key));
-        let holders = holders.unwrap_or_default();
+        let holders = self.holders(key);
         let (mut best, mut least) = (vec![0], u8::MAX);
         for machine in world.machines.iter() {
             let Some(process) = &machine.process else {
@@ -181,62 +302,55 @@ impl Run<'_> {
         best[self.random.index(best.len())]
     }
 
-    fn send(&mut self, key: Bytes, is_read: bool, delay_ns: u64, avoided: Option<usize>) {
+    fn send(&mut self, key: Bytes, kind: Kind, delay_ns: u64, avoided: Option<usize>) {
         let node = self.coordinator(&key, avoided);
-        let op = match is_read {
-            true => Op::Get { key: key.clone() },
-            false => Op::Put {
+        let place = self.history.len();
+        let op = match kind {
+            Kind::Read | Kind::FinalRead => Op::Get { key: key.clone() },
+            Kind::Write => Op::Put {
                 key: key.clone(),
-                value: vec![b'v'; self.scenario.value_bytes].into(),
+                value: history::value_of(place, self.scenario.value_bytes),
                 expires_at_ms: None,
             },
         };
-        self.sent += 1;
-        let (client, attempt, options) = (CLIENT, self.sent, RequestOptions::default());
+        let mut options = RequestOptions::default();
+        // The reads of a database go through its sequencer, and have no R of their own.
+        if kind == Kind::FinalRead && self.scenario.play.database.is_none() {
+            options.read_quorum = Some(Quorum::Count(self.holders(&key).len() as u8));
+        }
+        let attempt = place as u64;
+        let from = Asker {
+            client: CLIENT,
+            attempt,
+        };
         let env = &mut self.stage.world.env;
-        let (from, began_ns) = (Asker { client, attempt }, env.now_ns + delay_ns);
         env.ask_node(delay_ns, node, from, Request { op, options });
         let timeout = ClientEvent::Timeout { attempt };
-        env.client_after(delay_ns + PATIENCE_NS, client, timeout);
-        let open = Open {
+        env.client_after(delay_ns + PATIENCE_NS, CLIENT, timeout);
+        self.open.insert(place, node);
+        self.history.push(Operation {
             key,
-            node,
-            is_read,
-            began_ns,
-        };
-        self.open.insert(attempt, open);
+            is_read: kind != Kind::Write,
+            began_ns: env.now_ns + delay_ns,
+            ended_ns: None,
+            returned: None,
+        });
     }
 
     /// A request has succeeded with this outcome, or has failed.
     fn end(&mut self, attempt: u64, outcome: Option<Outcome>) {
-        let Some(open) = self.open.remove(&attempt) else {
+        let place = attempt as usize;
+        let (Some(node), Some(outcome)) = (self.open.remove(&place), outcome) else {
             return;
         };
         let now_ns = self.now_ns();
-        let requests = match open.is_read {
-            true => &mut self.tally.reads,
-            false => &mut self.tally.writes,
-        };
-        let Some(outcome) = outcome else {
-            requests.failed += 1;
-            return;
-        };
-        requests.latencies_ns.push(now_ns - open.began_ns);
-        let acknowledged = self.acknowledged.entry(open.key.clone()).or_default();
-        match outcome {
-            Outcome::Read { version, .. } => {
-                let before = acknowledged.iter().rfind(|it| it.0 <= open.began_ns);
-                self.tally.stale += usize::from(version < before.map(|it| it.1));
-            }
-            Outcome::Written { version, .. } => {
-                if acknowledged.last().is_none_or(|last| last.1 < version) {
-                    acknowledged.push((now_ns, version));
-                }
-                if let Some(after_ns) = self.after_ns {
-                    self.send(open.key, true, after_ns, Some(open.node));
-                }
-            }
-            _ => {}
+        let operation = &mut self.history[place];
+        operation.ended_ns = Some(now_ns);
+        if let Outcome::Read { value, .. } = outcome {
+            operation.returned = value.as_deref().and_then(history::place_of);
+        } else if let Some(after_ns) = self.after_ns.filter(|_| !operation.is_read) {
+            let key = operation.key.clone();
+            self.send(key, Kind::Read, after_ns, Some(node));
         }
     }
 
@@ -252,12 +366,13 @@ impl Run<'_> {
         let keys = keys.filter(|key| process.holders(key).contains(&process.node_id()));
         let keys: Vec<Bytes> = keys.take(missed).collect();
         self.stage.act(play, &Act::Kill(last));
-        self.after_ns = None;
+        let first = self.history.len();
         for key in keys {
-            self.send(key, false, 0, None);
+            self.send(key, Kind::Write, 0, None);
         }
         self.await_answers()?;
-        if self.tally.writes.latencies_ns.len() < missed {
+        let writes = self.history[first..].iter();
+        if writes.filter(|write| write.ended_ns.is_some()).count() < missed {
             return Err("missed needs writes to succeed without the last node".to_owned());
         }
         self.run_to(self.now_ns() + PAUSE_NS)?;

@@ -49,6 +49,9 @@ use damage::Rot;
 pub(crate) use control::ControlInput;
 pub(crate) use machines::Machines;
 
+/// The name under which the hedged reads of a process are counted when it ends.
+pub(crate) const HEDGED: &str = "read hedged";
+
 /// How often the leader raises the epoch is drawn for each run between these, milliseconds: a few
 /// times in a run, or so often that there is nearly always an entry on its way.
 const EPOCH_INTERVAL_MS_MIN: u64 = 300;
@@ -501,7 +504,7 @@ impl Process {
             .map(|store| store.reader.stats())
             .unwrap_or_default();
         for (name, times) in [
-            ("read hedged", core.hedges),
+            (HEDGED, core.hedges),
             ("read found a difference", core.disagreements),
             ("record repaired", core.repairs),
             ("hint stored", core.hints_stored),

@@ -7,23 +7,38 @@ const T_975: [f64; 10] = [
     12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262, 2.228,
 ];
 
-#[derive(Clone, Copy)]
-pub(super) struct Estimate {
-    pub(super) mean: f64,
+/// A mean over seeds.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Estimate {
+    /// The mean.
+    pub mean: f64,
     /// Half the width of the interval. One sample gives none.
-    pub(super) margin: Option<f64>,
+    pub margin: Option<f64>,
 }
 
 impl Estimate {
-    pub(super) fn of(samples: &[f64]) -> Option<Estimate> {
+    pub(crate) fn of(samples: &[f64]) -> Option<Estimate> {
         let freedom = samples.len().checked_sub(1)?;
-        let count = samples.len() as f64;
-        let mean = samples.iter().sum::<f64>() / count;
-        let squares: f64 = samples.iter().map(|sample| (sample - mean).powi(2)).sum();
-        let standard_error = (squares / freedom as f64 / count).sqrt();
-        let margin = (freedom > 0).then(|| t_975(freedom) * standard_error);
-        Some(Estimate { mean, margin })
+        let standard_error = deviation(samples) / (samples.len() as f64).sqrt();
+        Some(Estimate {
+            mean: mean(samples),
+            margin: (freedom > 0).then(|| t_975(freedom) * standard_error),
+        })
     }
+}
+
+fn mean(samples: &[f64]) -> f64 {
+    samples.iter().sum::<f64>() / samples.len() as f64
+}
+
+/// The standard deviation of a sample. Fewer than two values have none.
+pub(crate) fn deviation(samples: &[f64]) -> f64 {
+    if samples.len() < 2 {
+        return 0.0;
+    }
+    let mean = mean(samples);
+    let squares: f64 = samples.iter().map(|sample| (sample - mean).powi(2)).sum();
+    (squares / (samples.len() - 1) as f64).sqrt()
 }
 
 /// Beyond the table, an expansion around the normal distribution is exact to a thousandth.
