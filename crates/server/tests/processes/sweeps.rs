@@ -1,10 +1,12 @@
 //! Sweeps of `mydatastore simulate`, and the charts of the course.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
+use mds_sweep::Results;
+use mds_sweep::metrics::{self, OF_CODE};
 use serde_json::Value;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mydatastore");
@@ -59,26 +61,54 @@ fn an_interrupted_sweep_keeps_its_runs_and_resumes() {
     assert_eq!(read("cut.svg"), read("whole.svg"));
 }
 
+#[test]
+fn acts_that_were_meant_as_one_list_are_not_measured_apart() {
+    let temp = tempfile::tempdir().unwrap();
+    let mut command = sweep(temp.path(), "--vary acts=10.kill.3,20.start.3");
+    let output = command.output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(said.contains("parentheses") && said.contains("runs already"));
+}
+
+fn course() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/learn")
+}
+
+fn recorded(file: &str) -> String {
+    fs::read_to_string(course().join("charts").join(file)).unwrap()
+}
+
+/// The name of each chart in `research.md`, and the script that records it.
+fn charts() -> Vec<(String, String)> {
+    let page = fs::read_to_string(course().join("research.md")).unwrap();
+    let blocks = page.split("```sh\n").skip(1);
+    let scripts = blocks.filter_map(|block| block.split("\n```").next());
+    let scripts = scripts.filter(|script| script.contains("mds simulate"));
+    let named = |script: &str| Some((word_after(script, "--out")?.to_owned(), script.to_owned()));
+    scripts.filter_map(named).collect()
+}
+
+fn word_after<'a>(script: &'a str, option: &str) -> Option<&'a str> {
+    script.split_once(option)?.1.split_whitespace().next()
+}
+
+/// Runs a script of the page with further options.
+fn run_script(dir: &Path, script: &str, options: &str) -> Vec<Value> {
+    let script = format!("mds() {{ \"$0\" \"$@\" {options} --json; }}\n{script}");
+    let mut shell = Command::new("bash");
+    shell.args(["-c", &script, PROGRAM]).current_dir(dir);
+    points(&shell.output().unwrap())
+}
+
 /// With `--resume` and the recorded runs, a documented command has only its chart to draw.
 #[test]
 fn the_charts_of_the_course_come_from_their_commands() {
-    let course = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/learn");
-    let page = fs::read_to_string(course.join("research.md")).unwrap();
     let temp = tempfile::tempdir().unwrap();
-    let blocks = page.split("```sh\n").skip(1);
-    let commands = blocks.filter_map(|block| block.split("\n```").next());
-    let mut drawn = 0;
-    for command in commands {
-        let Some((_, name)) = command.rsplit_once(" --out ") else {
-            continue;
-        };
+    for (name, script) in charts() {
         let files = ["csv", "svg"].map(|extension| format!("{name}.{extension}"));
-        let recorded = |file| fs::read_to_string(course.join("charts").join(file)).unwrap();
         fs::write(temp.path().join(&files[0]), recorded(&files[0])).unwrap();
-        let script = format!("mds() {{ \"$0\" \"$@\" --resume --json; }}\n{command}");
-        let mut shell = Command::new("bash");
-        shell.args(["-c", &script, PROGRAM]).current_dir(&temp);
-        let points = points(&shell.output().unwrap());
+        let points = run_script(temp.path(), &script, "--resume");
         for file in &files {
             let made = fs::read_to_string(temp.path().join(file)).unwrap();
             assert!(made == recorded(file), "{file} is out of date");
@@ -89,7 +119,32 @@ fn the_charts_of_the_course_come_from_their_commands() {
                 assert!((mean(code, "fresh") - mean(model, "fresh")).abs() < 2.0);
             }
         }
-        drawn += 2;
     }
-    assert_eq!(drawn, fs::read_dir(course.join("charts")).unwrap().count());
+    let files = fs::read_dir(course().join("charts")).unwrap().count();
+    assert_eq!(2 * charts().len(), files);
+}
+
+#[test]
+fn one_seed_of_each_chart_is_still_near_its_recording() {
+    if !mds_types::sweep::is_full() {
+        return;
+    }
+    let temp = tempfile::tempdir().unwrap();
+    let mut found = String::new();
+    for (name, mut script) in charts() {
+        if let Some(count) = word_after(&script, "--seeds") {
+            script = script.replace(&format!("--seeds {count}"), "");
+        }
+        run_script(temp.path(), &script, "--seeds 1 --jobs 1");
+        let file = format!("{name}.csv");
+        let rerun = fs::read_to_string(temp.path().join(&file)).unwrap();
+        let [old, new] = [recorded(&file), rerun].map(|csv| Results::from_csv(&csv, OF_CODE));
+        let plotted = word_after(&script, "--plot").unwrap().split(',');
+        let shown = Vec::from_iter(plotted.map(|name| metrics::place(OF_CODE, name).unwrap()));
+        for drift in old.unwrap().drift(&new.unwrap(), &shown) {
+            found += &format!("\n{name}: {drift}");
+        }
+    }
+    let advice = "Record these charts again as docs/learn/research.md says, and check its text";
+    assert!(found.is_empty(), "{advice}:{found}\n");
 }
