@@ -132,7 +132,7 @@ fn an_acceptor_holds_a_new_batch_as_pending() {
 #[test]
 fn an_acceptor_notes_the_gap_that_missed_batches_leave() {
     let first = batch(10, 1);
-    let why = "a new acceptor does not know what it has missed, and its first batch says so";
+    let why = "`accept` has to update `gap`: only a batch tells an acceptor what it has missed";
     assert_eq!(holding(&first).gap(), Some(Epoch(0)), "{why}");
     let before = holding(&first).applied_by(&Commits::default());
     for (number, expected, why) in [
