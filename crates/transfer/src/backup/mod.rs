@@ -55,6 +55,7 @@ mod repository;
 mod restore;
 mod retention;
 mod scrub;
+mod size_limits;
 mod skipped;
 mod tally;
 pub mod time;

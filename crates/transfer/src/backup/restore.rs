@@ -22,12 +22,14 @@ use mds_types::slot::{slot_of, tag_of_slot};
 use mds_types::{Body, Record};
 
 use super::manifest::{all_keyspaces, gap_of};
-use super::{Contents, Host, Manifest, Skipped, data_file};
+use super::size_limits::SizeCheck;
+use super::{Contents, Host, Manifest, Names, Skipped, data_file};
 use crate::builder::{BYTES_MAX, Builder, Command, word};
 use crate::cut::Source;
 use crate::error::{bad_input, refuse};
 use crate::export::Reader;
 use crate::value::Text;
+use crate::wire::State;
 use crate::{
     COMMANDS_FORMAT, Cluster, Key, Keyspace, Loader, Mapping, Piece, Plan, Result, Rules, Scope,
     Session, Sink, Stage,
@@ -229,6 +231,24 @@ impl Prepared<'_, '_> {
     /// The target has keys, or another import is in progress. Or the cluster has failed.
     pub fn check_target(&self, cluster: &dyn Cluster) -> Result<()> {
         Session::check(cluster, &self.options.plan(self.contents, &self.targets()))
+    }
+
+    /// Refuses to delete keys for a backup that is too large for the target. It reads all values,
+    /// but only for a restore that deletes, into a target with lowered limits.
+    ///
+    /// # Errors
+    /// A value is too large, or the backup is damaged.
+    pub fn check_sizes(&self, target: &State, host: &dyn Host) -> Result<()> {
+        let deletes = self.options.existing == Existing::Deleted;
+        let Some(mut check) = SizeCheck::of(target).filter(|_| deletes) else {
+            return Ok(());
+        };
+        host.note("the target has lowered size limits, so all values are checked first");
+        for (from, _) in self.loads.values() {
+            let names = Names::Prefixed(&self.options.prefix);
+            self.contents.export(*from, names, &mut check)?;
+        }
+        Ok(())
     }
 
     /// Restores the backup, or resumes that.

@@ -3,6 +3,7 @@
 use mds_types::random::SplitMix64;
 
 use super::*;
+use crate::wire::State;
 use crate::{Session, Stage};
 
 fn restore_under_faults(store: &Memory, options: &Restore, target: &Fake, seed: u64) -> Restored {
@@ -205,6 +206,35 @@ fn a_doubtful_backup_changes_nothing() {
     assert!(why.contains("database 4 is left out"), "{why}");
     // Naming that instant would be refused too.
     assert!(!why.contains("--backup"), "{why}");
+}
+
+#[test]
+fn no_key_is_deleted_for_a_value_that_the_target_would_refuse() {
+    let long = "x".repeat((16 << 20) + 1);
+    let cluster = imported(&aof(&format!("HSET hash field {long}")));
+    let store = Memory::default();
+    store.back_up(&cluster);
+    let repository = store.repository(None);
+    let catalog = Catalog::read(&repository, &store).unwrap();
+    let manifest = repository.open(&catalog.entries[0].description.id).unwrap();
+    let contents = Contents::open(&repository, &manifest).unwrap();
+    let options = Restore {
+        existing: Existing::Deleted,
+        ..Restore::default()
+    };
+    let prepared = options.prepare(&contents, &store).unwrap();
+    let refusal = |lower: fn(&mut State)| {
+        let mut target = crate::Cluster::state(&cluster).unwrap();
+        lower(&mut target);
+        let error = prepared.check_sizes(&target, &store).err();
+        error.map(|error| error.to_string()).unwrap_or_default()
+    };
+    assert!(refusal(|target| target.value_bytes_max = 1 << 20).contains("value_bytes_max"));
+    assert!(refusal(|target| target.element_bytes_max = Some(8 << 20)).contains("memory_max"));
+    assert_eq!(
+        refusal(|target| target.element_bytes_max = Some(17 << 20)),
+        ""
+    );
 }
 
 #[test]

@@ -12,7 +12,7 @@ use mds_transfer::backup::{
 };
 use mds_transfer::cut::Source;
 use mds_transfer::follower::Status;
-use mds_transfer::{Error, Keyspace, Result, Session};
+use mds_transfer::{Cluster, Error, Keyspace, Result, Session};
 use serde_json::json;
 
 use super::advice::{explained, refused, restore_with};
@@ -376,13 +376,15 @@ struct Steps<'a> {
     command: &'a Command<'a>,
     options: &'a Restore,
     settings: &'a Settings,
+    loads_keys: bool,
     way_back: Option<WayBack<'a>>,
     /// The arguments of the restore that undoes this one.
     undo: RefCell<Option<String>>,
 }
 
-impl Hooks for Steps<'_> {
-    fn before_deleting(&self) -> Result<Option<String>> {
+impl Steps<'_> {
+    /// Waits until the continuous backup has the closed keys. Returns the arguments of an undo.
+    fn secure_way_back(&self) -> Result<Option<String>> {
         let Some(way_back) = &self.way_back else {
             return Ok(None);
         };
@@ -394,6 +396,17 @@ impl Hooks for Steps<'_> {
         ));
         self.undo.replace(Some(arguments.clone()));
         Ok(Some(arguments))
+    }
+}
+
+impl Hooks for Steps<'_> {
+    fn before_deleting(&self) -> Result<Option<String>> {
+        let undo = self.secure_way_back()?;
+        // The disks may have filled during that wait, or since an interruption.
+        if self.loads_keys {
+            self.command.node.check_disk_space()?;
+        }
+        Ok(undo)
     }
 
     fn before_opening(&self) -> Result<()> {
@@ -459,7 +472,10 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         .map_err(refused)?;
     command.check_prefix(&options, &prepared)?;
     prepared.check_target(&node)?;
-    if command.resumed.is_none() && prepared.key_count() > 0 {
+    let sizes = prepared.check_sizes(&node.state()?, &Terminal::default());
+    sizes.map_err(|error| with_advice(error, &node, id))?;
+    let loads_keys = prepared.key_count() > 0;
+    if command.resumed.is_none() && loads_keys {
         node.check_disk_space()?;
     }
     command.spare_existing_keys(&mut settings, &prepared)?;
@@ -475,6 +491,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         command: &command,
         options: &options,
         settings: &settings,
+        loads_keys,
         way_back: command.way_back(&options, &prepared),
         undo: RefCell::new(
             command

@@ -75,15 +75,15 @@ impl Node {
         let Ok(health) = self.client.get::<Health>("/v1/health") else {
             return Ok(());
         };
-        let find = |kind: &str| health.findings.iter().find(|finding| finding.kind == kind);
-        match (find("no_quorum"), find("disk_low")) {
-            (Some(_), Some(full)) => Err(Error::Refused(format!(
-                "nothing was restored, because the cluster is out of disk space: {} Enlarge the \
-                 disks or delete data, until `mydatastore status` shows that writes succeed.",
-                full.title
-            ))),
-            _ => Ok(()),
+        let has = |kind: &str| health.findings.iter().any(|finding| finding.kind == kind);
+        if has("no_quorum") && has("disk_low") {
+            return Err(Error::Refused(
+                "nothing was restored, because the cluster is out of disk space\n`mydatastore \
+                 status` names the full disks. Enlarge them, or delete keys that you do not need."
+                    .to_owned(),
+            ));
         }
+        Ok(())
     }
 
     /// `DBSIZE`. `None` if the cluster cannot tell now.
