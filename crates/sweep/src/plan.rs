@@ -137,15 +137,30 @@ impl Plan {
         combinations: &[Vec<String>],
         subject: &dyn Subject,
     ) -> Result<(), String> {
-        let mut always_idle: Option<Idle> = None;
+        let mut reasons = Idle::new();
+        let mut idle_in = Vec::new();
         for values in combinations {
             let idle = subject.check(&self.scenario(values), self.window_ms)?;
-            let so_far = always_idle.get_or_insert_with(|| idle.clone());
-            so_far.retain(|name, _| idle.contains_key(name));
+            reasons.extend(idle.clone());
+            idle_in.push(idle);
         }
-        match always_idle.unwrap_or_default().pop_first() {
-            Some((name, reason)) => Err(format!("`{name}` has no effect: {reason}")),
-            None => Ok(()),
+        for (name, reason) in reasons {
+            let axis = self.axes.iter().position(|axis| axis.varies(&name));
+            let axis = axis.filter(|place| self.axes[*place].values.len() > 1);
+            let cases = combinations.iter().zip(&idle_in);
+            let mut in_use = cases.filter(|(_, idle)| !idle.contains_key(&name));
+            // A default is never called idle, so a varied parameter needs two values in use.
+            let matters = match (in_use.next(), axis) {
+                (None, _) => false,
+                (Some(_), None) => true,
+                (Some((first, _)), Some(place)) => {
+                    in_use.any(|(values, _)| values[place] != first[place])
+                }
+            };
+            if !matters {
+                return Err(format!("`{name}` has no effect: {reason}"));
+            }
         }
+        Ok(())
     }
 }

@@ -92,10 +92,14 @@ impl Results {
         if !chosen.is_empty() {
             return chosen.to_vec();
         }
-        let periods = self.runs.values().flat_map(|run| &run.periods);
-        let is_measured = |place: &usize| periods.clone().any(|period| period[*place].is_some());
-        let measured = (0..self.metrics.len()).filter(is_measured);
+        let measured = (0..self.metrics.len()).filter(|place| self.has_measured(*place));
         measured.take(DEFAULT_METRICS_MAX).collect()
+    }
+
+    /// Whether any run has a value for the metric with this place.
+    pub(crate) fn has_measured(&self, place: usize) -> bool {
+        let mut periods = self.runs.values().flat_map(|run| &run.periods);
+        periods.any(|period| period[place].is_some())
     }
 
     /// A sentence that says what the figures are.

@@ -92,6 +92,11 @@ pub fn run(
         let why = format!("`{name}` has no effect: all its values give the same measurements");
         return Err(Stop::Refused(why));
     }
+    let mut plotted = options.plot.iter();
+    if let Some(&place) = plotted.find(|place| !running.results.has_measured(**place)) {
+        let name = running.results.metrics[place].name;
+        return Err(Stop::Refused(format!("no run has measured `{name}`")));
+    }
     Ok(running.results)
 }
 

@@ -71,6 +71,21 @@ fn acts_that_were_meant_as_one_list_are_not_measured_apart() {
     assert!(said.contains("parentheses") && said.contains("runs already"));
 }
 
+#[test]
+fn a_sweep_that_would_chart_only_noise_or_nothing_is_refused() {
+    for (arguments, why) in [
+        ("ops=5&reads=1 --vary w=1,2", "`w` has no effect"),
+        ("ops=5 --seeds 1 --plot repair", "no run has measured"),
+    ] {
+        let mut command = Command::new(PROGRAM);
+        command.arg("simulate").args(arguments.split(' '));
+        let output = command.output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{said}");
+        assert!(said.contains(why), "{said}");
+    }
+}
+
 fn course() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/learn")
 }

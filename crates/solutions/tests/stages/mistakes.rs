@@ -263,6 +263,18 @@ pub(crate) const MISTAKES: &[Mistake] = &[
         verdict: "FAILED  crashes in a handoff",
     },
     Mistake {
+        stage: 5,
+        name: "asks all nodes for each read",
+        file: "dynamo/coordinator.rs",
+        edits: &[(
+            "let replicas = self.replicas(&key);\n        let everyone",
+            "let is_read = matches!(progress, Progress::Reading { .. }); \
+             let count = if is_read { 5 } else { 3 }; \
+             let replicas = self.ring.preference_list(&key, count); let everyone",
+        )],
+        verdict: "FAILED  reads without faults",
+    },
+    Mistake {
         stage: 6,
         name: "keeps every sibling",
         file: "dynamo/siblings.rs",
@@ -375,6 +387,16 @@ pub(crate) const MISTAKES: &[Mistake] = &[
             ),
         ],
         verdict: "FAILED  late answers",
+    },
+    Mistake {
+        stage: 8,
+        name: "does not count an acceptance as a promise",
+        file: "paxos.rs",
+        edits: &[(
+            "acceptor.promised = Some(ballot);",
+            "if proposal.is_none() { acceptor.promised = Some(ballot); }",
+        )],
+        verdict: "FAILED  rivals in chaos",
     },
     Mistake {
         stage: 8,

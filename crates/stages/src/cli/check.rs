@@ -22,7 +22,8 @@ pub(super) fn run(systems: &[System], mut arguments: Arguments) -> Result<Outcom
     for trial in stage.trials {
         let seeds = seeds.map_or(trial.seeds, |count| count as u64);
         let Some(failure) = judge(system, trial, seeds) else {
-            println!("ok      {} ({seeds} seeds)", trial.name);
+            let noun = if seeds == 1 { "seed" } else { "seeds" };
+            println!("ok      {} ({seeds} {noun})", trial.name);
             continue;
         };
         let run_name = format!("{}, seed {}", trial.name, failure.example.plan.seed);

@@ -112,8 +112,19 @@ fn quorum_cluster(seed: u64) -> Draft {
     draft
 }
 
-pub(super) fn no_faults(seed: u64) -> Plan {
-    writing_cluster(seed).finish()
+/// Writes and reads have their own trials, so that cheap reads cannot pay for writing to all nodes.
+pub(super) fn calm_writes(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 5);
+    draft.requests(120, 0..2_000, 5, &[Action::Put]);
+    draft.finish()
+}
+
+/// A design that leaves writes wherever they land has to ask all nodes.
+pub(super) fn calm_reads(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 5);
+    draft.load(0..5, Duration::ZERO, ms(1));
+    draft.requests(120, 200..2_000, 5, &[Action::Get]);
+    draft.finish()
 }
 
 pub(super) fn partition(seed: u64) -> Plan {

@@ -43,6 +43,11 @@ const QUORUM_RULES: &[Rule] = &[
     MessagesPerRequest(12),
 ];
 
+const CALM_RULES: &[Rule] = &[
+    Available { reachable: 2 },
+    NoLostWrites,
+    MessagesPerRequest(7),
+];
 const SLOPPY_RULES: &[Rule] = &[
     Available { reachable: 2 },
     NoLostWrites,
@@ -177,14 +182,16 @@ pub(crate) const STAGES: [Stage; 8] = [
                 rules: &[Available { reachable: 2 }, NoLostWrites],
             },
             Trial {
-                name: "no faults",
-                seeds: 5,
-                generate: plans::no_faults,
-                rules: &[
-                    Available { reachable: 2 },
-                    NoLostWrites,
-                    MessagesPerRequest(7),
-                ],
+                name: "writes without faults",
+                seeds: 3,
+                generate: plans::calm_writes,
+                rules: CALM_RULES,
+            },
+            Trial {
+                name: "reads without faults",
+                seeds: 3,
+                generate: plans::calm_reads,
+                rules: CALM_RULES,
             },
         ],
     },

@@ -52,7 +52,15 @@ pub(super) fn idle_parameters(scenario: &Scenario) -> Idle {
     note("after", has_after && only_reads, no_writes);
     let writes_nothing = only_reads && scenario.missed == 0;
     note("value", has_value && writes_nothing, no_writes);
-    note("hedge", has_hedge && only_writes, "there are no reads");
+    let no_reads = "there are no reads";
+    note("hedge", has_hedge && only_writes, no_reads);
+    let quorums = &play.quorums;
+    // With replicas by region, the default is a majority.
+    let defaults = [Play::default().quorums.read, quorums.replicas / 2 + 1];
+    let has_r = !defaults.contains(&quorums.read) || quorums.regions.read.is_some();
+    let has_w = !defaults.contains(&quorums.write) || quorums.regions.write.is_some();
+    note("r", has_r && only_writes, no_reads);
+    note("w", has_w && writes_nothing, no_writes);
     note("zipf", has_zipf && scenario.keys == 1, "there is one key");
     let has_rtt = play.round_trip_ns != Play::default().round_trip_ns;
     let is_one_region = play.regions.len() == 1;

@@ -61,6 +61,9 @@ fn only_what_can_have_no_effect_is_idle() {
         ("reads=1&after=5&value=99&hedge=5", "after,value"),
         ("reads=0&hedge=5&keys=1&zipf=1", "hedge,zipf"),
         ("reads=0&hedge=auto&acts=(10.kill.3,20.start.3)", ""),
+        ("reads=1&r=1&w=3", "w"),
+        ("reads=0&r=1&w=3", "r"),
+        ("reads=0&n=5", ""),
         ("down=1&acts=10.start.1,10.start.2", ""),
         (&format!("{MODEL}&every=50&buckets=4"), "buckets"),
     ] {
@@ -74,6 +77,9 @@ fn a_write_that_loses_to_an_earlier_one_is_missed() {
     let base = "ops=60&every=100&reads=0&after=0&keys=1&nodes=9&r=3&w=1&via=non-replica";
     let skewed = measured(&format!("{base}&acts=0.clock.1.-400,0.clock.2.-400"));
     assert!(skewed["stale"] > 0.0, "{skewed:?}");
+    let base = "ops=60&every=10&reads=0&keys=20&link=1&disk=1&nodes=9&r=3&w=1&via=non-replica";
+    let skewed = measured(&format!("{base}&acts=0.clock.1.-400,0.clock.2.-400"));
+    assert!(skewed["lost"] > 0.0, "{skewed:?}");
 }
 
 #[test]
