@@ -139,8 +139,10 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
 }
 
 fn full_disks_refuse_a_restore(directory: &Path) {
-    let petabyte = ("MYDATASTORE_DISK_RESERVE_BYTES", "1000000000000000");
-    let lab = Lab::start_set("full", &[], &[petabyte]);
+    // A lab is ready only after a write, so its disks can fill only later.
+    let mut lab = Lab::start("full");
+    let petabyte = "1000000000000000";
+    lab.restart_with("MYDATASTORE_DISK_RESERVE_BYTES", petabyte);
     let shell = Shell::of(&lab, directory).with("MYDATASTORE_BACKUP_KEY_FILE", "key");
     let refuses_writes = || shell.expect("status", 0, "").contains("writes fail");
     lab.wait_until("the nodes have measured their disks", refuses_writes);

@@ -248,6 +248,16 @@ impl Lab {
         assert!(output.status.success(), "{what} {node}: {output:?}");
     }
 
+    /// Restarts the three nodes with one more setting.
+    pub(crate) fn restart_with(&mut self, name: &str, value: &str) {
+        self.settings.push((name.to_owned(), value.to_owned()));
+        for node in 1..=3 {
+            self.act("kill-node", node);
+            self.act("start-node", node);
+            self.wait_ready(node);
+        }
+    }
+
     fn try_act(&self, what: &str, node: usize) -> Output {
         let (dir, node) = (self.dir.to_str().unwrap(), node.to_string());
         program()
