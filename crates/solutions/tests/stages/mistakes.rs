@@ -266,12 +266,23 @@ pub(crate) const MISTAKES: &[Mistake] = &[
         stage: 5,
         name: "asks all nodes for each read",
         file: "dynamo/coordinator.rs",
-        edits: &[(
-            "let replicas = self.replicas(&key);\n        let everyone",
-            "let is_read = matches!(progress, Progress::Reading { .. }); \
-             let count = if is_read { 5 } else { 3 }; \
-             let replicas = self.ring.preference_list(&key, count); let everyone",
-        )],
+        edits: &[
+            (
+                "for replica in replicas {",
+                "if matches!(pending.progress, Progress::Reading { .. }) { \
+                 for other in &pending.stand_ins { ctx.send(*other, pending.message(id, &[])); } \
+                 } for replica in replicas {",
+            ),
+            // An early answer of a stand-in would hide a write, which an earlier trial finds.
+            (
+                "progress: Progress::Reading { answers },",
+                "progress: Progress::Reading { answers }, stand_ins,",
+            ),
+            (
+                "answers.insert(from, versions);",
+                "if stand_ins.contains(&from) { return; } answers.insert(from, versions);",
+            ),
+        ],
         verdict: "FAILED  reads without faults",
     },
     Mistake {
