@@ -168,6 +168,8 @@ pub struct WorkingSet {
     /// See [`WorkingSet::over_limit`].
     exceeded_limit: RefCell<Option<Refusal>>,
     is_read_only: bool,
+    /// Whether commands of an import or a restore have run on it.
+    is_load: bool,
     growth: Growth,
     random: SplitMix64,
     reader: PageReader,
@@ -212,6 +214,7 @@ impl WorkingSet {
             key_limit: (0, usize::MAX),
             exceeded_limit: RefCell::new(None),
             is_read_only: false,
+            is_load: false,
             growth: Growth::Allowed,
             random: SplitMix64::new(seed),
             reader: PageReader::default(),
@@ -353,6 +356,7 @@ impl WorkingSet {
         }
         let teller = std::mem::take(&mut self.teller);
         self.expired_by_ms = 0;
+        self.is_load = true;
         let result = run(self);
         (self.teller, self.expired_by_ms) = (teller, self.now_ms);
         result
@@ -393,6 +397,7 @@ impl WorkingSet {
                 argument_bytes: self.argument_bytes,
                 bytes_max,
                 has_overflow,
+                is_load: self.is_load,
                 ballot: self.tree_name,
                 trees: &mut trees,
                 written: &mut written,

@@ -349,6 +349,8 @@ pub(crate) struct PageWriter<'a> {
     pub(crate) bytes_max: usize,
     /// Whether large entries get [overflow](super::overflow) pages.
     pub(crate) has_overflow: bool,
+    /// Whether an import or a restore is building the collection.
+    pub(crate) is_load: bool,
     /// The ballot that names new trees, and the number of trees named after it.
     pub(crate) ballot: Version,
     pub(crate) trees: &'a mut u32,
@@ -381,6 +383,11 @@ impl PageWriter<'_> {
             Profile::Queue if is_strict => most /= 8,
             Profile::Uneven if is_strict && bytes <= MOVED_BYTES_MAX => few = 0,
             _ => {}
+        }
+        // More elements may follow, and one round could not move a full record into pages then.
+        let can_move = has_pages || bytes <= MOVED_BYTES_MAX;
+        if self.is_load && can_move && bytes > self.sizes.leaf_bytes_max() {
+            few = 0;
         }
         if has_pages {
             most /= 4;

@@ -40,6 +40,7 @@ impl<E: Entry> Kept<E> {
             sizes: self.sizes,
             bytes_max: usize::MAX,
             has_overflow: true,
+            is_load: false,
             ballot: Version::default(),
             trees: &mut 0,
             written: &mut written,

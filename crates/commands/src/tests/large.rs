@@ -176,3 +176,28 @@ fn a_refusal_names_the_limit_that_applies() {
         }
     }
 }
+
+/// Runs a command of a load on the Cluster port, and returns the record of its key.
+fn loaded(command: &[Bytes], value_bytes_max: usize) -> Result<Body, crate::Refusal> {
+    let mut db = WorkingSet::new(0, value_bytes_max, 0);
+    db.place(command[1].clone(), None);
+    db.without_expiry(|db| db.run(command))?;
+    db.settle();
+    let (_, stored) = db.into_results().next().unwrap();
+    Ok(stored.unwrap().body)
+}
+
+#[test]
+fn a_load_gives_large_elements_pages_before_there_are_too_many_for_one_round() {
+    let value = element(1, 3_000_000);
+    for command in ["RPUSH k $", "ZADD k 1 $", "XADD k 1-1 f $", "HSET k f $"] {
+        let body = loaded(&with(command, &value), VALUE_BYTES_MAX).unwrap();
+        assert!(crate::is_in_pages(&body), "{command}");
+    }
+}
+
+#[test]
+fn a_lowered_value_limit_does_not_count_the_elements_of_a_load_together() {
+    let command = with("RPUSH k $ $ $ $", &element(1, 3_000));
+    assert!(loaded(&command, 4_096).is_ok());
+}

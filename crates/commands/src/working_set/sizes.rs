@@ -55,6 +55,10 @@ impl WorkingSet {
         if self.takes_large_values() {
             return self.check_large_arguments(row, words);
         }
+        // A load packs many elements into one command, and has checked the size of each.
+        if self.is_load && self.bytes_max < VALUE_BYTES_MAX && all <= VALUE_BYTES_MAX {
+            return Ok(());
+        }
         if row.group == Group::Stream || self.bytes_max < VALUE_BYTES_MAX {
             return self.check_length(all);
         }

@@ -234,19 +234,22 @@ impl Prepared<'_, '_> {
     }
 
     /// Refuses to delete keys for a backup that is too large for the target. It reads all values,
-    /// but only for a restore that deletes, into a target with lowered limits.
+    /// but only for a restore that deletes, into a target with lower limits.
     ///
     /// # Errors
     /// A value is too large, or the backup is damaged.
     pub fn check_sizes(&self, target: &State, host: &dyn Host) -> Result<()> {
-        let deletes = self.options.existing == Existing::Deleted;
-        let Some(mut check) = SizeCheck::of(target).filter(|_| deletes) else {
+        if self.options.existing != Existing::Deleted {
             return Ok(());
-        };
-        host.note("the target has lowered size limits, so all values are checked first");
-        for (from, _) in self.loads.values() {
+        }
+        let check = |(from, into)| Some((from, SizeCheck::of(target, from, into)?));
+        let checks = Vec::from_iter(self.targets().into_iter().filter_map(check));
+        if !checks.is_empty() {
+            host.note("the target has lower size limits, so all values are checked first");
+        }
+        for (from, mut check) in checks {
             let names = Names::Prefixed(&self.options.prefix);
-            self.contents.export(*from, names, &mut check)?;
+            self.contents.export(from, names, &mut check)?;
         }
         Ok(())
     }

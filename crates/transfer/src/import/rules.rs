@@ -112,7 +112,7 @@ impl Rules {
     }
 
     /// The longest element of a keyspace, and the end of a sentence that says what limits it.
-    pub(super) fn element_limit(&self, keyspace: Keyspace) -> (usize, &'static str) {
+    pub(crate) fn element_limit(&self, keyspace: Keyspace) -> (usize, &'static str) {
         let is_large = keyspace.is_some() && self.value_bytes_max >= VALUE_BYTES_MAX;
         match self.element_bytes_max.filter(|_| is_large) {
             Some(bytes @ ELEMENT_BYTES_MAX..) => (bytes, ""),

@@ -210,8 +210,8 @@ fn a_doubtful_backup_changes_nothing() {
 
 #[test]
 fn no_key_is_deleted_for_a_value_that_the_target_would_refuse() {
-    let long = "x".repeat((16 << 20) + 1);
-    let cluster = imported(&aof(&format!("HSET hash field {long}")));
+    let half = "x".repeat((8 << 20) + 1);
+    let cluster = imported(&aof(&format!("HSET hash {half} {half}")));
     let store = Memory::default();
     store.back_up(&cluster);
     let repository = store.repository(None);
@@ -235,6 +235,15 @@ fn no_key_is_deleted_for_a_value_that_the_target_would_refuse() {
         refusal(|target| target.element_bytes_max = Some(17 << 20)),
         ""
     );
+
+    let into_the_cluster_port = Restore {
+        keyspaces: [(Some(0), None)].into(),
+        ..options.clone()
+    };
+    let prepared = into_the_cluster_port.prepare(&contents, &store).unwrap();
+    let target = crate::Cluster::state(&cluster).unwrap();
+    let error = prepared.check_sizes(&target, &store).unwrap_err();
+    assert!(error.to_string().contains("the Cluster port"), "{error}");
 }
 
 #[test]
