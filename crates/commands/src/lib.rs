@@ -26,7 +26,6 @@
 //! | [`rdb`] | values in the RDB format |
 //! | `dump/`, `rebuild.rs`, `show.rs` | `DUMP`, `RESTORE`, and values for the HTTP API |
 //!
-//! Replies and errors are those of Redis 7.2, with two deliberate differences:
 //!
 //! - `HSCAN`, `SSCAN` and `ZSCAN` return a short collection in one reply;
 //! - a command that would make a value longer than the limit is refused.
@@ -65,7 +64,9 @@ mod working_set;
 use std::borrow::Cow;
 
 pub use args::{Args, NOT_AN_INTEGER, SYNTAX_ERROR, wrong_number};
-pub use btree::pages::{OrphanList, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page};
+pub use btree::pages::{
+    FEW, MOVED_BYTES_MAX, OrphanList, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page,
+};
 pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
 pub use eviction::Eviction;

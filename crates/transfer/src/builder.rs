@@ -3,10 +3,11 @@
 //! The same pieces always give the same commands. Resuming an import relies on that.
 
 use bytes::Bytes;
-use mds_commands::double_text;
+use mds_commands::{FEW, MOVED_BYTES_MAX, double_text};
+use mds_types::limits::VALUE_BYTES_MAX;
 
 use crate::value::StreamState;
-use crate::{Key, Kind, Piece};
+use crate::{Key, Keyspace, Kind, Piece};
 
 /// A command gets no further element once it has this many words or bytes.
 pub(crate) const WORDS_MAX: usize = 256;
@@ -23,6 +24,10 @@ fn time(at_ms: u64) -> Bytes {
     word(at_ms.clamp(1, i64::MAX as u64))
 }
 
+fn bytes_of(pieces: &[Piece]) -> usize {
+    pieces.iter().map(Piece::bytes).sum()
+}
+
 pub(crate) struct Builder {
     key: Key,
     /// The arguments of the next command.
@@ -31,6 +36,8 @@ pub(crate) struct Builder {
     /// The commands that have to follow it.
     following: Vec<Command>,
     has_begun: bool,
+    /// The members of a sorted set, while it may still fit into one record of the Cluster port.
+    held: Option<Vec<Piece>>,
 }
 
 impl Builder {
@@ -41,6 +48,20 @@ impl Builder {
             bytes: 0,
             following: Vec::new(),
             has_begun: false,
+            held: None,
+        }
+    }
+
+    /// For a keyspace of MyDataStore.
+    ///
+    /// Pages hold each member of a sorted set twice, and on the Cluster port one Paxos round cannot
+    /// write two large members in that way. So a sorted set of a few large members gets one
+    /// command, which keeps it in one record.
+    pub(crate) fn for_load(key: Key, keyspace: Keyspace) -> Builder {
+        let may_need_one_record = keyspace.is_none() && key.kind == Kind::SortedSet;
+        Builder {
+            held: may_need_one_record.then(Vec::new),
+            ..Builder::new(key)
         }
     }
 
@@ -61,6 +82,22 @@ impl Builder {
 
     /// Adds the commands that are complete to `out`.
     pub(crate) fn piece(&mut self, piece: Piece, out: &mut Vec<Command>) {
+        let Some(held) = &mut self.held else {
+            return self.add(piece, out);
+        };
+        held.push(piece);
+        if held.len() > FEW || bytes_of(held) > VALUE_BYTES_MAX {
+            self.release_held(out);
+        }
+    }
+
+    fn release_held(&mut self, out: &mut Vec<Command>) {
+        for piece in self.held.take().into_iter().flatten() {
+            self.add(piece, out);
+        }
+    }
+
+    fn add(&mut self, piece: Piece, out: &mut Vec<Command>) {
         let bytes = piece.bytes();
         let is_full = self.words.len() >= WORDS_MAX || self.bytes + bytes > BYTES_MAX;
         if self.key.kind == Kind::Stream
@@ -69,6 +106,10 @@ impl Builder {
             self.flush(out);
         }
         self.bytes += bytes;
+        self.push_words(piece, out);
+    }
+
+    fn push_words(&mut self, piece: Piece, out: &mut Vec<Command>) {
         match piece {
             Piece::Bytes(bytes) | Piece::Element(bytes) => self.words.push(bytes),
             Piece::Member(member, score) => self.words.extend([double_text(score).into(), member]),
@@ -107,6 +148,11 @@ impl Builder {
     }
 
     pub(crate) fn end(mut self, out: &mut Vec<Command>) {
+        let large = self.held.take_if(|held| bytes_of(held) > MOVED_BYTES_MAX);
+        for member in large.into_iter().flatten() {
+            self.push_words(member, out);
+        }
+        self.release_held(out);
         if self.key.kind == Kind::String && !self.has_begun {
             let expiry = self.key.expires_at_ms.take();
             self.words.resize(1, Bytes::new());
@@ -157,5 +203,38 @@ impl Builder {
             // Each of these has counted as added.
             add("PRODUCERS", &numbers);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of members in each `ZADD` for a sorted set with members of these megabytes.
+    fn members_per_command(keyspace: Keyspace, megabytes: &[usize]) -> Vec<usize> {
+        let key = Key {
+            database: 0,
+            name: "z".into(),
+            kind: Kind::SortedSet,
+            expires_at_ms: None,
+        };
+        let mut builder = Builder::for_load(key, keyspace);
+        let mut commands = Vec::new();
+        for size in megabytes {
+            let member = Bytes::from(vec![0; size * 1_000_000]);
+            builder.piece(Piece::Member(member, 1.0), &mut commands);
+        }
+        builder.end(&mut commands);
+        let additions = commands.iter().filter(|command| command[0] == "ZADD");
+        additions.map(|command| command.len() / 2 - 1).collect()
+    }
+
+    #[test]
+    fn a_sorted_set_that_needs_one_record_of_the_cluster_port_gets_one_command() {
+        assert_eq!(members_per_command(None, &[3, 5, 5]), [3]);
+        assert_eq!(members_per_command(Some(0), &[3, 5, 5]), [1; 3]);
+        assert_eq!(members_per_command(None, &[3, 3]), [1; 2]);
+        assert_eq!(members_per_command(None, &[1; 9]), [1; 9]);
+        assert_eq!(members_per_command(None, &[4; 5]), [1; 5]);
     }
 }

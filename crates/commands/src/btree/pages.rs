@@ -57,7 +57,7 @@ pub(crate) const TREES_MAX: usize = u8::MAX as usize;
 
 /// The most bytes that one command moves into pages, if a record could hold them instead. A Paxos
 /// round on several keys writes little more.
-pub(crate) const MOVED_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub const MOVED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A value may always be rewritten if it is at most this many times as long as the arguments of the
 /// commands that change it.
@@ -453,4 +453,4 @@ impl PageWriter<'_> {
 
 /// Up to this many elements of similar size stay in their record at any length, because pages would
 /// gain little.
-pub(crate) const FEW: usize = 8;
+pub const FEW: usize = 8;

@@ -517,7 +517,7 @@ fn single_command(name: &Bytes, record: &Record) -> Option<Command> {
 
 impl Sink for Feed<'_> {
     fn begin(&mut self, key: &Key) -> Result<()> {
-        self.builder = Some(Builder::new(key.clone()));
+        self.builder = Some(Builder::for_load(key.clone(), self.keyspace));
         Ok(())
     }
 

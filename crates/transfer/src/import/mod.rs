@@ -175,7 +175,7 @@ impl Sink for Importer<'_> {
     fn begin(&mut self, key: &Key) -> Result<()> {
         self.open = self.place(key.database, &key.name)?.map(|keyspace| Open {
             keyspace,
-            builder: Builder::new(key.clone()),
+            builder: Builder::for_load(key.clone(), keyspace),
             string_bytes: 0,
             last_entry: Id::default(),
         });
