@@ -83,7 +83,7 @@ impl Asked {
             Channels::All | Channels::Patterns => words.get(1..),
         };
         let databases = match spec.handler {
-            Handler::FlushAll | Handler::Monitor | Handler::Sync => Databases::All,
+            Handler::FlushAll | Handler::Monitor | Handler::Psync | Handler::Sync => Databases::All,
             Handler::Select => {
                 let number = words
                     .get(1)

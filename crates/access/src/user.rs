@@ -308,6 +308,17 @@ impl User {
         (0..DATABASE_COUNT).all(|it| self.may_use_name(Naming::Stored, &prefix(it), Need::READ))
     }
 
+    /// Whether it may follow as a replica. As in Redis, that needs no right to any key. But a user
+    /// who is confined to some keys must not get the others.
+    pub fn may_replicate(&self) -> bool {
+        let Some(mut psync) = Asked::of(&["PSYNC", "?", "-1"].map(Bytes::from)) else {
+            return false;
+        };
+        let has_keys = self.permissions().any(|rights| !rights.keys.is_empty());
+        psync.finds_keys = has_keys;
+        self.check(&psync).is_ok() && (!has_keys || self.may_read_all_databases())
+    }
+
     /// Whether a rule restricts its databases.
     pub fn has_databases(&self) -> bool {
         self.permissions().any(|one| one.databases.is_some())

@@ -3,6 +3,7 @@
 //! As long as they lie whole in their record they are in the order in which they came; in pages, in
 //! that of their names' hashes. A small hash keeps the first order in pages too: see [`ordered`].
 
+mod difference;
 mod ordered;
 
 use std::cmp::Ordering;
@@ -12,6 +13,7 @@ use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use xxhash_rust::xxh3::xxh3_64;
 
+pub(crate) use self::difference::FieldChanges;
 use self::ordered::Ordered;
 use super::part::{measure_part, part_bytes, put_part, read_part, take_part};
 use crate::btree::pages::{Location, Opened, PageWriter, paged, whole};

@@ -23,9 +23,11 @@
 //! | `marker.rs` | how far an import has come |
 //! | `btree/`, `fields.rs`, `part.rs` | long collections |
 //! | `record.rs` | short collections from a backup |
+//! | `difference.rs` | the commands that turn one value into another, for a Redis replica |
 //! | [`rdb`] | values in the RDB format |
 //! | `dump/`, `rebuild.rs`, `show.rs` | `DUMP`, `RESTORE`, and values for the HTTP API |
 //!
+//! Replies and errors are those of Redis 7.2, with two deliberate differences:
 //!
 //! - `HSCAN`, `SSCAN` and `ZSCAN` return a short collection in one reply;
 //! - a command that would make a value longer than the limit is refused.
@@ -33,6 +35,7 @@
 mod args;
 mod btree;
 mod call;
+mod difference;
 mod dump;
 mod events;
 mod eviction;
@@ -67,6 +70,7 @@ pub use args::{Args, NOT_AN_INTEGER, SYNTAX_ERROR, wrong_number};
 pub use btree::pages::{
     FEW, MOVED_BYTES_MAX, OrphanList, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page,
 };
+pub use difference::{Compared, Difference, difference};
 pub use dump::{dump_of_libraries, libraries_of_dump};
 pub use events::{Change, Events};
 pub use eviction::Eviction;

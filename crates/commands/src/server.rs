@@ -52,6 +52,7 @@ pub enum Handler {
     Object,
     Ping,
     Psubscribe,
+    Psync,
     PubSub,
     Publish,
     Punsubscribe,
@@ -312,7 +313,9 @@ pub(crate) const SERVER: &[Spec] = commands! { Server:
         handler: Handler::Shutdown;
     "SYNC" 1 [ADMIN NOSCRIPT] NO_KEYS, "Sends an RDB file to `redis-cli --rdb`",
         handler: Handler::Sync;
-    "REPLCONF" -1 [ADMIN NOSCRIPT ANYTIME ALLOW_BUSY] NO_KEYS, "Sets the options of SYNC",
+    "PSYNC" -3 [ADMIN NOSCRIPT] NO_KEYS, "Makes a Redis or Valkey a replica, with a full copy",
+        handler: Handler::Psync;
+    "REPLCONF" -1 [ADMIN NOSCRIPT ANYTIME ALLOW_BUSY] NO_KEYS, "Sets the options of SYNC and PSYNC",
         handler: Handler::ReplConf;
     "LOLWUT" -1 [READONLY FAST DEFERRED] NO_KEYS, "Returns the version", handler: Handler::Lolwut;
     "COMMANDLOG" -2 [DEFERRED] NO_KEYS, "Manages this node's logs of slow and large commands",

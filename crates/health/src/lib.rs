@@ -10,7 +10,8 @@
 //! 2. A member without a report is never counted as well, whatever gossip says about it.
 //! 3. The level is `well` only if every member serves and reaches every node that holds data, every
 //!    partition has N complete replicas without gaps, Raft has a leader, verification keeps up, no
-//!    import has closed a keyspace, and no disk, clock or continuous backup needs attention.
+//!    import has closed a keyspace, and no disk, clock, continuous backup or Redis replica needs
+//!    attention.
 //! 4. A node may be restarted only if reads, writes and Paxos keep a quorum in every partition of
 //!    every ring in use, and Raft keeps a majority, without it.
 //! 5. Equal inputs give equal results: nothing here reads a clock or remembers an earlier call.
@@ -41,7 +42,7 @@ pub use health::{
     RegionHealth, RegionLag, RegionLoss, Restart, RestartAnswer,
 };
 pub use layout::Layout;
-pub use report::{Answer, Disk, Report};
+pub use report::{Answer, Disk, LinkState, RedisReplica, Report};
 pub use words::shell_word;
 
 use cluster::Cluster;

@@ -22,6 +22,29 @@ pub enum Answer {
     Unknown,
 }
 
+/// A Redis or Valkey that follows the cluster through one node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RedisReplica {
+    /// The host from which it has connected, and the port at which it serves.
+    pub address: String,
+    /// The state of its link.
+    pub state: LinkState,
+}
+
+/// The state of a [`RedisReplica`]. Of several, health shows the least.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkState {
+    /// It follows, with this lag in milliseconds.
+    Online(u64),
+    /// The link has ended for this reason.
+    Failed(String),
+    /// It is getting its full copy.
+    Copying,
+    /// The link has ended, and the replica has not come back.
+    Closed,
+}
+
 /// What one node says about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
@@ -67,6 +90,9 @@ pub struct Report {
     /// The location of its setting `backup`, once it has had time to report that.
     #[serde(default)]
     pub backup: Option<String>,
+    /// Its latest link to a Redis replica, if that is recent.
+    #[serde(default)]
+    pub redis_replica: Option<RedisReplica>,
     /// The number of hints that it stores for each node.
     pub hints: Vec<(NodeId, u64)>,
     /// The time of the oldest of them, milliseconds since 1970. Zero if that is unknown.

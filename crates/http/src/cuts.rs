@@ -88,11 +88,15 @@ pub(super) async fn ask(app: &App, op: SnapshotOp) -> Result<SnapshotOutcome, Re
 async fn source(State(app): Shared, asker: Asker) -> Handled {
     admit(&asker)?;
     let partition_count = scan::partition_count(&app)?;
+    Ok(reply::ok(&source_of(&app, partition_count)))
+}
+
+pub(super) fn source_of(app: &App, partition_count: u16) -> cut::Source {
     let view = app.database.view();
     let users = users_of(&view);
     let (volatile_limits, bounds) =
         (view.bounds.iter()).partition(|(database, _)| view.volatile_databases.contains(database));
-    let source = cut::Source {
+    cut::Source {
         cluster: view.cluster.to_string(),
         level: view.level.0,
         partition_count,
@@ -102,9 +106,8 @@ async fn source(State(app): Shared, asker: Asker) -> Handled {
             .collect(),
         bounds,
         volatile_limits,
-        bytes_estimate: bytes_estimate(&app, &view),
-    };
-    Ok(reply::ok(&source))
+        bytes_estimate: bytes_estimate(app, &view),
+    }
 }
 
 /// The size of this node's store, as if all nodes had as much.
@@ -215,6 +218,13 @@ async fn changes(State(app): Shared, asker: Asker, request: Request) -> Handled 
     let (body, _permit) = kv::read_body(&app, &parts.headers, body, limit).await?;
     let queries: Vec<cut::Query> = serde_json::from_slice(&body)
         .map_err(|error| bad_request(format!("the body is not a list of queries: {error}")))?;
+    match ask(&app, changes_op(queries)?).await? {
+        SnapshotOutcome::Changes(pages) => Ok(wire::encode_changes(&pages).into_response()),
+        other => Err(refusal_of(&app, &other)),
+    }
+}
+
+pub(super) fn changes_op(queries: Vec<cut::Query>) -> Result<SnapshotOp, Refusal> {
     let query = |it: cut::Query| {
         Ok(ChangeQuery {
             token: it.token.parse().map_err(|_| bad_request(WRONG_TOKEN))?,
@@ -224,10 +234,7 @@ async fn changes(State(app): Shared, asker: Asker, request: Request) -> Handled 
         })
     };
     let queries: Result<_, Refusal> = queries.into_iter().map(query).collect();
-    match ask(&app, SnapshotOp::Changes(queries?)).await? {
-        SnapshotOutcome::Changes(pages) => Ok(wire::encode_changes(&pages).into_response()),
-        other => Err(refusal_of(&app, &other)),
-    }
+    queries.map(SnapshotOp::Changes)
 }
 
 /// The body is the key after which the page begins, or empty.

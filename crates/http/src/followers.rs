@@ -40,7 +40,7 @@ fn left_out(view: &ClusterView) -> Vec<String> {
     let is_closed = |keyspace: &_| {
         view.load
             .as_ref()
-            .is_some_and(|load| load.includes(*keyspace))
+            .is_some_and(|load| load.includes(*keyspace) && !load.is_handover())
     };
     let closed = backup::all_keyspaces().filter(is_closed);
     closed

@@ -133,6 +133,7 @@ pub struct App {
     history: history::History,
     /// The location of the setting `backup`.
     own_backup: std::sync::OnceLock<own_backup::OwnBackup>,
+    replica_link: rdb::status::LinkStatus,
     /// When this front-end began, milliseconds since 1970.
     started_ms: u64,
 }
@@ -164,10 +165,12 @@ impl App {
     ) -> Arc<App> {
         let settings = settings.into();
         let inquiries = database.inquiries();
+        let replica_link = rdb::status::LinkStatus::default();
         let app = Arc::new(App {
             gate: Semaphore::new(settings.requests_max),
             body_budget: Semaphore::new(settings.memory.budget().http_bodies / 1024),
-            metrics: metrics::Metrics::new(Arc::clone(&database)),
+            metrics: metrics::Metrics::new(Arc::clone(&database), &replica_link),
+            replica_link,
             names: names::Names::of(&settings),
             watch: watch::Watch::new(look_every),
             history: history::History::default(),

@@ -112,6 +112,7 @@ pub(super) async fn show(State(app): Shared) -> Handled {
         has_cuts: app.database.view().level >= FeatureLevel::BACKUPS,
         has_prefixes: app.database.view().level >= FeatureLevel::LOAD_PREFIXES,
         has_flush: app.database.view().level >= FeatureLevel::LOAD_FLUSH,
+        has_handover: app.database.view().level >= FeatureLevel::HANDOVER,
     }))
 }
 

@@ -24,6 +24,7 @@ use super::middleware::Next;
 use super::reply::{Handled, Refusal};
 use super::{App, Shared};
 use crate::database::{Database, Reading};
+use crate::rdb::status::LinkStatus;
 
 /// The route of a path, as a label: one of these words whatever a client asks for.
 fn route_label(path: &str) -> &'static str {
@@ -109,7 +110,7 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    pub(super) fn new(database: Arc<dyn Database>) -> Metrics {
+    pub(super) fn new(database: Arc<dyn Database>, replica_link: &LinkStatus) -> Metrics {
         let mut registry = Registry::with_prefix("mydatastore");
         // The registry puts a full stop behind each help text.
         let requests = Family::default();
@@ -127,6 +128,7 @@ impl Metrics {
             "HTTP requests refused because too many were in progress",
             shed.clone(),
         );
+        replica_link.register(&mut registry);
         registry.register_collector(Box::new(Samples(database)));
         Metrics {
             registry,

@@ -19,7 +19,7 @@ use mds_types::NodeId;
 
 use crate::activity::{Activity, Topic};
 use crate::api::{Now, Op, Outcome, RequestError, Submit, Tag};
-use crate::wire::{News, Publish};
+use crate::wire::{News, Publish, ReplicaLink};
 
 /// A client of which nothing is heard for so long is asked, by the system, whether its machine is
 /// still there; as Redis does.
@@ -151,13 +151,56 @@ pub struct Caller {
     pub database: Option<u8>,
 }
 
-/// What a client has said about the RDB file that it wants.
+/// What a client has said with `REPLCONF`, before it asks for an RDB file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RdbOptions {
     /// It wants the file, and no replication stream after it.
     pub is_wanted: bool,
     /// It wants the function libraries without any keys.
     pub has_only_functions: bool,
+    /// The port at which it serves its own clients.
+    pub listening_port: Option<u16>,
+    /// It has announced `psync2`.
+    pub has_psync2: bool,
+    /// Its major version, if it is a Valkey that tells that.
+    pub valkey_version: Option<u32>,
+    /// It has announced a capability that came with Redis 8.
+    pub is_redis_8: bool,
+}
+
+impl RdbOptions {
+    /// Whether it is a real Redis or Valkey. Tools that act as replicas announce less.
+    pub fn is_server(&self) -> bool {
+        self.listening_port.is_some() && self.has_psync2
+    }
+}
+
+/// What `SYNC` or `PSYNC` asks of the shell.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RdbRequest {
+    /// What the client has said before.
+    pub options: RdbOptions,
+    /// The stream that follows the file, if the client is a replica.
+    pub link: Option<ReplicaLink>,
+}
+
+/// What the front-end tells the link of a replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LinkEvent {
+    /// The replica has reached this offset.
+    Acknowledged(u64),
+    /// A client waits for an offset that includes every write so far. The numbers ascend.
+    OffsetWanted(u64),
+}
+
+/// What the link of a replica tells the front-end.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct LinkReport {
+    /// Its state.
+    pub link: ReplicaLink,
+    /// Its offset includes a snapshot that was begun after the [`LinkEvent::OffsetWanted`] with
+    /// this number.
+    pub answered: u64,
 }
 
 /// Where the commands lie in the bytes of one read. Its content is the front-end's own.
@@ -201,7 +244,13 @@ pub trait Frontend {
 
     /// The connections that have asked for an RDB file since the last call. The front-end writes
     /// nothing more to them. The shell replies, and closes them.
-    fn take_rdb_requests(&mut self) -> Vec<(u64, RdbOptions)>;
+    fn take_rdb_requests(&mut self) -> Vec<(u64, RdbRequest)>;
+
+    /// What the links of replicas have to hear since the last call, by their connections.
+    fn take_link_events(&mut self) -> Vec<(u64, LinkEvent)>;
+
+    /// The link of the replica on this connection has progressed.
+    fn on_link_report(&mut self, conn: u64, report: LinkReport);
 
     /// Opens a connection that is logged in already. If its user is gone or disabled,
     /// none is opened, and [`Frontend::must_close_now`] says so.

@@ -25,7 +25,7 @@ use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Now, Op, Outcome, RequestError, Submit, Tag};
 use mds_node::front::{
     Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend, Layout,
-    LayoutParser, RdbOptions, Task, TaskResult, UnencodedOutput,
+    LayoutParser, LinkEvent, LinkReport, RdbRequest, Task, TaskResult, UnencodedOutput,
 };
 use mds_node::memory::Memory;
 use mds_node::wire::{News, Publish};
@@ -83,7 +83,7 @@ pub struct RespFront {
     /// Whether unblocked or paused connections are being resumed: that must not nest.
     pub(super) is_resuming: bool,
     pub(super) is_shutdown_wanted: bool,
-    pub(super) wanted_rdbs: Vec<(u64, RdbOptions)>,
+    pub(super) wanted_rdbs: Vec<(u64, RdbRequest)>,
     /// The command in hand; kept for its memory.
     pub(super) command: Command,
     /// Requests that a job wants to submit; kept for its memory.
@@ -253,8 +253,16 @@ impl Frontend for RespFront {
         std::mem::take(&mut self.is_shutdown_wanted)
     }
 
-    fn take_rdb_requests(&mut self) -> Vec<(u64, RdbOptions)> {
+    fn take_rdb_requests(&mut self) -> Vec<(u64, RdbRequest)> {
         std::mem::take(&mut self.wanted_rdbs)
+    }
+
+    fn take_link_events(&mut self) -> Vec<(u64, LinkEvent)> {
+        std::mem::take(&mut self.shared.replica_links.events)
+    }
+
+    fn on_link_report(&mut self, conn: u64, report: LinkReport) {
+        self.take_link_report(conn, report);
     }
 
     fn open_for(&mut self, conn: u64, caller: Caller) {
@@ -465,6 +473,7 @@ impl Frontend for RespFront {
         self.shared.latest_ns = now.mono_ns;
         self.fail_over(now, core);
         self.answer_late_censuses(now);
+        self.answer_late_offsets(now);
         self.shed_clients(now);
         while let Some(&(until_ns, key)) = self.unauthenticated.front()
             && until_ns <= now.mono_ns
@@ -509,6 +518,7 @@ impl Frontend for RespFront {
     }
 
     fn on_news(&mut self, from: NodeId, news: News) {
+        self.hear_of_link(from, &news);
         self.shared.on_news(from, news);
     }
 
@@ -631,6 +641,8 @@ impl Frontend for RespFront {
             commands::forget_listener(&mut conn, &mut self.shared);
             self.shared.memory.untaken_bytes -= conn.output.counted;
             self.shared.throttle.forget(&conn);
+            let news = self.shared.replica_links.on_closed(conn.id);
+            self.shared.peers.outgoing.extend(news);
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::connection::{Conn, PIPELINE_MAX};
 use crate::limits::memory::ClientMemory;
 use crate::limits::throttle::Throttle;
 use crate::nodes::failover::Failover;
+use crate::nodes::replica_link::ReplicaLinks;
 use crate::nodes::routing::SlotMap;
 use crate::nodes::sync::Peers;
 use crate::pipeline::pause::Pause;
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) peers: Peers,
     pub(crate) map: SlotMap,
     pub(crate) failover: Failover,
+    pub(crate) replica_links: ReplicaLinks,
 
     pub(crate) stats: Statistics,
     pub(crate) keyspaces: Keyspaces,
@@ -75,6 +77,7 @@ impl Shared {
             peers: Peers::default(),
             map: SlotMap::default(),
             failover: Failover::default(),
+            replica_links: ReplicaLinks::default(),
             stats: Statistics::new(!seed),
             keyspaces: Keyspaces::default(),
             last_reads: LastReads::default(),

@@ -16,7 +16,7 @@
 //! with it. So the node says that it has no more to say, and takes in and forgets what comes, for a
 //! while.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::io::Read as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
@@ -26,10 +26,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
 use mds_node::api::Submit as _;
-use mds_node::front::{Endpoint, Errand, Frontend, Layout};
+use mds_node::front::{Endpoint, Errand, Frontend, Layout, LinkEvent};
 use mds_types::NodeId;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlog::Piece;
@@ -79,6 +79,8 @@ pub(super) struct Client {
     is_input_closed: Cell<bool>,
     /// Dropping it tells the task of the client's login that the client has probably left.
     login: Cell<Option<oneshot::Sender<()>>>,
+    /// Its link, if it is a replica.
+    pub(super) link: OnceCell<mpsc::Sender<LinkEvent>>,
 }
 
 /// A connection that was just accepted.
@@ -156,8 +158,13 @@ impl DataLoop {
         for task in front.take_tasks() {
             self.scripts.borrow_mut().run(Work::Front(task));
         }
-        for (conn, options) in front.take_rdb_requests() {
-            self.spawn(super::rdb::send_task(self.clone(), conn, options));
+        for (conn, request) in front.take_rdb_requests() {
+            self.send_rdb(conn, request);
+        }
+        for (conn, event) in front.take_link_events() {
+            let clients = self.clients.borrow();
+            let link = clients.get(&conn).and_then(|client| client.link.get());
+            let _ = link.map(|link| link.try_send(event));
         }
         if front.take_shutdown() {
             self.shutdown.notify_one();
@@ -286,6 +293,7 @@ impl DataLoop {
             socket: socket.clone(),
             is_input_closed: Cell::new(false),
             login: Cell::new(None),
+            link: OnceCell::new(),
         };
         self.clients.borrow_mut().insert(conn, client);
         match service {

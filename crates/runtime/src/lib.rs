@@ -74,7 +74,7 @@ pub use introductions::Introductions;
 pub use io_threads::default_io_threads;
 pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
-pub use rdb::RdbCalls;
+pub use rdb::{RdbCall, RdbCalls};
 pub use transport::{introduce, is_other_cluster};
 pub use usage::{Count, Progress, Recount};
 pub use users::users_of;

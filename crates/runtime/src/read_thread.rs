@@ -2,9 +2,9 @@
 //!
 //! The data thread answers what it finds in memory itself. Everything else may wait for the disk,
 //! so it goes to a thread: single keys to one, clients' pages to another, counts to a third, what
-//! verification and copying walk over to a fourth, and the pages of a backup to a fifth. So nothing
-//! waits behind what takes far longer, and the last two can give way. The answers come back through
-//! a queue and are taken in with a later turn.
+//! verification and copying walk over to a fourth, and full reads of a snapshot to a fifth. So
+//! nothing waits behind what takes far longer, and the last two can give way. The answers come back
+//! through a queue and are taken in with a later turn.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -152,7 +152,7 @@ impl ReadThreads {
         }
         self.waiting += 1;
         let [keys, scans, counts, walks, pins] = &mut self.lanes;
-        let lane = match question.1 {
+        let lane = match &question.1 {
             ReadQuery::Get { .. } | ReadQuery::Fetch { .. } => keys,
             ReadQuery::Count { .. } | ReadQuery::Garbage(GarbageQuery::Scan { .. }) => counts,
             ReadQuery::Page { .. }
@@ -160,7 +160,9 @@ impl ReadThreads {
             | ReadQuery::Keys(_)
             | ReadQuery::Garbage(GarbageQuery::Orphans { .. }) => scans,
             ReadQuery::Sync(_) => walks,
-            ReadQuery::Pin(_) => pins,
+            ReadQuery::Pin(query) if query.is_full_read() => pins,
+            // Changes come at the rate of the writes, so a reader that gives way only falls behind.
+            ReadQuery::Pin(_) => scans,
         };
         lane.next.push(question);
         Ok(())

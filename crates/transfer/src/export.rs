@@ -78,7 +78,10 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn with_cache(records: &'a dyn Records, bytes: usize) -> Reader<'a> {
-        let cache = PageCache::new(bytes);
+        Reader::sharing(records, PageCache::new(bytes))
+    }
+
+    pub(crate) fn sharing(records: &'a dyn Records, cache: PageCache) -> Reader<'a> {
         Reader { records, cache }
     }
 
@@ -389,13 +392,9 @@ impl Export<'_> {
         progress: &mut dyn FnMut(&Exported),
     ) -> Result<Exported> {
         let (mut done, reader) = (Exported::default(), Reader::new(self.records));
-        let libraries = self.records.get(&[LIBRARIES.into()])?.pop().flatten();
-        if let Some(dump) = libraries.as_ref().and_then(Record::value) {
-            let texts = libraries_of_dump(dump, VALUE_BYTES_MAX);
-            for text in texts.or_else(|why| refuse(format!("the libraries are damaged: {why}")))? {
-                sink.library(text)?;
-                done.libraries += 1;
-            }
+        for text in libraries(self.records)? {
+            sink.library(text)?;
+            done.libraries += 1;
         }
         for &(keyspace, database) in &self.keyspaces {
             scan_keyspace(self.records, keyspace, |page| {
@@ -424,6 +423,20 @@ impl Export<'_> {
             )),
         }
     }
+}
+
+/// The texts of the function libraries.
+pub(crate) fn libraries(records: &dyn Records) -> Result<Vec<Bytes>> {
+    let record = records.get(&[LIBRARIES.into()])?.pop().flatten();
+    libraries_in(record.as_ref().and_then(Record::value))
+}
+
+/// Those in the value that stores them.
+pub(crate) fn libraries_in(stored: Option<&Bytes>) -> Result<Vec<Bytes>> {
+    let texts = stored.map_or(Ok(Vec::new()), |dump| {
+        libraries_of_dump(dump, VALUE_BYTES_MAX)
+    });
+    texts.or_else(|why| refuse(format!("the libraries are damaged: {why}")))
 }
 
 /// Checks that none of the keyspaces that an import has closed is wanted.

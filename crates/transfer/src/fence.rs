@@ -91,6 +91,21 @@ pub fn lift(fences: &[Fence], masters: &mut [Master]) -> Result<()> {
         .collect()
 }
 
+/// Makes sure that a replica will accept writes as a master. It may still have the fence of the
+/// import that once moved its data here.
+pub(crate) fn allow_writes_after_promotion(replica: &mut Master) -> Result<()> {
+    match get(replica, REPLICAS) {
+        Ok(FENCE_REPLICAS) => set(replica, REPLICAS, 0),
+        Ok(needed @ 1..) if needed > replica.replication()?.replicas => refuse(format!(
+            "{} would refuse writes as a master, because its {REPLICAS} is {needed}",
+            replica.connection.address
+        )),
+        // Without `CONFIG`, it cannot have been fenced.
+        Ok(_) | Err(Error::Refused(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Lines that say how to lift fences by hand, to follow a sentence.
 pub fn advice(fences: &[Fence]) -> String {
     let line = |Fence {

@@ -13,24 +13,30 @@
 //! | [`rescan`] | following a master by its keyspace notifications |
 //! | [`export`], `pinned.rs` | stored records, or those of a cut, become keys in pieces |
 //! | [`verify`], [`cutover`], [`fence`] | comparing with the source, and the cut-over |
+//! | `changes.rs`, `mark.rs` | what has changed since an earlier snapshot |
+//! | [`feed`], [`handover`] | a Redis that follows as a replica, and promoting it |
 //! | [`backup`] | the files of backups, and writing, checking and restoring them |
 //! | `cluster.rs`, [`wire`] | what is asked of a node, and its encoding |
 
 pub mod aof;
 pub mod backup;
 mod builder;
+mod changes;
 mod cluster;
 pub mod cut;
 pub mod cutover;
 mod digest;
 mod error;
 pub mod export;
+pub mod feed;
 pub mod fence;
 pub mod file;
 pub mod follower;
+pub mod handover;
 mod import;
 pub mod json_lines;
 mod loader;
+mod mark;
 mod obstacle;
 mod output;
 mod pinned;

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use mds_types::PartitionId;
+use mds_types::database::HANDOVER_NOTE_PREFIX;
 use mds_types::limits::SLOT_COUNT;
 use mds_types::slot::slots_of;
 use serde::{Deserialize, Serialize};
@@ -226,7 +227,7 @@ pub struct Session<'a> {
 }
 
 /// IDs fit the numbers of every JSON parser.
-fn id_from(number: u64) -> u64 {
+pub(crate) fn id_from(number: u64) -> u64 {
     xxh3_64(&number.to_be_bytes()) >> 12
 }
 
@@ -240,6 +241,11 @@ impl<'a> Session<'a> {
         let Some(load) = state.load else {
             return Ok(None);
         };
+        if load.note.starts_with(HANDOVER_NOTE_PREFIX) {
+            return refuse(
+                "a handover has closed the databases: `mydatastore handover --abort` opens them",
+            );
+        }
         let Ok(note) = Note::parse(&load.note) else {
             return refuse(
                 "another version of mydatastore has begun this import: continue with it",

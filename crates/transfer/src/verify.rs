@@ -166,6 +166,19 @@ impl<'a> Verifier<'a> {
         Ok(())
     }
 
+    /// Checks that the source has the first `count` keys of each keyspace. A sample of its own keys
+    /// would miss a database that it lacks.
+    pub(crate) fn look_for_first_keys(&mut self, count: usize) -> Result<()> {
+        let records = self.records;
+        for (database, keyspace) in self.rules.mapping.pairs() {
+            scan_keyspace(&records, keyspace, |page| {
+                self.compare_if_missing(database, &page[..page.len().min(count)])?;
+                Ok(ControlFlow::Break(()))
+            })?;
+        }
+        Ok(())
+    }
+
     fn get(&self, keyspace: Keyspace, keys: &[Bytes]) -> Result<Vec<Option<Record>>> {
         let keys: Vec<Bytes> = keys.iter().map(|key| stored_key(keyspace, key)).collect();
         self.records.get(&keys)

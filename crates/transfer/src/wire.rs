@@ -60,6 +60,9 @@ pub struct State {
     /// Whether it allows `POST /v1/load/flush`.
     #[serde(default)]
     pub has_flush: bool,
+    /// Whether it allows the load of a [handover](crate::handover).
+    #[serde(default)]
+    pub has_handover: bool,
 }
 
 /// The body of `PUT /v1/load`.

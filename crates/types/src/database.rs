@@ -17,6 +17,10 @@ pub const DATABASE_COUNT: u8 = 16;
 /// the Cluster port.
 pub const LIBRARIES: &[u8] = b"\0{functions}";
 
+/// The note of a load begins with this if the load closes the databases for a handover to Redis.
+/// Their data stays valid, so snapshots keep including it.
+pub const HANDOVER_NOTE_PREFIX: &str = "handover ";
+
 /// The length of a database's prefix.
 pub const PREFIX_BYTES: usize = 4;
 

@@ -156,6 +156,9 @@ impl FeatureLevel {
     /// An import or a restore can flush a database that it has closed.
     pub const LOAD_FLUSH: FeatureLevel = FeatureLevel(14);
 
+    /// Snapshots include the databases that a handover to Redis has closed.
+    pub const HANDOVER: FeatureLevel = FeatureLevel(14);
+
     /// A member keeps the region that it has on the ring, whatever its setting says.
     pub const FIXED_REGIONS: FeatureLevel = FeatureLevel(14);
 

@@ -368,6 +368,8 @@ mutations! {
     PositionBeforeStore,
     /// A delta ignores a flush.
     DeltaIgnoresFlush,
+    /// A Redis replica is told of no deletion when a partition is read in full, as after a flush.
+    LinkKeepsFlushedKeys,
     /// The manifest of a backup is written before its files.
     ManifestFirst,
     /// Pruning deletes a file that a remaining backup needs.

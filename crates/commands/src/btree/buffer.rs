@@ -158,6 +158,10 @@ impl Buffer {
             .map(|sum| sum.saturating_add(change.removed_bytes));
     }
 
+    pub(super) fn has_same_changes(&self, other: &Buffer) -> bool {
+        self.stored == other.stored && self.added == other.added
+    }
+
     /// The number of changes that were pushed since it was read.
     pub(super) fn added_changes(&self) -> usize {
         self.added_changes

@@ -3,6 +3,7 @@
 //! A command decodes only the entries that its search visits. The others are measured, and copied
 //! unchanged when the page is written.
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -166,6 +167,19 @@ impl<E: Entry> Entries<E> {
 
     pub(super) fn get(&self, place: usize) -> Option<&E> {
         self.entry(self.slots.get(place)?)
+    }
+
+    /// What [`Entry::put`] writes of the entry at a position, which must exist.
+    pub(super) fn encoded(&self, place: usize) -> Cow<'_, [u8]> {
+        let slot = &self.slots[place];
+        match slot.entry.get() {
+            Some(entry) if slot.range().is_empty() => {
+                let mut encoded = BytesMut::new();
+                entry.put(&mut encoded);
+                Cow::Owned(encoded.into())
+            }
+            _ => Cow::Borrowed(self.written(slot.range())),
+        }
     }
 
     pub(super) fn first(&self) -> Option<&E> {

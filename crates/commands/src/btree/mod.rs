@@ -15,6 +15,7 @@
 //! and [`early`] decide what is flushed to pages, and [`reclaim`] frees the space of removed
 //! entries. The [`cache`] keeps pages between executions, each with an [`index`] for searches.
 //! A [`group`] of keys is searched for together. A large entry lies in [`overflow`] pages.
+//! [`difference`] compares two versions of a tree.
 //!
 //! **Invariants**
 //!
@@ -26,6 +27,7 @@
 mod buffer;
 mod cache;
 mod cut;
+mod difference;
 mod early;
 mod entries;
 mod group;
@@ -48,6 +50,7 @@ use std::rc::Rc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use buffer::{Buffer, Change, Kind, NewEntry};
+pub(crate) use difference::{Changed, SharedRun};
 use entries::Entries;
 pub(crate) use group::{GROUP_KEYS_MAX, GROUP_KEYS_MIN, Spots};
 use index::{Content, Written};

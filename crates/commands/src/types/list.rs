@@ -4,6 +4,8 @@
 //! element | element ...        each a part; in pages too
 //! ```
 
+mod difference;
+
 use bytes::{Bytes, BytesMut};
 
 use crate::args::{NOT_NEGATABLE, SYNTAX_ERROR};

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use crate::args::SYNTAX_ERROR;
 use crate::btree::pages::{Opened, PageWriter};
 use crate::call::{Call, Draw, Outcome, Scan, count_of, flag};
+use crate::difference::{Edits, NeedsWhole};
 use crate::fields::Fields;
 use crate::spec::{Spec, commands};
 use crate::types::keys::NUMBERS_MAX;
@@ -45,6 +46,16 @@ impl Set {
         Set {
             members: members.collect(),
         }
+    }
+
+    /// Adds the commands that turn an older version into this one.
+    pub(crate) fn edits_since(&self, old: &Set, edits: &mut Edits) -> Result<(), NeedsWhole> {
+        let changes = self.members.changes_since(&old.members)?;
+        let added = changes.written.into_iter();
+        edits.add_each("SADD", &[], added.map(|(member, _)| [member.clone()]));
+        let removed = changes.removed.into_iter();
+        edits.add_each("SREM", &[], removed.map(|member| [member.clone()]));
+        Ok(())
     }
 
     fn add(&mut self, member: Bytes) -> bool {

@@ -67,6 +67,16 @@ pub struct PinQuery {
     pub request: SnapshotRequest,
 }
 
+impl PinQuery {
+    /// Whether it reads all records of a partition, and not only changes or certain keys.
+    pub fn is_full_read(&self) -> bool {
+        let request = &self.request;
+        let is_full = |part: &PartRequest| part.settled.is_none() && part.keys.is_empty();
+        let is_export = !request.partitions.is_empty() && request.keys.is_empty();
+        is_export || request.parts.iter().any(is_full)
+    }
+}
+
 impl StoreIo {
     pub(super) fn step_pins(&mut self, ops: Vec<PinOp>, done: &mut StoreDone) {
         for op in ops {

@@ -418,6 +418,55 @@ pub struct News {
     /// Hosts from which the slot map was requested.
     #[prost(string, repeated, tag = "8")]
     pub cluster_hosts: Vec<String>,
+    /// The sender's latest link to a Redis replica.
+    #[prost(message, optional, tag = "9")]
+    pub replica_link: Option<ReplicaLink>,
+    /// A client of the sender waits for the offset of the receiver's link.
+    #[prost(message, optional, tag = "10")]
+    pub offset_question: Option<OffsetQuestion>,
+    /// The offset in `replica_link` includes every write from before these questions.
+    #[prost(message, repeated, tag = "11")]
+    pub offset_answers: Vec<OffsetQuestion>,
+}
+
+/// The link of a Redis or Valkey that follows the cluster as a replica.
+#[derive(Clone, PartialEq, Eq, ::prost::Message)]
+pub struct ReplicaLink {
+    /// The replication ID of its stream.
+    #[prost(string, tag = "1")]
+    pub id: String,
+    /// The address from which the replica has connected.
+    #[prost(string, tag = "2")]
+    pub host: String,
+    /// The port at which the replica serves its own clients.
+    #[prost(uint32, tag = "3")]
+    pub port: u32,
+    /// Whether the replica has loaded its copy.
+    #[prost(bool, tag = "4")]
+    pub is_online: bool,
+    /// Whether the connection is closed.
+    #[prost(bool, tag = "5")]
+    pub has_ended: bool,
+    /// The end of the stream.
+    #[prost(uint64, tag = "6")]
+    pub offset: u64,
+    /// The offset that the replica has reported last.
+    #[prost(uint64, tag = "7")]
+    pub acknowledged: u64,
+    /// The age of the newest snapshot that it has.
+    #[prost(uint64, tag = "8")]
+    pub lag_ms: u64,
+}
+
+/// Identifies a question for the offset of a [`ReplicaLink`].
+#[derive(Clone, Copy, PartialEq, Eq, ::prost::Message)]
+pub struct OffsetQuestion {
+    /// The node that asks.
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    /// It ascends with the questions of that node.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
 }
 
 /// A subscription to changed keys, or a report of them. It has no answer.

@@ -1,4 +1,4 @@
-//! The finding about keyspaces that an import or a restore has closed.
+//! The finding about keyspaces that an import, a restore or a handover has closed.
 
 use mds_types::database::DATABASE_COUNT;
 use mds_types::planted;
@@ -11,6 +11,9 @@ use crate::words::list;
 /// A load never ends by itself, so one whose command has died fails requests until a person acts.
 pub(super) fn closed_keyspaces(cluster: &Cluster) -> Option<Draft> {
     let load = cluster.view.load.as_ref()?;
+    if load.is_handover() {
+        return Some(handed_over());
+    }
     let databases = (0..DATABASE_COUNT).filter(|number| load.includes(Some(*number)));
     let numbers: Vec<String> = databases.map(|number| number.to_string()).collect();
     let mut closed = match numbers.len() {
@@ -42,4 +45,14 @@ pub(super) fn closed_keyspaces(cluster: &Cluster) -> Option<Draft> {
         )
         .command("To give up a restore:", "backup abort");
     Some(draft)
+}
+
+fn handed_over() -> Draft {
+    let clause = "a handover to Redis has closed the databases";
+    Draft::new("handover", Level::Warning, clause)
+        .why("Requests for their keys get LOADING. The data is kept, and backups include it.")
+        .remedy("finish or abort it, unless it has succeeded")
+        .advise("If `mydatastore handover` has succeeded, point the clients at that server.")
+        .advise("If it has died, run the same command again.")
+        .command("To open the databases again:", "handover --abort")
 }

@@ -6,6 +6,7 @@ mod databases;
 mod hosts;
 mod loading;
 mod nodes;
+mod redis_replica;
 mod redundancy;
 mod regions;
 mod repairs;
@@ -145,6 +146,7 @@ pub(crate) fn of(
         redundancy::weak_quorums,
         loading::closed_keyspaces,
         backups::not_running,
+        redis_replica::link,
         hosts::listed_host_missing,
         hosts::loopback_only,
         hosts::settings_differ,

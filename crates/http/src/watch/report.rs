@@ -47,6 +47,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         settings: serde_json::from_value(portrait["settings"].clone()).unwrap_or_default(),
         has_expired_certificate: portrait["has_expired_certificate"] == true,
         backup: portrait["backup"].as_str().map(str::to_owned),
+        redis_replica: serde_json::from_value(portrait["redis_replica"].clone()).ok(),
         hints: hints(view, portrait),
         hints_oldest_ms: (hints_oldest_s.unwrap_or(0.0) * 1e3).round() as u64,
         partitions_held: whole(&epochs["partitions"]["held"]),

@@ -19,7 +19,7 @@ mod fence;
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_exec::Program;
-use mds_types::database::{DATABASE_COUNT, before_keys, database_of, prefix};
+use mds_types::database::{DATABASE_COUNT, LIBRARIES, before_keys, database_of, prefix};
 use mds_types::slot::partition_of;
 use mds_types::{PartitionId, planted};
 
@@ -74,7 +74,8 @@ pub(crate) fn refusal_of_key(
 ) -> Option<RequestError> {
     match load {
         Some(id) => unless_current(view, id),
-        None => is_loading(view, key).then(|| closed(database_of(key), &view.load_prefixes)),
+        None if key == LIBRARIES => refusal_by_handover(view),
+        None => is_loading(view, key).then(|| closed_in_view(view, database_of(key))),
     }
 }
 
@@ -84,7 +85,7 @@ pub(crate) fn refusal_of_all_keys(
     database: Option<u8>,
 ) -> Option<RequestError> {
     let is_closed = view.load.as_ref()?.includes(database) && view.load_prefixes.is_empty();
-    is_closed.then(|| closed(database, &[]))
+    is_closed.then(|| closed_in_view(view, database))
 }
 
 /// Why a request is refused because of a load, or because its load is over.
@@ -114,7 +115,18 @@ pub(crate) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
         Op::Flush { database } => closed_in(view, *database).map(|_| Some(*database))?,
         Op::Count { .. } | Op::Size { .. } | Op::StatusPoll(_) | Op::Snapshot(_) => return None,
     };
-    Some(closed(database, &view.load_prefixes))
+    Some(closed_in_view(view, database))
+}
+
+/// A handover also stops changes of the function libraries, which an import leaves open.
+fn refusal_by_handover(view: &ClusterView) -> Option<RequestError> {
+    let why = "a handover to Redis has closed the databases: see `mydatastore status`";
+    let is_handover = view.load.as_ref()?.is_handover();
+    is_handover.then(|| RequestError::NotReady(why.to_owned()))
+}
+
+fn closed_in_view(view: &ClusterView, database: Option<u8>) -> RequestError {
+    refusal_by_handover(view).unwrap_or_else(|| closed(database, &view.load_prefixes))
 }
 
 /// The error for a client that needs a closed key.

@@ -115,9 +115,10 @@ pub struct Keyspaces(u32);
 impl Keyspaces {
     const CLUSTER_PORT: u8 = 16;
 
-    /// These and the keyspaces of a load.
+    /// These and the keyspaces that a load is filling.
     #[must_use]
     pub(crate) fn with(self, load: Option<&mds_cluster::state::Load>) -> Keyspaces {
+        let load = load.filter(|load| !load.is_handover());
         let bits = load.map_or(0, |load| {
             u32::from(load.databases) | u32::from(load.has_cluster_keys) << Self::CLUSTER_PORT
         });

@@ -57,8 +57,8 @@ const DISTANT_HOLD_MS_MAX: u32 = 1_500;
 const DISTANT_PAGES: u32 = 8;
 
 /// The pins of one node. Each can keep the memtables of its instant in memory. A continuous backup
-/// takes up to two.
-const PINS_MAX: usize = 4;
+/// takes up to two, and so does the link of a Redis replica.
+const PINS_MAX: usize = 6;
 
 /// How long a pin is kept while no page of its snapshot is read.
 const PIN_IDLE_MS_MAX: u64 = 60_000;

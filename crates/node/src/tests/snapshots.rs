@@ -347,10 +347,10 @@ fn the_abandoned_pins_of_a_follower_give_way_and_that_of_an_export_does_not() {
 #[test]
 fn pins_are_few_and_end_unless_their_cut_is_read() {
     let mut trio = knowing_all();
-    let [read, idle, ..] = [(); 4].map(|()| take(&mut trio, 1).unwrap());
+    let [read, idle, ..] = [(); 6].map(|()| take(&mut trio, 1).unwrap());
     // Node 3 has no pins, and is no majority.
     let error = take(&mut trio, 1).unwrap_err().to_string();
-    assert!(error.contains("4 other backups are running"), "{error}");
+    assert!(error.contains("6 other backups are running"), "{error}");
     let is_gone = |trio: &mut Trio, snapshot: &Snapshot| {
         matches!(
             page(trio, 3, &snapshot.partitions[0].0, None),

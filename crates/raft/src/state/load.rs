@@ -8,6 +8,7 @@
 //! 3. Its prefixes are chosen when it begins, and never change.
 
 use mds_types::FeatureLevel;
+use mds_types::database::HANDOVER_NOTE_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Response};
@@ -30,11 +31,16 @@ pub struct Load {
     pub databases: u16,
     /// Whether it includes the keys of the Cluster port.
     pub has_cluster_keys: bool,
-    /// What the loading program needs in order to resume. Nodes do not interpret it.
+    /// What the loading program needs in order to resume. See also [`Load::is_handover`].
     pub note: String,
 }
 
 impl Load {
+    /// Whether it loads nothing, and only fences the databases for a handover to Redis.
+    pub fn is_handover(&self) -> bool {
+        self.note.starts_with(HANDOVER_NOTE_PREFIX)
+    }
+
     /// Whether it includes a database. `None` stands for the keys of the Cluster port.
     pub fn includes(&self, database: Option<u8>) -> bool {
         database.map_or(self.has_cluster_keys, |number| {

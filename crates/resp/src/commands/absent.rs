@@ -3,8 +3,6 @@
 const NO_MASTER: &str = "there is no master: every node accepts writes. Use `mydatastore join` and \
     `mydatastore leave` to change the nodes";
 
-const NO_STREAM: &str = "there is no replication stream: `redis-cli --rdb` writes an RDB file";
-
 const NO_SLOT_MOVES: &str = "the cluster places its slots itself: use `mydatastore join` and \
     `mydatastore leave` to change the nodes";
 
@@ -18,7 +16,6 @@ pub(super) fn refusal(name: &str) -> Option<String> {
         "FAILOVER" | "REPLICAOF" | "SLAVEOF" | "CLUSTER|FAILOVER" | "CLUSTER|REPLICATE" => {
             NO_MASTER
         }
-        "PSYNC" => NO_STREAM,
         "RESTORE-ASKING" => "slots are never migrated by clients: use RESTORE",
         "TRIMSLOTS" => NO_SLOT_MOVES,
         "CLUSTERSCAN" => "SCAN covers the whole cluster",

@@ -45,8 +45,9 @@ enum Filter {
 enum ClientType {
     Normal,
     PubSub,
-    /// A master or a replica of Redis. No connection is one.
-    Replication,
+    Replica,
+    /// No connection is one.
+    Master,
 }
 
 impl Filter {
@@ -60,9 +61,12 @@ impl Filter {
                 let host = conn.peer.rsplit_once(':').map(|(host, _)| host);
                 host.is_some_and(|host| *ip == host.trim_matches(['[', ']']))
             }
-            Filter::Type(ClientType::Normal) => conn.subscribed.is_empty(),
+            Filter::Type(ClientType::Normal) => {
+                conn.subscribed.is_empty() && !conn.client.is_replica
+            }
             Filter::Type(ClientType::PubSub) => !conn.subscribed.is_empty(),
-            Filter::Type(ClientType::Replication) => false,
+            Filter::Type(ClientType::Replica) => conn.client.is_replica,
+            Filter::Type(ClientType::Master) => false,
             Filter::User(name) => conn
                 .auth
                 .user
@@ -102,7 +106,8 @@ impl Filter {
             b"TYPE" => Filter::Type(match value.to_ascii_lowercase().as_slice() {
                 b"normal" => ClientType::Normal,
                 b"pubsub" => ClientType::PubSub,
-                b"master" | b"primary" | b"replica" | b"slave" => ClientType::Replication,
+                b"replica" | b"slave" => ClientType::Replica,
+                b"master" | b"primary" => ClientType::Master,
                 _ => return Err(format!("ERR Unknown client type '{}'", shown(&value)).into()),
             }),
             b"USER" => match call.shared.users.find(&value) {
@@ -232,6 +237,7 @@ fn flags(conn: &Conn) -> String {
     let is_broadcast = tracking.is_some_and(|it| matches!(it.mode, Mode::Prefixes(_)));
     let flags = [
         ('O', conn.is_monitor),
+        ('S', conn.client.is_replica),
         ('P', !conn.subscribed.is_empty()),
         ('x', conn.transaction.queue.is_some()),
         ('b', conn.waits.is_blocked()),

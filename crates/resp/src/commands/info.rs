@@ -10,6 +10,7 @@ use mds_commands::{Args, Reply};
 use mds_node::memory::MemoryReport;
 use mds_types::NodeId;
 
+use super::replication::{OffsetReply, fields_of, link_view};
 use super::{Action, Call, Planned, REDIS_VERSION, cluster, connection, persistence, reply};
 use crate::jobs::{Census, Job};
 use crate::pubsub::subscriptions::SubscriptionKind;
@@ -37,7 +38,7 @@ const SECTIONS: [(&str, bool, Section); 12] = [
 ];
 
 /// Monitoring agents expect these fields. A node never forks or defragments, and has neither Redis'
-/// replicas nor its background saves.
+/// replication backlog nor its background saves.
 const CONSTANT_MEMORY: &str = "mem_clients_slaves:0\nmem_replication_backlog:0\n\
     active_defrag_running:0\nlazyfree_pending_objects:0\n";
 const CONSTANT_PERSISTENCE: &str = "rdb_last_bgsave_time_sec:-1\nrdb_current_bgsave_time_sec:-1\n\
@@ -54,6 +55,9 @@ const CONSTANT_CPU: &str = "used_cpu_sys_children:0.000000\nused_cpu_user_childr
 const KEYSPACE: &str = "Keyspace";
 
 pub(super) fn info(call: &mut Call<'_>) -> Planned {
+    if call.len() == 2 && call.is(1, "REPLICATION") {
+        return OffsetReply::Info(ring(call)).plan(call);
+    }
     let is_asked = |word: &str| (1..call.len()).any(|index| call.is(index, word));
     let is_all = is_asked("ALL") || is_asked("EVERYTHING");
     let is_default = call.len() == 1 || is_asked("DEFAULT");
@@ -85,7 +89,7 @@ pub(crate) fn with_keyspace(mut text: String, keyspace: &Keyspace) -> Reply {
     Reply::verbatim(text.into())
 }
 
-fn write_section(text: &mut String, name: &str, fields: &str) {
+pub(super) fn write_section(text: &mut String, name: &str, fields: &str) {
     if !text.is_empty() {
         text.push_str("\r\n");
     }
@@ -265,11 +269,15 @@ fn stats(call: &Call<'_>) -> String {
 
 /// What `ROLE` says, and how the cluster stands.
 fn replication(call: &Call<'_>) -> String {
+    fields_of(&link_view(call)) + &ring(call)
+}
+
+/// The fields that do not depend on a replica.
+fn ring(call: &Call<'_>) -> String {
     let others = call.view.topology.members.iter().map(|member| member.node);
     let others = others.filter(|node: &NodeId| *node != call.view.me).count();
     format!(
-        "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n{CONSTANT_REPLICATION}\
-         mydatastore_ring_version:{}\nmydatastore_other_nodes:{others}\n\
+        "{CONSTANT_REPLICATION}mydatastore_ring_version:{}\nmydatastore_other_nodes:{others}\n\
          mydatastore_epoch:{}\n",
         call.view.topology.version, call.view.epoch,
     )

@@ -66,6 +66,7 @@ pub(super) use cluster::host_and_port;
 pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
 pub(crate) use keyed::{check_one_slot, each_once, run_without_keys};
+pub(crate) use replication::OffsetReply;
 pub(crate) use scripts::plan_question;
 pub(crate) use tracking::read_by_script;
 pub(crate) use transactions::{Queue, Watch, begin_watch, enqueue_function, execute, watched};
@@ -291,6 +292,7 @@ fn plan_known(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     let begun = Begun::new(call.now, spec, row);
     let refusal = match row.takes(call.len()) {
         true => acl::refusal(call, spec)
+            .or_else(|| replication::refusal(call, spec))
             .or_else(|| channels::refusal(call, spec))
             .or_else(|| sentinel::refusal(call, spec)),
         false => Some(wrong_number(row.name)),

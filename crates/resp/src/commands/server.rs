@@ -148,12 +148,3 @@ pub(super) fn lolwut(_: &mut Call<'_>) -> Planned {
     let text = format!("MyDataStore {own}, compatible with Redis ver. {REDIS_VERSION}\n");
     reply(Reply::verbatim(text.into()))
 }
-
-/// Every node takes every request, so to a client each is a master.
-pub(super) fn role(_: &mut Call<'_>) -> Planned {
-    reply(Reply::Array(vec![
-        Reply::text("master"),
-        Reply::Integer(0),
-        Reply::Array(Vec::new()),
-    ]))
-}

@@ -148,7 +148,7 @@ fn may_listen(conn: &Conn, user: &User) -> bool {
         return false;
     };
     let may_monitor = || Asked::of(&["MONITOR".into()]).is_some_and(|it| user.check(&it).is_ok());
-    if conn.is_monitor && !may_monitor() {
+    if conn.is_monitor && !may_monitor() || conn.client.is_replica && !user.may_replicate() {
         return false;
     }
     conn.subscribed.iter().all(|(kind, name)| {

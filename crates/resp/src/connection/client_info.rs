@@ -14,6 +14,8 @@ pub(crate) struct ClientInfo {
     pub(crate) library_version: Bytes,
     /// What it has set with `REPLCONF`.
     pub(crate) rdb_options: RdbOptions,
+    /// Whether it follows the cluster, since its `PSYNC`.
+    pub(crate) is_replica: bool,
     /// What it has declared with `READONLY`, `CLIENT CAPA` and `CLIENT NO-TOUCH`.
     pub(crate) is_readonly: bool,
     pub(crate) follows_redirects: bool,

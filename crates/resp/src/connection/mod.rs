@@ -344,6 +344,7 @@ impl Conn {
         !self.slots.is_empty()
             || !self.subscribed.is_empty()
             || self.is_monitor
+            || self.client.is_replica
             || self.waits.is_held
             || self.waits.is_waiting_for_links
     }

@@ -2,5 +2,6 @@
 
 pub(crate) mod failover;
 pub(crate) mod nearest;
+pub(crate) mod replica_link;
 pub(crate) mod routing;
 pub(crate) mod sync;

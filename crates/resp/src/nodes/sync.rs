@@ -124,6 +124,7 @@ impl Shared {
             begins: true,
             scripts,
             pause: self.pause.news(self.latest_ns),
+            replica_link: self.replica_links.own_news().replica_link,
             ..self.failover.all_news()
         }];
         let of = |kind| self.subscriptions.names(kind).map(move |name| (kind, name));

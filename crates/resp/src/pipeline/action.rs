@@ -4,13 +4,13 @@ use bytes::Bytes;
 use mds_commands::{Events, Found, Property, Reply, WRONG_TYPE, WorkingSet, type_name};
 use mds_exec::Program;
 use mds_node::api::{Now, Op, Outcome, RequestError};
-use mds_node::front::Errand;
+use mds_node::front::{Errand, RdbRequest};
 use mds_node::wire::Publish;
 use mds_types::{Body, Collection};
 
 use super::answer::{Answer, error_reply};
 use super::hazards::Access;
-use crate::commands::{Listening, Queue, Which};
+use crate::commands::{Listening, OffsetReply, Queue, Which};
 use crate::connection::space::Space;
 use crate::jobs::{Job, Snapshot};
 use crate::reply::Protocol;
@@ -33,7 +33,9 @@ pub(crate) enum Action {
     /// Stop the node, when all before it is answered. There is no reply.
     Shutdown,
     /// Leave the connection to the shell for an RDB file, when all before it is answered.
-    SendRdb,
+    SendRdb(Box<RdbRequest>),
+    /// Reply with the offset of the replica's link, once that includes all before it.
+    AwaitOffset(OffsetReply),
     /// One request.
     Ask {
         op: Op,

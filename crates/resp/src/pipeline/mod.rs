@@ -32,6 +32,7 @@ use self::hazards::Access;
 use crate::commands;
 use crate::commands::Call;
 use crate::connection::Conn;
+use crate::connection::slots::Replies;
 use crate::connection::space::Space;
 use crate::front::{Pending, RespFront};
 use crate::jobs::Job;
@@ -248,11 +249,20 @@ impl RespFront {
                 conn.waits.is_waiting_for_errand = true;
                 self.is_shutdown_wanted = true;
             }
-            Action::SendRdb => {
-                conn.reserve_slot();
-                conn.waits.is_waiting_for_errand = true;
-                self.wanted_rdbs.push((conn.id, conn.client.rdb_options));
+            Action::SendRdb(request) => {
+                if let Some(link) = request.link.clone() {
+                    // Its acknowledgements are still read, but the stream is all that it gets.
+                    conn.client.is_replica = true;
+                    conn.slots.want_replies(Replies::None);
+                    let news = self.shared.replica_links.begin(conn.id, link);
+                    self.shared.peers.outgoing.push(news);
+                } else {
+                    conn.reserve_slot();
+                    conn.waits.is_waiting_for_errand = true;
+                }
+                self.wanted_rdbs.push((conn.id, *request));
             }
+            Action::AwaitOffset(reply) => self.await_offset(now, key, reply, core),
             Action::Ask {
                 op,
                 access,
@@ -428,7 +438,8 @@ fn may_start(conn: &Conn, action: &Action) -> bool {
         | Action::Listen(_)
         | Action::Monitor
         | Action::Shutdown
-        | Action::SendRdb
+        | Action::SendRdb(_)
+        | Action::AwaitOffset(_)
         | Action::Publish(_)
         | Action::ChooseEvents(_)
         | Action::Errand(..) => conn.hazards.allows_everything(),

@@ -1,6 +1,8 @@
-//! Who gets an RDB file from `SYNC`.
+//! Who gets an RDB file from `SYNC` and a stream from `PSYNC`, and the offsets that clients see.
 
-use mds_node::front::Endpoint;
+use mds_node::front::{Endpoint, LinkEvent, LinkReport};
+use mds_node::wire::{News, ReplicaLink};
+use mds_types::NodeId;
 
 use super::*;
 
@@ -26,7 +28,7 @@ fn nothing_is_answered_after_a_sync_that_is_served() {
 #[test]
 fn sync_is_refused_with_its_reason() {
     for (commands, expected) in [
-        ("REPLCONF rdb-only 0", "no replication stream"),
+        ("REPLCONF rdb-only 0", "a replica has to send PSYNC"),
         ("MULTI", "not allowed inside a transaction"),
         ("HELLO 3\r\nSUBSCRIBE news", "a connection of its own"),
         ("ACL SETUSER default -sync", "-NOPERM"),
@@ -48,4 +50,128 @@ fn sync_is_refused_with_its_reason() {
     );
     let without_socket = Client::single().text("REPLCONF rdb-only 1\r\nSYNC");
     assert!(without_socket.contains("-ERR SYNC"), "{without_socket}");
+}
+
+/// Sends the handshake of a Valkey after these commands. Returns the replies, and its link.
+fn psync(client: &mut Client, commands: &str) -> (String, Option<ReplicaLink>) {
+    let endpoint = Endpoint::Unix("socket".into());
+    client.front.on_endpoint(CONN, endpoint);
+    let replies = client.text(&format!(
+        "{commands}\r\nREPLCONF listening-port 6390 version 9.1.0\r\nPSYNC old 500\r\nPING"
+    ));
+    let request = client.front.take_rdb_requests().pop();
+    (replies, request.and_then(|(_, request)| request.link))
+}
+
+fn online_link(offset: u64) -> ReplicaLink {
+    ReplicaLink {
+        is_online: true,
+        offset,
+        ..ReplicaLink::default()
+    }
+}
+
+#[test]
+fn a_replica_needs_the_rights_that_redis_demands_and_is_confined_to_no_keys() {
+    for (rules, is_served) in [
+        ("resetkeys -@all +psync +replconf +ping", true),
+        ("-psync", false),
+        ("resetkeys ~app:*", false),
+        ("db=0", false),
+    ] {
+        let change = format!("ACL SETUSER default {rules}");
+        let (replies, link) = psync(&mut Client::single(), &change);
+        assert_eq!(link.is_some(), is_served, "{rules}: {replies}");
+        assert_eq!(replies.contains("-NOPERM"), !is_served, "{replies}");
+    }
+}
+
+#[test]
+fn a_replica_hears_no_replies_and_its_acknowledgements_reach_its_link() {
+    let mut client = Client::single();
+    let (replies, link) = psync(&mut client, "PING");
+    assert_eq!(replies, "+PONG\r\n+OK\r\n");
+    let link = link.unwrap();
+    assert_eq!((link.port, link.offset, link.id.len()), (6390, 501, 40));
+    assert_eq!(client.text("REPLCONF ACK 600 FACK 0\r\nRESET\r\nPING"), "");
+    let events = client.front.take_link_events();
+    assert_eq!(events, [(CONN, LinkEvent::Acknowledged(600))]);
+
+    client.front.close(CONN);
+    let last = client.front.take_news().pop().unwrap();
+    assert!(last.replica_link.unwrap().has_ended);
+}
+
+#[test]
+fn the_link_answers_a_question_only_with_a_later_snapshot() {
+    let mut asking = Client::single();
+    let mut linked = Client::single();
+    psync(&mut linked, "PING");
+    let mut report = |answered, offset| {
+        let link = online_link(offset);
+        let front = &mut linked.front;
+        front.on_link_report(CONN, LinkReport { link, answered });
+        front.take_news().pop().unwrap()
+    };
+    asking.front.on_news(NodeId(2), report(0, 700));
+    let stale = report(0, 800);
+    let unreached = format!("master_repl_offset:{}", 700 + (1_u64 << 40));
+    assert!(asking.text("INFO replication clients").contains(&unreached));
+    assert!(
+        psync(&mut asking, "PING")
+            .0
+            .contains("has a replica already")
+    );
+
+    assert_eq!(asking.text("ROLE"), "");
+    let question = asking.front.take_news().pop().unwrap();
+    asking.front.on_news(NodeId(2), stale);
+    assert_eq!(asking.front.take_output(CONN), None);
+
+    linked.front.on_news(NodeId(1), question);
+    let events = linked.front.take_link_events();
+    assert_eq!(events, [(CONN, LinkEvent::OffsetWanted(1))]);
+    let link = online_link(900);
+    let front = &mut linked.front;
+    front.on_link_report(CONN, LinkReport { link, answered: 1 });
+    asking.front.on_news(NodeId(2), front.take_news().remove(0));
+    let reply = asking.front.take_output(CONN).unwrap();
+    assert!(reply.starts_with(b"*3\r\n$6\r\nmaster\r\n:900\r\n"));
+}
+
+#[test]
+fn a_link_that_has_ended_or_does_not_answer_shows_an_offset_that_no_replica_has() {
+    let unreached = format!(":{}\r\n", 700 + (1_u64 << 40));
+    let mut client = Client::single();
+    let news = News {
+        replica_link: Some(online_link(700)),
+        ..News::default()
+    };
+    client.front.on_news(NodeId(2), news);
+    assert_eq!(client.text("ROLE"), "");
+    let later = Now {
+        mono_ns: u64::MAX / 2,
+        ..Now::default()
+    };
+    client.front.on_time(later, &client.core);
+    let reply = client.front.take_output(CONN).unwrap();
+    assert!(String::from_utf8_lossy(&reply).contains(&unreached));
+
+    let stalled = News {
+        replica_link: Some(ReplicaLink {
+            lag_ms: 5_000,
+            ..online_link(700)
+        }),
+        ..News::default()
+    };
+    client.front.on_news(NodeId(2), stalled);
+    assert!(client.text("ROLE").contains(&unreached));
+
+    let restarted = News {
+        begins: true,
+        ..News::default()
+    };
+    client.front.on_news(NodeId(2), restarted);
+    let info = client.text("INFO replication");
+    assert!(info.contains("connected_slaves:0") && info.contains(&unreached));
 }

@@ -10,7 +10,7 @@ const TASKS: [(&str, &str); 10] = [
     ("Run a node",               "start token haproxy serve init config healthcheck"),
     ("Read and write keys",      "get put set del incr scan redis ping"),
     ("Monitor a cluster",        "status database hotkeys bigkeys slowlog clients disk profile"),
-    ("Back up and move data",    "backup import export"),
+    ("Back up and move data",    "backup import export handover"),
     ("Control access",           "user cert"),
     ("Resize a cluster",         "ring join leave reweigh quorums transition"),
     ("Recover from lost nodes",  "replace remove exclude reform"),

@@ -428,6 +428,9 @@ Examples:
     /// Export the keys to an RDB file, to JSON Lines, or to a running Redis or Valkey
     #[command(long_about = transfer::EXPORT_ABOUT, after_help = transfer::EXPORT_EXAMPLES)]
     Export(transfer::ExportArgs),
+    /// Hand the databases over to the Redis or Valkey that follows them as a replica
+    #[command(long_about = transfer::HANDOVER_ABOUT, after_help = transfer::HANDOVER_EXAMPLES)]
+    Handover(transfer::HandoverArgs),
     /// Back up a serving cluster to a directory or S3, and restore it
     #[command(long_about = transfer::backup::ABOUT, after_help = transfer::backup::EXAMPLES)]
     Backup(Box<transfer::backup::BackupArgs>),
@@ -569,6 +572,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Database(args) => database::database(&args)?,
         Command::Import(args) => return transfer::import(&args),
         Command::Export(args) => transfer::export(&args)?,
+        Command::Handover(args) => transfer::handover(&args)?,
         Command::Backup(args) => return transfer::backup::backup(&args),
         Command::User(args) => user::user(&args)?,
         Command::Cert(args) => cert::cert(&args)?,
@@ -667,6 +671,8 @@ mod tests {
             "import finish redis://a:1 --fence --verify",
             "import abort --node a:1",
             "export dump.rdb --for valkey --db 3",
+            "handover redis://a:1 --verify",
+            "handover --abort --force",
             "backup create s3://b/p --key-file k --keep 7 --keep-within 2d --full",
             "backup cat d greeting --db 3 --backup 2026",
             "backup prune d --keep 7 --dry-run",

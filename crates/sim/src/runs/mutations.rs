@@ -192,6 +192,7 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::SmallPingsSuffice
         | Mutation::RateIgnored
         | Mutation::PublisherUnthrottled => Settings::drawn(Trial::OneSickNode),
+        Mutation::LinkKeepsFlushedKeys => with_only(&[Feature::SinglePort, Feature::RedisReplica]),
         Mutation::StalledBackupIsWell => with_only(&[Feature::SinglePort, Feature::StalledBackup]),
         Mutation::ClosedKeyspaceIsWell => {
             with_only(&[Feature::SinglePort, Feature::ClusterPort, Feature::Import])

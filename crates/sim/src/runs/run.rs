@@ -20,7 +20,7 @@ use mds_types::{FeatureLevel, NodeId};
 
 use crate::checks::oracle::Violation;
 use crate::random::Random;
-use crate::runs::programs::{archive, stray_writes};
+use crate::runs::programs::{archive, redis_replica, stray_writes};
 use crate::runs::recipes::{self, Destroyed};
 use crate::runs::regions;
 use crate::runs::swarm::{self, Swarm};
@@ -32,6 +32,7 @@ use crate::world::event::Event;
 use crate::world::faults::{
     Action, Counts, FaultConfig, LongFault, MILLISECOND_NS, SECOND_NS, Schedule, draw_schedule,
 };
+use crate::world::feature::Feature;
 use crate::world::node::Process;
 use crate::world::regions::{Layout, RegionTrial};
 use crate::world::rings::RingConfig;
@@ -651,6 +652,9 @@ pub(crate) fn plan_faults(world: &mut World, drawn: Schedule, settings: &Setting
 
 /// Returns whether this run has backups.
 pub(crate) fn start_backups(world: &mut World, random: &Random, settings: &Settings) -> bool {
+    if world.env.has(Feature::RedisReplica) {
+        redis_replica::start(world, random);
+    }
     if settings.has_followers {
         archive::start_followers(world, random);
         stray_writes::start(world, random);

@@ -83,6 +83,8 @@ features! {
     Deltas: "deltas", 15, ["delta stored"];
     /// A continuous backup has stopped storing anything.
     StalledBackup: "stalled-backup", 15, ["health: stalled backup reported"];
+    /// A Redis replica gets the differences between snapshots.
+    RedisReplica: "redis-replica", 15, ["Redis replica equals its snapshot"];
     /// An import loads a keyspace, crashes and resumes.
     Import: "import", 20, ["import finished"];
 

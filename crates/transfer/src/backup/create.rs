@@ -294,13 +294,13 @@ impl Run<'_> {
             }
         }
         let mut differ = Differ::new(self.cuts, cut, &self.manifest.partitions);
-        differ.lost_at = self.lost_at.take();
+        differ.reader.lost_at = self.lost_at.take();
         for (index, part) in cut.partitions.iter().enumerate() {
             if !self.todo.contains(&part.partition) {
                 continue;
             }
             if !self.copy_partition(&mut differ, index, part.partition.into())? {
-                self.lost_at = differ.lost_at;
+                self.lost_at = differ.reader.lost_at;
                 return Ok(false);
             }
             self.todo.remove(&part.partition);

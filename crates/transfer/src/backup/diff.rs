@@ -1,16 +1,13 @@
 //! The difference between a backup and a snapshot, partition by partition. Increments and deltas
 //! are both made of it.
 //!
-//! With a [`Mark`], the replicas list what has changed, and the backup is not read. Without one, or
-//! if a replica does not know its changes, the partition is read in full and compared.
+//! The backup is read only if [the changes](crate::changes) of a partition are unknown. It is then
+//! compared with a full read.
 //!
 //! **Invariant**: the backup with the difference applied equals a full read of the snapshot.
 
-use std::collections::VecDeque;
-
-use bytes::Bytes;
 use mds_commands::{flush_marker_key, is_marker};
-use mds_types::changes::{ChangePage, PARTITIONS_MAX, is_absent};
+use mds_types::changes::is_absent;
 use mds_types::database::client_key;
 use mds_types::{Record, planted};
 
@@ -19,17 +16,10 @@ use super::data_file::Summary;
 use super::events::CLUSTER_PORT;
 use super::layers::Layers;
 use super::manifest::Partition;
-use super::mark::{Mark, OpenKey};
 use super::tally::Tally;
-use crate::cut::{Cut, Query};
-use crate::value::Text;
-use crate::{Error, Result};
-
-/// The memory of all open keys. A partition whose keys do not fit is read in full next time.
-const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// A query ends its open keys with the one that reaches this size.
-const QUERY_BYTES: usize = 64 * 1024;
+use crate::Result;
+use crate::changes::{ChangeReader, PartitionRead, Visitor};
+use crate::cut::Cut;
 
 /// What takes a difference.
 pub(super) trait Target {
@@ -42,38 +32,15 @@ pub(super) trait Target {
 
 /// Reads the partitions of one cut, in their order.
 pub(super) struct Differ<'a> {
-    cuts: &'a dyn Cuts,
     cut: &'a Cut,
-    /// For each partition of the cut, the mark since which it is read.
-    marks: Vec<Option<Mark>>,
-    /// The first pages of the next partitions, with their indexes.
-    ahead: VecDeque<(usize, Option<ChangePage>)>,
-    /// The partitions in the next request.
-    width: usize,
-    open_bytes: usize,
-    /// The key behind which the cut was lost. Only a planted bug uses it.
-    pub(super) lost_at: Option<Bytes>,
-}
-
-fn size_of_open(key: &OpenKey) -> usize {
-    size_of::<OpenKey>() + key.key.0.len()
+    pub(super) reader: ChangeReader<'a>,
 }
 
 impl<'a> Differ<'a> {
     pub(super) fn new(cuts: &'a dyn Cuts, cut: &'a Cut, states: &[Partition]) -> Differ<'a> {
-        let marks = cut.partitions.iter().map(|part| {
-            let mark = states.get(usize::from(part.partition))?.mark.as_ref()?;
-            (part.has_quorum && mark.holds_for(part.tracking.as_ref()?)).then(|| mark.clone())
-        });
-        Differ {
-            cuts,
-            cut,
-            marks: marks.collect(),
-            ahead: VecDeque::new(),
-            width: PARTITIONS_MAX,
-            open_bytes: 0,
-            lost_at: None,
-        }
+        let mark_of = |partition: u16| states.get(usize::from(partition))?.mark.as_ref();
+        let reader = ChangeReader::new(cuts, cut, mark_of);
+        Differ { cut, reader }
     }
 
     /// Hands the difference of the cut's partition with this index to a target. `state` and `base`
@@ -85,141 +52,82 @@ impl<'a> Differ<'a> {
         base: &mut Layers<'_>,
         target: &mut dyn Target,
     ) -> Result<Option<Partition>> {
-        let (part, at_ms) = (&self.cut.partitions[index], self.cut.at_ms);
-        let mut after = planted!(CutsMixed => self.lost_at.take(), else None);
-        let mut read = self.page(index, after.as_ref())?;
-        if read == Some(None) && self.marks[index].take().is_some() {
-            read = self.page(index, None)?;
+        let part = &self.cut.partitions[index];
+        let at_ms = self.cut.at_ms;
+        let mut found = PartitionDifference {
+            partition: part.partition,
+            at_ms,
+            base,
+            target,
+            is_full_read: false,
+            tally: state.tally.clone(),
+            cluster_port_flush: state.flushes.get(&CLUSTER_PORT).copied(),
+            page_bytes: 0,
+        };
+        let PartitionRead::Complete(mark) = self.reader.partition(index, &mut found)? else {
+            return Ok(None);
+        };
+        if found.is_full_read {
+            compare(part.partition, None, found.base, found.target)?;
         }
-        let is_full_read = self.marks[index].is_none();
-        let mut last_key = after.clone().unwrap_or_default();
-        let mut tally = if is_full_read {
-            base.seek(&[&last_key[..], &[0]].concat())?;
-            Tally::default()
-        } else {
-            state.tally.clone()
-        };
-        let mut cluster_port_flush = state.flushes.get(&CLUSTER_PORT).copied();
-        let (mut tracking, mut open) = (
-            part.tracking.as_ref().filter(|_| part.has_quorum),
-            Vec::new(),
-        );
-        let frontier = loop {
-            let Some(Some(page)) = read else {
-                self.lost_at = after;
-                return Ok(None);
-            };
-            let mut bytes = 0;
-            for change in &page.changes {
-                let record = &change.record;
-                if record.key <= std::mem::replace(&mut last_key, record.key.clone()) {
-                    return Err(out_of_order());
-                }
-                if is_marker(&client_key(&record.key)) {
-                    if record.key == flush_marker_key() && !is_absent(record) {
-                        cluster_port_flush = cluster_port_flush.max(Some(record.version.hlc.0));
-                    }
-                    continue;
-                }
-                let before = self.marks[index]
-                    .as_ref()
-                    .and_then(|it| it.open_key(&record.key));
-                if is_full_read {
-                    compare(part.partition, Some(record), base, target)?;
-                } else if !before.is_some_and(|it| it.has(record)) {
-                    add(part.partition, record, target)?;
-                }
-                let settled = page.frontier.settled;
-                if let Some(key) =
-                    tracking.and_then(|it| OpenKey::after(before, change, it, settled))
-                {
-                    self.open_bytes += size_of_open(&key);
-                    tracking = tracking.filter(|_| self.open_bytes <= OPEN_BYTES_MAX);
-                    open.push(key);
-                }
-                tally.add(record, at_ms, is_full_read);
-                bytes += record.value().map_or(0, |it| record.key.len() + it.len()) as u64;
-            }
-            target.tick(bytes)?;
-            match page.next {
-                None => break page.frontier,
-                next if next <= after => return Err(out_of_order()),
-                next => after = next,
-            }
-            read = self.page(index, after.as_ref())?;
-        };
-        let frontier = match &self.marks[index] {
-            Some(mark) => mark.advanced_to(frontier),
-            None => compare(part.partition, None, base, target).map(|()| frontier)?,
-        };
+        let mut tally = found.tally;
         tally.expire(at_ms);
+        let flushes = part.tracking.iter();
+        let flushes = flushes.flat_map(|tracking| tracking.flushes.clone());
+        let cluster_port_flush = found.cluster_port_flush.map(|stamp| (CLUSTER_PORT, stamp));
         Ok(Some(Partition {
             taken_at_ms: at_ms,
             keys: tally.keys(),
             record_bytes: tally.record_bytes(),
-            is_estimated: !is_full_read && !tally.is_whole(at_ms),
-            flushes: part
-                .tracking
-                .iter()
-                .flat_map(|it| it.flushes.clone())
-                .chain(cluster_port_flush.map(|stamp| (CLUSTER_PORT, stamp)))
-                .collect(),
-            mark: tracking.cloned().map(|tracking| Mark {
-                tracking,
-                frontier,
-                open,
-            }),
+            is_estimated: !found.is_full_read && !tally.is_whole(at_ms),
+            flushes: flushes.chain(cluster_port_flush).collect(),
+            mark,
             tally,
             layers: Vec::new(),
         }))
     }
+}
 
-    /// `None` if the cut is lost, and `Some(None)` if the changes are unknown. The same request
-    /// fetches the first pages of the next partitions, if they fit.
-    fn page(&mut self, index: usize, after: Option<&Bytes>) -> Result<Option<Option<ChangePage>>> {
-        if let Some((_, page)) = self.ahead.pop_front_if(|it| it.0 == index) {
-            return Ok(Some(page));
-        }
-        let part = &self.cut.partitions[index];
-        if part.tracking.is_none() {
-            return Ok(self
-                .cuts
-                .page(&part.token, after.cloned())?
-                .map(|it| Some(it.into())));
-        }
-        let (mut queries, mut room, mut bound) = (Vec::new(), QUERY_BYTES, None);
-        let rest = self.cut.partitions.iter().zip(&self.marks).skip(index);
-        for (part, mark) in rest.take(self.width) {
-            let after = after.filter(|_| queries.is_empty());
-            let mut keys = Vec::new();
-            for open in mark.iter().flat_map(|it| it.open_after(after)) {
-                keys.push(open.key.clone());
-                room = room.saturating_sub(size_of_open(open));
-                if room == 0 {
-                    bound = Some(&open.key.0);
-                    break;
-                }
+/// The difference of one partition, while that is being read.
+struct PartitionDifference<'a, 'b> {
+    partition: u16,
+    at_ms: u64,
+    base: &'a mut Layers<'b>,
+    target: &'a mut dyn Target,
+    is_full_read: bool,
+    tally: Tally,
+    cluster_port_flush: Option<u64>,
+    page_bytes: usize,
+}
+
+impl Visitor for PartitionDifference<'_, '_> {
+    fn begin_full_read(&mut self, after: &[u8]) -> Result<()> {
+        self.is_full_read = true;
+        self.tally = Tally::default();
+        self.base.seek(&[after, &[0]].concat())
+    }
+
+    fn record(&mut self, record: &Record, is_changed: bool) -> Result<bool> {
+        if is_marker(&client_key(&record.key)) {
+            if record.key == flush_marker_key() && !is_absent(record) {
+                self.cluster_port_flush = self.cluster_port_flush.max(Some(record.version.hlc.0));
             }
-            queries.push(Query {
-                token: part.token.clone(),
-                after: after.cloned().map(Text),
-                since: mark.as_ref().map(|it| it.frontier.clone()),
-                keys,
-            });
-            if room == 0 {
-                break;
-            }
+            return Ok(false);
         }
-        let mut pages = self.cuts.changes(&queries)?;
-        pages.truncate(queries.len());
-        // Beyond the last open key that was asked for, a page may lack others.
-        if let (Some(bound), Some(Some(page))) = (bound, pages.get_mut(queries.len() - 1)) {
-            page.changes.retain(|it| it.record.key <= bound);
-            page.next = page.next.iter().chain([bound]).min().cloned();
+        if self.is_full_read {
+            compare(self.partition, Some(record), self.base, self.target)?;
+        } else if is_changed {
+            add(self.partition, record, self.target)?;
         }
-        self.width = (4 * pages.len()).clamp(1, PARTITIONS_MAX);
-        self.ahead = (index..).zip(pages).collect();
-        Ok(self.ahead.pop_front().map(|(_, page)| page))
+        self.tally.add(record, self.at_ms, self.is_full_read);
+        let value = record.value();
+        self.page_bytes += value.map_or(0, |value| record.key.len() + value.len());
+        Ok(true)
+    }
+
+    fn end_page(&mut self) -> Result<()> {
+        let bytes = std::mem::take(&mut self.page_bytes);
+        self.target.tick(bytes as u64)
     }
 }
 
@@ -250,8 +158,4 @@ fn compare(
     }
     let changed = record.filter(|it| Summary::of(it) != old);
     changed.map_or(Ok(()), |it| add(partition, it, target))
-}
-
-fn out_of_order() -> Error {
-    Error::Unavailable("the node has sent the records of a cut out of order".to_owned())
 }

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::delta::Delta;
 use super::events::Outline;
-use super::mark::Mark;
 use super::tally::Tally;
 use super::{Ancestry, FILE_BYTES_MAX};
 use crate::error::{bad_input, shown};
+use crate::mark::Mark;
 use crate::value::Text;
 use crate::{Keyspace, Result, keyspace_name};
 

@@ -9,7 +9,7 @@
 //! | `manifest.rs` | the document that makes files a backup |
 //! | `layers.rs` | a partition's full layer and its increments, read as one |
 //! | `repository.rs`, `lock.rs` | the backups in one location, and who may change them |
-//! | `diff.rs`, `mark.rs`, `tally.rs` | what has changed since the last cut |
+//! | `diff.rs`, `tally.rs` | what has changed since the last cut |
 //! | `create.rs`, `ancestry.rs`, `scrub.rs`, `outbox.rs` | taking a backup |
 //! | `chain.rs`, `delta.rs`, `events.rs` | continuing one with deltas |
 //! | `catalog.rs`, `lineage.rs`, `graph.rs` | what a location has, and in which order |
@@ -47,7 +47,6 @@ mod layers;
 mod lineage;
 mod lock;
 mod manifest;
-mod mark;
 mod outbox;
 mod plan;
 mod prune;

@@ -12,6 +12,7 @@ use mds_commands::rdb::{
 };
 
 use super::{code, header, put_length, put_string};
+use crate::builder::{Command, word};
 use crate::error::{refuse, shown};
 use crate::output::{Output, Storage};
 use crate::value::Id;
@@ -185,6 +186,14 @@ impl<F: Storage> Writer<F> {
         }
     }
 
+    /// Makes the file name a database, even without keys. A server that has fewer refuses it.
+    pub fn require_database(&mut self, database: u64) {
+        if self.database.replace(database) != Some(database) {
+            self.out.buffer.push(code::DATABASE);
+            put_length(&mut self.out.buffer, database);
+        }
+    }
+
     /// The servers that can load what has been written.
     pub fn readers(&self) -> &'static str {
         match self.version {
@@ -215,10 +224,7 @@ impl<F: Storage> Writer<F> {
 
 impl<F: Storage> Sink for Writer<F> {
     fn begin(&mut self, key: &Key) -> Result<()> {
-        if self.database.replace(key.database) != Some(key.database) {
-            self.out.buffer.push(code::DATABASE);
-            put_length(&mut self.out.buffer, key.database);
-        }
+        self.require_database(key.database);
         let start = self.out.position();
         if let Some(at_ms) = key.expires_at_ms {
             self.out.buffer.push(code::EXPIRY_MS);
@@ -275,6 +281,14 @@ impl DumpWriter {
 
     pub(crate) fn piece(&mut self, piece: Piece) -> Result<()> {
         self.value.piece(&mut self.out, piece)
+    }
+
+    /// The command that replaces a key with this value.
+    pub(crate) fn into_restore(self, key: Key) -> Result<Command> {
+        let expiry = word(key.expires_at_ms.unwrap_or(0));
+        let mut command = vec!["RESTORE".into(), key.name, expiry, self.finish()?];
+        command.extend(["REPLACE", "ABSTTL"].map(Bytes::from));
+        Ok(command)
     }
 
     pub(crate) fn finish(mut self) -> Result<Bytes> {

@@ -53,6 +53,28 @@ pub struct Replication {
     pub ids: [String; 2],
     /// The length of its stream.
     pub offset: u64,
+    /// The number of its own replicas.
+    pub replicas: i64,
+    /// Whether it is a replica with a working link to its master.
+    pub is_link_up: bool,
+    /// Whether it is a replica that refuses the writes of its clients.
+    pub is_read_only: bool,
+}
+
+impl Replication {
+    /// Reads the reply of `INFO replication`.
+    pub fn parse(text: &[u8]) -> Replication {
+        let mut fields = fields_of(text);
+        let mut field = |name| fields.remove(name).unwrap_or_default();
+        Replication {
+            is_master: field("role") == "master",
+            ids: ["master_replid", "master_replid2"].map(&mut field),
+            offset: field("master_repl_offset").parse().unwrap_or(0),
+            replicas: field("connected_slaves").parse().unwrap_or(0),
+            is_link_up: field("master_link_status") == "up",
+            is_read_only: field("slave_read_only") == "1",
+        }
+    }
 }
 
 /// A key as `DUMP` returns it.
@@ -113,12 +135,15 @@ pub fn masters(connect: &Connect, address: &str) -> Result<Vec<Master>> {
 }
 
 fn info(connection: &mut Connection, section: &str) -> Result<BTreeMap<String, String>> {
-    let text = connection.call(&["INFO", section])?.text();
-    let text = String::from_utf8_lossy(&text);
+    Ok(fields_of(&connection.call(&["INFO", section])?.text()))
+}
+
+fn fields_of(info: &[u8]) -> BTreeMap<String, String> {
+    let text = String::from_utf8_lossy(info);
     let fields = text.lines().filter_map(|line| line.split_once(':'));
-    Ok(fields
+    fields
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect())
+        .collect()
 }
 
 /// Whether a server is the process with this ID. Without an ID, any that has keys counts as that.
@@ -135,13 +160,8 @@ impl Master {
     /// # Errors
     /// The connection or the command has failed.
     pub fn replication(&mut self) -> Result<Replication> {
-        let mut info = self.info("replication")?;
-        let mut field = |name| info.remove(name).unwrap_or_default();
-        Ok(Replication {
-            is_master: field("role") == "master",
-            ids: ["master_replid", "master_replid2"].map(&mut field),
-            offset: field("master_repl_offset").parse().unwrap_or(0),
-        })
+        let text = self.call(&["INFO", "replication"])?.text();
+        Ok(Replication::parse(&text))
     }
 
     /// Whether it has kept running since it reported this [`Master::run_id`].
@@ -181,6 +201,12 @@ impl Master {
         }
         self.reconnect()?;
         run(&mut self.connection)
+    }
+
+    /// A number of `INFO`. Zero if the server reports none.
+    pub(crate) fn figure(&mut self, section: &str, name: &str) -> Result<u64> {
+        let figure = self.info(section)?.remove(name);
+        Ok(figure.and_then(|text| text.parse().ok()).unwrap_or(0))
     }
 
     fn info(&mut self, section: &str) -> Result<BTreeMap<String, String>> {

@@ -112,11 +112,7 @@ impl Sink for Target {
         let mut commands = Vec::new();
         match self.open.take() {
             Some(Open::Pieces(builder)) => builder.end(&mut commands),
-            Some(Open::Whole(key, dump)) => {
-                let (time, dump) = (word(key.expires_at_ms.unwrap_or(0)), dump.finish()?);
-                let options = ["REPLACE", "ABSTTL"].map(Bytes::from);
-                commands.push([&["RESTORE".into(), key.name, time, dump], &options[..]].concat());
-            }
+            Some(Open::Whole(key, dump)) => commands.push(dump.into_restore(key)?),
             None => {}
         }
         self.send(commands)

@@ -38,6 +38,10 @@ pub(super) struct Inner {
     pub(super) prefixes: Vec<Vec<u8>>,
     pub(super) libraries: Vec<Bytes>,
     pub(super) rounds: u64,
+    /// The time since [`NOW_MS`], for commands.
+    pub(super) elapsed_ms: u64,
+    /// Those of pages, unless they are small and have no buffers.
+    pub(super) sizes: Option<Sizes>,
     /// So many of the next batches are not answered.
     pub(super) outages: usize,
     /// With it, calls fail and batches are lost, delayed or refused as too large.
@@ -62,9 +66,9 @@ impl Fake {
     }
 
     /// Runs a client's command.
-    pub(super) fn ask(&self, keyspace: Keyspace, command: &'static str) -> Reply {
-        self.lock()
-            .execute(keyspace, &Program::builtin(command.split(' ')))
+    pub(super) fn ask(&self, keyspace: Keyspace, command: &str) -> Reply {
+        let words = command.split(' ').map(str::to_owned);
+        self.lock().execute(keyspace, &Program::builtin(words))
     }
 
     /// All records, tombstones too.
@@ -112,16 +116,16 @@ impl Inner {
             node: NodeId(1),
         };
         let environment = Environment {
-            now_ms: NOW_MS,
+            now_ms: NOW_MS + self.elapsed_ms,
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: keyspace.map(|_| ELEMENT_BYTES_MAX),
             seed: 0,
             tree_name: version,
-            sizes: Sizes {
+            sizes: self.sizes.unwrap_or(Sizes {
                 whole_bytes_max: 1_000,
                 page_bytes_max: 500,
                 late_bytes_max: 0,
-            },
+            }),
             level: FeatureLevel::KNOWN,
             events: Events::default(),
             growth: Growth::Allowed,
@@ -193,6 +197,7 @@ impl Cluster for Fake {
             has_cuts: false,
             has_prefixes: true,
             has_flush: true,
+            has_handover: true,
         })
     }
 

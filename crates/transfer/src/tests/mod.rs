@@ -2,7 +2,9 @@
 
 pub(crate) mod backups;
 mod fake;
+mod feed;
 mod formats;
+mod handover;
 mod large;
 mod loads;
 mod replicas;

@@ -177,6 +177,10 @@ impl Expiring {
         locations
     }
 
+    pub(super) fn entries(&self) -> &Tree<Timed> {
+        &self.entries
+    }
+
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }

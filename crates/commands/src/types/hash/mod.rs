@@ -22,6 +22,7 @@
 //! 5. A command that sets the expiry of n fields purges up to 2n expired ones, so expired fields do
 //!    not accumulate even if garbage collection is behind.
 
+mod difference;
 mod expiring;
 pub(crate) mod plain;
 #[cfg(test)]

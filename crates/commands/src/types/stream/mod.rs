@@ -14,6 +14,7 @@
 
 mod consumers;
 pub(crate) mod deletion;
+mod difference;
 pub(crate) mod dumped;
 pub(crate) mod entries;
 pub(crate) mod groups;

@@ -184,6 +184,10 @@ impl PendingList {
         }
     }
 
+    pub(super) fn by_id(&self) -> &Tree<Pending> {
+        &self.by_id
+    }
+
     pub(super) fn len(&self) -> usize {
         self.by_id.len()
     }

@@ -8,6 +8,7 @@
 //! values are the scores.
 
 pub(crate) mod combine;
+mod difference;
 pub(crate) mod range;
 
 use std::cmp::Ordering;

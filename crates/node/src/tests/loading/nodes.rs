@@ -172,6 +172,7 @@ impl Cluster for Nodes {
             has_cuts: false,
             has_prefixes: false,
             has_flush: true,
+            has_handover: true,
         })
     }
 

@@ -68,6 +68,7 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
     ("import finish", "u", &LOGIN),
     ("import abort", "", &LOGIN),
     ("export", "f", &LOGIN),
+    ("handover", "u", &LOGIN),
     ("backup create", "d", &LOGIN),
     ("backup follow", "d", &LOGIN),
     ("backup forget", "d", &LOGIN),

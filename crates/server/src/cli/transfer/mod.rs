@@ -9,6 +9,7 @@
 //! | `steps.rs`, `force.rs` | `import status`, `verify`, `finish` and `abort`; `finish --force` |
 //! | `backup/` | `backup` |
 //! | `export.rs`, `snapshot.rs` | `export`, and the cut that it reads |
+//! | `handover.rs` | `handover` |
 //! | `node.rs`, `redis.rs`, `rate.rs` | connections to the cluster, and to Redis |
 //! | `progress.rs`, `summary.rs` | what is printed meanwhile, and in the end |
 
@@ -19,6 +20,7 @@ mod files;
 mod follow;
 mod follower;
 mod force;
+mod handover;
 mod inputs;
 mod node;
 pub(super) mod progress;
@@ -37,6 +39,7 @@ use mds_transfer::Error;
 use self::args::Step;
 pub(super) use self::args::{IMPORT_ABOUT, IMPORT_EXAMPLES, ImportArgs};
 pub(super) use self::export::{EXPORT_ABOUT, EXPORT_EXAMPLES, ExportArgs, export};
+pub(super) use self::handover::{HANDOVER_ABOUT, HANDOVER_EXAMPLES, HandoverArgs, handover};
 use self::redis::Server;
 use crate::output::Failure;
 

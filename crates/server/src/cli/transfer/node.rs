@@ -9,6 +9,7 @@ use bytes::Bytes;
 use mds_backup::{Api, Request, Response};
 use mds_exec::LoadBatch;
 use mds_transfer::cut::Source;
+use mds_transfer::redis::Replication;
 use mds_transfer::wire::{self, Change, Outcome, State};
 use mds_transfer::{Cluster, Error, Keyspace, Live, Page, Result};
 use mds_types::Record;
@@ -134,6 +135,21 @@ impl Node {
     pub(super) fn source(&self) -> Result<Source> {
         let reply = self.call(&Call::get("/v1/cuts"), Error::Refused)?;
         reply.json().map_err(|_| strange("a cluster's settings"))
+    }
+
+    /// What `INFO replication` says on the single-Redis port.
+    pub(super) fn replication(&self) -> Result<Replication> {
+        let body = json!({ "commands": [["INFO", "replication"]] }).to_string();
+        let body = self.post("/v1/commands?db=0".to_owned(), body.as_bytes())?;
+        let body: Value = serde_json::from_slice(&body).map_err(|_| strange("JSON"))?;
+        let reply = &body["replies"][0];
+        match reply.as_str() {
+            Some(text) => Ok(Replication::parse(text.as_bytes())),
+            None => Err(Error::Refused(format!(
+                "the node refused INFO: {}",
+                reply["error"]
+            ))),
+        }
     }
 
     fn post(&self, path: String, body: &[u8]) -> Result<Bytes> {

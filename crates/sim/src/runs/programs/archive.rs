@@ -10,20 +10,21 @@ use std::rc::Rc;
 use bytes::Bytes;
 use mds_commands::is_marker;
 use mds_node::api::{Op, Outcome};
-use mds_node::snapshot::{ChangeQuery, SnapshotOp, SnapshotOutcome, Token};
+use mds_node::snapshot::{SnapshotOp, SnapshotOutcome};
 use mds_transfer::backup::{
     Chain, Contents, Create, Cuts, Host, Keep, Prune, Repository, Retention, Sizes, verify,
 };
-use mds_transfer::cut::{Cut, CutPartition, Query, Source, Text, Tracking, Wanted};
+use mds_transfer::cut::{Cut, Query, Source, Wanted};
 use mds_transfer::{Error, Page, Records, Result};
+use mds_types::Record;
 use mds_types::changes::ChangePage;
 use mds_types::database::{client_key, database_of};
-use mds_types::{FeatureLevel, PartitionId, Record};
 
 use super::Link;
 use super::location::Location;
+use super::snapshots::{changes_op, cut_of, source, take_op, token_of};
 use crate::random::Random;
-use crate::runs::{PARTITION_COUNT, World};
+use crate::runs::World;
 use crate::world::faults::{MILLISECOND_NS, SECOND_NS};
 
 const INVARIANT: &str = "a stored backup has exactly the records of its cuts";
@@ -260,12 +261,6 @@ impl Archive<'_> {
         let _ = id.parse().map(|id| self.ask(SnapshotOp::Release(id)));
     }
 
-    fn token(&self, text: &str) -> Result<Token> {
-        self.read.borrow_mut().insert(text.to_owned());
-        text.parse::<Token>()
-            .map_err(|error| Error::Refused(error.to_string()))
-    }
-
     fn ask(&self, op: SnapshotOp) -> Result<SnapshotOutcome> {
         let mut why = "the faults have ended".to_owned();
         for _ in (0..ATTEMPTS_MAX).take_while(|_| self.link.is_working()) {
@@ -284,57 +279,18 @@ impl Archive<'_> {
 
 impl Cuts for Archive<'_> {
     fn source(&self) -> Result<Source> {
-        Ok(Source {
-            cluster: "simulated".to_owned(),
-            level: FeatureLevel::KNOWN.0,
-            partition_count: PARTITION_COUNT,
-            users: BTreeMap::new(),
-            bounds: BTreeMap::new(),
-            volatile_limits: BTreeMap::new(),
-            bytes_estimate: 0,
-        })
+        Ok(source())
     }
 
     fn take(&self, wanted: &Wanted) -> Result<Cut> {
-        let partitions = wanted
-            .partitions
-            .clone()
-            .unwrap_or_else(|| (0..PARTITION_COUNT).collect());
-        let op = SnapshotOp::Take {
-            partitions: partitions.into_iter().map(PartitionId).collect(),
-            whatever_is_left: false,
-            tracks_changes: wanted.tracks_changes,
-        };
-        let SnapshotOutcome::Taken(cut) = self.ask(op)? else {
-            return Err(Error::Refused("the answer is no cut".to_owned()));
-        };
-        let part = |(at, (token, has_quorum)): (usize, &(Token, bool))| CutPartition {
-            partition: token.partition().0,
-            token: token.to_string(),
-            has_quorum: *has_quorum,
-            tracking: cut.quorums.get(at).map(|it| Tracking {
-                replicas: it.replicas,
-                copies: it.copies,
-                flushes: token.flushes().collect(),
-            }),
-        };
-        let databases = 0..mds_types::database::DATABASE_COUNT;
-        let prefixes = cut.loading_prefixes.iter();
-        let cut = Cut {
-            id: cut.id.to_string(),
-            at_ms: cut.at_ms,
-            partitions: cut.partitions.iter().enumerate().map(part).collect(),
-            missing: Vec::new(),
-            loading_databases: (databases.filter(|it| cut.loading.includes(Some(*it)))).collect(),
-            loading_cluster_keys: cut.loading.includes(None),
-            loading_prefixes: prefixes.map(|prefix| Text(prefix.clone().into())).collect(),
-        };
+        let cut = cut_of(self.ask(take_op(wanted))?)?;
         self.read.take();
         Ok(self.cut.borrow_mut().insert(cut).clone())
     }
 
     fn page(&self, token: &str, after: Option<Bytes>) -> Result<Option<Page>> {
-        let token = self.token(token)?;
+        self.read.borrow_mut().insert(token.to_owned());
+        let token = token_of(token)?;
         Ok(match self.ask(SnapshotOp::Page { token, after }) {
             Ok(SnapshotOutcome::Page { records, next }) => Some(Page { records, next }),
             _ => None,
@@ -346,15 +302,9 @@ impl Cuts for Archive<'_> {
             // As if a member had restarted. A backup is too short to meet that often.
             self.drop_pins(&cut.id);
         }
-        let query = |it: &Query| {
-            Ok(ChangeQuery {
-                token: self.token(&it.token)?,
-                after: it.after.clone().map(|key| key.0),
-                since: it.since.clone(),
-                keys: it.keys.iter().map(|key| key.0.clone()).collect(),
-            })
-        };
-        let op = SnapshotOp::Changes(queries.iter().map(query).collect::<Result<_>>()?);
+        let tokens = queries.iter().map(|query| query.token.clone());
+        self.read.borrow_mut().extend(tokens);
+        let op = changes_op(queries)?;
         let Ok(SnapshotOutcome::Changes(mut pages)) = self.ask(op) else {
             if queries[0].after.is_some() {
                 self.link.reached("cut lost within a partition");

@@ -267,6 +267,7 @@ impl Cluster for Import<'_> {
             has_cuts: true,
             has_prefixes: false,
             has_flush: level >= FeatureLevel::LOAD_FLUSH,
+            has_handover: level >= FeatureLevel::HANDOVER,
         })
     }
 

@@ -5,6 +5,7 @@
 //!
 //! - [`archive`] runs `backup create`, `prune` and `verify` on a [`location`] that fails.
 //! - [`import`] loads a keyspace, crashes and resumes, while another client tries to write there.
+//! - [`redis_replica`] feeds a replica with the differences between snapshots.
 //! - [`stray_writes`] leaves writes on one replica while deltas are taken.
 //! - [`witness`] writes keys that depend on a replica, and then damages it.
 //!
@@ -14,6 +15,8 @@
 pub(crate) mod archive;
 pub(crate) mod import;
 mod location;
+pub(crate) mod redis_replica;
+mod snapshots;
 pub(crate) mod stray_writes;
 pub(crate) mod witness;
 

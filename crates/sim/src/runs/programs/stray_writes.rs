@@ -20,8 +20,8 @@ use crate::world::faults::{Action, MILLISECOND_NS, SECOND_NS, Traffic, around};
 /// The node that the followers ask first.
 const OBSERVER: usize = 0;
 
-/// No other client uses it.
-const DATABASE: u8 = DATABASE_COUNT - 1;
+/// No workload uses it.
+pub(super) const DATABASE: u8 = DATABASE_COUNT - 1;
 
 const KEYS: usize = 8;
 const FLUSH_ONE_IN: u64 = 3;

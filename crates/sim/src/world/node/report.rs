@@ -35,6 +35,7 @@ pub(super) fn report(
         foreign: Vec::new(),
         missing_hosts: Vec::new(),
         has_expired_certificate: false,
+        redis_replica: None,
         backup: None,
         settings: Default::default(),
         troubles: troubles.map(|it| it.kind().to_owned()).collect(),

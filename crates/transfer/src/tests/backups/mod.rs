@@ -334,7 +334,7 @@ fn options() -> Create {
 }
 
 fn ask(cluster: &Fake, keyspace: Keyspace, command: String) -> Reply {
-    let reply = cluster.ask(keyspace, command.leak());
+    let reply = cluster.ask(keyspace, &command);
     assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
     reply
 }

@@ -23,6 +23,7 @@
 //! 3. A page exists exactly if its link counts a set bit. A sparse bitmap takes little space.
 //! 4. If a page is missing, its bytes count as zero and the caller discards the result.
 
+mod difference;
 mod flush;
 mod read;
 #[cfg(test)]

@@ -12,11 +12,14 @@ use crate::cli::transfer::progress::Progress;
 use crate::output;
 
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+static CATCHES_ALL: AtomicBool = AtomicBool::new(false);
 
 extern "C" fn interrupt(signal: libc::c_int) {
     IS_INTERRUPTED.store(true, Ordering::Relaxed);
-    // SAFETY: `signal` may be called in a signal handler.
-    unsafe { libc::signal(signal, libc::SIG_DFL) };
+    if !CATCHES_ALL.load(Ordering::Relaxed) {
+        // SAFETY: `signal` may be called in a signal handler.
+        unsafe { libc::signal(signal, libc::SIG_DFL) };
+    }
 }
 
 /// Makes the first SIGINT, SIGTERM or SIGHUP an error of the work, which then releases what it
@@ -30,6 +33,12 @@ pub(in crate::cli::transfer) fn catch_interrupts() {
             unsafe { libc::signal(signal, old) };
         }
     }
+}
+
+/// After [`catch_interrupts`]: a second signal no longer ends the process. It is for work that must
+/// not be left half undone.
+pub(in crate::cli::transfer) fn catch_all_interrupts() {
+    CATCHES_ALL.store(true, Ordering::Relaxed);
 }
 
 pub(in crate::cli::transfer) fn check_interrupt() -> Result<()> {

@@ -1,4 +1,4 @@
-//! What a backup remembers of a partition, so that the next one reads only the changes.
+//! What is remembered of a partition, so that the next read needs only its changes.
 //!
 //! A snapshot can show a write that is still in flight. The cluster may drop that write without
 //! storing anything, or the next snapshot may have other members. Such a key is **open**: it is
@@ -17,17 +17,17 @@ use crate::cut::Tracking;
 use crate::value::Text;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Mark {
+pub(crate) struct Mark {
     /// The replicas and the flushes that it holds for.
-    pub(super) tracking: Tracking,
-    pub(super) frontier: Frontier,
+    pub(crate) tracking: Tracking,
+    pub(crate) frontier: Frontier,
     /// In key order.
-    pub(super) open: Vec<OpenKey>,
+    pub(crate) open: Vec<OpenKey>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct OpenKey {
-    pub(super) key: Text,
+pub(crate) struct OpenKey {
+    pub(crate) key: Text,
     /// The greatest version and the latest epoch that were read while it has been open.
     greatest: Version,
     epoch: Epoch,
@@ -43,7 +43,7 @@ fn content_of(record: &Record) -> u64 {
 
 impl OpenKey {
     /// The state of a key after a read. `None` if it is closed.
-    pub(super) fn after(
+    pub(crate) fn after(
         before: Option<&OpenKey>,
         read: &Change,
         tracking: &Tracking,
@@ -66,7 +66,7 @@ impl OpenKey {
     }
 
     /// Whether the backup has this record already.
-    pub(super) fn has(&self, record: &Record) -> bool {
+    pub(crate) fn has(&self, record: &Record) -> bool {
         planted!(DeltaKeepsNewer => if self.greatest > record.version {
             return true;
         });
@@ -77,22 +77,22 @@ impl OpenKey {
 impl Mark {
     /// Whether the changes since this mark describe a partition of a later snapshot. A flush, and
     /// the end of one that was only pending, change keys without storing them.
-    pub(super) fn holds_for(&self, now: &Tracking) -> bool {
+    pub(crate) fn holds_for(&self, now: &Tracking) -> bool {
         planted!(DeltaIgnoresFlush => return self.tracking.replicas == now.replicas);
         self.tracking == *now && self.open.is_sorted_by(|a, b| a.key < b.key)
     }
 
-    pub(super) fn open_after(&self, after: Option<&Bytes>) -> &[OpenKey] {
+    pub(crate) fn open_after(&self, after: Option<&Bytes>) -> &[OpenKey] {
         &self.open[self.open.partition_point(|it| Some(&it.key.0) <= after)..]
     }
 
-    pub(super) fn open_key(&self, key: &Bytes) -> Option<&OpenKey> {
+    pub(crate) fn open_key(&self, key: &Bytes) -> Option<&OpenKey> {
         let index = self.open.binary_search_by(|it| it.key.0.cmp(key));
         index.ok().map(|it| &self.open[it])
     }
 
     /// The frontier after a read from some members. The other replicas keep their positions.
-    pub(super) fn advanced_to(&self, mut read: Frontier) -> Frontier {
+    pub(crate) fn advanced_to(&self, mut read: Frontier) -> Frontier {
         read.settled = read.settled.max(self.frontier.settled);
         for (node, position) in &self.frontier.positions {
             let position = planted!(PositionWithoutMember => {

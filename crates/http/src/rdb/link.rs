@@ -1,0 +1,317 @@
+//! The link of a Redis or Valkey that follows as a replica: the tasks, files and clock around a
+//! [`Feed`].
+//!
+//! **Invariants**
+//!
+//! 1. A transaction is sent only once it is complete. The next snapshot is taken only after the
+//!    socket has taken it, so a slow replica gets fewer and larger transactions.
+//! 2. The link holds at most two snapshots and one file, and each for a limited time.
+//! 3. An offset answers a client's question only if its snapshot was begun after that question.
+
+use std::io::{BufWriter, Write};
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mds_node::front::{LinkEvent, LinkReport, RdbOptions};
+use mds_node::wire::ReplicaLink;
+use mds_runtime::RdbCall;
+use mds_transfer::feed::{Abilities, Feed, PING, Progress, SILENCE_MS_MAX, Written};
+use mds_transfer::rdb::Writer;
+use mds_transfer::{Error, Result};
+use mds_types::database::DATABASE_COUNT;
+use tempfile::SpooledTempFile;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use super::snapshots::{NodeSnapshots, stopped};
+use super::{Pieces, make_file, send_content, send_error, send_file};
+use crate::App;
+
+/// The time between two snapshots, and the least one while clients ask for the offset.
+const STEP_EVERY: Duration = Duration::from_secs(1);
+const STEP_PAUSE_MIN: Duration = Duration::from_millis(20);
+
+/// The pause after a step that has failed, and how long steps may keep failing.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const FAILING_MAX: Duration = Duration::from_secs(60);
+
+/// A replica whose copy has failed asks again each second. It gets the error only after this time,
+/// because each attempt may read all data.
+const FAILED_COPY_PAUSE: Duration = Duration::from_secs(2);
+
+/// As in Redis, whose replicas expect that.
+const PING_EVERY: Duration = Duration::from_secs(10);
+
+/// A replica may take this long for each byte of its copy, besides [`SILENCE_MS_MAX`].
+const LOADING_NS_PER_BYTE: u64 = 1_000;
+
+/// How often the link's state is checked and published if nothing happens.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The snapshot that a replica has is kept for so long. After that its changed keys are sent whole.
+const KEPT_MS_MAX: u64 = 30 * 60 * 1_000;
+
+/// A longer transaction waits in a file.
+const BYTES_IN_MEMORY_MAX: usize = 8 * 1024 * 1024;
+
+/// What the tasks of a link share.
+struct Link {
+    app: Arc<App>,
+    data_dir: PathBuf,
+    pieces: Pieces,
+    reports: watch::Sender<LinkReport>,
+    /// The link as the front-end has described it.
+    described: ReplicaLink,
+    began: Instant,
+    state: Mutex<State>,
+    /// The replica has acknowledged something, or a client asks for the offset.
+    has_news: Notify,
+}
+
+struct State {
+    progress: Progress,
+    /// The numbers of the latest question for the offset, and of the latest that is answered.
+    wanted: u64,
+    answered: u64,
+    /// Whether the replica has been told that a copy follows.
+    has_replied: bool,
+}
+
+/// Serves a replica until it goes, or until it needs another copy.
+pub(super) async fn serve(app: Arc<App>, call: RdbCall, data_dir: PathBuf) {
+    let described = call.request.link.unwrap_or_default();
+    let replica = format!("{}:{}", described.host, described.port);
+    tracing::info!(replica, "sending a full copy to a Redis replica");
+    let link = Link {
+        app,
+        data_dir,
+        pieces: call.pieces,
+        reports: call.reports,
+        began: Instant::now(),
+        state: Mutex::new(State {
+            progress: Progress::new(described.offset, call.request.options.is_server()),
+            wanted: 0,
+            answered: 0,
+            has_replied: false,
+        }),
+        described,
+        has_news: Notify::new(),
+    };
+    let ended = link.run(call.request.options, call.events).await;
+    let is_online = link.state().progress.silence_ms(0).is_some();
+    let why = match &ended {
+        _ if link.pieces.is_closed() && is_online => None,
+        _ if link.pieces.is_closed() => Some(
+            "the replica has closed the connection before it had loaded its copy: see its log"
+                .to_owned(),
+        ),
+        error => Some(error.to_string()),
+    };
+    match &why {
+        Some(why) => tracing::warn!(replica, why, "the link of a Redis replica has ended"),
+        None => tracing::info!(replica, "a Redis replica has closed its link"),
+    }
+    link.app.replica_link.on_end(replica, why);
+    if !link.state().has_replied {
+        let _ = timeout(FAILED_COPY_PAUSE, link.pieces.closed()).await;
+        send_error(&link.pieces, &ended).await;
+    }
+}
+
+impl Link {
+    /// Returns why the link has ended.
+    async fn run(&self, options: RdbOptions, events: mpsc::Receiver<LinkEvent>) -> Error {
+        let snapshots = match NodeSnapshots::new(self.app.clone(), &self.pieces) {
+            Ok(snapshots) => Arc::new(snapshots),
+            Err(error) => return error,
+        };
+        let send = async {
+            let feed = self.send_copy(&snapshots, options).await?;
+            self.send_differences(&snapshots, feed).await
+        };
+        let ended = tokio::select! {
+            ended = send => ended,
+            ended = self.listen(events) => ended,
+            ended = self.watch(&snapshots) => ended,
+            () = self.pieces.closed() => Ok(()),
+        };
+        ended.err().unwrap_or_else(stopped)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.began.elapsed().as_millis() as u64
+    }
+
+    fn publish(&self) {
+        let now_ms = self.now_ms();
+        let state = self.state();
+        let link = ReplicaLink {
+            is_online: state.progress.silence_ms(now_ms).is_some(),
+            offset: state.progress.offset(),
+            acknowledged: state.progress.acknowledged(),
+            lag_ms: state.progress.lag_ms(now_ms),
+            ..self.described.clone()
+        };
+        self.app.replica_link.on_progress(&link);
+        let answered = state.answered;
+        self.reports.send_replace(LinkReport { link, answered });
+    }
+
+    async fn send(&self, bytes: &[u8]) -> Result<()> {
+        self.pieces.send(bytes.into()).await.map_err(|_| stopped())
+    }
+
+    async fn listen(&self, mut events: mpsc::Receiver<LinkEvent>) -> Result<()> {
+        while let Some(event) = events.recv().await {
+            match event {
+                LinkEvent::Acknowledged(offset) => {
+                    let now_ms = self.now_ms();
+                    self.state().progress.on_acknowledged(offset, now_ms)?;
+                    self.publish();
+                }
+                LinkEvent::OffsetWanted(number) => self.state().wanted = number,
+            }
+            self.has_news.notify_one();
+        }
+        self.pieces.closed().await;
+        Ok(())
+    }
+
+    /// Publishes the lag while nothing else happens, and ends the link of a silent replica.
+    async fn watch(&self, snapshots: &NodeSnapshots) -> Result<()> {
+        loop {
+            self.publish();
+            sleep(LOOK_EVERY).await;
+            let now_ms = self.now_ms();
+            let state = self.state();
+            if state.progress.silence_ms(now_ms) > Some(SILENCE_MS_MAX) {
+                let why = "the replica has not answered for a minute";
+                return Err(Error::Unavailable(why.to_owned()));
+            }
+            let step_ms = STEP_EVERY.as_millis() as u64;
+            if (2 * step_ms..KEPT_MS_MAX).contains(&state.progress.lag_ms(now_ms)) {
+                snapshots.keep_oldest();
+            }
+        }
+    }
+
+    /// Returns once the replica has loaded the copy.
+    async fn send_copy(&self, snapshots: &Arc<NodeSnapshots>, options: RdbOptions) -> Result<Feed> {
+        let abilities = Abilities::of(options.valkey_version, options.is_redis_8);
+        let snapshots = snapshots.clone();
+        let data_dir = self.data_dir.clone();
+        let made = make_file(&self.pieces, move || {
+            let mut writer = Writer::new(snapshots.file_in(&data_dir)?, abilities.dialect());
+            // After a `SELECT` that fails, a replica would write into the wrong database.
+            writer.require_database(u64::from(DATABASE_COUNT) - 1);
+            let feed = Feed::copy(
+                &*snapshots,
+                snapshots.partition_count,
+                abilities,
+                &mut writer,
+            )?;
+            Ok((feed, writer.finish()?))
+        });
+        let (feed, file) = made.await?;
+        let bytes = file.metadata()?.len();
+        self.state().has_replied = true;
+        let ReplicaLink { id, offset, .. } = &self.described;
+        self.send(format!("+FULLRESYNC {id} {offset}\r\n").as_bytes())
+            .await?;
+        self.app.replica_link.on_copy();
+        let patience = Duration::from_millis(SILENCE_MS_MAX)
+            + Duration::from_nanos(bytes.saturating_mul(LOADING_NS_PER_BYTE));
+        let loaded = async {
+            send_file(&self.pieces, file).await?;
+            while self.state().progress.silence_ms(0).is_none() {
+                self.has_news.notified().await;
+            }
+            Ok(feed)
+        };
+        let too_slow = |_| {
+            let seconds = patience.as_secs();
+            Error::Unavailable(format!(
+                "the replica has not loaded its copy in {seconds} s"
+            ))
+        };
+        timeout(patience, loaded).await.map_err(too_slow)?
+    }
+
+    async fn send_differences(&self, snapshots: &Arc<NodeSnapshots>, mut feed: Feed) -> Result<()> {
+        let mut ping_due = Instant::now() + PING_EVERY;
+        let mut succeeded = Instant::now();
+        loop {
+            let began = Instant::now();
+            let began_ms = self.now_ms();
+            let wanted = self.state().wanted;
+            let stepped;
+            (feed, stepped) = self.step(snapshots, feed, &mut ping_due).await?;
+            let (written, transaction) = match stepped {
+                Ok(stepped) => stepped,
+                Err(Error::Unavailable(why)) if succeeded.elapsed() < FAILING_MAX => {
+                    tracing::debug!(why, "no difference for the Redis replica");
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            self.state().progress.on_snapshot(began_ms, written);
+            self.state().answered = wanted;
+            self.publish();
+            if written.bytes > 0 {
+                self.app.replica_link.on_transaction(written);
+                send_content(&self.pieces, transaction).await?;
+                ping_due = Instant::now() + PING_EVERY;
+            }
+            while !self.state().progress.has_room() {
+                self.has_news.notified().await;
+            }
+            succeeded = Instant::now();
+            // Questions must not keep the node busy with snapshots.
+            sleep_until(began + STEP_EVERY.min(STEP_PAUSE_MIN + 2 * began.elapsed())).await;
+            let is_asked = async {
+                while self.state().wanted == wanted {
+                    self.has_news.notified().await;
+                }
+            };
+            let _ = timeout_at(began + STEP_EVERY, is_asked).await;
+        }
+    }
+
+    /// Runs one step on a thread, and sends a ping whenever one is due meanwhile.
+    async fn step(
+        &self,
+        snapshots: &Arc<NodeSnapshots>,
+        mut feed: Feed,
+        ping_due: &mut Instant,
+    ) -> Result<(Feed, Result<(Written, SpooledTempFile)>)> {
+        let snapshots = snapshots.clone();
+        let mut transaction = SpooledTempFile::new_in(BYTES_IN_MEMORY_MAX, &self.data_dir);
+        let mut step = pin!(spawn_blocking(move || {
+            let mut out = BufWriter::new(&mut transaction);
+            let written = feed.step(&*snapshots, &mut out);
+            // The feed has advanced, so this failure must end the link.
+            let flushed = out.flush().map_err(|why| Error::Refused(why.to_string()));
+            drop(out);
+            let written = written.and_then(|written| flushed.map(|()| written));
+            (feed, written.map(|written| (written, transaction)))
+        }));
+        loop {
+            if Instant::now() >= *ping_due {
+                self.state().progress.on_ping(PING.len() as u64);
+                self.send(PING).await?;
+                *ping_due = Instant::now() + PING_EVERY;
+            }
+            if let Ok(stepped) = timeout_at(*ping_due, &mut step).await {
+                return stepped.map_err(|_| stopped());
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! What a front-end knows of the Redis replica that follows the cluster, at whichever node.
+//!
+//! The shell runs the link, and reports its progress. Nodes pass that on as [news](super::sync), so
+//! `INFO` and `ROLE` show the replica on all of them.
+//!
+//! The link sends a difference about once a second, so its offset alone would not cover the latest
+//! writes. `INFO replication` and `ROLE` therefore ask the link for a new snapshot, and wait for
+//! it.
+//!
+//! **Invariant**: a client is told an offset that a replica can have only if that offset includes
+//! every write that was acknowledged before the client asked.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use mds_node::api::{Now, Submit};
+use mds_node::front::{LinkEvent, LinkReport};
+use mds_node::wire::{News, OffsetQuestion, ReplicaLink};
+use mds_types::NodeId;
+
+use crate::commands::OffsetReply;
+use crate::front::RespFront;
+use crate::pipeline::answer::Answer;
+use crate::pipeline::answer_later;
+use crate::slab::Key;
+
+/// How long a client waits for the link's next snapshot.
+const WAIT_NS_MAX: u64 = 2_000_000_000;
+
+/// With a longer lag a client does not wait, because some check `ROLE` for each connection.
+const AWAITED_LAG_MS_MAX: u64 = 4_000;
+
+/// The most questions that wait for a snapshot. Further ones run out of time.
+const QUESTIONS_MAX: usize = 16 * 1024;
+
+/// What is added to an offset that may lack writes. The replica is never this far ahead of the
+/// latest news.
+const UNREACHED_BYTES: u64 = 1 << 40;
+
+/// The link as one reply shows it.
+#[derive(Debug, Default)]
+pub(crate) struct LinkView {
+    /// `None` unless a replica is connected.
+    pub(crate) link: Option<ReplicaLink>,
+    pub(crate) offset: u64,
+}
+
+/// A client that waits for an offset.
+#[derive(Debug)]
+struct Waiting {
+    conn: Key,
+    slot: u64,
+    asked: Now,
+    question: OffsetQuestion,
+    reply: OffsetReply,
+    /// The link at that time.
+    link: ReplicaLink,
+}
+
+/// The link that this node runs.
+#[derive(Debug)]
+struct OwnLink {
+    conn: u64,
+    /// The number of the latest [`LinkEvent::OffsetWanted`].
+    wanted: u64,
+    /// The questions that are not answered yet, each with its number there.
+    questions: VecDeque<(u64, OffsetQuestion)>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaLinks {
+    own: Option<OwnLink>,
+    /// The latest link of each node. `None` stands for this node.
+    latest: BTreeMap<Option<NodeId>, ReplicaLink>,
+    last_question: u64,
+    waiting: VecDeque<Waiting>,
+    pub(crate) events: Vec<(u64, LinkEvent)>,
+}
+
+impl ReplicaLinks {
+    /// The link of the replica that is connected.
+    pub(crate) fn current(&self, core: &dyn Submit) -> Option<&ReplicaLink> {
+        let mut links = self.latest.iter();
+        let (_, link) = links
+            .find(|(node, link)| !link.has_ended && node.is_none_or(|node| core.serves(node)))?;
+        Some(link)
+    }
+
+    /// The link with an offset that its replica does not have. Zero if there has never been one.
+    pub(crate) fn view_without_waiting(&self, core: &dyn Submit) -> LinkView {
+        let link = self.current(core).cloned();
+        let offsets = self.latest.values().map(|link| link.offset);
+        let offset = offsets.max().map_or(0, |last| last + UNREACHED_BYTES);
+        LinkView { link, offset }
+    }
+
+    /// A replica has asked this node for its stream.
+    pub(crate) fn begin(&mut self, conn: u64, link: ReplicaLink) -> News {
+        self.own = Some(OwnLink {
+            conn,
+            wanted: 0,
+            questions: VecDeque::new(),
+        });
+        self.latest.insert(None, link);
+        self.own_news()
+    }
+
+    /// Returns news if that was the connection of a replica.
+    pub(crate) fn on_closed(&mut self, conn: u64) -> Option<News> {
+        self.own.take_if(|own| own.conn == conn)?;
+        self.latest.get_mut(&None)?.has_ended = true;
+        Some(self.own_news())
+    }
+
+    pub(crate) fn own_news(&self) -> News {
+        News {
+            replica_link: self.latest.get(&None).cloned(),
+            ..News::default()
+        }
+    }
+
+    /// Returns false if this node has no link.
+    fn take_question(&mut self, question: OffsetQuestion) -> bool {
+        let Some(own) = &mut self.own else {
+            return false;
+        };
+        if own.questions.len() < QUESTIONS_MAX {
+            own.wanted += 1;
+            own.questions.push_back((own.wanted, question));
+            // One event stands for all that came before it.
+            let is_question = |(_, event): &mut _| matches!(event, LinkEvent::OffsetWanted(_));
+            self.events.pop_if(is_question);
+            self.events
+                .push((own.conn, LinkEvent::OffsetWanted(own.wanted)));
+        }
+        true
+    }
+}
+
+impl RespFront {
+    /// Asks the link for a new snapshot, and keeps a place for the reply.
+    pub(crate) fn await_offset(
+        &mut self,
+        now: Now,
+        key: Key,
+        reply: OffsetReply,
+        core: &dyn Submit,
+    ) {
+        let links = &mut self.shared.replica_links;
+        let is_working = |link: &&ReplicaLink| link.is_online && link.lag_ms <= AWAITED_LAG_MS_MAX;
+        let link = links.current(core).filter(is_working).cloned();
+        let (Some(link), Some(conn)) = (link, self.conns.get_mut(key)) else {
+            let view = links.view_without_waiting(core);
+            return self.reply_now(now, key, reply.of(&view));
+        };
+        // The answer to a question from before a restart must not count for a later one.
+        links.last_question = now.wall_us.max(links.last_question + 1);
+        let question = OffsetQuestion {
+            node: core.view().me.0,
+            number: links.last_question,
+        };
+        links.waiting.push_back(Waiting {
+            conn: key,
+            slot: conn.reserve_slot(),
+            asked: now,
+            question,
+            reply,
+            link,
+        });
+        if !links.take_question(question) {
+            self.shared.peers.outgoing.push(News {
+                offset_question: Some(question),
+                ..News::default()
+            });
+        }
+    }
+
+    pub(crate) fn take_link_report(&mut self, conn: u64, report: LinkReport) {
+        let links = &mut self.shared.replica_links;
+        let Some(own) = links.own.as_mut().filter(|own| own.conn == conn) else {
+            return;
+        };
+        let questions = &mut own.questions;
+        let answered = questions.partition_point(|(wanted, _)| *wanted <= report.answered);
+        let answers = Vec::from_iter(questions.drain(..answered).map(|(_, question)| question));
+        links.latest.insert(None, report.link.clone());
+        self.answer_offsets(&report.link, &answers);
+        self.shared.peers.outgoing.push(News {
+            replica_link: Some(report.link),
+            offset_answers: answers,
+            ..News::default()
+        });
+    }
+
+    pub(crate) fn hear_of_link(&mut self, from: NodeId, news: &News) {
+        let links = &mut self.shared.replica_links;
+        if let Some(question) = news.offset_question {
+            links.take_question(question);
+        }
+        if let Some(link) = &news.replica_link {
+            links.latest.insert(Some(from), link.clone());
+            self.answer_offsets(link, &news.offset_answers);
+        } else if news.begins
+            && let Some(link) = links.latest.get_mut(&Some(from))
+        {
+            link.has_ended = true;
+        }
+    }
+
+    fn answer_offsets(&mut self, link: &ReplicaLink, answers: &[OffsetQuestion]) {
+        let Some(first) = self.shared.replica_links.waiting.front() else {
+            return;
+        };
+        let me = first.question.node;
+        let own_answers = answers.iter().filter(|answer| answer.node == me);
+        let answered = own_answers.map(|answer| answer.number).max();
+        let is_answered = |waiting: &mut Waiting| Some(waiting.question.number) <= answered;
+        while let Some(mut waiting) = self.shared.replica_links.waiting.pop_front_if(is_answered) {
+            waiting.link = link.clone();
+            self.reply_with_offset(waiting, link.offset);
+        }
+    }
+
+    pub(crate) fn answer_late_offsets(&mut self, now: Now) {
+        let is_late = |waiting: &mut Waiting| waiting.asked.mono_ns + WAIT_NS_MAX <= now.mono_ns;
+        while let Some(waiting) = self.shared.replica_links.waiting.pop_front_if(is_late) {
+            let offset = waiting.link.offset + UNREACHED_BYTES;
+            self.reply_with_offset(waiting, offset);
+        }
+    }
+
+    fn reply_with_offset(&mut self, waiting: Waiting, offset: u64) {
+        let Some(conn) = self.conns.get_mut(waiting.conn) else {
+            return;
+        };
+        let link = Some(waiting.link);
+        let answer = Answer::Reply(waiting.reply.of(&LinkView { link, offset }));
+        let shared = &mut self.shared;
+        answer_later(
+            conn,
+            shared,
+            waiting.asked,
+            waiting.slot,
+            (&[], true),
+            answer,
+        );
+        self.mark_dirty(waiting.conn);
+        self.unblocked.push(waiting.conn);
+    }
+}

@@ -1,0 +1,198 @@
+//! Reads what has changed in the partitions of a snapshot, for a backup or a Redis replica.
+//!
+//! With a [`Mark`], the replicas list the keys that have changed since. Without one, or if a
+//! replica does not know its changes, the partition is read in full.
+//!
+//! **Invariant**: a key that is not handed to the visitor as changed is as it was at the mark.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use mds_types::changes::{ChangePage, PARTITIONS_MAX};
+use mds_types::{Record, planted};
+
+use crate::backup::Cuts;
+use crate::cut::{Cut, Query};
+use crate::mark::{Mark, OpenKey};
+use crate::value::Text;
+use crate::{Error, Result};
+
+/// The memory of all open keys. A partition whose keys do not fit is read in full next time.
+const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// A query ends its open keys with the one that reaches this size.
+const QUERY_BYTES: usize = 64 * 1024;
+
+/// What takes the records of one partition, in the order of their keys.
+pub(crate) trait Visitor {
+    /// All records after this key follow, and not only the changed ones.
+    fn begin_full_read(&mut self, after: &[u8]) -> Result<()>;
+
+    /// Takes a record. Returns whether the visitor keeps that key, so that it may have to stay
+    /// open. `is_changed` is false for an open key that reads as before.
+    fn record(&mut self, record: &Record, is_changed: bool) -> Result<bool>;
+
+    /// A page of records has ended.
+    fn end_page(&mut self) -> Result<()>;
+}
+
+/// How the read of a partition has ended.
+pub(crate) enum PartitionRead {
+    /// With the mark for the next read, unless that has to be a full one.
+    Complete(Option<Mark>),
+    SnapshotLost,
+}
+
+/// Reads the partitions of one snapshot, in their order.
+pub(crate) struct ChangeReader<'a> {
+    cuts: &'a dyn Cuts,
+    cut: &'a Cut,
+    /// For each partition of the cut, the mark since which it is read.
+    marks: Vec<Option<Mark>>,
+    /// The first pages of the next partitions, with their indexes.
+    ahead: VecDeque<(usize, Option<ChangePage>)>,
+    /// The partitions in the next request.
+    width: usize,
+    open_bytes: usize,
+    /// The key behind which the cut was lost. Only a planted bug uses it.
+    pub(crate) lost_at: Option<Bytes>,
+}
+
+fn size_of_open(key: &OpenKey) -> usize {
+    size_of::<OpenKey>() + key.key.0.len()
+}
+
+impl<'a> ChangeReader<'a> {
+    pub(crate) fn new<'m>(
+        cuts: &'a dyn Cuts,
+        cut: &'a Cut,
+        mark_of: impl Fn(u16) -> Option<&'m Mark>,
+    ) -> ChangeReader<'a> {
+        let marks = cut.partitions.iter().map(|part| {
+            let mark = mark_of(part.partition)?;
+            (part.has_quorum && mark.holds_for(part.tracking.as_ref()?)).then(|| mark.clone())
+        });
+        ChangeReader {
+            cuts,
+            cut,
+            marks: marks.collect(),
+            ahead: VecDeque::new(),
+            width: PARTITIONS_MAX,
+            open_bytes: 0,
+            lost_at: None,
+        }
+    }
+
+    /// Reads the partition that has this index in the cut.
+    pub(crate) fn partition(
+        &mut self,
+        index: usize,
+        visitor: &mut dyn Visitor,
+    ) -> Result<PartitionRead> {
+        let part = &self.cut.partitions[index];
+        let mut after = planted!(CutsMixed => self.lost_at.take(), else None);
+        let mut read = self.page(index, after.as_ref())?;
+        if read == Some(None) && self.marks[index].take().is_some() {
+            read = self.page(index, None)?;
+        }
+        let mut last_key = after.clone().unwrap_or_default();
+        if self.marks[index].is_none() {
+            visitor.begin_full_read(&last_key)?;
+        }
+        let mut tracking = part.tracking.as_ref().filter(|_| part.has_quorum);
+        let mut open = Vec::new();
+        let frontier = loop {
+            let Some(Some(page)) = read else {
+                self.lost_at = after;
+                return Ok(PartitionRead::SnapshotLost);
+            };
+            for change in &page.changes {
+                let record = &change.record;
+                if record.key <= std::mem::replace(&mut last_key, record.key.clone()) {
+                    return Err(out_of_order());
+                }
+                let mark = self.marks[index].as_ref();
+                let before = mark.and_then(|mark| mark.open_key(&record.key));
+                let is_changed = !before.is_some_and(|before| before.has(record));
+                let settled = page.frontier.settled;
+                if visitor.record(record, is_changed)?
+                    && let Some(tracked) = tracking
+                    && let Some(key) = OpenKey::after(before, change, tracked, settled)
+                {
+                    self.open_bytes += size_of_open(&key);
+                    tracking = tracking.filter(|_| self.open_bytes <= OPEN_BYTES_MAX);
+                    open.push(key);
+                }
+            }
+            visitor.end_page()?;
+            match page.next {
+                None => break page.frontier,
+                next if next <= after => return Err(out_of_order()),
+                next => after = next,
+            }
+            read = self.page(index, after.as_ref())?;
+        };
+        let frontier = match &self.marks[index] {
+            Some(mark) => mark.advanced_to(frontier),
+            None => frontier,
+        };
+        let mark = tracking.cloned().map(|tracking| Mark {
+            tracking,
+            frontier,
+            open,
+        });
+        Ok(PartitionRead::Complete(mark))
+    }
+
+    /// `None` if the cut is lost, and `Some(None)` if the changes are unknown. The same request
+    /// fetches the first pages of the next partitions, if they fit.
+    fn page(&mut self, index: usize, after: Option<&Bytes>) -> Result<Option<Option<ChangePage>>> {
+        if let Some((_, page)) = self.ahead.pop_front_if(|it| it.0 == index) {
+            return Ok(Some(page));
+        }
+        let part = &self.cut.partitions[index];
+        if part.tracking.is_none() {
+            return Ok(self
+                .cuts
+                .page(&part.token, after.cloned())?
+                .map(|it| Some(it.into())));
+        }
+        let (mut queries, mut room, mut bound) = (Vec::new(), QUERY_BYTES, None);
+        let rest = self.cut.partitions.iter().zip(&self.marks).skip(index);
+        for (part, mark) in rest.take(self.width) {
+            let after = after.filter(|_| queries.is_empty());
+            let mut keys = Vec::new();
+            for open in mark.iter().flat_map(|it| it.open_after(after)) {
+                keys.push(open.key.clone());
+                room = room.saturating_sub(size_of_open(open));
+                if room == 0 {
+                    bound = Some(&open.key.0);
+                    break;
+                }
+            }
+            queries.push(Query {
+                token: part.token.clone(),
+                after: after.cloned().map(Text),
+                since: mark.as_ref().map(|it| it.frontier.clone()),
+                keys,
+            });
+            if room == 0 {
+                break;
+            }
+        }
+        let mut pages = self.cuts.changes(&queries)?;
+        pages.truncate(queries.len());
+        // Beyond the last open key that was asked for, a page may lack others.
+        if let (Some(bound), Some(Some(page))) = (bound, pages.get_mut(queries.len() - 1)) {
+            page.changes.retain(|it| it.record.key <= bound);
+            page.next = page.next.iter().chain([bound]).min().cloned();
+        }
+        self.width = (4 * pages.len()).clamp(1, PARTITIONS_MAX);
+        self.ahead = (index..).zip(pages).collect();
+        Ok(self.ahead.pop_front().map(|(_, page)| page))
+    }
+}
+
+fn out_of_order() -> Error {
+    Error::Unavailable("the node has sent the records of a cut out of order".to_owned())
+}

@@ -1,0 +1,139 @@
+//! What a replica is known to understand.
+//!
+//! A replica drops a whole transaction that has a command which it does not know, and keeps
+//! reporting that its link is up. So what Redis 7.0 lacks is sent only on evidence: what the
+//! replica has said in its handshake, or that it has loaded a copy with such data.
+
+use bytes::Bytes;
+
+use crate::error::{refuse, shown};
+use crate::rdb::Dialect;
+use crate::{Key, Kind, Piece, Result, Sink};
+
+/// What a replica understands beyond Redis 7.0.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Abilities {
+    dialect: Dialect,
+    field_expiry: Ability,
+    /// Idempotent producers and released entries.
+    new_streams: Ability,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Ability {
+    Present,
+    Absent,
+    /// A copy may need it. If the replica lacks it, it refuses to load that copy.
+    Possible,
+}
+
+impl Abilities {
+    /// Valkey tells its version from 8.0 on. Redis tells none, but only Redis 8 announces the
+    /// capability `rdb-channel-repl`.
+    pub fn of(valkey_version: Option<u32>, is_redis_8: bool) -> Abilities {
+        let (dialect, field_expiry, new_streams) = match valkey_version {
+            Some(9..) => (Dialect::Valkey, Ability::Present, Ability::Absent),
+            None if is_redis_8 => (Dialect::Redis, Ability::Present, Ability::Possible),
+            _ => (Dialect::Redis, Ability::Absent, Ability::Absent),
+        };
+        Abilities {
+            dialect,
+            field_expiry,
+            new_streams,
+        }
+    }
+
+    /// The dialect of its RDB file.
+    pub fn dialect(self) -> Dialect {
+        self.dialect
+    }
+
+    pub(super) fn check_field_expiry(self, database: u64, key: &[u8]) -> Result<()> {
+        if self.field_expiry == Ability::Present {
+            return Ok(());
+        }
+        refuse(format!(
+            "key {} of database {database} has hash fields that expire, which need Redis 8 or \
+             Valkey 9 as the replica",
+            shown(key)
+        ))
+    }
+
+    fn check_new_streams(self, database: u64, key: &[u8]) -> Result<()> {
+        if self.new_streams == Ability::Present {
+            return Ok(());
+        }
+        refuse(format!(
+            "key {} of database {database} is a stream with idempotent producers or released \
+             entries, which needs a full copy to Redis 8.8",
+            shown(key)
+        ))
+    }
+}
+
+/// A sink that refuses what the replica may not understand.
+pub(super) struct Checked<'a> {
+    sink: &'a mut dyn Sink,
+    abilities: &'a mut Abilities,
+    is_copy: bool,
+    database: u64,
+    key: Bytes,
+}
+
+impl<'a> Checked<'a> {
+    pub(super) fn new(sink: &'a mut dyn Sink, abilities: &'a mut Abilities) -> Checked<'a> {
+        Checked {
+            sink,
+            abilities,
+            is_copy: false,
+            database: 0,
+            key: Bytes::new(),
+        }
+    }
+
+    /// It adds the abilities that loading the copy will prove.
+    pub(super) fn for_copy(sink: &'a mut dyn Sink, abilities: &'a mut Abilities) -> Checked<'a> {
+        Checked {
+            is_copy: true,
+            ..Checked::new(sink, abilities)
+        }
+    }
+}
+
+impl Sink for Checked<'_> {
+    fn begin(&mut self, key: &Key) -> Result<()> {
+        self.database = key.database;
+        self.key = key.name.clone();
+        if key.kind == Kind::ExpiringHash {
+            self.abilities.check_field_expiry(key.database, &key.name)?;
+        }
+        self.sink.begin(key)
+    }
+
+    fn piece(&mut self, piece: Piece) -> Result<()> {
+        if matches!(&piece, Piece::State(state) if state.is_new()) {
+            if self.is_copy && self.abilities.new_streams == Ability::Possible {
+                self.abilities.new_streams = Ability::Present;
+            }
+            self.abilities.check_new_streams(self.database, &self.key)?;
+        }
+        self.sink.piece(piece)
+    }
+
+    fn end(&mut self) -> Result<()> {
+        self.sink.end()
+    }
+
+    /// A snapshot does not change, so only damage ends a key early.
+    fn discard(&mut self) -> Result<()> {
+        let key = shown(&self.key);
+        let database = self.database;
+        refuse(format!(
+            "key {key} of database {database} has a damaged page"
+        ))
+    }
+
+    fn library(&mut self, text: Bytes) -> Result<()> {
+        self.sink.library(text)
+    }
+}
