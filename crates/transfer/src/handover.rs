@@ -249,15 +249,43 @@ impl Handover<'_> {
         Ok(())
     }
 
-    /// The link notices no eviction, and not every command that the replica has failed to run.
-    fn may_lack_keys(&mut self) -> Result<bool> {
+    /// A master refuses all writes after it has failed to save.
+    fn check_persistence(&mut self) -> Result<()> {
+        let fields = self.replica.info("persistence")?;
+        let has_failed = |name: &str| fields.get(name).is_some_and(|status| status == "err");
+        let setting = self.replica.setting("stop-writes-on-bgsave-error")?;
+        let stops_writes = setting.is_none_or(|value| value != "no");
+        let failed = if has_failed("aof_last_write_status") {
+            "write to its AOF"
+        } else if has_failed("rdb_last_bgsave_status") && stops_writes {
+            "BGSAVE"
+        } else {
+            return Ok(());
+        };
+        refuse(format!(
+            "the last {failed} of {} has failed, so as a master it would refuse writes: see its \
+             log",
+            self.target
+        ))
+    }
+
+    /// The keys that it has evicted, and the commands of a master that it has failed to run. The
+    /// link notices neither.
+    fn losses(&mut self) -> Result<u64> {
         let errors = self.replica.figure("stats", "unexpected_error_replies")?;
         let evictions = self.replica.figure("stats", "evicted_keys")?;
-        Ok(errors > 0 || evictions > 0)
+        Ok(errors.saturating_add(evictions))
+    }
+
+    /// Its counter of evictions may have been reset.
+    fn may_have_evicted(&mut self) -> Result<bool> {
+        let setting = self.replica.setting("replica-ignore-maxmemory")?;
+        Ok(setting.is_some_and(|value| value == "no"))
     }
 
     fn fence_and_compare(&mut self, earlier: Option<&Fence>, fence: &Fence) -> Result<Report> {
         self.check_memory()?;
+        self.check_persistence()?;
         fence::allow_writes_after_promotion(self.replica)?;
         if earlier.is_none() {
             change(self.cluster, None, Some(fence))?;
@@ -277,7 +305,8 @@ impl Handover<'_> {
         if both[0] != both[1] {
             return refuse(format!("the function libraries of {} differ", self.target));
         }
-        let may_lack_keys = self.may_lack_keys()?;
+        let losses = self.losses()?;
+        let may_lack_keys = losses > 0 || self.may_have_evicted()?;
         let replicas = std::slice::from_mut(self.replica);
         let mut verifier = Verifier::new(records, None, Rules::default(), replicas);
         if self.compares_all || may_lack_keys {
@@ -294,8 +323,16 @@ impl Handover<'_> {
                  REPLICAOF NO ONE, and then REPLICAOF with the address of a node"
             ));
         }
-        // The last writes may have filled it.
+        // The last writes, or the buffers of the comparison, may have filled it.
         self.check_memory()?;
+        self.check_persistence()?;
+        if self.losses()? != losses {
+            return refuse(format!(
+                "{} has evicted keys during the comparison: set its `replica-ignore-maxmemory` to \
+                 yes, and give it a new copy",
+                self.target
+            ));
+        }
         (self.confirm)()?;
         Ok(report)
     }

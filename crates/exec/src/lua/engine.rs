@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::answers::{Answers, Inquiry};
 use super::failure::{LIBRARY, SCRIPT, place, plain, refusal, stopped, text_of};
-use super::library::{Function as Registered, is_name};
+use super::library::{Function as Registered, Registration, is_name};
 use super::meter::{Allowance, INSTRUCTIONS_PER_LOOK, Meter};
 use super::random::Random;
 use super::trace::Trace;
@@ -267,18 +267,19 @@ impl Engine {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub(crate) fn functions(&mut self, library: &[u8]) -> Result<Vec<Registered>, String> {
+    pub(super) fn functions(&mut self, library: &[u8]) -> Result<Registration, String> {
         self.host.meter.begin(Allowance::MODEST);
         let limited = self.limit_memory(Allowance::MODEST);
         limited.map_err(|error| format!("ERR {}", text_of(&error)))?;
         let library = self.compile_library(library)?;
         let registered = self
             .load
-            .call::<(Option<Vec<Table>>, Option<LuaString>)>(library);
+            .call::<(Option<Vec<Table>>, Option<LuaString>, Option<String>)>(library);
         if let Some(why) = self.host.meter.why_stopped() {
             return Err(why.into_owned());
         }
-        let (functions, why) = registered.map_err(|error| format!("ERR {}", text_of(&error)))?;
+        let (functions, why, valkey_name) =
+            registered.map_err(|error| format!("ERR {}", text_of(&error)))?;
         if let Some(why) = why {
             let why = values::on_one_line(&why.as_bytes());
             return Err(format!("ERR Error registering functions: {why}"));
@@ -292,7 +293,11 @@ impl Engine {
         };
         let functions = functions.into_iter().flatten().map(read);
         let functions = functions.collect::<mlua::Result<Vec<_>>>();
-        functions.map_err(|error| format!("ERR {}", text_of(&error)))
+        let functions = functions.map_err(|error| format!("ERR {}", text_of(&error)))?;
+        Ok(Registration {
+            functions,
+            valkey_name,
+        })
     }
 
     /// Scripts cannot change what a text was compiled to, and each run gives it a scope of its own.

@@ -45,10 +45,32 @@ impl Function {
     }
 }
 
+/// The result of running a library.
+#[derive(Default)]
+pub(super) struct Registration {
+    pub(super) functions: Vec<Function>,
+    /// A name that it has used meanwhile, and that Redis lacks.
+    pub(super) valkey_name: Option<String>,
+}
+
+/// Checks that Redis can load a library that loads here.
+///
+/// # Errors
+/// It uses a name that only Valkey has, or it does not load.
+pub fn check_loads_in_redis(text: &[u8]) -> Result<(), String> {
+    let library = name_of(text)?;
+    match with_engine(|engine| engine.functions(text))??.valkey_name {
+        Some(name) => Err(format!(
+            "the function library `{library}` uses the name `{name}`, which Redis lacks"
+        )),
+        None => Ok(()),
+    }
+}
+
 /// The flags of a function of a library; none if the library does not register it.
 pub(crate) fn flags_of(library: &Bytes, name: &[u8]) -> Vec<String> {
-    let functions = with_engine(|engine| engine.functions(library)).flatten();
-    let mut functions = functions.unwrap_or_default().into_iter();
+    let registration = with_engine(|engine| engine.functions(library)).flatten();
+    let mut functions = registration.unwrap_or_default().functions.into_iter();
     let function = functions.find(|it| it.name.as_bytes().eq_ignore_ascii_case(name));
     function.map(|it| it.flags).unwrap_or_default()
 }
@@ -130,7 +152,7 @@ impl Libraries {
                 "ERR the library has {length} bytes, but the limit is {SCRIPT_BYTES_MAX}"
             ));
         }
-        let functions = with_engine(|engine| engine.functions(text))??;
+        let functions = with_engine(|engine| engine.functions(text))??.functions;
         if functions.is_empty() {
             return Err("ERR No functions registered".to_owned());
         }

@@ -42,7 +42,7 @@ mod trace;
 mod values;
 
 pub use answers::{Answers, Question, SAMPLE_KEYS};
-pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy};
+pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy, check_loads_in_redis};
 pub use listings::{Listings, NO_LISTINGS};
 pub use meter::{Allowance, DATABASE_TIME_MAX, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX, limit_time};
 pub use needs::Needs;

@@ -272,10 +272,15 @@ local function absent(name)
     error(why .. tostring(name) .. "'", 3)
 end
 
+-- A name that the library which is being loaded has used, and which only Valkey has.
+local valkey_name
+
 local function named_while_loading(_, name)
     local value = while_loading[name]
     if value == nil then
         absent(name)
+    elseif name == 'SERVER_NAME' or name:match('^VALKEY_') then
+        valkey_name = name
     end
     return value
 end
@@ -383,6 +388,8 @@ local function load(library)
     function scope_of_own.__index(_, name)
         if name ~= 'redis' and name ~= 'server' then
             absent(name)
+        elseif name == 'server' then
+            valkey_name = name
         end
         api_name = name
         return redis
@@ -419,13 +426,14 @@ local function start_function(library, keys, arguments, name)
     end, host.report))
 end
 
--- The functions of a library, or nothing and why it has none.
+-- The functions of a library and its `valkey_name`, or nothing and why it has none.
 local function functions_of(library)
+    valkey_name = nil
     local is_done, functions = ended(library, raw_xpcall(function()
         return (load(library))
     end, host.explain))
     if is_done then
-        return functions
+        return functions, nil, valkey_name
     end
     return nil, functions
 end

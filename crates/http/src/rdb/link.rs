@@ -270,9 +270,12 @@ impl Link {
                 send_content(&self.pieces, transaction).await?;
                 ping_due = Instant::now() + PING_EVERY;
             }
-            while !self.state().progress.has_room() {
-                self.has_news.notified().await;
-            }
+            let has_room = async {
+                while !self.state().progress.has_room() {
+                    self.has_news.notified().await;
+                }
+            };
+            self.with_pings(&mut ping_due, has_room).await?;
             succeeded = Instant::now();
             // Questions must not keep the node busy with snapshots.
             sleep_until(began + STEP_EVERY.min(STEP_PAUSE_MIN + 2 * began.elapsed())).await;
@@ -285,7 +288,7 @@ impl Link {
         }
     }
 
-    /// Runs one step on a thread, and sends a ping whenever one is due meanwhile.
+    /// Runs one step on a thread.
     async fn step(
         &self,
         snapshots: &Arc<NodeSnapshots>,
@@ -294,7 +297,7 @@ impl Link {
     ) -> Result<(Feed, Result<(Written, SpooledTempFile)>)> {
         let snapshots = snapshots.clone();
         let mut transaction = SpooledTempFile::new_in(BYTES_IN_MEMORY_MAX, &self.data_dir);
-        let mut step = pin!(spawn_blocking(move || {
+        let step = spawn_blocking(move || {
             let mut out = BufWriter::new(&mut transaction);
             let written = feed.step(&*snapshots, &mut out);
             // The feed has advanced, so this failure must end the link.
@@ -302,15 +305,26 @@ impl Link {
             drop(out);
             let written = written.and_then(|written| flushed.map(|()| written));
             (feed, written.map(|written| (written, transaction)))
-        }));
+        });
+        let stepped = self.with_pings(ping_due, step).await?;
+        stepped.map_err(|_| stopped())
+    }
+
+    /// Awaits something, and sends a ping whenever one is due meanwhile.
+    async fn with_pings<T>(
+        &self,
+        ping_due: &mut Instant,
+        awaited: impl Future<Output = T>,
+    ) -> Result<T> {
+        let mut awaited = pin!(awaited);
         loop {
             if Instant::now() >= *ping_due {
                 self.state().progress.on_ping(PING.len() as u64);
                 self.send(PING).await?;
                 *ping_due = Instant::now() + PING_EVERY;
             }
-            if let Ok(stepped) = timeout_at(*ping_due, &mut step).await {
-                return stepped.map_err(|_| stopped());
+            if let Ok(result) = timeout_at(*ping_due, &mut awaited).await {
+                return Ok(result);
             }
         }
     }

@@ -17,6 +17,8 @@ pub struct Abilities {
     field_expiry: Ability,
     /// Idempotent producers and released entries.
     new_streams: Ability,
+    /// Its Lua has the name `server`.
+    is_valkey: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,6 +42,7 @@ impl Abilities {
             dialect,
             field_expiry,
             new_streams,
+            is_valkey: valkey_version.is_some(),
         }
     }
 
@@ -134,6 +137,11 @@ impl Sink for Checked<'_> {
     }
 
     fn library(&mut self, text: Bytes) -> Result<()> {
+        if !self.abilities.is_valkey
+            && let Err(why) = mds_exec::check_loads_in_redis(&text)
+        {
+            return refuse(format!("{why}: change it, or use Valkey as the replica"));
+        }
         self.sink.library(text)
     }
 }

@@ -160,7 +160,8 @@ impl Feed {
         let libraries = libraries.unwrap_or_else(|| self.libraries.clone());
         if libraries != self.libraries {
             writer.command(&[b"FUNCTION".as_slice(), b"FLUSH"])?;
-            add_libraries(libraries.as_ref(), &mut writer)?;
+            let mut checked = Checked::new(&mut writer, &mut self.abilities);
+            add_libraries(libraries.as_ref(), &mut checked)?;
         }
         let written = writer.finish()?;
         self.marks = marks;

@@ -19,9 +19,9 @@ pub const SILENCE_MS_MAX: u64 = 60_000;
 /// in which nothing has changed.
 const QUIET_MS_MAX: u64 = 2_000;
 
-/// The most transactions that are sent and not acknowledged. The replica may confirm them all in
-/// one burst, which has to fit into the link's queue of events.
-const UNACKNOWLEDGED_MAX: usize = 64;
+/// No further transaction is sent while the replica owes so many acknowledgements. It may send them
+/// in one burst, which has to fit into the link's queue of events with those of one more.
+const OWED_MAX: u64 = 320;
 
 /// A transaction that the replica has not acknowledged yet.
 #[derive(Debug)]
@@ -31,6 +31,8 @@ struct Sent {
     end: u64,
     /// The time of the newest snapshot that it leads to.
     snapshot_ms: u64,
+    /// Those that it asks for, and those of them that have not come yet.
+    confirmations: u64,
     missing_confirmations: u64,
 }
 
@@ -83,7 +85,11 @@ impl Progress {
 
     /// Whether a further transaction may be sent.
     pub fn has_room(&self) -> bool {
-        self.unacknowledged.len() < UNACKNOWLEDGED_MAX
+        let owed = self
+            .unacknowledged
+            .iter()
+            .map(|sent| sent.confirmations + 1);
+        owed.sum::<u64>() < OWED_MAX
     }
 
     /// The stream has got bytes that change nothing.
@@ -102,6 +108,7 @@ impl Progress {
                 start: self.offset,
                 end: self.offset + bytes - GET_ACK.len() as u64,
                 snapshot_ms,
+                confirmations: written.confirmations,
                 missing_confirmations: written.confirmations,
             });
             self.offset += bytes;
@@ -165,14 +172,20 @@ mod tests {
 
     #[test]
     fn a_replica_that_acknowledges_nothing_gets_no_further_transactions() {
-        let mut progress = Progress::new(100, false);
-        for _ in 0..UNACKNOWLEDGED_MAX {
+        for (confirmations, transactions) in [(4, 64), (120, 3), (512, 1)] {
+            let written = Written {
+                confirmations,
+                ..TRANSACTION
+            };
+            let mut progress = Progress::new(100, false);
+            for _ in 0..transactions {
+                assert!(progress.has_room());
+                progress.on_snapshot(1_000, written);
+            }
+            assert!(!progress.has_room());
+            progress.on_acknowledged(200, 1_000).unwrap();
             assert!(progress.has_room());
-            progress.on_snapshot(1_000, TRANSACTION);
         }
-        assert!(!progress.has_room());
-        progress.on_acknowledged(200, 1_000).unwrap();
-        assert!(progress.has_room());
     }
 
     #[test]

@@ -209,7 +209,14 @@ impl Master {
         Ok(figure.and_then(|text| text.parse().ok()).unwrap_or(0))
     }
 
-    fn info(&mut self, section: &str) -> Result<BTreeMap<String, String>> {
+    /// The value of a setting. `None` if it has no such setting, or refuses `CONFIG`.
+    pub(crate) fn setting(&mut self, name: &str) -> Result<Option<Bytes>> {
+        let reply = self.try_all(&[["CONFIG", "GET", name]])?.remove(0);
+        Ok(reply.elements().get(1).map(Reply::text))
+    }
+
+    /// The fields of a section of `INFO`.
+    pub(crate) fn info(&mut self, section: &str) -> Result<BTreeMap<String, String>> {
         self.exchange(|connection| info(connection, section))
     }
 

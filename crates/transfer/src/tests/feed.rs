@@ -403,6 +403,18 @@ fn nothing_is_sent_while_nothing_changes() {
     assert_eq!(link.send(), Ok(Written::default()));
 }
 
+const BODY: &str = "function() end";
+
+fn store_library(node: &Node, text: String) {
+    let version = Version {
+        hlc: Hlc(1),
+        node: NodeId(1),
+    };
+    let dump = Body::Value(dump_of_libraries([&Bytes::from(text)].into_iter()));
+    let mut cluster = node.cluster.lock();
+    cluster.db.store(LIBRARIES.into(), version, dump, None);
+}
+
 #[test]
 fn a_flush_and_the_function_libraries_reach_the_replica() {
     let node = Node::default();
@@ -412,15 +424,8 @@ fn a_flush_and_the_function_libraries_reach_the_replica() {
     let mut link = Link::to_redis_8(&node);
     node.flush(1);
     node.run(1, "SET list1 new");
-    let library = Bytes::from("#!lua name=one");
-    let version = Version {
-        hlc: Hlc(1),
-        node: NodeId(1),
-    };
-    let dump = Body::Value(dump_of_libraries([&library].into_iter()));
-    let mut cluster = node.cluster.lock();
-    cluster.db.store(LIBRARIES.into(), version, dump, None);
-    drop(cluster);
+    let text = format!("#!lua name=one\nredis.register_function('f', {BODY})");
+    store_library(&node, text);
     link.send().unwrap();
     link.assert_equal("after a flush");
 }
@@ -469,6 +474,33 @@ fn what_a_replica_may_not_know_ends_its_link_with_the_name_of_the_key() {
                 link.send().unwrap();
             }
             Err(error) => assert!(!gets_a_copy && error.to_string().contains(&named)),
+        }
+    }
+}
+
+#[test]
+fn a_library_that_needs_valkey_is_sent_to_no_redis() {
+    let redis = Abilities::of(None, true);
+    let valkey = Abilities::of(Some(8), false);
+    for (table, first_line, abilities, is_sent) in [
+        ("server", "", redis, false),
+        ("redis", "local _ = redis.SERVER_NAME", redis, false),
+        ("redis", "local server = redis", redis, true),
+        ("server", "", valkey, true),
+    ] {
+        let node = Node::default();
+        let copy = || {
+            let mut stream = Vec::new();
+            let mut writer = TransactionWriter::new(&mut stream);
+            Feed::copy(&node, PARTITIONS, abilities, &mut writer)
+        };
+        let mut feed = copy().unwrap();
+        node.run(0, "SET k v");
+        let text = format!("#!lua name=l\n{first_line}\n{table}.register_function('f', {BODY})");
+        store_library(&node, text);
+        for error in [feed.step(&node, &mut Vec::new()).err(), copy().err()] {
+            assert_eq!(error.is_none(), is_sent, "{table} {first_line}: {error:?}");
+            assert!(error.is_none_or(|error| error.to_string().contains("library `l`")));
         }
     }
 }

@@ -19,7 +19,8 @@ struct Redis {
     is_read_only: bool,
     min_replicas: String,
     refuses_promotion: bool,
-    /// Its reply to `INFO memory` and `INFO stats`.
+    ignores_maxmemory: bool,
+    /// Its reply to `INFO memory`, `INFO stats` and `INFO persistence`.
     figures: &'static str,
     /// What that becomes once the comparison has begun.
     figures_when_compared: Option<&'static str>,
@@ -35,6 +36,7 @@ impl Default for Redis {
             is_read_only: true,
             min_replicas: "0".to_owned(),
             refuses_promotion: false,
+            ignores_maxmemory: true,
             figures: "",
             figures_when_compared: None,
             faults: None,
@@ -56,11 +58,14 @@ impl Redis {
                 u8::from(self.is_read_only)
             )),
             ["INFO", "server"] => text("run_id:1"),
-            ["INFO", "memory" | "stats"] => text(self.figures),
-            ["INFO", _] => text(""),
-            ["FUNCTION", "DUMP"] => {
+            ["INFO", "memory" | "stats" | "persistence"] => text(self.figures),
+            ["INFO", "keyspace"] => {
                 self.figures = self.figures_when_compared.unwrap_or(self.figures);
-                "-ERR unknown command\r\n".to_owned()
+                text("")
+            }
+            ["INFO", _] => text(""),
+            ["CONFIG", "GET", name @ "replica-ignore-maxmemory"] if !self.ignores_maxmemory => {
+                format!("*2\r\n{}{}", text(name), text("no"))
             }
             ["CONFIG", "GET", name] => format!("*2\r\n{}{}", text(name), text(&self.min_replicas)),
             ["CONFIG", "SET", _, value] => {
@@ -202,7 +207,12 @@ fn a_handover_lifts_the_fence_of_an_import_and_only_force_undoes_it() {
 #[test]
 fn a_handover_that_is_refused_or_interrupted_leaves_the_cluster_writable() {
     type Change = fn(&mut Redis);
-    let changes: [(Change, &str); 5] = [
+    let changes: [(Change, &str); 7] = [
+        (
+            |redis| redis.figures = "rdb_last_bgsave_status:err",
+            "BGSAVE",
+        ),
+        (|redis| redis.figures = "aof_last_write_status:err", "AOF"),
         (
             |redis| redis.figures = "maxmemory:5\nused_memory:9",
             "would evict",
@@ -226,10 +236,11 @@ fn a_handover_that_is_refused_or_interrupted_leaves_the_cluster_writable() {
 }
 
 #[test]
-fn a_replica_that_has_had_errors_or_evictions_is_compared_in_full() {
-    for figures in ["unexpected_error_replies:1", "evicted_keys:1"] {
+fn a_replica_that_may_have_had_errors_or_evictions_is_compared_in_full() {
+    for figures in ["unexpected_error_replies:1", "evicted_keys:1", ""] {
         let sides = Sides::with(Redis {
             figures,
+            ignores_maxmemory: !figures.is_empty(),
             ..Redis::default()
         });
         // The sample of the cluster's keys is its first page.
@@ -242,12 +253,17 @@ fn a_replica_that_has_had_errors_or_evictions_is_compared_in_full() {
 }
 
 #[test]
-fn a_replica_that_the_last_writes_have_filled_is_not_promoted() {
-    let sides = Sides::with(Redis {
-        figures_when_compared: Some("maxmemory:5\nused_memory:9"),
-        ..Redis::default()
-    });
-    sides.assert_refused("would evict");
+fn a_replica_that_fills_up_during_the_handover_is_not_promoted() {
+    for (figures, words) in [
+        ("maxmemory:5\nused_memory:9", "would evict"),
+        ("evicted_keys:1", "has evicted keys"),
+    ] {
+        let sides = Sides::with(Redis {
+            figures_when_compared: Some(figures),
+            ..Redis::default()
+        });
+        sides.assert_refused(words);
+    }
 }
 
 #[test]
