@@ -30,6 +30,11 @@ def number(value: float | None, digits: int = 3) -> str:
     return f"{value:,.{0 if value >= 10 ** (digits - 1) or value == 0 else 1 if value >= 1 else 2}f}"
 
 
+def times(ratio: float) -> str:
+    """A ratio with two digits, such as 0.74 or 1.2."""
+    return number(ratio, PUBLISHED_DIGITS)
+
+
 def table(heads: Sequence[str], rows: Iterable[Sequence[str]], align: str = "---:") -> str:
     lines = ["| " + " | ".join(row) + " |" for row in (heads, *rows)]
     return "\n".join([lines[0], "|---|" + f"{align}|" * (len(heads) - 1), *lines[1:]]) if lines[1:] else NOT_MEASURED
@@ -117,13 +122,13 @@ def one_node(section: Section) -> str:
         if any(name in failures for failures in section.failures.values()):
             return "failed"
         per_s = number(section.median(OURS, name, "per_s"), PUBLISHED_DIGITS)
-        return f"{per_s} ({found:.1f})" if (found := ratio(name)) else per_s
+        return f"{per_s} ({times(found)})" if (found := ratio(name)) else per_s
 
     rows = [[test.title, *(rate(load.name_of(test)) for load in loads)] for test in tests]
     columns = [[found for test in tests if (found := ratio(load.name_of(test)))] for load in loads]
     # A summary without the failed tests would look better than the run was.
     if all(len(column) == len(tests) for column in columns):
-        means = (f"**{statistics.geometric_mean(column):.1f}**" for column in columns)
+        means = (f"**{times(statistics.geometric_mean(column))}**" for column in columns)
         rows.append([f"**Geometric mean of all {len(tests)} ratios**", *means])
     peer = titles([section]).get("valkey", "Valkey")
     return table([f"Requests per second (ratio to {peer})", *(load.title for load in loads)], rows)
@@ -152,8 +157,8 @@ def ratios(results: Results) -> str:
 
     def add(title: str, by_round: Iterable[float]) -> None:
         if values := list(by_round):
-            spread = f"{min(values):.2f} to {max(values):.2f}"
-            rows.append([title, f"{statistics.median(values):.2f}", spread])
+            spread = f"{times(min(values))} to {times(max(values))}"
+            rows.append([title, times(statistics.median(values)), spread])
 
     def to_peer(name: str, peer: str, members: Iterable[Workload], where: str) -> None:
         if name in results and peer in results[name].products:
@@ -179,7 +184,7 @@ def ratios(results: Results) -> str:
 
 def commands(section: Section) -> str:
     return table(["Command", "CPU time, relative to `SET`", "Operations per second"], [
-        [workload.title, f"{statistics.median(found):.2f}", number(section.median(OURS, workload.name, "per_s"))]
+        [workload.title, times(statistics.median(found)), number(section.median(OURS, workload.name, "per_s"))]
         for workload in workloads.COMMANDS[1:] if (found := section.ratios((OURS, workload.name), (OURS, "set")))])
 
 
