@@ -10,6 +10,8 @@ from compare.workloads import Load, Test
 from measure.generator import Failed
 
 PROGRAM = "redis-benchmark"
+#: The length of the values in its built-in tests.
+VALUE_BYTES = 3
 RUN_S_MAX = 120
 #: The first run of a measurement finds the rate with this many requests, and as many again for each 20 in flight.
 FIRST_REQUESTS = 200

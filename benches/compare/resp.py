@@ -66,9 +66,10 @@ def receive(stream: socket.socket) -> bytes:
     raise Failed("the server closed a connection")
 
 
-def load(port: int, keys: int, progress: Callable[[int], None] = lambda _: None) -> None:
+def load(port: int, keys: int, progress: Callable[[int], None] = lambda _: None,
+         value_bytes: int = VALUE_BYTES) -> None:
     """Writes the keys in ascending order with `MSET`. A refused batch is repeated, because a store may push back."""
-    pairs = [b"$%d\r\nkey:%%0%dd\r\n$%d\r\n%b\r\n" % (4 + DIGITS, DIGITS, VALUE_BYTES, letters(VALUE_BYTES))
+    pairs = [b"$%d\r\nkey:%%0%dd\r\n$%d\r\n%b\r\n" % (4 + DIGITS, DIGITS, value_bytes, letters(value_bytes))
              for _ in range(LOAD_BATCH_KEYS)]
     waiting = collections.deque(range(first, min(first + LOAD_BATCH_KEYS, keys))
                                 for first in range(0, keys, LOAD_BATCH_KEYS))

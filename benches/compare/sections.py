@@ -1,8 +1,8 @@
-"""The sections of the benchmark. In each, the systems take turns within a round, so that noise hits all alike."""
+"""The sections of the benchmark. In each, the systems take turns for each row, so that noise hits all alike."""
 
 import contextlib
 import dataclasses
-import functools
+import itertools
 import os
 import re
 import shutil
@@ -18,7 +18,7 @@ from compare.results import Product, Sample, Section
 from compare.systems import Etcd, Kvrocks, MyDataStore, MyDataStoreOs, System, Valkey, ValkeyMemory, ValkeyWait
 from compare.systems.single import SingleMyDataStore, SingleValkey
 from compare.systems.system import REPLICAS, Setup
-from compare.workloads import Plain, Queue, Steps, Workload
+from compare.workloads import Load, Plain, Queue, Steps, Test, Workload
 from measure import generator, machine, processes
 from measure.generator import Failed
 
@@ -92,13 +92,20 @@ class Run:
         when = f" {self.round}/{self.section.rounds}" if self.round else ""
         say(f"{self.name}{when}: {system} {workload}: {shown} {thread}".rstrip())
 
-    def measure(self, system: System, workload: Workload, port: int, seconds: float | None = None) -> None:
-        """Warms up, measures and records one workload, unless it has failed in an earlier round."""
-        if workload.name not in self.section.failures.get(system.name, {}):
-            with self.attempt(system.name, workload.name):
-                self.record(system.name, workload.name, self.cost(system, workload, port, seconds))
+    def has_failed(self, system: str, workload: str) -> bool:
+        return workload in self.section.failures.get(system, {})
 
-    def cost(self, system: System, workload: Workload, port: int, seconds: float | None) -> Figures:
+    def measure(self, kind: type[System], workload: str, work: Callable[..., Figures], *arguments: object) -> None:
+        """Records `work(system, *arguments)`, unless it has failed in an earlier round.
+
+        The servers are new, so that they flush and compact nothing that another measurement has written.
+        """
+        if not self.has_failed(kind.name, workload):
+            with self.attempt(kind.name, workload), kind(self.setup) as system:
+                self.record(kind.name, workload, work(system, *arguments))
+
+    def cost(self, system: System, workload: Workload, port: int = 0, seconds: float | None = None) -> Figures:
+        """Warms up and measures one workload. A `Plain` one needs no port."""
         usual_s = self.section.seconds
         if isinstance(workload, Queue):
             with jobs.running(workload, port) as watch:
@@ -134,6 +141,11 @@ def settle(system: System) -> None:
         raise Failed(f"the servers were still busy {SETTLE_S_MAX} s after the last request")
 
 
+def fill(system: System) -> None:
+    system.load()
+    settle(system)
+
+
 def compaction_us(system: System) -> int:
     threads = processes.threads_us(system.pids())
     return sum(used for (_, name), used in threads.items() if re.search(system.compaction_threads, name))
@@ -160,62 +172,58 @@ def timed(system: System, drive: Callable[[], Driven], settles: bool) -> Figures
 
 
 def one_node(run: Run) -> None:
-    """Both servers run throughout a round, and take turns for each measurement."""
     if (program := run.setup.programs.get(redis_benchmark.PROGRAM)) is None:
         run.skip(f"{redis_benchmark.PROGRAM} was not found (`--{redis_benchmark.PROGRAM}`).")
         return
     run.section.libraries[redis_benchmark.PROGRAM] = redis_benchmark.version(program)
-    kinds = run.systems(SingleMyDataStore, SingleValkey)
+    kinds, seconds = run.systems(SingleMyDataStore, SingleValkey), run.section.seconds
     for _ in run.rounds():
-        with contextlib.ExitStack() as stack:
-            started = []
-            for kind in kinds:
-                with run.attempt(kind.name):
-                    started.append(stack.enter_context(kind(run.setup)))
-            for test in workloads.ONE_NODE:
-                one_test(run, program, started, test)
+        for test, load, kind in itertools.product(workloads.ONE_NODE, workloads.LOADS, kinds):
+            run.measure(kind, load.name_of(test), one_test, program, test, load, seconds)
 
 
-def one_test(run: Run, program: str, systems: list[System], test: workloads.Test) -> None:
-    filled = []
-    for system in systems:
-        with run.attempt(system.name, test.name):
-            redis_benchmark.send(program, system.port(), test, workloads.FILLING, workloads.KEYS)
-            settle(system)
-            filled.append(system)
-    for load in workloads.LOADS:
-        for system in filled:
-            drive = functools.partial(redis_benchmark.drive, program, system.port(), test, load, run.section.seconds)
-            with run.attempt(system.name, load.name_of(test)):
-                run.record(system.name, load.name_of(test), timed(system, drive, settles=True))
+def one_test(system: System, program: str, test: Test, load: Load, seconds: float) -> Figures:
+    if test.name == "get":
+        resp.load(system.port(), test.keys, value_bytes=redis_benchmark.VALUE_BYTES)
+    else:
+        redis_benchmark.send(program, system.port(), test, workloads.FILLING, workloads.KEYS)
+    settle(system)
+    return timed(system, lambda: redis_benchmark.drive(program, system.port(), test, load, seconds), settles=True)
 
 
 def three_nodes(run: Run) -> None:
+    def row(system: System, workload: Workload) -> Figures:
+        fill(system)
+        return run.cost(system, workload, 0 if isinstance(workload, Plain) else system.database_port())
+
     kinds = run.systems(MyDataStore, Valkey)
     for _ in run.rounds():
-        for kind in kinds:
-            with run.attempt(kind.name), kind(run.setup) as system:
-                system.load()
-                settle(system)
-                for workload in workloads.THREE_NODES:
-                    run.measure(system, workload, 0 if isinstance(workload, Plain) else system.database_port())
+        for workload, kind in itertools.product(workloads.THREE_NODES, kinds):
+            run.measure(kind, workload.name, row, workload)
 
 
 def plain(run: Run) -> None:
+    def row(system: System, workload: Plain) -> Figures:
+        fill(system)
+        # These two write too slowly to fill a memtable in any time that the run can spare.
+        seconds = run.section.seconds / 2 if isinstance(system, Kvrocks | Etcd) else None
+        return run.cost(system, workload, seconds=seconds)
+
     kinds = run.systems(MyDataStore, MyDataStoreOs, Valkey, ValkeyMemory, Kvrocks, Etcd)
     for _ in run.rounds():
-        for kind in kinds:
-            # These two write too slowly to fill a memtable in any time that the run can spare.
-            seconds = run.section.seconds / 2 if kind in (Kvrocks, Etcd) else None
-            with run.attempt(kind.name), kind(run.setup) as system:
-                system.load()
-                settle(system)
-                for workload in workloads.PLAIN:
-                    if system.has_weak_reads or not workload.weak:
-                        run.measure(system, workload, 0, seconds)
+        for workload, kind in itertools.product(workloads.PLAIN, kinds):
+            if kind.has_weak_reads or not workload.weak:
+                run.measure(kind, workload.name, row, workload)
 
 
 def applications(run: Run) -> None:
+    def row(system: System, workload: Steps | Queue) -> Figures:
+        port = system.database_port()
+        resp.call(port, "SCRIPT", "LOAD", workloads.UNLOCK)
+        resp.load(port, run.setup.keys)
+        settle(system)
+        return run.cost(system, workload, port)
+
     kinds = run.systems(MyDataStore, MyDataStoreOs, Valkey, ValkeyMemory, ValkeyWait, Kvrocks)
     available: list[Steps | Queue] = []
     for workload in workloads.APPLICATIONS:
@@ -227,25 +235,22 @@ def applications(run: Run) -> None:
             run.section.libraries[library] = version
         available.append(workload)
     for _ in run.rounds():
-        for kind in kinds:
-            with run.attempt(kind.name), kind(run.setup) as system:
-                port = system.database_port()
-                resp.call(port, "SCRIPT", "LOAD", workloads.UNLOCK)
-                resp.load(port, run.setup.keys)
-                for workload in available:
-                    # WAITAOF changes no read, and no queue library sends it. A lone client would mostly wait for the
-                    # report that an idle replica makes once a second.
-                    if not kind.wait or (isinstance(workload, Steps) and workload.writes and workload.clients > 1):
-                        run.measure(system, workload, port)
+        for workload, kind in itertools.product(available, kinds):
+            # WAITAOF changes no read, and no queue library sends it. A lone client would mostly wait for the report
+            # that an idle replica makes once a second.
+            if not kind.wait or (isinstance(workload, Steps) and workload.writes and workload.clients > 1):
+                run.measure(kind, workload.name, row, workload)
 
 
 def commands(run: Run) -> None:
+    def row(system: System, workload: Steps) -> Figures:
+        fill(system)
+        return run.cost(system, workload, system.port())
+
     for kind in run.systems(MyDataStore):
         for _ in run.rounds():
-            with run.attempt(kind.name), kind(run.setup) as system:
-                system.load()
-                for workload in workloads.COMMANDS:
-                    run.measure(system, workload, system.port())
+            for workload in workloads.COMMANDS:
+                run.measure(kind, workload.name, row, workload)
 
 
 def threads(run: Run) -> None:
@@ -255,12 +260,11 @@ def threads(run: Run) -> None:
             return
         run.section.settings["io_threads"] = IO_THREADS
         for _ in run.rounds():
-            for count in (0, IO_THREADS):
-                with run.attempt(kind.name), kind(dataclasses.replace(run.setup, io_threads=count)) as system:
-                    system.load()
-                    settle(system)
-                    for workload in workloads.THREADS:
-                        busiest_thread(run, system, workload, count)
+            for workload, count in itertools.product(workloads.THREADS, (0, IO_THREADS)):
+                setup = dataclasses.replace(run.setup, io_threads=count)
+                with run.attempt(kind.name, f"{workload.name}/{count}"), kind(setup) as system:
+                    fill(system)
+                    busiest_thread(run, system, workload, count)
 
 
 def busiest_thread(run: Run, system: System, workload: Plain, io_threads: int) -> None:
@@ -289,8 +293,7 @@ def latency(run: Run) -> None:
 
 
 def half_load(system: System, seconds: float) -> Figures:
-    system.load()
-    settle(system)
+    fill(system)
     load = ("--workload", "a", "--warmup", seconds / 15)
     maximum = system.bench(*load, "-c", workloads.CLIENTS, "--seconds", seconds / 3)["result"]["rate"]
     settle(system)
@@ -325,7 +328,9 @@ def beyond_memory(run: Run) -> None:
         for _ in run.rounds():
             for workload in workloads.BEYOND_MEMORY:
                 for system in loaded:
-                    run.measure(system, workload, 0)
+                    if not run.has_failed(system.name, workload.name):
+                        with run.attempt(system.name, workload.name):
+                            run.record(system.name, workload.name, run.cost(system, workload))
         for system in loaded:
             with run.attempt(system.name):
                 run.record(system.name, "size", {

@@ -85,7 +85,6 @@ class Load:
 
 Workload = Plain | Steps | Queue
 
-#: `GET` reads the keys of `SET`.
 ONE_NODE = [
     *(Test(name, f"`{name.upper()}`") for name in ("set", "get", "incr", "lpush", "sadd", "hset", "zadd")),
     Test("mset", "`MSET` of 10 keys"),
