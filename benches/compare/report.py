@@ -9,7 +9,7 @@ from pathlib import Path
 from compare import chart, workloads
 from compare.results import LEADING, Results, Section
 from compare.systems import ALL
-from compare.workloads import Workload
+from compare.workloads import Load, Workload
 from measure.generator import Failed
 
 COLUMNS = 120
@@ -111,27 +111,49 @@ def with_conditions(section: Section, figures: str) -> str:
         f"{section.hardware}. An append with `fdatasync` takes {section.sync_us:.0f} µs."))
 
 
+def rate_ratio(section: Section, name: str) -> float | None:
+    found = section.ratios((OURS, name), ("valkey", name), "per_s")
+    return statistics.median(found) if found else None
+
+
+def rate(section: Section, name: str) -> str:
+    """Our requests per second on one node, and their ratio to the peer's."""
+    if any(name in failures for failures in section.failures.values()):
+        return "failed"
+    per_s = number(section.median(OURS, name, "per_s"), PUBLISHED_DIGITS)
+    return f"{per_s} ({times(found)})" if (found := rate_ratio(section, name)) else per_s
+
+
+def mean_ratio(section: Section, load: Load) -> str:
+    """Empty unless all tests have a ratio. A summary without the failed ones would look better than the run was."""
+    found = [ratio for test in workloads.ONE_NODE if (ratio := rate_ratio(section, load.name_of(test)))]
+    return times(statistics.geometric_mean(found)) if len(found) == len(workloads.ONE_NODE) else ""
+
+
+def read_p99(section: Section, system: str, load: Load) -> str:
+    name = load.name_of(workloads.MIX)
+    if name in section.failures.get(system, {}):
+        return "failed"
+    return number(section.median(system, name, "read_p99_us"), PUBLISHED_DIGITS)
+
+
+def rate_title(section: Section) -> str:
+    return f"Requests per second (ratio to {titles([section]).get('valkey', 'Valkey')})"
+
+
 def one_node(section: Section) -> str:
     tests, loads = workloads.ONE_NODE, workloads.LOADS
-
-    def ratio(name: str) -> float | None:
-        found = section.ratios((OURS, name), ("valkey", name), "per_s")
-        return statistics.median(found) if found else None
-
-    def rate(name: str) -> str:
-        if any(name in failures for failures in section.failures.values()):
-            return "failed"
-        per_s = number(section.median(OURS, name, "per_s"), PUBLISHED_DIGITS)
-        return f"{per_s} ({times(found)})" if (found := ratio(name)) else per_s
-
-    rows = [[test.title, *(rate(load.name_of(test)) for load in loads)] for test in tests]
-    columns = [[found for test in tests if (found := ratio(load.name_of(test)))] for load in loads]
-    # A summary without the failed tests would look better than the run was.
-    if all(len(column) == len(tests) for column in columns):
-        means = (f"**{times(statistics.geometric_mean(column))}**" for column in columns)
-        rows.append([f"**Geometric mean of all {len(tests)} ratios**", *means])
-    peer = titles([section]).get("valkey", "Valkey")
-    return table([f"Requests per second (ratio to {peer})", *(load.title for load in loads)], rows)
+    heads = [load.title for load in loads]
+    rows = [[test.title, *(rate(section, load.name_of(test)) for load in loads)] for test in tests]
+    if all(means := [mean_ratio(section, load) for load in loads]):
+        rows.append([f"**Geometric mean of all {len(tests)} ratios**", *(f"**{mean}**" for mean in means)])
+    texts = [table([rate_title(section), *heads], rows)]
+    if any(rates := [rate(section, load.name_of(workloads.MIX)) for load in loads]):
+        texts.append(table([workloads.MIX.title, *heads], [
+            [rate_title(section), *rates],
+            *([f"p99 of the reads in {title}, µs", *(read_p99(section, system, load) for load in loads)]
+              for system, title in titles([section]).items())]))
+    return paragraphs(*texts)
 
 
 def three_nodes(section: Section) -> str:

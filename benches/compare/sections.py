@@ -18,7 +18,7 @@ from compare.results import Product, Sample, Section
 from compare.systems import Etcd, Kvrocks, MyDataStore, MyDataStoreOs, System, Valkey, ValkeyMemory, ValkeyWait
 from compare.systems.single import SingleMyDataStore, SingleValkey
 from compare.systems.system import REPLICAS, Setup
-from compare.workloads import Load, Plain, Queue, Steps, Test, Workload
+from compare.workloads import Load, Mix, Plain, Queue, Steps, Test, Workload
 from measure import generator, machine, processes
 from measure.generator import Failed
 
@@ -180,6 +180,8 @@ def one_node(run: Run) -> None:
     for _ in run.rounds():
         for test, load, kind in itertools.product(workloads.ONE_NODE, workloads.LOADS, kinds):
             run.measure(kind, load.name_of(test), one_test, program, test, load, seconds)
+        for load, kind in itertools.product(workloads.LOADS, kinds):
+            run.measure(kind, load.name_of(workloads.MIX), mixed, workloads.MIX, load, seconds)
 
 
 def one_test(system: System, program: str, test: Test, load: Load, seconds: float) -> Figures:
@@ -189,6 +191,14 @@ def one_test(system: System, program: str, test: Test, load: Load, seconds: floa
         redis_benchmark.send(program, system.port(), test, workloads.FILLING, workloads.KEYS)
     settle(system)
     return timed(system, lambda: redis_benchmark.drive(program, system.port(), test, load, seconds), settles=True)
+
+
+def mixed(system: System, mix: Mix, load: Load, seconds: float) -> Figures:
+    fill(system)
+    report = system.bench("--read-share", mix.read_share, "--distribution", "uniform", "-c", load.clients,
+                          "-P", load.pipeline, "--warmup", WARM_UP * seconds, "--seconds", seconds)
+    return {"ops": report["result"]["ops"], "per_s": report["result"]["rate"],
+            "read_p99_us": generator.latency(report, "read")["p99_us"]}
 
 
 def three_nodes(run: Run) -> None:

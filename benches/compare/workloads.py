@@ -72,14 +72,23 @@ class Test:
 
 
 @dataclass(frozen=True)
+class Mix:
+    """Reads and writes of loaded keys on the same connections, sent by `mydatastore bench`."""
+
+    name: str
+    title: str
+    read_share: float
+
+
+@dataclass(frozen=True)
 class Load:
-    """The connections of `redis-benchmark`."""
+    """The connections of a `Test` or a `Mix`."""
 
     title: str
     clients: int
     pipeline: int = 1
 
-    def name_of(self, test: Test) -> str:
+    def name_of(self, test: Test | Mix) -> str:
         return f"{test.name}/{self.clients}x{self.pipeline}"
 
 
@@ -92,6 +101,7 @@ ONE_NODE = [
     Test("pfadd", "`PFADD`", "PFADD sketch __rand_int__"),
     Test("small-hash", "`HSET` in a hash of 300 fields", f"HSET small __rand_int__ {'x' * 30}", keys=300),
 ]
+MIX = Mix("mix", "Nine reads to one synced write", 0.9)
 LOADS = [Load("1 client", 1), Load("50 clients", CLIENTS), Load("50 clients, 16 in flight", CLIENTS, 16)]
 FILLING = Load("filling", CLIENTS, 64)
 
