@@ -2,27 +2,28 @@
 """Measures MyDataStore beside Valkey, Kvrocks and etcd, and writes the figures of docs/benchmarks.md and the README.
 
     cargo build --release
-    benches/compare/compare.py --json run.json --write         # everything; about 40 minutes
+    benches/compare/compare.py --json run.json --write         # everything; about two hours
     benches/compare/compare.py --json run.json --resume        # continue after an interruption
     benches/compare/compare.py --json run.json --only latency  # repeat one section, and keep the others
     benches/compare/compare.py --json run.json --render        # measure nothing; print the tables
-    benches/compare/compare.py --only one-node,three-nodes --rounds 1 --write    # the manual; about 8 minutes
+    benches/compare/compare.py --only one-node,one-node-emulated,three-nodes --write    # the manual; about an hour
     benches/compare/compare.py --only plain --systems mydatastore,valkey --rounds 1
 
 Sections:
 
-    one-node       redis-benchmark against `mydatastore start` and one Valkey that syncs each write
-    three-nodes    the main rows of the next two sections, measured for longer and only beside Valkey
-    plain          SET and GET on the Cluster port
-    applications   what software for Redis sends, on the single-Redis port; BullMQ (in NODE_PATH) and Sidekiq 6
-    commands       commands that need Paxos on the Cluster port, relative to SET
-    threads        the busiest thread of a node, with and without I/O threads
-    latency        an open loop at half of the maximum load
-    beyond-memory  many keys under a memory limit, beside Kvrocks
+    one-node           `mydatastore start` and one Valkey that syncs each write, mostly under redis-benchmark
+    one-node-emulated  the same on an emulated slow disk; needs root, FUSE, loop devices and libfuse3-dev
+    three-nodes        the main rows of the next two sections, measured for longer and only beside Valkey
+    plain              SET and GET on the Cluster port
+    applications       what software for Redis sends, on the single-Redis port; BullMQ (in NODE_PATH) and Sidekiq 6
+    commands           commands that need Paxos on the Cluster port, relative to SET
+    threads            the busiest thread of a node, with and without I/O threads
+    latency            an open loop at half of the maximum load
+    beyond-memory      many keys under a memory limit, beside Kvrocks
 
-The manual shows the first two sections. docs/benchmarks.md describes their method, and README.md beside this script
-that of the others. Progress goes to stderr, and the tables to stdout. A peer that is not installed is skipped. The exit
-code is 1 if a measurement of MyDataStore failed. Needs Linux and Python 3.11.
+The manual shows the first three sections. docs/benchmarks.md and README.md beside this script describe the method.
+Progress goes to stderr, and the tables to stdout. A peer that is not installed is skipped. The exit code is 1 if a
+measurement of MyDataStore failed. Needs Linux and Python 3.11.
 """
 
 import argparse
@@ -92,14 +93,14 @@ def arguments() -> argparse.Namespace:
         help=f"default: {','.join(usual)}; also: {','.join(kind.name for kind in systems.OPTIONAL)}")
     add("--rounds", type=within(int, 1), default=ROUNDS, help="default: %(default)s")
     add("--seconds", type=within(float, 0.1),
-        help=f"the length of a measurement in {' and '.join(LEADING)} (default: {LEADING_SECONDS}), and in plain "
+        help=f"the length of a measurement in {', '.join(LEADING)} (default: {LEADING_SECONDS}), and in plain "
              f"(default: {SECONDS}), with which the others scale")
     add("--keys", type=within(int, 1), default=BIG_KEYS, help="for beyond-memory (default: %(default)s)")
     add("--memory-mib", type=within(int, 256), default=MEMORY_MIB,
         help="the memory of a node in beyond-memory (default: %(default)s)")
     add("--json", type=Path, metavar="FILE", help="save each finished section in FILE, and keep its other sections")
     add("--write", action="store_true",
-        help=f"replace {' and '.join(LEADING)} in {PUBLISHED.name}, and update the README and docs/benchmarks.md")
+        help=f"replace {', '.join(LEADING)} in {PUBLISHED.name}, and update the README and docs/benchmarks.md")
     add("--chart", type=Path, metavar="FILE", help="draw the CPU times of plain, applications and beyond-memory as SVG")
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--resume", action="store_true", help="skip the sections that are in the --json file")
@@ -154,7 +155,8 @@ def measure(name: str, args: argparse.Namespace, setup: Setup) -> Section:
 
 def measure_all(args: argparse.Namespace) -> Results:
     found = results.load(args.json) if args.json and args.json.exists() else {}
-    if wanted := [name for name in SECTIONS if name in args.only and not (args.resume and name in found)]:
+    done = [name for name, section in found.items() if section.was_run()]
+    if wanted := [name for name in SECTIONS if name in args.only and not (args.resume and name in done)]:
         setup = setup_of(args)
         say(f"measuring {', '.join(wanted)} on {machine.describe()}")
         for name in wanted:
@@ -182,7 +184,7 @@ def main() -> None:
     if args.chart:
         args.chart.write_text(report.picture(found), encoding="utf-8")
     if args.write:
-        merged = results.load(PUBLISHED) | found
+        merged = results.load(PUBLISHED) | {name: section for name, section in found.items() if section.was_run()}
         published = {name: merged[name] for name in LEADING if name in merged}
         results.save(published, PUBLISHED)
         for path, text in report.files(published, ROOT).items():

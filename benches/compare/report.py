@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from compare import chart, workloads
-from compare.results import LEADING, Results, Section
+from compare.results import EMULATED, LEADING, Results, Section
 from compare.systems import ALL
-from compare.workloads import Load, Workload
+from compare.workloads import Load, Mix, Test, Workload
 from measure.generator import Failed
 
 COLUMNS = 120
@@ -106,9 +106,10 @@ def with_conditions(section: Section, figures: str) -> str:
     """A table of a leading section, which has its own date and build."""
     versions = [*releases(section), *(f"{name} {version}" for name, version in section.libraries.items())]
     rounds = "one measurement" if section.rounds == 1 else f"the median of {section.rounds} measurements"
+    disk = " on the emulated disk" if "write_us" in section.settings else ""
     return paragraphs(trial_note({"": section}), figures, wrap(
         f"Each figure is {rounds} of {section.seconds:g} s, on {section.date}: {', '.join(versions)}. The machine has "
-        f"{section.hardware}. An append with `fdatasync` takes {section.sync_us:.0f} µs."))
+        f"{section.hardware}. An append with `fdatasync` takes {section.sync_us:,.0f} µs{disk}."))
 
 
 def rate_ratio(section: Section, name: str) -> float | None:
@@ -154,6 +155,34 @@ def one_node(section: Section) -> str:
             *([f"p99 of the reads in {title}, µs", *(read_p99(section, system, load) for load in loads)]
               for system, title in titles([section]).items())]))
     return paragraphs(*texts)
+
+
+def emulated_disk(section: Section) -> str:
+    return f"an emulated slow disk, whose device takes {section.settings['write_us'] / 1000:g} ms for each write"
+
+
+def one_node_emulated(section: Section) -> str:
+    return paragraphs(wrap(f"The same on **{emulated_disk(section)}**:"), one_node(section))
+
+
+def both_disks(results: Results) -> str:
+    """The README's summary of one node. It is empty until both disks have been measured."""
+    own, emulated = results.get("one-node"), results.get(EMULATED)
+    if not (own and own.samples and emulated and emulated.samples):
+        return ""
+    disks, load = {"Local disk": own, "Emulated slow disk": emulated}, workloads.USUAL_LOAD
+    shown: list[Test | Mix] = [*(test for test in workloads.ONE_NODE if test.name in ("set", "get")), workloads.MIX]
+    rows = [[test.title, *(rate(disk, load.name_of(test)) for disk in disks.values())] for test in shown]
+    rows += [[f"p99 of these reads in {title}, µs", *(read_p99(disk, system, load) for disk in disks.values())]
+             for system, title in titles(disks.values()).items()]
+    rows.append([f"Geometric mean of the ratios of {len(workloads.ONE_NODE)} tests",
+                 *(mean_ratio(disk, load) for disk in disks.values())])
+    runs = dict.fromkeys(f"{' and '.join(releases(disk))}, on {disk.date}" for disk in disks.values())
+    return paragraphs(
+        wrap(f"One node with {load.title}, on the machine's local disk and on {emulated_disk(emulated)}:"),
+        trial_note(disks), table([rate_title(own), *disks], rows),
+        wrap(f"Both servers sync each write: {'; '.join(runs)}. An append with `fdatasync` takes {own.sync_us:,.0f} µs "
+             f"on the local disk, and {emulated.sync_us:,.0f} µs on the emulated one."))
 
 
 def three_nodes(section: Section) -> str:
@@ -297,7 +326,7 @@ def problems(results: Results) -> list[str]:
 
 
 def headline(results: Results) -> str:
-    """The figures of the README."""
+    """The README's figures of three nodes."""
     section = results.get("three-nodes")
     if section is None or not section.samples:
         return NOT_MEASURED
@@ -308,16 +337,18 @@ def headline(results: Results) -> str:
 
 def published_blocks(results: Results) -> dict[str, str]:
     """The blocks of docs/benchmarks.md."""
-    def leading(name: str, render: Callable[[Section], str]) -> str:
-        if (section := results.get(name)) is None:
-            return NOT_MEASURED
-        figures = with_conditions(section, render(section)) if section.samples else NOT_MEASURED
-        return paragraphs(figures, bullets(problems({name: section})))
+    def leading(renderers: dict[str, Callable[[Section], str]]) -> str:
+        texts = []
+        for name, render in renderers.items():
+            if section := results.get(name):
+                figures = with_conditions(section, render(section)) if section.samples else ""
+                texts += [figures, bullets(problems({name: section}))]
+        return paragraphs(*texts) or NOT_MEASURED
 
     return {
-        "three-nodes": leading("three-nodes", three_nodes),
+        "three-nodes": leading({"three-nodes": three_nodes}),
         "promises": promises({name: section for name, section in results.items() if name == "three-nodes"}),
-        "one-node": leading("one-node", one_node),
+        "one-node": leading({"one-node": one_node, EMULATED: one_node_emulated}),
     }
 
 
@@ -357,4 +388,5 @@ def filled(path: Path, contents: dict[str, str]) -> str:
 def files(results: Results, root: Path) -> dict[Path, str]:
     """What each file that shows figures has to contain."""
     page, readme = root / "docs/benchmarks.md", root / "README.md"
-    return {page: filled(page, published_blocks(results)), readme: filled(readme, {"headline": headline(results)})}
+    return {page: filled(page, published_blocks(results)),
+            readme: filled(readme, {"headline": paragraphs(headline(results), both_disks(results))})}

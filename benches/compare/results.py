@@ -10,8 +10,10 @@ from pathlib import Path
 from measure.generator import Failed
 
 FORMAT = 1
+#: The section `one-node` on the emulated slow disk.
+EMULATED = "one-node-emulated"
 #: The sections that the manual shows. They need no peer but Valkey, and are short enough to renew for each release.
-LEADING = ("one-node", "three-nodes")
+LEADING = ("one-node", EMULATED, "three-nodes")
 
 
 @dataclass
@@ -56,6 +58,10 @@ class Section:
     failures: dict[str, dict[str, str]] = field(default_factory=dict)
     #: Sentences about what was not installed.
     skipped: list[str] = field(default_factory=list)
+
+    def was_run(self) -> bool:
+        """False if the whole section was skipped."""
+        return bool(self.samples or self.failures)
 
     def by_round(self, system: str, workload: str, figure: str) -> dict[int, float]:
         return {sample.round: sample.figures[figure] for sample in self.samples

@@ -12,9 +12,9 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from compare import jobs, redis_benchmark, resp, workloads
+from compare import emulated_disk, jobs, redis_benchmark, resp, workloads
 from compare.resp import Driven
-from compare.results import Product, Sample, Section
+from compare.results import EMULATED, Product, Sample, Section
 from compare.systems import Etcd, Kvrocks, MyDataStore, MyDataStoreOs, System, Valkey, ValkeyMemory, ValkeyWait
 from compare.systems.single import SingleMyDataStore, SingleValkey
 from compare.systems.system import REPLICAS, Setup
@@ -182,6 +182,19 @@ def one_node(run: Run) -> None:
             run.measure(kind, load.name_of(test), one_test, program, test, load, seconds)
         for load, kind in itertools.product(workloads.LOADS, kinds):
             run.measure(kind, load.name_of(workloads.MIX), mixed, workloads.MIX, load, seconds)
+
+
+def one_node_emulated(run: Run) -> None:
+    with contextlib.ExitStack() as stack:
+        try:
+            directory = stack.enter_context(emulated_disk.mounted(run.setup.parent))
+        except Failed as failure:
+            run.skip(f"The emulated disk is not available: {str(failure).rstrip('.')}.")
+            return
+        run.section.settings["write_us"] = emulated_disk.WRITE_US
+        run.section.sync_us = round(machine.sync_us(directory)[0])
+        say(f"{run.name}: an append with fdatasync takes {run.section.sync_us} µs on the emulated disk")
+        one_node(dataclasses.replace(run, setup=dataclasses.replace(run.setup, parent=directory)))
 
 
 def one_test(system: System, program: str, test: Test, load: Load, seconds: float) -> Figures:
@@ -368,6 +381,7 @@ def load_many(run: Run, system: System) -> None:
 #: Each section, and the length of its measurements as a multiple of `--seconds`.
 SECTIONS: dict[str, tuple[Callable[[Run], None], float]] = {
     "one-node": (one_node, 1),
+    EMULATED: (one_node_emulated, 1),
     "three-nodes": (three_nodes, 1),
     "plain": (plain, 1),
     "applications": (applications, 0.4),

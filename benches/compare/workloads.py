@@ -102,7 +102,8 @@ ONE_NODE = [
     Test("small-hash", "`HSET` in a hash of 300 fields", f"HSET small __rand_int__ {'x' * 30}", keys=300),
 ]
 MIX = Mix("mix", "Nine reads to one synced write", 0.9)
-LOADS = [Load("1 client", 1), Load("50 clients", CLIENTS), Load("50 clients, 16 in flight", CLIENTS, 16)]
+USUAL_LOAD = Load("50 clients", CLIENTS)
+LOADS = [Load("1 client", 1), USUAL_LOAD, Load("50 clients, 16 in flight", CLIENTS, 16)]
 FILLING = Load("filling", CLIENTS, 64)
 
 PLAIN = [
