@@ -489,6 +489,7 @@ impl Core {
             self.deadlines.next_ns(),
             self.large_writes.next_late_ns(),
             self.sync.due_ns(),
+            self.links.deferred_until_ns(),
         ];
         due.into_iter()
             .flatten()

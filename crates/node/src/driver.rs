@@ -138,6 +138,7 @@ impl Node {
         self.submit_to_store(driver);
         let target_ns = self.core.config.latency_target_ns();
         (self.core.links).request_acknowledgements(now.mono_ns, target_ns);
+        self.core.links.release_deferred(now.mono_ns);
         self.core.write_links(|link, out| driver.write(link, out));
         for link in self.core.links.take_given_up() {
             driver.close(link);

@@ -211,6 +211,7 @@ impl Node {
         if core.begin_tick(layers, now) {
             self.tick(now);
         }
+        self.core.links.release_deferred(now.mono_ns);
     }
 
     /// The periodic work of all parts.

@@ -165,6 +165,9 @@ impl FeatureLevel {
     /// Sequencers stay in the primary region, and every leader gives it the majority of the voters.
     pub const PRIMARY_REGION: FeatureLevel = FeatureLevel(14);
 
+    /// The blocked clients of a database wait at its sequencer.
+    pub const WAITS_AT_SEQUENCER: FeatureLevel = FeatureLevel(14);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(14);
 }

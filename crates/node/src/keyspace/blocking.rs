@@ -1,9 +1,10 @@
 //! Clients that wait for a key to get elements, as in `BLPOP` and `XREAD BLOCK`.
 //!
 //! The client's node has run the command once and found nothing. It then registers here, at the
-//! keys' distinguished proposer, and runs the command again when it is unblocked. A failure can
-//! therefore unblock a client too early or too late, but never pops an element for a client that is
-//! gone. The clients of all nodes meet here, in one queue for each key and kind of element.
+//! database's sequencer or the keys' distinguished proposer, and runs the command again when it is
+//! unblocked. A failure can therefore unblock a client too early or too late, but never pops an
+//! element for a client that is gone. The clients of all nodes meet here, in one queue for each key
+//! and kind of element.
 //!
 //! **Invariants**
 //!
@@ -18,12 +19,15 @@
 //!    the key is known to have no elements. So no element waits long for a client that does not
 //!    come, and one element does not start a race among all clients.
 //! 5. Every write unblocks the clients that consume nothing.
+//! 6. Before a sequencer proposes a batch, it unblocks one client of its own node for each element,
+//!    so that the pops share that batch. They pass no client of another node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use mds_commands::{Elements, elements};
 use mds_dynamo::net::links::LinkId;
-use mds_types::{Collection, Record, Version};
+use mds_types::{Body, Collection, Record, Version};
 
 use crate::api::{Awaited, Now, RequestError, Tag};
 use crate::paxos::{Caller, LossyCache};
@@ -88,6 +92,30 @@ fn mono_us(now: Now) -> i64 {
     (now.mono_ns / 1_000).cast_signed()
 }
 
+/// Whether a record may have elements for the clients that consume these.
+fn may_serve(record: &Record, awaited: &Awaited) -> bool {
+    matches!(
+        (awaited, record.collection()),
+        (Awaited::ListElement, Some(Collection::List))
+            | (Awaited::SortedSetMember, Some(Collection::SortedSet))
+            | (Awaited::GroupEntry(_), Some(Collection::Stream))
+    )
+}
+
+/// The clients that a record can serve. The first consumer of a group may take a whole stream.
+fn clients_served_by(record: &Record) -> usize {
+    let Body::Collection(kind @ (Collection::List | Collection::SortedSet), bytes) = &record.body
+    else {
+        return 1;
+    };
+    match elements(*kind, bytes, 0) {
+        Some(Elements::Plain(all)) => all.len(),
+        Some(Elements::Scored(all)) => all.len(),
+        Some(Elements::Many(count)) => count,
+        _ => 1,
+    }
+}
+
 /// Names the request of a blocked client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum WaitId {
@@ -137,6 +165,26 @@ impl Queue {
             retry_ns,
         });
         self.first(count)
+    }
+
+    /// Offers a record to the clients of this node at the head of the queue, and returns them.
+    fn offer_locally(&mut self, record: &Record, retry_ns: u64) -> Vec<WaitId> {
+        let is_local = |id: &WaitId| matches!(id, WaitId::Client(_));
+        if !self.first(1).all(|id| is_local(&id)) {
+            return Vec::new();
+        }
+        let served = self.first(clients_served_by(record));
+        let ids: Vec<WaitId> = served.take_while(is_local).collect();
+        self.offer = Some(Offer {
+            version: record.version,
+            count: ids.len().max(1),
+            retry_ns,
+        });
+        ids
+    }
+
+    fn has_offered(&self, version: Version) -> bool {
+        self.offer.is_some_and(|offer| offer.version == version)
     }
 
     /// The key had no elements under this version.
@@ -220,22 +268,38 @@ impl BlockedClients {
         // The record's own key may share its memory with a whole batch.
         self.retries.push_back((retry_ns, key.clone()));
         for (awaited, queue) in self.queues.get_mut(&record.key).into_iter().flatten() {
-            match (awaited, record.collection()) {
-                (Awaited::ListElement, Some(Collection::List))
-                | (Awaited::SortedSetMember, Some(Collection::SortedSet))
-                | (Awaited::GroupEntry(_), Some(Collection::Stream)) => {
+            match awaited {
+                _ if queue.has_offered(record.version) => {}
+                _ if may_serve(record, awaited) => {
                     ids.extend(queue.offer(record.version, retry_ns));
                 }
-                (Awaited::ListElement | Awaited::SortedSetMember, _) => {
-                    queue.note_empty(record.version);
-                }
+                Awaited::ListElement | Awaited::SortedSetMember => queue.note_empty(record.version),
                 // Consumers get an error when their stream is gone.
-                (Awaited::GroupEntry(_) | Awaited::AnyChange, _) => {
-                    ids.extend(queue.first(BLOCKED_MAX));
-                }
+                Awaited::GroupEntry(_) | Awaited::AnyChange => ids.extend(queue.first(BLOCKED_MAX)),
             }
         }
         self.remove_all(ids)
+    }
+
+    /// The sequencer on this node is about to propose these records.
+    pub(crate) fn before_proposal(&mut self, now: Now, records: &[Record]) -> Vec<Caller> {
+        let retry_ns = now.mono_ns + RETRY_NS;
+        let mut unblocked = Vec::new();
+        for record in records {
+            let Some((key, _)) = self.queues.get_key_value(&record.key) else {
+                continue;
+            };
+            self.retries.push_back((retry_ns, key.clone()));
+            let mut ids = Vec::new();
+            for (awaited, queue) in self.queues.get_mut(&record.key).into_iter().flatten() {
+                if may_serve(record, awaited) {
+                    ids.extend(queue.offer_locally(record, retry_ns));
+                }
+            }
+            // A client with several keys must not be counted for the next record too.
+            unblocked.extend(self.remove_all(ids));
+        }
+        unblocked
     }
 
     /// Another proposer stores a record here.

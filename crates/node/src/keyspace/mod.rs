@@ -38,7 +38,7 @@ use crate::paxos::Caller;
 use crate::sequencer::Sequencers;
 use crate::{CoreConfig, CoreStats};
 
-pub(crate) use blocking::{Wait, WaitId};
+pub(crate) use blocking::{BlockedClients, Wait, WaitId};
 pub(crate) use events::KeyspaceEvents;
 pub(crate) use pubsub::PubSub;
 pub(crate) use wiring::Source;
@@ -46,7 +46,7 @@ pub(crate) use wiring::Source;
 /// The state of all parts.
 #[derive(Default)]
 pub(crate) struct Keyspace {
-    pub(crate) blocked: blocking::BlockedClients,
+    pub(crate) blocked: BlockedClients,
     pub(crate) changes: changes::ChangeFeed,
     pub(crate) eviction: eviction::Evictor,
     pub(crate) gc: gc::Collector,

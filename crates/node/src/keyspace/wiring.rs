@@ -90,8 +90,11 @@ impl Layers {
         }
     }
 
-    /// Blocks a client, unless one of its keys has changed since its command found nothing.
+    /// Blocks a client, unless one of its keys has changed since its command found nothing, or the
+    /// sequencer has left this node since then.
     pub(crate) fn block(&mut self, core: &mut Core, now: Now, client: Submission) {
+        let has_sequencer_left = client.awaited_sequencer(&core.view) == Some(core.view.me)
+            && !self.sequencers.leads(&client.keys[0]);
         let (Operation::Block(wait), caller) = (client.operation, client.caller) else {
             return;
         };
@@ -104,7 +107,7 @@ impl Layers {
         let registered = if core.is_draining && matches!(caller, Caller::Peer { .. }) {
             // The client's node then asks the next replica.
             Err(RequestError::NotReady(String::new()))
-        } else if core.is_draining || client.keys.iter().any(has_changed) {
+        } else if core.is_draining || has_sequencer_left || client.keys.iter().any(has_changed) {
             return self.unblock(core, now, |_| vec![caller]);
         } else {
             (self.keyspace.blocked).block(caller, client.keys, wait, client.deadline_ns)

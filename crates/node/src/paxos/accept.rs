@@ -317,8 +317,9 @@ impl Proposer {
         if let Some(origin) = origin {
             self.affinity.offer(cx, round, origin);
         }
+        let has_blocked_clients = !cx.blocked.is_empty();
         for record in &records {
-            if cx.has_blocked_clients && !(is_multi_key && is_page(&record.key)) {
+            if has_blocked_clients && !(is_multi_key && is_page(&record.key)) {
                 self.outputs.push(Output::Changed(record.clone()));
             }
         }

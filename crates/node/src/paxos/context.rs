@@ -23,7 +23,7 @@ use mds_types::{Epoch, Hlc, HlcClock, HlcError, NodeId, PartitionId, Record, Ver
 use super::evaluate::{Events, Program, Published};
 use super::{Caller, Completion, Operation, Submission};
 use crate::api::{Now, RequestError, Tag};
-use crate::keyspace::PubSub;
+use crate::keyspace::{BlockedClients, PubSub};
 use crate::sequencer::sequenced;
 use crate::{CoreConfig, CoreStats};
 
@@ -66,8 +66,7 @@ pub(crate) struct Context<'a> {
     pub events: Events,
     /// Whether [`Output::Committed`] is wanted.
     pub reports_commits: bool,
-    /// Whether [`Output::Changed`] is wanted.
-    pub has_blocked_clients: bool,
+    pub blocked: &'a mut BlockedClients,
     pub time: &'a mut Timekeeping,
     pub clock: &'a mut HlcClock,
     pub links: &'a mut Links,

@@ -27,12 +27,14 @@
 //! [`shortcut`]: super::shortcut
 
 use bytes::Bytes;
+use mds_cluster::ClusterView;
 use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::net::exchange::{status_of, version_of};
 use mds_dynamo::net::links::{LinkId, Links};
 use mds_dynamo::observe::ability::Ability;
 use mds_dynamo::rings::Replicas;
 use mds_protocol::quorum::{InDoubt, ReplicaSet};
+use mds_types::database::database_of;
 use mds_types::limits::FRAME_BYTES_MAX;
 use mds_types::{Epoch, FeatureLevel, Hlc, NodeId, TopologyVersion, Version};
 
@@ -82,6 +84,18 @@ pub(super) struct Forwarded {
     /// A replica that is tried before the distinguished proposer.
     shortcut: Option<NodeId>,
     pub(super) target: NodeId,
+}
+
+impl Submission {
+    /// For a blocked client of a database, the sequencer that has found nothing for it.
+    pub(crate) fn awaited_sequencer(&self, view: &ClusterView) -> Option<NodeId> {
+        let Operation::Block(wait) = &self.operation else {
+            return None;
+        };
+        let is_in_database = database_of(self.keys.first()?).is_some();
+        let waits_there = is_in_database && view.level >= FeatureLevel::WAITS_AT_SEQUENCER;
+        waits_there.then_some(wait.seen.node)
+    }
 }
 
 impl Proposer {
@@ -159,8 +173,10 @@ impl Proposer {
     /// Gives a submission to the distinguished proposer of its keys, which may be this node.
     pub(crate) fn route(&mut self, cx: &mut Context<'_>, submission: Submission) {
         let proposers = cx.proposers(&submission.keys[0]);
+        let sequencer = submission.awaited_sequencer(cx.view);
+        let sequencer = sequencer.filter(|node| cx.is_usable(*node));
         let forwarded = Forwarded {
-            shortcut: self.shortcut(cx, &submission, &proposers),
+            shortcut: sequencer.or_else(|| self.shortcut(cx, &submission, &proposers)),
             proposers,
             submission,
             provisional: ProvisionalReplies::default(),

@@ -27,7 +27,7 @@ impl Layers {
             is_serving: core.is_replica_serving(),
             events: self.keyspace.events.enabled(),
             reports_commits: self.keyspace.changes.is_on(),
-            has_blocked_clients: !self.keyspace.blocked.is_empty(),
+            blocked: &mut self.keyspace.blocked,
             view: &core.view,
             rings: &core.rings,
             ledger: core.sync.ledger().map(|ledger| &**ledger),

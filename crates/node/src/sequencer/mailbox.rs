@@ -19,7 +19,7 @@ use super::command::{Answer, Command, Origin, answer_from_wire, answer_to_wire};
 use super::run::Run;
 use crate::api::RequestError;
 use crate::memory::Pressure;
-use crate::paxos::Context;
+use crate::paxos::{Caller, Context};
 use crate::store_io::ReplyTo;
 use crate::wire::{self, Message, SequenceReply, SequenceRequest};
 
@@ -79,6 +79,10 @@ pub(super) enum Output {
     Accepting(Arc<Batch>),
     /// This replica has refused a batch, which the others may commit.
     BatchRefused,
+    /// These clients are to run their blocking commands again.
+    Unblocked(Vec<Caller>),
+    /// This node is not the sequencer any more.
+    TermEnded,
     /// A batch is committed. If one command of this node has made it, its number is given.
     Committed(Arc<Batch>, Option<u64>),
     /// This replica has learned of a committed flush.
@@ -332,6 +336,20 @@ impl Scope<'_> {
         }
         let message = Message::SequenceRequest(request.clone());
         self.links.send(to, &message).is_ok()
+    }
+
+    /// As [`Scope::ask_replica`], but the request may wait on its link until this time.
+    pub(super) fn ask_replica_until(
+        &mut self,
+        to: NodeId,
+        request: &SequenceRequest,
+        until_ns: u64,
+    ) -> bool {
+        if to == self.view.me {
+            return self.ask_replica(to, request);
+        }
+        let message = Message::SequenceRequest(request.clone());
+        self.links.send_deferred(to, &message, until_ns).is_ok()
     }
 
     pub(super) fn answer_sequencer(&mut self, to: ReplyTo, mut reply: SequenceReply) {

@@ -79,7 +79,7 @@ pub(crate) use requests::sequencer_of;
 pub(crate) use run::{Run, RunDone};
 
 use forwarder::Forwarder;
-use mailbox::{Mailbox, Scope, ToForwarder, ToSequencer};
+use mailbox::{Mailbox, Output, Scope, ToForwarder, ToSequencer};
 use replica::Replica;
 use term::Term;
 use worker::RunWatch;
@@ -223,6 +223,11 @@ impl Sequencers {
         leads.rfold(0, |mask, leads| mask << 1 | u16::from(leads))
     }
 
+    /// Whether this node is the sequencer of a key's database.
+    pub(crate) fn leads(&self, key: &[u8]) -> bool {
+        database_of(key).is_some_and(|number| self.leading() & 1 << number != 0)
+    }
+
     /// The databases of which this replica has missed batches.
     pub(crate) fn gaps(&self) -> usize {
         self.gaps
@@ -303,6 +308,9 @@ impl Database {
             self.locality = std::mem::take(&mut term.locality);
             self.locality.forget_leads();
             let ballot = term.ballot;
+            if term.is_established {
+                cx.output(Output::TermEnded);
+            }
             let successor = term.close(cx);
             self.forwarder.note_handover(cx, cx.view.me, successor);
             self.replica.note_successor(ballot, successor);

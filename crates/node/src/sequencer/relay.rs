@@ -39,6 +39,14 @@ pub(super) struct Routes {
 }
 
 impl Routes {
+    /// The relays, and the acceptors behind them.
+    pub(super) fn involved(&self) -> ReplicaSet {
+        let pairs = self.relays.iter();
+        pairs
+            .flat_map(|(target, relay)| [*target, *relay])
+            .collect()
+    }
+
     fn behind(&self, relay: usize) -> ReplicaSet {
         let targets = self.relays.iter().filter(|(_, it)| **it == relay);
         targets.map(|(target, _)| *target).collect()

@@ -1,4 +1,7 @@
 //! The second stage of a term: it replicates the result of a run, and answers its commands.
+//!
+//! While one quorum on a LAN answers promptly, the other replicas get their batches in groups,
+//! which saves them most of their syncs. If that quorum stalls, they stand in after [`GROUP_NS`].
 
 use std::sync::Arc;
 
@@ -9,7 +12,7 @@ use mds_protocol::sequence::Batch;
 use mds_types::{Epoch, FeatureLevel, planted};
 
 use super::mailbox::{Output, Scope, ToForwarder};
-use super::round::Round;
+use super::round::{Round, only};
 use super::run::{Effects, Ran};
 use super::sessions::OwnAnswers;
 use super::term::{Phase, Term};
@@ -20,6 +23,10 @@ use crate::wire::{SequenceRequest, Status, Step};
 
 /// The replicas learn of a commit with the next request, or after this long.
 const ANNOUNCE_NS: u64 = 2_000_000;
+
+/// A batch waits this long for others on its way to a replica that it does not need. If a commit
+/// takes longer, no other would join it, so it does not wait.
+const GROUP_NS: u64 = 3_000_000;
 
 /// A replica that has missed the last batch is sent an empty one this often, at most.
 const CATCH_UP_EVERY_NS: u64 = 1_000_000_000;
@@ -81,6 +88,17 @@ impl Term {
         let distant = nodes.filter(|(_, node)| cx.distance_ns(**node) > 0);
         let distant: ReplicaSet = distant.map(|(index, _)| index).collect();
         (self.first_asked(cx, needs)).union(distant.without(self.complete))
+    }
+
+    /// The replicas that get a batch in a group with others, because it does not need them.
+    fn grouped(&self, cx: &Scope<'_>, round: &Round, proposal: &Proposal) -> ReplicaSet {
+        let usable = cx.usable(&self.acceptors);
+        let quorum = self.fastest.intersection(usable);
+        let is_enough = round.needs.are_met_by(quorum) && proposal.wanted.are_met_by(quorum);
+        if !self.is_quorum_prompt || !is_enough || cx.farthest_ns(&self.acceptors) > 0 {
+            return ReplicaSet::EMPTY;
+        }
+        usable.without(quorum).without(self.routes.involved())
     }
 
     /// Has the effects of a run accepted, or the ballot confirmed if there are none.
@@ -173,7 +191,15 @@ impl Term {
         let quorum = (&self.acceptors, cx.rings.sequence_needs(&self.acceptors));
         let mut round = Round::new(cx, quorum, request, ReplicaSet::EMPTY);
         self.choose_relays(cx);
-        let sent = self.send_in_order(cx, &mut round.request, cx.usable(&self.acceptors));
+        let grouped = self.grouped(cx, &round, &proposal);
+        let at_once = cx.usable(&self.acceptors).without(grouped);
+        let mut sent = self.send_in_order(cx, &mut round.request, at_once);
+        let until_ns = cx.now.mono_ns + GROUP_NS;
+        for index in grouped.iter() {
+            if cx.ask_replica_until(self.acceptors.nodes()[index], &round.request, until_ns) {
+                sent = sent.union(only(index));
+            }
+        }
         round.on_sent(cx.now.mono_ns, sent);
         (self.announce_ns, self.proposed) = (None, Some((round, proposal)));
         cx.wake_term();
@@ -226,6 +252,7 @@ impl Term {
     fn commit(&mut self, cx: &mut Scope<'_>, round: Round, batch: Arc<Batch>, results: &[Ran]) {
         let now_ns = cx.now.mono_ns;
         cx.stats.sequencer_batches += 1;
+        self.is_quorum_prompt = now_ns <= round.started_ns + GROUP_NS;
         self.gather(cx, results.len());
         let quorum = round.acked.iter().filter_map(|it| self.acceptors.node(it));
         self.commits = batch.header().commits.with(quorum, batch.id());

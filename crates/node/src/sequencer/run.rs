@@ -131,6 +131,8 @@ pub(crate) struct Run {
     pub(super) wants_stamp: bool,
     /// It has to end in a batch, even if it writes nothing.
     pub(super) is_batch_due: bool,
+    /// The blocked clients have had their turn to join it.
+    pub(super) has_unblocked: bool,
     /// It begins with a step of counting the store, after this key.
     pub(super) count_after: Option<Bytes>,
     /// The keys that a majority has listed, once it was asked. `Some(None)`: they are too many.
@@ -212,6 +214,7 @@ impl Run {
             may_write: Ok(()),
             wants_stamp: false,
             is_batch_due: false,
+            has_unblocked: false,
             entries: VecDeque::new(),
             results: Vec::new(),
             known,
@@ -267,6 +270,11 @@ impl Run {
 
     pub(super) fn results(&self) -> &[Ran] {
         &self.results
+    }
+
+    /// The latest record of each key that it has written.
+    pub(super) fn writes(&self) -> &[Record] {
+        self.known.writes.records()
     }
 
     /// What it has fetched, written and answered.

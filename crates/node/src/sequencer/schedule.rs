@@ -7,6 +7,9 @@
 //! If the majority is distant, a command that just misses a round waits for two round trips. So
 //! the next round first **gathers** the commands of the clients that were just answered.
 //!
+//! If a run has pushed elements for blocked clients of this node, it stays open for one more turn,
+//! in which these clients send their commands again. A push and its pop then share a batch.
+//!
 //! **Invariants**
 //!
 //! 1. A run is proposed only after the previous proposal is decided. If that fails, the run is
@@ -25,7 +28,7 @@ use mds_types::{FeatureLevel, planted};
 
 use super::command::{Action, Command};
 use super::fetch::Purpose;
-use super::mailbox::Scope;
+use super::mailbox::{Output, Scope};
 use super::replica::Local;
 use super::run::{Known, Ran, Run, RunDone, Stop};
 use super::sessions::Verdict;
@@ -75,6 +78,21 @@ fn refusal_by_load(cx: &Scope<'_>, command: &Command) -> Option<RequestError> {
         Action::Get | Action::Touch | Action::Barrier | Action::Size => return None,
     };
     refusal_to_write(cx.view, &command.keys, program)
+}
+
+/// Unblocks the clients of this node for which a run has elements, once for each run. Returns
+/// whether there are any.
+fn unblock_clients(cx: &mut Scope<'_>, run: &mut Run) -> bool {
+    if cx.blocked.is_empty() || !run.has_room() || std::mem::replace(&mut run.has_unblocked, true) {
+        return false;
+    }
+    let now = cx.now;
+    let clients = cx.blocked.before_proposal(now, run.writes());
+    if clients.is_empty() {
+        return false;
+    }
+    cx.output(Output::Unblocked(clients));
+    true
 }
 
 impl Term {
@@ -349,7 +367,7 @@ impl Term {
         }
     }
 
-    fn on_finished(&mut self, cx: &mut Scope<'_>, run: Box<Run>) {
+    fn on_finished(&mut self, cx: &mut Scope<'_>, mut run: Box<Run>) {
         let now_ns = cx.now.mono_ns;
         if self.proposed.is_some() {
             planted!(RunAheadAnswered => for ran in run.results() {
@@ -358,6 +376,9 @@ impl Term {
                 cx.tell_forwarder(ran.sender.from, ran.sender.attempt, answer);
             });
             self.phase = Phase::Ahead(run);
+        } else if unblock_clients(cx, &mut run) {
+            self.phase = Phase::Ahead(run);
+            cx.mailbox.polling_terms |= 1 << cx.database;
         } else if cx.node.links.announce_transfer(now_ns, run.bytes()) {
             self.phase = Phase::Announcing(run, now_ns + TRANSFER_NOTICE_NS);
         } else {

@@ -165,6 +165,7 @@ impl Term {
             count_ns: None,
             complete: ReplicaSet::EMPTY,
             fastest: ReplicaSet::EMPTY,
+            is_quorum_prompt: false,
             now_ms: 0,
             written_ns: None,
             has_progressed: false,

@@ -59,7 +59,8 @@ pub(super) enum Phase {
     Fetching(Round, Box<Run>, Fetch),
     /// A large result waits until this time, so that its announcement leaves first.
     Announcing(Box<Run>, u64),
-    /// A run has ended, and waits until the previous proposal is decided.
+    /// A run has ended, and waits until the previous proposal is decided, or for the commands of
+    /// the clients that it has unblocked.
     Ahead(Box<Run>),
 }
 
@@ -116,6 +117,8 @@ pub(super) struct Term {
     /// The acceptors without a gap, and the quorum that answered first last time.
     pub complete: ReplicaSet,
     pub fastest: ReplicaSet,
+    /// The last batch was committed promptly.
+    pub is_quorum_prompt: bool,
     /// The time that commands see, and when a batch was last committed.
     pub now_ms: u64,
     pub written_ns: Option<u64>,

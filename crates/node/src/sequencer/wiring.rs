@@ -84,9 +84,11 @@ impl Layers {
                     self.on_change(core, now, record, Source::Write);
                 }
             }
-            Output::BatchRefused => {
+            // After a term the clients move to the next sequencer, and keep their order there.
+            Output::BatchRefused | Output::TermEnded => {
                 self.unblock(core, now, |it| it.unblock_prefix(&prefix(database)))
             }
+            Output::Unblocked(clients) => self.unblock(core, now, |_| clients),
             Output::Committed(batch, _) if batch.header().is_flush => {
                 self.keyspace.changes.note_flush();
             }

@@ -4,7 +4,7 @@ use mds_commands::Reply;
 use mds_exec::Program;
 use mds_types::database::client_key;
 
-use super::sequencer::{key, sequenced, wait};
+use super::sequencer::{STEPS_MAX, command, key, sequenced, text_of, wait};
 use super::*;
 use crate::api::FRONT_HTTP;
 
@@ -77,6 +77,54 @@ fn the_workers_of_all_nodes_are_served_in_turn() {
             }
         }
     }
+}
+
+/// Steps until these clients are unblocked, and submits a pop for each at once, as a front-end
+/// does. Returns the tags of the pops.
+fn pop_when_unblocked(trio: &mut Trio, node: u64, tags: &[u64]) -> Vec<u64> {
+    let is_unblocked = |trio: &Trio| tags.iter().all(|tag| trio.answers.contains_key(tag));
+    for _ in 0..STEPS_MAX {
+        if !is_unblocked(trio) {
+            trio.step();
+        }
+    }
+    assert!(is_unblocked(trio));
+    let pop = |_| trio.submit(node, command("LPOP q"), Default::default());
+    tags.iter().map(pop).collect()
+}
+
+#[test]
+fn a_push_and_the_pops_of_the_sequencers_own_clients_share_a_batch() {
+    let (mut trio, [sequencer, ..]) = sequenced();
+    let tags =
+        [30, 20, 10].map(|it| block(&mut trio, sequencer, &key("q"), &Awaited::ListElement, it));
+    let batches = trio.node(sequencer).core.stats().sequencer_batches;
+    let push = trio.submit(sequencer, command("RPUSH q a b"), Default::default());
+    let pops = pop_when_unblocked(&mut trio, sequencer, &tags[..2]);
+    let replies = [push, pops[0], pops[1]].map(|tag| text_of(wait(&mut trio, tag)));
+    assert_eq!(replies, ["2", "a", "b"]);
+    let stats = trio.node(sequencer).core.stats();
+    assert_eq!(stats.sequencer_batches, batches + 1);
+    trio.pass_ms(200);
+    assert!(trio.answer(tags[2]).is_none());
+}
+
+#[test]
+fn clients_follow_the_sequencer_and_share_its_batches_there() {
+    let (mut trio, [first, _, third]) = sequenced();
+    let early = block(&mut trio, third, &key("q"), &Awaited::ListElement, 0);
+    for _ in 0..200 {
+        run(&mut trio, third, &key("k"), "INCR _");
+        trio.pass_ms(10);
+    }
+    assert_eq!(trio.node(first).core.stats().sequenced_databases, 0);
+    assert!(trio.answer(early).is_some());
+    let worker = block(&mut trio, third, &key("q"), &Awaited::ListElement, 2);
+    let batches = trio.node(third).core.stats().sequencer_batches;
+    trio.submit(third, command("RPUSH q a"), Default::default());
+    let pops = pop_when_unblocked(&mut trio, third, &[worker]);
+    assert_eq!(text_of(wait(&mut trio, pops[0])), "a");
+    assert_eq!(trio.node(third).core.stats().sequencer_batches, batches + 1);
 }
 
 #[test]

@@ -23,6 +23,7 @@
 //! (its asker times out). Clients are slowed down long before that, by the link's [`flow`].
 
 mod bulk;
+mod deferred;
 mod flow;
 mod publish_clock;
 mod scripts;
@@ -158,6 +159,8 @@ struct Link {
     /// The version of the publish clock that the peer has been sent.
     sent_clock: u64,
     is_dirty: bool,
+    /// Set while `out` has [`deferred`] requests.
+    deferred_until_ns: Option<u64>,
     /// Requests went out since the last ping.
     is_busy: bool,
     last_heard_ns: u64,
@@ -305,6 +308,7 @@ impl Links {
             received_scripts: ReceivedScripts::default(),
             sent_clock: 0,
             is_dirty: false,
+            deferred_until_ns: None,
             // A new peer is asked how it is.
             is_busy: direction == Direction::Dialled,
             last_heard_ns: now_ns,
@@ -889,7 +893,8 @@ impl Links {
                 continue;
             };
             let left = link.appended - link.out.len() as u64;
-            let is_writing = !link.out.is_empty() && left > link.left_at_tick;
+            let is_socket_full = !link.out.is_empty() && link.deferred_until_ns.is_none();
+            let is_writing = is_socket_full && left > link.left_at_tick;
             link.left_at_tick = left;
             let stability = self.stability.entry(peer).or_default();
             let grade_before = stability.grade();
@@ -978,6 +983,7 @@ impl Links {
         for id in self.dirty.drain(..) {
             if let Some(link) = self.links.get_mut(&id) {
                 link.is_dirty = false;
+                link.deferred_until_ns = None;
                 write(id, link.output());
             }
         }
