@@ -312,7 +312,12 @@ impl Proposer {
             cx.stats.clock_skew_refusals += 1;
             return not_ready();
         }
-        if !message.is_forced && cx.ranking().is_outranked(&cx.proposers(key)) {
+        // The blocked clients of all nodes have to meet, even at a sequencer that is not fit.
+        let seen = message.blocks.clone().map(Version::from);
+        let awaits_this_sequencer =
+            seen.is_some_and(|seen| seen.node == cx.view.me) && database_of(key).is_some();
+        let is_forced = message.is_forced || awaits_this_sequencer;
+        if !is_forced && cx.ranking().is_outranked(&cx.proposers(key)) {
             return not_ready();
         }
         if message.is_shortcut && self.used_elsewhere.contains_any(cx.now, &message.keys) {

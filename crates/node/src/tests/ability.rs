@@ -51,6 +51,19 @@ fn change_views(trio: &mut Trio, change: impl Fn(&mut ClusterView)) {
     }
 }
 
+/// The failure detector calls all nodes alive.
+pub(super) fn see_all_alive(trio: &mut Trio) {
+    change_views(trio, |view| {
+        let peer = PeerView {
+            alive: true,
+            boot: 1,
+            cluster: ClusterId(1),
+            info: MemberInfo::default(),
+        };
+        view.peers = (1..=3).map(|it| (id(it), peer.clone())).collect();
+    });
+}
+
 /// A cluster in which each key has one replica, and the replica of database 0.
 pub(super) fn with_one_replica() -> (Trio, u64) {
     let mut trio = Trio::knowing(FeatureLevel::KNOWN);
@@ -353,15 +366,7 @@ fn a_low_disk_of_the_first_replica_stops_neither_expiry_nor_eviction() {
 #[test]
 fn a_cut_link_to_the_first_replica_stops_neither_expiry_nor_eviction() {
     let (mut trio, nodes @ [first, second, _]) = sequenced();
-    change_views(&mut trio, |view| {
-        let peer = PeerView {
-            alive: true,
-            boot: 1,
-            cluster: ClusterId(1),
-            info: MemberInfo::default(),
-        };
-        view.peers = (1..=3).map(|it| (id(it), peer.clone())).collect();
-    });
+    see_all_alive(&mut trio);
     for _ in 0..150 {
         ask(&mut trio, second, command("INCR k"));
         trio.pass_ms(10);

@@ -4,6 +4,7 @@ use mds_commands::Reply;
 use mds_exec::Program;
 use mds_types::database::client_key;
 
+use super::ability::see_all_alive;
 use super::sequencer::{STEPS_MAX, command, key, sequenced, text_of, wait};
 use super::*;
 use crate::api::FRONT_HTTP;
@@ -125,6 +126,26 @@ fn clients_follow_the_sequencer_and_share_its_batches_there() {
     let pops = pop_when_unblocked(&mut trio, third, &[worker]);
     assert_eq!(text_of(wait(&mut trio, pops[0])), "a");
     assert_eq!(trio.node(third).core.stats().sequencer_batches, batches + 1);
+}
+
+#[test]
+fn clients_keep_their_order_at_a_sequencer_that_has_lost_a_link() {
+    let (mut trio, [first, second, third]) = sequenced();
+    see_all_alive(&mut trio);
+    trio.lost = [(id(first), id(third)), (id(third), id(first))].into();
+    trio.unanswered = trio.lost.clone();
+    let is_outranked = |_: &u32| {
+        trio.pass_ms(10);
+        let core = &trio.node(first).core;
+        let replicas = core.rings.write_replicas(core.partition_of(&key("q")));
+        core.ranking().is_outranked(&replicas)
+    };
+    assert!((0..300).find(is_outranked).is_some());
+    let tags = [(second, 20), (first, 10)]
+        .map(|(node, waited_s)| block(&mut trio, node, &key("q"), &Awaited::ListElement, waited_s));
+    run(&mut trio, first, &key("q"), "RPUSH _ a");
+    assert_eq!(trio.node(first).core.stats().sequenced_databases, 1);
+    assert_eq!(unblocked(&mut trio, &tags), [0]);
 }
 
 #[test]
