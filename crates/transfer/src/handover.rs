@@ -253,8 +253,10 @@ impl Handover<'_> {
     fn check_persistence(&mut self) -> Result<()> {
         let fields = self.replica.info("persistence")?;
         let has_failed = |name: &str| fields.get(name).is_some_and(|status| status == "err");
-        let setting = self.replica.setting("stop-writes-on-bgsave-error")?;
-        let stops_writes = setting.is_none_or(|value| value != "no");
+        let on_error = self.replica.setting("stop-writes-on-bgsave-error")?;
+        let save_points = self.replica.setting("save")?;
+        let stops_writes = on_error.is_none_or(|value| value != "no")
+            && save_points.is_none_or(|value| !value.is_empty());
         let failed = if has_failed("aof_last_write_status") {
             "write to its AOF"
         } else if has_failed("rdb_last_bgsave_status") && stops_writes {

@@ -20,6 +20,7 @@ struct Redis {
     min_replicas: String,
     refuses_promotion: bool,
     ignores_maxmemory: bool,
+    save_points: &'static str,
     /// Its reply to `INFO memory`, `INFO stats` and `INFO persistence`.
     figures: &'static str,
     /// What that becomes once the comparison has begun.
@@ -37,6 +38,7 @@ impl Default for Redis {
             min_replicas: "0".to_owned(),
             refuses_promotion: false,
             ignores_maxmemory: true,
+            save_points: "3600 1",
             figures: "",
             figures_when_compared: None,
             faults: None,
@@ -66,6 +68,9 @@ impl Redis {
             ["INFO", _] => text(""),
             ["CONFIG", "GET", name @ "replica-ignore-maxmemory"] if !self.ignores_maxmemory => {
                 format!("*2\r\n{}{}", text(name), text("no"))
+            }
+            ["CONFIG", "GET", "save"] => {
+                format!("*2\r\n{}{}", text("save"), text(self.save_points))
             }
             ["CONFIG", "GET", name] => format!("*2\r\n{}{}", text(name), text(&self.min_replicas)),
             ["CONFIG", "SET", _, value] => {
@@ -264,6 +269,16 @@ fn a_replica_that_fills_up_during_the_handover_is_not_promoted() {
         });
         sides.assert_refused(words);
     }
+}
+
+#[test]
+fn a_failed_save_does_not_matter_without_save_points() {
+    let sides = Sides::with(Redis {
+        figures: "rdb_last_bgsave_status:err",
+        save_points: "",
+        ..Redis::default()
+    });
+    assert!(matches!(sides.hand_over(), Ok(Outcome::Promoted { .. })));
 }
 
 #[test]
