@@ -147,7 +147,7 @@ impl<'a> ChangeReader<'a> {
     /// `None` if the cut is lost, and `Some(None)` if the changes are unknown. The same request
     /// fetches the first pages of the next partitions, if they fit.
     fn page(&mut self, index: usize, after: Option<&Bytes>) -> Result<Option<Option<ChangePage>>> {
-        if let Some((_, page)) = self.ahead.pop_front_if(|it| it.0 == index) {
+        if let Some((_, page)) = self.ahead.pop_front_if(|(ahead, _)| *ahead == index) {
             return Ok(Some(page));
         }
         let part = &self.cut.partitions[index];
@@ -155,14 +155,16 @@ impl<'a> ChangeReader<'a> {
             return Ok(self
                 .cuts
                 .page(&part.token, after.cloned())?
-                .map(|it| Some(it.into())));
+                .map(|page| Some(page.into())));
         }
-        let (mut queries, mut room, mut bound) = (Vec::new(), QUERY_BYTES, None);
+        let mut queries = Vec::new();
+        let mut room = QUERY_BYTES;
+        let mut bound = None;
         let rest = self.cut.partitions.iter().zip(&self.marks).skip(index);
         for (part, mark) in rest.take(self.width) {
             let after = after.filter(|_| queries.is_empty());
             let mut keys = Vec::new();
-            for open in mark.iter().flat_map(|it| it.open_after(after)) {
+            for open in mark.iter().flat_map(|mark| mark.open_after(after)) {
                 keys.push(open.key.clone());
                 room = room.saturating_sub(size_of_open(open));
                 if room == 0 {
@@ -173,7 +175,7 @@ impl<'a> ChangeReader<'a> {
             queries.push(Query {
                 token: part.token.clone(),
                 after: after.cloned().map(Text),
-                since: mark.as_ref().map(|it| it.frontier.clone()),
+                since: mark.as_ref().map(|mark| mark.frontier.clone()),
                 keys,
             });
             if room == 0 {
@@ -184,7 +186,7 @@ impl<'a> ChangeReader<'a> {
         pages.truncate(queries.len());
         // Beyond the last open key that was asked for, a page may lack others.
         if let (Some(bound), Some(Some(page))) = (bound, pages.get_mut(queries.len() - 1)) {
-            page.changes.retain(|it| it.record.key <= bound);
+            page.changes.retain(|change| change.record.key <= bound);
             page.next = page.next.iter().chain([bound]).min().cloned();
         }
         self.width = (4 * pages.len()).clamp(1, PARTITIONS_MAX);

@@ -102,12 +102,14 @@ fn export(snapshots: &NodeSnapshots, options: RdbOptions, file: File) -> Result<
     let databases = databases.filter(|_| !options.has_only_functions);
     let export = Export {
         records: &records,
-        keyspaces: databases.map(|(number, it)| (it, number)).collect(),
+        keyspaces: databases
+            .map(|(number, keyspace)| (keyspace, number))
+            .collect(),
         skips_changing: false,
         clock: &|| cut.at_ms,
     };
-    check_open(&cut.closed(), |it| {
-        it.is_some() && !options.has_only_functions
+    check_open(&cut.closed(), |keyspace| {
+        keyspace.is_some() && !options.has_only_functions
     })?;
     let mut writer = Writer::new(file, Dialect::Redis);
     export.run(&mut writer, &mut |_| ())?;

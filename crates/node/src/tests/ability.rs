@@ -60,7 +60,7 @@ pub(super) fn see_all_alive(trio: &mut Trio) {
             cluster: ClusterId(1),
             info: MemberInfo::default(),
         };
-        view.peers = (1..=3).map(|it| (id(it), peer.clone())).collect();
+        view.peers = (1..=3).map(|number| (id(number), peer.clone())).collect();
     });
 }
 

@@ -97,8 +97,15 @@ fn pop_when_unblocked(trio: &mut Trio, node: u64, tags: &[u64]) -> Vec<u64> {
 #[test]
 fn a_push_and_the_pops_of_the_sequencers_own_clients_share_a_batch() {
     let (mut trio, [sequencer, ..]) = sequenced();
-    let tags =
-        [30, 20, 10].map(|it| block(&mut trio, sequencer, &key("q"), &Awaited::ListElement, it));
+    let tags = [30, 20, 10].map(|waited_s| {
+        block(
+            &mut trio,
+            sequencer,
+            &key("q"),
+            &Awaited::ListElement,
+            waited_s,
+        )
+    });
     let batches = trio.node(sequencer).core.stats().sequencer_batches;
     let push = trio.submit(sequencer, command("RPUSH q a b"), Default::default());
     let pops = pop_when_unblocked(&mut trio, sequencer, &tags[..2]);

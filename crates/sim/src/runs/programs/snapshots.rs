@@ -44,9 +44,9 @@ pub(super) fn cut_of(outcome: SnapshotOutcome) -> Result<Cut> {
         partition: token.partition().0,
         token: token.to_string(),
         has_quorum: *has_quorum,
-        tracking: cut.quorums.get(at).map(|it| Tracking {
-            replicas: it.replicas,
-            copies: it.copies,
+        tracking: cut.quorums.get(at).map(|quorum| Tracking {
+            replicas: quorum.replicas,
+            copies: quorum.copies,
             flushes: token.flushes().collect(),
         }),
     };
@@ -57,7 +57,9 @@ pub(super) fn cut_of(outcome: SnapshotOutcome) -> Result<Cut> {
         at_ms: cut.at_ms,
         partitions: cut.partitions.iter().enumerate().map(part).collect(),
         missing: Vec::new(),
-        loading_databases: (databases.filter(|it| cut.loading.includes(Some(*it)))).collect(),
+        loading_databases: databases
+            .filter(|database| cut.loading.includes(Some(*database)))
+            .collect(),
         loading_cluster_keys: cut.loading.includes(None),
         loading_prefixes: prefixes.map(|prefix| Text(prefix.clone().into())).collect(),
     })
