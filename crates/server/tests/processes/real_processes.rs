@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use crate::cluster::lab::{Lab, mydatastore};
+use crate::cluster::lab::{Lab, PATIENCE, mydatastore};
 use crate::cluster::load::{Load, check_all};
 
 /// How long a test that breaks things goes on.
@@ -22,17 +22,22 @@ fn nothing_acknowledged_is_lost_and_nobody_waits_when_nodes_are_killed() {
     let load = Load::start(&lab);
     load.wait_for(500);
     let began = Instant::now();
-    let mut victim = 0;
-    while began.elapsed() < chaos_time() {
-        let node = victim % 3 + 1;
-        victim += 1;
-        load.set_up(node, false);
-        lab.act("kill-node", node);
-        load.wait_for(300);
-        lab.act("start-node", node);
-        lab.wait_ready(node);
-        load.set_up(node, true);
-        load.wait_for(300);
+    // A plain write does not depend on another node, so a kill costs it no error. The exception
+    // is the time after a slow sync, which a busy disk causes now and then: plain writes are then
+    // forwarded to a proposer, and each of the four other writers may have one there when it is
+    // killed. Every node must therefore be killed at least once without any error.
+    let mut was_killed_without_errors = [false; 3];
+    for node in (1..=3).cycle() {
+        let unknown_outcomes = load.kill_and_restart(&lab, node);
+        assert!(unknown_outcomes <= 4, "{unknown_outcomes} at node {node}");
+        was_killed_without_errors[node - 1] |= unknown_outcomes == 0;
+        if was_killed_without_errors == [true; 3] && began.elapsed() >= chaos_time() {
+            break;
+        }
+        assert!(
+            began.elapsed() < chaos_time() + 3 * PATIENCE,
+            "every kill of a node cost errors: {was_killed_without_errors:?}"
+        );
     }
     let acked = load.finish();
     assert!(acked.len() > 1_000);

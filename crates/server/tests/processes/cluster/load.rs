@@ -16,6 +16,17 @@ fn pause() -> Duration {
     Duration::from_millis(sweep::short_or_full(30, 2))
 }
 
+/// The reply to a write that was forwarded to a node which then failed.
+const OUTCOME_UNKNOWN: &str =
+    "-UNKNOWN outcome unknown: the command may have been applied, or may still be applied";
+
+/// What the writers know of the node that a test has killed.
+#[derive(Default)]
+struct Kill {
+    is_running: AtomicBool,
+    unknown_outcomes: AtomicU64,
+}
+
 /// Writers with unique values that rest briefly, each through one node.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
@@ -23,6 +34,7 @@ pub(crate) struct Load {
     up: Arc<Mutex<[bool; 3]>>,
     /// How often a node was taken down or brought back: what spans such a moment promises nothing.
     turns: Arc<[AtomicU64; 3]>,
+    kill: Arc<Kill>,
     acked: Arc<Mutex<BTreeMap<String, String>>>,
     failures: Arc<Mutex<Vec<String>>>,
     longest_us: Arc<AtomicU64>,
@@ -36,6 +48,7 @@ impl Load {
             stop: Arc::default(),
             up: Arc::new(Mutex::new([true; 3])),
             turns: Arc::default(),
+            kill: Arc::default(),
             acked: Arc::default(),
             failures: Arc::default(),
             longest_us: Arc::default(),
@@ -47,6 +60,7 @@ impl Load {
             let (acked, failures) = (load.acked.clone(), load.failures.clone());
             let longest_us = load.longest_us.clone();
             let turns = load.turns.clone();
+            let kill = load.kill.clone();
             let thread = std::thread::spawn(move || {
                 let is_up = || up.lock().unwrap()[node];
                 let mut number = 0u64;
@@ -80,6 +94,12 @@ impl Load {
                             drop(other);
                             client = None;
                         }
+                        Ok(reply)
+                            if reply == OUTCOME_UNKNOWN
+                                && kill.is_running.load(Ordering::SeqCst) =>
+                        {
+                            kill.unknown_outcomes.fetch_add(1, Ordering::SeqCst);
+                        }
                         Ok(reply) => {
                             let failure = format!("{key}: {reply} after {} ms", took_us / 1_000);
                             failures.lock().unwrap().push(failure);
@@ -103,6 +123,21 @@ impl Load {
     pub(crate) fn set_up(&self, node: usize, is_up: bool) {
         self.turns[node - 1].fetch_add(1, Ordering::SeqCst);
         self.up.lock().unwrap()[node - 1] = is_up;
+    }
+
+    /// Kills `node` and starts it again under the load. Returns how many writes through the other
+    /// nodes ended with an unknown outcome meanwhile. Any other error is a failure.
+    pub(crate) fn kill_and_restart(&self, lab: &Lab, node: usize) -> u64 {
+        self.set_up(node, false);
+        self.kill.is_running.store(true, Ordering::SeqCst);
+        lab.act("kill-node", node);
+        self.wait_for(300);
+        lab.act("start-node", node);
+        lab.wait_ready(node);
+        self.kill.is_running.store(false, Ordering::SeqCst);
+        self.set_up(node, true);
+        self.wait_for(300);
+        self.kill.unknown_outcomes.swap(0, Ordering::SeqCst)
     }
 
     pub(crate) fn acked_count(&self) -> usize {
