@@ -124,7 +124,10 @@ impl Inbox {
     /// published after this process had started.
     pub(super) fn resume(&mut self, node: NodeId, position: Position, is_recent: bool) {
         let source = self.sources.entry(node).or_default();
-        if source.has_resumed && source.received.boot == position.boot {
+        if position.boot < source.received.boot {
+            // The connection of an ended start has delivered this late.
+            self.has_gap |= source.learn(position);
+        } else if source.has_resumed && source.received.boot == position.boot {
             self.has_gap |= position > source.received;
             source.receive(position.max(source.received));
         } else {
@@ -319,6 +322,23 @@ mod tests {
             receive(&mut inbox, (A, Position { boot: 2, number: 1 }), vec![]);
             assert_eq!(take(&mut inbox), (owed > 0, 1));
         }
+    }
+
+    #[test]
+    fn a_late_position_of_an_ended_start_does_not_go_back_to_that_start() {
+        let restarted = |number| Position { boot: 2, number };
+        let mut inbox = inbox();
+        inbox.resume(A, restarted(0), true);
+        receive(&mut inbox, (A, restarted(1)), vec![]);
+        assert_eq!(take(&mut inbox), (false, 1));
+
+        inbox.resume(A, at(4), true);
+        receive(&mut inbox, (A, at(5)), vec![]);
+        assert_eq!(take(&mut inbox), (true, 0));
+
+        inbox.tick(STALL_NS_MAX);
+        receive(&mut inbox, (A, restarted(2)), vec![]);
+        assert_eq!(take(&mut inbox), (false, 1));
     }
 
     #[test]
