@@ -129,7 +129,14 @@ impl Probes {
             self.add(node, Some(cache::DATABASE), role, Demand::Nothing, env);
         }
         if deployment.has_unequal_limits() && deployment.limits(node).accept_oversized() {
-            for keyspace in DATABASES.map(Some).into_iter().chain([None]) {
+            let mut keyspaces = Vec::from_iter(DATABASES.map(Some).into_iter().chain([None]));
+            // With the simulator's short queues, a node reads from no client while two oversized
+            // values are in flight. Between regions each takes a second, so four writers would
+            // keep the other clients waiting for longer than their patience.
+            if env.layout.is_some() {
+                keyspaces = vec![keyspaces[node % keyspaces.len()]];
+            }
+            for keyspace in keyspaces {
                 self.add(node, keyspace, Role::OversizedWriter, Demand::Nothing, env);
             }
         }
