@@ -176,6 +176,8 @@ impl Clients {
                     next: next.clone(),
                 });
                 env.reached.count("page read");
+                // A scan with small pages can outlast the time in which a client must succeed.
+                self.clients[index].successes += 1;
                 self.turn_page(index, walk, next, limit, env);
             }
             (Heard::Count(count), Question::Count) => {
