@@ -530,6 +530,7 @@ impl Core {
             link_backlog_bytes: self.links.greatest_backlog() as u64,
             scrub: self.sync.scrub_stats(),
             disk: self.disks.own,
+            is_store_damaged: self.is_store_damaged(),
             ..self.stats
         }
     }

@@ -126,6 +126,12 @@ pub struct Report {
     pub damaged_records: u64,
     /// Differences between replicas that its scrub has seen and no majority could decide.
     pub undecided_differences: u64,
+    /// Its store has met damage. Raft may not have recorded that yet.
+    #[serde(default)]
+    pub is_store_damaged: bool,
+    /// How much of its room for Paxos promises is used.
+    #[serde(default)]
+    pub promise_room_used_percent: u64,
     /// The file system of its data directory, if it has been measured.
     pub disk: Option<Disk>,
 }

@@ -666,6 +666,20 @@ fn a_damaged_store_is_being_repaired_unless_another_replica_is_damaged_too() {
 }
 
 #[test]
+fn damage_is_reported_before_raft_has_recorded_it() {
+    let scene = Scene::three().says(2, |report| report.is_store_damaged = true);
+    assert_eq!(scene.kinds(), ["repairing"]);
+}
+
+#[test]
+fn a_full_room_for_promises_is_reported() {
+    let scene = Scene::three().says(2, |report| report.promise_room_used_percent = 60);
+    assert!(scene.kinds().is_empty());
+    let scene = scene.says(2, |report| report.promise_room_used_percent = 100);
+    assert_eq!(scene.kinds(), ["promises_full"]);
+}
+
+#[test]
 fn an_unfinished_import_is_not_well() {
     let mut scene = Scene::three();
     scene.view.load = Some(Load {

@@ -139,7 +139,7 @@ impl Node {
         let cleanup = &mut layers.proposer.cleanup;
         cleanup.on_blocked(now, std::mem::take(&mut done.kept_out));
         if let Some(left_over) = done.left_over.take() {
-            cleanup.on_unfinished(now, left_over, done.are_promises_crowded);
+            cleanup.on_unfinished(now, left_over, done.promise_room_used_percent);
         }
         layers
             .snapshots
@@ -276,6 +276,7 @@ impl Node {
         CoreStats {
             pending: layers.operations(core) as u64,
             pending_repairs: core.sync.in_flight() as u64,
+            promise_room_used_percent: layers.proposer.cleanup.promise_room_used_percent(),
             bounded_bytes: layers.keyspace.eviction.bytes(),
             sequenced_databases: layers.sequencers.leading().count_ones().into(),
             sequenced_mask: layers.sequencers.leading(),

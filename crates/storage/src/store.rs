@@ -210,8 +210,8 @@ pub struct Store {
     /// The epoch changed while no table could be frozen: cut as soon as one can.
     cut_pending: bool,
     promises: Promises,
-    /// Ties that are over, and of which the log does not say so yet.
-    released: Vec<(Bytes, Version)>,
+    /// Write intents and promises that have ended since the last append, in order.
+    released: Vec<acceptor::Released>,
     history: History,
     /// No version outside the active table is greater, if that is known.
     older_max: Option<Version>,

@@ -79,6 +79,10 @@ pub struct CoreStats {
     pub updates: Outcomes,
     /// Paxos rounds of this node's proposer.
     pub votes: u64,
+    /// How much of the acceptor's room for Paxos promises is used.
+    pub promise_room_used_percent: u64,
+    /// The store has met damage since the node started.
+    pub is_store_damaged: bool,
     /// Databases whose sequencer is this node.
     pub sequenced_databases: u64,
     /// One bit for each database, set if its sequencer is this node.

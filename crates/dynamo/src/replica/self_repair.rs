@@ -100,6 +100,11 @@ impl Core {
         damage.partitions.extend(partitions);
     }
 
+    /// Whether the store has met damage, whether or not Raft has recorded that.
+    pub(crate) fn is_store_damaged(&self) -> bool {
+        self.repair.damage.is_some()
+    }
+
     /// What Raft has to know about the store. `None` while nothing is wrong.
     pub(crate) fn store_report(&self) -> Option<StoreReport> {
         let damage = &self.repair.damage;

@@ -226,8 +226,8 @@ pub struct StoreDone {
     /// Rounds that may have been cut short, each with one of its keys: those on several keys that
     /// are not known to be decided, and where promises take much room, those with the oldest.
     pub left_over: Option<Vec<(Version, Bytes)>>,
-    /// The promises take so much room that `left_over` lists the oldest.
-    pub are_promises_crowded: bool,
+    /// How much of the room for promises is used. It is measured together with `left_over`.
+    pub promise_room_used_percent: u64,
     /// Keys of records that other replicas have, and that a promise keeps out here.
     pub kept_out: Vec<Bytes>,
     /// The databases that were sent records of batches which this replica has still to get.

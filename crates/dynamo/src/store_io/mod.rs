@@ -265,9 +265,8 @@ impl StoreIo {
         self.end_rounds(std::mem::take(&mut group.ended_since));
         if std::mem::take(&mut group.asks_for_left_over) {
             let mut left = self.store.intents();
-            let oldest = self.store.oldest_promises();
-            done.are_promises_crowded = !oldest.is_empty();
-            left.extend(oldest);
+            left.extend(self.store.oldest_promises());
+            done.promise_room_used_percent = self.store.promise_room_used_percent();
             done.left_over = Some(left);
         }
         // The merges have made the promises durable as well, if there were any.

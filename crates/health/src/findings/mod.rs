@@ -133,6 +133,7 @@ pub(crate) fn of(
         agreement::raft_lag,
         agreement::blocked_change,
         nodes::damage,
+        nodes::promises_full,
         nodes::disk_space,
         nodes::clocks,
         redundancy::too_few_replicas,

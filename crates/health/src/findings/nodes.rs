@@ -215,6 +215,27 @@ pub(super) fn damage(cluster: &Cluster) -> Option<Draft> {
     })
 }
 
+/// Acceptors that refuse prepares of further keys, or soon will.
+pub(super) fn promises_full(cluster: &Cluster) -> Option<Draft> {
+    /// Large keys no longer fit somewhat before the room is full.
+    const FULL_PERCENT: u64 = 90;
+    let nodes = cluster.reporting(|report| report.promise_room_used_percent >= FULL_PERCENT);
+    let clause = format!(
+        "{} out of room for Paxos promises",
+        subject(&nodes, "is", "are")
+    );
+    (!nodes.is_empty()).then(|| {
+        Draft::new("promises_full", Level::Critical, clause)
+            .about(&nodes)
+            .why(
+                "Atomic commands on the Cluster port can fail. Interrupted rounds have left these \
+                 promises, and they are released only while all replicas of their keys answer.",
+            )
+            .advise("Start the nodes that are down, or remove them if they are gone for good.")
+            .remedy("start or remove the nodes that are down")
+    })
+}
+
 /// Differences that a scrub could not decide. Sound replicas show them now and then, and the count
 /// never falls, so it is a note.
 pub(super) fn undecided(cluster: &Cluster) -> Option<Draft> {

@@ -6,11 +6,27 @@ use super::Draft;
 use crate::cluster::{Cluster, Node};
 use crate::health::Level;
 
-/// One finding for each node whose repair is not finished.
+/// One finding for each node whose store is damaged, or whose repair is not finished.
 pub(super) fn of(cluster: &Cluster) -> Vec<Draft> {
     let open = &cluster.view.repairs.open;
-    let finding = |node: &Node| Some(describe(cluster, node, open.get(&node.id)?).about(&[node]));
+    let finding = |node: &Node| {
+        let draft = match open.get(&node.id) {
+            Some(repair) => describe(cluster, node, repair),
+            None if node.report()?.is_store_damaged => unrecorded(node),
+            None => return None,
+        };
+        Some(draft.about(&[node]))
+    };
     cluster.nodes.iter().filter_map(finding).collect()
+}
+
+/// Damage that only the node itself knows of.
+fn unrecorded(node: &Node) -> Draft {
+    let clause = format!("{} has a damaged store", node.label);
+    Draft::new("repairing", Level::Warning, clause)
+        .why("The repair starts after Raft has recorded the damage, which needs a leader.")
+        .advise("Keep all other nodes running, and check this node's disk.")
+        .remedy("keep the other nodes running")
 }
 
 fn describe(cluster: &Cluster, node: &Node, repair: &Repair) -> Draft {

@@ -72,6 +72,12 @@ fn every_part_of_another_nodes_portrait_counts() {
             "clock_offset",
         ),
         ("/status/numbers", json!({"scrub_unresolved": 1}), "damage"),
+        ("/status/numbers", json!({"store_damaged": 1}), "repairing"),
+        (
+            "/status/numbers",
+            json!({"promise_room_used_percent": 100}),
+            "promises_full",
+        ),
         ("/status/numbers", disk, "disk_space"),
         ("/epochs/lag_epochs", json!(4_726), "verification_lag"),
         ("/epochs/lag_ms", json!(3_600_000), "verification_lag"),

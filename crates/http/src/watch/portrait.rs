@@ -19,7 +19,7 @@ use crate::{App, admin, epochs, transition};
 const EPOCHS: usize = 8;
 
 /// Metrics that are told, by their names without labels, unless they are zero.
-const NUMBERS: [&str; 26] = [
+const NUMBERS: [&str; 28] = [
     "requests",
     "request_duration_seconds",
     "replica_reads",
@@ -34,6 +34,8 @@ const NUMBERS: [&str; 26] = [
     "scrub_undecided",
     "store_engine_bytes",
     "store_poisoned",
+    "store_damaged",
+    "promise_room_used_percent",
     "trouble",
     "sequencer_leads",
     "sequencer_gaps",

@@ -62,6 +62,8 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         clock_ahead_ms: (clock_ahead_s * 1e3).round() as i64,
         damaged_records: whole(&numbers["scrub_unresolved"]).saturating_sub(undecided),
         undecided_differences: undecided,
+        is_store_damaged: whole(&numbers["store_damaged"]) > 0,
+        promise_room_used_percent: whole(&numbers["promise_room_used_percent"]),
         disk: numbers["disk_total_bytes"]
             .as_u64()
             .map(|total_bytes| Disk {

@@ -41,8 +41,6 @@ pub(crate) enum Cause {
     Clients,
     /// A client's read is stuck behind an unfinished round.
     StuckRead,
-    /// Abandoned promises will soon leave no room for new ones, and all commands would fail.
-    CrowdedPromises,
     /// It has only tasks of garbage collection or eviction.
     Maintenance,
     /// A key has expired, and its event is due.
@@ -51,7 +49,7 @@ pub(crate) enum Cause {
     Renewals,
     /// A promise keeps the record of another replica out.
     BlockedRepair,
-    /// An earlier round has left its write intent.
+    /// An earlier round has left its write intent, or a promise whose room is needed.
     AbandonedRound,
 }
 
@@ -70,10 +68,7 @@ impl Cause {
 
     /// Whether invariant 1 applies. Otherwise a majority has to be enough, or clients would fail.
     pub(super) fn is_background(self) -> bool {
-        !matches!(
-            self,
-            Cause::Clients | Cause::StuckRead | Cause::CrowdedPromises
-        )
+        !matches!(self, Cause::Clients | Cause::StuckRead)
     }
 
     /// Whether the round returns no value, and so may leave replicas that differ as they are.
@@ -87,7 +82,7 @@ impl Cause {
     /// Whether the round writes its key again even if all acceptors have the same record, which
     /// ends all earlier promises.
     pub(super) fn is_rewrite(self) -> bool {
-        matches!(self, Cause::AbandonedRound | Cause::CrowdedPromises)
+        self == Cause::AbandonedRound
     }
 }
 

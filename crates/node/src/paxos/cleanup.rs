@@ -4,8 +4,9 @@
 //! block plain writes. A new round on the keys replaces both.
 //!
 //! **Invariant**: a write intent that remains is resolved by a round once all replicas can be
-//! reached, or earlier if a request needs one of its keys. Abandoned promises are ended before they
-//! leave no room for others.
+//! reached, or earlier if a request needs one of its keys. The same holds for abandoned promises
+//! once they use half of their room. While a replica is away they stay, even if the room fills up,
+//! because a round without that replica could replace a weak write that only it has.
 
 use std::collections::BTreeMap;
 
@@ -50,8 +51,8 @@ pub(crate) struct Cleanup {
     blocked: BTreeMap<Bytes, Blocked>,
     /// Rounds that may be abandoned, by ballot: one of the keys, and since when the round is known.
     unfinished: BTreeMap<Version, (Bytes, u64)>,
-    /// The store is short of room for promises.
-    are_promises_crowded: bool,
+    /// How much of the store's room for promises was used at the last poll.
+    promise_room_used_percent: u64,
     /// The store may know of others.
     needs_poll: bool,
     next_poll_ns: u64,
@@ -95,15 +96,19 @@ impl Cleanup {
         &mut self,
         now: Now,
         rounds: Vec<(Version, Bytes)>,
-        are_promises_crowded: bool,
+        promise_room_used_percent: u64,
     ) {
-        self.are_promises_crowded = are_promises_crowded;
+        self.promise_room_used_percent = promise_room_used_percent;
         let before = std::mem::take(&mut self.unfinished);
         self.needs_poll |= !rounds.is_empty();
         for (ballot, key) in rounds {
             let since_ns = before.get(&ballot).map_or(now.mono_ns, |(_, ns)| *ns);
             self.unfinished.insert(ballot, (key, since_ns));
         }
+    }
+
+    pub(crate) fn promise_room_used_percent(&self) -> u64 {
+        self.promise_room_used_percent
     }
 
     fn poll_store(&mut self, cx: &mut Context<'_>) {
@@ -165,19 +170,14 @@ impl Proposer {
         {
             self.clean_up(cx, key, Cause::BlockedRepair);
         }
-        let cause = if self.cleanup.are_promises_crowded {
-            Cause::CrowdedPromises
-        } else {
-            Cause::AbandonedRound
-        };
         for key in self.cleanup.abandoned(cx, LONG_ROUND_TRIPS * farthest_ns) {
-            self.clean_up(cx, key, cause);
+            self.clean_up(cx, key, Cause::AbandonedRound);
         }
     }
 
     /// Starts the round unless it could not write. The key is then reported again later.
     fn clean_up(&mut self, cx: &mut Context<'_>, key: Bytes, cause: Cause) {
-        if !cause.is_background() || can_hear_all(cx, &key) {
+        if can_hear_all(cx, &key) {
             self.repair(cx, key, cause);
         }
     }

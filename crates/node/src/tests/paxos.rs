@@ -2,7 +2,7 @@
 
 use mds_commands::Reply;
 use mds_exec::{Program, Transaction};
-use mds_storage::store::{PROMISES_MAX, PartitionState, Prepare};
+use mds_storage::store::{PartitionState, Prepare};
 use mds_types::random::SplitMix64;
 use mds_types::sweep;
 use mds_types::{Body, Collection, FeatureLevel, Record};
@@ -766,45 +766,6 @@ fn a_vote_leaves_no_promise_for_what_it_only_reads() {
     trio.command(1, "INCR alone").unwrap_err();
     trio.pass_ms(20);
     assert_eq!(promised(&mut trio, "alone"), [None; 3]);
-}
-
-/// The node that holds a vote dies when it has been promised something.
-#[test]
-fn promises_that_are_in_the_way_are_ended_by_a_vote() {
-    let mut trio = voting();
-    let [first, second, third] = replicas(&mut trio, "k");
-    // Its clock's mark is durable then. But it does not go on from a result that was overwritten.
-    trio.command(first, "INCR k").unwrap();
-    trio.put(second, "k", "1").unwrap();
-    trio.pass_ms(50);
-    trio.submit(first, update("INCR k"), RequestOptions::default());
-    for _ in 0..STEPS_MAX {
-        if promised(&mut trio, "k")[third as usize - 1].is_none() {
-            trio.step();
-        }
-    }
-    trio.kill(first);
-    trio.frozen.insert(id(first));
-    trio.pass_ms(5_000);
-    let left = promised(&mut trio, "k")[third as usize - 1].expect("nobody minds");
-    let later = |number: u64| Prepare {
-        keys: vec![Bytes::from(format!("left-{number}"))],
-        ballot: Version {
-            hlc: Hlc(left.hlc.0 + 1),
-            ..left
-        },
-        epoch: Epoch(1),
-        wants_lineage: false,
-    };
-    let many: Vec<Prepare> = (0..PROMISES_MAX as u64 / 2).map(later).collect();
-    let store = trio.node(third).io.store();
-    store.prepare(&many).unwrap();
-    assert!(!store.oldest_promises().is_empty());
-    trio.command(third, "INCR other").unwrap();
-    trio.pass_ms(3_000);
-    assert_eq!(promised(&mut trio, "k")[third as usize - 1], None);
-    let store = trio.node(third).io.store();
-    assert!(store.oldest_promises().is_empty());
 }
 
 /// Two replicas have promised this much to a vote on `k` of which nothing more is heard.

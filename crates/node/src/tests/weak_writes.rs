@@ -1,6 +1,7 @@
 //! Paxos rounds beside writes that no majority has: `w=1` and `local`.
 
 use mds_commands::{Events, Reply};
+use mds_storage::store::{PROMISES_MAX, Prepare};
 use mds_types::Quorum;
 use mds_types::mutation::{Mutation, assert_noticed};
 
@@ -109,6 +110,39 @@ fn a_read_of_an_expired_key_spares_the_newer_write_of_a_replica_that_is_away() {
 }
 
 /// The proposer is cut off after any step of its round, and then takes a write by itself.
+#[test]
+fn abandoned_promises_are_ended_only_with_the_replica_that_may_have_a_newer_write() {
+    let mut trio = knowing_all();
+    let [first, _, third] = replicas(&mut trio, "k");
+    write(&mut trio, first, put("k", "old"), 3).unwrap();
+    trio.pass_ms(500);
+    let epoch = trio.node(first).core.view.epoch;
+    let now_us = trio.now.wall_us;
+    let abandoned = |key: String, age_us: u64| Prepare {
+        keys: vec![Bytes::from(key)],
+        ballot: Version {
+            hlc: Hlc::from_physical_us(now_us - age_us),
+            node: id(first),
+        },
+        epoch,
+        wants_lineage: false,
+    };
+    let others = (0..PROMISES_MAX / 2).map(|number| abandoned(format!("left-{number}"), 1));
+    let mut prepares = Vec::from_iter(others);
+    prepares.push(abandoned("k".to_owned(), 2));
+    write_alone(&mut trio, third, "k");
+    trio.node(first).io.store().prepare(&prepares).unwrap();
+    trio.command(first, "INCR other").unwrap();
+
+    trio.pass_ms(5_000);
+    assert!(trio.node(first).io.store().promised(b"k").is_some());
+    assert_eq!(trio.node(first).core.stats().promise_room_used_percent, 50);
+
+    reunite(&mut trio, third);
+    assert_eq!(trio.stored("k"), same("new"));
+    assert!(trio.node(first).io.store().oldest_promises().is_empty());
+}
+
 #[test]
 fn the_cleanup_of_an_interrupted_round_spares_a_newer_write() {
     let mut interrupted = 0;

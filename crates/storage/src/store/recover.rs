@@ -397,7 +397,7 @@ fn replay(
             }
             PROMISE_FRAME => {
                 let (key, promise) = promises::take(encoded).map_err(unreadable)?;
-                votes.promises.give(key, promise);
+                votes.promises.replay(key, promise);
             }
             TIE_FRAME => {
                 let (intent, _) = intents::take(encoded).map_err(unreadable)?;

@@ -69,6 +69,8 @@ pub(super) fn report(
         clock_ahead_ms: stats.clock_ahead_us / 1_000,
         damaged_records: scrub.damaged + scrub.unfound + scrub.unmatched,
         undecided_differences: scrub.undecided,
+        is_store_damaged: stats.is_store_damaged,
+        promise_room_used_percent: stats.promise_room_used_percent,
         disk: stats.disk.map(|disk| Disk {
             free_bytes: disk.free_bytes,
             total_bytes: disk.total_bytes,

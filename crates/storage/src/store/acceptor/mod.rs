@@ -105,6 +105,15 @@ pub struct Undecided {
     pub records: Vec<Record>,
 }
 
+/// Something that has ended, and that the WAL still shows as in force.
+#[derive(Debug)]
+pub(super) enum Released {
+    /// The write intent of this ballot, which includes the key.
+    Intent(Bytes, Version),
+    /// All promises on this key.
+    Promises(Bytes),
+}
+
 impl Store {
     /// Starts to act as a Paxos acceptor. No version that this store has ever held is above this
     /// timestamp.
@@ -308,7 +317,7 @@ impl Store {
             .intents
             .release(key, ballot, is_stored)
         {
-            self.released.push((key.clone(), ballot));
+            self.released.push(Released::Intent(key.clone(), ballot));
             planted!(ReleaseForgetsPromise => self.promises.abort(key, ballot));
         }
     }
@@ -329,18 +338,33 @@ impl Store {
         self.promises.oldest(segment_bytes_max, OLDEST_MAX)
     }
 
-    /// Bytes that [`Store::put_released`] appends.
-    pub(super) fn released_bytes(&self) -> usize {
-        let keys = self.released.iter();
-        keys.map(|(key, _)| intents::release_frame_bytes(key)).sum()
+    /// How much of the room for promises is used. At 100, prepares of further keys are refused.
+    pub fn promise_room_used_percent(&self) -> u64 {
+        let segment_bytes_max = self.shared.options.segment_bytes_max;
+        self.promises.room_used_percent(segment_bytes_max)
     }
 
-    /// Appends to the WAL which intents have ended. Nothing depends on when this happens.
+    /// Bytes that [`Store::put_released`] appends.
+    pub(super) fn released_bytes(&self) -> usize {
+        let frame_bytes = |released: &Released| match released {
+            Released::Intent(key, _) => intents::release_frame_bytes(key),
+            Released::Promises(key) => promises::frame_bytes(key),
+        };
+        self.released.iter().map(frame_bytes).sum()
+    }
+
+    /// Appends to the WAL which intents and promises have ended. This may happen at any time before
+    /// the next promise is appended.
     pub(super) fn put_released(&self, encoder: &mut FrameEncoder) {
-        for (key, ballot) in &self.released {
-            let put = |out: &mut _| intents::put_release(key, *ballot, out);
-            // The key was short enough for the frame of the intent.
-            let _ = encoder.push_with(RELEASE_FRAME, put);
+        for released in &self.released {
+            // The key was short enough for the frame of the intent or the promise.
+            let _ =
+                match released {
+                    Released::Intent(key, ballot) => encoder
+                        .push_with(RELEASE_FRAME, |out| intents::put_release(key, *ballot, out)),
+                    Released::Promises(key) => encoder
+                        .push_with(PROMISE_FRAME, |out| promises::put(key, Promise::NONE, out)),
+                };
         }
     }
 
@@ -356,8 +380,8 @@ impl Store {
     }
 
     /// A round has ended without writing, and none of its messages is on its way. Its promises end,
-    /// and the promises and intents that they replaced are in force again. A crash may bring the
-    /// promises back, which is harmless.
+    /// and the promises and intents that they replaced are in force again. The WAL learns of it
+    /// with the next append, so a crash may bring the last promises back, which is harmless.
     pub fn abort(&mut self, keys: &[Bytes], ballot: Version) {
         if let [first, _, ..] = keys {
             self.commit_intent(first, ballot);
@@ -370,7 +394,13 @@ impl Store {
                 .is_some_and(|intent| intent.ballot == ballot)
         };
         for key in keys.iter().filter(|key| !has_intent(key)) {
+            let was_promised = self.promises.get(key).is_some();
             self.promises.abort(key, ballot);
+            if was_promised && self.promises.get(key).is_none() {
+                // The key must not keep its whole input buffer alive.
+                let key = Bytes::copy_from_slice(key);
+                self.released.push(Released::Promises(key));
+            }
         }
     }
 

@@ -11,8 +11,9 @@
 //!    part of a segment.
 //! 4. No promise stays forever. A round ends it by writing the key, or aborts it if it only reads.
 //!    Promises of abandoned rounds are reported when half of the room is used
-//!    ([`Promises::oldest`]), so that a proposer writes their keys again. That must not depend on
-//!    an epoch being settled, because none is while a replica is dead.
+//!    ([`Promises::oldest`]), so that a proposer writes their keys again.
+//! 5. The WAL records that a key has no promise left after an abort ([`Promise::NONE`]), so aborted
+//!    promises do not fill the room after a crash.
 
 use std::collections::HashMap;
 
@@ -41,6 +42,18 @@ pub(in crate::store) struct Promise {
     pub(in crate::store) ballot: Version,
     /// The epoch of the round's result.
     pub(in crate::store) epoch: Epoch,
+}
+
+impl Promise {
+    /// Stands in the WAL for the end of all promises on a key. A release that does not know this
+    /// takes it for a promise that rejects no record, which has the same effect.
+    pub(in crate::store) const NONE: Promise = Promise {
+        ballot: Version {
+            hlc: Hlc(0),
+            node: NodeId(0),
+        },
+        epoch: Epoch(0),
+    };
 }
 
 /// The most replaced promises that are remembered for a key.
@@ -108,6 +121,14 @@ impl Promises {
         })
     }
 
+    /// How much of the room is used, by number or by size.
+    pub(in crate::store) fn room_used_percent(&self, segment_bytes_max: usize) -> u64 {
+        let bytes_max = (segment_bytes_max / SEGMENT_PARTS).max(1);
+        let by_number = self.by_key.len() * 100 / PROMISES_MAX;
+        let by_size = self.bytes * 100 / bytes_max;
+        by_number.max(by_size) as u64
+    }
+
     /// The `most` oldest promises, if more than half of the room is used.
     pub(in crate::store) fn oldest(
         &self,
@@ -149,6 +170,15 @@ impl Promises {
             is_incomplete: false,
         };
         self.by_key.insert(key, given);
+    }
+
+    /// Applies a frame of the WAL.
+    pub(in crate::store) fn replay(&mut self, key: Bytes, promise: Promise) {
+        if promise == Promise::NONE {
+            self.remove(&key);
+        } else {
+            self.give(key, promise);
+        }
     }
 
     /// After recovery: a segment begins only with the promises in force, not with replaced ones.

@@ -230,6 +230,27 @@ fn promises_alone_do_not_make_the_log_grow_and_have_a_limit() {
     held(ask(&mut store, "one more", 150));
 }
 
+#[test]
+fn a_crash_does_not_bring_aborted_promises_back() {
+    let bench = Bench::new();
+    let mut store = bench.open();
+    for key in ["aborted", "promised again", "restored"] {
+        held(ask(&mut store, key, 110));
+    }
+    held(ask(&mut store, "restored", 120));
+    store.abort(&["aborted".into()], version(110));
+    store.abort(&["promised again".into()], version(110));
+    store.abort(&["restored".into()], version(120));
+    held(ask(&mut store, "promised again", 130));
+    drop(store);
+    bench.disk.crash();
+
+    let store = bench.open();
+    assert_eq!(store.promised(b"aborted"), None);
+    assert_eq!(store.promised(b"promised again"), Some(version(130)));
+    assert!(store.promised(b"restored") >= Some(version(110)));
+}
+
 /// Random lives of a store: a promise that was confirmed is kept through flushes, segments, crashes
 /// and losses of power.
 #[test]
