@@ -211,6 +211,12 @@ impl Evictor {
                 database.freshness.doubt(cx.sequencers.acceptor(*number));
             }
         }
+        if self.has_missed_ticks(now_ns) {
+            self.paused_until_ns = self.paused_until_ns.max(now_ns + TAKEOVER_NS);
+            for (number, database) in &mut self.databases {
+                database.freshness.doubt(cx.sequencers.acceptor(*number));
+            }
+        }
         self.ticked_ns = now_ns;
         self.dropped.free(2 * KEYS_PER_EVENT);
         self.follow_store(cx);
@@ -220,6 +226,11 @@ impl Evictor {
         }
         let mut behind = self.databases.values().filter_map(|it| it.behind_since_ns);
         self.flow.is_overdue |= behind.any(|since_ns| since_ns + OVERDUE_NS <= now_ns);
+    }
+
+    /// Whether the process was paused for so long that another replica may have evicted meanwhile.
+    fn has_missed_ticks(&self, now_ns: u64) -> bool {
+        now_ns > self.ticked_ns + TAKEOVER_NS
     }
 
     fn numbers(&self) -> Vec<u8> {
@@ -385,6 +396,10 @@ impl Evictor {
 
     /// Begins rounds if the database exceeds its limit by more than `tolerance` bytes.
     fn evict(&mut self, cx: &mut Context<'_>, number: u8, tolerance: u64) {
+        // After a pause of the process, other events can come before the next tick.
+        if self.has_missed_ticks(cx.now.mono_ns) {
+            return;
+        }
         let it = self.databases.get_mut(&number);
         let (Some(it), Some((bytes_max, policy))) = (it, cx.view.limit_of(number)) else {
             return;
@@ -459,10 +474,11 @@ impl Evictor {
                 it.cache.put_back(&round.victims);
                 self.paused_until_ns = self.paused_until_ns.max(cx.now.mono_ns + RETRY_NS);
             }
-            Some((0, _)) => {
+            Some((0, stamp)) => {
                 it.cache.forget(&round.victims);
                 // A batch has changed these keys. Until it is merged, the size may be too high.
-                it.freshness.doubt(cx.sequencers.acceptor(number));
+                let acceptor = cx.sequencers.acceptor(number);
+                it.freshness.doubt_until(acceptor, stamp);
             }
             Some((_, stamp)) => {
                 self.flow.deleted += round.victims.iter().map(|it| it.bytes as i64).sum::<i64>();

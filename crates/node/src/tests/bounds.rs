@@ -265,6 +265,30 @@ fn an_evictor_that_has_missed_deletions_evicts_nothing_for_them() {
     assert_eq!(count_left(&mut trio, second, 0..1_500), 1_000);
 }
 
+#[test]
+fn an_evictor_that_was_paused_briefly_does_not_evict_by_its_old_size() {
+    let mut trio = knowing_all();
+    let [first, second, _] = replicas(&mut trio, key(CACHE, 0));
+    agree(&mut trio, Some(1_000 * SMALL_BYTES), None);
+    stream(&mut trio, second, 0..1_400);
+    // The evictor waits for 3 s after it has found a leader. It spends most of them paused.
+    for node in trio.nodes.values_mut() {
+        let mut view = (*node.core.view).clone();
+        view.raft.leader = Some(id(second));
+        node.core.on_view(Arc::new(view));
+    }
+    trio.pass_ms(100);
+    stream(&mut trio, second, 1_400..1_500);
+    trio.pass_ms(500);
+    trio.frozen.insert(id(first));
+    trio.pass_ms(1_000);
+    run_on(&mut trio, second, "DEL", 1_000..1_500);
+    trio.pass_ms(1_500);
+    trio.frozen.clear();
+    trio.pass_ms(5_000);
+    assert_eq!(count_left(&mut trio, second, 0..1_500), 1_000);
+}
+
 /// A cluster in which a replica skips the batches that it has missed.
 fn leaving_gaps() -> Trio {
     let mut trio = Trio::knowing(FeatureLevel::SHARED_READS);

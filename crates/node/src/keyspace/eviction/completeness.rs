@@ -4,7 +4,7 @@
 //! amount. One that has been away does not even know of its gap until it gets the next batch.
 
 use mds_protocol::sequence::Acceptor;
-use mds_types::{Epoch, planted};
+use mds_types::{Epoch, Hlc, planted};
 
 /// Whether a replica with this watermark lacks records of the batches that it knows of.
 ///
@@ -24,6 +24,8 @@ pub(super) fn has_missed_batches(acceptor: &Acceptor, settled: Epoch) -> bool {
 pub(super) struct Freshness {
     /// The number of its last batch at that time.
     stale: Option<u64>,
+    /// The sequencer has reached this timestamp, so older batches prove nothing.
+    awaited: Option<Hlc>,
 }
 
 impl Freshness {
@@ -32,8 +34,19 @@ impl Freshness {
         self.stale = Some(acceptor.last().id().number);
     }
 
+    /// The replica may lack changes up to this timestamp.
+    pub(super) fn doubt_until(&mut self, acceptor: &Acceptor, stamp: Hlc) {
+        self.doubt(acceptor);
+        if acceptor.last().header().top < stamp {
+            self.awaited = self.awaited.max(Some(stamp));
+        }
+    }
+
     /// The caller has checked this state of the acceptor for a gap.
     pub(super) fn observe(&mut self, acceptor: &Acceptor) {
+        if let Some(stamp) = self.awaited.take() {
+            self.doubt_until(acceptor, stamp);
+        }
         self.stale
             .take_if(|stale| *stale < acceptor.applied().number);
     }
