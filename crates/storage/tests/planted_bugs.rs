@@ -124,6 +124,7 @@ fn older_than_promised() -> Merged {
         },
         epoch: Epoch(1),
         wants_lineage: false,
+        is_cleanup: false,
     };
     store.prepare(&[ask]).unwrap();
     store.sync_promises().unwrap();
@@ -197,6 +198,7 @@ fn pair(hlc: u64) -> (Vec<(Purpose, Record)>, (Prepare, usize)) {
         ballot: version,
         epoch: Epoch(1),
         wants_lineage: false,
+        is_cleanup: false,
     };
     (records.collect(), (ask, 2))
 }
@@ -312,6 +314,7 @@ fn no_vote_comes_between_a_result_and_its_successor() {
             },
             epoch: Epoch(1),
             wants_lineage: false,
+            is_cleanup: false,
         };
         store
             .merge_for(&[(Purpose::Accept { base: None }, result)])
@@ -334,6 +337,7 @@ fn a_round_on_one_key_is_told_of_its_write_intent() {
             ballot: record(epoch, Body::Tombstone).version,
             epoch: Epoch(epoch),
             wants_lineage: false,
+            is_cleanup: false,
         };
         store.prepare(&[ask(&["{t}a", "{t}b"], 1)]).unwrap();
         let reply = store.prepare(&[ask(&["{t}a"], 2)]).unwrap().remove(0);
@@ -352,6 +356,7 @@ fn giving_back_a_tie_leaves_the_one_that_it_replaced() {
             ballot: record(hlc, Body::Tombstone).version,
             epoch: Epoch(1),
             wants_lineage: false,
+            is_cleanup: false,
         };
         store.prepare(&[ask(1), ask(2)]).unwrap();
         store.abort(&ask(2).keys, ask(2).ballot);

@@ -168,6 +168,9 @@ impl FeatureLevel {
     /// The blocked clients of a database wait at its sequencer.
     pub const WAITS_AT_SEQUENCER: FeatureLevel = FeatureLevel(14);
 
+    /// All acceptors restore the write intent that an aborted one has replaced.
+    pub const RESTORED_INTENTS: FeatureLevel = FeatureLevel(14);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(14);
 }

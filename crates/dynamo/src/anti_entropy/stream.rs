@@ -471,6 +471,7 @@ impl AntiEntropy {
             ballot: version(round.hlc, round.node),
             epoch: Epoch(round.epoch),
             wants_lineage: false,
+            is_cleanup: false,
         });
         let bytes: usize = records.iter().map(Record::encoded_len).sum();
         self.stats.streamed += records.len() as u64;

@@ -219,7 +219,15 @@ impl ReplicaRequest {
                 wants_lineage: matches!(
                     action,
                     BallotAction::Prepare {
-                        wants_lineage: true
+                        wants_lineage: true,
+                        ..
+                    }
+                ),
+                is_cleanup: matches!(
+                    action,
+                    BallotAction::Prepare {
+                        is_cleanup: true,
+                        ..
                     }
                 ),
             }),

@@ -110,7 +110,10 @@ impl Core {
                 epoch,
                 action,
             } => match action {
-                BallotAction::Prepare { wants_lineage } => {
+                BallotAction::Prepare {
+                    wants_lineage,
+                    is_cleanup,
+                } => {
                     self.stats.replica_gets += 1;
                     self.store.prepare(
                         ticket,
@@ -119,6 +122,7 @@ impl Core {
                             ballot,
                             epoch,
                             wants_lineage,
+                            is_cleanup,
                         },
                     );
                 }
@@ -151,6 +155,7 @@ impl Core {
                 ballot,
                 epoch,
                 wants_lineage: false,
+                is_cleanup: false,
             };
             self.store.merge_joint(ticket, round, records.collect());
         } else if let Some((purpose, record)) = records.next() {

@@ -40,6 +40,9 @@ pub struct Ballot {
     /// The promise should include the ancestors of the records.
     #[prost(bool, tag = "10")]
     pub wants_lineage: bool,
+    /// The round only ends the promises and write intents of earlier ones.
+    #[prost(bool, tag = "11")]
+    pub is_cleanup: bool,
 }
 
 /// The three meanings of a [`Ballot`].
@@ -49,6 +52,8 @@ pub enum BallotAction {
     Prepare {
         /// The promise should include the ancestors of the records.
         wants_lineage: bool,
+        /// The round only ends the promises and write intents of earlier ones.
+        is_cleanup: bool,
     },
     /// The result is chosen, which ends its write intent. It has no answer.
     Commit,
@@ -59,10 +64,15 @@ pub enum BallotAction {
 impl Ballot {
     /// What its flags mean.
     pub fn action(&self) -> BallotAction {
-        match (self.is_abort, self.is_commit, self.wants_lineage) {
-            (true, _, _) => BallotAction::Abort,
-            (_, true, _) => BallotAction::Commit,
-            (_, _, wants_lineage) => BallotAction::Prepare { wants_lineage },
+        if self.is_abort {
+            BallotAction::Abort
+        } else if self.is_commit {
+            BallotAction::Commit
+        } else {
+            BallotAction::Prepare {
+                wants_lineage: self.wants_lineage,
+                is_cleanup: self.is_cleanup,
+            }
         }
     }
 }

@@ -394,6 +394,7 @@ fn one_of_each() -> Vec<Message> {
             is_commit: true,
             others: vec![bytes("l")],
             wants_lineage: true,
+            is_cleanup: false,
         }),
         Message::Promise(Promise {
             id: 1,

@@ -116,7 +116,7 @@ impl Proposer {
 
     /// Too few acceptors have promised or accepted, perhaps because of another proposer. The next
     /// requests for the key go to its distinguished proposer.
-    pub(super) fn on_preempted(&mut self, cx: &Context<'_>, round: &mut Round) {
+    pub(super) fn on_preempted(&mut self, cx: &mut Context<'_>, round: &mut Round) {
         if let [key] = &round.keys[..] {
             self.contention.note_race(cx.now, key);
         }
@@ -130,12 +130,13 @@ impl Proposer {
     }
 
     /// Ends the current try. The next one starts after a pause.
-    pub(super) fn back_off(&mut self, cx: &Context<'_>, round: &mut Round) {
+    pub(super) fn back_off(&mut self, cx: &mut Context<'_>, round: &mut Round) {
         self.back_off_by(cx, round, 0);
     }
 
     /// As [`Proposer::back_off`], with a pause that may be longer by `more_ns`.
-    fn back_off_by(&mut self, cx: &Context<'_>, round: &mut Round, more_ns: u64) {
+    fn back_off_by(&mut self, cx: &mut Context<'_>, round: &mut Round, more_ns: u64) {
+        round.abort_failed_prepare(cx);
         round.backoffs += 1;
         // Every node draws its own pause each time, so that two rounds do not keep colliding.
         let seed = cx.view.me.0 ^ cx.now.mono_ns ^ cx.stats.votes;

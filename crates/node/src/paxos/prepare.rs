@@ -9,7 +9,7 @@ use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::net::exchange::{Promises, Rejection, ReplicaRequest};
 use mds_dynamo::observe::ability::RECHECK_NS;
 use mds_protocol::quorum::{Outcome as Quorum, PrepareQuorum, ReplicaSet};
-use mds_types::{Epoch, NodeId, Version};
+use mds_types::{Epoch, FeatureLevel, NodeId, Version};
 
 use super::background::{Cause, Clearance};
 use super::decide::Decision;
@@ -89,10 +89,15 @@ impl Round {
         }
     }
 
-    /// Aborts a prepare that has failed. With several keys this is left to the next round that
-    /// meets the intent, because a silent acceptor may have had an intent of an earlier round.
-    pub(super) fn abort_if_single_key(&self, cx: &mut Context<'_>) {
-        if self.keys.len() == 1 {
+    /// Aborts a prepare that has failed. One that has met a write intent leaves its own to the
+    /// round that resolves both.
+    pub(super) fn abort_failed_prepare(&self, cx: &mut Context<'_>) {
+        let Phase::Preparing(preparing) = &self.phase else {
+            return;
+        };
+        // A silent acceptor may have had an intent of an earlier round, which must not be lost.
+        let are_intents_restored = cx.view.level >= FeatureLevel::RESTORED_INTENTS;
+        if self.keys.len() == 1 || are_intents_restored && !preparing.had_intent {
             self.abort(cx);
         }
     }
@@ -153,7 +158,10 @@ impl Proposer {
             keys: round.keys.clone(),
             ballot,
             epoch,
-            action: BallotAction::Prepare { wants_lineage },
+            action: BallotAction::Prepare {
+                wants_lineage,
+                is_cleanup: round.commands.is_empty(),
+            },
         };
         // A prepare that cannot succeed would only leave write intents. Those of clients that keep
         // trying would replace each other before cleanup takes any of them for abandoned.
@@ -199,6 +207,7 @@ impl Proposer {
             }
             Ok(_) => preparing.fail(index),
             Err(rejection) if !rejection.intent_keys.is_empty() => {
+                preparing.had_intent = true;
                 self.add_keys(round, rejection.intent_keys);
                 return self.back_off(cx, round);
             }
@@ -252,7 +261,7 @@ impl Proposer {
                 } else {
                     unavailable(quorum.shortfall())
                 };
-                round.abort_if_single_key(cx);
+                round.abort_failed_prepare(cx);
                 return self.finish(cx, round, Err(error));
             }
             // Promises under an older ring say nothing about the replicas that are written now.
@@ -266,7 +275,7 @@ impl Proposer {
             if preparing.is_preempted || !round.attempts.is_empty() {
                 return self.on_preempted(cx, round);
             }
-            round.abort_if_single_key(cx);
+            round.abort_failed_prepare(cx);
             return self.finish(cx, round, Err(unavailable(short)));
         }
         let answers = Answers {
@@ -309,7 +318,6 @@ impl Proposer {
             Decision::Reply(..)
                 if round.cause == Cause::BlockedRepair && preparing.is_preempted =>
             {
-                round.abort(cx);
                 self.on_preempted(cx, round);
             }
             Decision::Reply(replies, found) => {
@@ -321,12 +329,8 @@ impl Proposer {
                     Clearance::Propose => self.propose(cx, round, (ballot, epoch), evaluation),
                     Clearance::Wait { until_ns } => self.table.wakeups.insert(until_ns, round.id),
                     // The acceptor that has rejected this ballot may promise a greater one.
-                    _ if preparing.is_preempted => {
-                        round.abort_if_single_key(cx);
-                        self.on_preempted(cx, round);
-                    }
+                    _ if preparing.is_preempted => self.on_preempted(cx, round),
                     Clearance::UseAdjacent(ballot, epoch) => {
-                        round.abort(cx);
                         round.adjacent_ballot = Some((ballot, epoch));
                         round.has_tried_adjacent = true;
                         self.back_off(cx, round);

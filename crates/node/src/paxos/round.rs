@@ -300,7 +300,7 @@ impl Proposer {
             self.fail(cx, &commands, &RequestError::Undecided);
             return self.back_off(cx, round);
         }
-        round.abort_if_single_key(cx);
+        round.abort_failed_prepare(cx);
         self.finish(cx, round, Err(error));
     }
 

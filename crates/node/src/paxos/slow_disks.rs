@@ -44,7 +44,7 @@ impl Proposer {
 
     /// Ends a round that [should be given back](Round::should_be_given_back).
     pub(super) fn give_back_round(&mut self, cx: &mut Context<'_>, round: &mut Round) {
-        round.abort_if_single_key(cx);
+        round.abort_failed_prepare(cx);
         let commands = std::mem::take(&mut round.commands);
         cx.release(bytes_of(&commands));
         for queued in commands {

@@ -776,6 +776,7 @@ fn leave_promises(trio: &mut Trio, nodes: [u64; 2], ballot: Version) {
             ballot,
             epoch: Epoch(1),
             wants_lineage: false,
+            is_cleanup: false,
         };
         trio.node(node).io.store().prepare(&[ask]).unwrap();
     }
@@ -868,6 +869,7 @@ fn a_chosen_result_is_acknowledged_only_when_w_replicas_have_it() {
             },
             epoch: Epoch(1),
             wants_lineage: false,
+            is_cleanup: false,
         };
         trio.node(third).io.store().prepare(&[prepare]).unwrap();
         let what = format!("{op:?}");

@@ -236,6 +236,7 @@ impl Trio {
             ballot,
             epoch,
             wants_lineage: false,
+            is_cleanup: false,
         };
         self.node(number).io.store().prepare(&[prepare]).unwrap();
     }

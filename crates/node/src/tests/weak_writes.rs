@@ -126,6 +126,7 @@ fn abandoned_promises_are_ended_only_with_the_replica_that_may_have_a_newer_writ
         },
         epoch,
         wants_lineage: false,
+        is_cleanup: false,
     };
     let others = (0..PROMISES_MAX / 2).map(|number| abandoned(format!("left-{number}"), 1));
     let mut prepares = Vec::from_iter(others);

@@ -102,6 +102,7 @@ impl StoreReader {
             ballot: intent.ballot,
             epoch: intent.epoch,
             wants_lineage: false,
+            is_cleanup: false,
         };
         match is_as_before {
             true => Ok(Some(Undecided { vote, records })),

@@ -148,6 +148,7 @@ fn many_keys_are_read_from_all_tables_and_the_cache_with_their_intents() {
         ballot: record("", 150, "").version,
         epoch: Epoch(1),
         wants_lineage: false,
+        is_cleanup: false,
     };
     store.prepare(&[prepare]).unwrap();
     assert!(store.reader().is_tied(b"40"));

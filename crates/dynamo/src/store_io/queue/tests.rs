@@ -143,6 +143,7 @@ fn asking(ballot: u64, keys: &[&'static str]) -> StoreBatch {
         ballot: ballot_of(ballot),
         epoch: Epoch(1),
         wants_lineage: false,
+        is_cleanup: false,
     };
     let ticket = Ticket {
         reply_to: ReplyTo::Me,

@@ -110,6 +110,12 @@ impl Intents {
         self.by_key.contains_key(key)
     }
 
+    /// Whether the key has the intent of this ballot, in force or replaced.
+    pub(in crate::store) fn includes(&self, key: &[u8], ballot: Version) -> bool {
+        let stack = self.by_key.get(key);
+        stack.is_some_and(|stack| stack.intents.iter().any(|intent| intent.ballot == ballot))
+    }
+
     /// All intents, each once, the replaced ones included and before those that replaced them.
     pub(in crate::store) fn iter(&self) -> impl Iterator<Item = &Arc<Intent>> {
         let all = self.by_key.values().flat_map(|stack| &stack.intents);

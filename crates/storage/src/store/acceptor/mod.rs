@@ -52,6 +52,8 @@ pub struct Prepare {
     pub epoch: Epoch,
     /// The promise should include the ancestors of the records.
     pub wants_lineage: bool,
+    /// The round only ends the promises and write intents of earlier ones, so it needs no room.
+    pub is_cleanup: bool,
 }
 
 /// The answer to a [`Prepare`]. A refusal has changed nothing.
@@ -240,10 +242,10 @@ impl Store {
             return Ok(PrepareReply::EpochClosed);
         }
         let segment_bytes_max = self.shared.options.segment_bytes_max;
-        if !self
-            .promises
-            .have_room_for(&prepare.keys, segment_bytes_max)
-        {
+        // Full replicas with different keys would otherwise refuse each other's cleanup forever.
+        let has_room =
+            prepare.is_cleanup || (self.promises).have_room_for(&prepare.keys, segment_bytes_max);
+        if !has_room {
             return Ok(PrepareReply::NotNow);
         }
         let mut held = Vec::with_capacity(prepare.keys.len());
@@ -387,12 +389,7 @@ impl Store {
             self.commit_intent(first, ballot);
         }
         let tables = self.shared.tables.read();
-        let has_intent = |key: &Bytes| {
-            tables
-                .intents
-                .get(key)
-                .is_some_and(|intent| intent.ballot == ballot)
-        };
+        let has_intent = |key: &Bytes| tables.intents.includes(key, ballot);
         for key in keys.iter().filter(|key| !has_intent(key)) {
             let was_promised = self.promises.get(key).is_some();
             self.promises.abort(key, ballot);

@@ -8,7 +8,7 @@
 //!    settled, because the round's result is then here or never will be. It may be aborted, if it
 //!    is known which promise it has replaced.
 //! 3. Besides those of one round, there are at most [`PROMISES_MAX`], and they fill at most a fixed
-//!    part of a segment.
+//!    part of a segment. Only cleanup may exceed that, with keys that another replica has promised.
 //! 4. No promise stays forever. A round ends it by writing the key, or aborts it if it only reads.
 //!    Promises of abandoned rounds are reported when half of the room is used
 //!    ([`Promises::oldest`]), so that a proposer writes their keys again.
@@ -200,6 +200,8 @@ impl Promises {
             return;
         };
         if given.promise.ballot != ballot {
+            // It must not come into force again when the later rounds are aborted too.
+            given.replaced.retain(|replaced| replaced.ballot != ballot);
             return;
         }
         match given.replaced.pop() {

@@ -25,6 +25,7 @@ fn ask_of(keys: &[&'static str], hlc: u64) -> Prepare {
         ballot: record("", hlc, "").version,
         epoch: Epoch(1),
         wants_lineage: false,
+        is_cleanup: false,
     }
 }
 

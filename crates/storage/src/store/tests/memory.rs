@@ -50,6 +50,7 @@ fn prepares_are_put_off_when_their_group_holds_too_many_bytes() {
         ballot: large(key, 120).version,
         epoch: Epoch(1),
         wants_lineage: false,
+        is_cleanup: false,
     });
     let is_promise = |reply: &PrepareReply| matches!(reply, PrepareReply::Promise { .. });
     let replies = store.prepare(&prepares).unwrap();

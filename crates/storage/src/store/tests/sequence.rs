@@ -206,6 +206,7 @@ fn a_paxos_promise_does_not_keep_a_committed_record_out() {
         ballot: ballot(190),
         epoch: Epoch(1),
         wants_lineage: false,
+        is_cleanup: false,
     };
     store.prepare(std::slice::from_ref(&prepare)).unwrap();
     assert_eq!(

@@ -21,6 +21,7 @@ fn question(keys: &[&str], hlc: u64) -> Prepare {
         ballot: version(hlc),
         epoch: Epoch(hlc / 100),
         wants_lineage: false,
+        is_cleanup: false,
     }
 }
 

@@ -20,6 +20,7 @@ fn ask(store: &mut Store, key: &str, hlc: u64) -> PrepareReply {
         ballot: version(hlc),
         epoch: Epoch(hlc / 100),
         wants_lineage: false,
+        is_cleanup: false,
     };
     let mut answers = match store.prepare(std::slice::from_ref(&ask)) {
         Err(StoreError::Behind { .. }) => {
@@ -188,6 +189,7 @@ fn the_place_behind_a_record_is_kept_for_the_vote_that_goes_on_from_it() {
         ballot: by(110, 6).version,
         epoch: Epoch(1),
         wants_lineage: false,
+        is_cleanup: false,
     };
     let refused = PrepareReply::Refused {
         top: by(110, 5).version,
@@ -228,6 +230,19 @@ fn promises_alone_do_not_make_the_log_grow_and_have_a_limit() {
     assert!(in_the_way.len() > given / 2);
     merge(&mut store, "key 0", 150);
     held(ask(&mut store, "one more", 150));
+}
+
+#[test]
+fn promises_end_in_whichever_order_their_rounds_are_aborted() {
+    for order in [[110, 120], [120, 110]] {
+        let mut store = Bench::new().open();
+        held(ask(&mut store, KEY, 110));
+        held(ask(&mut store, KEY, 120));
+        store.abort(&[KEY.into()], version(order[0]));
+        assert_eq!(store.promised(KEY.as_bytes()), Some(version(order[1])));
+        store.abort(&[KEY.into()], version(order[1]));
+        assert_eq!(store.promised(KEY.as_bytes()), None);
+    }
 }
 
 #[test]
