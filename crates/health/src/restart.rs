@@ -96,6 +96,10 @@ fn obstacles(cluster: &Cluster) -> Vec<Obstacle> {
         } else if node.holds_data && (node.missed_writes > 0 || report.gaps + report.lagging > 0) {
             add(Some(node.id), true, format!("{label} is catching up"));
         }
+        if report.is_store_damaged || cluster.view.repairs.open.contains_key(&node.id) {
+            // It counts towards the quorums above, but cannot read all of its keys.
+            add(Some(node.id), true, format!("{label} has a damaged store"));
+        }
         if report.has_expired_certificate {
             // A node that restarts needs new connections to all others.
             add(None, false, format!("{label} has an expired certificate"));

@@ -661,6 +661,7 @@ fn a_damaged_store_is_being_repaired_unless_another_replica_is_damaged_too() {
     };
     scene.view.repairs.open.insert(NodeId(2), repair.clone());
     assert_eq!(scene.kinds(), ["repairing"]);
+    assert_eq!(scene.restarts(), [Later, Yes, Later]);
     scene.view.repairs.open.insert(NodeId(3), repair);
     assert_eq!(scene.kinds(), ["repair_refused"; 2]);
 }
@@ -669,6 +670,7 @@ fn a_damaged_store_is_being_repaired_unless_another_replica_is_damaged_too() {
 fn damage_is_reported_before_raft_has_recorded_it() {
     let scene = Scene::three().says(2, |report| report.is_store_damaged = true);
     assert_eq!(scene.kinds(), ["repairing"]);
+    assert_eq!(scene.restarts(), [Later, Yes, Later]);
 }
 
 #[test]
