@@ -32,7 +32,7 @@
 //! starts again. If the index rows are lost, the records are scanned instead ([`unindexed`]).
 //!
 //! Damaged records and index files are passed over, and what they hold stays: keeping a tombstone
-//! is always safe. After any other failed read the epoch is held back.
+//! is always safe. After any other failed read the epoch is held back until the next search.
 
 mod unindexed;
 
@@ -64,6 +64,7 @@ struct Cursor {
     epoch: Epoch,
     bucket: u16,
     held_back: bool,
+    has_failed_read: bool,
     wipes: u64,
 }
 
@@ -277,6 +278,7 @@ impl Flusher {
             wipes: &wipes,
             ledger: &ledger,
             rows_left: self.shared.options.search_rows_max,
+            has_failed_read: false,
             found: Found::default(),
         };
         let mut walked = Ok(true);
@@ -312,6 +314,8 @@ struct SearchStep<'s> {
     wipes: &'s BTreeMap<PartitionId, u64>,
     ledger: &'s Ledger,
     rows_left: usize,
+    /// A read of the buckets that were searched last has failed, and may succeed later.
+    has_failed_read: bool,
     found: Found,
 }
 
@@ -371,9 +375,13 @@ impl SearchStep<'_> {
                 let held_back = self.search_buckets(partition, cursor.epoch, buckets, floor)?;
                 self.found.held_back += held_back;
                 cursor.held_back |= held_back > 0;
+                cursor.has_failed_read |= std::mem::take(&mut self.has_failed_read);
                 cursor.bucket = last + 1;
             }
             search.cursors.remove(&partition);
+            if cursor.has_failed_read {
+                return Ok(true);
+            }
             if cursor.held_back {
                 search.held_back.insert(partition, (cursor.wipes, floor));
                 return Ok(true);
@@ -408,6 +416,7 @@ impl SearchStep<'_> {
             epoch,
             bucket: 0,
             held_back: false,
+            has_failed_read: false,
             wipes,
         }))
     }
@@ -433,10 +442,10 @@ impl SearchStep<'_> {
         let reader = StoreReader::new(self.shared.clone());
         let mut held_back = 0;
         let rows = reader.tombstones(epoch, partition, buckets);
-        let (tombstones, looked_at) = self.or_nothing(rows, &mut held_back)?;
+        let (tombstones, looked_at) = self.or_nothing(rows)?;
         self.rows_left = self.rows_left.saturating_sub(looked_at.max(1));
         for key in tombstones {
-            let current = self.or_nothing(reader.get(&key), &mut held_back)?;
+            let current = self.or_nothing(reader.get(&key))?;
             // Something newer may have taken its place.
             let is_it = |record: &Record| record.epoch == epoch && record.kind() == Kind::Tombstone;
             let Some(current) = current.filter(is_it) else {
@@ -452,12 +461,8 @@ impl SearchStep<'_> {
 
     /// What was read, or nothing to collect if it cannot be read. A failure that may pass holds the
     /// epoch back.
-    fn or_nothing<T: Default>(
-        &self,
-        read: Result<T, StoreError>,
-        held_back: &mut u64,
-    ) -> Result<T, StoreError> {
-        *held_back += u64::from(read.as_ref().is_err_and(|error| !error.is_damage()));
+    fn or_nothing<T: Default>(&mut self, read: Result<T, StoreError>) -> Result<T, StoreError> {
+        self.has_failed_read |= read.as_ref().is_err_and(|error| !error.is_damage());
         Ok(self.shared.readable(read)?.unwrap_or_default())
     }
 }

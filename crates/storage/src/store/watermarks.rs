@@ -148,6 +148,7 @@ impl Store {
                 }
             }
         })?;
+        self.drop_settled_promises();
         let index = &mut self.shared.tables.write().index;
         for (settlement, outcome) in settlements.iter().zip(&outcomes) {
             if *outcome == SettleOutcome::Raised {

@@ -124,6 +124,21 @@ fn a_tombstone_waits_for_the_floor_and_holds_its_epoch_back() {
     assert_eq!(ledger.partition(P).collected, Epoch(2));
 }
 
+/// The floor stands still for as long as the clocks are behind a time that they once showed.
+#[test]
+fn a_search_whose_read_has_failed_is_repeated_at_the_same_floor() {
+    let bench = bench();
+    let mut store = bench.open();
+    store.merge(&[tombstone("gone", 110)]).unwrap();
+    flush(&mut store);
+    store.close_epochs(Epoch(1)).unwrap();
+    settle(&mut store, 1);
+    bench.disk.fail_reads(true);
+    assert_eq!(collect(&mut store, P, Hlc(200)).unwrap().removed, 0);
+    bench.disk.fail_reads(false);
+    assert_eq!(collect(&mut store, P, Hlc(200)).unwrap().removed, 1);
+}
+
 /// The engine holds the old value, the tombstone is in a table or in the engine too, and the
 /// removal comes on top: wherever a crash cuts, the old value stays hidden.
 #[test]

@@ -112,6 +112,7 @@ fn a_promise_that_is_given_back_or_settled_is_over() {
         };
         store.settle(&[settlement]).unwrap();
     }
+    assert_eq!(store.promised(KEY.as_bytes()), None);
     // Stamped in the next epoch by a node whose clock is behind.
     let late = Record {
         epoch: Epoch(2),
