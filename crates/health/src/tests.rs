@@ -676,7 +676,7 @@ fn damage_is_reported_before_raft_has_recorded_it() {
 #[test]
 fn a_full_room_for_promises_is_reported() {
     let scene = Scene::three().says(2, |report| report.promise_room_used_percent = 60);
-    assert!(scene.kinds().is_empty());
+    assert_eq!(scene.kinds(), ["well"]);
     let scene = scene.says(2, |report| report.promise_room_used_percent = 100);
     assert_eq!(scene.kinds(), ["promises_full"]);
 }
