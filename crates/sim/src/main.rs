@@ -32,6 +32,10 @@ use tracing_subscriber::EnvFilter;
 
 use page::{PageArgs, perform, write};
 
+/// The server's allocator, which is faster than that of the C library.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Nodes of a cluster, at least: below it no quorum survives the loss of one.
 const NODES_MIN: u64 = 3;
 
