@@ -199,23 +199,16 @@ impl Evictor {
         let me = view.members.get(&view.me);
         let is_current = me.is_some_and(|me| me.boot == view.my_boot);
         let was_frozen = now_ns > self.ticked_ns + CONTACT_NS;
-        if was_frozen || !is_current || !view.raft.leader.is_some_and(|it| cx.is_usable(it)) {
-            let is_alone = view.members.len() == 1;
-            self.paused_until_ns = now_ns
-                + if is_alone {
-                    CONTACT_ALONE_NS
-                } else {
-                    CONTACT_NS
-                };
-            for (number, database) in &mut self.databases {
-                database.freshness.doubt(cx.sequencers.acceptor(*number));
-            }
-        }
-        if self.has_missed_ticks(now_ns) {
-            self.paused_until_ns = self.paused_until_ns.max(now_ns + TAKEOVER_NS);
-            for (number, database) in &mut self.databases {
-                database.freshness.doubt(cx.sequencers.acceptor(*number));
-            }
+        let has_leader = view.raft.leader.is_some_and(|leader| cx.is_usable(leader));
+        if was_frozen || !is_current || !has_leader {
+            let contact_ns = if view.members.len() == 1 {
+                CONTACT_ALONE_NS
+            } else {
+                CONTACT_NS
+            };
+            self.pause_and_doubt(cx, now_ns + contact_ns);
+        } else if self.has_missed_ticks(now_ns) {
+            self.pause_and_doubt(cx, self.paused_until_ns.max(now_ns + TAKEOVER_NS));
         }
         self.ticked_ns = now_ns;
         self.dropped.free(2 * KEYS_PER_EVENT);
@@ -226,6 +219,14 @@ impl Evictor {
         }
         let mut behind = self.databases.values().filter_map(|it| it.behind_since_ns);
         self.flow.is_overdue |= behind.any(|since_ns| since_ns + OVERDUE_NS <= now_ns);
+    }
+
+    /// Evicts nothing until then, and trusts the size of no database before its next batch.
+    fn pause_and_doubt(&mut self, cx: &Context<'_>, until_ns: u64) {
+        self.paused_until_ns = until_ns;
+        for (number, database) in &mut self.databases {
+            database.freshness.doubt(cx.sequencers.acceptor(*number));
+        }
     }
 
     /// Whether the process was paused for so long that another replica may have evicted meanwhile.
