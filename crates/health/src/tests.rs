@@ -679,6 +679,7 @@ fn a_full_room_for_promises_is_reported() {
     assert_eq!(scene.kinds(), ["well"]);
     let scene = scene.says(2, |report| report.promise_room_used_percent = 100);
     assert_eq!(scene.kinds(), ["promises_full"]);
+    assert!(!scene.summary().contains("down"), "{}", scene.summary());
 }
 
 #[test]

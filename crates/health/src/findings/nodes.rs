@@ -225,14 +225,23 @@ pub(super) fn promises_full(cluster: &Cluster) -> Option<Draft> {
         subject(&nodes, "is", "are")
     );
     (!nodes.is_empty()).then(|| {
-        Draft::new("promises_full", Level::Critical, clause)
+        let draft = Draft::new("promises_full", Level::Critical, clause)
             .about(&nodes)
             .why(
                 "Atomic commands on the Cluster port can fail. Interrupted rounds have left these \
                  promises, and they are released only while all replicas of their keys answer.",
-            )
-            .advise("Start the nodes that are down, or remove them if they are gone for good.")
-            .remedy("start or remove the nodes that are down")
+            );
+        if cluster.nodes.iter().any(|node| node.is_down()) {
+            draft
+                .advise("Start the nodes that are down, or remove them if they are gone for good.")
+                .remedy("start or remove the nodes that are down")
+        } else {
+            draft
+                .advise(
+                    "Send fewer large transactions at a time, and check the links between nodes.",
+                )
+                .remedy("send fewer large transactions at a time")
+        }
     })
 }
 
