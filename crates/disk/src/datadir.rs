@@ -69,6 +69,9 @@ pub const RAFT_WITNESS: &str = "raft.synced";
 /// The store's manifest. It has a temporary name so that older releases, which would leave it
 /// outdated, delete it at startup.
 pub const MANIFEST: &str = "log/manifest.tmp";
+/// The partitions in which the engine has met damage. A cell, with a temporary name for the same
+/// reason as [`MANIFEST`].
+pub const DAMAGE_RECORD: &str = "log/damaged.tmp";
 /// Hints for absent nodes, a directory for each.
 pub const HINTS_DIR: &str = "hints";
 

@@ -37,6 +37,7 @@ mod acceptor;
 mod chores;
 mod collect;
 mod damage;
+mod damage_record;
 mod flush;
 mod index_loss;
 mod judge;
@@ -222,6 +223,7 @@ pub struct Store {
     synced_at_ns: Option<u64>,
     replaced: Replaced,
     bookmark: Option<pin::Bookmark>,
+    damage_record: damage_record::DamageRecord,
 }
 
 impl Store {
@@ -747,6 +749,8 @@ impl Store {
     /// If the store is or becomes poisoned, or the disk is full; what was acknowledged is then as
     /// durable as the policy promised.
     pub fn close(mut self) -> Result<(), StoreError> {
+        // This is the last attempt, so it does not wait for the pause after a failed one.
+        self.record_damage(u64::MAX);
         self.sync()?;
         self.note_synced_length();
         let flusher = self.flusher();

@@ -315,7 +315,7 @@ impl StoreIo {
             self.ledger = ledger.clone();
             done.ledger = Some(ledger);
         }
-        let damaged = self.store.reader().damaged_partitions();
+        let damaged = self.store.record_damage(batch.mono_ns);
         if damaged != self.damaged {
             done.damaged = Some(damaged.iter().flatten().map(|it| it.0).collect());
             self.damaged = damaged;

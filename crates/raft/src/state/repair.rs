@@ -41,7 +41,7 @@ impl Damage {
 /// What a member says about its store.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct StoreReport {
-    /// The damage that it has met since it started.
+    /// The damage that its store has met.
     pub damage: Option<Damage>,
     /// The [`Grant::at_ms`] of its latest salvage, or zero.
     pub salvaged_ms: u64,
@@ -185,8 +185,8 @@ impl Repairs {
         } else if is_salvaged {
             report.damage.as_ref().map(|_| RepairStage::Reported)?
         } else {
-            // A restart forgets damaged blocks until it reads them again. Only a store that did not
-            // open shows by opening that its files were restored.
+            // A restart forgets damaged blocks if the member could not record them. Only a store
+            // that did not open shows by opening that its files were restored.
             let is_remembered = before.is_some_and(|it| !it.damage.is_total);
             damage.partitions.extend(known);
             (is_remembered || report.damage.is_some()).then_some(RepairStage::Reported)?

@@ -30,8 +30,8 @@ impl Shared {
 }
 
 impl StoreReader {
-    /// The partitions in which the engine has met damage since the store was opened. `None` if it
-    /// has met none. The set is empty if only a flush or a compaction has met it.
+    /// The partitions in which the engine has met damage, also before a restart. `None` if it has
+    /// met none. The set is empty if only a flush or a compaction has met it.
     pub fn damaged_partitions(&self) -> Option<BTreeSet<PartitionId>> {
         let read = self.shared.damaged.lock().clone();
         read.or_else(|| self.shared.engine.has_met_damage().then(BTreeSet::new))

@@ -37,6 +37,7 @@ use super::acceptor::history::History;
 use super::acceptor::intents::Intents;
 use super::acceptor::promises::{Promise, Promises};
 use super::acceptor::{history, intents, promises};
+use super::damage_record::DamageRecord;
 use super::manifest::Manifest;
 use super::replaced::Replaced;
 use super::rollback::{Marks, WAL_WITNESS};
@@ -114,7 +115,9 @@ pub(super) fn open(
         acceptors: votes.sequences.acceptors,
         order: Default::default(),
     };
+    let damage_record = DamageRecord::read(&*disk);
     let shared = Shared::new(disk, engine, options, tables, runs, ledger);
+    *shared.damaged.lock() = damage_record.partitions();
     let history = History::new(shared.hashing(), votes.greatest, !segments.is_empty());
     shared.adopt_marks(marks, is_new)?;
     shared.write_manifest(|_| true)?;
@@ -134,6 +137,7 @@ pub(super) fn open(
         synced_at_ns: None,
         replaced: Replaced::default(),
         bookmark: None,
+        damage_record,
     };
     store.note_synced_length();
     store.resume_tracking()?;

@@ -25,10 +25,10 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use mds_disk::Disk;
 use mds_disk::cell::DurableCell;
-use mds_disk::datadir::{EPOCHS, LOG_DIR, RUNS_DIR};
+use mds_disk::datadir::{DAMAGE_RECORD, EPOCHS, LOG_DIR, RUNS_DIR};
 use mds_disk::synced_length::SyncedLength;
+use mds_disk::{Disk, remove_durably};
 use mds_types::format::NEWER;
 use mds_types::{Epoch, PartitionId, Record, TopologyVersion, planted};
 
@@ -222,7 +222,8 @@ impl Salvage<'_> {
 
     fn swap(&self, aside: &str) -> Result<(), StoreError> {
         let swapped = self.engines.swap(aside);
-        swapped.map_err(failed("replace the damaged engine"))
+        swapped.map_err(failed("replace the damaged engine"))?;
+        remove_durably(&*self.disk, DAMAGE_RECORD).map_err(failed("delete the record of damage"))
     }
 
     fn clear(&self, aside: &str) -> Result<(), StoreError> {

@@ -140,7 +140,7 @@ pub struct StoreStats {
     pub engine_bytes: u64,
     /// Whether the store has stopped after a failure.
     pub poisoned: bool,
-    /// Partitions in which the engine has met damage since the store was opened.
+    /// Partitions in which the engine has met damage.
     pub damaged_partitions: u64,
 }
 

@@ -27,7 +27,7 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         gauge "promise_room_used_percent" = core.promise_room_used_percent,
             "How much of this replica's room for Paxos promises is used.";
         gauge "store_damaged" = u64::from(core.is_store_damaged),
-            "1 if the store has met damage since the node started.";
+            "1 if the store has met damage that is not repaired yet.";
         gauge "sequencer_databases" = core.sequenced_databases,
             "Databases whose sequencer is this node.";
         gauge "sequencer_gaps" = core.sequencer_gaps,

@@ -53,7 +53,7 @@ pub(super) fn store_samples(store: &StoreStats) -> Vec<Sample> {
             "Approximate size of the storage engine on disk, in bytes.";
         gauge "store_poisoned" = store.poisoned.into(), "1 if the store stopped after a failure.";
         gauge "store_damaged_partitions" = store.damaged_partitions,
-            "Partitions in which the storage engine has met damaged data since it was opened.";
+            "Partitions in which the storage engine has met damage that is not repaired yet.";
     });
     samples.push(Sample {
         name: "disk_sync_duration_seconds",

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_disk::datadir::{EPOCHS, LOG_DIR, RUNS_DIR};
+use mds_disk::datadir::{DAMAGE_RECORD, EPOCHS, LOG_DIR, RUNS_DIR};
 use mds_disk::frame::{FILE_HEADER_BYTES, FileHeader, FileKind, scan};
-use mds_disk::{Disk, FaultyDisk};
+use mds_disk::{Disk, FaultyDisk, remove_durably};
 use mds_node::{RepairStep, salvage_order};
 use mds_storage::engine::MemoryEngine;
 use mds_storage::space::Reserve;
@@ -126,11 +126,15 @@ impl Machine {
             self.disk.fail_after_ops(u64::MAX);
         }
         let grant = grant.map_err(|error| error.to_string())?;
-        if grant > 0 && !std::mem::replace(&mut env.repairs.is_salvaged, true) {
-            // A full or failing disk has stopped the copy, and the next grant is a day away.
-            let name = match self.engine.undo_damage() {
-                true => "salvage given up",
-                false => "store salvaged",
+        if grant > 0 && !env.repairs.is_salvaged {
+            // If a full or failing disk has stopped the copy, the next grant is a day away. The
+            // run then goes on as if the damage had never happened.
+            remove_durably(&self.disk, DAMAGE_RECORD).map_err(|error| error.to_string())?;
+            env.repairs.is_salvaged = true;
+            let name = if self.engine.undo_damage() {
+                "salvage given up"
+            } else {
+                "store salvaged"
             };
             env.reached.count(name);
             env.line(|| format!("node {}: {name}", self.node + 1));

@@ -1,5 +1,7 @@
 //! A record that cannot be read fails what depends on it, and nothing else.
 
+use mds_disk::datadir::DAMAGE_RECORD;
+
 use super::epochs::{bench, flush, settle, tombstone};
 use super::*;
 
@@ -170,6 +172,47 @@ fn the_store_remembers_where_it_has_met_damage() {
         store.reader().damaged_partitions(),
         Some([PARTITION].into())
     );
+}
+
+#[test]
+fn damage_is_remembered_after_a_power_loss_and_after_a_clean_stop() {
+    for is_clean_stop in [false, true] {
+        let (bench, mut store) = damaged();
+        assert!(store.reader().get(b"b").is_err());
+        if is_clean_stop {
+            store.close().unwrap();
+        } else {
+            store.record_damage(0);
+        }
+        for _restart in 0..2 {
+            bench.disk.crash();
+            let remembered = bench.open().reader().damaged_partitions();
+            assert_eq!(remembered, Some([PARTITION].into()));
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_delays_the_record_of_damage_but_not_its_report() {
+    let (bench, mut store) = damaged();
+    assert!(store.reader().get(b"b").is_err());
+    bench.disk.set_capacity(Some(bench.disk.used_bytes()));
+    assert_eq!(store.record_damage(0), Some([PARTITION].into()));
+    assert!(bench.disk.read(DAMAGE_RECORD).is_err());
+
+    bench.disk.set_capacity(None);
+    store.record_damage(1_000_000_000);
+    bench.disk.crash();
+    assert!(bench.open().reader().damaged_partitions().is_some());
+}
+
+#[test]
+fn a_damaged_record_of_damage_stands_for_unknown_partitions() {
+    let (bench, store) = damaged();
+    assert!(store.reader().get(b"b").is_err());
+    store.close().unwrap();
+    assert!(bench.disk.rot(DAMAGE_RECORD, 18, 1));
+    assert_eq!(bench.open().reader().damaged_partitions(), Some([].into()));
 }
 
 #[test]

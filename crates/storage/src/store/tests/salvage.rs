@@ -98,6 +98,14 @@ fn unmarked_losses() -> usize {
     stores.iter().filter(is_wrong).count()
 }
 
+/// Damages a record of the engine, and has the store meet that.
+fn damage_and_read(bench: &Bench) {
+    bench.engine.damage(b"key-0003");
+    let mut store = bench.open();
+    assert!(store.reader().get(b"key-0003").is_err());
+    store.record_damage(0);
+}
+
 fn damage_wal(bench: &Bench) {
     let offset = FILE_HEADER_BYTES as u64 + 100;
     assert!(bench.disk.rot(&segment_path(2), offset, 1));
@@ -111,8 +119,9 @@ fn unnoticed_wal_damage() -> usize {
 
 #[test]
 fn a_damaged_block_costs_its_partition_and_no_other() {
-    let stores = salvaged_with_each_crash(|bench| bench.engine.damage(b"key-0003"));
+    let stores = salvaged_with_each_crash(damage_and_read);
     for (_, store) in &stores {
+        assert_eq!(store.reader().damaged_partitions(), None);
         assert_eq!(held(store).len(), 3);
         assert!(!held(store).contains(&partition_of(b"key-0003", 4)));
         assert!(!store.acceptor(SLOT).is_forgotten());
@@ -140,7 +149,7 @@ fn a_damaged_wal_or_ledger_costs_all_partitions_and_the_old_files_are_kept() {
 #[test]
 fn without_room_for_the_copy_nothing_is_given_up() {
     let bench = filled(1);
-    bench.engine.damage(b"key-0003");
+    damage_and_read(&bench);
     salvage::order(&bench.disk, ORDER).unwrap();
     let large = [(Bytes::from("\u{7f}"), Some(vec![0; 1 << 20].into()))];
     bench.engine.ingest(&mut large.into_iter()).unwrap();
@@ -149,6 +158,7 @@ fn without_room_for_the_copy_nothing_is_given_up() {
     assert_eq!(bench.salvage().unwrap(), ORDER.grant);
     let store = bench.open();
     assert_eq!(held(&store).len(), 4);
+    assert!(store.reader().damaged_partitions().is_some());
     assert!(store.reader().get(b"key-0003").is_err(), "not absent");
 }
 
