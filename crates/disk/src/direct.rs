@@ -13,8 +13,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// The alignment of direct writes in the file and in memory.
-const BLOCK_BYTES: usize = 4_096;
+/// The alignment of direct I/O in the file and in memory.
+pub(super) const BLOCK_BYTES: usize = 4_096;
 
 /// The longest single write.
 const BUFFER_BYTES: usize = 1024 * 1024;

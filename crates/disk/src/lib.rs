@@ -22,6 +22,7 @@ pub mod real;
 mod shortage;
 pub mod sync_times;
 pub mod synced_length;
+mod uncached;
 
 use std::io;
 use std::path::Path;
@@ -30,6 +31,7 @@ pub use faulty::FaultyDisk;
 pub use prefetch::prefetch;
 pub use real::RealDisk;
 pub use shortage::Shortage;
+pub use uncached::UncachedReader;
 
 /// The size of a file system and its free space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

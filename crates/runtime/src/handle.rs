@@ -387,8 +387,12 @@ impl NodeHandle {
             .ok_or("this node is not a member of a cluster yet")?;
         let reader = self.reader.get().ok_or(NOT_OPEN)?;
         let partitions = (0..config.partition_count).map(PartitionId);
-        partitions
+        let digests = partitions
             .map(|partition| digest(reader, partition).map_err(|error| error.to_string()))
-            .collect()
+            .collect::<Result<_, _>>()?;
+        // The records may have come from caches. They are read first, because damage that they
+        // show is reported with its partition.
+        reader.check_files().map_err(|error| error.to_string())?;
+        Ok(digests)
     }
 }

@@ -35,6 +35,7 @@
 //! number go through fjall's undocumented public items.
 
 mod archives;
+mod checksums;
 mod compactor;
 mod companion;
 mod lookup;
@@ -78,7 +79,7 @@ use super::directory::{entries, sync_directory, sync_parent};
 use super::kind::EngineOptions;
 use super::mark::MarkFile;
 use super::reopen::Failure;
-use super::{Engine, EngineError, KeyRange, Mark, RunItem, RunOrder, Snapshot, Visitor};
+use super::{Engine, EngineError, FileId, KeyRange, Mark, RunItem, RunOrder, Snapshot, Visitor};
 use crate::open_files;
 use crate::pace::Pace;
 
@@ -412,6 +413,14 @@ impl Engine for FjallEngine {
 
     fn has_met_damage(&self) -> bool {
         self.health.has_met_damage.load(Ordering::Relaxed)
+    }
+
+    fn files(&self) -> Result<Vec<FileId>, EngineError> {
+        self.call(|open| Ok(checksums::files(&open.records)))
+    }
+
+    fn check_file(&self, file: FileId) -> Result<u64, EngineError> {
+        self.call(|open| checksums::check(&open.records, file, &self.health))
     }
 
     fn mark(&self) -> Result<Option<Mark>, EngineError> {

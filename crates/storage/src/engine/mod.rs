@@ -177,6 +177,10 @@ pub trait Snapshot: Send + Sync {
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError>;
 }
 
+/// The number by which an engine knows one of its data files.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FileId(pub u64);
+
 /// An ordered map on disk. See the module's contract.
 pub trait Engine: Send + Sync + 'static {
     /// The name a data directory remembers: `fjall`, `leveldb`, `memory`.
@@ -276,6 +280,17 @@ pub trait Engine: Send + Sync + 'static {
     /// Whether compaction has met damage, which no caller has seen as an error.
     fn has_met_damage(&self) -> bool {
         false
+    }
+
+    /// The files that have a checksum of their whole content.
+    fn files(&self) -> Result<Vec<FileId>, EngineError> {
+        Ok(Vec::new())
+    }
+
+    /// Reads one of these files past all caches, and fails if it is damaged. Returns its length, or
+    /// zero if compaction has replaced it.
+    fn check_file(&self, _file: FileId) -> Result<u64, EngineError> {
+        Ok(0)
     }
 
     /// Bytes on disk, roughly.

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use mds_disk::Shortage;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use super::{Engine, EngineError, KeyRange, Mark, RunItem, Snapshot, Visitor};
+use super::{Engine, EngineError, FileId, KeyRange, Mark, RunItem, Snapshot, Visitor};
 use crate::pace::Pace;
 
 /// How long a reopening waits for calls that are running, and lets new ones wait behind it, before
@@ -275,6 +275,14 @@ impl Engine for ReopeningEngine {
 
     fn has_met_damage(&self) -> bool {
         self.glance(|engine| engine.has_met_damage()) == Some(true)
+    }
+
+    fn files(&self) -> Result<Vec<FileId>, EngineError> {
+        self.call(|engine| engine.files())
+    }
+
+    fn check_file(&self, file: FileId) -> Result<u64, EngineError> {
+        self.call(|engine| engine.check_file(file))
     }
 
     fn mark(&self) -> Result<Option<Mark>, EngineError> {

@@ -7,6 +7,7 @@ use mds_types::{PartitionId, Record};
 
 use super::shared::Shared;
 use super::{StoreError, StoreReader};
+use crate::engine::FileId;
 
 /// The search for the end of a damaged range compares so many bytes beyond the last readable key's
 /// length, and never more than [`SEARCHED_BYTES_MAX`]. It takes eight reads for each.
@@ -31,10 +32,27 @@ impl Shared {
 
 impl StoreReader {
     /// The partitions in which the engine has met damage, also before a restart. `None` if it has
-    /// met none. The set is empty if only a flush or a compaction has met it.
+    /// met none. The set is empty if only a flush, a compaction or a check of files has met it.
     pub fn damaged_partitions(&self) -> Option<BTreeSet<PartitionId>> {
         let read = self.shared.damaged.lock().clone();
         read.or_else(|| self.shared.engine.has_met_damage().then(BTreeSet::new))
+    }
+
+    /// Reads the engine's files from the disk, past all caches, and compares their checksums.
+    ///
+    /// # Errors
+    /// If a file is damaged or cannot be read.
+    pub fn check_files(&self) -> Result<(), StoreError> {
+        for file in self.shared.engine.files()? {
+            self.check_file(file)?;
+        }
+        Ok(())
+    }
+
+    /// Checks one of these files, and returns its length.
+    pub(super) fn check_file(&self, file: FileId) -> Result<u64, StoreError> {
+        let checked = self.shared.engine.check_file(file);
+        self.shared.noting_damage(None, checked)
     }
 
     /// As [`StoreReader::scan_page`], but it skips damaged records and perhaps their neighbours.

@@ -5,7 +5,8 @@
 //! a lost record of a settled epoch for ever, because its rows are gone. The scrub reads
 //! everything, in bounded steps, and
 //!
-//! 1. meets every checksum of the engine's records and of the run files;
+//! 1. meets every checksum of the engine's records and of the run files. Caches can hide damage from
+//!    those reads, so each partition's walk begins with a share of the engine's whole files;
 //! 2. sums up the settled records, page by page ([`SettledRange`]), for replicas of the same past
 //!    to compare: see below. What is dead is left out, as replicas collect it at different times;
 //! 3. lists dead records for [`Store::collect_dead`](super::Store::collect_dead): expired values,
@@ -66,12 +67,16 @@ use bytes::Bytes;
 use mds_types::{Epoch, Kind, PartitionId, Record};
 
 use super::{Dead, PartitionState, Store, StoreError, StoreReader};
+use crate::engine::FileId;
 use crate::epoch_index::{IndexChange, Leaves};
 use crate::ledger::has_passed;
 use crate::row::{IndexRow, RowRange};
 
 /// Bytes of records that are read at a time.
 const STEP_BYTES: usize = 4 * 1024 * 1024;
+
+/// For the rate of the scrub, so many bytes of a whole file count as one row.
+const FILE_BYTES_PER_ROW: u64 = 16 * 1024;
 
 /// What a scrub goes by.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -151,6 +156,14 @@ pub struct ScrubStep {
     pub is_done: bool,
 }
 
+impl ScrubStep {
+    fn note_damage(&mut self, error: &StoreError) {
+        let what = error.to_string();
+        self.findings.push(ScrubFinding::Damaged { what });
+        self.looked_at += 1;
+    }
+}
+
 /// A walk over one partition, and where it stands.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scrub {
@@ -161,6 +174,10 @@ pub struct Scrub {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Stage {
+    Start,
+    Files {
+        left: Vec<FileId>,
+    },
     Records {
         after: Option<Bytes>,
     },
@@ -179,7 +196,7 @@ impl Scrub {
         Scrub {
             partition,
             options,
-            stage: Stage::Records { after: None },
+            stage: Stage::Start,
         }
     }
 
@@ -210,14 +227,12 @@ impl Scrub {
             match self.advance(reader, left, &mut step) {
                 Ok(()) => {}
                 Err(error) if error.is_damage() => {
-                    let what = error.to_string();
-                    step.findings.push(ScrubFinding::Damaged { what });
-                    step.looked_at += 1;
+                    step.note_damage(&error);
                     let after = match &self.stage {
                         Stage::Records { after } => {
                             reader.key_past_damage(self.partition, after.as_deref())?
                         }
-                        Stage::Rows { .. } | Stage::Done => None,
+                        _ => None,
                     };
                     self.stage = after.map_or(Stage::Done, |it| Stage::Records { after: Some(it) });
                 }
@@ -239,6 +254,12 @@ impl Scrub {
         step: &mut ScrubStep,
     ) -> Result<(), StoreError> {
         match &self.stage {
+            Stage::Start => {
+                let left = self.share_of_files(reader)?;
+                self.stage = Stage::Files { left };
+                Ok(())
+            }
+            Stage::Files { left } => self.check_next_file(reader, left.clone(), step),
             Stage::Records { after } => {
                 let after = after.clone();
                 self.look_at_records(reader, after, looks_max, step)
@@ -252,6 +273,42 @@ impl Scrub {
             } => self.look_for_records(reader, *epoch, (*bucket, *count), step),
             Stage::Done => Ok(()),
         }
+    }
+
+    /// A file holds records of many partitions. The files are dealt out by their numbers to the
+    /// partitions that are held, so a pass checks each file once, and they are spread over its time.
+    fn share_of_files(&self, reader: &StoreReader) -> Result<Vec<FileId>, StoreError> {
+        let ledger = reader.ledger();
+        let held: Vec<PartitionId> = ledger
+            .partitions()
+            .filter(|(_, entry)| entry.state == PartitionState::Held)
+            .map(|(partition, _)| partition)
+            .collect();
+        let mut files = reader.shared.engine.files()?;
+        files.retain(|file| {
+            let index = file.0.checked_rem(held.len() as u64);
+            index.is_some_and(|index| held[index as usize] == self.partition)
+        });
+        Ok(files)
+    }
+
+    fn check_next_file(
+        &mut self,
+        reader: &StoreReader,
+        mut left: Vec<FileId>,
+        step: &mut ScrubStep,
+    ) -> Result<(), StoreError> {
+        let Some(file) = left.pop() else {
+            self.stage = Stage::Records { after: None };
+            return Ok(());
+        };
+        match reader.check_file(file) {
+            Ok(length) => step.looked_at += length.div_ceil(FILE_BYTES_PER_ROW),
+            Err(error) if error.is_damage() => step.note_damage(&error),
+            Err(error) => return Err(error),
+        }
+        self.stage = Stage::Files { left };
+        Ok(())
     }
 
     fn look_at_records(

@@ -11,6 +11,7 @@ mod damage;
 mod directory;
 mod epochs;
 mod faults;
+mod files;
 mod hashes;
 mod index_loss;
 mod listing;

@@ -1,0 +1,77 @@
+//! Reading what the device holds of a file, where the page cache could hide damage.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use crate::direct::{BLOCK_BYTES, set_direct};
+
+/// The size of one read. A sync of the WAL may have to wait for it.
+const CHUNK_BYTES: usize = 256 * 1024;
+
+/// Reads a file from its start with direct I/O, which neither uses nor changes the page cache. A
+/// file system without direct I/O is read through its cache.
+pub struct UncachedReader {
+    file: File,
+    is_direct: bool,
+    /// One block longer than a chunk, so that it contains an aligned one.
+    memory: Vec<u8>,
+}
+
+impl UncachedReader {
+    /// Opens the file.
+    ///
+    /// # Errors
+    /// Those of [`File::open`].
+    pub fn open(path: &Path) -> io::Result<UncachedReader> {
+        let file = File::open(path)?;
+        Ok(UncachedReader {
+            is_direct: set_direct(&file, true).is_ok(),
+            file,
+            memory: vec![0; CHUNK_BYTES + BLOCK_BYTES],
+        })
+    }
+
+    /// The next bytes, or `None` at the end of the file.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn next_chunk(&mut self) -> io::Result<Option<&[u8]>> {
+        let skew = self.memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+        let buffer = &mut self.memory[skew..skew + CHUNK_BYTES];
+        loop {
+            match self.file.read(buffer) {
+                Ok(0) => return Ok(None),
+                Ok(length) => return Ok(Some(&buffer[..length])),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                // The device needs another alignment, or the last read has ended within a block.
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput && self.is_direct => {
+                    set_direct(&self.file, false)?;
+                    self.is_direct = false;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_any_length_is_read_whole() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        for length in [0, 1, BLOCK_BYTES, CHUNK_BYTES, 2 * CHUNK_BYTES + 7] {
+            let written: Vec<u8> = (0..length).map(|index| (index % 251) as u8).collect();
+            std::fs::write(&path, &written).unwrap();
+            let mut reader = UncachedReader::open(&path).unwrap();
+            let mut read = Vec::new();
+            while let Some(chunk) = reader.next_chunk().unwrap() {
+                read.extend_from_slice(chunk);
+            }
+            assert!(read == written, "{length} bytes");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Damage in the files of a real engine, whose blocks are all in its cache.
+
+use std::fs;
+use std::path::PathBuf;
+
+use mds_disk::RealDisk;
+use tempfile::TempDir;
+
+use super::epochs::flush;
+use super::*;
+use crate::engine::{EngineKind, EngineOptions, EnginesOnDisk};
+use crate::store::salvage::Engines;
+
+/// A store with one table and one blob file, which holds three of its four partitions.
+fn on_disk() -> (TempDir, Store) {
+    let root = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RealDisk::new(root.path().to_owned()));
+    let engines = EnginesOnDisk {
+        root: root.path().to_owned(),
+        kind: EngineKind::Fjall,
+        options: EngineOptions::default(),
+    };
+    let mut store = Store::open(disk, engines.open().unwrap(), Bench::new().options).unwrap();
+    let long_value = "x".repeat(2_000);
+    let long_record = |number| record(&format!("key-{number}"), 110, &long_value);
+    let records: Vec<Record> = (0..20).map(long_record).collect();
+    store.merge(&records).unwrap();
+    flush(&mut store);
+    store.begin_wipe(&[PartitionId(0)]).unwrap();
+    (root, store)
+}
+
+fn file_in(root: &TempDir, directory: &str) -> PathBuf {
+    let directory = root.path().join("engine/keyspaces/1").join(directory);
+    let mut entries = fs::read_dir(directory).unwrap();
+    entries.next().unwrap().unwrap().path()
+}
+
+fn findings_of_a_pass(store: &Store) -> Vec<ScrubFinding> {
+    let options = ScrubOptions {
+        dead_by_ms: 0,
+        left_out_ms: 0,
+    };
+    let mut findings = Vec::new();
+    for partition in (0..4).map(PartitionId) {
+        let mut scrub = Scrub::new(partition, options);
+        loop {
+            let step = scrub.step(&store.reader(), 3).unwrap();
+            findings.extend(step.findings);
+            if step.is_done {
+                break;
+            }
+        }
+    }
+    findings
+}
+
+#[test]
+fn a_pass_of_the_scrub_names_a_damaged_file_once() {
+    for directory in ["tables", "blobs"] {
+        let (root, store) = on_disk();
+        assert_eq!(findings_of_a_pass(&store), []);
+        let path = file_in(&root, directory);
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[100] ^= 1;
+        fs::write(&path, bytes).unwrap();
+
+        let findings = findings_of_a_pass(&store);
+        let [ScrubFinding::Damaged { what }] = &findings[..] else {
+            panic!("{directory}: {findings:?}");
+        };
+        assert!(what.contains(path.to_str().unwrap()), "{what}");
+        assert!(store.reader().damaged_partitions().is_some());
+    }
+}
+
+#[test]
+fn a_file_that_was_deleted_while_it_is_open_is_damage() {
+    let (root, store) = on_disk();
+    store.reader().check_files().unwrap();
+    fs::remove_file(file_in(&root, "tables")).unwrap();
+    assert!(store.reader().check_files().unwrap_err().is_damage());
+    assert!(store.reader().damaged_partitions().is_some());
+}
