@@ -100,10 +100,16 @@ groups:
         annotations:
           summary: "A node has a damaged store that cannot be repaired automatically"
       - alert: RepairOpen
-        expr: max(mydatastore_repairs_open) > 0
+        expr: max(mydatastore_repairs_open) > 0 or max(mydatastore_store_damaged) > 0
         labels: {severity: warning}
         annotations:
           summary: "A node has a damaged store: check its disk"
+      - alert: PromisesFull
+        expr: mydatastore_promise_room_used_percent >= 90
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no room for Paxos promises: atomic commands on the Cluster port fail"
       - alert: ClockSkew
         expr: increase(mydatastore_clock_skew_refusals_total[10m]) > 0
         labels: {severity: warning}

@@ -135,3 +135,16 @@ tests:
           - {labels: '{alertname="CertificateExpires",job="bad"}', value: 1}
           - {labels: '{alertname="SlowSyncs",job="bad"}', value: 1}
           - {labels: '{alertname="ClusterGone"}', value: 1}
+  - name: damage that Raft has not recorded alerts, and so does a room for promises that stays full
+    interval: 1m
+    input_series:
+      - {series: 'mydatastore_repairs_open{instance="a"}', values: '0x5'}
+      - {series: 'mydatastore_store_damaged{instance="a"}', values: '1x5'}
+      - {series: 'mydatastore_promise_room_used_percent{instance="full"}', values: '100x5'}
+      - {series: 'mydatastore_promise_room_used_percent{instance="burst"}', values: '0x4 100'}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing",alertname!="ClusterGone"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RepairOpen"}', value: 1}
+          - {labels: '{alertname="PromisesFull",instance="full"}', value: 1}
