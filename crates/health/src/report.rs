@@ -163,6 +163,13 @@ const NO_REPLICA: [&str; 8] = [
 const READ_ONLY: [&str; 3] = ["store_hindered", "disk_low", "disk_stalled"];
 
 impl Report {
+    /// Whether its acceptor refuses Paxos prepares of further keys, or soon will.
+    pub(crate) fn are_promises_full(&self) -> bool {
+        /// Large keys no longer fit somewhat before the room is full.
+        const FULL_PERCENT: u64 = 90;
+        self.promise_room_used_percent >= FULL_PERCENT
+    }
+
     /// Settings of a node whose difference shows only after a failover.
     pub const COMPARED_SETTINGS: [&str; 6] = [
         "fsync",

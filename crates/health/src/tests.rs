@@ -683,6 +683,16 @@ fn a_full_room_for_promises_is_reported() {
 }
 
 #[test]
+fn a_bare_quorum_with_damage_or_without_room_for_promises_does_not_serve_all_requests() {
+    let damaged = Scene::three().says(2, |report| report.is_store_damaged = true);
+    let full = Scene::three().says(2, |report| report.promise_room_used_percent = 100);
+    for scene in [damaged, full] {
+        let findings = format!("{:?}", scene.down(&[3]).health().findings);
+        assert!(findings.contains("some requests may fail"), "{findings}");
+    }
+}
+
+#[test]
 fn an_unfinished_import_is_not_well() {
     let mut scene = Scene::three();
     scene.view.load = Some(Load {

@@ -217,9 +217,7 @@ pub(super) fn damage(cluster: &Cluster) -> Option<Draft> {
 
 /// Acceptors that refuse prepares of further keys, or soon will.
 pub(super) fn promises_full(cluster: &Cluster) -> Option<Draft> {
-    /// Large keys no longer fit somewhat before the room is full.
-    const FULL_PERCENT: u64 = 90;
-    let nodes = cluster.reporting(|report| report.promise_room_used_percent >= FULL_PERCENT);
+    let nodes = cluster.reporting(|report| report.are_promises_full());
     let clause = format!(
         "{} out of room for Paxos promises",
         subject(&nodes, "is", "are")
@@ -233,8 +231,8 @@ pub(super) fn promises_full(cluster: &Cluster) -> Option<Draft> {
             );
         if cluster.nodes.iter().any(|node| node.is_down()) {
             draft
-                .advise("Start the nodes that are down, or remove them if they are gone for good.")
-                .remedy("start or remove the nodes that are down")
+                .advise("Start the nodes that are down, or replace them if they are gone for good.")
+                .remedy("start or replace the nodes that are down")
         } else {
             draft
                 .advise(

@@ -96,8 +96,10 @@ pub(super) fn missing_replicas(cluster: &Cluster, restarts: &[Restart]) -> Optio
 /// Whether counting replicas tells the whole truth about the nodes that are not down.
 fn are_others_sound(cluster: &Cluster) -> bool {
     let is_doubtful = |node: &Node| {
-        let lacks_quorum = node.report().is_some_and(|it| it.has("no_quorum"));
-        lacks_quorum || node.partitions_missing > 0 || node.state() == NodeState::Unknown
+        let fails_requests = node.report().is_some_and(|report| {
+            report.has("no_quorum") || report.is_store_damaged || report.are_promises_full()
+        });
+        fails_requests || node.partitions_missing > 0 || node.state() == NodeState::Unknown
     };
     cluster.those(is_doubtful).is_empty() && cluster.broken_links().is_empty()
 }
