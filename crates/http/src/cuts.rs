@@ -205,11 +205,14 @@ fn refusal_of(app: &App, outcome: &SnapshotOutcome) -> Refusal {
     let SnapshotOutcome::Gone(node) = outcome else {
         return reply::wrong_outcome();
     };
-    let name = watch::name(&app.database.view(), *node);
-    Refusal::new(
-        StatusCode::GONE,
-        format!("{name} no longer has this cut: take a new one"),
-    )
+    let view = app.database.view();
+    let name = watch::name(&view, *node);
+    let why = if view.repairs.open.contains_key(node) {
+        format!("{name} cannot read this cut, and its store is damaged: see `mydatastore status`")
+    } else {
+        format!("{name} no longer has this cut: take a new one")
+    };
+    Refusal::new(StatusCode::GONE, why)
 }
 
 async fn changes(State(app): Shared, asker: Asker, request: Request) -> Handled {

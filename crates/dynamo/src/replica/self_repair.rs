@@ -101,7 +101,7 @@ impl Core {
     }
 
     /// Whether the store has met damage, whether or not Raft has recorded that.
-    pub(crate) fn is_store_damaged(&self) -> bool {
+    pub fn is_store_damaged(&self) -> bool {
         self.repair.damage.is_some()
     }
 

@@ -58,13 +58,19 @@ impl Layers {
             let acceptors = cx.acceptors(&prefix(database));
             usize::from(cx.usable(&acceptors).len()) == acceptors.nodes().len()
         });
-        let until_ns = match request.is_patient && are_all_here {
-            true => request.started_ns + TIMEOUTS_MAX * core.config.timeout_ns(None),
-            false => request.deadline_ns,
+        // No repair will come, so a count that meets the damage fails again and again.
+        let is_only_copy_damaged = core.view.members.len() == 1 && core.is_store_damaged();
+        let until_ns = if request.is_patient && are_all_here && !is_only_copy_damaged {
+            request.started_ns + TIMEOUTS_MAX * core.config.timeout_ns(None)
+        } else {
+            request.deadline_ns
         };
-        let hint = match are_all_here {
-            true => "try again later",
-            false => "that needs all of its replicas, and one cannot be reached",
+        let hint = if is_only_copy_damaged {
+            "the store is damaged, see `mydatastore status`"
+        } else if are_all_here {
+            "try again later"
+        } else {
+            "that needs all of its replicas, and one cannot be reached"
         };
         // Another attempt needs the pause, and time for its answer.
         let answer_ns = PAUSE_NS + 2 * core.farthest_distance().as_nanos() as u64;

@@ -466,6 +466,56 @@ fn volatile_lru_applies_to_a_new_cluster_survives_a_restore_and_is_not_begun_by_
 }
 
 #[test]
+fn a_damaged_single_node_fails_digest_export_and_dbsize_and_says_why() {
+    const NODE: u16 = 85;
+    let root = tempfile::tempdir().unwrap();
+    let restart = |mut node: Node| {
+        drop(Client::connect(PORT + NODE).unwrap().call(&["SHUTDOWN"]));
+        assert!(node.child.wait().unwrap().success());
+        fresh(root.path(), NODE)
+    };
+    let node = fresh(root.path(), NODE);
+    // The keys fill several blocks, and an ordinary start reads none in the middle.
+    for number in 10..70 {
+        let set = format!("SET key{number} value{number}{}", "x".repeat(200));
+        assert_eq!(reply(NODE, &set), "+OK");
+    }
+    let node = restart(node);
+    // This brings every block into the cache.
+    assert_eq!(ask(NODE, &["digest"]).0, 0);
+
+    let tables = format!("{}/engine/keyspaces/1/tables", PORT + NODE);
+    for table in fs::read_dir(root.path().join(tables)).unwrap() {
+        let path = table.unwrap().path();
+        let mut bytes = fs::read(&path).unwrap();
+        if let Some(offset) = bytes.windows(7).position(|window| window == b"value40") {
+            bytes[offset] ^= 1;
+            fs::write(&path, bytes).unwrap();
+        }
+    }
+    assert_eq!(ask(NODE, &["digest"]).0, 1);
+
+    let _node = restart(node);
+    eventually(|| {
+        ask(NODE, &["status", "--json"])
+            .1
+            .contains("repair_refused")
+    });
+    let export = program()
+        .current_dir(root.path())
+        .args(["export", "dump.rdb", "--node", &address(NODE, 8101)])
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&export.stderr);
+    assert!(said.contains("its store is damaged"), "{said}");
+
+    // The node cannot tell whether this write creates a key.
+    assert_eq!(reply(NODE, "SET key40 new"), "+OK");
+    let size = reply(NODE, "DBSIZE");
+    assert!(size.contains("the store is damaged"), "{size}");
+}
+
+#[test]
 fn an_unused_node_joins_another_cluster_only_with_its_token() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();

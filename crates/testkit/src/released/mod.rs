@@ -89,6 +89,7 @@ pub fn tell(data: &Path) -> String {
     };
     let store = Store::open(disk.clone(), engine.clone(), options).unwrap();
     let reader = store.reader();
+    reader.check_files().unwrap();
     let ledger = reader.ledger();
     let (closed, acked) = (ledger.closed.0, ledger.acked.0);
     writeln!(text, "closed {closed}, acknowledged {acked}").unwrap();

@@ -276,7 +276,7 @@ impl Run<'_> {
             if lost_cuts >= LOST_CUTS_MAX {
                 return Err(Error::Unavailable(format!(
                     "{LOST_CUTS_MAX} cuts in a row were lost while they were read: replicas are \
-                     restarting or short of disk space, see `mydatastore status`"
+                     restarting, damaged or short of disk space, see `mydatastore status`"
                 )));
             }
         }
