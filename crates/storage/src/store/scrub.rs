@@ -5,8 +5,8 @@
 //! a lost record of a settled epoch for ever, because its rows are gone. The scrub reads
 //! everything, in bounded steps, and
 //!
-//! 1. meets every checksum of the engine's records and of the run files. Caches can hide damage from
-//!    those reads, so each partition's walk begins with a share of the engine's whole files;
+//! 1. meets every checksum of the engine's records and of the run files. Caches can hide damage
+//!    from those reads, so each partition's walk begins with a share of the engine's whole files;
 //! 2. sums up the settled records, page by page ([`SettledRange`]), for replicas of the same past
 //!    to compare: see below. What is dead is left out, as replicas collect it at different times;
 //! 3. lists dead records for [`Store::collect_dead`](super::Store::collect_dead): expired values,
@@ -276,7 +276,7 @@ impl Scrub {
     }
 
     /// A file holds records of many partitions. The files are dealt out by their numbers to the
-    /// partitions that are held, so a pass checks each file once, and they are spread over its time.
+    /// partitions that are held, so a pass checks each file once, spread over its time.
     fn share_of_files(&self, reader: &StoreReader) -> Result<Vec<FileId>, StoreError> {
         let ledger = reader.ledger();
         let held: Vec<PartitionId> = ledger
