@@ -8,12 +8,12 @@ use bytes::Bytes;
 use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::net::exchange::{Promises, Rejection, ReplicaRequest};
 use mds_dynamo::observe::ability::RECHECK_NS;
-use mds_protocol::quorum::{Outcome as Quorum, PrepareQuorum, ReplicaSet};
+use mds_protocol::quorum::{ABSENT_BASE, Outcome as Quorum, PrepareQuorum, ReplicaSet};
 use mds_types::{Epoch, FeatureLevel, NodeId, Version};
 
 use super::background::{Cause, Clearance};
 use super::decide::Decision;
-use super::evaluate::{Change, Evaluation, Ran};
+use super::evaluate::{Evaluation, Ran};
 use super::local_writes::{Answers, LocalWrites, local_writes_of};
 use super::round::{Phase, Round};
 use super::submission::{Queued, bytes_of, refusal_by_load};
@@ -305,8 +305,14 @@ impl Proposer {
         }
         let mut decision = round.decide(cx, &self.evaluator, preparing, is_waiting, ran);
         if let Decision::Accept(Evaluation { changes, .. }) = &mut decision {
-            let is_hiding = |it: &&mut Change| preparing.quorums[it.key].hides_adopted();
-            (changes.iter_mut().filter(is_hiding)).for_each(|it| it.base = Some(ballot));
+            for change in changes {
+                let quorum = &preparing.quorums[change.key];
+                if quorum.hides_adopted() {
+                    change.base = Some(ballot);
+                } else if quorum.is_absent() {
+                    change.base = Some(ABSENT_BASE);
+                }
+            }
         }
         if let Decision::Reply(..) | Decision::Accept(_) = &decision {
             self.remember_found(round, preparing);

@@ -878,3 +878,40 @@ fn a_chosen_result_is_acknowledged_only_when_w_replicas_have_it() {
         assert_eq!(trio.stored("k"), same("2"), "{what}");
     }
 }
+
+#[test]
+fn of_locks_that_race_for_a_new_key_beside_a_dead_replica_exactly_one_is_taken() {
+    for seed in sweep::seeds(0..200) {
+        let mut random = SplitMix64::new(seed);
+        let mut trio = super::collections::knowing_all();
+        let [first, second, third] = replicas(&mut trio, "k");
+        trio.kill(third);
+        for node in [first, second] {
+            // Each has its clock's mark durable then.
+            trio.put(node, "other", "value").unwrap();
+        }
+        let mut tags = Vec::new();
+        let second_start = random.below(6);
+        for step in 0..50 {
+            for (node, start) in [(first, 0), (second, second_start)] {
+                if step == start {
+                    trio.node(node).core.layers.proposer.on_affinity(b"k");
+                    tags.push(trio.submit(node, update("SET k v NX"), RequestOptions::default()));
+                }
+            }
+            let wires = [(id(first), id(second)), (id(second), id(first))];
+            trio.delayed = wires.into_iter().filter(|_| random.below(2) == 0).collect();
+            trio.unanswered = wires.into_iter().filter(|_| random.below(2) == 0).collect();
+            trio.tick(if step < 10 { 30_000 } else { 100 });
+            trio.step();
+        }
+        trio.delayed.clear();
+        trio.unanswered.clear();
+        let wait = |tag| trio.wait_for(tag, "SET NX").map(reply_of);
+        let replies: Vec<_> = tags.into_iter().map(wait).collect();
+        assert!(
+            replies.contains(&Ok(Reply::Ok)) && replies.contains(&Ok(Reply::Nil)),
+            "seed {seed}: {replies:?}"
+        );
+    }
+}

@@ -64,7 +64,7 @@ use mds_types::{Quorum, planted};
 
 pub use absence::{AbsenceRule, Answer};
 pub use needs::{Need, Needs, RingSide, Shortfall};
-pub use prepare::{InDoubt, PrepareQuorum, Promised, Resolution};
+pub use prepare::{ABSENT_BASE, InDoubt, PrepareQuorum, Promised, Resolution};
 pub use read::ReadQuorum;
 pub use write::WriteQuorum;
 

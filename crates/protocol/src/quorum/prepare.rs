@@ -22,10 +22,18 @@
 
 use std::collections::BTreeSet;
 
-use mds_types::{Descent, Epoch, Record, Version, planted};
+use mds_types::{Descent, Epoch, Hlc, NodeId, Record, Version, planted};
 
 use super::absence::{AbsenceRule, Answer, Evidence, Verdict};
 use super::{Needs, Outcome, ReplicaSet, Shortfall, Tally};
+
+/// The base of a result for a key that had no record on a majority. It is below every real version,
+/// so the lineage shows that this result has skipped all earlier ones. Zero would not do: on the
+/// wire it means "no base", as for a plain write.
+pub const ABSENT_BASE: Version = Version {
+    hlc: Hlc(1),
+    node: NodeId(0),
+};
 
 /// What an acceptor returns for one key with its promise.
 #[derive(Clone, PartialEq, Debug)]
@@ -212,6 +220,12 @@ impl PrepareQuorum {
         records.max_by(|one, other| one.merge_order(other))
     }
 
+    /// Whether no acceptor that has promised has any record, not even an obsolete one. A result
+    /// then names [`ABSENT_BASE`] as its base.
+    pub fn is_absent(&self) -> bool {
+        self.answers().all(|answer| answer.record.is_none())
+    }
+
     /// For planted bugs: the newest record whose holders are a majority together with `assumed`.
     fn newest_on_majority(&self, assumed: ReplicaSet) -> Option<&Record> {
         let is_on_majority = |record: &&Record| {
@@ -344,7 +358,8 @@ impl PrepareQuorum {
         // The found record may have been computed from one that only a minority had. Its holders
         // have then had that one too, or are not certain.
         let holders = self.holders();
-        let name_a_base = holders.intersection(self.acceptors_where(|one| one.base.is_some()));
+        let with_base = self.acceptors_where(|one| one.base > Some(ABSENT_BASE));
+        let name_a_base = holders.intersection(with_base);
         let may_descend = found > Some(attempt.version)
             && !name_a_base.is_empty()
             && never.intersection(holders).is_empty();

@@ -2,7 +2,7 @@
 
 use mds_types::Descent;
 
-use super::super::prepare::{InDoubt, Promised, Resolution};
+use super::super::prepare::{ABSENT_BASE, InDoubt, Promised, Resolution};
 use mds_types::mutation::{Mutation, assert_noticed};
 
 use super::*;
@@ -160,6 +160,30 @@ fn what_was_found_tells_what_it_goes_back_to_over_many_results() {
     );
     let not_known = [descent(51, Some(51)), descent(61, Some(51))];
     assert_eq!(fate(41, &not_known), Resolution::Unknown);
+}
+
+#[test]
+fn the_first_result_of_a_key_has_skipped_an_attempt_unless_that_may_have_been_collected() {
+    let resolve_at = |settled: Epoch| {
+        let mut quorum = vote(&[]);
+        for replica in 0..2 {
+            let promised = Promised {
+                record: Some(record(31)),
+                base: Some(ABSENT_BASE),
+                horizon: version(10),
+                settled,
+                lineage: vec![Descent::new(version(31), Some(ABSENT_BASE))],
+            };
+            quorum.promise(replica, promised);
+        }
+        quorum.resolve(&InDoubt {
+            version: version(21),
+            epoch: Epoch(1),
+            never: ReplicaSet::EMPTY,
+        })
+    };
+    assert_eq!(resolve_at(Epoch(0)), Resolution::Lost);
+    assert_eq!(resolve_at(Epoch(1)), Resolution::Unknown);
 }
 
 /// Only one replica ever had the try. A vote that passed over nothing took it up, another one what

@@ -15,6 +15,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes};
+use mds_protocol::quorum::ABSENT_BASE;
 use mds_types::{DecodeError, Descent, FifoMap, Hlc, NodeId, Version, planted};
 
 use crate::store::Purpose;
@@ -66,8 +67,10 @@ impl Known {
             return;
         }
         let before = std::mem::replace(&mut self.latest, Descent::new(version, base));
-        if base.is_none() || base == replaced && base != Some(before.last) {
-            // It was computed from a plain write: nothing is known of what that has overwritten.
+        let has_no_ancestor = base.is_none_or(|base| base == ABSENT_BASE);
+        // Nothing is known of what a plain write has overwritten.
+        let follows_plain_write = base == replaced && base != Some(before.last);
+        if has_no_ancestor || follows_plain_write {
             self.before.clear();
             return;
         }
