@@ -473,6 +473,8 @@ impl Evictor {
         match evicted {
             None => {
                 it.cache.put_back(&round.victims);
+                // The round may have taken effect, or another evictor's.
+                it.freshness.doubt(cx.sequencers.acceptor(number));
                 self.paused_until_ns = self.paused_until_ns.max(cx.now.mono_ns + RETRY_NS);
             }
             Some((0, stamp)) => {

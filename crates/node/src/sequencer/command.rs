@@ -128,6 +128,11 @@ impl Command {
         }
     }
 
+    pub(super) fn is_eviction(&self) -> bool {
+        let task = self.program().and_then(Program::maintenance);
+        matches!(task, Some(Maintenance::Eviction(_)))
+    }
+
     /// Whether it certainly changes nothing that a client could see.
     pub(super) fn only_reads(&self) -> bool {
         match &self.action {

@@ -13,6 +13,8 @@
 //! 4. A command fails with "nothing was done" only if every copy of it is known not to have run.
 //! 5. Without a client, it replaces a sequencer only if a majority has lost that one too. A replica
 //!    behind a bad link would otherwise take the database away from the clients.
+//! 6. An eviction is not sent, or sent again, once another node may have taken over as the evictor.
+//!    That node would have deleted other keys for the same excess.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -48,17 +50,27 @@ const FAILOVER_ROUND_TRIPS: u64 = 6;
 /// that needs no I/O could otherwise begin and end for ever within one turn.
 const TERMS_AT_ONCE_MAX: u32 = 8;
 
+/// An eviction that is older fails instead of being sent. A new evictor waits twice as long.
+const EVICTION_AGE_NS_MAX: u64 = 500_000_000;
+
 /// A command that is not answered yet.
 struct Request {
     origin: Origin,
     command: Arc<Command>,
     bytes: usize,
+    submitted_ns: u64,
     deadline_ns: u64,
     /// Its client has chosen no timeout, so it waits as long as the sequencer makes progress,
     /// and for slow disks.
     is_patient: bool,
     /// The copies of it that may have run.
     doubts: u32,
+}
+
+impl Request {
+    fn is_outdated(&self, now_ns: u64) -> bool {
+        now_ns > self.submitted_ns + EVICTION_AGE_NS_MAX && self.command.is_eviction()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -118,6 +130,7 @@ impl Forwarder {
             origin,
             command: Arc::new(command),
             bytes,
+            submitted_ns: cx.now.mono_ns,
             deadline_ns: deadline_ns + u64::from(is_patient) * bytes as u64 * NS_PER_BYTE,
             is_patient,
             doubts: 0,
@@ -183,9 +196,16 @@ impl Forwarder {
         let (mut commands, mut bytes, mut next) = (Vec::new(), 0, from);
         commands.reserve((self.end() - from) as usize);
         while next < self.end() && bytes < MESSAGE_BYTES {
-            if let Some(request) = self.request(next) {
-                commands.push((next, Ok(request.command.clone())));
-                bytes += request.bytes;
+            match self.request(next) {
+                Some(request) if request.is_outdated(cx.now.mono_ns) => {
+                    let error = RequestError::NotReady("the eviction is outdated".to_owned());
+                    self.give_up(cx, next, &error);
+                }
+                Some(request) => {
+                    commands.push((next, Ok(request.command.clone())));
+                    bytes += request.bytes;
+                }
+                None => {}
             }
             next += 1;
         }

@@ -289,6 +289,35 @@ fn an_evictor_that_was_paused_briefly_does_not_evict_by_its_old_size() {
     assert_eq!(count_left(&mut trio, second, 0..1_500), 1_000);
 }
 
+#[test]
+fn an_evictor_that_is_paused_in_a_round_does_not_repeat_the_work_of_its_successor() {
+    for steps in 0..12 {
+        let mut trio = knowing_all();
+        let [first, second, _] = replicas(&mut trio, key(CACHE, 0));
+        agree(&mut trio, Some(1_200 * SMALL_BYTES), Some(second));
+        stream(&mut trio, first, 0..1_200);
+        trio.pass_ms(2_000);
+        for node in trio.nodes.values_mut() {
+            let mut view = (*node.core.view).clone();
+            view.bounds.insert(CACHE, 1_000 * SMALL_BYTES);
+            node.core.on_view(Arc::new(view));
+        }
+        for _ in 0..steps {
+            trio.step_for_us(10_000);
+        }
+        trio.tick(10_000);
+        trio.frozen.insert(id(first));
+        // The next evictor chooses other keys, because the oldest are read.
+        run_on(&mut trio, second, "MGET", 0..200);
+        trio.pass_ms(3_000);
+        assert_eq!(count_left(&mut trio, second, 0..1_200), 1_000);
+        trio.frozen.clear();
+        trio.pass_ms(3_000);
+        let left = count_left(&mut trio, second, 0..1_200);
+        assert_eq!(left, 1_000, "paused after {steps} steps");
+    }
+}
+
 /// A cluster in which a replica skips the batches that it has missed.
 fn leaving_gaps() -> Trio {
     let mut trio = Trio::knowing(FeatureLevel::SHARED_READS);
