@@ -413,7 +413,7 @@ impl AntiEntropy {
 
     fn take_step(&mut self, cx: &mut Context<'_>, id: u64, next: Scrub, step: ScrubStep) {
         let partition = next.partition();
-        self.pace_scrub(cx, step.looked_at);
+        self.pace_scrub(cx, &step);
         let lost = self.take_findings(cx, partition, step.findings);
         let is_apart = self.scrub.pass.as_ref().is_none_or(|pass| pass.is_apart);
         let is_stable = cx.rings.stage() == RingStage::Stable;
@@ -432,11 +432,11 @@ impl AntiEntropy {
         self.ask_for_lost(cx, id, others);
     }
 
-    fn pace_scrub(&mut self, cx: &mut Context<'_>, looked_at: u64) {
+    fn pace_scrub(&mut self, cx: &mut Context<'_>, step: &ScrubStep) {
         let rate = u64::from(cx.config.scrub_rows_per_s.max(1));
         let scrub = &mut self.scrub;
-        scrub.stats.looked_at += looked_at;
-        let looks_ns = looked_at.max(STEP_LOOKS_MIN) * 1_000_000_000 / rate;
+        scrub.stats.looked_at += step.looked_at;
+        let looks_ns = step.cost().max(STEP_LOOKS_MIN) * 1_000_000_000 / rate;
         scrub.paced_until_ns = scrub.paced_until_ns.max(cx.now.mono_ns) + looks_ns;
     }
 

@@ -149,6 +149,8 @@ pub struct ScrubStep {
     pub findings: Vec<ScrubFinding>,
     /// Records and rows that were looked at.
     pub looked_at: u64,
+    /// Bytes of whole files that were checked.
+    pub file_bytes: u64,
     /// The settled records that were looked at; a step is over with a page of them. None below the
     /// first watermark.
     pub range: Option<SettledRange>,
@@ -157,6 +159,11 @@ pub struct ScrubStep {
 }
 
 impl ScrubStep {
+    /// Its work in rows, for the rate of the scrub.
+    pub fn cost(&self) -> u64 {
+        self.looked_at + self.file_bytes.div_ceil(FILE_BYTES_PER_ROW)
+    }
+
     fn note_damage(&mut self, error: &StoreError) {
         let what = error.to_string();
         self.findings.push(ScrubFinding::Damaged { what });
@@ -222,8 +229,8 @@ impl Scrub {
             self.stage = Stage::Done;
         }
         let looks_max = looks_max.max(1);
-        while step.looked_at < looks_max as u64 && step.range.is_none() && !self.is_done() {
-            let left = looks_max - step.looked_at as usize;
+        while step.cost() < looks_max as u64 && step.range.is_none() && !self.is_done() {
+            let left = looks_max - step.cost() as usize;
             match self.advance(reader, left, &mut step) {
                 Ok(()) => {}
                 Err(error) if error.is_damage() => {
@@ -303,7 +310,7 @@ impl Scrub {
             return Ok(());
         };
         match reader.check_file(file) {
-            Ok(length) => step.looked_at += length.div_ceil(FILE_BYTES_PER_ROW),
+            Ok(length) => step.file_bytes += length,
             Err(error) if error.is_damage() => step.note_damage(&error),
             Err(error) => return Err(error),
         }
