@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::path::Path;
 
 use crate::direct::{BLOCK_BYTES, set_direct};
@@ -16,6 +17,8 @@ pub struct UncachedReader {
     is_direct: bool,
     /// One block longer than a chunk, so that it contains an aligned one.
     memory: Vec<u8>,
+    /// The part of the memory that was not returned yet.
+    unread: Range<usize>,
 }
 
 impl UncachedReader {
@@ -29,20 +32,17 @@ impl UncachedReader {
             is_direct: set_direct(&file, true).is_ok(),
             file,
             memory: vec![0; CHUNK_BYTES + BLOCK_BYTES],
+            unread: 0..0,
         })
     }
 
-    /// The next bytes, or `None` at the end of the file.
-    ///
-    /// # Errors
-    /// If the disk fails.
-    pub fn next_chunk(&mut self) -> io::Result<Option<&[u8]>> {
+    /// Reads the next chunk, and returns its place in the memory. It is empty at the end.
+    fn read_chunk(&mut self) -> io::Result<Range<usize>> {
         let skew = self.memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
         let buffer = &mut self.memory[skew..skew + CHUNK_BYTES];
         loop {
             match self.file.read(buffer) {
-                Ok(0) => return Ok(None),
-                Ok(length) => return Ok(Some(&buffer[..length])),
+                Ok(length) => return Ok(skew..skew + length),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 // The device needs another alignment, or the last read has ended within a block.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput && self.is_direct => {
@@ -52,6 +52,18 @@ impl UncachedReader {
                 Err(error) => return Err(error),
             }
         }
+    }
+}
+
+impl Read for UncachedReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.unread.is_empty() {
+            self.unread = self.read_chunk()?;
+        }
+        let mut unread = &self.memory[self.unread.clone()];
+        let count = unread.read(buffer)?;
+        self.unread.start += count;
+        Ok(count)
     }
 }
 
@@ -68,9 +80,7 @@ mod tests {
             std::fs::write(&path, &written).unwrap();
             let mut reader = UncachedReader::open(&path).unwrap();
             let mut read = Vec::new();
-            while let Some(chunk) = reader.next_chunk().unwrap() {
-                read.extend_from_slice(chunk);
-            }
+            reader.read_to_end(&mut read).unwrap();
             assert!(read == written, "{length} bytes");
         }
     }

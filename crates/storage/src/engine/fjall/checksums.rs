@@ -7,7 +7,7 @@
 //! recorded for a whole file can only prove that it is intact. After a short write, as on a disk
 //! that is full for a moment, lsm-tree 3.1.10 hashes the rest twice, and records a wrong one.
 
-use std::io::{self, Cursor, Read};
+use std::io::{self, Read};
 use std::path::Path;
 
 use bytes::Buf;
@@ -18,13 +18,11 @@ use mds_disk::UncachedReader;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Health;
+use super::lookup::BLOB_HEADER_BYTES;
 use crate::engine::{EngineError, FileId};
 
 /// fjall numbers tables and blob files separately. This bit tells them apart.
 const BLOB_BIT: u64 = 1 << 63;
-
-/// `"BLOB" | checksum 16 | sequence number 8 | key length 2 | value length 4 | stored length 4`
-const BLOB_HEADER_BYTES: usize = 38;
 
 pub(super) fn files(records: &Keyspace) -> Vec<FileId> {
     let version = records.tree.current_version();
@@ -139,7 +137,6 @@ fn hash_to_end(mut reader: impl Read) -> io::Result<(u128, u64)> {
 /// Reads a file past all caches, and gives up when the engine closes.
 struct Reader<'a> {
     file: UncachedReader,
-    chunk: Cursor<Vec<u8>>,
     health: &'a Health,
 }
 
@@ -147,7 +144,6 @@ impl<'a> Reader<'a> {
     fn open(path: &Path, health: &'a Health) -> io::Result<Reader<'a>> {
         Ok(Reader {
             file: UncachedReader::open(path)?,
-            chunk: Cursor::default(),
             health,
         })
     }
@@ -158,10 +154,7 @@ impl Read for Reader<'_> {
         if self.health.is_closing() {
             return Err(io::Error::other(EngineError::closed()));
         }
-        if !self.chunk.has_remaining() {
-            self.chunk = Cursor::new(self.file.next_chunk()?.unwrap_or_default().to_vec());
-        }
-        self.chunk.read(buffer)
+        self.file.read(buffer)
     }
 }
 

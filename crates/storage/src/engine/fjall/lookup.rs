@@ -29,8 +29,8 @@ use lsm_tree::{DescriptorTable, GlobalTableId, InternalValue, Table, ValueType};
 use parking_lot::{Mutex, RwLock};
 
 use self::pinned::Pinned;
-pub(super) use self::read::Blob;
 use self::read::Wait;
+pub(super) use self::read::{BLOB_HEADER_BYTES, Blob};
 use super::value_bytes;
 
 /// A larger value that is stored apart is left to fjall, whose block cache may have it.

@@ -14,7 +14,7 @@ use super::index::Place;
 
 /// A value that is stored apart begins with: `"BLOB" 4 | checksum 16 | sequence number 8 | key
 /// length 2 | two value lengths 8`. The checksum covers the key and the value, which follow.
-const BLOB_HEADER_BYTES: usize = 4 + 16 + 8 + 2 + 8;
+pub(in crate::engine::fjall) const BLOB_HEADER_BYTES: usize = 4 + 16 + 8 + 2 + 8;
 
 /// Whether a read may wait for the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
