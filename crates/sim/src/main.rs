@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Display;
 use std::fs;
+use std::io::{self, Write};
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::path::Path;
@@ -370,7 +371,11 @@ fn run_command(command: Command) -> Result<bool, Box<dyn Error>> {
                 false => run(seed, &settings),
             };
             for line in &report.lines {
-                println!("{line}");
+                match writeln!(io::stdout(), "{line}") {
+                    // The reader has seen enough, as with `| head`.
+                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
+                    written => written?,
+                }
             }
             println!();
             print_summary(&report);
