@@ -72,6 +72,9 @@ pub const MANIFEST: &str = "log/manifest.tmp";
 /// The partitions in which the engine has met damage. A cell, with a temporary name for the same
 /// reason as [`MANIFEST`].
 pub const DAMAGE_RECORD: &str = "log/damaged.tmp";
+/// The databases that hold copied records of batches which the store has not merged. A cell, with a
+/// temporary name for the same reason.
+pub const UNCHECKED_COPIES: &str = "log/unchecked.tmp";
 /// Hints for absent nodes, a directory for each.
 pub const HINTS_DIR: &str = "hints";
 

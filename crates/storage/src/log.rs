@@ -15,7 +15,7 @@
 //! write everything twice.
 
 use bytes::Bytes;
-use mds_disk::datadir::{DAMAGE_RECORD, MANIFEST};
+use mds_disk::datadir::{DAMAGE_RECORD, MANIFEST, UNCHECKED_COPIES};
 use mds_disk::frame::{End, FILE_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, scan};
 use mds_disk::synced_length::LogPosition;
 use mds_disk::{Disk, DiskFile, Shortage};
@@ -100,10 +100,16 @@ pub(crate) fn list_segments(disk: &dyn Disk) -> Result<Vec<u64>, StoreError> {
 /// Removes what an earlier life left half-written in a directory.
 pub(crate) fn remove_temporaries(disk: &dyn Disk, dir: &str) -> Result<(), StoreError> {
     let doing = || format!("clean up {dir}");
+    let kept = [
+        MANIFEST,
+        SYNCED_LENGTH,
+        LEDGER_WITNESS,
+        DAMAGE_RECORD,
+        UNCHECKED_COPIES,
+    ];
     for name in disk.list(dir).map_err(|e| StoreError::io(doing(), e))? {
         let path = format!("{dir}/{name}");
-        let is_kept = [MANIFEST, SYNCED_LENGTH, LEDGER_WITNESS, DAMAGE_RECORD].contains(&&*path);
-        if name.ends_with(TEMPORARY_SUFFIX) && !is_kept {
+        if name.ends_with(TEMPORARY_SUFFIX) && !kept.contains(&&*path) {
             mds_disk::remove_unless_directory(disk, &path)
                 .map_err(|e| StoreError::io(doing(), e))?;
         }

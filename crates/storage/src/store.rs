@@ -58,6 +58,7 @@ mod sequence;
 mod shared;
 mod skips;
 mod tracking;
+mod unchecked;
 mod watermarks;
 mod wipe;
 
@@ -224,6 +225,7 @@ pub struct Store {
     replaced: Replaced,
     bookmark: Option<pin::Bookmark>,
     damage_record: damage_record::DamageRecord,
+    unchecked_cell: unchecked::UncheckedCell,
 }
 
 impl Store {
@@ -629,6 +631,7 @@ impl Store {
                 .poison(format!("cannot truncate the WAL: {error}"))
         })?;
         self.sync()?;
+        self.save_unchecked()?;
         let id = self.log.id() + 1;
         self.drop_settled_promises();
         let (disk, secret) = (&*self.shared.disk, self.shared.options.secret);

@@ -13,6 +13,7 @@
 //! 3. A disk that refuses the cell delays no report and fails no request.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 
 use bytes::{Buf, BufMut};
 use mds_disk::Disk;
@@ -20,7 +21,7 @@ use mds_disk::cell::DurableCell;
 use mds_disk::datadir::DAMAGE_RECORD;
 use mds_types::PartitionId;
 
-use super::Store;
+use super::{Store, StoreError};
 
 const FORMAT_1: u8 = 1;
 
@@ -35,12 +36,16 @@ pub(super) struct DamageRecord {
 }
 
 impl DamageRecord {
-    pub(super) fn read(disk: &dyn Disk) -> DamageRecord {
-        let exists = disk.open(DAMAGE_RECORD).is_ok();
-        DamageRecord {
+    pub(super) fn read(disk: &dyn Disk) -> Result<DamageRecord, StoreError> {
+        let exists = match disk.open(DAMAGE_RECORD) {
+            Ok(_) => true,
+            Err(error) if error.kind() == ErrorKind::NotFound => false,
+            Err(error) => return Err(StoreError::io(format!("open {DAMAGE_RECORD}"), error)),
+        };
+        Ok(DamageRecord {
             partitions: exists.then(|| read_partitions(disk).unwrap_or_default()),
             retry_at_ns: 0,
-        }
+        })
     }
 
     pub(super) fn partitions(&self) -> Option<BTreeSet<PartitionId>> {

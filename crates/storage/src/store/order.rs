@@ -9,7 +9,8 @@
 //! 1. A copied record is refused ([`Merged::Early`](super::Merged::Early)) unless it belongs to a
 //!    batch that this replica has merged or skipped, or to its pending batch.
 //! 2. A replica that copies its partition, or does not know what it has missed, takes every record.
-//!    It is not consistent before it has merged a batch that is as new as all of them.
+//!    It is not consistent before it has merged a batch that is as new as all of them, also
+//!    after a [restart](super::unchecked).
 //! 3. An epoch is not compared with other replicas while a learned batch of it is not synced.
 //! 4. A replica in the middle of an import or a restore is not consistent, also if the load has
 //!    ended on the others.
@@ -40,7 +41,7 @@ pub struct DatabaseState {
     pub top: Hlc,
 }
 
-/// What the store knows of the order of its batches since it was opened, by slot.
+/// What the store knows of the order of its batches, by slot.
 #[derive(Default)]
 pub(super) struct Order {
     /// Every write of a database is in a batch, also where this replica has seen none.
@@ -56,6 +57,24 @@ pub(super) struct Order {
 impl Order {
     pub(super) fn note_merged(&mut self, slot: u16, batch: &Batch) {
         self.merged.insert(slot, batch.header().top);
+    }
+
+    pub(super) fn note_unchecked(&mut self, slot: u16, stamp: Hlc) {
+        let top = self.unchecked.entry(slot).or_default();
+        *top = stamp.max(*top);
+    }
+
+    /// Whether a record belongs to a batch that the acceptor has merged or skipped, or to its
+    /// pending one.
+    pub(super) fn is_of_known_batch(
+        &self,
+        slot: u16,
+        acceptor: &Acceptor,
+        record: &Record,
+    ) -> bool {
+        let pending = acceptor.last().get(&record.key);
+        record.version.hlc <= self.merged_top(slot, acceptor)
+            || pending.is_some_and(|pending| pending.version == record.version)
     }
 
     pub(super) fn unsynced(&self) -> &BTreeMap<u16, Epoch> {
@@ -74,6 +93,13 @@ impl Order {
 }
 
 impl Tables {
+    /// Whether a copied record is newer than all batches that were merged.
+    fn has_copies_ahead(&self, slot: u16) -> bool {
+        let acceptor = self.acceptors.get(&slot);
+        let merged = acceptor.map(|acceptor| self.order.merged_top(slot, acceptor));
+        self.order.unchecked.get(&slot).copied() > merged
+    }
+
     /// Whether copied records are checked against this acceptor.
     fn checks_copies(&self, acceptor: Option<&Acceptor>, state: &PartitionState) -> bool {
         let knows_its_place = match acceptor.filter(|acceptor| !acceptor.is_unused()) {
@@ -99,11 +125,7 @@ pub(super) fn is_early(
     let entry = ledger.partition(partition_of_slot(slot, shared.options.partition_count));
     let tables = shared.tables.read();
     let acceptor = tables.acceptors.get(&slot);
-    let is_known = |acceptor: &Acceptor| {
-        let pending = acceptor.last().get(&record.key);
-        record.version.hlc <= tables.order.merged_top(slot, acceptor)
-            || pending.is_some_and(|pending| pending.version == record.version)
-    };
+    let is_known = |acceptor| tables.order.is_of_known_batch(slot, acceptor, record);
     tables.checks_copies(acceptor, &entry.state) && !acceptor.is_some_and(is_known)
 }
 
@@ -121,9 +143,18 @@ impl Store {
         let entry = ledger.partition(partition_of_slot(slot, self.shared.options.partition_count));
         let mut tables = self.shared.tables.write();
         if !tables.checks_copies(tables.acceptors.get(&slot), &entry.state) {
-            let top = tables.order.unchecked.entry(slot).or_default();
-            *top = record.version.hlc.max(*top);
+            tables.order.note_unchecked(slot, record.version.hlc);
         }
+    }
+
+    /// Records durably which databases have copies that are ahead. The WAL has to be synced.
+    pub(super) fn save_unchecked(&mut self) -> Result<(), StoreError> {
+        let tables = self.shared.tables.read();
+        let mut tops = tables.order.unchecked.clone();
+        tops.retain(|slot, _| tables.has_copies_ahead(*slot));
+        drop(tables);
+        let updated = self.unchecked_cell.update(&*self.shared.disk, tops);
+        updated.map_err(|error| self.shared.poison_unless_short(error))
     }
 
     /// Whether accepting this batch would give a replica without a gap one.
@@ -193,11 +224,10 @@ impl StoreReader {
             let count = self.shared.options.partition_count;
             let entry = ledger.partition(partition_of_slot(slot, count));
             let acceptor = tables.acceptors.get(&slot).unwrap_or(&unused);
-            let unchecked = tables.order.unchecked.get(&slot);
             let is_consistent = entry.state == PartitionState::Held
                 && !acceptor.last().header().is_loading
                 && (acceptor.is_in_order(entry.settled) || planted!(GapCountsAsConsistent))
-                && unchecked.is_none_or(|top| *top <= tables.order.merged_top(slot, acceptor));
+                && !tables.has_copies_ahead(slot);
             let has_nothing =
                 entry.state == PartitionState::Absent || is_consistent && acceptor.is_unused();
             (!has_nothing).then(|| DatabaseState {

@@ -43,6 +43,7 @@ use super::replaced::Replaced;
 use super::rollback::{Marks, WAL_WITNESS};
 use super::sequence::Replay;
 use super::shared::Shared;
+use super::unchecked::UncheckedCell;
 use super::{Store, StoreError, StoreOptions, Tables, replaced};
 use crate::engine::Engine;
 use crate::epoch_index::EpochIndex;
@@ -107,15 +108,19 @@ pub(super) fn open(
     votes.intents.assume_incomplete();
     let log = log.reserving(options.reserve_bytes());
     let index = index_of(&active, &frozen, &runs, &ledger, &options)?;
+    let unchecked_cell = UncheckedCell::read(&*disk, votes.greatest.unwrap_or_default().hlc)?;
+    for (slot, top) in unchecked_cell.tops() {
+        votes.sequences.order.note_unchecked(*slot, *top);
+    }
     let tables = Tables {
         active,
         frozen,
         index,
         intents: votes.intents,
         acceptors: votes.sequences.acceptors,
-        order: Default::default(),
+        order: votes.sequences.order,
     };
-    let damage_record = DamageRecord::read(&*disk);
+    let damage_record = DamageRecord::read(&*disk)?;
     let shared = Shared::new(disk, engine, options, tables, runs, ledger);
     *shared.damaged.lock() = damage_record.partitions();
     let history = History::new(shared.hashing(), votes.greatest, !segments.is_empty());
@@ -138,6 +143,7 @@ pub(super) fn open(
         replaced: Replaced::default(),
         bookmark: None,
         damage_record,
+        unchecked_cell,
     };
     store.note_synced_length();
     store.resume_tracking()?;
@@ -379,7 +385,11 @@ fn replay(
         };
         let record = |encoded: Bytes| Record::decode(encoded).map_err(unreadable);
         match frame.kind {
-            RECORD_FRAME => put(&mut table, votes, &record(encoded.clone())?, encoded),
+            RECORD_FRAME => {
+                let record = record(encoded.clone())?;
+                votes.sequences.on_record(&record);
+                put(&mut table, votes, &record, encoded);
+            }
             BATCH_FRAME => votes.sequences.on_batch_frame(encoded),
             SEQUENCE_FRAME => {
                 let applied = votes.sequences.on_sequence_frame(encoded);

@@ -25,10 +25,12 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use mds_disk::frame::FrameEncoder;
 use mds_protocol::sequence::{Acceptor, Batch, Commits};
+use mds_types::database::database_of;
 use mds_types::slot::{partition_of_slot, slot_of};
 use mds_types::{DecodeError, Epoch, Hlc, PartitionId, Record, TopologyVersion, Version, planted};
 
 use super::judge::What;
+use super::order::Order;
 use super::{Merged, PartitionState, Purpose, Store, StoreError, StoreReader};
 use crate::ledger::has_passed;
 use crate::log::{BATCH_FRAME, SEQUENCE_FRAME};
@@ -91,10 +93,23 @@ fn check_readable(outcomes: &[Merged]) -> Result<(), StoreError> {
 #[derive(Default)]
 pub(super) struct Replay {
     pub(super) acceptors: Acceptors,
+    pub(super) order: Order,
     parts: Vec<Bytes>,
 }
 
 impl Replay {
+    /// A record was logged by itself, and not within a batch.
+    pub(super) fn on_record(&mut self, record: &Record) {
+        if database_of(&record.key).is_none() {
+            return;
+        }
+        let slot = slot_of(&record.key);
+        let is_known = |acceptor| self.order.is_of_known_batch(slot, acceptor, record);
+        if !self.acceptors.get(&slot).is_some_and(is_known) {
+            self.order.note_unchecked(slot, record.version.hlc);
+        }
+    }
+
     pub(super) fn on_batch_frame(&mut self, mut payload: Bytes) {
         // The parts before a first one belong to an append that a crash has torn.
         if payload.try_get_u8() == Ok(1) {
@@ -118,6 +133,9 @@ impl Replay {
             _ => Arc::new(Batch::decode(self.parts.concat().into())?),
         };
         *acceptor = Acceptor::decode(payload, last)?;
+        if acceptor.pending().is_none() {
+            self.order.note_merged(slot, acceptor.last());
+        }
         Ok((flags & APPLIES != 0).then_some(before))
     }
 }

@@ -27,6 +27,7 @@ mod scrub;
 mod sequence;
 mod strays;
 mod ties;
+mod unchecked;
 mod votes;
 mod watched;
 
