@@ -3,19 +3,20 @@
 //! A scan cannot do that. It takes blocks from fjall's cache and from the page cache, and reads no
 //! filter. So a small database could be damaged for months, and fail only after a restart.
 //!
-//! **Invariant**: only the checksum of a block or of a value proves damage. The one that fjall has
-//! recorded for a whole file can only prove that it is intact. After a short write, as on a disk
-//! that is full for a moment, lsm-tree 3.1.10 hashes the rest twice, and records a wrong one.
+//! **Invariant**: only the parts of a file prove damage: its blocks, values, metadata and trailer.
+//! The checksum that fjall has recorded for the whole can only prove that it is intact. After a
+//! short write, as on a disk that is full for a moment, lsm-tree 3.1.10 records a wrong one.
 
 use std::io::{self, Read};
 use std::path::Path;
 
 use bytes::Buf;
 use fjall::{AbstractTree, Keyspace};
-use lsm_tree::table::Block;
-use lsm_tree::{BlobFile, Checksum, CompressionType, Table};
+use lsm_tree::table::block::BlockType;
+use lsm_tree::table::{Block, DataBlock};
+use lsm_tree::{BlobFile, Checksum, CompressionType, SeqNo, Table};
 use mds_disk::UncachedReader;
-use xxhash_rust::xxh3::Xxh3Default;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use super::Health;
 use super::lookup::BLOB_HEADER_BYTES;
@@ -23,6 +24,14 @@ use crate::engine::{EngineError, FileId};
 
 /// fjall numbers tables and blob files separately. This bit tells them apart.
 const BLOB_BIT: u64 = 1 << 63;
+
+/// `"SFA!" | version 1 | kind of checksum 1 | checksum 16 | offset 8 | length 8`. The last three
+/// describe the table of contents, which lies directly before this trailer.
+const TRAILER_BYTES: usize = 38;
+const TRAILER_START: &[u8] = b"SFA!\x01\x00";
+
+/// More than the table of contents and the trailer need.
+const TAIL_BYTES_MAX: u64 = 64 * 1024;
 
 pub(super) fn files(records: &Keyspace) -> Vec<FileId> {
     let version = records.tree.current_version();
@@ -76,10 +85,15 @@ impl DataFile<'_> {
     fn check(&self, recorded: Checksum, health: &Health) -> Result<u64, EngineError> {
         let (checksum, length) = hash_to_end(Reader::open(self.path(), health)?)?;
         if checksum != recorded.into_u128() {
-            let reader = Reader::open(self.path(), health)?;
+            let mut reader = Reader::open(self.path(), health)?;
             match self {
-                DataFile::Table(table) => check_blocks(table, reader)?,
-                DataFile::Blobs(blobs) => check_values(blobs, reader)?,
+                DataFile::Table(table) => check_blocks(table, &mut reader)?,
+                DataFile::Blobs(blobs) => check_values(blobs, &mut reader)?,
+            }
+            let mut tail = Vec::new();
+            reader.take(TAIL_BYTES_MAX).read_to_end(&mut tail)?;
+            if is_tail_intact(&tail, length) != Some(true) {
+                return Err(EngineError::Corrupt("its trailer is damaged".to_owned()));
             }
         }
         Ok(length)
@@ -87,20 +101,24 @@ impl DataFile<'_> {
 }
 
 /// A table begins with the blocks of its data, its index and its filter, without gaps.
-fn check_blocks(table: &Table, reader: Reader<'_>) -> Result<(), EngineError> {
+fn check_blocks(table: &Table, reader: &mut Reader<'_>) -> Result<(), EngineError> {
     let regions = &table.regions;
     let optional = [regions.index, regions.filter, regions.filter_tli];
     let present = optional.into_iter().flatten().chain([regions.tli]);
     let ends = present.map(|region| region.offset().0 + u64::from(region.size()));
-    let mut blocks = reader.take(ends.max().unwrap_or(0));
+    let end = ends.max().unwrap_or(0);
+    let mut blocks = reader.take(end);
     while blocks.limit() > 0 {
         Block::from_reader(&mut blocks, CompressionType::None).map_err(fjall::Error::from)?;
     }
-    Ok(())
+    // The list of linked blob files lies in between, and has no checksum.
+    let between = regions.metadata.offset().0.saturating_sub(end);
+    io::copy(&mut reader.take(between), &mut io::sink())?;
+    check_metadata(reader, b"table_id", table.id())
 }
 
 /// A blob file begins with its values, each behind a header and its key.
-fn check_values(blobs: &BlobFile, mut reader: Reader<'_>) -> Result<(), EngineError> {
+fn check_values(blobs: &BlobFile, reader: &mut Reader<'_>) -> Result<(), EngineError> {
     for number in 0..blobs.len() {
         let damaged = || EngineError::Corrupt(format!("value {number} fails its checksum"));
         let mut header = [0; BLOB_HEADER_BYTES];
@@ -116,7 +134,35 @@ fn check_values(blobs: &BlobFile, mut reader: Reader<'_>) -> Result<(), EngineEr
             return Err(damaged());
         }
     }
-    Ok(())
+    let mut magic = [0; 4];
+    reader.read_exact(&mut magic)?;
+    if &magic != b"META" {
+        return Err(EngineError::Corrupt("its metadata is missing".to_owned()));
+    }
+    check_metadata(reader, b"id", blobs.id())
+}
+
+/// Reads the block of metadata, in which this property has to be the number of the file.
+fn check_metadata(reader: &mut Reader<'_>, property: &[u8], id: u64) -> Result<(), EngineError> {
+    let block = Block::from_reader(reader, CompressionType::None).map_err(fjall::Error::from)?;
+    if block.header.block_type == BlockType::Meta
+        && let Some(stored) = DataBlock::new(block).point_read(property, SeqNo::MAX)
+        && *stored.value == id.to_le_bytes()
+    {
+        return Ok(());
+    }
+    let what = "it has the content of another file";
+    Err(EngineError::Corrupt(what.to_owned()))
+}
+
+/// Whether the last bytes of a file have the table of contents that their trailer describes. `None`
+/// if they have no trailer. fjall's reader would use the page cache, and trusts a damaged count.
+fn is_tail_intact(tail: &[u8], file_length: u64) -> Option<bool> {
+    let (contents, trailer) = tail.split_last_chunk::<TRAILER_BYTES>()?;
+    let mut fields = trailer.strip_prefix(TRAILER_START)?;
+    let checksum = fields.get_u128_le();
+    let offset = fields.get_u64_le();
+    Some(checksum == xxh3_128(contents) && offset == file_length.checked_sub(tail.len() as u64)?)
 }
 
 /// Returns the checksum and the number of the bytes.
@@ -193,5 +239,37 @@ mod tests {
         // Compaction writes tables whose filters have partitions.
         engine.compact().unwrap();
         check_all_with_wrong_checksums(&engine).unwrap();
+    }
+
+    #[test]
+    fn a_damaged_end_and_the_content_of_another_file_are_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = FjallEngine::open_without_background_compaction(directory.path()).unwrap();
+        for key in ["a", "b"] {
+            let item = (Bytes::from(key), Some(Bytes::from(vec![7; 2_000])));
+            engine.ingest(&mut std::iter::once(item)).unwrap();
+        }
+        let version = engine.call(|open| Ok(open.records.tree.current_version()));
+        let version = version.unwrap();
+        let tables: Vec<_> = version.iter_tables().map(DataFile::Table).collect();
+        let blobs: Vec<_> = version.blob_files.iter().map(DataFile::Blobs).collect();
+        for files in [tables, blobs] {
+            let file = &files[0];
+            let intact = std::fs::read(file.path()).unwrap();
+            let flipped = |from_end: usize| {
+                let mut bytes = intact.clone();
+                bytes[intact.len() - from_end] ^= 0x80;
+                bytes
+            };
+            let truncated = intact[..intact.len() - 1].to_vec();
+            let other = std::fs::read(files[1].path()).unwrap();
+            // fjall does not use the last 8 bytes.
+            let cases = (9..300).map(flipped).chain([truncated, other]);
+            for (case, bytes) in cases.enumerate() {
+                std::fs::write(file.path(), bytes).unwrap();
+                let checked = file.check(file.recorded_checksum(), &engine.health);
+                assert!(checked.is_err_and(|error| error.is_damage()), "case {case}");
+            }
+        }
     }
 }
