@@ -14,6 +14,7 @@
 //! 3. An epoch is not compared with other replicas while a learned batch of it is not synced.
 //! 4. A replica in the middle of an import or a restore is not consistent, also if the load has
 //!    ended on the others.
+//! 5. Nor is one whose engine has met damage. A damaged file can hold records of any database.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -216,6 +217,7 @@ impl Store {
 impl StoreReader {
     /// What this replica holds of each database that it has anything of. It reads only memory.
     pub fn databases(&self) -> Vec<DatabaseState> {
+        let is_intact = self.damaged_partitions().is_none();
         let ledger = self.ledger();
         let tables = self.shared.tables.read();
         let unused = Acceptor::default();
@@ -232,7 +234,7 @@ impl StoreReader {
                 entry.state == PartitionState::Absent || is_consistent && acceptor.is_unused();
             (!has_nothing).then(|| DatabaseState {
                 database,
-                is_consistent,
+                is_consistent: is_consistent && is_intact,
                 ballot: acceptor.position().0,
                 last: acceptor.last().id(),
                 top: acceptor.last().header().top,

@@ -1,4 +1,4 @@
-//! A replica with a copied record of a later batch is inconsistent, also after a restart.
+//! Copied records of later batches, and damage, make a database inconsistent.
 
 use mds_disk::datadir::UNCHECKED_COPIES;
 use mds_protocol::sequence::{Batch, Commits, Header};
@@ -6,6 +6,7 @@ use mds_types::TopologyVersion;
 use mds_types::database::{key_in, slot_of_database};
 
 use super::*;
+use crate::keys::{Keyspace, engine_key};
 
 /// Batches of database 0, each of which writes one key.
 fn batches<const COUNT: usize>() -> [Arc<Batch>; COUNT] {
@@ -88,4 +89,23 @@ fn a_damaged_note_of_copies_does_not_make_the_replica_consistent() {
     epochs::flush(&mut store);
     assert!(bench.disk.rot(UNCHECKED_COPIES, 18, 1));
     assert!(!is_consistent(&restart(&bench, store)));
+}
+
+#[test]
+fn a_replica_that_has_met_damage_names_the_databases_that_it_holds() {
+    let [first, second] = batches();
+    let bench = Bench::new();
+    let mut store = bench.open();
+    accept(&mut store, &first);
+    accept(&mut store, &second);
+    epochs::flush(&mut store);
+    let store = restart(&bench, store);
+    assert!(is_consistent(&store));
+
+    let key = &first.writes()[0].key;
+    let place = engine_key(partition_of(key, 4), Keyspace::Eventual, key);
+    bench.engine.damage(&place);
+    assert!(store.reader().get(key).is_err());
+    assert!(!is_consistent(&store));
+    assert_eq!(store.reader().databases().len(), 1);
 }
