@@ -90,6 +90,8 @@ pub(super) struct Replica {
     pub catch_up: CatchUp,
     /// The store has refused a record of a later batch since the acceptor last changed.
     pub is_behind: bool,
+    /// Its partition was being refilled since then, so the store's acceptor has an unknown gap.
+    was_refilling: bool,
     /// The batch for which a commit was last handed to the store.
     committing: Option<(Version, u64)>,
     /// When the acceptor last changed, or a new batch was last asked for.
@@ -206,15 +208,31 @@ impl Replica {
             && !planted!(ReadyWithoutBatch)
     }
 
+    /// Whether it has refilled its partition, and has had no batch since. Only a batch tells it
+    /// which epoch has to be verified before it is consistent again.
+    fn has_unknown_gap(&self, cx: &Scope<'_>) -> bool {
+        let state = cx.ledger_entry().map(|entry| &entry.state);
+        (self.was_refilling || self.acceptor.gap().is_none())
+            && !self.acceptor.is_unused()
+            && !self.is_forgotten()
+            && state == Some(&PartitionState::Held)
+    }
+
     /// Returns whether it needs a new batch.
     pub(super) fn tick(&mut self, cx: &mut Scope<'_>) -> bool {
         self.backlog.expire(cx.now.mono_ns);
         self.continue_catching_up(cx);
+        let state = cx.ledger_entry().map(|entry| &entry.state);
+        self.was_refilling |= state.is_some_and(|state| *state != PartitionState::Held)
+            && cx
+                .rings
+                .holds_in(RingUse::CURRENT, cx.partition(), cx.view.me);
         let pending = self.acceptor.pending();
         let has_load_ended =
             self.acceptor.last().header().is_loading && closed_in(cx.view, cx.database).is_none();
         let is_waiting = pending.is_some_and(|batch| batch.changes_keys())
             || has_load_ended
+            || self.has_unknown_gap(cx)
             || self.is_behind
             || self.catch_up.is_active();
         let is_stuck = is_waiting && cx.rings.is_holder(cx.partition(), cx.view.me);
@@ -502,6 +520,7 @@ impl Replica {
         if done.acceptor.position() != self.acceptor.position() {
             self.stirred_ns = cx.now.mono_ns;
             self.is_behind = false;
+            self.was_refilling = false;
         }
         if done.acceptor.flushed() > self.acceptor.flushed() {
             cx.output(Output::Flushed);

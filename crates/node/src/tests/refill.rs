@@ -178,15 +178,17 @@ fn pending_batches_missed() -> usize {
     trio.wipe(first);
     trio.pass_ms(100);
     trio.enter(3);
-    trio.pass_ms(1_000);
     let count = |trio: &mut Trio| {
         let reader = trio.node(first).io.store().reader();
         let partition = reader.partition_of(&counter());
         let is_held = reader.ledger().partition(partition).state == PartitionState::Held;
         is_held.then(|| reader.get(&counter()).unwrap()?.value().cloned())
     };
-    if count(&mut trio).is_some_and(|count| count != Some("2".into())) {
-        return 1;
+    for _ in 0..100 {
+        if count(&mut trio).is_some_and(|count| count != Some("2".into())) {
+            return 1;
+        }
+        trio.pass_ms(10);
     }
     trio.delayed.clear();
     trio.pass_ms(3_000);
@@ -357,4 +359,20 @@ fn a_distant_replica_recovers_its_acceptor_while_clients_write() {
     world.load(&[1; 4], 10_000, increment);
     let acceptor = world.trio.node(3).io.store().acceptor(slot_of_database(0));
     assert!(!acceptor.is_forgotten());
+}
+
+#[test]
+fn an_idle_database_is_consistent_again_after_a_refill() {
+    let mut trio = started();
+    let [first, second, _] = trio.replicas_of_counter();
+    assert_eq!(trio.increment(first), Some(1));
+    trio.pass_ms(1_000);
+    trio.wipe(second);
+    trio.pass_ms(100);
+    for epoch in [3, 5, 7, 9] {
+        trio.enter(epoch);
+        trio.pass_ms(3_000);
+    }
+    let databases = trio.node(second).io.store().reader().databases();
+    assert!(databases[0].is_consistent, "{databases:?}");
 }
