@@ -13,6 +13,7 @@
 use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_protocol::quorum::InDoubt;
+use mds_storage::store::Dead;
 use mds_types::{NodeId, PartitionId, Record, TopologyVersion};
 
 use crate::Core;
@@ -116,6 +117,9 @@ pub trait Hooks {
     fn on_expired(&mut self, key: &Bytes) -> bool {
         false
     }
+
+    /// The scrub has found an expired key that is still stored.
+    fn on_uncollected(&mut self, expired: &Dead) {}
 
     // ---- the replica --------------------------------------------------------------------------
 

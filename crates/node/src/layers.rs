@@ -12,6 +12,7 @@ use mds_dynamo::net::links::Links;
 use mds_dynamo::rings::RingMap;
 use mds_dynamo::{Core, Hooks};
 use mds_exec::{DATABASE_TIME_MAX, Program};
+use mds_storage::store::Dead;
 use mds_types::database::{client_key, database_of};
 use mds_types::slot::partition_of_slot;
 use mds_types::{NodeId, PartitionId, Record, TopologyVersion, Version, planted};
@@ -247,6 +248,10 @@ impl Hooks for Layers {
 
     fn on_expired(&mut self, key: &Bytes) -> bool {
         self.keyspace.events.note_expired(key)
+    }
+
+    fn on_uncollected(&mut self, expired: &Dead) {
+        self.keyspace.gc.note_uncollected(expired);
     }
 
     fn admits_write(&mut self, now: Now, key: &[u8]) -> bool {

@@ -3,9 +3,8 @@
 //! It reads the time, the rings and the cluster view, and talks to peers and to this node's store.
 //! It cannot reach the requests of clients, the hints or the clock.
 
-use bytes::Bytes;
 use mds_cluster::ClusterView;
-use mds_storage::store::{Prepare, Purpose};
+use mds_storage::store::{Dead, Prepare, Purpose};
 use mds_types::{Epoch, HlcClock, NodeId, PartitionId, Record, planted};
 
 use super::AntiEntropy;
@@ -102,8 +101,12 @@ impl Context<'_> {
 
     /// Leaves a key whose time is over to the Paxos round that takes it away, if clients are to
     /// hear of it. A key that is being loaded is left alone too.
-    pub(super) fn leaves_to_round(&mut self, key: &Bytes) -> bool {
-        crate::loading::is_loading(self.view, key) || self.hooks.on_expired(key)
+    pub(super) fn leaves_to_round(&mut self, expired: &Dead) -> bool {
+        if crate::loading::is_loading(self.view, &expired.key) {
+            return true;
+        }
+        self.hooks.on_uncollected(expired);
+        self.hooks.on_expired(&expired.key)
     }
 
     /// Has the store promise something about epochs or partitions.

@@ -452,7 +452,7 @@ impl AntiEntropy {
         for finding in findings {
             match finding {
                 ScrubFinding::Dead(found) => {
-                    if !found.is_expired || !cx.leaves_to_round(&found.key) {
+                    if found.expired_at_ms.is_none() || !cx.leaves_to_round(&found) {
                         dead.push(found);
                     }
                 }

@@ -27,12 +27,14 @@
 mod backpressure;
 mod index;
 mod scans;
+mod uncollected;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mds_commands::{Expiry, OrphanList, Reply};
 use mds_exec::Maintenance;
+use mds_storage::store::Dead;
 use mds_types::database::{client_key, database_of, prefix};
 use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, PartitionId};
@@ -115,6 +117,7 @@ pub(crate) struct Collector {
     expiring: ExpiryIndex,
     orphans: PageQueue,
     scans: Scans,
+    uncollected: Vec<Dead>,
     deletions: BTreeMap<u64, Deletion>,
     last_id: u64,
     /// The sum over the deletions of each [`Kind`].
@@ -273,6 +276,7 @@ impl Collector {
         let delay_ms = cx.gc.delay_ms;
         let by_ms = slowest_ms.saturating_sub(delay_ms);
         let by_ms = by_ms - by_ms % (delay_ms / BATCHES_PER_DELAY).max(1);
+        self.delete_uncollected(cx, by_ms);
         let found_overdue = self.overdue(cx, by_ms);
         let mut begin_batch = || {
             let has_expired = self.delete_expired(cx, by_ms);
@@ -343,20 +347,26 @@ impl Collector {
             }
         }
         for round in groups.values().flat_map(|keys| keys.chunks(ROUND_KEYS_MAX)) {
-            let mut keys: Vec<Bytes> = round.iter().map(|(key, _)| key.clone()).collect();
-            keys.sort_unstable();
-            keys.dedup();
-            let expiry = Expiry {
-                keys: keys.iter().map(client_key).collect(),
-                by_ms,
-            };
-            let load = Load {
-                keys: keys.len(),
-                bytes: round.iter().map(|(_, bytes)| bytes).sum(),
-            };
-            self.delete(cx, keys, load, None, Maintenance::Expiry(expiry));
+            let keys = round.iter().map(|(key, _)| key.clone()).collect();
+            let bytes = round.iter().map(|(_, bytes)| bytes).sum();
+            self.expire(cx, keys, bytes, by_ms);
         }
         taken.keys > 0
+    }
+
+    /// Begins a round on expired keys whose records have so many bytes.
+    fn expire(&mut self, cx: &mut Context<'_>, mut keys: Vec<Bytes>, bytes: usize, by_ms: u64) {
+        keys.sort_unstable();
+        keys.dedup();
+        let expiry = Expiry {
+            keys: keys.iter().map(client_key).collect(),
+            by_ms,
+        };
+        let load = Load {
+            keys: keys.len(),
+            bytes,
+        };
+        self.delete(cx, keys, load, None, Maintenance::Expiry(expiry));
     }
 
     /// Begins with the next tree or list of pages that is due. False if there is none, or no room.

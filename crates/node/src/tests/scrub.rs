@@ -338,3 +338,52 @@ fn records_still_lost_at_a_distance() -> usize {
     assert!(settled.iter().all(|epoch| epoch.0 > 60), "{settled:?}");
     usize::from(world.trio.record(3, "key").is_none())
 }
+
+#[test]
+fn an_expired_key_that_only_the_collector_has_dropped_before_an_upgrade_leaves_the_others() {
+    let key = mds_types::database::key_in(0, b"lease");
+    let name = std::str::from_utf8(&key).unwrap();
+    let mut trio = super::paxos::voting();
+    for node in trio.nodes.values_mut() {
+        // Garbage collection does not come first.
+        node.core.layers.config.gc.index_bytes_max = 0;
+    }
+    let [collector, second, third] = super::paxos::replicas(&mut trio, name);
+    let write = Op::Put {
+        key: key.clone(),
+        value: "v".into(),
+        expires_at_ms: Some(trio.time().wall_ms() + 100),
+    };
+    let tag = trio.submit(collector, write, RequestOptions::default());
+    trio.wait_for(tag, "SET").unwrap();
+    trio.pass_ms(10_000);
+    trio.enter(3);
+    trio.pass_ms(1_000);
+    trio.uncover();
+    trio.tamper(collector, name, None);
+
+    for node in 1..=3 {
+        let core = &mut trio.node(node).core;
+        let mut view = (*core.view).clone();
+        view.level = mds_types::FeatureLevel::KNOWN;
+        core.on_view(Arc::new(view));
+        core.layers.config.gc = crate::GcConfig {
+            scan_interval_ms: 1_000,
+            ..Default::default()
+        };
+    }
+    trio.pass_ms(1_000);
+    let first_batch = put(&format!("{name}-other"), "v");
+    let tag = trio.submit(collector, first_batch, RequestOptions::default());
+    trio.wait_for(tag, "SET").unwrap();
+    trio.enter(7);
+    trio.pass_ms(3_000);
+    let has_value = |trio: &mut Trio, node| {
+        let record = trio.record(node, name);
+        record.is_some_and(|record| record.value().is_some())
+    };
+    assert!(has_value(&mut trio, second));
+    trio.scrub_every_ms(1_000);
+    trio.pass_ms(5_000);
+    assert!(!has_value(&mut trio, second) && !has_value(&mut trio, third));
+}

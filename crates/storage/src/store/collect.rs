@@ -113,8 +113,10 @@ pub struct Dead {
     pub key: Bytes,
     /// Its version; if another one is current by now, it is left alone.
     pub version: Version,
-    /// It is no tombstone: its time is over.
-    pub is_expired: bool,
+    /// When it has expired, milliseconds since 1970. `None` for a tombstone.
+    pub expired_at_ms: Option<u64>,
+    /// The size of the record.
+    pub bytes: usize,
 }
 
 impl Store {

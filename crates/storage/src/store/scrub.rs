@@ -348,7 +348,10 @@ impl Scrub {
                 step.findings.push(ScrubFinding::Dead(Dead {
                     key: Bytes::copy_from_slice(&record.key),
                     version: record.version,
-                    is_expired: record.kind() != Kind::Tombstone,
+                    bytes: record.encoded_len(),
+                    expired_at_ms: record
+                        .expires_at_ms
+                        .filter(|_| record.kind() != Kind::Tombstone),
                 }));
             }
             if of.counts(record) {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use mds_commands::{Events, Published, Reply};
 use mds_dynamo::api::check_key;
-use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Program};
+use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Maintenance, Program};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Collection, Record, Version};
 
@@ -171,6 +171,13 @@ impl Run {
                 });
                 break;
             };
+            if let Some(Maintenance::Expiry(_)) = program.and_then(Program::maintenance)
+                && execution.changes() == changes
+            {
+                for key in &command.keys {
+                    source.note_expired_elsewhere(key);
+                }
+            }
             let messages = execution.messages().get(published..).unwrap_or_default();
             bytes += reply_bytes(&reply) + weight_of(messages);
             // A batch has to record it, or the next sequencer would publish the messages again.

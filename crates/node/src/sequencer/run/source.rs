@@ -34,8 +34,9 @@ pub(in crate::sequencer) struct Known {
     /// What it has written so far.
     pub(super) writes: Writes,
     pub(super) count: KeyCount,
-    /// The last flush, and the keys at which the run has found a record from before it.
+    /// The last flush.
     flushed: Hlc,
+    /// Keys that read as deleted and still need a tombstone, such as those from before that flush.
     met_flushed: BTreeSet<Bytes>,
 }
 
@@ -124,6 +125,14 @@ impl Source {
             (record.body, record.expires_at_ms) = (Body::Tombstone, None);
         }
         Some(record)
+    }
+
+    /// Another replica holds an expired record of this key. If there is none here, the run writes a
+    /// tombstone all the same.
+    pub(super) fn note_expired_elsewhere(&self, key: &Bytes) {
+        if self.get_stored(key) == Some(None) {
+            self.known.borrow_mut().met_flushed.insert(key.clone());
+        }
     }
 
     pub(super) fn is_closed(&self, key: &[u8]) -> bool {
