@@ -387,12 +387,14 @@ impl NodeHandle {
             .ok_or("this node is not a member of a cluster yet")?;
         let reader = self.reader.get().ok_or(NOT_OPEN)?;
         let partitions = (0..config.partition_count).map(PartitionId);
-        let digests = partitions
-            .map(|partition| digest(reader, partition).map_err(|error| error.to_string()))
-            .collect::<Result<_, _>>()?;
+        let digests: Result<Vec<_>, _> = partitions
+            .map(|partition| digest(reader, partition))
+            .collect();
         // The records may have come from caches. They are read first, because damage that they
         // show is reported with its partition.
-        reader.check_files().map_err(|error| error.to_string())?;
+        let checked = reader.check_files();
+        let digests = digests.map_err(|error| error.to_string())?;
+        checked.map_err(|error| error.to_string())?;
         Ok(digests)
     }
 }

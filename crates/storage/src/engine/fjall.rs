@@ -52,7 +52,7 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
@@ -142,6 +142,9 @@ struct Health {
     is_stalled: AtomicBool,
     /// Compaction has met a damaged file.
     has_met_damage: AtomicBool,
+    /// Why all calls fail: a table has valid blocks that are not its own. They pass the checks of a
+    /// read, which would then report existing keys as absent.
+    misplaced_blocks: OnceLock<String>,
     /// Why no further run is taken.
     failure: Mutex<Option<Failure>>,
     /// Bytes that tombstones have superseded since the last purge.
@@ -166,6 +169,22 @@ impl Health {
             .lock()
             .as_ref()
             .map_or(Ok(()), |failure| Err(failure.to_error()))
+    }
+
+    /// Makes all further calls fail, and returns their error.
+    fn note_misplaced_blocks(&self, what: String) -> EngineError {
+        self.has_met_damage.store(true, Ordering::Relaxed);
+        EngineError::Corrupt(self.misplaced_blocks.get_or_init(|| what).clone())
+    }
+
+    fn check_usable(&self) -> Result<(), EngineError> {
+        if self.is_closing() {
+            return Err(EngineError::closed());
+        }
+        match self.misplaced_blocks.get() {
+            Some(what) => Err(EngineError::Corrupt(what.clone())),
+            None => Ok(()),
+        }
     }
 
     fn wake_compactor(&self) {
@@ -334,13 +353,22 @@ impl Engine for FjallEngine {
     }
 
     fn get_without_waiting(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let open = self.open.try_read().filter(|_| !self.health.is_closing())?;
+        self.health.check_usable().ok()?;
+        let open = self.open.try_read()?;
         let lookups = &open.as_ref()?.lookups;
         unwound(|| Ok(lookups.get_without_waiting(key))).ok()?
     }
 
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
-        self.call(|open| snapshot::visit(&open.db.snapshot(), &open.records, (from, to), visitor))
+        self.call(|open| {
+            snapshot::visit(
+                &open.db.snapshot(),
+                &open.records,
+                (from, to),
+                &self.health,
+                visitor,
+            )
+        })
     }
 
     fn visit_keys(
@@ -352,8 +380,9 @@ impl Engine for FjallEngine {
         self.call(|open| {
             if from < to {
                 let instant = open.db.snapshot();
+                let mut order = snapshot::KeyOrder::within(from..to);
                 for pair in instant.range(&open.records, from..to) {
-                    if !visitor(&pair.key()?) {
+                    if !visitor(order.check(pair.key()?, &self.health)?) {
                         break;
                     }
                 }
@@ -497,9 +526,7 @@ fn call<T>(
     health: &Health,
     operation: impl FnOnce(&Open) -> Result<T, EngineError>,
 ) -> Result<T, EngineError> {
-    if health.is_closing() {
-        return Err(EngineError::closed());
-    }
+    health.check_usable()?;
     // Recursive, for a run may be read from this very engine while it is ingested.
     let open = open.read_recursive();
     let open = open.as_ref().ok_or_else(EngineError::closed)?;

@@ -43,10 +43,14 @@ impl StoreReader {
     /// # Errors
     /// If a file is damaged or cannot be read.
     pub fn check_files(&self) -> Result<(), StoreError> {
+        let mut first_error = None;
+        // A later file may have damage that reads do not notice, so an error ends nothing.
         for file in self.shared.engine.files()? {
-            self.check_file(file)?;
+            if let Err(error) = self.check_file(file) {
+                first_error.get_or_insert(error);
+            }
         }
-        Ok(())
+        first_error.map_or(Ok(()), Err)
     }
 
     /// Checks one of these files, and returns its length.

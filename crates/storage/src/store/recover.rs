@@ -147,6 +147,13 @@ pub(super) fn open(
     };
     store.note_synced_length();
     store.resume_tracking()?;
+    if store.damage_record.partitions().is_some() {
+        // The engine has to find again any damage that would pass the checks of a read.
+        tracing::info!("the store has met damage before: checking the engine's files");
+        if let Err(error) = store.reader().check_files() {
+            tracing::warn!(%error, "a file of the engine has failed its check");
+        }
+    }
     Ok(store)
 }
 

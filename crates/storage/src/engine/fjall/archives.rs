@@ -13,6 +13,9 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use bytes::Buf;
+use xxhash_rust::xxh3::xxh3_128;
+
 use super::strays::has_number_as_name;
 use super::{BLOBS_DIRECTORY, TABLES_DIRECTORY};
 use crate::engine::EngineError;
@@ -55,6 +58,19 @@ fn declared(path: &Path) -> Option<(u32, u64)> {
     let is_archive = read_at(&file, trailer)? == *b"SFA!" && read_at(&file, contents)? == *b"TOC!";
     let entries = u32::from_le_bytes(read_at(&file, contents + 4)?);
     is_archive.then_some((entries, bytes))
+}
+
+/// Whether the last bytes of a file are a table of contents, and the trailer that describes it.
+pub(super) fn is_tail_intact(tail: &[u8], file_length: u64) -> bool {
+    let Some((contents, trailer)) = tail.split_last_chunk::<{ TRAILER_BYTES as usize }>() else {
+        return false;
+    };
+    let Some(mut fields) = trailer.strip_prefix(b"SFA!\x01\x00") else {
+        return false;
+    };
+    let checksum = fields.get_u128_le();
+    let offset = fields.get_u64_le();
+    checksum == xxh3_128(contents) && Some(offset) == file_length.checked_sub(tail.len() as u64)
 }
 
 fn read_at<const BYTES: usize>(file: &File, offset: u64) -> Option<[u8; BYTES]> {

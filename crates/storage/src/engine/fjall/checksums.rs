@@ -14,21 +14,17 @@ use bytes::Buf;
 use fjall::{AbstractTree, Keyspace};
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, DataBlock};
-use lsm_tree::{BlobFile, Checksum, CompressionType, SeqNo, Table};
+use lsm_tree::{BlobFile, Checksum, CompressionType, SeqNo, Slice, Table};
 use mds_disk::UncachedReader;
-use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Health;
+use super::archives::is_tail_intact;
 use super::lookup::BLOB_HEADER_BYTES;
 use crate::engine::{EngineError, FileId};
 
 /// fjall numbers tables and blob files separately. This bit tells them apart.
 const BLOB_BIT: u64 = 1 << 63;
-
-/// `"SFA!" | version 1 | kind of checksum 1 | checksum 16 | offset 8 | length 8`. The last three
-/// describe the table of contents, which lies directly before this trailer.
-const TRAILER_BYTES: usize = 38;
-const TRAILER_START: &[u8] = b"SFA!\x01\x00";
 
 /// More than the table of contents and the trailer need.
 const TAIL_BYTES_MAX: u64 = 64 * 1024;
@@ -92,7 +88,7 @@ impl DataFile<'_> {
             }
             let mut tail = Vec::new();
             reader.take(TAIL_BYTES_MAX).read_to_end(&mut tail)?;
-            if is_tail_intact(&tail, length) != Some(true) {
+            if !is_tail_intact(&tail, length) {
                 return Err(EngineError::Corrupt("its trailer is damaged".to_owned()));
             }
         }
@@ -107,14 +103,41 @@ fn check_blocks(table: &Table, reader: &mut Reader<'_>) -> Result<(), EngineErro
     let present = optional.into_iter().flatten().chain([regions.tli]);
     let ends = present.map(|region| region.offset().0 + u64::from(region.size()));
     let end = ends.max().unwrap_or(0);
+    let health = reader.health;
+    let misplaced =
+        || health.note_misplaced_blocks(format!("table {} has the blocks of another", table.id()));
     let mut blocks = reader.take(end);
+    let mut last_key = None;
     while blocks.limit() > 0 {
-        Block::from_reader(&mut blocks, CompressionType::None).map_err(fjall::Error::from)?;
+        let block =
+            Block::from_reader(&mut blocks, CompressionType::None).map_err(fjall::Error::from)?;
+        if block.header.block_type == BlockType::Data
+            && !continues_table(table, &DataBlock::new(block), &mut last_key)
+        {
+            return Err(misplaced());
+        }
     }
     // The list of linked blob files lies in between, and has no checksum.
     let between = regions.metadata.offset().0.saturating_sub(end);
     io::copy(&mut reader.take(between), &mut io::sink())?;
-    check_metadata(reader, b"table_id", table.id())
+    if !has_id(reader, b"table_id", table.id())? {
+        return Err(misplaced());
+    }
+    Ok(())
+}
+
+/// Whether the keys of a block follow `last_key` and belong to the table. It advances `last_key`.
+fn continues_table(table: &Table, block: &DataBlock, last_key: &mut Option<Slice>) -> bool {
+    let range = &table.metadata.key_range;
+    block.iter().all(|item| {
+        let bytes = block.as_slice();
+        let prefix = item.prefix.map_or(0..0, |prefix| prefix.0..prefix.1);
+        let key = Slice::from([&bytes[prefix], &bytes[item.key.0..item.key.1]].concat());
+        match last_key.replace(key.clone()) {
+            None => key == *range.min(),
+            Some(last) => last <= key && key <= *range.max(),
+        }
+    })
 }
 
 /// A blob file begins with its values, each behind a header and its key.
@@ -136,33 +159,20 @@ fn check_values(blobs: &BlobFile, reader: &mut Reader<'_>) -> Result<(), EngineE
     }
     let mut magic = [0; 4];
     reader.read_exact(&mut magic)?;
-    if &magic != b"META" {
-        return Err(EngineError::Corrupt("its metadata is missing".to_owned()));
+    if &magic != b"META" || !has_id(reader, b"id", blobs.id())? {
+        return Err(EngineError::Corrupt("its metadata is wrong".to_owned()));
     }
-    check_metadata(reader, b"id", blobs.id())
+    Ok(())
 }
 
-/// Reads the block of metadata, in which this property has to be the number of the file.
-fn check_metadata(reader: &mut Reader<'_>, property: &[u8], id: u64) -> Result<(), EngineError> {
+/// Reads the block of metadata, and returns whether this property is the number of the file.
+fn has_id(reader: &mut Reader<'_>, property: &[u8], id: u64) -> Result<bool, EngineError> {
     let block = Block::from_reader(reader, CompressionType::None).map_err(fjall::Error::from)?;
-    if block.header.block_type == BlockType::Meta
-        && let Some(stored) = DataBlock::new(block).point_read(property, SeqNo::MAX)
-        && *stored.value == id.to_le_bytes()
-    {
-        return Ok(());
+    if block.header.block_type != BlockType::Meta {
+        return Ok(false);
     }
-    let what = "it has the content of another file";
-    Err(EngineError::Corrupt(what.to_owned()))
-}
-
-/// Whether the last bytes of a file have the table of contents that their trailer describes. `None`
-/// if they have no trailer. fjall's reader would use the page cache, and trusts a damaged count.
-fn is_tail_intact(tail: &[u8], file_length: u64) -> Option<bool> {
-    let (contents, trailer) = tail.split_last_chunk::<TRAILER_BYTES>()?;
-    let mut fields = trailer.strip_prefix(TRAILER_START)?;
-    let checksum = fields.get_u128_le();
-    let offset = fields.get_u64_le();
-    Some(checksum == xxh3_128(contents) && offset == file_length.checked_sub(tail.len() as u64)?)
+    let stored = DataBlock::new(block).point_read(property, SeqNo::MAX);
+    Ok(stored.is_some_and(|stored| *stored.value == id.to_le_bytes()))
 }
 
 /// Returns the checksum and the number of the bytes.
@@ -270,6 +280,35 @@ mod tests {
                 let checked = file.check(file.recorded_checksum(), &engine.health);
                 assert!(checked.is_err_and(|error| error.is_damage()), "case {case}");
             }
+        }
+    }
+
+    #[test]
+    fn no_key_reads_as_absent_once_a_check_or_a_scan_has_met_the_blocks_of_another_table() {
+        for is_scanned in [false, true] {
+            let directory = tempfile::tempdir().unwrap();
+            let engine = FjallEngine::open_without_background_compaction(directory.path()).unwrap();
+            for prefix in ["a", "b"] {
+                let item = |number| (format!("{prefix}{number:04}").into(), Some("value".into()));
+                engine.ingest(&mut (0..5_000).map(item)).unwrap();
+            }
+            let version = engine.call(|open| Ok(open.records.tree.current_version()));
+            let mut tables: Vec<Table> = version.unwrap().iter_tables().cloned().collect();
+            tables.sort_by_key(Table::id);
+            let other = std::fs::read(&*tables[0].path).unwrap();
+            let mut bytes = std::fs::read(&*tables[1].path).unwrap();
+            let half = bytes.len() / 2;
+            bytes[..half].copy_from_slice(&other[..half]);
+            std::fs::write(&*tables[1].path, bytes).unwrap();
+
+            let error = if is_scanned {
+                engine.scan(b"a", b"c", 10_000, 1 << 20).unwrap_err()
+            } else {
+                engine.check_file(FileId(tables[1].id())).unwrap_err()
+            };
+            assert!(error.is_damage());
+            assert!(engine.get(b"b0001").unwrap_err().is_damage());
+            assert_eq!(engine.get_without_waiting(b"b0001"), None);
         }
     }
 }

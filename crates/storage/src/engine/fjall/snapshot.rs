@@ -3,10 +3,11 @@
 //! fjall keeps every file that compaction replaces while a snapshot exists. A [purge](super::purge)
 //! would therefore free nothing, and waits until the last snapshot is dropped.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fjall::{Keyspace, Readable};
+use fjall::{Keyspace, Readable, Slice};
 use parking_lot::RwLock;
 
 use super::super::{EngineError, Snapshot, Visitor};
@@ -39,7 +40,7 @@ impl Snapshot for FjallSnapshot {
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         let instant = self.instant.as_ref().ok_or_else(EngineError::closed)?;
         call(&self.open, &self.health, |open| {
-            visit(instant, &open.records, (from, to), visitor)
+            visit(instant, &open.records, (from, to), &self.health, visitor)
         })
     }
 }
@@ -59,15 +60,17 @@ pub(super) fn visit(
     instant: &fjall::Snapshot,
     records: &Keyspace,
     (from, to): (&[u8], &[u8]),
+    health: &Health,
     visitor: Visitor<'_>,
 ) -> Result<bool, EngineError> {
     if from >= to {
         return Ok(false);
     }
+    let mut order = KeyOrder::within(from..to);
     let mut pairs = instant.range(records, from..to);
     while let Some(pair) = pairs.next() {
         let (key, value) = pair.into_inner()?;
-        if visitor(&key, value_bytes(value)) {
+        if visitor(order.check(key, health)?, value_bytes(value)) {
             continue;
         }
         // Of the next pair only the key is read, not a value stored apart.
@@ -77,4 +80,26 @@ pub(super) fn visit(
         };
     }
     Ok(false)
+}
+
+/// Checks that the keys of a scan ascend within its range. A key out of order would move the
+/// caller's cursor back, again and again.
+pub(super) struct KeyOrder<'a> {
+    range: Range<&'a [u8]>,
+    last: Option<Slice>,
+}
+
+impl<'a> KeyOrder<'a> {
+    pub(super) fn within(range: Range<&'a [u8]>) -> KeyOrder<'a> {
+        KeyOrder { range, last: None }
+    }
+
+    /// Returns the key if it can be the next.
+    pub(super) fn check(&mut self, key: Slice, health: &Health) -> Result<&[u8], EngineError> {
+        let least = self.last.as_deref().unwrap_or(self.range.start);
+        if !(least..self.range.end).contains(&&*key) {
+            return Err(health.note_misplaced_blocks("a table has keys out of order".to_owned()));
+        }
+        Ok(self.last.insert(key))
+    }
 }
