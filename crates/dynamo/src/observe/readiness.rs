@@ -252,6 +252,11 @@ impl Core {
         if !self.abilities.is_unstable(self.view.me) {
             return false;
         }
+        // After a fault of the whole network the complaints expire one by one, and the last ones
+        // can single out any node. Its links work again by then.
+        if !self.readiness.has_failing_links && !self.links.is_any_still_stalling() {
+            return false;
+        }
         let is_sound = |node| {
             !self
                 .links

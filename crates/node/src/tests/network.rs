@@ -89,6 +89,27 @@ fn a_lossy_node_loses_its_roles_and_is_not_ready() {
     assert_noticed(Mutation::StallsForgotten, roles_left_with_a_lossy_node);
 }
 
+/// While all links are bad, no node is to blame. As the complaints expire, one may be left alone.
+#[test]
+fn a_node_does_not_stop_being_ready_long_after_its_links_have_recovered() {
+    let (mut trio, [first, second, third]) = measured();
+    let links = [(first, second), (first, third), (second, third)];
+    for _ in 0..30 {
+        stall(&mut trio, &links, 450);
+    }
+    for _ in 0..2 {
+        stall(&mut trio, &links[..2], 450);
+    }
+    trio.pass_ms(1_000);
+    let mut was_blamed = false;
+    for _ in 0..120 {
+        assert!(is_ready(&mut trio, first));
+        was_blamed |= blamed(&mut trio, first) == [first];
+        trio.pass_ms(100);
+    }
+    assert!(was_blamed);
+}
+
 fn healthy_nodes_blamed() -> usize {
     let (mut trio, [first, second, third]) = measured();
     let mut harm = 0;

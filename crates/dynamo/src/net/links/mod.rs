@@ -407,6 +407,11 @@ impl Links {
         grades.filter(|(_, grade)| *grade > Grade::Stable)
     }
 
+    /// Whether the answers of such a peer have stalled in the last seconds.
+    pub(crate) fn is_any_still_stalling(&self) -> bool {
+        self.stability.values().any(Stability::is_still_stalling)
+    }
+
     /// The round trips to the peers, measured by pings.
     #[inline]
     pub fn round_trips(&self) -> &RoundTrips {

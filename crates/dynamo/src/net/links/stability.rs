@@ -69,6 +69,11 @@ impl Stability {
         self.score_ns > 0
     }
 
+    /// Whether it is unstable, and less than half of the quiet period has passed.
+    pub(super) fn is_still_stalling(&self) -> bool {
+        self.unstable_ns.is_some() && self.score_ns > SCORE_NS_MAX / 2
+    }
+
     pub(super) fn add_stall(&mut self, stall_ns: u64) {
         planted!(StallsForgotten => return);
         self.score_ns = (self.score_ns + stall_ns).min(SCORE_NS_MAX);
