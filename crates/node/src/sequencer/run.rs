@@ -27,7 +27,6 @@ use bytes::Bytes;
 use mds_commands::{Growth, PageCache, Published, Reply};
 use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Environment, Program};
-use mds_protocol::sequence::is_key;
 use mds_storage::store::StoreReader;
 use mds_types::database::{client_key, slot_of_database};
 use mds_types::{Body, Collection, Epoch, Hlc, NodeId, Record, Version, planted};
@@ -382,7 +381,7 @@ impl Run {
             let (version, epoch) = self.take_stamp()?;
             for key in std::mem::take(&mut self.rewrites) {
                 let old = source.get(&key).flatten();
-                let existed = old.as_ref().is_some_and(is_key);
+                let existed = source.counts(&key) == Some(true);
                 let record = Record {
                     expires_at_ms: old.as_ref().and_then(|old| old.expires_at_ms),
                     body: old.map_or(Body::Tombstone, |old| old.body),

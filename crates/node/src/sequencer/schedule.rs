@@ -307,7 +307,7 @@ impl Term {
             std::mem::take(&mut self.overlay),
             std::mem::take(&mut self.count),
         );
-        let known = Known::new(overlay, self.head.flushed_after(), count);
+        let known = Known::new(overlay, &self.head, count);
         Box::new(Run::new(
             cx,
             (self.ballot, self.top()),

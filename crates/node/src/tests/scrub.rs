@@ -339,10 +339,10 @@ fn records_still_lost_at_a_distance() -> usize {
     usize::from(world.trio.record(3, "key").is_none())
 }
 
-#[test]
-fn an_expired_key_that_only_the_collector_has_dropped_before_an_upgrade_leaves_the_others() {
-    let key = mds_types::database::key_in(0, b"lease");
-    let name = std::str::from_utf8(&key).unwrap();
+/// An upgraded cluster with one live key, and an expired one that only the first replica has
+/// dropped. That replica is the collector and the sequencer.
+fn upgraded_with_uncollected(key: &Bytes) -> (Trio, [u64; 3]) {
+    let name = std::str::from_utf8(key).unwrap();
     let mut trio = super::paxos::voting();
     for node in trio.nodes.values_mut() {
         // Garbage collection does not come first.
@@ -378,6 +378,31 @@ fn an_expired_key_that_only_the_collector_has_dropped_before_an_upgrade_leaves_t
     trio.wait_for(tag, "SET").unwrap();
     trio.enter(7);
     trio.pass_ms(3_000);
+    (trio, [collector, second, third])
+}
+
+#[test]
+fn a_key_that_had_expired_before_an_upgrade_is_counted_by_no_sequencer() {
+    use super::sequencer::{ask, command, key};
+    let (mut trio, [first, second, _]) = upgraded_with_uncollected(&key("lease"));
+    // A small database would be counted for each request.
+    let writes = (0..1_100).map(|number| command(&format!("SET k{number} v")));
+    for write in writes {
+        trio.submit(first, write, RequestOptions::default());
+    }
+    trio.pass_ms(1_000);
+    assert_eq!(ask(&mut trio, first, Op::Size { database: 0 }), "1101");
+    trio.pass_ms(1_000);
+    trio.kill(first);
+    assert_eq!(ask(&mut trio, second, command("SET lease new")), "Ok");
+    assert_eq!(ask(&mut trio, second, Op::Size { database: 0 }), "1102");
+}
+
+#[test]
+fn an_expired_key_that_only_the_collector_has_dropped_before_an_upgrade_leaves_the_others() {
+    let key = super::sequencer::key("lease");
+    let name = std::str::from_utf8(&key).unwrap();
+    let (mut trio, [_, second, third]) = upgraded_with_uncollected(&key);
     let has_value = |trio: &mut Trio, node| {
         let record = trio.record(node, name);
         record.is_some_and(|record| record.value().is_some())

@@ -12,13 +12,23 @@ use bytes::Bytes;
 use mds_commands::is_page;
 use mds_protocol::sequence::Header;
 use mds_types::database::client_key;
-use mds_types::{Epoch, Hlc, Version, planted};
+use mds_types::{Epoch, Hlc, Record, Version, planted};
 
 use crate::wire::SequenceReply;
 
 /// The first takeover waits until plain writes and Paxos rounds have paused for this long, so that
 /// it does not interrupt them.
 pub(crate) const QUIET_NS: u64 = 200_000_000;
+
+/// The timestamp of the first batch can be seconds ahead of the clocks, but less than this.
+const STAMP_LEAD_MS_MAX: u64 = 10_000;
+
+/// Whether a record had expired before the first batch. Some replicas may have dropped it on their
+/// own, so none counts it as a key. Otherwise the count would depend on which is the sequencer.
+pub(crate) fn has_expired_before(legacy_stamp: Hlc, record: &Record) -> bool {
+    let by_ms = (legacy_stamp.physical_us() / 1_000).saturating_sub(STAMP_LEAD_MS_MAX);
+    record.version.hlc <= legacy_stamp && record.expires_at_ms.is_some_and(|at_ms| at_ms < by_ms)
+}
 
 /// What the replicas that have promised a ballot hold from before the first batch.
 #[derive(Default)]

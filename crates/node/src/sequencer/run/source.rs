@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_commands::{Found, is_page};
-use mds_protocol::sequence::{is_flushed, is_key};
+use mds_protocol::sequence::{Header, is_flushed, is_key};
 use mds_storage::store::StoreReader;
 use mds_types::database::{PREFIX_BYTES, prefix, put_key_in};
 use mds_types::{Body, Hlc, Record, Version};
@@ -15,6 +15,7 @@ use super::{Entry, Overlay, Progress};
 use crate::loading::covers;
 use crate::sequencer::count::{KeyCount, Step};
 use crate::sequencer::overlay::HashedKey;
+use crate::upgrade::first_batch::has_expired_before;
 
 /// The records and bytes that one step of a count reads from the store, at most.
 pub(super) const COUNT_STEP_RECORDS: usize = 1_024;
@@ -36,18 +37,28 @@ pub(in crate::sequencer) struct Known {
     pub(super) count: KeyCount,
     /// The last flush.
     flushed: Hlc,
+    /// See [`Header::legacy_stamp`].
+    legacy_stamp: Hlc,
     /// Keys that read as deleted and still need a tombstone, such as those from before that flush.
     met_flushed: BTreeSet<Bytes>,
 }
 
 impl Known {
-    pub(in crate::sequencer) fn new(overlay: Overlay, flushed: Hlc, count: KeyCount) -> Known {
+    pub(in crate::sequencer) fn new(overlay: Overlay, head: &Header, count: KeyCount) -> Known {
         Known {
             overlay,
             count,
-            flushed,
+            flushed: head.flushed_after(),
+            legacy_stamp: head.legacy_stamp,
             ..Known::default()
         }
+    }
+
+    /// Whether a stored record is included in the number of keys.
+    fn is_counted(&self, record: &Record) -> bool {
+        is_key(record)
+            && !is_flushed(record, self.flushed)
+            && !has_expired_before(self.legacy_stamp, record)
     }
 
     /// The record of a key, or that it is absent. `None` if the store has to be asked.
@@ -152,13 +163,14 @@ impl Source {
         if !known.count.is_kept() || is_page(key.get(PREFIX_BYTES..)?) {
             return Some(false);
         }
-        let counts = |it: &Record| is_key(it) && !is_flushed(it, known.flushed);
+        let counts = |record: &Record| known.is_counted(record);
         if let Some(record) = known.get(key) {
             return Some(record.is_some_and(counts));
         }
         Some(match self.store.as_ref()?.live_version_in_tables(key) {
-            Some(version) => version.is_some_and(|it| it.hlc >= known.flushed),
-            None => self.read(key)?.as_ref().is_some_and(counts),
+            Some(None) => false,
+            Some(Some(version)) if version.hlc > known.legacy_stamp => version.hlc >= known.flushed,
+            _ => self.read(key)?.as_ref().is_some_and(counts),
         })
     }
 
@@ -187,7 +199,7 @@ impl Source {
             ..Step::default()
         };
         for (key, record) in current {
-            if key.starts_with(&prefix) && is_key(record) && !is_flushed(record, known.flushed) {
+            if key.starts_with(&prefix) && known.is_counted(record) {
                 step.keys += 1;
                 step.expired += u64::from(record.visible_value(now_ms).is_none());
             }
