@@ -12,6 +12,7 @@ use std::path::Path;
 
 use bytes::Buf;
 use fjall::{AbstractTree, Keyspace};
+use lsm_tree::file::MAGIC_BYTES;
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, DataBlock};
 use lsm_tree::{BlobFile, Checksum, CompressionType, SeqNo, Slice, Table};
@@ -106,16 +107,29 @@ fn check_blocks(table: &Table, reader: &mut Reader<'_>) -> Result<(), EngineErro
     let health = reader.health;
     let misplaced =
         || health.note_misplaced_blocks(format!("table {} has the blocks of another", table.id()));
-    let mut blocks = reader.take(end);
+    let mut bytes = Vec::with_capacity(end as usize);
+    reader.take(end).read_to_end(&mut bytes)?;
+    let mut rest = &bytes[..];
     let mut last_key = None;
-    while blocks.limit() > 0 {
-        let block =
-            Block::from_reader(&mut blocks, CompressionType::None).map_err(fjall::Error::from)?;
-        if block.header.block_type == BlockType::Data
-            && !continues_table(table, &DataBlock::new(block), &mut last_key)
-        {
-            return Err(misplaced());
+    let mut first_error = None;
+    while let Some((_, after_first_byte)) = rest.split_first() {
+        match Block::from_reader(&mut rest, CompressionType::None) {
+            Ok(block) => {
+                let is_data = block.header.block_type == BlockType::Data;
+                if is_data && !continues_table(table, &DataBlock::new(block), &mut last_key) {
+                    return Err(misplaced());
+                }
+            }
+            // A misdirected write tears one block, and may leave valid ones behind it.
+            Err(error) => {
+                first_error.get_or_insert(error);
+                last_key.get_or_insert_with(|| table.metadata.key_range.min().clone());
+                rest = from_next_block(after_first_byte);
+            }
         }
+    }
+    if let Some(error) = first_error {
+        return Err(fjall::Error::from(error).into());
     }
     // The list of linked blob files lies in between, and has no checksum.
     let between = regions.metadata.offset().0.saturating_sub(end);
@@ -124,6 +138,13 @@ fn check_blocks(table: &Table, reader: &mut Reader<'_>) -> Result<(), EngineErro
         return Err(misplaced());
     }
     Ok(())
+}
+
+/// Skips to the next bytes that begin like a block, or to the end.
+fn from_next_block(bytes: &[u8]) -> &[u8] {
+    let mut windows = bytes.windows(MAGIC_BYTES.len());
+    let start = windows.position(|window| window == MAGIC_BYTES);
+    &bytes[start.unwrap_or(bytes.len())..]
 }
 
 /// Whether the keys of a block follow `last_key` and belong to the table. It advances `last_key`.
@@ -285,7 +306,7 @@ mod tests {
 
     #[test]
     fn no_key_reads_as_absent_once_a_check_or_a_scan_has_met_the_blocks_of_another_table() {
-        for is_scanned in [false, true] {
+        for (is_scanned, start) in [(false, 0), (false, 512), (false, 8_192), (true, 0)] {
             let directory = tempfile::tempdir().unwrap();
             let engine = FjallEngine::open_without_background_compaction(directory.path()).unwrap();
             for prefix in ["a", "b"] {
@@ -298,7 +319,7 @@ mod tests {
             let other = std::fs::read(&*tables[0].path).unwrap();
             let mut bytes = std::fs::read(&*tables[1].path).unwrap();
             let half = bytes.len() / 2;
-            bytes[..half].copy_from_slice(&other[..half]);
+            bytes[start..half].copy_from_slice(&other[start..half]);
             std::fs::write(&*tables[1].path, bytes).unwrap();
 
             let error = if is_scanned {

@@ -42,6 +42,10 @@ impl Compactor {
             .wait_for_work(purge_at.into_iter().chain(stalled_until).min())
         {
             let _writing = self.write_behind.begin();
+            if self.health.misplaced_blocks.get().is_some() {
+                // A merge would give those blocks a valid table, and the next start would trust it.
+                return;
+            }
             self.health.is_compacting.store(true, Ordering::Relaxed);
             let worked = unwound(|| {
                 if !std::mem::replace(&mut has_pinned, true) {
