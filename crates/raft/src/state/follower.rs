@@ -67,9 +67,10 @@ impl Follower {
         let from_ms = match self.stored_ms {
             0 if is_running && self.error.is_none() => return None,
             0 => self.first_received_ms,
-            // It was stored under a wrong clock, which would hide the lag until that time.
+            // It was stored or reported under a wrong clock. So may the first report have been,
+            // and a time in the future would hide the lag until then.
             stored_ms if stored_ms > self.received_ms.saturating_add(AHEAD_MS_MAX) => {
-                self.first_received_ms
+                self.first_received_ms.min(stored_ms)
             }
             stored_ms => stored_ms,
         };
@@ -189,5 +190,15 @@ mod tests {
         }
         assert_eq!(state.followers.len(), FOLLOWERS_MAX);
         assert_eq!(ClusterState::decode(&state.encode().unwrap()), Ok(state));
+    }
+
+    #[test]
+    fn a_first_report_from_the_future_and_a_last_one_from_the_past_hide_no_lag() {
+        let follower = Follower {
+            stored_ms: 500_000,
+            first_received_ms: 900_000,
+            ..report(1, 100)
+        };
+        assert_eq!(follower.lag_ms(600_000), Some(100_000));
     }
 }
