@@ -7,6 +7,7 @@
 //! The checksum that fjall has recorded for the whole can only prove that it is intact. After a
 //! short write, as on a disk that is full for a moment, lsm-tree 3.1.10 records a wrong one.
 
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -21,7 +22,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Health;
 use super::archives::is_tail_intact;
-use super::lookup::BLOB_HEADER_BYTES;
+use super::lookup::{BLOB_HEADER_BYTES, Pinned};
 use crate::engine::{EngineError, FileId};
 
 /// fjall numbers tables and blob files separately. This bit tells them apart.
@@ -110,16 +111,24 @@ fn check_blocks(table: &Table, reader: &mut Reader<'_>) -> Result<(), EngineErro
     let mut bytes = Vec::with_capacity(end as usize);
     reader.take(end).read_to_end(&mut bytes)?;
     let mut rest = &bytes[..];
+    let index = Pinned::load(table, &File::open(&*table.path)?);
+    let mut entries = 0;
     let mut last_key = None;
     let mut first_error = None;
     while let Some((_, after_first_byte)) = rest.split_first() {
+        let offset = (bytes.len() - rest.len()) as u64;
         match Block::from_reader(&mut rest, CompressionType::None) {
-            Ok(block) => {
-                let is_data = block.header.block_type == BlockType::Data;
-                if is_data && !continues_table(table, &DataBlock::new(block), &mut last_key) {
+            Ok(block) if block.header.block_type == BlockType::Data => {
+                let keys = keys_of(&DataBlock::new(block));
+                let is_indexed = index
+                    .as_ref()
+                    .is_none_or(|index| finds_all(index, &keys, offset));
+                if !is_indexed || !continues_table(table, &keys, &mut last_key) {
                     return Err(misplaced());
                 }
+                entries += keys.len() as u64;
             }
+            Ok(_index_or_filter) => {}
             // A misdirected write tears one block, and may leave valid ones behind it.
             Err(error) => {
                 first_error.get_or_insert(error);
@@ -134,8 +143,11 @@ fn check_blocks(table: &Table, reader: &mut Reader<'_>) -> Result<(), EngineErro
     // The list of linked blob files lies in between, and has no checksum.
     let between = regions.metadata.offset().0.saturating_sub(end);
     io::copy(&mut reader.take(between), &mut io::sink())?;
-    if !has_id(reader, b"table_id", table.id())? {
+    if !has_id(reader, b"table_id", table.id())? || entries != table.metadata.item_count {
         return Err(misplaced());
+    }
+    if index.is_none() {
+        return Err(EngineError::Corrupt("its index cannot be read".to_owned()));
     }
     Ok(())
 }
@@ -147,17 +159,30 @@ fn from_next_block(bytes: &[u8]) -> &[u8] {
     &bytes[start.unwrap_or(bytes.len())..]
 }
 
-/// Whether the keys of a block follow `last_key` and belong to the table. It advances `last_key`.
-fn continues_table(table: &Table, block: &DataBlock, last_key: &mut Option<Slice>) -> bool {
-    let range = &table.metadata.key_range;
-    block.iter().all(|item| {
-        let bytes = block.as_slice();
+fn keys_of(block: &DataBlock) -> Vec<Slice> {
+    let bytes = block.as_slice();
+    let keys = block.iter().map(|item| {
         let prefix = item.prefix.map_or(0..0, |prefix| prefix.0..prefix.1);
-        let key = Slice::from([&bytes[prefix], &bytes[item.key.0..item.key.1]].concat());
-        match last_key.replace(key.clone()) {
-            None => key == *range.min(),
-            Some(last) => last <= key && key <= *range.max(),
-        }
+        Slice::from([&bytes[prefix], &bytes[item.key.0..item.key.1]].concat())
+    });
+    keys.collect()
+}
+
+/// Whether the filter and the index lead to the block at `offset` for each of its keys. The
+/// versions of its first key may begin in an earlier block.
+fn finds_all(index: &Pinned, keys: &[Slice], offset: u64) -> bool {
+    keys.iter().all(|key| match index.offset_of(key) {
+        Some(indexed) if keys.first() == Some(key) => indexed <= offset,
+        indexed => indexed == Some(offset),
+    })
+}
+
+/// Whether the keys of a block follow `last_key` and belong to the table. It advances `last_key`.
+fn continues_table(table: &Table, keys: &[Slice], last_key: &mut Option<Slice>) -> bool {
+    let range = &table.metadata.key_range;
+    keys.iter().all(|key| match last_key.replace(key.clone()) {
+        None => key == range.min(),
+        Some(last) => last <= *key && key <= range.max(),
     })
 }
 
@@ -330,6 +355,44 @@ mod tests {
             assert!(error.is_damage());
             assert!(engine.get(b"b0001").unwrap_err().is_damage());
             assert_eq!(engine.get_without_waiting(b"b0001"), None);
+        }
+    }
+
+    #[test]
+    fn foreign_blocks_are_damage_even_if_their_keys_are_in_order() {
+        for is_filter in [false, true] {
+            let directory = tempfile::tempdir().unwrap();
+            let engine = FjallEngine::open_without_background_compaction(directory.path()).unwrap();
+            // The two tables have the same layout, and the same first and last keys.
+            for suffix in ['a', 'b'] {
+                let item = |number| {
+                    let suffix = if (1..4_999).contains(&number) {
+                        suffix
+                    } else {
+                        '-'
+                    };
+                    (format!("{number:04}{suffix}").into(), Some("value".into()))
+                };
+                engine.ingest(&mut (0..5_000).map(item)).unwrap();
+            }
+            let version = engine.call(|open| Ok(open.records.tree.current_version()));
+            let tables: Vec<Table> = version.unwrap().iter_tables().cloned().collect();
+            let regions = &tables[1].regions;
+            let overwritten = if is_filter {
+                let filter = regions.filter.unwrap();
+                let start = filter.offset().0 as usize;
+                start..start + filter.size() as usize
+            } else {
+                0..regions.index.unwrap_or(regions.tli).offset().0 as usize
+            };
+            let other = std::fs::read(&*tables[0].path).unwrap();
+            let mut bytes = std::fs::read(&*tables[1].path).unwrap();
+            bytes[overwritten.clone()].copy_from_slice(&other[overwritten]);
+            std::fs::write(&*tables[1].path, bytes).unwrap();
+
+            let checked = engine.check_file(FileId(tables[1].id()));
+            assert!(checked.unwrap_err().is_damage());
+            assert!(engine.get(b"0001a").unwrap_err().is_damage());
         }
     }
 }

@@ -28,7 +28,7 @@ use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{DescriptorTable, GlobalTableId, InternalValue, Table, ValueType};
 use parking_lot::{Mutex, RwLock};
 
-use self::pinned::Pinned;
+pub(super) use self::pinned::Pinned;
 use self::read::Wait;
 pub(super) use self::read::{BLOB_HEADER_BYTES, Blob};
 use super::value_bytes;

@@ -4,13 +4,14 @@ use std::fs::File;
 
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::filter::block::FilterBlock;
+use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock};
 use lsm_tree::{CompressionType, Table};
 
 use super::index::{BlockIndex, Place};
 
 #[derive(Default)]
-pub(super) struct Pinned {
+pub(in crate::engine::fjall) struct Pinned {
     /// One for the table, one for each range of `filter_ranges`, or none.
     filters: Vec<FilterBlock>,
     filter_ranges: Option<BlockIndex>,
@@ -20,7 +21,7 @@ pub(super) struct Pinned {
 
 impl Pinned {
     /// `None` if the file cannot be read, is damaged, or has a layout that is not known here.
-    pub(super) fn load(table: &Table, file: &File) -> Option<Pinned> {
+    pub(in crate::engine::fjall) fn load(table: &Table, file: &File) -> Option<Pinned> {
         let (metadata, regions) = (&table.metadata, &table.regions);
         let compressions = [
             metadata.data_block_compression,
@@ -68,6 +69,12 @@ impl Pinned {
             return None;
         }
         self.blocks.find(key)
+    }
+
+    /// The offset of the data block that a lookup of this key would read.
+    pub(in crate::engine::fjall) fn offset_of(&self, key: &[u8]) -> Option<u64> {
+        let place = self.block_of(key, Bloom::get_hash(key))?;
+        Some(place.offset)
     }
 }
 
