@@ -65,11 +65,16 @@ pub(super) fn lag(follower: &Follower, now_ms: u64) -> Option<Draft> {
     if planted!(StalledBackupIsWell) {
         return None;
     }
-    let lag = duration(follower.lag_ms(now_ms).filter(|lag| *lag > LAG_MS_MAX)?);
-    let (location, runner) = (&follower.location, &follower.runner);
-    let clause = match follower.stored_ms {
-        0 => format!("the backup in {location} has stored nothing for {lag}"),
-        _ => format!("the backup in {location} is {lag} behind"),
+    let location = &follower.location;
+    let runner = &follower.runner;
+    let clause = if follower.is_dated_in_future(now_ms) {
+        format!("the lag of the backup in {location} is unknown because of a wrong clock")
+    } else {
+        let lag = duration(follower.lag_ms(now_ms).filter(|lag| *lag > LAG_MS_MAX)?);
+        match follower.stored_ms {
+            0 => format!("the backup in {location} has stored nothing for {lag}"),
+            _ => format!("the backup in {location} is {lag} behind"),
+        }
     };
     let (state, remedy) = match (follower.is_running(now_ms), follower.has_stopped) {
         (true, _) => ("is running", "check its location"),
@@ -88,4 +93,30 @@ pub(super) fn lag(follower: &Follower, now_ms: u64) -> Option<Draft> {
             &format!("backup forget {}", shell_word(location)),
         );
     Some(draft)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_backup_is_reported_whichever_of_its_times_are_in_the_future() {
+        const NOW_MS: u64 = 1_000_000;
+        const PAST_MS: u64 = NOW_MS - 2 * LAG_MS_MAX;
+        const FUTURE_MS: u64 = NOW_MS + 86_400_000;
+        for stored_ms in [0, PAST_MS, FUTURE_MS] {
+            for first_received_ms in [PAST_MS, FUTURE_MS] {
+                for received_ms in [PAST_MS, NOW_MS, FUTURE_MS] {
+                    let follower = Follower {
+                        stored_ms,
+                        first_received_ms,
+                        received_ms,
+                        error: Some("access denied".to_owned()),
+                        ..Follower::default()
+                    };
+                    assert!(lag(&follower, NOW_MS).is_some(), "{follower:?}");
+                }
+            }
+        }
+    }
 }

@@ -3,6 +3,8 @@
 //! The lease rests on the clocks of the nodes that receive the reports. It avoids duplicate work,
 //! and does not fence a follower that was paused.
 
+use std::ops::Range;
+
 use mds_types::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
@@ -61,8 +63,22 @@ impl Follower {
     }
 
     /// How far the backup is behind. A backup without data is behind since its first report,
-    /// unless its first base is being taken without an error.
+    /// unless its first base is being taken without an error. The result says nothing if the backup
+    /// [is dated in the future](Self::is_dated_in_future).
     pub fn lag_ms(&self, now_ms: u64) -> Option<u64> {
+        let missing_ms = self.missing_ms(now_ms)?;
+        Some(missing_ms.end.saturating_sub(missing_ms.start))
+    }
+
+    /// Whether a wrong clock has left no time from which the lag could be counted.
+    pub fn is_dated_in_future(&self, now_ms: u64) -> bool {
+        self.missing_ms(now_ms).is_some_and(|missing_ms| {
+            missing_ms.start.saturating_sub(missing_ms.end) > AHEAD_MS_MAX
+        })
+    }
+
+    /// The period whose writes the backup may lack.
+    fn missing_ms(&self, now_ms: u64) -> Option<Range<u64>> {
         let is_running = self.is_running(now_ms);
         let from_ms = match self.stored_ms {
             0 if is_running && self.error.is_none() => return None,
@@ -75,7 +91,7 @@ impl Follower {
             stored_ms => stored_ms,
         };
         let until_ms = if is_running { self.received_ms } else { now_ms };
-        Some(until_ms.saturating_sub(from_ms))
+        Some(from_ms..until_ms)
     }
 }
 
