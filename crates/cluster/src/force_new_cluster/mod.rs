@@ -216,8 +216,9 @@ fn outlook(
     let holders = holders.count() as u16;
     if holders == 0 {
         return Err(
-            "none of the surviving nodes holds data, so there is nothing to recover. Start them \
-             with empty directories, and create a cluster with init"
+            "none of the surviving nodes holds data that can be recovered: each has weight 0, or \
+             had not finished joining. Bring back another node if you can. Otherwise move their \
+             directories aside, create a new cluster, and restore a backup"
                 .to_owned(),
         );
     }
