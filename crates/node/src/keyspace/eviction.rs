@@ -43,6 +43,7 @@ use super::{Context, Job};
 use crate::api::Now;
 use crate::loading::closed_in;
 use crate::paxos::{Caller, Completion};
+use crate::sequencer::EVICTION_AGE_NS_MAX;
 use crate::store_io::{CacheChange, CacheWatch, ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use crate::wire::{KeysRead, Message};
 
@@ -60,7 +61,7 @@ const CONTACT_ALONE_NS: u64 = 1_000_000_000;
 
 /// The pause of a replica that takes over. While links come back, several may believe that they are
 /// the first, and each would evict the whole excess.
-const TAKEOVER_NS: u64 = 1_000_000_000;
+const TAKEOVER_NS: u64 = 2 * EVICTION_AGE_NS_MAX;
 
 /// The pause after a round has failed.
 const RETRY_NS: u64 = 500_000_000;

@@ -51,7 +51,7 @@ const FAILOVER_ROUND_TRIPS: u64 = 6;
 const TERMS_AT_ONCE_MAX: u32 = 8;
 
 /// An eviction that is older fails instead of being sent. A new evictor waits twice as long.
-const EVICTION_AGE_NS_MAX: u64 = 500_000_000;
+pub(crate) const EVICTION_AGE_NS_MAX: u64 = 500_000_000;
 
 /// A command that is not answered yet.
 struct Request {

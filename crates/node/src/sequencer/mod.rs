@@ -78,6 +78,7 @@ pub(crate) use command::{Action, Command, Origin};
 pub(crate) use requests::sequencer_of;
 pub(crate) use run::{Run, RunDone};
 
+pub(crate) use forwarder::EVICTION_AGE_NS_MAX;
 use forwarder::Forwarder;
 use mailbox::{Mailbox, Output, Scope, ToForwarder, ToSequencer};
 use replica::Replica;

@@ -522,7 +522,7 @@ impl Run {
         let Some(mut record) = source.get(key) else {
             return self.on_missing(source, vec![key.clone()]);
         };
-        if source.has_met_flushed() && self.may_write.is_ok() {
+        if source.needs_tombstones() && self.may_write.is_ok() {
             // `WATCH` needs the version of the tombstone, so the key is read again.
             return self.delete_flushed(source);
         }

@@ -29,7 +29,7 @@ impl Run {
         }
         self.take_stamp()?;
         (self.is_flush, self.is_batch_due) = (true, true);
-        source.take_flushed();
+        source.take_missing_tombstones();
         source.count().clear(self.reads_store);
         self.answer(Ok(self.done(Reply::Ok)), true);
         Ok(())
@@ -37,11 +37,11 @@ impl Run {
 
     /// Writes tombstones for the flushed records that the run has met.
     pub(super) fn delete_flushed(&mut self, source: &Source) -> Result<(), Obstacle> {
-        if !source.has_met_flushed() || self.may_write.is_err() {
+        if !source.needs_tombstones() || self.may_write.is_err() {
             return Ok(());
         }
         let (version, epoch) = self.take_stamp()?;
-        for key in source.take_flushed() {
+        for key in source.take_missing_tombstones() {
             let tombstone = Record {
                 key,
                 version,

@@ -22,7 +22,7 @@ pub(super) const COUNT_STEP_RECORDS: usize = 1_024;
 const COUNT_STEP_BYTES: usize = 1024 * 1024;
 
 /// The flushed records that a run remembers for deletion, at most.
-const MET_FLUSHED_MAX: usize = 4_096;
+const MISSING_TOMBSTONES_MAX: usize = 4_096;
 
 /// The commands whose keys are prefetched together, and the most keys among them.
 const PREFETCHED_COMMANDS: usize = 32;
@@ -40,7 +40,7 @@ pub(in crate::sequencer) struct Known {
     /// See [`Header::legacy_stamp`].
     legacy_stamp: Hlc,
     /// Keys that read as deleted and still need a tombstone, such as those from before that flush.
-    met_flushed: BTreeSet<Bytes>,
+    missing_tombstones: BTreeSet<Bytes>,
 }
 
 impl Known {
@@ -125,8 +125,8 @@ impl Source {
         self.bytes_read.set(self.bytes_read.get() + bytes);
         let known = &mut *self.known.borrow_mut();
         if let Some(record) = record.as_mut().filter(|it| is_flushed(it, known.flushed)) {
-            if known.met_flushed.len() < MET_FLUSHED_MAX {
-                known.met_flushed.insert(Bytes::copy_from_slice(key));
+            if known.missing_tombstones.len() < MISSING_TOMBSTONES_MAX {
+                known.missing_tombstones.insert(Bytes::copy_from_slice(key));
             }
             let hlc = known.flushed;
             record.version = Version {
@@ -142,7 +142,10 @@ impl Source {
     /// tombstone all the same.
     pub(super) fn note_expired_elsewhere(&self, key: &Bytes) {
         if self.get_stored(key) == Some(None) {
-            self.known.borrow_mut().met_flushed.insert(key.clone());
+            self.known
+                .borrow_mut()
+                .missing_tombstones
+                .insert(key.clone());
         }
     }
 
@@ -262,7 +265,7 @@ impl Source {
         let known = &mut *self.known.borrow_mut();
         let change = i64::from(is_key(&record)) - i64::from(existed);
         known.count.add(&record.key, change);
-        known.met_flushed.remove(&record.key);
+        known.missing_tombstones.remove(&record.key);
         known.writes.insert(record);
     }
 
@@ -281,12 +284,12 @@ impl Source {
         !self.known.borrow().writes.records().is_empty()
     }
 
-    pub(super) fn has_met_flushed(&self) -> bool {
-        !self.known.borrow().met_flushed.is_empty()
+    pub(super) fn needs_tombstones(&self) -> bool {
+        !self.known.borrow().missing_tombstones.is_empty()
     }
 
-    pub(super) fn take_flushed(&self) -> BTreeSet<Bytes> {
-        std::mem::take(&mut self.known.borrow_mut().met_flushed)
+    pub(super) fn take_missing_tombstones(&self) -> BTreeSet<Bytes> {
+        std::mem::take(&mut self.known.borrow_mut().missing_tombstones)
     }
 
     pub(super) fn count(&self) -> RefMut<'_, KeyCount> {
