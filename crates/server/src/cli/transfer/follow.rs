@@ -93,6 +93,15 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Fai
 /// Adds what the user can do after following has failed.
 pub(super) fn stopped(session: &Session<'_>, error: Error) -> Failure {
     let has_copy = !session.note().links.is_empty();
+    // The node may have stopped right after the cut-over, before this command heard of that.
+    let may_be_finished = has_copy && matches!(error, Error::Unavailable(_));
+    let error = if may_be_finished {
+        error.followed_by(
+            "\nIf `mydatastore import finish` has succeeded, nothing is left to do. Otherwise:",
+        )
+    } else {
+        error
+    };
     unfinished(error)
         .followed_by(if has_copy { FORCE_ADVICE } else { "" })
         .into()
