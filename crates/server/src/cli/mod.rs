@@ -392,8 +392,8 @@ Examples:
     /// Run a scenario on a simulated cluster and print its events, or measure a workload
     #[cfg(feature = "simulator")]
     #[command(after_help = "\
-The simulation does not contact any real cluster. Events are printed as JSON lines, and the lab on \
-a node's web page animates the same events.
+The simulation does not contact any real cluster. Events are printed as JSON lines, and the course \
+in the web UI animates the same events.
 
 With `ops=COUNT` in the scenario, or with any option, a workload is measured instead. The result \
 is the mean over the seeds, with its 95 % confidence interval.
