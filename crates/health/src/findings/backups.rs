@@ -115,6 +115,7 @@ mod tests {
                         ..Follower::default()
                     };
                     assert!(lag(&follower, NOW_MS).is_some(), "{follower:?}");
+                    assert!(follower.lag_ms(NOW_MS) > Some(LAG_MS_MAX), "{follower:?}");
                 }
             }
         }

@@ -63,10 +63,13 @@ impl Follower {
     }
 
     /// How far the backup is behind. A backup without data is behind since its first report,
-    /// unless its first base is being taken without an error. The result says nothing if the backup
-    /// [is dated in the future](Self::is_dated_in_future).
+    /// unless its first base is being taken without an error. If the backup
+    /// [is dated in the future](Self::is_dated_in_future), that distance counts, so alerts fire.
     pub fn lag_ms(&self, now_ms: u64) -> Option<u64> {
         let missing_ms = self.missing_ms(now_ms)?;
+        if self.is_dated_in_future(now_ms) {
+            return Some(missing_ms.start - missing_ms.end);
+        }
         Some(missing_ms.end.saturating_sub(missing_ms.start))
     }
 
