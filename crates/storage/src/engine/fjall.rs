@@ -38,6 +38,8 @@ mod archives;
 mod checksums;
 mod compactor;
 mod companion;
+mod confirmed;
+mod inputs;
 mod lookup;
 mod merge;
 mod purge;
@@ -69,6 +71,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 
 use self::compactor::Compactor;
 use self::companion::Companion;
+use self::confirmed::Confirmed;
 use self::lookup::Lookups;
 use self::merge::Merger;
 use self::snapshot::FjallSnapshot;
@@ -79,7 +82,9 @@ use super::directory::{entries, sync_directory, sync_parent};
 use super::kind::EngineOptions;
 use super::mark::MarkFile;
 use super::reopen::Failure;
-use super::{Engine, EngineError, FileId, KeyRange, Mark, RunItem, RunOrder, Snapshot, Visitor};
+use super::{
+    Engine, EngineError, FileId, KeyRange, Mark, RunItem, RunOrder, Snapshot, Trust, Visitor,
+};
 use crate::open_files;
 use crate::pace::Pace;
 
@@ -127,6 +132,7 @@ struct Open {
     records: Keyspace,
     companion: Companion,
     lookups: Arc<Lookups>,
+    confirmed: Arc<Confirmed>,
     /// One ingestion at a time, so that runs overwrite each other by arrival.
     ingesting: Arc<Mutex<()>>,
     compactor: JoinHandle<()>,
@@ -145,6 +151,8 @@ struct Health {
     /// Why all calls fail: a table has valid blocks that are not its own. They pass the checks of a
     /// read, which would then report existing keys as absent.
     misplaced_blocks: OnceLock<String>,
+    /// See [`Trust::Doubtful`].
+    is_doubtful: AtomicBool,
     /// Why no further run is taken.
     failure: Mutex<Option<Failure>>,
     /// Bytes that tombstones have superseded since the last purge.
@@ -175,6 +183,21 @@ impl Health {
     fn note_misplaced_blocks(&self, what: String) -> EngineError {
         self.has_met_damage.store(true, Ordering::Relaxed);
         EngineError::Corrupt(self.misplaced_blocks.get_or_init(|| what).clone())
+    }
+
+    fn note_doubt(&self) {
+        self.is_doubtful.store(true, Ordering::Relaxed);
+        self.has_met_damage.store(true, Ordering::Relaxed);
+    }
+
+    fn trust(&self) -> Trust {
+        if self.misplaced_blocks.get().is_some() {
+            Trust::Unusable
+        } else if self.is_doubtful.load(Ordering::Relaxed) {
+            Trust::Doubtful
+        } else {
+            Trust::Full
+        }
     }
 
     fn check_usable(&self) -> Result<(), EngineError> {
@@ -257,6 +280,8 @@ impl FjallEngine {
             opened => opened?,
         };
         let health = Arc::new(Health::default());
+        inputs::restore_trust(records.path(), &health)?;
+        let confirmed = Arc::new(Confirmed::load(records.path()));
         // The count is not durable. A purge leaves one run, so only further runs can hide values.
         let version = records.tree.current_version();
         let runs: usize = version.iter_levels().map(|level| level.run_count()).sum();
@@ -273,8 +298,9 @@ impl FjallEngine {
                 companion: companion.clone(),
                 lookups: Arc::clone(&lookups),
                 ingesting: Arc::clone(&ingesting),
+                confirmed: Arc::clone(&confirmed),
+                health: Arc::clone(&health),
             },
-            health: Arc::clone(&health),
             write_behind: Arc::clone(&write_behind),
         };
         let compactor = thread::Builder::new()
@@ -292,6 +318,7 @@ impl FjallEngine {
                 records,
                 companion,
                 lookups,
+                confirmed,
                 ingesting,
                 compactor,
                 write_behind,
@@ -444,12 +471,16 @@ impl Engine for FjallEngine {
         self.health.has_met_damage.load(Ordering::Relaxed)
     }
 
+    fn trust(&self) -> Trust {
+        self.health.trust()
+    }
+
     fn files(&self) -> Result<Vec<FileId>, EngineError> {
         self.call(|open| Ok(checksums::files(&open.records)))
     }
 
     fn check_file(&self, file: FileId) -> Result<u64, EngineError> {
-        self.call(|open| checksums::check(&open.records, file, &self.health))
+        self.call(|open| checksums::check(&open.records, file, &open.confirmed, &self.health))
     }
 
     fn mark(&self) -> Result<Option<Mark>, EngineError> {
@@ -488,6 +519,8 @@ impl Engine for FjallEngine {
             .name("mds-fjall-close".to_owned())
             .spawn(move || {
                 let compactor = open.compactor.join();
+                // A clean stop ends with a flush.
+                open.confirmed.update(&open.records);
                 drop(open.lookups);
                 drop(open.records);
                 drop(open.db);

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::directory::sync_directory;
-use super::{Engine, EngineError, KeyRange, Mark, RunItem, RunOrder, Snapshot, Visitor};
+use super::{Engine, EngineError, KeyRange, Mark, RunItem, RunOrder, Snapshot, Trust, Visitor};
 
 /// Says that a process has used the directory: whatever it held is gone.
 const USED_MARKER: &str = "MEMORY-ENGINE-WAS-HERE";
@@ -50,6 +50,7 @@ struct Faults {
     damaged: Vec<Bytes>,
     /// Runs find no room.
     is_full: bool,
+    trust: Trust,
 }
 
 /// An ordered map in memory. A clone is another open handle on the same content.
@@ -102,6 +103,11 @@ impl MemoryEngine {
     /// Fault: whether runs find no room from now on. Nothing of them becomes visible.
     pub fn set_full(&self, is_full: bool) {
         self.content.faults.lock().is_full = is_full;
+    }
+
+    /// Fault: a check has found damage that reads do not notice.
+    pub fn set_trust(&self, trust: Trust) {
+        self.content.faults.lock().trust = trust;
     }
 
     /// Fault: the next `reads` gets and scans fail.
@@ -325,6 +331,14 @@ impl Engine for MemoryEngine {
         self.check_open()?;
         *self.content.mark.lock() = mark;
         Ok(())
+    }
+
+    fn has_met_damage(&self) -> bool {
+        self.trust() != Trust::Full
+    }
+
+    fn trust(&self) -> Trust {
+        self.content.faults.lock().trust
     }
 
     fn disk_bytes(&self) -> u64 {

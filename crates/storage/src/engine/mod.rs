@@ -177,6 +177,20 @@ pub trait Snapshot: Send + Sync {
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError>;
 }
 
+/// Whether a read that succeeds returns what was written. Ordinary damage does not change this,
+/// because the reads that meet it fail.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Trust {
+    /// Nothing suggests otherwise.
+    #[default]
+    Full,
+    /// A file has changed, although all its parts are valid. That may be a flipped bit in an unused
+    /// field, so reads go on. It may also be an older value, so a salvage keeps nothing.
+    Doubtful,
+    /// Reads would report existing keys as absent, so all calls fail.
+    Unusable,
+}
+
 /// The number by which an engine knows one of its data files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileId(pub u64);
@@ -280,6 +294,11 @@ pub trait Engine: Send + Sync + 'static {
     /// Whether compaction has met damage, which no caller has seen as an error.
     fn has_met_damage(&self) -> bool {
         false
+    }
+
+    /// What the checks of its files have shown so far.
+    fn trust(&self) -> Trust {
+        Trust::Full
     }
 
     /// The files that have a checksum of their whole content.

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use mds_disk::Shortage;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use super::{Engine, EngineError, FileId, KeyRange, Mark, RunItem, Snapshot, Visitor};
+use super::{Engine, EngineError, FileId, KeyRange, Mark, RunItem, Snapshot, Trust, Visitor};
 use crate::pace::Pace;
 
 /// How long a reopening waits for calls that are running, and lets new ones wait behind it, before
@@ -271,6 +271,10 @@ impl Engine for ReopeningEngine {
 
     fn is_compacting(&self) -> bool {
         self.glance(|engine| engine.is_compacting()) == Some(true)
+    }
+
+    fn trust(&self) -> Trust {
+        self.glance(|engine| engine.trust()).unwrap_or(Trust::Full)
     }
 
     fn has_met_damage(&self) -> bool {

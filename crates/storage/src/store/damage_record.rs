@@ -22,6 +22,7 @@ use mds_disk::datadir::DAMAGE_RECORD;
 use mds_types::PartitionId;
 
 use super::{Store, StoreError};
+use crate::engine::Trust;
 
 const FORMAT_1: u8 = 1;
 
@@ -79,11 +80,18 @@ fn read_partitions(disk: &dyn Disk) -> Option<BTreeSet<PartitionId>> {
 
 impl Store {
     /// Returns the [damaged partitions](super::StoreReader::damaged_partitions), and makes them
-    /// durable if they have changed.
+    /// durable if they have changed. It then stops a store whose engine is unusable, because a
+    /// write could be neither flushed nor backed up.
     pub fn record_damage(&mut self, mono_ns: u64) -> Option<BTreeSet<PartitionId>> {
         let partitions = self.reader().damaged_partitions()?;
         let disk = &*self.shared.disk;
         self.damage_record.update(disk, &partitions, mono_ns);
+        if self.shared.engine.trust() == Trust::Unusable {
+            self.shared.poison(
+                "a table of the engine was overwritten with another; without other replicas, \
+                 restore a backup into an empty directory",
+            );
+        }
         Some(partitions)
     }
 }

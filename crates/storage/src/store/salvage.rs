@@ -34,7 +34,7 @@ use mds_types::{Epoch, PartitionId, Record, TopologyVersion, planted};
 
 use super::rollback::WAL_WITNESS;
 use super::{Store, StoreError, StoreOptions};
-use crate::engine::{Engine, EngineError, RunItem};
+use crate::engine::{Engine, EngineError, RunItem, Trust};
 use crate::keys::{Keyspace, engine_range, user_key};
 use crate::ledger::LedgerFile;
 use crate::log::{FramedWriter, TEMPORARY_SUFFIX, segment_of};
@@ -205,6 +205,10 @@ impl Salvage<'_> {
             after: None,
             lost: BTreeSet::new(),
         };
+        if engine.trust() != Trust::Full {
+            tracing::warn!("salvage: readable records may be wrong, so none is kept");
+            walk.lost = std::mem::take(&mut walk.left);
+        }
         let mut failure = None;
         let pages = std::iter::from_fn(|| {
             let page = match (self.is_cancelled)() {

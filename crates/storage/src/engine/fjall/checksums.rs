@@ -3,12 +3,12 @@
 //! A scan cannot do that. It takes blocks from fjall's cache and from the page cache, and reads no
 //! filter. So a small database could be damaged for months, and fail only after a restart.
 //!
-//! **Invariant**: only the parts of a file prove damage: its blocks, values, metadata and trailer.
-//! The checksum that fjall has recorded for the whole can only prove that it is intact. After a
-//! short write, as on a disk that is full for a moment, lsm-tree 3.1.10 records a wrong one.
+//! **Invariant**: a file is damaged if one of its parts is invalid, or if it no longer has a
+//! [confirmed](super::confirmed) checksum. A checksum that was never confirmed proves no damage.
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Buf;
@@ -22,6 +22,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Health;
 use super::archives::is_tail_intact;
+use super::confirmed::Confirmed;
 use super::lookup::{BLOB_HEADER_BYTES, Pinned};
 use crate::engine::{EngineError, FileId};
 
@@ -38,7 +39,12 @@ pub(super) fn files(records: &Keyspace) -> Vec<FileId> {
     tables.chain(blobs).map(FileId).collect()
 }
 
-pub(super) fn check(records: &Keyspace, file: FileId, health: &Health) -> Result<u64, EngineError> {
+pub(super) fn check(
+    records: &Keyspace,
+    file: FileId,
+    confirmed: &Confirmed,
+    health: &Health,
+) -> Result<u64, EngineError> {
     // While this version exists, compaction deletes none of its files.
     let version = records.tree.current_version();
     let file = if file.0 & BLOB_BIT == 0 {
@@ -52,27 +58,31 @@ pub(super) fn check(records: &Keyspace, file: FileId, health: &Health) -> Result
         return Ok(0);
     };
     let named = |what: String| EngineError::Corrupt(format!("{}: {what}", file.path().display()));
-    match file.check(file.recorded_checksum(), health) {
+    let checked = file.check(file.recorded_checksum(), confirmed, health);
+    if let (Ok(_), DataFile::Table(table)) = (&checked, &file) {
+        check_links(table, &|id| version.blob_files.get(id).is_some())?;
+    }
+    match checked {
         Err(EngineError::Corrupt(what)) => Err(named(what)),
         Err(error) if error.is_damage() => Err(named(error.to_string())),
         checked => checked,
     }
 }
 
-enum DataFile<'a> {
+pub(super) enum DataFile<'a> {
     Table(&'a Table),
     Blobs(&'a BlobFile),
 }
 
 impl DataFile<'_> {
-    fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         match self {
             DataFile::Table(table) => &table.path,
             DataFile::Blobs(blobs) => blobs.path(),
         }
     }
 
-    fn recorded_checksum(&self) -> Checksum {
+    pub(super) fn recorded_checksum(&self) -> Checksum {
         match self {
             DataFile::Table(table) => table.checksum(),
             DataFile::Blobs(blobs) => blobs.checksum(),
@@ -80,22 +90,60 @@ impl DataFile<'_> {
     }
 
     /// Returns the length of the file.
-    fn check(&self, recorded: Checksum, health: &Health) -> Result<u64, EngineError> {
+    pub(super) fn check(
+        &self,
+        recorded: Checksum,
+        confirmed: &Confirmed,
+        health: &Health,
+    ) -> Result<u64, EngineError> {
         let (checksum, length) = hash_to_end(Reader::open(self.path(), health)?)?;
-        if checksum != recorded.into_u128() {
-            let mut reader = Reader::open(self.path(), health)?;
-            match self {
-                DataFile::Table(table) => check_blocks(table, &mut reader)?,
-                DataFile::Blobs(blobs) => check_values(blobs, &mut reader)?,
-            }
-            let mut tail = Vec::new();
-            reader.take(TAIL_BYTES_MAX).read_to_end(&mut tail)?;
-            if !is_tail_intact(&tail, length) {
-                return Err(EngineError::Corrupt("its trailer is damaged".to_owned()));
-            }
+        if checksum == recorded.into_u128() {
+            confirmed.insert(recorded);
+            return Ok(length);
+        }
+        let mut reader = Reader::open(self.path(), health)?;
+        match self {
+            DataFile::Table(table) => check_blocks(table, &mut reader)?,
+            DataFile::Blobs(blobs) => check_values(blobs, &mut reader)?,
+        }
+        let mut tail = Vec::new();
+        reader.take(TAIL_BYTES_MAX).read_to_end(&mut tail)?;
+        if !is_tail_intact(&tail, length) {
+            return Err(EngineError::Corrupt("its trailer is damaged".to_owned()));
+        }
+        if confirmed.contains(recorded) {
+            health.note_doubt();
+            return Err(EngineError::Corrupt(
+                "it has changed since it was written".to_owned(),
+            ));
         }
         Ok(length)
     }
+}
+
+/// Checks the list of the blob files that a table refers to, which has no checksum.
+pub(super) fn check_links(table: &Table, exists: &dyn Fn(u64) -> bool) -> Result<(), EngineError> {
+    /// The number of the file, and three counters.
+    const LINK_BYTES: usize = 32;
+    let Some(region) = table.regions.linked_blob_files else {
+        return Ok(());
+    };
+    let mut bytes = vec![0; region.size() as usize];
+    File::open(&*table.path)?.read_exact_at(&mut bytes, region.offset().0)?;
+    let mut links = &bytes[..];
+    let count = links.try_get_u32_le();
+    let is_whole = count.is_ok_and(|count| count as usize == links.len() / LINK_BYTES);
+    if is_whole
+        && links
+            .chunks_exact(LINK_BYTES)
+            .all(|mut link| exists(link.get_u64_le()))
+    {
+        return Ok(());
+    }
+    let path = table.path.display();
+    Err(EngineError::Corrupt(format!(
+        "{path}: its list of blob files is damaged"
+    )))
 }
 
 /// A table begins with the blocks of its data, its index and its filter, without gaps.
@@ -222,9 +270,9 @@ fn has_id(reader: &mut Reader<'_>, property: &[u8], id: u64) -> Result<bool, Eng
 }
 
 /// Returns the checksum and the number of the bytes.
-fn hash_to_end(mut reader: impl Read) -> io::Result<(u128, u64)> {
+pub(super) fn hash_to_end(mut reader: impl Read) -> io::Result<(u128, u64)> {
     let mut hasher = Xxh3Default::new();
-    let mut buffer = [0; 4_096];
+    let mut buffer = [0; 32 * 1024];
     let mut length = 0;
     loop {
         let count = reader.read(&mut buffer)?;
@@ -274,7 +322,7 @@ mod tests {
             assert!(version.table_count() > 0 && version.blob_file_count() > 0);
             let tables = version.iter_tables().map(DataFile::Table);
             for file in tables.chain(version.blob_files.iter().map(DataFile::Blobs)) {
-                file.check(Checksum::from_raw(0), &engine.health)?;
+                file.check(Checksum::from_raw(0), &open.confirmed, &engine.health)?;
             }
             Ok(())
         })
@@ -309,6 +357,7 @@ mod tests {
         let version = version.unwrap();
         let tables: Vec<_> = version.iter_tables().map(DataFile::Table).collect();
         let blobs: Vec<_> = version.blob_files.iter().map(DataFile::Blobs).collect();
+        let none_confirmed = Confirmed::load(directory.path());
         for files in [tables, blobs] {
             let file = &files[0];
             let intact = std::fs::read(file.path()).unwrap();
@@ -323,7 +372,7 @@ mod tests {
             let cases = (9..300).map(flipped).chain([truncated, other]);
             for (case, bytes) in cases.enumerate() {
                 std::fs::write(file.path(), bytes).unwrap();
-                let checked = file.check(file.recorded_checksum(), &engine.health);
+                let checked = file.check(file.recorded_checksum(), &none_confirmed, &engine.health);
                 assert!(checked.is_err_and(|error| error.is_damage()), "case {case}");
             }
         }

@@ -25,7 +25,6 @@ const DAMAGE_PAUSE: Duration = Duration::from_secs(600);
 /// What the thread works with.
 pub(super) struct Compactor {
     pub(super) merger: Merger,
-    pub(super) health: Arc<Health>,
     pub(super) write_behind: Arc<WriteBehind>,
 }
 
@@ -38,39 +37,37 @@ impl Compactor {
         let mut sole_version = None;
         let is_due = |at: Instant| at <= Instant::now();
         while self
-            .health
+            .health()
             .wait_for_work(purge_at.into_iter().chain(stalled_until).min())
         {
             let _writing = self.write_behind.begin();
-            if self.health.misplaced_blocks.get().is_some() {
-                // A merge would give those blocks a valid table, and the next start would trust it.
-                return;
-            }
-            self.health.is_compacting.store(true, Ordering::Relaxed);
+            self.health().is_compacting.store(true, Ordering::Relaxed);
             let worked = unwound(|| {
                 if !std::mem::replace(&mut has_pinned, true) {
                     self.merger.renew_view();
                 }
                 // Forgetting writes a version, and a continuous backup releases a snapshot each
                 // second.
-                if self.health.has_released.swap(false, Ordering::SeqCst)
+                if self.health().has_released.swap(false, Ordering::SeqCst)
                     && sole_version != Some(self.merger.version())
                 {
-                    let is_unpinned = self.health.snapshots.load(Ordering::SeqCst) == 0;
+                    let is_unpinned = self.health().snapshots.load(Ordering::SeqCst) == 0;
                     self.merger.forget_earlier_versions()?;
                     sole_version = is_unpinned.then(|| self.merger.version());
                 }
                 if stalled_until.is_none_or(is_due) {
                     stalled_until = self.settle()?.map(|pause| Instant::now() + pause);
                     let is_stalled = stalled_until.is_some();
-                    self.health.is_stalled.store(is_stalled, Ordering::Relaxed);
+                    self.health()
+                        .is_stalled
+                        .store(is_stalled, Ordering::Relaxed);
                 }
                 if self.next_purge(&purges).is_some_and(is_due) {
                     let (began, superseded) = (Instant::now(), self.held().superseded_bytes);
                     let purged = self.purge()?;
                     let mut left = Held::of(&self.merger.records);
                     if purged == Purged::Whole {
-                        let total = &self.health.superseded_bytes;
+                        let total = &self.health().superseded_bytes;
                         total.fetch_sub(superseded, Ordering::SeqCst);
                     } else {
                         left.superseded_bytes = superseded;
@@ -79,17 +76,21 @@ impl Compactor {
                 }
                 Ok(())
             });
-            self.health.is_compacting.store(false, Ordering::Relaxed);
+            self.health().is_compacting.store(false, Ordering::Relaxed);
             if let Err(error) = worked {
-                return self.health.fail("compaction", &error);
+                return self.health().fail("compaction", &error);
             }
             purge_at = self.next_purge(&purges);
         }
     }
 
+    fn health(&self) -> &Health {
+        &self.merger.health
+    }
+
     fn held(&self) -> Held {
         Held {
-            superseded_bytes: self.health.superseded_bytes.load(Ordering::SeqCst),
+            superseded_bytes: self.health().superseded_bytes.load(Ordering::SeqCst),
             ..Held::of(&self.merger.records)
         }
     }
@@ -107,12 +108,12 @@ impl Compactor {
     }
 
     fn note_damage(&self) {
-        self.health.has_met_damage.store(true, Ordering::Relaxed);
+        self.health().has_met_damage.store(true, Ordering::Relaxed);
     }
 
     fn next_purge(&self, purges: &Purges) -> Option<Instant> {
         // Until the next pass has handled a release, a purge would keep what that snapshot showed.
-        let health = &self.health;
+        let health = self.health();
         if health.snapshots.load(Ordering::SeqCst) > 0 || health.has_released.load(Ordering::SeqCst)
         {
             return None;

@@ -12,9 +12,11 @@ use mds_disk::is_media_error;
 use parking_lot::Mutex;
 
 use super::companion::Companion;
+use super::confirmed::Confirmed;
 use super::lookup::Lookups;
 use super::write_behind::numbers_in;
-use super::{BLOBS_DIRECTORY, EngineError, TABLES_DIRECTORY, versions};
+use super::{BLOBS_DIRECTORY, EngineError, Health, TABLES_DIRECTORY, versions};
+use crate::engine::Trust;
 
 /// The tables in level 0 at which it is merged down: as a rule, and while it is small.
 const L0_TABLES: u8 = 4;
@@ -43,6 +45,8 @@ pub(super) struct Merger {
     pub(super) lookups: Arc<Lookups>,
     /// Held while a run is ingested.
     pub(super) ingesting: Arc<Mutex<()>>,
+    pub(super) confirmed: Arc<Confirmed>,
+    pub(super) health: Arc<Health>,
 }
 
 impl Merger {
@@ -51,11 +55,23 @@ impl Merger {
         &self,
         merge: impl FnOnce(SeqNo) -> Result<(), LsmError>,
     ) -> Result<Option<Abandoned>, EngineError> {
+        if self.health.trust() != Trust::Full {
+            // It would replace the files in which the next start has to find the damage again.
+            return Ok(Some(Abandoned::Damaged));
+        }
+        self.confirmed.update(&self.records);
+        if let Err(error) = self.check_all_links() {
+            return self.abandon_if_damaged(error).map(Some);
+        }
+        let before = self.records.tree.current_version();
         let next = NextFiles::of(&self.records)?;
         let merged = merge(self.watermark()).map_err(|error| fjall::Error::from(error).into());
         let why = match (self.companion.take_abandoned(), merged) {
             (Some(why), _) => why,
-            (None, Ok(())) => return Ok(None),
+            (None, Ok(())) => {
+                self.check_replaced(before.iter_tables())?;
+                return Ok(None);
+            }
             (None, Err(error)) => self.abandon_if_damaged(error)?,
         };
         let _alone = self.ingesting.lock();

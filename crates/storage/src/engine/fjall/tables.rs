@@ -39,6 +39,8 @@ impl FjallEngine {
                 companion: open.companion.clone(),
                 lookups: open.lookups.clone(),
                 ingesting: open.ingesting.clone(),
+                confirmed: open.confirmed.clone(),
+                health: self.health.clone(),
             };
             merger.compact().map(drop)
         })

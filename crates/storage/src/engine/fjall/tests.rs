@@ -13,6 +13,7 @@ use crate::space::Reserve;
 
 mod lookups;
 mod low_disk;
+mod silent_damage;
 
 fn open(path: &Path) -> Result<FjallEngine, EngineError> {
     FjallEngine::open(path, &EngineOptions::default())
@@ -145,6 +146,8 @@ impl ByHand {
         let (db, records) = open_database(path, &EngineOptions::default(), &companion).unwrap();
         ByHand {
             lookups: Arc::new(Lookups::new(&records, u64::MAX)),
+            confirmed: Arc::new(Confirmed::load(records.path())),
+            health: Arc::default(),
             db,
             records,
             companion,

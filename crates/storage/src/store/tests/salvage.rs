@@ -7,7 +7,7 @@ use mds_types::sweep;
 
 use super::epochs::flush;
 use super::*;
-use crate::engine::{EngineKind, EngineOptions, EnginesOnDisk};
+use crate::engine::{EngineKind, EngineOptions, EnginesOnDisk, Trust};
 use crate::space::Reserve;
 use crate::store::salvage::{self, Engines, Order, Salvage};
 
@@ -230,4 +230,21 @@ fn a_damaged_table_of_fjall_is_salvaged() {
 #[test]
 fn a_damaged_table_of_leveldb_is_salvaged() {
     salvage_real_engine(EngineKind::LevelDb);
+}
+
+#[test]
+fn an_unusable_engine_takes_no_write_and_a_salvage_keeps_nothing_of_a_doubtful_one() {
+    for trust in [Trust::Doubtful, Trust::Unusable] {
+        let bench = filled(1);
+        let mut store = bench.open();
+        bench.engine.set_trust(trust);
+        assert!(store.record_damage(0).is_some());
+        let written = store.merge(&[record("new", 120, "value")]);
+        assert_eq!(written.is_ok(), trust == Trust::Doubtful);
+        drop(store);
+
+        salvage::order(&bench.disk, ORDER).unwrap();
+        bench.salvage().unwrap();
+        assert_eq!(held(&bench.open()), []);
+    }
 }
