@@ -157,7 +157,7 @@ fn a_long_zadd_equals_one_for_each_member_with_any_cache() {
         });
         let [none, small, large] = [0, 40_000, 1 << 24].map(PageCache::new);
         let mut random = SplitMix64::new(late_bytes_max as u64);
-        for option in ["", " NX", " XX", " GT"].repeat(10) {
+        for option in ["", " NX", " XX", " GT"].repeat(sweep::short_or_full(3, 10)) {
             let (start, count) = (format!("ZADD z CH{option}"), 1 + random.below(300));
             let pair = |_| format!(" {} {}", random.below(9), random.below(3_000));
             let pairs = Vec::from_iter((0..count).map(pair));

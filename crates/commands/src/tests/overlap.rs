@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use mds_types::sweep;
+
 use super::*;
 
 fn sorted(reply: Reply) -> Vec<String> {
@@ -31,7 +33,7 @@ fn operands_of_any_sizes_combine_in_any_order() {
             bench.run(&split(&format!("ZADD z{key} {score} {member}")));
         }
     }
-    for _ in 0..80 {
+    for _ in 0..sweep::short_or_full(20, 80) {
         let [a, b, c] = [6; 3].map(|bound| random.below(bound) as usize);
         let mut expected: [Vec<String>; 4] = Default::default();
         for (member, score) in &models[a] {

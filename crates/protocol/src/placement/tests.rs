@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
+use mds_types::sweep;
 use mds_types::{ClusterConfig, NodeId, PartitionId, Topology, TopologyMember, TopologyVersion};
 use proptest::prelude::*;
 use xxhash_rust::xxh3::xxh3_64;
@@ -240,7 +241,7 @@ fn check_movement(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(sweep::short_or_full(20, 100)))]
 
     #[test]
     fn a_change_of_an_even_ring_moves_little(

@@ -1,6 +1,7 @@
 //! The proof of the table of stages: by enumeration for what was acknowledged, by random histories
 //! for what was read; and that both would notice if the table, or the way of counting, were wrong.
 
+use mds_types::sweep;
 use mds_types::{RingStage, RingUse};
 
 use super::*;
@@ -395,7 +396,7 @@ fn goes_back(careful: bool, histories: u64) -> Option<u64> {
 
 #[test]
 fn reads_are_monotonic_over_a_whole_change() {
-    assert_eq!(goes_back(true, 200_000), None);
+    assert_eq!(goes_back(true, sweep::short_or_full(20_000, 200_000)), None);
 }
 
 /// Why records stamped during the change are written back although answers agree: R replicas of the

@@ -258,6 +258,10 @@ fn numbers_behind(words: &[u8], directory: &Path, numbers: &mut BTreeSet<usize>)
         }
         // One that is gone by now holds nothing.
         let content = fs::read(path).unwrap_or_default();
+        // fjall's journal is 64 MiB of zeroes, which take long to search.
+        if content == vec![0; content.len()] {
+            continue;
+        }
         for window in content.windows(words.len() + 4) {
             if let Some(digits) = window.strip_prefix(words) {
                 let number = str::from_utf8(digits)

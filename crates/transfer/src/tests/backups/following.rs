@@ -2,6 +2,7 @@
 
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::random::SplitMix64;
+use mds_types::sweep;
 use mds_types::{Epoch, Version};
 
 use super::creating::change;
@@ -165,7 +166,7 @@ impl Memory {
 
 #[test]
 fn every_instant_has_its_keys_through_failures_merges_and_new_bases() {
-    for seed in 0..4 {
+    for seed in sweep::seeds(0..4) {
         let (mut random, cluster, store) = (SplitMix64::new(seed), strings(20), Memory::default());
         let (tracker, key) = (
             Tracker::of(&cluster, &store),

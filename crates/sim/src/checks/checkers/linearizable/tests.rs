@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mds_types::sweep;
+
 use super::super::tests::histories::{Shape, disturb, of_registers, read, unknown, write};
 use super::super::tests::independent::is_linearizable;
 use super::*;
@@ -114,11 +116,11 @@ fn without_answer(ops: &[Op], number: usize) -> Vec<Op> {
 
 #[test]
 fn it_agrees_with_the_naive_checker_on_small_histories() {
-    const HISTORIES: usize = 40_000;
+    let histories: usize = sweep::short_or_full(4_000, 40_000);
     let root = Random::new(1);
     let (mut good, mut bad, mut unknown_in_good, mut unknown_in_bad) = (0, 0, 0, 0);
     let (mut late_writes, mut two_keys) = (0, 0);
-    for index in 0..HISTORIES {
+    for index in 0..histories {
         let mut random = root.part("history", index);
         let shape = Shape {
             ops: random.between(2, 6) as usize,
@@ -161,10 +163,10 @@ fn it_agrees_with_the_naive_checker_on_small_histories() {
         "{good} linearizable ({unknown_in_good} with unknown writes, {late_writes} only thanks to \
          them), {bad} not ({unknown_in_bad} with unknown writes); {two_keys} with two keys"
     );
-    assert_eq!(good + bad, HISTORIES);
-    assert!(good > HISTORIES / 4 && bad > HISTORIES / 4);
-    assert!(unknown_in_good > HISTORIES / 20 && unknown_in_bad > HISTORIES / 20);
-    assert!(late_writes > HISTORIES / 100 && two_keys > HISTORIES / 4);
+    assert_eq!(good + bad, histories);
+    assert!(good > histories / 4 && bad > histories / 4);
+    assert!(unknown_in_good > histories / 20 && unknown_in_bad > histories / 20);
+    assert!(late_writes > histories / 100 && two_keys > histories / 4);
 }
 
 /// A history of real size: thousands of operations on few keys, about five at a time.
