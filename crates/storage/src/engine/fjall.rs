@@ -39,6 +39,7 @@ mod checksums;
 mod compactor;
 mod companion;
 mod confirmed;
+mod hashes;
 mod inputs;
 mod lookup;
 mod merge;

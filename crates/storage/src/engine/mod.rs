@@ -184,8 +184,8 @@ pub enum Trust {
     /// Nothing suggests otherwise.
     #[default]
     Full,
-    /// A file has changed, although all its parts are valid. That may be a flipped bit in an unused
-    /// field, so reads go on. It may also be an older value, so a salvage keeps nothing.
+    /// A file has changed in a way that reads may not notice. That may be a flipped bit in a
+    /// header, so reads go on. It may also be an older value, so a salvage keeps nothing.
     Doubtful,
     /// Reads would report existing keys as absent, so all calls fail.
     Unusable,

@@ -18,11 +18,11 @@ use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, DataBlock};
 use lsm_tree::{BlobFile, Checksum, CompressionType, SeqNo, Slice, Table};
 use mds_disk::UncachedReader;
-use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Health;
 use super::archives::is_tail_intact;
 use super::confirmed::Confirmed;
+use super::hashes::{Hashes, hash_to_end};
 use super::lookup::{BLOB_HEADER_BYTES, Pinned};
 use crate::engine::{EngineError, FileId};
 
@@ -96,10 +96,17 @@ impl DataFile<'_> {
         confirmed: &Confirmed,
         health: &Health,
     ) -> Result<u64, EngineError> {
-        let (checksum, length) = hash_to_end(Reader::open(self.path(), health)?)?;
-        if checksum == recorded.into_u128() {
-            confirmed.insert(recorded);
+        let hashes = Hashes::of(self, Reader::open(self.path(), health)?)?;
+        let length = hashes.length;
+        if hashes.whole == recorded.into_u128() {
+            confirmed.insert(&hashes);
             return Ok(length);
+        }
+        let written_headers = confirmed.headers_of(recorded);
+        if let (Some(written), Some(found)) = (written_headers, hashes.headers)
+            && written != found
+        {
+            health.note_doubt();
         }
         let mut reader = Reader::open(self.path(), health)?;
         match self {
@@ -111,7 +118,7 @@ impl DataFile<'_> {
         if !is_tail_intact(&tail, length) {
             return Err(EngineError::Corrupt("its trailer is damaged".to_owned()));
         }
-        if confirmed.contains(recorded) {
+        if written_headers.is_some() {
             health.note_doubt();
             return Err(EngineError::Corrupt(
                 "it has changed since it was written".to_owned(),
@@ -246,7 +253,7 @@ fn check_values(blobs: &BlobFile, reader: &mut Reader<'_>) -> Result<(), EngineE
         let key_length = u64::from(fields.get_u16_le());
         let _value_length = fields.get_u32_le();
         let stored_length = u64::from(fields.get_u32_le());
-        let (checksum, _) = hash_to_end(reader.by_ref().take(key_length + stored_length))?;
+        let checksum = hash_to_end(reader.by_ref().take(key_length + stored_length))?;
         if checksum != recorded {
             return Err(damaged());
         }
@@ -267,21 +274,6 @@ fn has_id(reader: &mut Reader<'_>, property: &[u8], id: u64) -> Result<bool, Eng
     }
     let stored = DataBlock::new(block).point_read(property, SeqNo::MAX);
     Ok(stored.is_some_and(|stored| *stored.value == id.to_le_bytes()))
-}
-
-/// Returns the checksum and the number of the bytes.
-pub(super) fn hash_to_end(mut reader: impl Read) -> io::Result<(u128, u64)> {
-    let mut hasher = Xxh3Default::new();
-    let mut buffer = [0; 32 * 1024];
-    let mut length = 0;
-    loop {
-        let count = reader.read(&mut buffer)?;
-        if count == 0 {
-            return Ok((hasher.digest128(), length));
-        }
-        hasher.update(&buffer[..count]);
-        length += count as u64;
-    }
 }
 
 /// Reads a file past all caches, and gives up when the engine closes.

@@ -6,25 +6,28 @@
 //!
 //! **Invariant**: a checksum is listed only if a whole file has had it. That stays true for ever,
 //! and random bytes equal no checksum. So the list needs no sync and no checksum of its own: if it
-//! is lost, outdated or damaged, the files are only read back again.
+//! is lost, outdated or damaged, no intact file counts as damaged.
 //!
 //! ```text
-//! confirmed   format 1 | checksums, 16 each
+//! confirmed   format 1 | for each file: checksum 16 | hash of its headers 8
 //! ```
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use bytes::{Buf, BufMut};
 use fjall::{AbstractTree, Keyspace};
 use lsm_tree::Checksum;
 use parking_lot::Mutex;
 
-use super::checksums::{DataFile, hash_to_end};
+use super::checksums::DataFile;
+use super::hashes::Hashes;
 
 const FILE: &str = "confirmed";
 const FORMAT_1: u8 = 1;
+const ENTRY_BYTES: usize = 24;
 
 /// One call reads back about this much. After an upgrade all files are new, and compaction must not
 /// wait for them.
@@ -37,7 +40,8 @@ pub(super) struct Confirmed {
 
 #[derive(Default)]
 struct Checksums {
-    right: HashSet<u128>,
+    /// Each with the hash of its file's headers.
+    right: HashMap<u128, u64>,
     /// Their files were read back since the start, and did not match.
     unmatched: HashSet<u128>,
     is_unsaved: bool,
@@ -48,9 +52,9 @@ impl Confirmed {
         let path = keyspace.join(FILE);
         let bytes = fs::read(&path).unwrap_or_default();
         let entries = bytes.strip_prefix(&[FORMAT_1]).unwrap_or_default();
-        let (entries, _torn_end) = entries.as_chunks();
+        let decode = |mut entry: &[u8]| (entry.get_u128_le(), entry.get_u64_le());
         let checksums = Checksums {
-            right: entries.iter().copied().map(u128::from_le_bytes).collect(),
+            right: entries.chunks_exact(ENTRY_BYTES).map(decode).collect(),
             ..Checksums::default()
         };
         Confirmed {
@@ -59,14 +63,22 @@ impl Confirmed {
         }
     }
 
-    pub(super) fn contains(&self, checksum: Checksum) -> bool {
-        self.checksums.lock().right.contains(&checksum.into_u128())
+    /// The hash of the headers of the file with this checksum, if that is confirmed.
+    pub(super) fn headers_of(&self, checksum: Checksum) -> Option<u64> {
+        self.checksums
+            .lock()
+            .right
+            .get(&checksum.into_u128())
+            .copied()
     }
 
-    /// A whole file has had this checksum.
-    pub(super) fn insert(&self, checksum: Checksum) {
-        let mut checksums = self.checksums.lock();
-        checksums.is_unsaved |= checksums.right.insert(checksum.into_u128());
+    /// A file has matched its recorded checksum.
+    pub(super) fn insert(&self, hashes: &Hashes) {
+        if let Some(headers) = hashes.headers {
+            let mut checksums = self.checksums.lock();
+            let before = checksums.right.insert(hashes.whole, headers);
+            checksums.is_unsaved |= before != Some(headers);
+        }
     }
 
     /// Reads new files back, forgets those that are gone, and saves the list.
@@ -85,7 +97,7 @@ impl Confirmed {
         let mut checksums = self.checksums.lock();
         checksums
             .right
-            .retain(|checksum| present.contains(checksum));
+            .retain(|checksum, _| present.contains(checksum));
         checksums
             .unmatched
             .retain(|checksum| present.contains(checksum));
@@ -102,20 +114,23 @@ impl Confirmed {
             .lock()
             .unmatched
             .contains(&recorded.into_u128());
-        if is_unmatched || self.contains(recorded) {
+        if is_unmatched || self.headers_of(recorded).is_some() {
             return 0;
         }
-        let hashed = File::open(file.path()).and_then(hash_to_end);
-        match hashed {
-            Ok((checksum, _)) if checksum == recorded.into_u128() => self.insert(recorded),
+        let hashed = File::open(file.path()).and_then(|content| Hashes::of(file, content));
+        match &hashed {
+            Ok(hashes) if hashes.whole == recorded.into_u128() => self.insert(hashes),
             _ => _ = self.checksums.lock().unmatched.insert(recorded.into_u128()),
         }
-        hashed.map_or(0, |(_, length)| length)
+        hashed.map_or(0, |hashes| hashes.length)
     }
 
-    fn save(&self, right: &HashSet<u128>) -> io::Result<()> {
+    fn save(&self, right: &HashMap<u128, u64>) -> io::Result<()> {
         let mut bytes = vec![FORMAT_1];
-        bytes.extend(right.iter().flat_map(|checksum| checksum.to_le_bytes()));
+        for (checksum, headers) in right {
+            bytes.put_u128_le(*checksum);
+            bytes.put_u64_le(*headers);
+        }
         let mut file = File::options()
             .write(true)
             .create(true)

@@ -20,7 +20,8 @@ use lsm_tree::Table;
 use mds_disk::RealDisk;
 use mds_disk::cell::{CellError, DurableCell};
 
-use super::checksums::{DataFile, check_links, hash_to_end};
+use super::checksums::{DataFile, check_links};
+use super::hashes::hash_to_end;
 use super::merge::Merger;
 use super::{EngineError, Health};
 use crate::engine::Trust;
@@ -57,7 +58,7 @@ impl Merger {
             }
             // The page cache has what the merge has read.
             let hashed = File::open(&*table.path).and_then(hash_to_end);
-            if hashed.is_ok_and(|(checksum, _)| checksum == table.checksum().into_u128()) {
+            if hashed.is_ok_and(|checksum| checksum == table.checksum().into_u128()) {
                 continue;
             }
             let checked =

@@ -117,3 +117,35 @@ fn foreign_blocks_that_compaction_has_merged_are_remembered_after_a_restart() {
         assert!(engine.has_met_damage());
     }
 }
+
+#[test]
+fn older_values_beside_a_torn_one_lower_the_trust_and_ordinary_damage_does_not() {
+    type Damage = fn(bytes: &mut [u8], older: &[u8]);
+    let cases: [(Damage, Trust); 3] = [
+        (|bytes, _| bytes[500] ^= 1, Trust::Full),
+        (|bytes, _| bytes[4_096..8_192].fill(0), Trust::Full),
+        (
+            |bytes, older| bytes[..8_192].copy_from_slice(&older[..8_192]),
+            Trust::Doubtful,
+        ),
+    ];
+    for (folder, value_bytes) in [(TABLES_DIRECTORY, 900), (BLOBS_DIRECTORY, 1_500)] {
+        for (damage, expected) in cases {
+            let directory = tempfile::tempdir().unwrap();
+            let engine = open_by_hand(directory.path());
+            for version in [1, 2] {
+                let item = |key| (vec![key].into(), Some(vec![version; value_bytes].into()));
+                engine.ingest(&mut (0..20).map(item)).unwrap();
+            }
+            engine.compact().unwrap();
+            let mut files = entries(&directory.path().join("keyspaces/1").join(folder)).unwrap();
+            files.sort();
+            let mut bytes = fs::read(&files[1]).unwrap();
+            damage(&mut bytes, &fs::read(&files[0]).unwrap());
+            fs::write(&files[1], bytes).unwrap();
+
+            assert!(check_files(&engine).unwrap_err().is_damage());
+            assert_eq!(engine.trust(), expected, "{folder}");
+        }
+    }
+}
