@@ -276,13 +276,14 @@ impl FjallEngine {
                 if was_created && error.kind() == io::ErrorKind::InvalidInput =>
             {
                 let what = format!("a file in {} is truncated ({error})", path.display());
-                return Err(EngineError::Corrupt(what));
+                return Err(archives::naming_truncated(path, what));
             }
+            Err(EngineError::Corrupt(what)) => return Err(archives::naming_truncated(path, what)),
             opened => opened?,
         };
         let health = Arc::new(Health::default());
         inputs::restore_trust(records.path(), &health)?;
-        let confirmed = Arc::new(Confirmed::load(records.path()));
+        let confirmed = Arc::new(Confirmed::new(records.path()));
         // The count is not durable. A purge leaves one run, so only further runs can hide values.
         let version = records.tree.current_version();
         let runs: usize = version.iter_levels().map(|level| level.run_count()).sum();

@@ -22,7 +22,7 @@ use mds_disk::UncachedReader;
 use super::Health;
 use super::archives::is_tail_intact;
 use super::confirmed::Confirmed;
-use super::hashes::{Hashes, hash_to_end};
+use super::hashes::{Hashes, has_foreign_part, hash_to_end};
 use super::lookup::{BLOB_HEADER_BYTES, Pinned};
 use crate::engine::{EngineError, FileId};
 
@@ -89,6 +89,14 @@ impl DataFile<'_> {
         }
     }
 
+    /// The number of its data blocks, or of its values.
+    pub(super) fn part_count(&self) -> u64 {
+        match self {
+            DataFile::Table(table) => table.metadata.data_block_count,
+            DataFile::Blobs(blobs) => blobs.len(),
+        }
+    }
+
     /// Returns the length of the file.
     pub(super) fn check(
         &self,
@@ -102,9 +110,9 @@ impl DataFile<'_> {
             confirmed.insert(&hashes);
             return Ok(length);
         }
-        let written_headers = confirmed.headers_of(recorded);
-        if let (Some(written), Some(found)) = (written_headers, hashes.headers)
-            && written != found
+        let written_parts = confirmed.parts_of(recorded.into_u128());
+        if let Some(parts) = &written_parts
+            && has_foreign_part(self, parts, Reader::open(self.path(), health)?)?
         {
             health.note_doubt();
         }
@@ -118,7 +126,7 @@ impl DataFile<'_> {
         if !is_tail_intact(&tail, length) {
             return Err(EngineError::Corrupt("its trailer is damaged".to_owned()));
         }
-        if written_headers.is_some() {
+        if written_parts.is_some() {
             health.note_doubt();
             return Err(EngineError::Corrupt(
                 "it has changed since it was written".to_owned(),
@@ -349,7 +357,7 @@ mod tests {
         let version = version.unwrap();
         let tables: Vec<_> = version.iter_tables().map(DataFile::Table).collect();
         let blobs: Vec<_> = version.blob_files.iter().map(DataFile::Blobs).collect();
-        let none_confirmed = Confirmed::load(directory.path());
+        let none_confirmed = Confirmed::new(directory.path());
         for files in [tables, blobs] {
             let file = &files[0];
             let intact = std::fs::read(file.path()).unwrap();

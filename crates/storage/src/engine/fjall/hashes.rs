@@ -1,12 +1,16 @@
-//! Hashes a table or blob file in one pass: all of it, and the checksums in its headers.
+//! Hashes a table or blob file, and lists its parts: the data blocks, or the values.
 //!
-//! The second hash tells two kinds of damage apart. A flipped bit in a block leaves it as it was.
-//! Valid blocks from another file change it, even beside a torn block that would explain the first.
+//! A part carries its own checksum, so it is as valid in another file as in its own. Only the list
+//! shows that a read would find a foreign part, whatever other damage lies around it.
+//!
+//! ```text
+//! for each part   length without its header 4 | the beginning of its checksum 4
+//! ```
 
 use std::io::{self, BufReader, Read};
 use std::ops::Range;
 
-use bytes::Buf;
+use bytes::{Buf, BufMut};
 use lsm_tree::file::MAGIC_BYTES;
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -14,12 +18,13 @@ use super::checksums::DataFile;
 use super::lookup::BLOB_HEADER_BYTES;
 
 const BUFFER_BYTES: usize = 64 * 1024;
+pub(super) const LISTED_PART_BYTES: usize = 8;
 
 pub(super) struct Hashes {
     /// What fjall records as the file's checksum.
     pub(super) whole: u128,
-    /// `None` if a header is destroyed, so that the later ones cannot be found.
-    pub(super) headers: Option<u64>,
+    /// The list of its parts. It may end early if the file is damaged.
+    pub(super) parts: Vec<u8>,
     pub(super) length: u64,
 }
 
@@ -27,7 +32,7 @@ pub(super) struct Hashes {
 struct Layout {
     magic: &'static [u8],
     bytes: usize,
-    checksum: Range<usize>,
+    listed_checksum: Range<usize>,
     payload_bytes: fn(&[u8]) -> u64,
 }
 
@@ -35,7 +40,7 @@ struct Layout {
 const BLOCK: Layout = Layout {
     magic: &MAGIC_BYTES,
     bytes: 33,
-    checksum: 5..21,
+    listed_checksum: 5..9,
     payload_bytes: |header| (&header[21..]).get_uint_le(4),
 };
 
@@ -43,45 +48,74 @@ const BLOCK: Layout = Layout {
 const VALUE: Layout = Layout {
     magic: b"BLOB",
     bytes: BLOB_HEADER_BYTES,
-    checksum: 4..20,
+    listed_checksum: 4..8,
     payload_bytes: |header| (&header[28..]).get_uint_le(2) + (&header[34..]).get_uint_le(4),
 };
 
 impl Hashes {
     pub(super) fn of(file: &DataFile<'_>, content: impl Read) -> io::Result<Hashes> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, Hashing::new(content));
-        let headers = match file {
-            DataFile::Table(table) => BLOCK.hash(table.metadata.data_block_count, &mut reader)?,
-            DataFile::Blobs(blobs) => VALUE.hash(blobs.len(), &mut reader)?,
-        };
+        let layout = Layout::of(file);
+        let mut header = vec![0; layout.bytes];
+        let mut parts = Vec::new();
+        for _ in 0..file.part_count() {
+            if !layout.read_header(&mut reader, &mut header)? {
+                break;
+            }
+            let payload_bytes = (layout.payload_bytes)(&header);
+            parts.put_u32_le(payload_bytes as u32);
+            parts.put_slice(&header[layout.listed_checksum.clone()]);
+            skip(&mut reader, payload_bytes)?;
+        }
         io::copy(&mut reader, &mut io::sink())?;
         let all = reader.into_inner();
         Ok(Hashes {
             whole: all.hasher.digest128(),
-            headers,
+            parts,
             length: all.length,
         })
     }
 }
 
-impl Layout {
-    fn hash(&self, count: u64, reader: &mut impl Read) -> io::Result<Option<u64>> {
-        let mut hasher = Xxh3Default::new();
-        let mut header = vec![0; self.bytes];
-        for _ in 0..count {
-            match reader.read_exact(&mut header) {
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
-                read => read?,
-            }
-            if !header.starts_with(self.magic) {
-                return Ok(None);
-            }
-            hasher.update(&header[self.checksum.clone()]);
-            let mut payload = reader.by_ref().take((self.payload_bytes)(&header));
-            io::copy(&mut payload, &mut io::sink())?;
+/// Whether a part with another checksum begins where one of the listed parts was written.
+pub(super) fn has_foreign_part(
+    file: &DataFile<'_>,
+    listed: &[u8],
+    mut content: impl Read,
+) -> io::Result<bool> {
+    let layout = Layout::of(file);
+    let mut header = vec![0; layout.bytes];
+    for mut part in listed.chunks_exact(LISTED_PART_BYTES) {
+        let payload_bytes = part.get_u32_le();
+        let is_header = layout.read_header(&mut content, &mut header)?;
+        if is_header && header[layout.listed_checksum.clone()] != *part {
+            return Ok(true);
         }
-        Ok(Some(hasher.digest()))
+        skip(&mut content, payload_bytes.into())?;
     }
+    Ok(false)
+}
+
+impl Layout {
+    fn of(file: &DataFile<'_>) -> Layout {
+        match file {
+            DataFile::Table(_) => BLOCK,
+            DataFile::Blobs(_) => VALUE,
+        }
+    }
+
+    /// Returns whether the next bytes begin like a header.
+    fn read_header(&self, reader: &mut impl Read, header: &mut [u8]) -> io::Result<bool> {
+        match reader.read_exact(header) {
+            Ok(()) => Ok(header.starts_with(self.magic)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn skip(reader: impl Read, bytes: u64) -> io::Result<()> {
+    io::copy(&mut reader.take(bytes), &mut io::sink()).map(drop)
 }
 
 /// The checksum of all that a reader has.

@@ -70,6 +70,7 @@ impl Merger {
             (Some(why), _) => why,
             (None, Ok(())) => {
                 self.check_replaced(before.iter_tables())?;
+                self.confirmed.update(&self.records);
                 return Ok(None);
             }
             (None, Err(error)) => self.abandon_if_damaged(error)?,

@@ -146,7 +146,7 @@ impl ByHand {
         let (db, records) = open_database(path, &EngineOptions::default(), &companion).unwrap();
         ByHand {
             lookups: Arc::new(Lookups::new(&records, u64::MAX)),
-            confirmed: Arc::new(Confirmed::load(records.path())),
+            confirmed: Arc::new(Confirmed::new(records.path())),
             health: Arc::default(),
             db,
             records,
@@ -418,4 +418,18 @@ fn no_flipped_bit_in_a_list_of_tables_reaches_fjall() {
         fs::write(&list, sound).unwrap();
     }
     assert!(open(directory.path()).unwrap().get(b"a").unwrap().is_some());
+}
+
+#[test]
+fn a_truncated_table_is_named() {
+    for length in [0, 100] {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = open(directory.path()).unwrap();
+        engine.ingest(&mut [item("a")].into_iter()).unwrap();
+        drop(engine);
+        let table = directory.path().join("keyspaces/1/tables/0");
+        fs::write(&table, &fs::read(&table).unwrap()[..length]).unwrap();
+        let error = open(directory.path()).err().unwrap().to_string();
+        assert!(error.contains("tables/0 is truncated"), "{error}");
+    }
 }

@@ -59,14 +59,17 @@ fn a_flipped_bit_anywhere_in_a_file_that_was_read_back_is_damage_after_a_restart
 }
 
 #[test]
-fn a_damaged_list_of_confirmed_checksums_is_no_damage() {
+fn a_damaged_list_of_parts_is_no_damage_and_is_written_again() {
     let directory = tempfile::tempdir().unwrap();
     ingest_run(&open_by_hand(directory.path()), "m", b"value");
-    for content in [&[][..], &[1; 40], &[9; 17]] {
-        fs::write(directory.path().join("keyspaces/1/confirmed"), content).unwrap();
+    for content in [&[][..], &[1; 40], &[1; 9]] {
+        let entry = &entries(&directory.path().join("keyspaces/1/confirmed")).unwrap()[0];
+        let intact = fs::read(entry).unwrap();
+        fs::write(entry, content).unwrap();
         let engine = open_by_hand(directory.path());
         engine.compact().unwrap();
         check_files(&engine).unwrap();
+        assert_eq!(fs::read(entry).unwrap(), intact);
     }
 }
 
@@ -121,7 +124,14 @@ fn foreign_blocks_that_compaction_has_merged_are_remembered_after_a_restart() {
 #[test]
 fn older_values_beside_a_torn_one_lower_the_trust_and_ordinary_damage_does_not() {
     type Damage = fn(bytes: &mut [u8], older: &[u8]);
-    let cases: [(Damage, Trust); 3] = [
+    let cases: [(Damage, Trust); 4] = [
+        (
+            |bytes, older| {
+                bytes[..12_288].copy_from_slice(&older[..12_288]);
+                bytes[..4_096].fill(0);
+            },
+            Trust::Doubtful,
+        ),
         (|bytes, _| bytes[500] ^= 1, Trust::Full),
         (|bytes, _| bytes[4_096..8_192].fill(0), Trust::Full),
         (
@@ -147,5 +157,17 @@ fn older_values_beside_a_torn_one_lower_the_trust_and_ordinary_damage_does_not()
             assert!(check_files(&engine).unwrap_err().is_damage());
             assert_eq!(engine.trust(), expected, "{folder}");
         }
+    }
+}
+
+#[test]
+fn the_lists_of_parts_go_with_their_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open_by_hand(directory.path());
+    for _run in 0..12 {
+        ingest_run(&engine, "m", b"value");
+        engine.compact().unwrap();
+        let lists = entries(&directory.path().join("keyspaces/1/confirmed")).unwrap();
+        assert_eq!(lists.len(), engine.files().unwrap().len());
     }
 }
