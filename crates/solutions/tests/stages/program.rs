@@ -13,7 +13,11 @@ pub(crate) struct Verdict {
 
 impl Program {
     pub(crate) fn solutions() -> Program {
-        Program(env!("CARGO_BIN_EXE_mds-solutions").into())
+        Program(
+            std::env::var_os("CARGO_BIN_EXE_mds-solutions")
+                .expect("Cargo runs this test")
+                .into(),
+        )
     }
 
     pub(crate) fn run(&self, words: &[&str]) -> Verdict {
