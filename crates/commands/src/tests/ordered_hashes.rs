@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 use indexmap::IndexMap;
 
-use mds_types::sweep;
-
 use super::*;
 use crate::btree::pages::{Opened, PageReader};
 use crate::types::hash::Hash;
@@ -131,7 +129,7 @@ fn write_randomly(
 #[test]
 fn a_hash_agrees_with_an_ordered_model_across_all_thresholds() {
     let mut transitions = BTreeSet::new();
-    for seed in sweep::seeds(0..2) {
+    for seed in 0..2 {
         let mut bench = Bench::default();
         let mut random = SplitMix64::new(seed);
         let mut model = IndexMap::new();

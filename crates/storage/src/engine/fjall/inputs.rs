@@ -64,7 +64,7 @@ impl Merger {
             let checked =
                 DataFile::Table(table).check(table.checksum(), &self.confirmed, &self.health);
             if let Err(error) = checked {
-                tracing::warn!(%error, table = table.id(), "a compacted table has failed its check");
+                tracing::warn!(%error, table = table.id(), "a merged table has failed its check");
                 self.save_trust()?;
             }
         }

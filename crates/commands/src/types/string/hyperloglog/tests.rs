@@ -1,6 +1,5 @@
 use mds_types::FeatureLevel;
 use mds_types::random::SplitMix64;
-use mds_types::sweep;
 
 use super::estimate::{by_histogram, estimate};
 use super::sketch::{REGISTERS, empty, is_sparse, merge, raise, registers, to_dense};
@@ -104,7 +103,7 @@ fn sketches_in_pages_have_the_bytes_of_plain_ones() {
         let (mut plain, mut random, mut steps_paged) = (Bench::default(), SplitMix64::new(2), 0);
         plain.level = Some(FeatureLevel::REDIS_7_4);
         let mut below = |bound: usize| random.below(bound as u64) as usize;
-        for _ in 0..sweep::share(500) {
+        for _ in 0..500 {
             let (key, first) = (["a", "b"][below(2)], below(50_000));
             let elements = first..first + [1, 1, 1, 5, 30, 600][below(6)];
             assert_eq!(
@@ -118,12 +117,9 @@ fn sketches_in_pages_have_the_bytes_of_plain_ones() {
             for words in [split(&command), split("MGET a b")] {
                 assert!(paged.run(&words) == plain.run(&words), "{command}");
             }
-            steps_paged += u64::from(!paged.record_of("a").is_empty());
+            steps_paged += usize::from(!paged.record_of("a").is_empty());
         }
-        assert!(
-            steps_paged > sweep::share(50) && plain.keys.len() <= 2,
-            "{steps_paged}"
-        );
+        assert!(steps_paged > 50 && plain.keys.len() <= 2, "{steps_paged}");
     }
 }
 
