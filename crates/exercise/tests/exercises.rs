@@ -11,8 +11,7 @@ use mds_exercise::source::{NOT_WRITTEN, expand_planted};
 
 /// Runs the tool with the copies in `dir`. Returns its exit code and all that it has printed.
 fn exercise(dir: &Path, arguments: &[&str]) -> (i32, String) {
-    let mut command =
-        Command::new(std::env::var_os("CARGO_BIN_EXE_mds-exercise").expect("Cargo runs this test"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_mds-exercise"));
     let output = command.args(arguments).arg("--dir").arg(dir).output();
     let output = output.unwrap();
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();

@@ -12,12 +12,11 @@ fn the_commands_of_the_chapter_on_simulation_succeed() {
         .collect();
     assert!(!commands.is_empty());
     for arguments in commands {
-        let output =
-            Command::new(std::env::var_os("CARGO_BIN_EXE_mds-sim").expect("Cargo runs this test"))
-                .args(arguments.split_whitespace())
-                .current_dir(env!("CARGO_TARGET_TMPDIR"))
-                .output()
-                .unwrap();
+        let output = Command::new(env!("CARGO_BIN_EXE_mds-sim"))
+            .args(arguments.split_whitespace())
+            .current_dir(env!("CARGO_TARGET_TMPDIR"))
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{arguments}: {output:?}");
     }
 }

@@ -15,11 +15,10 @@ static REPORTS: LazyLock<Vec<Report>> =
 
 /// Runs a seed in a process of its own; says what it printed, and whether all invariants held.
 fn trace(seed: u64) -> (String, bool) {
-    let output =
-        Command::new(std::env::var_os("CARGO_BIN_EXE_mds-sim").expect("Cargo runs this test"))
-            .args(["trace", &seed.to_string()])
-            .output()
-            .expect("the simulator's binary runs");
+    let output = Command::new(env!("CARGO_BIN_EXE_mds-sim"))
+        .args(["trace", &seed.to_string()])
+        .output()
+        .expect("the simulator's binary runs");
     let text = String::from_utf8(output.stdout).expect("the simulator prints text");
     (text, output.status.success())
 }

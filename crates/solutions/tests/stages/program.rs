@@ -13,11 +13,7 @@ pub(crate) struct Verdict {
 
 impl Program {
     pub(crate) fn solutions() -> Program {
-        Program(
-            std::env::var_os("CARGO_BIN_EXE_mds-solutions")
-                .expect("Cargo runs this test")
-                .into(),
-        )
+        Program(env!("CARGO_BIN_EXE_mds-solutions").into())
     }
 
     pub(crate) fn run(&self, words: &[&str]) -> Verdict {

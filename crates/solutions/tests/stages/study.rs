@@ -50,10 +50,7 @@ impl Chart {
         let mut shell = Command::new("sh");
         shell.current_dir(directory);
         shell.args(["-c", &format!("\"$0\" {} --force {options}", self.0)]);
-        let verdict =
-            Verdict::of(shell.arg(
-                std::env::var_os("CARGO_BIN_EXE_mds-solutions").expect("Cargo runs this test"),
-            ));
+        let verdict = Verdict::of(shell.arg(env!("CARGO_BIN_EXE_mds-solutions")));
         assert_eq!(verdict.code, 0, "{}", verdict.printed);
     }
 }
