@@ -5,7 +5,7 @@
 
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::database::key_in;
-use mds_types::mutation::{Mutation, switch};
+use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Epoch, Hlc, sweep};
 
@@ -588,10 +588,6 @@ fn planted_bugs_break_that_rule() {
         Mutation::OutageLooksIdle,
         Mutation::ScheduleDeletesBases,
     ] {
-        // The test above runs these seeds without a bug.
-        switch(Some(bug));
-        let wrong = wrong_in(0..12, &RefCell::default());
-        switch(None);
-        assert!(wrong.is_some(), "{bug:?} would not be noticed");
+        assert_noticed(bug, || wrong_in(0..12, &RefCell::default()).iter().count());
     }
 }
