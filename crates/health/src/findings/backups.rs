@@ -99,6 +99,25 @@ pub(super) fn lag(follower: &Follower, now_ms: u64) -> Option<Draft> {
 mod tests {
     use super::*;
 
+    /// Times that lie in the past again cannot show that they once were in the future.
+    #[test]
+    fn a_clock_that_was_ahead_delays_the_warning_by_its_error_and_by_a_minute_at_most() {
+        const STALLED_MS: u64 = 1_000_000;
+        for ahead_ms in (0..=180_000).step_by(500) {
+            let follower = Follower {
+                stored_ms: STALLED_MS + ahead_ms,
+                received_ms: STALLED_MS + ahead_ms,
+                ..Follower::default()
+            };
+            let is_reported = |after_ms: &u64| lag(&follower, STALLED_MS + after_ms).is_some();
+            let first_ms = (0..).step_by(100).find(is_reported).unwrap();
+            assert!(
+                first_ms <= LAG_MS_MAX + ahead_ms.min(60_000) + 100,
+                "{ahead_ms}"
+            );
+        }
+    }
+
     #[test]
     fn a_stalled_backup_is_reported_whichever_of_its_times_are_in_the_future() {
         const NOW_MS: u64 = 1_000_000;
