@@ -93,6 +93,36 @@ const PATCHES: &[Patch] = &[
         old: "luaD_throw(L, LUA_ERRMEM);",
         new: "{ extern void mds_lua_refused(void); mds_lua_refused(); luaD_throw(L, LUA_ERRMEM); }",
     },
+    // mlua pushes two C functions for each string or table that it creates under a memory limit.
+    // Lua 5.1 allocates a closure for each, and has to collect it. Keep one closure for each
+    // function without upvalues in the registry.
+    Patch {
+        file: "lapi.c",
+        old: "LUA_API void lua_pushcclosure (lua_State *L, lua_CFunction fn, int n) {",
+        new: "static void pushnewcclosure (lua_State *L, lua_CFunction fn, int n);
+
+LUA_API void lua_pushcclosure (lua_State *L, lua_CFunction fn, int n) {
+  Table *kept = hvalue(registry(L));
+  const TValue *closure;
+  TValue key;
+  if (n > 0) {
+    pushnewcclosure(L, fn, n);
+    return;
+  }
+  setpvalue(&key, (void *)fn);
+  closure = luaH_get(kept, &key);
+  if (ttisfunction(closure)) {
+    setobj2s(L, L->top, closure);
+    api_incr_top(L);
+    return;
+  }
+  pushnewcclosure(L, fn, 0);
+  setobj2t(L, luaH_set(L, kept, &key), L->top - 1);
+  luaC_barriert(L, kept, L->top - 1);
+}
+
+static void pushnewcclosure (lua_State *L, lua_CFunction fn, int n) {",
+    },
     // mlua keeps every value that Rust refers to on one stack of this size. It has to hold the
     // 8,000 arguments that Redis allows, and the engine's own references. The limit must stay
     // below 10,000, where Lua's pseudo-indices begin.

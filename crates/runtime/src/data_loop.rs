@@ -51,7 +51,7 @@ use super::socket::Socket;
 use super::store_thread::DoneQueue;
 use super::{clock, peers, pipelines};
 use crate::listener::{ClientPort, listener_task};
-use crate::throttle::{RequestThreads, processor_time};
+use crate::throttle::{RequestThreads, recent_processor_time};
 
 /// A stopping node waits this long for what is in flight; what is then unanswered is answered as
 /// unknown or not ready. Less than HTTP takes to drain, so that its callers hear it too.
@@ -219,7 +219,7 @@ pub(super) struct DataLoop {
 /// When a task without which nothing is served has ended.
 pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     parts.requests.join();
-    mds_exec::limit_time(processor_time);
+    mds_exec::limit_time(recent_processor_time);
     let (run_done, runs_done) = mpsc::unbounded_channel();
     let budget = *parts.memory.budget();
     let io_threads = IoThreads::start(parts.io_threads, &parts.memory, &parts.requests)?;

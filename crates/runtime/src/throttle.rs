@@ -14,6 +14,7 @@
 //! Thread priorities would be simpler. But a thread cannot leave the idle class without privileges,
 //! so a busy machine would starve its flusher, and niceness changes too little.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
@@ -196,6 +197,23 @@ pub(super) fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     // Never negative.
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// [`processor_time`] as it was up to 100 µs ago. A script asks every few microseconds, and only
+/// the monotonic clock can be read without a system call.
+pub(super) fn recent_processor_time() -> Duration {
+    const AGE_NS_MAX: u64 = 100_000;
+    thread_local! {
+        /// The last reading, and the monotonic time at which it expires.
+        static LAST: Cell<(Duration, u64)> = const { Cell::new((Duration::ZERO, 0)) };
+    }
+    let now_ns = crate::clock::mono_ns();
+    let (mut reading, expires_ns) = LAST.get();
+    if now_ns >= expires_ns {
+        reading = processor_time();
+        LAST.set((reading, now_ns + AGE_NS_MAX));
+    }
+    reading
 }
 
 /// How long to pause after so much work.

@@ -36,3 +36,21 @@ extern "C" fn mds_lua_refused() {
 pub(super) fn take_refused_allocation() -> bool {
     WAS_REFUSED.take()
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_protected_call_leaves_no_garbage_and_works_after_a_collection() {
+        let lua = mlua::Lua::new();
+        lua.set_memory_limit(1 << 24).unwrap();
+        let kept = lua.create_string("interned").unwrap();
+        lua.gc_collect().unwrap();
+        // The first call after a collection may grow the stack again.
+        lua.create_string("interned").unwrap();
+        let before = lua.used_memory();
+        for _ in 0..1_000 {
+            assert_eq!(lua.create_string("interned").unwrap(), kept);
+        }
+        assert_eq!(lua.used_memory(), before);
+    }
+}

@@ -147,14 +147,18 @@ fn command_of(
     if words.is_empty() {
         return Ok(Err(NO_COMMAND));
     }
-    // Before they are copied: one long string may be all of them.
-    let texts = words.iter().filter_map(Value::as_string);
-    let bytes = texts.map(|text| text.as_bytes().len()).sum::<usize>() + words.len() * WORD_BYTES;
+    let mut bytes = words.len() * WORD_BYTES;
     host.meter.fit(bytes).map_err(stopped)?;
     let mut command = Vec::with_capacity(words.len());
     for word in words {
         command.push(match word {
-            Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
+            Value::String(text) => {
+                let text = text.as_bytes();
+                // Before it is copied: one long string may be all of the words.
+                bytes += text.len();
+                host.meter.fit(bytes).map_err(stopped)?;
+                Bytes::copy_from_slice(&text)
+            }
             Value::Integer(whole) => double_text(*whole as f64).into(),
             // The sum has no negative zero.
             Value::Number(number) => double_text(number + 0.0).into(),
