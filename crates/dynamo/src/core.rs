@@ -449,6 +449,7 @@ impl Core {
             let (sync, mut cx) = self.anti_entropy(hooks, now);
             sync.settle(&mut cx);
         }
+        self.store.batch.is_only_copy = Some(self.rings.has_one_copy());
         self.store.batch.wall_ms = now.wall_ms();
         self.store.batch.mono_ns = now.mono_ns;
     }

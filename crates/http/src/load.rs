@@ -9,7 +9,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use mds_cluster::state::Load;
+use mds_cluster::state::{Load, Obstacle};
 use mds_cluster::{ClusterView, RingRequest};
 use mds_commands::marker_key;
 use mds_exec::{Loaded, Program};
@@ -104,7 +104,10 @@ pub(super) async fn named_in(app: &App, query: &Query) -> Result<Option<u64>, Re
 
 pub(super) async fn show(State(app): Shared) -> Handled {
     let has_large_values = app.database.view().level >= FeatureLevel::LARGE_VALUES;
+    let view = app.database.view();
+    let has_no_other_copy = |member| view.repair_obstacle(member) == Some(Obstacle::OneCopy);
     Ok(reply::ok(&wire::State {
+        is_only_copy_damaged: view.repairs.open.keys().copied().any(has_no_other_copy),
         partition_count: scan::partition_count(&app)?,
         load: app.database.view().load.as_ref().map(body_of),
         value_bytes_max: app.settings.value_bytes_max,

@@ -58,6 +58,7 @@ mod sequence;
 mod shared;
 mod skips;
 mod tracking;
+mod trust;
 mod unchecked;
 mod watermarks;
 mod wipe;

@@ -54,6 +54,9 @@ pub struct State {
     /// Whether the feature level allows cuts.
     #[serde(default)]
     pub has_cuts: bool,
+    /// A store is damaged that has the only copy of its data, so live reads may give older values.
+    #[serde(default)]
+    pub is_only_copy_damaged: bool,
     /// Whether it allows [`Change::prefixes`].
     #[serde(default)]
     pub has_prefixes: bool,

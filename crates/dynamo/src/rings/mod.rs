@@ -186,6 +186,12 @@ impl RingMap {
         self.replicas(partition, self.rings.stage.writes())
     }
 
+    /// Whether each key has a single replica in the present ring.
+    pub(crate) fn has_one_copy(&self) -> bool {
+        let ring = &self.rings.current;
+        ring.topology.members.len().min(ring.config.replicas.into()) == 1
+    }
+
     /// The configuration that new requests go by: that of the ring they are read from.
     #[inline]
     pub fn config(&self) -> &ClusterConfig {

@@ -94,6 +94,8 @@ pub struct StoreBatch {
     pub pins: Vec<PinOp>,
     /// The databases whose changes eviction wants from now on.
     pub cache_watch: Option<CacheWatch>,
+    /// Whether no other node holds this node's data. The core says so in each of its batches.
+    pub is_only_copy: Option<bool>,
     /// Milliseconds since 1970, for the age of hints.
     pub wall_ms: u64,
     /// Monotonic nanoseconds, for syncing at intervals.
@@ -174,6 +176,7 @@ impl StoreBatch {
         self.orders.append(&mut later.orders);
         self.pins.append(&mut later.pins);
         self.cache_watch = later.cache_watch.or(self.cache_watch);
+        self.is_only_copy = later.is_only_copy.or(self.is_only_copy);
         self.wall_ms = later.wall_ms;
         self.mono_ns = later.mono_ns;
     }

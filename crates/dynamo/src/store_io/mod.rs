@@ -206,6 +206,9 @@ impl StoreIo {
     pub fn begin(&mut self, mut group: StoreBatch) -> Begun {
         let is_asked_for = !group.is_empty();
         let mut done = StoreDone::default();
+        if let Some(is_only_copy) = group.is_only_copy {
+            self.store.set_only_copy(is_only_copy);
+        }
         self.keep_reserve(&mut group, &mut done);
         if let Some(watch) = group.cache_watch.take() {
             (self.cache_watch, done.cache_watch_id) = (watch, Some(watch.id));

@@ -54,7 +54,11 @@ fn describe(cluster: &Cluster, node: &Node, repair: &Repair) -> Draft {
             ));
             match obstacle {
                 Obstacle::OneCopy => draft
-                    .advise("Keep its data directory, and restore a backup into a new cluster.")
+                    .advise(
+                        "Keep its data directory, and restore a backup from before the damage \
+                         into a new cluster. Without a backup, `mydatastore export --no-snapshot` \
+                         may still save the keys.",
+                    )
                     .remedy("restore a backup"),
                 _ => draft
                     .advise("Stop it, keep its data directory, and start a node on a new disk.")

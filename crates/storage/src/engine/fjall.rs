@@ -39,6 +39,7 @@ mod checksums;
 mod compactor;
 mod companion;
 mod confirmed;
+mod data_file;
 mod hashes;
 mod inputs;
 mod lookup;
@@ -283,7 +284,7 @@ impl FjallEngine {
         };
         let health = Arc::new(Health::default());
         inputs::restore_trust(records.path(), &health)?;
-        let confirmed = Arc::new(Confirmed::new(records.path()));
+        let confirmed = Arc::new(Confirmed::new(&records));
         // The count is not durable. A purge leaves one run, so only further runs can hide values.
         let version = records.tree.current_version();
         let runs: usize = version.iter_levels().map(|level| level.run_count()).sum();
@@ -348,6 +349,7 @@ impl FjallEngine {
             let _writing = open.write_behind.begin();
             let change = || {
                 operation(open)?;
+                open.confirmed.read_back_new(&open.records);
                 renew_view(&open.records, &open.lookups, &open.companion);
                 Ok(())
             };
@@ -521,8 +523,7 @@ impl Engine for FjallEngine {
             .name("mds-fjall-close".to_owned())
             .spawn(move || {
                 let compactor = open.compactor.join();
-                // A clean stop ends with a flush.
-                open.confirmed.update(&open.records);
+                open.confirmed.write_unwritten();
                 drop(open.lookups);
                 drop(open.records);
                 drop(open.db);

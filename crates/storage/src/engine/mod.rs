@@ -179,16 +179,17 @@ pub trait Snapshot: Send + Sync {
 
 /// Whether a read that succeeds returns what was written. Ordinary damage does not change this,
 /// because the reads that meet it fail.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Trust {
+    /// Reads would report existing keys as absent, so all calls fail.
+    Unusable,
+    /// A file has changed in a way that reads may not notice. That may be a flipped bit in a
+    /// header, so calls go on. It may also be an older value, so the store reads only what has no
+    /// other copy, and a salvage keeps nothing.
+    Doubtful,
     /// Nothing suggests otherwise.
     #[default]
     Full,
-    /// A file has changed in a way that reads may not notice. That may be a flipped bit in a
-    /// header, so reads go on. It may also be an older value, so a salvage keeps nothing.
-    Doubtful,
-    /// Reads would report existing keys as absent, so all calls fail.
-    Unusable,
 }
 
 /// The number by which an engine knows one of its data files.

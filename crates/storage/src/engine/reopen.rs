@@ -90,6 +90,9 @@ pub struct ReopeningEngine {
     reopenings: AtomicU64,
     /// The size that was last seen, for those who ask during a reopening.
     disk_bytes: AtomicU64,
+    /// The lowest trust that was seen. A reopened engine has the same files, but has not checked
+    /// them.
+    lowest_trust: Mutex<Trust>,
     pace: OnceLock<Arc<dyn Pace>>,
 }
 
@@ -114,6 +117,7 @@ impl ReopeningEngine {
             is_closing: AtomicBool::new(false),
             reopenings: AtomicU64::new(0),
             disk_bytes: AtomicU64::new(0),
+            lowest_trust: Mutex::new(Trust::Full),
             pace: OnceLock::new(),
         })
     }
@@ -170,7 +174,9 @@ impl ReopeningEngine {
         };
         match std::mem::replace(&mut *current, Current::Closed(after)) {
             Current::Open(engine) => {
-                if let Err(error) = engine.close() {
+                let closed = engine.close();
+                self.note_trust(engine.trust());
+                if let Err(error) = closed {
                     return Err(lost(&mut current, "closing failed", error));
                 }
             }
@@ -206,6 +212,13 @@ impl ReopeningEngine {
                 None => Err(lost(&mut current, "reopening failed", error)),
             },
         }
+    }
+
+    /// Returns the lowest trust so far.
+    fn note_trust(&self, trust: Trust) -> Trust {
+        let mut lowest = self.lowest_trust.lock();
+        *lowest = trust.min(*lowest);
+        *lowest
     }
 
     /// The engine, unless it is being reopened or cannot be.
@@ -274,11 +287,11 @@ impl Engine for ReopeningEngine {
     }
 
     fn trust(&self) -> Trust {
-        self.glance(|engine| engine.trust()).unwrap_or(Trust::Full)
+        self.note_trust(self.glance(|engine| engine.trust()).unwrap_or_default())
     }
 
     fn has_met_damage(&self) -> bool {
-        self.glance(|engine| engine.has_met_damage()) == Some(true)
+        self.trust() != Trust::Full || self.glance(|engine| engine.has_met_damage()) == Some(true)
     }
 
     fn files(&self) -> Result<Vec<FileId>, EngineError> {

@@ -41,7 +41,7 @@ impl StoreReader {
     /// Reads the engine's files from the disk, past all caches, and compares their checksums.
     ///
     /// # Errors
-    /// If a file is damaged or cannot be read.
+    /// If a file is damaged or cannot be read, or compaction has merged one that had changed.
     pub fn check_files(&self) -> Result<(), StoreError> {
         let mut first_error = None;
         // A later file may have damage that reads do not notice, so an error ends nothing.
@@ -50,12 +50,13 @@ impl StoreReader {
                 first_error.get_or_insert(error);
             }
         }
-        first_error.map_or(Ok(()), Err)
+        first_error.map_or_else(|| self.shared.check_trusted(), Err)
     }
 
     /// Checks one of these files, and returns its length.
     pub(super) fn check_file(&self, file: FileId) -> Result<u64, StoreError> {
         let checked = self.shared.engine.check_file(file);
+        self.shared.follow_trust();
         self.shared.noting_damage(None, checked)
     }
 

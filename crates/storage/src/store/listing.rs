@@ -208,7 +208,8 @@ impl StoreReader {
         }
         let (from, to) = (span.engine_key(&span.start()), span.engine_end());
         let (mut seen, mut last) = (0, None);
-        let visited = self.shared.engine.visit_keys(&from, &to, &mut |key| {
+        let engine = self.shared.readable_engine()?;
+        let visited = engine.visit_keys(&from, &to, &mut |key| {
             let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
             seen += 1;
             if tables_end.as_ref().is_some_and(|end| key > &end[..]) {
@@ -337,7 +338,8 @@ impl StoreReader {
             return Ok(());
         }
         let mut goes_on = Ok(true);
-        let visited = self.shared.engine.visit(from, to, &mut |key, value| {
+        let engine = self.shared.readable_engine()?;
+        let visited = engine.visit(from, to, &mut |key, value| {
             let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
             goes_on = self.shared.decode_engine(key, value).map(|it| visitor(&it));
             matches!(goes_on, Ok(true))

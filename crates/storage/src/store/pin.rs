@@ -9,6 +9,7 @@
 //! 2. The tables are taken before the engine's snapshot. What the flusher moves in between is then
 //!    in the pin twice, not never.
 //! 3. Only the writer takes a pin, so records, watermarks and acceptors are of the same instant.
+//! 4. No pin is read while the engine may return wrong values, because a backup would keep them.
 
 mod changes;
 
@@ -173,6 +174,7 @@ impl Pin {
             return Ok(PinnedPage { records, end });
         });
         self.shared.check_sound()?;
+        self.shared.check_trusted()?;
         let is_before = |key: &[u8]| after.is_some_and(|after| key <= after);
         // Each source gives its first records. All are known up to the least of their ends.
         let mut ends = Vec::new();
@@ -240,6 +242,7 @@ impl Pin {
         limit: PageLimit,
     ) -> Result<PinnedPage, StoreError> {
         self.shared.check_sound()?;
+        self.shared.check_trusted()?;
         let (mut known, mut ahead) = (known.iter().peekable(), VecDeque::new());
         let mut batches = Vec::from_iter(self.pending(pending));
         let read = |(at, key): (usize, &Bytes)| {

@@ -154,6 +154,7 @@ pub(super) fn open(
             tracing::warn!(%error, "a file of the engine has failed its check");
         }
     }
+    store.shared.follow_trust();
     Ok(store)
 }
 

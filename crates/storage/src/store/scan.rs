@@ -130,7 +130,10 @@ impl StoreReader {
         self.shared.check_sound()?;
         let tables = self.table_part(partition, after, limit, bytes_max);
         let (from, to) = range_up_to(partition, after, tables.horizon.as_deref());
-        let page = self.shared.engine.scan(&from, &to, limit, bytes_max);
+        let page = self
+            .shared
+            .readable_engine()?
+            .scan(&from, &to, limit, bytes_max);
         let page = self.shared.noting_damage(Some(partition), page)?;
         let engine_end = match page.pairs.last() {
             Some((key, _)) if page.more => Some(user_key(key)),
@@ -257,7 +260,8 @@ impl StoreReader {
         let mut bytes = 0;
         let mut last = Bytes::new();
         let mut damage = None;
-        let engine_has_more = self.shared.engine.visit(&from, &to, &mut |key, value| {
+        let engine = self.shared.readable_engine()?;
+        let engine_has_more = engine.visit(&from, &to, &mut |key, value| {
             let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
             seen += 1;
             bytes += key.len() + value.len();

@@ -45,6 +45,7 @@ pub(super) struct Shared {
     pub(super) chores: Mutex<Chores>,
     /// See [`StoreReader::damaged_partitions`](super::StoreReader::damaged_partitions).
     pub(super) damaged: Mutex<Option<std::collections::BTreeSet<PartitionId>>>,
+    pub(super) read_permission: super::trust::ReadPermission,
     /// Present while the store is being backed up.
     pub(super) tracking: Mutex<Option<super::tracking::Tracking>>,
     pub(super) demand: Mutex<Option<super::tracking::Demand>>,
@@ -167,6 +168,7 @@ impl Shared {
             flushing: Mutex::default(),
             chores: Mutex::default(),
             damaged: Mutex::default(),
+            read_permission: Default::default(),
             tracking: Mutex::default(),
             demand: Mutex::default(),
             poison: OnceLock::new(),
@@ -321,7 +323,8 @@ impl Shared {
         partition: PartitionId,
         key: &[u8],
     ) -> Option<Option<Bytes>> {
-        let get = |key: &[u8]| self.engine.get_without_waiting(key);
+        let engine = self.readable_engine().ok()?;
+        let get = |key: &[u8]| engine.get_without_waiting(key);
         let value = with_engine_key(partition, Keyspace::Eventual, key, get)?;
         self.add(Counter::EngineGets, 1);
         Some(value)
@@ -349,7 +352,8 @@ impl Shared {
         key: &[u8],
     ) -> Result<Option<Bytes>, StoreError> {
         self.add(Counter::EngineGets, 1);
-        let value = with_engine_key(partition, Keyspace::Eventual, key, |it| self.engine.get(it));
+        let get = |key: &[u8]| self.readable_engine()?.get(key);
+        let value = with_engine_key(partition, Keyspace::Eventual, key, get);
         self.noting_damage(Some(partition), value)
     }
 

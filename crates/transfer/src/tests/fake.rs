@@ -195,6 +195,7 @@ impl Cluster for Fake {
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: Some(ELEMENT_BYTES_MAX),
             has_cuts: false,
+            is_only_copy_damaged: false,
             has_prefixes: true,
             has_flush: true,
             has_handover: true,

@@ -170,6 +170,7 @@ impl Cluster for Nodes {
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: None,
             has_cuts: false,
+            is_only_copy_damaged: false,
             has_prefixes: false,
             has_flush: true,
             has_handover: true,

@@ -122,6 +122,13 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> Result<(), Failure> {
         true => read_cut(&node, only.flatten(), RESTARTS_MAX, write)?,
         false => read_live(&node, write)?,
     };
+    // Afterwards, because the damage may have been found meanwhile. A snapshot would have failed.
+    if at_ms.is_none() && node.state().is_ok_and(|state| state.is_only_copy_damaged) {
+        output::note(
+            "the only copy of the data is damaged, so exported values may be older than their \
+             last write: check them, and see `mydatastore status`",
+        );
+    }
     let name = if is_piped {
         "standard output"
     } else {

@@ -265,6 +265,7 @@ impl Cluster for Import<'_> {
             value_bytes_max: VALUE_BYTES_MAX,
             element_bytes_max: None,
             has_cuts: true,
+            is_only_copy_damaged: false,
             has_prefixes: false,
             has_flush: level >= FeatureLevel::LOAD_FLUSH,
             has_handover: level >= FeatureLevel::HANDOVER,

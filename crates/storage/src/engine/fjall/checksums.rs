@@ -3,8 +3,12 @@
 //! A scan cannot do that. It takes blocks from fjall's cache and from the page cache, and reads no
 //! filter. So a small database could be damaged for months, and fail only after a restart.
 //!
-//! **Invariant**: a file is damaged if one of its parts is invalid, or if it no longer has a
-//! [confirmed](super::confirmed) checksum. A checksum that was never confirmed proves no damage.
+//! **Invariants**
+//!
+//! 1. A file is intact if it has its recorded checksum. Otherwise it must have the checksum that
+//!    was [confirmed](super::confirmed) when it was written, and all its parts must be valid.
+//! 2. A damaged file leaves the engine's trust as it is only if the list of its parts shows that
+//!    none of them is foreign.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,12 +20,13 @@ use fjall::{AbstractTree, Keyspace};
 use lsm_tree::file::MAGIC_BYTES;
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, DataBlock};
-use lsm_tree::{BlobFile, Checksum, CompressionType, SeqNo, Slice, Table};
+use lsm_tree::{BlobFile, CompressionType, SeqNo, Slice, Table};
 use mds_disk::UncachedReader;
 
 use super::Health;
 use super::archives::is_tail_intact;
 use super::confirmed::Confirmed;
+use super::data_file::DataFile;
 use super::hashes::{Hashes, has_foreign_part, hash_to_end};
 use super::lookup::{BLOB_HEADER_BYTES, Pinned};
 use crate::engine::{EngineError, FileId};
@@ -58,7 +63,7 @@ pub(super) fn check(
         return Ok(0);
     };
     let named = |what: String| EngineError::Corrupt(format!("{}: {what}", file.path().display()));
-    let checked = file.check(file.recorded_checksum(), confirmed, health);
+    let checked = check_content(&file, confirmed, health);
     if let (Ok(_), DataFile::Table(table)) = (&checked, &file) {
         check_links(table, &|id| version.blob_files.get(id).is_some())?;
     }
@@ -69,71 +74,51 @@ pub(super) fn check(
     }
 }
 
-pub(super) enum DataFile<'a> {
-    Table(&'a Table),
-    Blobs(&'a BlobFile),
+/// Returns the length of the file.
+pub(super) fn check_content(
+    file: &DataFile<'_>,
+    confirmed: &Confirmed,
+    health: &Health,
+) -> Result<u64, EngineError> {
+    let hashes = Hashes::of(file, Reader::open(file.path(), health)?)?;
+    let length = hashes.length;
+    if hashes.whole == file.recorded_checksum() {
+        confirmed.insert(hashes);
+        return Ok(length);
+    }
+    let written = confirmed.entry_of(file);
+    let may_have_foreign_part = match &written {
+        Some(written) => {
+            has_foreign_part(file, &written.parts, Reader::open(file.path(), health)?)?
+        }
+        None => true,
+    };
+    if may_have_foreign_part {
+        health.note_doubt();
+    }
+    check_parts(file, length, health)?;
+    if written.is_some_and(|written| written.checksum == hashes.whole) {
+        return Ok(length);
+    }
+    health.note_doubt();
+    Err(EngineError::Corrupt(
+        "it does not have the checksum with which it was written".to_owned(),
+    ))
 }
 
-impl DataFile<'_> {
-    pub(super) fn path(&self) -> &Path {
-        match self {
-            DataFile::Table(table) => &table.path,
-            DataFile::Blobs(blobs) => blobs.path(),
-        }
+/// Checks each block or value by its own checksum, and the file's metadata and trailer.
+fn check_parts(file: &DataFile<'_>, length: u64, health: &Health) -> Result<(), EngineError> {
+    let mut reader = Reader::open(file.path(), health)?;
+    match file {
+        DataFile::Table(table) => check_blocks(table, &mut reader)?,
+        DataFile::Blobs(blobs) => check_values(blobs, &mut reader)?,
     }
-
-    pub(super) fn recorded_checksum(&self) -> Checksum {
-        match self {
-            DataFile::Table(table) => table.checksum(),
-            DataFile::Blobs(blobs) => blobs.checksum(),
-        }
+    let mut tail = Vec::new();
+    reader.take(TAIL_BYTES_MAX).read_to_end(&mut tail)?;
+    if !is_tail_intact(&tail, length) {
+        return Err(EngineError::Corrupt("its trailer is damaged".to_owned()));
     }
-
-    /// The number of its data blocks, or of its values.
-    pub(super) fn part_count(&self) -> u64 {
-        match self {
-            DataFile::Table(table) => table.metadata.data_block_count,
-            DataFile::Blobs(blobs) => blobs.len(),
-        }
-    }
-
-    /// Returns the length of the file.
-    pub(super) fn check(
-        &self,
-        recorded: Checksum,
-        confirmed: &Confirmed,
-        health: &Health,
-    ) -> Result<u64, EngineError> {
-        let hashes = Hashes::of(self, Reader::open(self.path(), health)?)?;
-        let length = hashes.length;
-        if hashes.whole == recorded.into_u128() {
-            confirmed.insert(&hashes);
-            return Ok(length);
-        }
-        let written_parts = confirmed.parts_of(recorded.into_u128());
-        if let Some(parts) = &written_parts
-            && has_foreign_part(self, parts, Reader::open(self.path(), health)?)?
-        {
-            health.note_doubt();
-        }
-        let mut reader = Reader::open(self.path(), health)?;
-        match self {
-            DataFile::Table(table) => check_blocks(table, &mut reader)?,
-            DataFile::Blobs(blobs) => check_values(blobs, &mut reader)?,
-        }
-        let mut tail = Vec::new();
-        reader.take(TAIL_BYTES_MAX).read_to_end(&mut tail)?;
-        if !is_tail_intact(&tail, length) {
-            return Err(EngineError::Corrupt("its trailer is damaged".to_owned()));
-        }
-        if written_parts.is_some() {
-            health.note_doubt();
-            return Err(EngineError::Corrupt(
-                "it has changed since it was written".to_owned(),
-            ));
-        }
-        Ok(length)
-    }
+    Ok(())
 }
 
 /// Checks the list of the blob files that a table refers to, which has no checksum.
@@ -316,20 +301,21 @@ mod tests {
     use super::*;
     use crate::engine::Engine;
 
-    fn check_all_with_wrong_checksums(engine: &FjallEngine) -> Result<(), EngineError> {
+    fn check_all_parts(engine: &FjallEngine) -> Result<(), EngineError> {
         engine.call(|open| {
             let version = open.records.tree.current_version();
             assert!(version.table_count() > 0 && version.blob_file_count() > 0);
             let tables = version.iter_tables().map(DataFile::Table);
             for file in tables.chain(version.blob_files.iter().map(DataFile::Blobs)) {
-                file.check(Checksum::from_raw(0), &open.confirmed, &engine.health)?;
+                let length = std::fs::metadata(file.path())?.len();
+                check_parts(&file, length, &engine.health)?;
             }
             Ok(())
         })
     }
 
     #[test]
-    fn an_intact_file_with_a_wrong_recorded_checksum_is_not_damaged() {
+    fn all_parts_of_an_intact_file_are_valid() {
         let directory = tempfile::tempdir().unwrap();
         let engine = FjallEngine::open_without_background_compaction(directory.path()).unwrap();
         let item = |number: usize| {
@@ -339,10 +325,10 @@ mod tests {
         for _run in 0..6 {
             engine.ingest(&mut (0..5_000).map(item)).unwrap();
         }
-        check_all_with_wrong_checksums(&engine).unwrap();
+        check_all_parts(&engine).unwrap();
         // Compaction writes tables whose filters have partitions.
         engine.compact().unwrap();
-        check_all_with_wrong_checksums(&engine).unwrap();
+        check_all_parts(&engine).unwrap();
     }
 
     #[test]
@@ -357,7 +343,6 @@ mod tests {
         let version = version.unwrap();
         let tables: Vec<_> = version.iter_tables().map(DataFile::Table).collect();
         let blobs: Vec<_> = version.blob_files.iter().map(DataFile::Blobs).collect();
-        let none_confirmed = Confirmed::new(directory.path());
         for files in [tables, blobs] {
             let file = &files[0];
             let intact = std::fs::read(file.path()).unwrap();
@@ -371,8 +356,8 @@ mod tests {
             // fjall does not use the last 8 bytes.
             let cases = (9..300).map(flipped).chain([truncated, other]);
             for (case, bytes) in cases.enumerate() {
-                std::fs::write(file.path(), bytes).unwrap();
-                let checked = file.check(file.recorded_checksum(), &none_confirmed, &engine.health);
+                std::fs::write(file.path(), &bytes).unwrap();
+                let checked = check_parts(file, bytes.len() as u64, &engine.health);
                 assert!(checked.is_err_and(|error| error.is_damage()), "case {case}");
             }
         }

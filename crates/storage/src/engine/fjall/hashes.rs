@@ -14,11 +14,11 @@ use bytes::{Buf, BufMut};
 use lsm_tree::file::MAGIC_BYTES;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::checksums::DataFile;
+use super::data_file::DataFile;
 use super::lookup::BLOB_HEADER_BYTES;
 
 const BUFFER_BYTES: usize = 64 * 1024;
-pub(super) const LISTED_PART_BYTES: usize = 8;
+const LISTED_PART_BYTES: usize = 8;
 
 pub(super) struct Hashes {
     /// What fjall records as the file's checksum.

@@ -20,7 +20,8 @@ use lsm_tree::Table;
 use mds_disk::RealDisk;
 use mds_disk::cell::{CellError, DurableCell};
 
-use super::checksums::{DataFile, check_links};
+use super::checksums::{check_content, check_links};
+use super::data_file::DataFile;
 use super::hashes::hash_to_end;
 use super::merge::Merger;
 use super::{EngineError, Health};
@@ -61,8 +62,7 @@ impl Merger {
             if hashed.is_ok_and(|checksum| checksum == table.checksum().into_u128()) {
                 continue;
             }
-            let checked =
-                DataFile::Table(table).check(table.checksum(), &self.confirmed, &self.health);
+            let checked = check_content(&DataFile::Table(table), &self.confirmed, &self.health);
             if let Err(error) = checked {
                 tracing::warn!(%error, table = table.id(), "a merged table has failed its check");
                 self.save_trust()?;

@@ -68,6 +68,7 @@ impl Merger {
         let merged = merge(self.watermark()).map_err(|error| fjall::Error::from(error).into());
         let why = match (self.companion.take_abandoned(), merged) {
             (Some(why), _) => why,
+            (None, Ok(())) if self.version() == before.id() => return Ok(None),
             (None, Ok(())) => {
                 self.check_replaced(before.iter_tables())?;
                 self.confirmed.update(&self.records);

@@ -146,7 +146,7 @@ impl ByHand {
         let (db, records) = open_database(path, &EngineOptions::default(), &companion).unwrap();
         ByHand {
             lookups: Arc::new(Lookups::new(&records, u64::MAX)),
-            confirmed: Arc::new(Confirmed::new(records.path())),
+            confirmed: Arc::new(Confirmed::new(&records)),
             health: Arc::default(),
             db,
             records,

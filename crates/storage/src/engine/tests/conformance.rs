@@ -773,6 +773,27 @@ fn cramped(home: &Home, room: &Arc<Room>) -> ReopeningEngine {
     .unwrap()
 }
 
+#[test]
+fn a_reopened_engine_is_trusted_no_more_than_before() {
+    let memory = MemoryEngine::new();
+    let opened = memory.clone();
+    let engine = ReopeningEngine::open(Box::new(move || {
+        // A new engine has not checked its files.
+        opened.set_trust(Trust::Full);
+        Ok(Box::new(opened.clone()))
+    }))
+    .unwrap();
+    let run = uniform_run(1, b"value");
+    memory.set_trust(Trust::Doubtful);
+    memory.set_full(true);
+    assert!(ingest(&engine, &run).unwrap_err().is_full());
+    memory.set_full(false);
+    ingest(&engine, &run).unwrap();
+    assert_eq!(engine.reopenings(), 1);
+    assert_eq!(engine.trust(), Trust::Doubtful);
+    assert!(engine.has_met_damage());
+}
+
 /// Wherever in a run the room ends: reads go on, and the same run, once there is room, is taken by
 /// the engine opened anew.
 fn goes_on_when_a_full_disk_has_room(kind: EngineKind) {

@@ -274,3 +274,18 @@ fn rows_are_kept_only_as_far_back_as_the_least_frequent_backup_reaches() {
         (vec![20], 31)
     );
 }
+
+#[test]
+fn no_pin_is_read_while_the_engine_may_return_older_values() {
+    let bench = Bench::new();
+    let mut store = bench.open();
+    let earlier = store.pin(&ALL).unwrap();
+    bench.engine.set_trust(crate::engine::Trust::Doubtful);
+    for pin in [earlier, store.pin(&ALL).unwrap()] {
+        let place = (ALL[0], &[][..]);
+        let scanned = pin.scan(place, None, limit(10));
+        assert!(scanned.unwrap_err().is_damage());
+        let read = pin.get(place, &["key".into()], limit(10));
+        assert!(read.unwrap_err().is_damage());
+    }
+}

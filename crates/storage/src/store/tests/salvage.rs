@@ -248,3 +248,33 @@ fn an_unusable_engine_takes_no_write_and_a_salvage_keeps_nothing_of_a_doubtful_o
         assert_eq!(held(&bench.open()), []);
     }
 }
+
+#[test]
+fn a_doubtful_engine_and_its_cache_are_read_only_if_there_is_no_other_copy() {
+    let bench = filled(1);
+    let mut store = bench.open();
+    let reader = store.reader();
+    let flushed = keys(1).next().unwrap();
+    let in_table = keys(40).last().unwrap();
+    let partition = reader.partition_of(flushed.as_bytes());
+    // This puts it into the cache.
+    let stored = reader.get(flushed.as_bytes()).unwrap();
+    assert!(stored.is_some());
+
+    bench.engine.set_trust(Trust::Doubtful);
+    store.record_damage(0);
+    assert!(reader.get(flushed.as_bytes()).unwrap_err().is_damage());
+    assert_eq!(reader.get_without_waiting(flushed.as_bytes()), None);
+    assert!(reader.get(b"absent").unwrap_err().is_damage());
+    assert!(reader.scan(partition, None, 100).unwrap_err().is_damage());
+    assert!(reader.get(in_table.as_bytes()).unwrap().is_some());
+
+    store.set_only_copy(true);
+    assert_eq!(reader.get(flushed.as_bytes()).unwrap(), stored);
+    // The memory engine has no file that could fail a check, like one that has merged its file.
+    assert!(reader.check_files().unwrap_err().is_damage());
+
+    drop(store);
+    let reader = bench.open().reader();
+    assert!(reader.get(flushed.as_bytes()).unwrap_err().is_damage());
+}

@@ -71,8 +71,8 @@ pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
     );
     let created = created.map_err(|error| match error {
         Error::Unavailable(why) => Error::Unavailable(format!(
-            "{why}\nThe backup was not completed. Run the command again: it keeps what it has \
-             stored."
+            "{why}\nThe backup was not completed. When the cause is gone, run the command again: \
+             it keeps what it has stored."
         )),
         other => other,
     })?;

@@ -1,5 +1,7 @@
 //! Damage that passes the checksums of blocks and values.
 
+use std::path::PathBuf;
+
 use lsm_tree::Table;
 
 use super::*;
@@ -143,16 +145,11 @@ fn older_values_beside_a_torn_one_lower_the_trust_and_ordinary_damage_does_not()
         for (damage, expected) in cases {
             let directory = tempfile::tempdir().unwrap();
             let engine = open_by_hand(directory.path());
-            for version in [1, 2] {
-                let item = |key| (vec![key].into(), Some(vec![version; value_bytes].into()));
-                engine.ingest(&mut (0..20).map(item)).unwrap();
-            }
-            engine.compact().unwrap();
-            let mut files = entries(&directory.path().join("keyspaces/1").join(folder)).unwrap();
-            files.sort();
-            let mut bytes = fs::read(&files[1]).unwrap();
-            damage(&mut bytes, &fs::read(&files[0]).unwrap());
-            fs::write(&files[1], bytes).unwrap();
+            let path = directory.path().join("keyspaces/1").join(folder);
+            let [older, newer] = ingest_two_versions(&engine, &path, value_bytes);
+            let mut bytes = fs::read(&newer).unwrap();
+            damage(&mut bytes, &fs::read(older).unwrap());
+            fs::write(&newer, bytes).unwrap();
 
             assert!(check_files(&engine).unwrap_err().is_damage());
             assert_eq!(engine.trust(), expected, "{folder}");
@@ -170,4 +167,92 @@ fn the_lists_of_parts_go_with_their_files() {
         let lists = entries(&directory.path().join("keyspaces/1/confirmed")).unwrap();
         assert_eq!(lists.len(), engine.files().unwrap().len());
     }
+}
+
+/// Two runs with the same layout. Returns the first file of each, in this folder.
+fn ingest_two_versions(engine: &FjallEngine, folder: &Path, value_bytes: usize) -> [PathBuf; 2] {
+    for version in [1, 2] {
+        let item = |key| (vec![key].into(), Some(vec![version; value_bytes].into()));
+        engine.ingest(&mut (0..20).map(item)).unwrap();
+    }
+    let mut files = entries(folder).unwrap();
+    files.sort();
+    files.try_into().unwrap()
+}
+
+#[test]
+fn older_values_are_noticed_whatever_has_happened_to_the_lists_of_parts() {
+    type Loss = fn(list: &Path);
+    let losses: [Loss; 3] = [
+        |list| fs::remove_file(list).unwrap(),
+        |list| fs::write(list, [2]).unwrap(),
+        |list| {
+            let mut bytes = fs::read(list).unwrap();
+            // The length of the first part, from which the offsets of all others follow.
+            bytes[17] ^= 1;
+            fs::write(list, bytes).unwrap();
+        },
+    ];
+    for (folder, value_bytes) in [(TABLES_DIRECTORY, 900), (BLOBS_DIRECTORY, 1_500)] {
+        for lose in losses {
+            for is_torn in [false, true] {
+                let directory = tempfile::tempdir().unwrap();
+                let keyspace = directory.path().join("keyspaces/1");
+                let engine = open_by_hand(directory.path());
+                let [older, newer] =
+                    ingest_two_versions(&engine, &keyspace.join(folder), value_bytes);
+                drop(engine);
+                for list in entries(&keyspace.join("confirmed")).unwrap() {
+                    lose(&list);
+                }
+                let mut bytes = fs::read(&newer).unwrap();
+                let older = fs::read(older).unwrap();
+                let magic = &older[..4];
+                let mut part_starts = (0..older.len()).filter(|at| older[*at..].starts_with(magic));
+                let end = part_starts.nth(4).unwrap();
+                bytes[..end].copy_from_slice(&older[..end]);
+                if is_torn {
+                    bytes[..64].fill(0);
+                }
+                fs::write(&newer, bytes).unwrap();
+
+                let engine = open_by_hand(directory.path());
+                engine.compact().unwrap();
+                assert!(check_files(&engine).unwrap_err().is_damage());
+                assert_eq!(engine.trust(), Trust::Doubtful, "{folder}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_new_file_whose_recorded_checksum_is_wrong_is_intact_until_it_changes() {
+    let directory = tempfile::tempdir().unwrap();
+    let keyspace = directory.path().join("keyspaces/1");
+    let table = keyspace.join(TABLES_DIRECTORY).join("0");
+    let engine = open_by_hand(directory.path());
+    // As on a full disk, the list cannot be written at first.
+    fs::write(keyspace.join("confirmed"), "not a folder").unwrap();
+    // fjall does not use the last 8 bytes, so this has the effect of a wrong recorded checksum.
+    let change_unused_byte = || {
+        let mut bytes = fs::read(&table).unwrap();
+        *bytes.last_mut().unwrap() += 1;
+        fs::write(&table, bytes).unwrap();
+    };
+    let ingested = engine.change(|open| {
+        let item = Ok((Bytes::from("key"), Some(Bytes::from("value"))));
+        ingest(&open.records, &open.companion, &mut std::iter::once(item))?;
+        change_unused_byte();
+        Ok(())
+    });
+    ingested.unwrap();
+    check_files(&engine).unwrap();
+    fs::remove_file(keyspace.join("confirmed")).unwrap();
+    drop(engine);
+
+    let engine = open_by_hand(directory.path());
+    check_files(&engine).unwrap();
+    assert_eq!(engine.trust(), Trust::Full);
+    change_unused_byte();
+    assert!(check_files(&engine).unwrap_err().is_damage());
 }
