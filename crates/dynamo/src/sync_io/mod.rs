@@ -314,7 +314,11 @@ pub fn answer(
             rows.truncate(count);
             SyncAnswer::Rows { rows, more }
         }
-        SyncQuery::Records(keys) => records(reader, keys)?,
+        SyncQuery::Records(keys) => {
+            let records = records(reader, keys)?;
+            reader.check_trusted()?;
+            records
+        }
         SyncQuery::Stream {
             partition,
             after,
@@ -331,7 +335,9 @@ pub fn answer(
             let limit = if *is_probe { 0 } else { STREAM_RECORDS_MAX };
             let place = (*partition, after.as_deref());
             let known = taken.as_deref().map(|taken| (*newer_than, taken));
-            SyncAnswer::Stream(stream_page(reader, place, limit, *begun_at, known)?)
+            let page = stream_page(reader, place, limit, *begun_at, known)?;
+            reader.check_trusted()?;
+            SyncAnswer::Stream(page)
         }
         SyncQuery::Scrub(scrub) => {
             let mut scrub = (**scrub).clone();
@@ -593,11 +599,38 @@ mod tests {
     use std::sync::Arc;
 
     use mds_disk::{Disk, FaultyDisk};
-    use mds_storage::engine::MemoryEngine;
+    use mds_storage::engine::{MemoryEngine, Trust};
     use mds_storage::pace::Unpaced;
     use mds_storage::store::{Settlement, Store, StoreOptions, WipeProgress};
 
     use super::*;
+
+    #[test]
+    fn no_replica_copies_from_an_only_copy_that_may_have_older_values() {
+        let engine = Arc::new(MemoryEngine::new());
+        let disk = Arc::new(FaultyDisk::new(7));
+        let mut store = Store::open(disk, engine.clone(), StoreOptions::default()).unwrap();
+        store.set_only_copy(true);
+        let stream = SyncQuery::Stream {
+            partition: PartitionId(0),
+            after: None,
+            is_probe: false,
+            begun_at: Epoch(0),
+            newer_than: Epoch(0),
+            fence: Epoch(0),
+            taken: None,
+        };
+        let queries = [stream, SyncQuery::Records(vec![Bytes::from("key")])];
+        for trust in [Trust::Full, Trust::Doubtful] {
+            engine.set_trust(trust);
+            store.record_damage(0);
+            assert!(store.reader().get(b"key").is_ok());
+            for query in &queries {
+                let answered = answer(&store.reader(), query, &Unpaced);
+                assert_eq!(answered.is_ok(), trust == Trust::Full, "{query:?}");
+            }
+        }
+    }
 
     /// What a copy will bring would be found missing, and be fetched a second time.
     #[test]

@@ -9,7 +9,9 @@
 //!    was cached from it.
 //! 2. The only copy of the data stays readable, because the change may be a harmless bit and
 //!    nothing else could save its keys. A store assumes other copies until it is told otherwise.
-//! 3. No backup reads such an engine, not even the only copy.
+//! 3. No backup and no other replica copies such an engine, not even the only copy. The doubt
+//!    would not go with the records.
+//! 4. All partitions of a store that refuses reads count as damaged.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,7 +19,7 @@ use mds_types::PartitionId;
 use parking_lot::Mutex;
 
 use super::shared::Shared;
-use super::{Store, StoreError};
+use super::{Store, StoreError, StoreReader};
 use crate::engine::{Engine, EngineError, Trust};
 
 /// Whether the engine may be read.
@@ -56,9 +58,22 @@ impl Shared {
         let is_refused = !*is_only_copy && self.engine.trust() != Trust::Full;
         let was_refused = permission.is_refused.swap(is_refused, Ordering::AcqRel);
         if is_refused && !was_refused {
-            let all = Vec::from_iter((0..self.options.partition_count).map(PartitionId));
-            self.cache.forget_partitions(&all);
+            let ledger = self.ledger.get();
+            let here = ledger.partitions().filter(|(_, entry)| entry.is_indexed());
+            let here: Vec<PartitionId> = here.map(|(partition, _)| partition).collect();
+            self.cache.forget_partitions(&here);
+            self.damaged.lock().get_or_insert_default().extend(here);
         }
+    }
+}
+
+impl StoreReader {
+    /// To be asked after reading records that another replica will keep.
+    ///
+    /// # Errors
+    /// If the engine may have returned older values.
+    pub fn check_trusted(&self) -> Result<(), StoreError> {
+        self.shared.check_trusted()
     }
 }
 

@@ -262,7 +262,8 @@ fn a_doubtful_engine_and_its_cache_are_read_only_if_there_is_no_other_copy() {
     assert!(stored.is_some());
 
     bench.engine.set_trust(Trust::Doubtful);
-    store.record_damage(0);
+    let damaged = store.record_damage(0).unwrap();
+    assert_eq!(damaged.len(), usize::from(bench.options.partition_count));
     assert!(reader.get(flushed.as_bytes()).unwrap_err().is_damage());
     assert_eq!(reader.get_without_waiting(flushed.as_bytes()), None);
     assert!(reader.get(b"absent").unwrap_err().is_damage());
@@ -271,6 +272,7 @@ fn a_doubtful_engine_and_its_cache_are_read_only_if_there_is_no_other_copy() {
 
     store.set_only_copy(true);
     assert_eq!(reader.get(flushed.as_bytes()).unwrap(), stored);
+    assert!(reader.check_trusted().unwrap_err().is_damage());
     // The memory engine has no file that could fail a check, like one that has merged its file.
     assert!(reader.check_files().unwrap_err().is_damage());
 
