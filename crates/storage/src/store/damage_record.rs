@@ -83,8 +83,8 @@ impl Store {
     /// durable if they have changed. It then stops a store whose engine is unusable, because a
     /// write could be neither flushed nor backed up.
     pub fn record_damage(&mut self, mono_ns: u64) -> Option<BTreeSet<PartitionId>> {
-        let partitions = self.reader().damaged_partitions()?;
         self.shared.follow_trust();
+        let partitions = self.reader().damaged_partitions()?;
         let disk = &*self.shared.disk;
         self.damage_record.update(disk, &partitions, mono_ns);
         if self.shared.engine.trust() == Trust::Unusable {

@@ -2,7 +2,8 @@
 //!
 //! The checksum that fjall records for a file is not enough, for two reasons. It does not show
 //! whether a changed file has [foreign parts](super::hashes), which reads would not notice. And
-//! after a short write, as on a disk that is full for a moment, lsm-tree 3.1.10 records a wrong one.
+//! after a short write, as on a disk that is full for a moment, lsm-tree 3.1.10 records a wrong
+//! one.
 //!
 //! **Invariants**
 //!
