@@ -667,6 +667,24 @@ fn a_damaged_store_is_being_repaired_unless_another_replica_is_damaged_too() {
 }
 
 #[test]
+fn there_is_no_advice_to_wait_for_more_copies_of_a_damaged_only_copy() {
+    use mds_cluster::state::{Damage, Repair, RepairStage};
+    let mut scene = Scene::new(3, (1, 1, 1));
+    let rings = Arc::make_mut(&mut scene.view.rings);
+    rings.stage = RingStage::Prepare;
+    rings.next = Some(ring(3, (3, 2, 2)));
+    let advises_waiting = |scene: &Scene| scene.kinds().iter().any(|it| *it == "too_few_replicas");
+    assert!(advises_waiting(&scene));
+    let repair = Repair {
+        stage: RepairStage::Reported,
+        damage: Damage::default(),
+    };
+    scene.view.repairs.open.insert(NodeId(1), repair);
+    assert_eq!(scene.kinds()[0], "repair_refused");
+    assert!(!advises_waiting(&scene));
+}
+
+#[test]
 fn damage_is_reported_before_raft_has_recorded_it() {
     let scene = Scene::three().says(2, |report| report.is_store_damaged = true);
     assert_eq!(scene.kinds(), ["repairing"]);
