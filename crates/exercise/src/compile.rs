@@ -13,8 +13,9 @@ use crate::Result;
 use crate::copy::{mirror, shown};
 
 /// The shortest time from an edit to a verdict. Blank functions would cause many warnings.
-const SETTINGS: [(&str, &str); 4] = [
+const SETTINGS: [(&str, &str); 5] = [
     ("CARGO_PROFILE_DEV_OPT_LEVEL", "0"),
+    ("CARGO_PROFILE_TEST_OPT_LEVEL", "0"),
     ("CARGO_PROFILE_DEV_DEBUG", "false"),
     ("CARGO_INCREMENTAL", "1"),
     ("RUSTFLAGS", "-Awarnings"),
