@@ -673,7 +673,8 @@ fn there_is_no_advice_to_wait_for_more_copies_of_a_damaged_only_copy() {
     let rings = Arc::make_mut(&mut scene.view.rings);
     rings.stage = RingStage::Prepare;
     rings.next = Some(ring(3, (3, 2, 2)));
-    let advises_waiting = |scene: &Scene| scene.kinds().iter().any(|it| *it == "too_few_replicas");
+    let advises_waiting =
+        |scene: &Scene| scene.kinds().iter().any(|kind| *kind == "too_few_replicas");
     assert!(advises_waiting(&scene));
     let repair = Repair {
         stage: RepairStage::Reported,

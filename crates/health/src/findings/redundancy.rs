@@ -273,8 +273,8 @@ pub(super) fn too_few_replicas(cluster: &Cluster) -> Option<Draft> {
         let text = "A ring change is raising N. Wait for it:";
         // With one copy, no other replica can stand in for a damaged store.
         let is_only_copy_damaged = n == 1 && !cluster.view.repairs.open.is_empty();
-        let are_all_up = cluster.those(|it| it.holds_data && it.is_down()).is_empty();
-        let can_finish = are_all_up && !is_only_copy_damaged;
+        let holders_down = cluster.those(|node| node.holds_data && node.is_down());
+        let can_finish = holders_down.is_empty() && !is_only_copy_damaged;
         return can_finish.then(|| draft.solve(text, "transition status --wait"));
     }
     let majority = wanted / 2 + 1;
