@@ -33,9 +33,8 @@ use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use mds_types::format::{NEWER, is_rotten};
+use mds_types::prefetch::prefetch;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
-
-use crate::prefetch::prefetch;
 
 /// Bytes of a file header.
 pub const FILE_HEADER_BYTES: usize = 28;

@@ -17,7 +17,6 @@ pub mod datadir;
 mod direct;
 pub mod faulty;
 pub mod frame;
-mod prefetch;
 pub mod real;
 mod shortage;
 pub mod sync_times;
@@ -28,7 +27,6 @@ use std::io;
 use std::path::Path;
 
 pub use faulty::FaultyDisk;
-pub use prefetch::prefetch;
 pub use real::RealDisk;
 pub use shortage::Shortage;
 pub use uncached::UncachedReader;

@@ -26,7 +26,7 @@ mod shard;
 
 use std::collections::BTreeSet;
 
-use mds_disk::prefetch;
+use mds_types::prefetch::prefetch;
 use mds_types::{PartitionId, Record, planted};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 

@@ -25,7 +25,7 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_disk::prefetch;
+use mds_types::prefetch::prefetch;
 use mds_types::{Collection, DecodeError, Epoch, Kind, PartitionId, Record, Version};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

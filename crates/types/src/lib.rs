@@ -37,6 +37,7 @@ pub mod ids;
 pub mod limits;
 pub mod lineage;
 pub mod mutation;
+pub mod prefetch;
 pub mod quorums;
 pub mod random;
 pub mod record;

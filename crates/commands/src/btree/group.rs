@@ -6,8 +6,6 @@
 //!
 //! **Invariant**: the results, and the lent and missing pages, are those of single searches.
 
-use std::hint::black_box;
-
 use bytes::Bytes;
 
 use super::cache::Locked;
@@ -122,9 +120,6 @@ fn in_cache<E: Entry>(
             }
         }
     }
-    passed
-        .iter()
-        .for_each(|(_, _, steps, _)| prefetch(steps, |step| step.place));
     for (at, page, steps, before) in passed.into_iter().rev() {
         if let Some(spot) = &mut spots[at] {
             spot.follow(steps, |start| &page[start..], &sort_keys[at]);
@@ -132,15 +127,4 @@ fn in_cache<E: Entry>(
         }
     }
     spots
-}
-
-/// Loads the first cache lines of these items. Their number is fixed, so no branch is mispredicted.
-pub(super) fn prefetch<T, U>(items: &[T], read: impl Fn(&T) -> U) {
-    const LINE_BYTES: usize = 64;
-    const LINES: usize = 8;
-    if let Some(last) = items.len().checked_sub(1) {
-        for line in 0..LINES {
-            black_box(read(&items[last.min(line * LINE_BYTES / size_of::<T>())]));
-        }
-    }
 }

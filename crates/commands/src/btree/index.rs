@@ -10,12 +10,15 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::Buf;
+use mds_types::prefetch::prefetch_up_to;
 
 use super::buffer::{Step, add_steps};
 use super::entries::USUAL_BYTES;
-use super::group::prefetch;
 use super::{Entry, INNER, INNER_BUFFERED, LEAF};
 use crate::part::{read_number, read_part};
+
+/// The bytes that are prefetched of each array in an index, which is all of a usual one.
+const PREFETCHED_BYTES_MAX: usize = 1_024;
 
 pub(super) struct Index {
     /// A discarded execution may have used the page's name in a tree of another type.
@@ -71,13 +74,16 @@ impl Index {
         self.entry_type == TypeId::of::<E>()
     }
 
-    /// Loads what a search reads first into the processor's cache.
+    /// Starts to load what a search reads first, so that its CPU cache misses overlap.
     pub(super) fn prefetch(&self) {
         match &self.content {
-            Content::Leaf(leaf) => prefetch(&leaf.heads, |head| *head),
+            Content::Leaf(leaf) => {
+                prefetch_up_to(&*leaf.heads, PREFETCHED_BYTES_MAX);
+                prefetch_up_to(&*leaf.starts, PREFETCHED_BYTES_MAX);
+            }
             Content::Inner(inner) => {
-                std::hint::black_box(inner.heads.first().copied());
-                prefetch(&inner.children, |child| child.page);
+                prefetch_up_to(&*inner.heads, PREFETCHED_BYTES_MAX);
+                prefetch_up_to(&*inner.children, PREFETCHED_BYTES_MAX);
             }
         }
     }
@@ -192,7 +198,10 @@ impl Inner {
         let tied = &self.children.get(1..)?[ties.clone()];
         let at = ties.start + tied.partition_point(|it| page[widened(&it.from)] <= *sort_key);
         let child = &self.children[at];
-        Some((child, &self.steps[widened(&child.steps)]))
+        let steps = &self.steps[widened(&child.steps)];
+        // They arrive while the child is searched.
+        prefetch_up_to(steps, PREFETCHED_BYTES_MAX);
+        Some((child, steps))
     }
 }
 

@@ -187,7 +187,9 @@ fn in_page<E: Entry>(
     }
     let name = pages.location.as_ref()?.name_of(number);
     let page = pages.reader.read_indexed::<E>(name, hash)?;
-    match &page.index.as_ref()?.content {
+    let index = page.index.as_ref()?;
+    index.prefetch();
+    match &index.content {
         Content::Leaf(leaf) => Some(Spot::in_leaf(leaf, &page.bytes, sort_key)),
         Content::Inner(inner) => {
             let (child, steps) = inner.find(&page.bytes, sort_key)?;

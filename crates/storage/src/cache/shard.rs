@@ -18,8 +18,8 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mds_disk::prefetch;
 use mds_types::PartitionId;
+use mds_types::prefetch::prefetch;
 
 /// The largest chunk. A record that a reader holds keeps its chunk in memory.
 const CHUNK_BYTES_MAX: usize = 32 * 1024;

@@ -3,11 +3,12 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use mds_disk::DiskFile;
 use mds_disk::frame::{
     FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, frame_at,
 };
-use mds_disk::{DiskFile, prefetch};
 use mds_types::limits::KEY_BYTES_MAX;
+use mds_types::prefetch::prefetch;
 use mds_types::{Digest, Epoch, Hlc, Kind, NodeId, PartitionId, Version};
 
 use crate::error::StoreError;

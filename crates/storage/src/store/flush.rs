@@ -22,7 +22,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mds_disk::{Shortage, prefetch};
+use mds_disk::Shortage;
+use mds_types::prefetch::prefetch;
 use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record, planted};
 
 use super::StoreError;

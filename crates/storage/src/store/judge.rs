@@ -42,9 +42,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_disk::prefetch;
 use mds_types::database::database_of;
 use mds_types::limits::KEY_BYTES_MAX;
+use mds_types::prefetch::prefetch;
 use mds_types::slot::{partition_of, slot_of};
 use mds_types::{
     Body, Collection, Epoch, Hlc, Kind, PartitionId, Record, StampKind, Version, planted,

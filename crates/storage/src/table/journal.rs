@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 
-use mds_disk::prefetch;
 use mds_types::PartitionId;
+use mds_types::prefetch::prefetch;
 use parking_lot::Mutex;
 
 use super::{Entry, NONE, Table};

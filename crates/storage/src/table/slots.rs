@@ -5,7 +5,7 @@
 //!
 //! **Invariant**: at most half of the slots are in use, and none is ever freed.
 
-use mds_disk::prefetch;
+use mds_types::prefetch::prefetch;
 
 const EMPTY: u64 = 0;
 

@@ -13,8 +13,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_disk::prefetch;
 use mds_types::changes::{Position, absent};
+use mds_types::prefetch::prefetch;
 use mds_types::{Epoch, PartitionId, planted};
 
 use super::{PageLimit, Pin, PinnedPage};

@@ -9,10 +9,16 @@ const BYTES_MAX: usize = 256;
 /// Starts to load the beginning of a value into the CPU's cache.
 #[inline]
 pub fn prefetch<T: ?Sized>(value: &T) {
+    prefetch_up_to(value, BYTES_MAX);
+}
+
+/// Starts to load up to `bytes_max` of a value into the CPU's cache.
+#[inline]
+pub fn prefetch_up_to<T: ?Sized>(value: &T, bytes_max: usize) {
     let start = std::ptr::from_ref(value).cast::<u8>();
     let skew = start.addr() % LINE_BYTES;
     let mut at = 0;
-    while at < skew + size_of_val(value).min(BYTES_MAX) {
+    while at < skew + size_of_val(value).min(bytes_max) {
         prefetch_line(start.wrapping_sub(skew).wrapping_add(at));
         at += LINE_BYTES;
     }
