@@ -17,6 +17,7 @@ pub mod datadir;
 mod direct;
 pub mod faulty;
 pub mod frame;
+mod growth;
 pub mod real;
 mod shortage;
 pub mod sync_times;
@@ -123,6 +124,12 @@ pub trait DiskFile: Send {
     fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         let _ = bytes;
         Ok(())
+    }
+
+    /// Whether the syncs that followed the file's growth have been slow, as on network storage.
+    /// [`DiskFile::reserve`] then pays for larger appends too.
+    fn is_growth_slow(&self) -> bool {
+        false
     }
 
     /// Makes all appended bytes durable.

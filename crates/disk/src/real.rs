@@ -23,6 +23,7 @@ use std::{fs, io};
 use parking_lot::Mutex;
 
 use super::direct::DirectTail;
+use super::growth::Growth;
 use super::{Disk, DiskFile, direct};
 use crate::shortage::retold;
 use crate::{Capacity, Shortage, sync_times};
@@ -194,6 +195,9 @@ struct RealFile {
     syncs: u64,
     /// The end of the reserved space.
     reserved_to: u64,
+    /// The end of the zeroes that were written into it.
+    zeroed_to: u64,
+    growth: Growth,
     /// While the page cache is bypassed.
     direct: Option<DirectTail>,
 }
@@ -209,6 +213,8 @@ impl RealFile {
             reserved_at: end,
             syncs: 0,
             reserved_to: 0,
+            zeroed_to: 0,
+            growth: Growth::default(),
             direct: None,
         }
     }
@@ -284,23 +290,33 @@ impl DiskFile for RealFile {
 
     fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         // The first sync of an allocated block has to update the file's metadata. That is cheap if
-        // several syncs share a block. Otherwise it pays to write the zeroes.
+        // the disk is fast and several syncs share a block. Otherwise it pays to write the zeroes.
         let syncs_share_blocks =
             self.end.saturating_sub(self.reserved_at) <= self.syncs * BLOCK_BYTES;
         (self.reserved_at, self.syncs) = (self.end, 0);
-        if !(syncs_share_blocks && self.allocate(bytes)) {
+        let is_metadata_cheap = syncs_share_blocks && !self.growth.is_slow();
+        if !(is_metadata_cheap && self.allocate(bytes)) {
             self.write_zeroes(self.end + bytes)?;
+            self.zeroed_to = self.end + bytes;
         }
         self.reserved_to = self.end + bytes;
         Ok(())
+    }
+
+    fn is_growth_slow(&self) -> bool {
+        self.growth.is_slow()
     }
 
     fn sync(&mut self) -> io::Result<()> {
         let began = Instant::now();
         self.write_deferred()?;
         self.syncs += 1;
+        let written = Instant::now();
         let synced = self.file.sync_data();
-        sync_times::record(began.elapsed());
+        let ended = Instant::now();
+        sync_times::record(ended - began);
+        let written_bytes = self.end.max(self.zeroed_to);
+        self.growth.on_sync(written_bytes, ended - written);
         synced
     }
 
@@ -316,7 +332,9 @@ impl DiskFile for RealFile {
             let kept = len.saturating_sub(at).min(unwritten.len() as u64);
             self.file.write_all_at(&unwritten[..kept as usize], at)?;
         }
-        (self.direct, self.reserved_to) = (None, 0);
+        self.direct = None;
+        self.reserved_to = 0;
+        self.zeroed_to = 0;
         self.file.set_len(len)?;
         self.end = self.end.min(len);
         Ok(())

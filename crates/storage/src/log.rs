@@ -11,8 +11,8 @@
 //! **Reserving.** To sync an append that makes a file longer, a file system writes down the new
 //! length too, and with a journal that costs twice as much again, or waits for other files
 //! (`docs/internals/performance.md`). So the newest segment may end in zeroes, over which appends
-//! go; they are cut off before the next one is born. Great appends are not worth it: they would
-//! write everything twice.
+//! go; they are cut off before the next one is born. Reserving writes everything twice, so large
+//! appends go without it. The limit is higher on a disk on which growing a file is slow.
 
 use bytes::Bytes;
 use mds_disk::datadir::{DAMAGE_RECORD, MANIFEST, UNCHECKED_COPIES};
@@ -138,6 +138,20 @@ pub(crate) fn write_whole(
 /// An append of more than one part in so many of what is reserved at a time is not worth reserving
 /// for.
 const RESERVE_PARTS: u64 = 8;
+
+/// Where growing a file is slow, appends of so many times that size are still worth it.
+const SLOW_GROWTH_FACTOR: u64 = 4;
+
+/// The bytes to reserve before an append, or `None` if that does not pay.
+fn reservation(append_bytes: u64, usual_bytes: u64, is_growth_slow: bool) -> Option<u64> {
+    let factor = if is_growth_slow {
+        SLOW_GROWTH_FACTOR
+    } else {
+        1
+    };
+    let bytes = usual_bytes.max(RESERVE_PARTS * append_bytes);
+    (bytes <= factor * usual_bytes).then_some(bytes)
+}
 
 /// A framed file that is being appended to: a segment, or the ledger's.
 pub(crate) struct FramedWriter {
@@ -269,12 +283,14 @@ impl FramedWriter {
 
     /// Makes room for an append, if it pays.
     fn reserve_for(&mut self, bytes: u64) -> Result<(), AppendError> {
-        let pays = bytes <= self.reserve_bytes / RESERVE_PARTS;
-        if !pays || self.len + bytes <= self.reserved {
+        if self.len + bytes <= self.reserved {
             return Ok(());
         }
-        match self.file.reserve(self.reserve_bytes) {
-            Ok(()) => self.reserved = self.len + self.reserve_bytes,
+        let Some(ahead) = reservation(bytes, self.reserve_bytes, self.file.is_growth_slow()) else {
+            return Ok(());
+        };
+        match self.file.reserve(ahead) {
+            Ok(()) => self.reserved = self.len + ahead,
             Err(error) if Shortage::of(&error).is_some() => {
                 // The append may fit all the same.
                 self.reserve_bytes = 0;
@@ -460,6 +476,18 @@ mod tests {
         let segment = SegmentBytes::read(&disk, 1).unwrap();
         assert_eq!(segment.frames().0.len(), 202);
         assert_eq!(segment.frames().1, End::Clean);
+    }
+
+    #[test]
+    fn larger_appends_get_reserved_space_only_where_growth_is_slow() {
+        let reservations = |usual_bytes, is_growth_slow| {
+            [1, 100, 101, 400, 401].map(|bytes| reservation(bytes, usual_bytes, is_growth_slow))
+        };
+        let on_fast_disk = [Some(800), Some(800), None, None, None];
+        let on_slow_disk = [Some(800), Some(800), Some(808), Some(3_200), None];
+        assert_eq!(reservations(800, false), on_fast_disk);
+        assert_eq!(reservations(800, true), on_slow_disk);
+        assert_eq!(reservations(0, true), [None; 5]);
     }
 
     #[test]
