@@ -31,3 +31,5 @@ fail() {
     echo "$*" >&2
     exit 1
 }
+
+[[ ! ${MDS_REPOSITORY:-} =~ \.git/?$ ]] || fail "MDS_REPOSITORY is the address of the repository's web page: remove .git"
