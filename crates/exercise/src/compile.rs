@@ -13,9 +13,10 @@ use crate::Result;
 use crate::copy::{mirror, shown};
 
 /// The shortest time from an edit to a verdict. Blank functions would cause many warnings.
-const SETTINGS: [(&str, &str); 5] = [
+const SETTINGS: [(&str, &str); 6] = [
     ("CARGO_PROFILE_DEV_OPT_LEVEL", "0"),
     ("CARGO_PROFILE_TEST_OPT_LEVEL", "0"),
+    ("CARGO_PROFILE_TEST_DEBUG_ASSERTIONS", "true"),
     ("CARGO_PROFILE_DEV_DEBUG", "false"),
     ("CARGO_INCREMENTAL", "1"),
     ("RUSTFLAGS", "-Awarnings"),

@@ -628,9 +628,20 @@ pub fn switch(mutation: Option<Mutation>) {
 /// Unless that is nothing without the bug, and something with it.
 #[cfg(feature = "mutations")]
 pub fn assert_noticed(bug: Mutation, harm: impl Fn() -> usize) {
-    assert_eq!(harm(), 0, "without {bug:?}");
-    switch(Some(bug));
-    let done = harm();
-    switch(None);
-    assert!(done > 0, "{bug:?} would not be noticed");
+    assert_each_noticed(&[bug], harm);
+}
+
+/// As [`assert_noticed`] for each of these bugs, with one control run for all of them.
+///
+/// # Panics
+/// Unless `harm` counts nothing without a bug, and something with each.
+#[cfg(feature = "mutations")]
+pub fn assert_each_noticed(bugs: &[Mutation], harm: impl Fn() -> usize) {
+    assert_eq!(harm(), 0, "without {bugs:?}");
+    for bug in bugs {
+        switch(Some(*bug));
+        let done = harm();
+        switch(None);
+        assert!(done > 0, "{bug:?} would not be noticed");
+    }
 }

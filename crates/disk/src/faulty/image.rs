@@ -38,9 +38,11 @@ impl Change {
     fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
             Change::Write { at, bytes: written } => {
-                let end = at + written.len();
-                bytes.resize(bytes.len().max(end), 0);
-                bytes[*at..end].copy_from_slice(written);
+                // Unoptimised builds resize byte by byte, so only a hole is filled that way.
+                bytes.resize(bytes.len().max(*at), 0);
+                let (overwriting, appended) = written.split_at(written.len().min(bytes.len() - at));
+                bytes[*at..at + overwriting.len()].copy_from_slice(overwriting);
+                bytes.extend_from_slice(appended);
             }
             Change::Dropped { at, len } => bytes.resize(bytes.len().max(at + len), 0),
             Change::Truncate(len) => bytes.truncate(*len),

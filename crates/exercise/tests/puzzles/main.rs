@@ -152,6 +152,9 @@ fn the_puzzles_have_solutions_and_true_recordings() {
     if let Ok(only) = env::var("PUZZLE") {
         puzzles.retain(|puzzle| only.split(',').any(|id| id == puzzle.id));
         assert!(!puzzles.is_empty(), "there is no puzzle {only}");
+    } else if env::var_os("UPDATE_GOLDEN").is_none() {
+        // Each puzzle is a sweep of simulated runs, over all choices of its faults.
+        puzzles.truncate(mds_types::sweep::short_or_full(2, puzzles.len()));
     }
     let mut found = String::new();
     for puzzle in &puzzles {

@@ -266,8 +266,8 @@ fn committed_batches_form_one_sequence_that_a_majority_holds() {
 
 #[test]
 fn every_rule_is_needed() {
-    use mds_types::mutation::{Mutation, assert_noticed};
-    for bug in [
+    use mds_types::mutation::{Mutation, assert_each_noticed};
+    let bugs = [
         Mutation::BatchPassesPromise,
         Mutation::HeadNotAdopted,
         Mutation::BareHeadProposed,
@@ -276,9 +276,8 @@ fn every_rule_is_needed() {
         Mutation::HeadRenamed,
         Mutation::LateBatchReplaces,
         Mutation::GapIgnored,
-    ] {
-        assert_noticed(bug, violations);
-    }
+    ];
+    assert_each_noticed(&bugs, violations);
 }
 
 #[test]

@@ -25,8 +25,11 @@ const TLS_OPTIONS: [&str; 3] = ["ca", "cert", "cert-key"];
 ///
 /// # Errors
 /// What is wrong with it; also help and version, as clap has them.
-pub(super) fn parse(mut words: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let root = super::help::command();
+pub(super) fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    parse_with(&super::help::command(), words)
+}
+
+fn parse_with(root: &Command, mut words: Vec<OsString>) -> Result<Cli, clap::Error> {
     if words
         .get(1)
         .and_then(|it| it.to_str())
@@ -34,7 +37,7 @@ pub(super) fn parse(mut words: Vec<OsString>) -> Result<Cli, clap::Error> {
     {
         words.insert(1, "start".into());
     }
-    let (path, mut words) = behind_the_name(&root, words);
+    let (path, mut words) = behind_the_name(root, words);
     if let [_, command] = path[..]
         && command.get_name() == "start"
     {

@@ -1,3 +1,5 @@
+use std::sync::LazyLock;
+
 use clap::CommandFactory;
 
 use super::*;
@@ -91,8 +93,10 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
 
 /// All that the command is given, as text; or the message that refuses the line.
 fn parsed(line: &str) -> Result<String, String> {
+    // Defining all commands takes longer than parsing a line.
+    static ROOT: LazyLock<Command> = LazyLock::new(crate::cli::help::command);
     let words = std::iter::once("mydatastore").chain(line.split_whitespace());
-    match parse(words.map(OsString::from).collect()) {
+    match parse_with(&ROOT, words.map(OsString::from).collect()) {
         Ok(cli) => Ok(format!("{:?}", cli.command)),
         Err(error) => Err(error.to_string()),
     }

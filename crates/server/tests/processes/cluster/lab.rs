@@ -93,8 +93,11 @@ pub(crate) fn program() -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("MYDATASTORE_")) {
         command.env_remove(name);
     }
-    // As on a machine with cores to spare, whatever this one has.
-    command.env("MYDATASTORE_IO_THREADS", "2");
+    // A short run has this machine's default, because I/O threads cost CPU time. A full run has
+    // them on any machine.
+    if mds_types::sweep::is_full() {
+        command.env("MYDATASTORE_IO_THREADS", "2");
+    }
     command
 }
 

@@ -5,7 +5,7 @@
 
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::database::key_in;
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_types::mutation::{Mutation, assert_each_noticed};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Epoch, Hlc, sweep};
 
@@ -582,12 +582,13 @@ fn a_restore_does_exactly_what_was_asked_or_refuses() {
 
 #[test]
 fn planted_bugs_break_that_rule() {
-    for bug in [
+    let bugs = [
         Mutation::TimeOrdersBases,
         Mutation::RestoreCrossesLineages,
         Mutation::OutageLooksIdle,
         Mutation::ScheduleDeletesBases,
-    ] {
-        assert_noticed(bug, || wrong_in(0..12, &RefCell::default()).iter().count());
-    }
+    ];
+    assert_each_noticed(&bugs, || {
+        wrong_in(0..12, &RefCell::default()).iter().count()
+    });
 }

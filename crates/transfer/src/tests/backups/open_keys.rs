@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mds_types::changes::{Change, Frontier, absent};
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_types::mutation::{Mutation, assert_each_noticed};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Epoch, Hlc, NodeId};
 
@@ -149,16 +149,15 @@ fn differs_from_a_full_read(seed: &u64) -> bool {
 fn a_chain_equals_a_full_read_and_needs_each_rule_for_that() {
     use Mutation::*;
 
-    for bug in [
+    let bugs = [
         MinorityKeyClosed,
         GreatestForgotten,
         DeltaKeepsNewer,
         PositionWithoutMember,
         PositionBeforeStore,
         DeltaIgnoresFlush,
-    ] {
-        assert_noticed(bug, || {
-            (0..25).filter(differs_from_a_full_read).take(1).count()
-        });
-    }
+    ];
+    assert_each_noticed(&bugs, || {
+        (0..25).filter(differs_from_a_full_read).take(1).count()
+    });
 }
