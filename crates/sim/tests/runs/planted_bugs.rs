@@ -31,7 +31,8 @@ fn add_words_of_targeted_tests(path: &Path, is_test: bool, words: &mut BTreeSet<
         }
     } else if is_test && path.extension().is_some_and(|it| it == "rs") {
         let source = fs::read_to_string(path).unwrap();
-        if source.contains("assert_noticed(") || source.contains("switch(Some(") {
+        let calls = ["assert_noticed(", "assert_each_noticed(", "switch(Some("];
+        if calls.iter().any(|call| source.contains(call)) {
             let code = source.lines().filter_map(|line| line.split("//").next());
             let found = code.flat_map(|line| line.split(|it: char| !it.is_alphanumeric()));
             words.extend(found.map(str::to_owned));

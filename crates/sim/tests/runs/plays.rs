@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use mds_sim::faults::SECOND_NS;
 use mds_sim::play::{Event, Focus, Layer, Play, Told, What, play};
 use mds_sim::{Settings, run};
+use mds_types::sweep;
 
 fn events(address: &str) -> Vec<Event> {
     let events = play(&Play::parse(address).expect("an address that makes sense"));
@@ -275,7 +276,7 @@ fn a_recorded_run_is_the_same_run() {
         keys: None,
         layers: Layer::ALL.into(),
     };
-    for seed in [2, 3] {
+    for seed in sweep::seeds(2..4) {
         let plain = run(seed, &Settings::default());
         let settings = Settings {
             focus: Some(focus.clone()),

@@ -21,8 +21,9 @@ fn redis_clients_see_serializable_histories_under_faults() {
 #[test]
 fn a_run_with_redis_clients_follows_from_its_seed() {
     let hash = |seed| run(seed, &Settings::resp()).trace_hash;
-    assert_eq!(hash(3), hash(3));
-    assert_ne!(hash(3), hash(4));
+    let first = hash(3);
+    assert_eq!(first, hash(3));
+    assert_ne!(first, hash(4));
 }
 
 /// Backups would change the run of a seed that once failed.

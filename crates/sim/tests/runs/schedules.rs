@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use mds_sim::faults::{Action, FaultConfig, SECOND_NS, Schedule, Traffic};
 use mds_sim::rings::RingConfig;
 use mds_sim::{Detail, Report, Settings, run};
+use mds_types::sweep;
 
 /// Three nodes, a good network and good disks, and only these large faults.
 fn tell(schedule: Schedule) -> Report {
@@ -105,14 +106,15 @@ fn failed_with_a_quorum(report: &Report) -> Vec<&String> {
 /// leader's, and what is agreed on has to get round it, or the others refuse what the node behind
 /// it writes.
 fn one_link_fails_no_request(one: usize, other: usize) {
+    let cut_s = sweep::short_or_full(8, 40);
     let cut = Action::Cut {
         name: "bridge node",
         traffic: Traffic::Everything,
         pairs: vec![(one, other), (other, one)],
-        for_ns: 40 * SECOND_NS,
+        for_ns: cut_s * SECOND_NS,
     };
-    let report = tell_for(44 * SECOND_NS, vec![(2 * SECOND_NS, cut)]);
-    assert!(report.acknowledged > 2_000);
+    let report = tell_for((cut_s + 4) * SECOND_NS, vec![(2 * SECOND_NS, cut)]);
+    assert!(report.acknowledged > sweep::short_or_full(500, 2_000));
     assert_eq!(failed_with_a_quorum(&report), [""; 0]);
 }
 
