@@ -13,7 +13,7 @@ Sections:
 
     one-node           `mydatastore start` and one Valkey that syncs each write, mostly under redis-benchmark
     one-node-emulated  the same on an emulated slow disk; needs root, FUSE, loop devices and libfuse3-dev
-    three-nodes        the main rows of the next two sections, measured for longer and only beside Valkey
+    three-nodes        the main rows of the next two sections, measured for longer
     plain              SET and GET on the Cluster port
     applications       what software for Redis sends, on the single-Redis port; BullMQ (in NODE_PATH) and Sidekiq 6
     commands           commands that need Paxos on the Cluster port, relative to SET

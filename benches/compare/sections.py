@@ -219,10 +219,12 @@ def three_nodes(run: Run) -> None:
         fill(system)
         return run.cost(system, workload, 0 if isinstance(workload, Plain) else system.database_port())
 
-    kinds = run.systems(MyDataStore, Valkey)
+    kinds = run.systems(MyDataStore, Valkey, Kvrocks, Etcd)
     for _ in run.rounds():
         for workload, kind in itertools.product(workloads.THREE_NODES, kinds):
-            run.measure(kind, workload.name, row, workload)
+            # etcd has no commands of Redis.
+            if isinstance(workload, Plain) or kind is not Etcd:
+                run.measure(kind, workload.name, row, workload)
 
 
 def plain(run: Run) -> None:
