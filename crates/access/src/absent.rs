@@ -13,7 +13,7 @@ const COMMANDS: &str = "arcount ardel ardelrange arget argetrange argrep arinfo 
 /// What stands before the dot in the commands of the modules that come with Redis 8.
 const MODULES: &str = "bf cf cms ft _ft json search tdigest timeseries topk ts";
 
-const CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
+const CATEGORIES: &str = "array bloom cms cuckoo tdigest timeseries topk";
 
 /// Whether a rule without its sign, in lower case, names one of them.
 pub(crate) fn is_absent(name: &str) -> bool {
@@ -24,7 +24,12 @@ pub(crate) fn is_absent(name: &str) -> bool {
     let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || b"_-|".contains(&byte);
     match name.split_once('.') {
         Some((module, command)) => {
-            is_in(MODULES, module) && !command.is_empty() && command.bytes().all(is_of_name)
+            let (whole, _) = name.split_once('|').unwrap_or((name, ""));
+            let served = mds_commands::find(whole.as_bytes());
+            served.is_none()
+                && is_in(MODULES, module)
+                && !command.is_empty()
+                && command.bytes().all(is_of_name)
         }
         None => is_in(COMMANDS, name),
     }

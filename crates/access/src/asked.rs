@@ -109,7 +109,10 @@ impl Asked {
     /// The command as it is run by a client that has selected this database.
     pub fn in_database(mut self, database: u8) -> Asked {
         let entry = self.command.entry();
-        let uses_keys = !self.keys.is_empty() || entry.categories.contains(Categories::KEYSPACE);
+        let uses_keys = !self.keys.is_empty()
+            || entry
+                .categories
+                .intersects(Categories::KEYSPACE | Categories::SEARCH);
         if uses_keys && self.databases == Databases::None {
             self.databases = Databases::One(database);
         }

@@ -179,6 +179,14 @@ impl User {
         if rules().any(|rule| is_absent(&rule[1..])) {
             return FeatureLevel::ABSENT_ACL_NAMES;
         }
+        let is_of_module = |name: &str| {
+            ["@json", "@search", "json.", "ft."]
+                .iter()
+                .any(|start| name.starts_with(start))
+        };
+        if rules().any(|rule| is_of_module(&rule[1..])) {
+            return FeatureLevel::JSON_AND_SEARCH;
+        }
         let commands = rules().filter(|rule| !rule[1..].starts_with('@'));
         let levels = commands.map(
             |rule| match CommandId::named(&rule[1..].to_ascii_uppercase()) {
@@ -505,7 +513,7 @@ mod tests {
 
     #[test]
     fn rules_about_absent_commands_of_redis_8_are_kept_and_allow_nothing() {
-        let rules = "+@search -@array +JSON.GET +ft.config|get +vadd +cluster|slot-stats";
+        let rules = "+@bloom -@array +BF.ADD +ft.config|get +vadd +cluster|slot-stats";
         let expected = format!("off resetchannels -@all {}", rules.to_lowercase());
         assert_eq!(line(rules), expected);
         for rule in rules.split(' ') {

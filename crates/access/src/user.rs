@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Flags, Need, glob};
+use mds_commands::{Flags, Handler, Need, Spec, glob, search};
 use mds_types::database::{DATABASE_COUNT, prefix};
 
 use crate::asked::{Asked, Databases};
@@ -283,6 +283,29 @@ impl User {
             }
         }
         Err(closest)
+    }
+
+    /// The words that run a search command on only those indexes whose keys it may use. `None` if
+    /// the command needs no such restriction.
+    pub fn confine(&self, spec: &Spec, words: &[Bytes]) -> Option<Vec<Bytes>> {
+        if spec.handler != Handler::Search || self.may_do_everything() {
+            return None;
+        }
+        let command = CommandId::named(spec.name);
+        let index = words.get(1).map(|name| &name[..]);
+        let need = if spec.has(Flags::WRITE) {
+            Need::BOTH
+        } else {
+            Need::READ
+        };
+        let allowing = self
+            .permissions()
+            .filter(|one| command.is_some_and(|command| one.commands.allows(command, index)));
+        let patterns = allowing.flat_map(|one| one.patterns(need));
+        Some(search::confined(
+            patterns.map(Bytes::copy_from_slice).collect(),
+            words,
+        ))
     }
 
     /// Whether it has the commands that an internal key name needs: those that select the database

@@ -36,6 +36,8 @@ pub enum Change {
     Stream = 1 << 10,
     /// `m`: it was read, and nothing was there. No part of `A`.
     Missed = 1 << 11,
+    /// `d`: a JSON document has changed.
+    Module = 1 << 13,
     /// `n`: nothing was there before. No part of `A`.
     New = 1 << 14,
 }
@@ -45,8 +47,7 @@ const BY_KEY: u16 = 1;
 /// `E`: on a channel for each event.
 const BY_EVENT: u16 = 1 << 1;
 
-/// The letters of `notify-keyspace-events` in the order in which Redis shows them. `d` tells
-/// of what does not happen here: changes by modules.
+/// The letters of `notify-keyspace-events` in the order in which Redis shows them.
 const LETTERS: [(char, u16); 15] = [
     ('g', Change::Generic as u16),
     ('$', Change::String as u16),
@@ -57,7 +58,7 @@ const LETTERS: [(char, u16); 15] = [
     ('x', Change::Expired as u16),
     ('e', Change::Evicted as u16),
     ('t', Change::Stream as u16),
-    ('d', 1 << 13),
+    ('d', Change::Module as u16),
     ('n', Change::New as u16),
     ('K', BY_KEY),
     ('E', BY_EVENT),
@@ -287,7 +288,7 @@ impl WorkingSet {
             if event != "del" || is_deleted {
                 self.say(&key, change, event);
             }
-            if is_deleted && change != Change::Generic {
+            if is_deleted && !matches!(change, Change::Generic | Change::Module) {
                 self.say(&key, Change::Generic, "del");
             }
         }
@@ -320,6 +321,7 @@ impl Call<'_> {
             Group::Set => Change::Set,
             Group::SortedSet | Group::Geo => Change::SortedSet,
             Group::Stream => Change::Stream,
+            Group::Json => Change::Module,
             _ => Change::Generic,
         };
         self.notify(key, change, event);

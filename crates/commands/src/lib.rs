@@ -15,13 +15,15 @@
 //! | `server.rs` | the rows of commands that only the RESP front-end can serve |
 //! | `omitted.rs` | the families of commands that are left out |
 //! | `call.rs`, `args.rs`, `options.rs` | the arguments of one call |
-//! | `reply.rs`, `number/` | replies, and numbers as Redis parses and formats them |
+//! | `reply.rs`, `shape.rs`, `number/` | replies, and numbers as Redis parses and formats them |
 //! | `working_set.rs`, `value.rs` | the keys that commands work on, and their values |
 //! | `object.rs` | `OBJECT` and `MEMORY USAGE` |
 //! | `events.rs` | keyspace events |
 //! | `eviction.rs`, `expiry.rs` | deletions that nodes start themselves |
 //! | `marker.rs` | how far an import has come |
 //! | `btree/`, `fields.rs`, `part.rs` | long collections |
+//! | [`search`] | secondary indexes and queries |
+//! | `scanner.rs`, `work.rs` | parsing paths and queries, and limiting their work |
 //! | `record.rs` | short collections from a backup |
 //! | `difference.rs` | the commands that turn one value into another, for a Redis replica |
 //! | [`rdb`] | values in the RDB format |
@@ -53,7 +55,10 @@ pub mod rdb;
 mod rebuild;
 mod record;
 mod reply;
+mod scanner;
+pub mod search;
 mod server;
+mod shape;
 mod show;
 mod space;
 mod spec;
@@ -62,6 +67,7 @@ mod table;
 mod tests;
 mod types;
 mod value;
+mod work;
 mod working_set;
 
 use std::borrow::Cow;
@@ -83,6 +89,7 @@ pub use omitted::omitted;
 pub use options::Syntax;
 pub use reply::Reply;
 pub use server::Handler;
+pub use shape::Shape;
 pub use show::{
     Elements, Pages, bytes_in_pages, elements, elements_in_pages, string_length, string_part,
 };
@@ -90,6 +97,7 @@ pub use space::{Growth, OUT_OF_SPACE};
 pub use spec::{CATEGORIES, Categories, Channels, Flags, Group, Keys, Need, Places, Spec};
 pub use table::{all, find, find_public, lookup};
 pub use types::hash::times::{FieldTimes, key_expiry};
+pub use types::json::{json_text, normalised_json};
 pub use types::keys::{Awaited, Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
 pub use types::stream::replicated::client_stream_commands;

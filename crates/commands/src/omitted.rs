@@ -2,8 +2,8 @@
 
 /// The prefixes of the commands of modules, each with what they are for.
 const MODULES: [(&str, &str); 9] = [
-    ("FT.", "search"),
-    ("JSON.", "JSON"),
+    ("FT.", "this search command"),
+    ("JSON.", "this JSON command"),
     ("TS.", "time series"),
     ("BF.", "Bloom filters"),
     ("CF.", "cuckoo filters"),
@@ -22,6 +22,9 @@ const ARRAYS: &str = "ARCOUNT ARDEL ARDELRANGE ARGET ARGETRANGE ARGREP ARINFO AR
 /// The error for a command of such a family. It begins like that for any unknown command, because
 /// libraries detect a missing module by these words.
 pub fn omitted(name: &str) -> Option<String> {
+    if crate::find(name.as_bytes()).is_some() {
+        return None;
+    }
     let upper = name.to_ascii_uppercase();
     let is_among = |names: &str| names.split(' ').any(|known| known == upper);
     let mut modules = MODULES.into_iter();
@@ -43,8 +46,9 @@ mod tests {
 
     #[test]
     fn the_error_names_the_family_and_no_served_command_has_one() {
-        let expected = "ERR unknown command 'ft.info', because MyDataStore does not support search";
-        assert_eq!(omitted("ft.info").as_deref(), Some(expected));
+        let expected = "ERR unknown command 'ft.alter', because MyDataStore does not support this \
+                        search command";
+        assert_eq!(omitted("ft.alter").as_deref(), Some(expected));
         assert!(omitted("vsim").is_some_and(|why| why.ends_with("vector sets")));
         assert!(omitted("ARSET").is_some_and(|why| why.ends_with("arrays")));
         assert!(crate::all().iter().all(|it| omitted(it.name).is_none()));

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use crate::Shape;
 use crate::number::double_text;
 
 /// The reply to a command.
@@ -43,6 +44,8 @@ pub enum Reply {
     Pairs(Vec<(Reply, Reply)>),
     /// A map. RESP 2 encodes it as an array of two-element arrays.
     ByKey(Vec<(Reply, Reply)>),
+    /// The parts of a reply whose structure depends on the protocol.
+    Shaped(Shape, Vec<Reply>),
     /// An error: a code such as `ERR`, and a text. The encoder replaces line breaks by spaces.
     Error(Cow<'static, str>),
 }
@@ -59,9 +62,10 @@ impl Reply {
         element_bytes
             + match self {
                 Reply::Bulk(bytes) | Reply::Verbatim(_, bytes) | Reply::Line(bytes) => bytes.len(),
-                Reply::Array(items) | Reply::Push(items) | Reply::Set(items) => {
-                    items.iter().map(of).sum()
-                }
+                Reply::Array(items)
+                | Reply::Push(items)
+                | Reply::Set(items)
+                | Reply::Shaped(_, items) => items.iter().map(of).sum(),
                 Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => {
                     pairs.iter().map(|(key, value)| of(key) + of(value)).sum()
                 }

@@ -67,6 +67,7 @@ pub enum Handler {
     Save,
     Scan,
     Script,
+    Search,
     Select,
     Sentinel,
     Set,
@@ -331,7 +332,7 @@ pub(crate) const SERVER: &[Spec] = commands! { Server:
         subcommands: LATENCY;
     "MEMORY" -2 [DEFERRED] NO_KEYS, "Reports memory use", handler: Handler::Memory,
         subcommands: MEMORY;
-    "MODULE" -2 [DEFERRED] NO_KEYS, "Reports that there are no modules", handler: Handler::Module,
+    "MODULE" -2 [DEFERRED] NO_KEYS, "Lists the built-in modules", handler: Handler::Module,
         subcommands: MODULE;
     "SLOWLOG" -2 [DEFERRED] NO_KEYS, "Manages this node's log of slow commands",
         handler: Handler::Slowlog, subcommands: SLOWLOG;

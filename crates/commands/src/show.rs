@@ -144,7 +144,9 @@ fn elements_of(
             let stream = Stream::decode(opened)?;
             (stream.length(), Elements::Entries(stream.into_entries()))
         }
-        Collection::String | Collection::Page => return None,
+        Collection::String | Collection::Json | Collection::Page | Collection::Index => {
+            return None;
+        }
     };
     Some(if is_whole {
         elements

@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
-use crate::types::{expire, geo, hash, keys, list, set, sort, stream, string, zset};
-use crate::{Flags, Spec, dump, record, server};
+use crate::types::{expire, geo, hash, json, keys, list, set, sort, stream, string, zset};
+use crate::{Flags, Spec, dump, record, search, server};
 
 const TABLES: &[&[Spec]] = &[
     string::text::COMMANDS,
@@ -36,6 +36,8 @@ const TABLES: &[&[Spec]] = &[
     stream::producers::COMMANDS,
     geo::COMMANDS,
     geo::search::COMMANDS,
+    json::COMMANDS,
+    search::COMMANDS,
     keys::COMMANDS,
     keys::STRINGS,
     sort::COMMANDS,

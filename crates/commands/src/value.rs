@@ -7,6 +7,7 @@ use mds_types::{Body, Collection};
 
 use crate::Stored;
 use crate::btree::pages::{Opened, PageReader, PageWriter};
+use crate::search::index::Index;
 use crate::types::hash::Hash;
 use crate::types::hash::times::{FieldTimes, key_expiry};
 use crate::types::list::List;
@@ -38,6 +39,7 @@ pub(crate) enum Data {
     Set(Box<Set>),
     SortedSet(Box<SortedSet>),
     Stream(Box<Stream>),
+    Index(Box<Index>),
 }
 
 /// A collection as commands use it.
@@ -91,6 +93,8 @@ macro_rules! in_data {
                     *self = match collection {
                         $(Collection::$form => $form::decode(opened)?.into(),)*
                         Collection::String => Data::Paged(PagedString::decode(opened)?.into()),
+                        // Its commands work on its text.
+                        Collection::Json => return Some(()),
                         Collection::Page => return None,
                     };
                 }
@@ -142,7 +146,7 @@ macro_rules! in_data {
     };
 }
 
-in_data!(Hash List Set SortedSet Stream);
+in_data!(Hash List Set SortedSet Stream Index);
 
 impl Value {
     /// A value without an expiry time.

@@ -10,12 +10,14 @@
 //!
 //! The pages of long collections are keys too, hidden from clients ([`crate::btree::pages`]).
 
+mod indexing;
 mod loading;
 mod sizes;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -35,6 +37,8 @@ use crate::Reply;
 use crate::btree::pages::{
     PageCache, PageName, PageReader, PageWriter, Sizes, has_moved_to, is_page, paged_record,
 };
+use crate::search::maintain::SearchState;
+use crate::search::{Catalog, KeyPage};
 use crate::types::string::paged::PagedString;
 
 /// The error for a collection that cannot be decoded.
@@ -85,6 +89,21 @@ pub struct Stored {
 pub trait Source: std::fmt::Debug {
     /// The stored state of a key, under its client's name for it. `None` if that is not at hand.
     fn find(&self, key: &Bytes) -> Option<Option<Found>>;
+
+    /// The search indexes of the database, if it has any.
+    fn catalog(&self) -> Option<Arc<Catalog>> {
+        None
+    }
+
+    /// The next documents from this key on. `None` if keys cannot be listed now.
+    fn documents_from(&self, _key: &[u8]) -> Option<KeyPage> {
+        None
+    }
+
+    /// Whether an import or a restore is changing keys with this prefix.
+    fn is_loading(&self, _prefix: &[u8]) -> bool {
+        false
+    }
 }
 
 /// A key.
@@ -101,6 +120,8 @@ struct Cell {
     /// not change this.
     paged: Option<Bytes>,
     is_changed: bool,
+    /// The search indexes have its last change.
+    is_indexed: bool,
     /// A batch of expired fields has been purged from it.
     is_purged: bool,
 }
@@ -180,6 +201,9 @@ pub struct WorkingSet {
     names_trees: bool,
     /// The state of keyspace events.
     pub(crate) teller: Teller,
+    pub(crate) search: SearchState,
+    /// See [`WorkingSet::take_extra_steps`].
+    work_bytes: usize,
 }
 
 impl Default for WorkingSet {
@@ -223,6 +247,8 @@ impl WorkingSet {
             tree_name: Version::default(),
             names_trees: false,
             teller: Teller::default(),
+            search: SearchState::default(),
+            work_bytes: 0,
         }
     }
 
@@ -287,6 +313,7 @@ impl WorkingSet {
             expired,
             paged,
             is_changed: false,
+            is_indexed: false,
             is_purged: false,
         };
         self.latest = self.cells.insert_full(key, cell).0;
@@ -308,6 +335,7 @@ impl WorkingSet {
     /// Takes all keys that were not placed from a source, and up to `pages_max` pages.
     pub fn set_source(&mut self, source: Rc<dyn Source>, pages_max: usize) {
         self.source = Some(source.clone());
+        self.search.found = source.catalog();
         self.lend(pages_max, move |name| match source.find(name)??.body {
             Body::Collection(Collection::Page, page) => Some(page),
             _ => None,
@@ -365,6 +393,7 @@ impl WorkingSet {
     /// Encodes the changed collections, which may reveal more missing pages. Call it after the last
     /// command and before [`WorkingSet::missing`].
     pub fn settle(&mut self) {
+        self.update_indexes();
         let (mut written, mut trees) = (Vec::new(), 0);
         let has_overflow = self.element_bytes_max.is_some();
         let bytes_max = match has_overflow {
@@ -845,8 +874,7 @@ impl WorkingSet {
     /// Marks a key as changed.
     pub(crate) fn changed(&mut self, key: &Bytes) {
         self.changes += 1;
-        let cell = self.cell(key);
-        (cell.is_changed, cell.version) = (true, None);
+        self.cell(key).mark_changed();
     }
 
     /// Replaces or deletes the value of a key, and returns the old value.
@@ -854,7 +882,7 @@ impl WorkingSet {
         let cell = self.cell(key);
         let is_changed = value.is_some() || cell.value.is_some();
         if is_changed {
-            (cell.is_changed, cell.version) = (true, None);
+            cell.mark_changed();
         }
         let before = std::mem::replace(&mut cell.value, value);
         self.changes += u64::from(is_changed);
@@ -867,7 +895,7 @@ impl WorkingSet {
         let cell = self.cell_at(index);
         let existed = cell.value.take().is_some();
         if existed {
-            (cell.is_changed, cell.version) = (true, None);
+            cell.mark_changed();
         }
         self.changes += u64::from(existed);
         existed

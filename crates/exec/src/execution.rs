@@ -26,6 +26,9 @@ const KEYS_MAX: usize = 1 << 20;
 /// The bytes that one command with a source may copy out of paged strings, without large values.
 const ASSEMBLED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
+/// A query of so many steps has taken milliseconds.
+const LONG_QUERY_STEPS: usize = 250_000;
+
 /// All inputs of an execution other than programs and records.
 #[derive(Clone, Copy, Debug)]
 pub struct Environment {
@@ -165,10 +168,11 @@ impl<'a> Execution<'a> {
         let before = allowance;
         let reply = program.run_within(&mut self.db, &mut allowance)?;
         self.has_run_long |= allowance.has_used_much_of(before);
+        self.has_run_long |= self.db.take_extra_steps() > LONG_QUERY_STEPS;
         Some(reply)
     }
 
-    /// Whether the scripts of a program have taken more steps than [`Allowance::MODEST`] allows.
+    /// Whether a query has taken long, or a script more steps than [`Allowance::MODEST`] allows.
     pub fn has_run_long(&self) -> bool {
         self.has_run_long
     }

@@ -317,7 +317,7 @@ impl Transaction {
         for (index, command) in self.commands.iter().enumerate() {
             // A script pays for its own words, and its text is compiled once.
             let words = command.spec().map_or(&[][..], |_| command.words());
-            steps += db.steps_of(command.spec(), words);
+            steps += db.steps_of(command.spec(), words) + db.take_extra_steps();
             if steps > limits.command_steps {
                 return Err(exceeded("its commands process too much data".to_owned()));
             }
@@ -414,9 +414,10 @@ fn bytes_of(reply: &Reply) -> usize {
         | Reply::BigNumber(bytes)
         | Reply::Verbatim(_, bytes) => bytes.len(),
         Reply::Error(text) => text.len(),
-        Reply::Array(replies) | Reply::Push(replies) | Reply::Set(replies) => {
-            replies.iter().map(bytes_of).sum()
-        }
+        Reply::Array(replies)
+        | Reply::Push(replies)
+        | Reply::Set(replies)
+        | Reply::Shaped(_, replies) => replies.iter().map(bytes_of).sum(),
         Reply::Map(entries) | Reply::Pairs(entries) | Reply::ByKey(entries) => pairs(entries),
         Reply::Ok
         | Reply::Status(_)

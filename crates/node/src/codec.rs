@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mds_commands::{Published, Reply};
+use mds_commands::{Published, Reply, Shape};
 use mds_exec::Program;
 use mds_types::FeatureLevel;
 
@@ -35,8 +35,8 @@ pub fn publish_of(published: Published) -> Publish {
     }
 }
 
-/// The deepest nesting of replies.
-const DEPTH_MAX: usize = 16;
+/// The deepest nesting of replies. That of `JSON.RESP` is as deep as its document.
+const DEPTH_MAX: usize = 144;
 
 /// The binary form of a reply: a letter for its type, then its content.
 pub(crate) fn encode_reply(reply: &Reply) -> Bytes {
@@ -81,6 +81,8 @@ fn put_reply(reply: &Reply, out: &mut BytesMut) {
         Reply::BigNumber(digits) => put_bytes(out, b'(', digits),
         Reply::Verbatim(format, text) => put_bytes(out, b'=', &[format, &text[..]].concat()),
         Reply::Array(replies) | Reply::Push(replies) => put_all(out, b'*', replies),
+        Reply::Shaped(Shape::Either, parts) => put_all(out, b'e', parts),
+        Reply::Shaped(Shape::Results, parts) => put_all(out, b'r', parts),
         Reply::Set(replies) => put_all(out, b'~', replies),
         Reply::Map(pairs) => put_pairs(out, b'%', pairs),
         Reply::Pairs(pairs) => put_pairs(out, b'2', pairs),
@@ -133,6 +135,8 @@ fn decode_within(bytes: &mut Bytes, depth: usize) -> Option<Reply> {
             Reply::Verbatim(*format, all.slice_ref(text))
         }
         b'*' => Reply::Array(list(bytes)?),
+        b'e' => Reply::Shaped(Shape::Either, list(bytes)?),
+        b'r' => Reply::Shaped(Shape::Results, list(bytes)?),
         b'~' => Reply::Set(list(bytes)?),
         b'%' => Reply::Map(pairs(bytes)?),
         b'2' => Reply::Pairs(pairs(bytes)?),

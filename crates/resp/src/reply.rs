@@ -30,6 +30,7 @@ impl Protocol {
 pub fn encode(reply: &Reply, protocol: Protocol, out: &mut BytesMut) {
     let resp3 = protocol == Protocol::Resp3;
     match reply {
+        Reply::Shaped(shape, parts) => encode(&shape.arrange(parts.clone(), resp3), protocol, out),
         Reply::Ok => out.put_slice(b"+OK\r\n"),
         Reply::Status(word) => put_line(out, b'+', word.as_bytes()),
         Reply::Line(word) => put_line(out, b'+', word),
@@ -149,7 +150,7 @@ pub(crate) fn size_of(reply: &Reply) -> usize {
         Reply::Bulk(bytes) | Reply::Double(bytes) | Reply::Verbatim(_, bytes) => {
             header(bytes.len()) + bytes.len() + 2
         }
-        Reply::Array(all) | Reply::Set(all) | Reply::Push(all) => {
+        Reply::Array(all) | Reply::Set(all) | Reply::Push(all) | Reply::Shaped(_, all) => {
             header(all.len()) + all.iter().map(size_of).sum::<usize>()
         }
         Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => {

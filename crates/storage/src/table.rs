@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_types::prefetch::prefetch;
-use mds_types::{Collection, DecodeError, Epoch, Kind, PartitionId, Record, Version};
+use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record, Version};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -547,9 +547,9 @@ impl Table {
     }
 }
 
-/// Whether a record is neither a tombstone nor a page of a collection. It may have expired.
+/// Whether a record is neither a tombstone nor hidden. It may have expired.
 pub(crate) fn is_live_key(record: &Record) -> bool {
-    record.kind() == Kind::Value && record.collection() != Some(Collection::Page)
+    record.kind() == Kind::Value && !record.is_hidden()
 }
 
 /// Whether garbage collection has to learn that this record is replaced.

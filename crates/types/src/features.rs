@@ -171,6 +171,9 @@ impl FeatureLevel {
     /// All acceptors restore the write intent that an aborted one has replaced.
     pub const RESTORED_INTENTS: FeatureLevel = FeatureLevel(14);
 
+    /// JSON documents, search indexes, and replies whose structure depends on the protocol.
+    pub const JSON_AND_SEARCH: FeatureLevel = FeatureLevel(14);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(14);
 }

@@ -210,6 +210,16 @@ mutations! {
     WatchSeesNoVersion,
     /// Pages are swept away without a last look at their collection.
     LivingTreeSwept,
+    /// An update of a document leaves its old terms in the search index.
+    IndexKeepsOldTerms,
+    /// A search index does not record when its keys expire.
+    IndexIgnoresExpiry,
+    /// A search index that is being built does not follow writes.
+    UnbuiltIndexMissesWrites,
+    /// A plain write replaces a document, which stays in its search index.
+    PlainWriteSkipsIndex,
+    /// A new sequencer does not know that its database has search indexes.
+    TakeoverForgetsIndexes,
     /// What commands came to in their trial run is stored, whatever the promises have found.
     TrialBelieved,
     /// Database 1 lies where database 0 does.

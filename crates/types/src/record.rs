@@ -141,6 +141,17 @@ pub enum Collection {
     Page = 6,
     /// A string with pages. Clients see a string. It needs feature level 9.
     String = 7,
+    /// A JSON document. It needs feature level 14.
+    Json = 8,
+    /// A secondary index, or the list of them. No client sees it. It needs feature level 14.
+    Index = 9,
+}
+
+impl Collection {
+    /// Whether records of this type are not keys of clients.
+    pub fn is_hidden(self) -> bool {
+        matches!(self, Collection::Page | Collection::Index)
+    }
 }
 
 impl TryFrom<u8> for Collection {
@@ -155,6 +166,8 @@ impl TryFrom<u8> for Collection {
             5 => Ok(Collection::Stream),
             6 => Ok(Collection::Page),
             7 => Ok(Collection::String),
+            8 => Ok(Collection::Json),
+            9 => Ok(Collection::Index),
             other => Err(DecodeError::UnknownCollection(other)),
         }
     }
@@ -243,9 +256,14 @@ impl Record {
         self.value()
     }
 
-    /// Whether clients see a key here: something is there, and no page of something else.
+    /// Whether clients see a key here: something is there, and it is not hidden.
     pub fn is_visible_key(&self, now_ms: u64) -> bool {
-        self.visible_value(now_ms).is_some() && self.collection() != Some(Collection::Page)
+        self.visible_value(now_ms).is_some() && !self.is_hidden()
+    }
+
+    /// See [`Collection::is_hidden`].
+    pub fn is_hidden(&self) -> bool {
+        self.collection().is_some_and(Collection::is_hidden)
     }
 
     /// The record with an empty value, and with a key that shares no memory with the value.

@@ -38,6 +38,7 @@ mod pack;
 pub(crate) mod pages;
 mod reader;
 mod reclaim;
+mod scan;
 mod seek;
 #[cfg(test)]
 pub(crate) mod tests;

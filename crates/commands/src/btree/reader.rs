@@ -168,6 +168,14 @@ impl PageReader {
         self.0.borrow().headroom.is_exhausted
     }
 
+    /// Counts other work as so many lent pages. False once commands have to stop.
+    pub(crate) fn count_as_lent(&self, count: usize, page_bytes: usize) -> bool {
+        let pages = &mut *self.0.borrow_mut();
+        pages.lent += count;
+        pages.headroom.spend(count * page_bytes);
+        pages.lent < pages.lent_max && !pages.headroom.is_exhausted
+    }
+
     pub(crate) fn lent(&self) -> usize {
         self.0.borrow().lent
     }

@@ -80,7 +80,9 @@ fn dump(call: &mut Call<'_>) -> Outcome {
                 version = stream::write(stream, now_ms, &mut out);
             }
         }
-        Some(Collection::Page) => return Err(crate::WRONG_TYPE.into()),
+        Some(Collection::Page | Collection::Index | Collection::Json) => {
+            return Err(crate::WRONG_TYPE.into());
+        }
     }
     Ok(Reply::Bulk(with_footer(out, version)))
 }

@@ -134,7 +134,8 @@ categories! {
     5 LIST "list", 6 HASH "hash", 7 STRING "string", 8 BITMAP "bitmap", 9 HYPERLOGLOG "hyperloglog",
     10 GEO "geo", 11 STREAM "stream", 12 PUBSUB "pubsub", 13 ADMIN "admin", 14 FAST "fast",
     15 SLOW "slow", 16 BLOCKING "blocking", 17 DANGEROUS "dangerous", 18 CONNECTION "connection",
-    19 TRANSACTION "transaction", 20 SCRIPTING "scripting",
+    19 TRANSACTION "transaction", 20 SCRIPTING "scripting", 21 JSON "json",
+    22 SEARCH "search",
 }
 
 impl Categories {
@@ -179,7 +180,9 @@ macro_rules! groups {
 groups! {
     String "string" STRING, Bitmap "bitmap" BITMAP, HyperLogLog "hyperloglog" HYPERLOGLOG,
     Hash "hash" HASH, List "list" LIST, Set "set" SET, SortedSet "sorted-set" SORTED_SET,
-    Stream "stream" STREAM, Geo "geo" GEO, Generic "generic" KEYSPACE, PubSub "pubsub",
+    Stream "stream" STREAM, Geo "geo" GEO,
+    Json "json" JSON,
+    Search "search" SEARCH, Generic "generic" KEYSPACE, PubSub "pubsub",
     Transactions "transactions" TRANSACTION, Scripting "scripting" SCRIPTING,
     Connection "connection" CONNECTION, Server "server", Cluster "cluster",
 }

@@ -291,14 +291,18 @@ impl Spec {
 
     /// Whether it may unblock a client that waits for a key, as in `BLPOP`.
     pub fn may_unblock(&self) -> bool {
-        self.opens_collections() && !matches!(self.group, Group::Hash | Group::Set)
+        self.opens_collections()
+            && !matches!(
+                self.group,
+                Group::Hash | Group::Set | Group::Json | Group::Search
+            )
     }
 
     /// Whether it may add its arguments to a collection, so that their length has to be checked.
-    /// String commands check their own results, and the arguments of a `STORE` are only key names.
+    /// String and JSON commands check their own results, and a `STORE` has only key names.
     pub(crate) fn adds_arguments(&self) -> bool {
         let stores = self.keys.rest == Need::READ || matches!(self.keys.places, Places::Stored(_));
-        self.has(Flags::DENYOOM) && !stores && !self.is_of_strings()
+        self.has(Flags::DENYOOM) && !stores && !self.is_of_strings() && self.group != Group::Json
     }
 
     /// The reply to its subcommand `HELP`.

@@ -155,7 +155,9 @@ pub fn type_name(collection: Option<Collection>) -> &'static str {
         Some(Collection::Set) => "set",
         Some(Collection::SortedSet) => "zset",
         Some(Collection::Stream) => "stream",
+        Some(Collection::Json) => "ReJSON-RL",
         Some(Collection::Page) => "page",
+        Some(Collection::Index) => "index",
     }
 }
 
@@ -305,8 +307,8 @@ impl WorkingSet {
                 packed(count, longest, "skiplist")
             }
             Some(Collection::Stream) => "stream",
-            Some(Collection::String) => "raw",
-            Some(Collection::Page) => return None,
+            Some(Collection::String | Collection::Json) => "raw",
+            Some(Collection::Page | Collection::Index) => return None,
         })
     }
 }

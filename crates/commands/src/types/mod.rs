@@ -4,6 +4,7 @@
 pub(crate) mod expire;
 pub(crate) mod geo;
 pub(crate) mod hash;
+pub(crate) mod json;
 pub(crate) mod keys;
 pub(crate) mod list;
 mod overlap;

@@ -123,6 +123,8 @@ fn put_reply(reply: &Reply, words: &mut Vec<Bytes>) {
         Reply::Error(why) => ("-", why.to_string().into()),
         Reply::Array(items) | Reply::Push(items) => ("*", count(items.len())),
         Reply::Set(items) => ("~", count(items.len())),
+        // No question has such an answer.
+        Reply::Shaped(..) => ("_", Bytes::new()),
         Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => ("%", count(pairs.len())),
     };
     words.extend([sign.into(), word]);

@@ -235,10 +235,19 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     }
     let length = |db: &WorkingSet| command.get(1).map_or(0, |key| db.string_bytes(key));
     let (changes, before) = (db.changes(), length(&db));
-    let outcome = match spec.is_runnable() {
-        true => db.run_spec(spec, &command),
-        false => inquire(host, spec, &command, &mut db).map_err(stopped)?,
+    let confined = host
+        .user
+        .borrow()
+        .as_ref()
+        .and_then(|user| user.confine(spec, &command));
+    let outcome = match confined {
+        Some(words) => db.run(&words),
+        None if spec.is_runnable() => db.run_spec(spec, &command),
+        None => inquire(host, spec, &command, &mut db).map_err(stopped)?,
     };
+    if let steps @ 1.. = db.take_extra_steps() {
+        host.meter.charge(steps).map_err(stopped)?;
+    }
     if let Some(why) = db.take_exceeded_limit() {
         host.meter.over_limit(why);
         return Err(stopped(Stopped));

@@ -69,6 +69,9 @@ pub(crate) fn to_lua(
             }
             named("set", Value::Table(set))?
         }
+        Reply::Shaped(shape, parts) => {
+            to_lua(lua, meter, shape.arrange(parts, is_resp3), is_resp3)?
+        }
         Reply::Ok => status(b"OK")?,
         Reply::Status(text) => status(text.as_bytes())?,
         Reply::Line(text) => status(&text)?,

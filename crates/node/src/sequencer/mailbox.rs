@@ -91,6 +91,8 @@ pub(super) enum Output {
     Used(Arc<Command>),
     /// The sequencer could not read its store to count the keys.
     ReadFailed,
+    /// A search index needs the next step of its build.
+    BuildStep,
     /// A replica has closed this epoch.
     EpochClosed(NodeId, Epoch),
 }

@@ -39,6 +39,7 @@ mod command;
 mod count;
 mod fetch;
 mod forwarder;
+mod index_builds;
 mod lagging;
 mod late;
 mod limits;

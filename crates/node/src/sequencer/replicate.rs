@@ -106,6 +106,8 @@ impl Term {
         self.phase = Phase::Idle;
         self.running.0.clear();
         (self.overlay, self.count) = (effects.overlay, effects.count);
+        self.indexes = effects.indexes;
+        self.note_build_steps(&effects.results);
         cx.stats.sequencer_count_corrections += std::mem::take(&mut self.count.corrections);
         if std::mem::take(&mut self.count.is_failure_new) {
             cx.output(Output::ReadFailed);
@@ -155,6 +157,7 @@ impl Term {
         let mut header = self.head.next(self.ballot, commits, sessions);
         (header.top, header.epoch) = (top, epoch);
         (header.is_flush, header.keys) = (effects.is_flush, self.count.keys);
+        header.has_indexes = self.indexes.exist();
         // A view from before the epoch of the last batch may not have its load yet.
         let may_miss_load = self.head.is_loading && cx.view.epoch < self.head.epoch;
         let is_closed = closed_in(cx.view, cx.database).is_some();

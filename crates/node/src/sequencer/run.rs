@@ -15,6 +15,7 @@
 //! 4. An execution that has read an unverified record has no result.
 
 mod database;
+mod indexes;
 mod programs;
 mod source;
 mod writes;
@@ -24,7 +25,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Growth, PageCache, Published, Reply};
+use mds_commands::{Growth, PageCache, Published, Reply, Stored};
 use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Environment, Program};
 use mds_storage::store::StoreReader;
@@ -42,6 +43,7 @@ use crate::memory::Memory;
 use crate::store_io::ReplyTo;
 use crate::wire::ForwardReply;
 
+pub(super) use indexes::Indexes;
 pub(super) use source::Known;
 use source::Source;
 
@@ -183,6 +185,7 @@ pub(super) struct Effects {
     pub is_flush: bool,
     pub overlay: Overlay,
     pub count: KeyCount,
+    pub indexes: Indexes,
 }
 
 impl Ran {
@@ -554,14 +557,10 @@ impl Run {
         Ok(())
     }
 
-    fn write(&mut self, source: &Source, command: &Command) -> Result<(), Obstacle> {
+    fn write(&mut self, source: &Rc<Source>, command: &Command) -> Result<(), Obstacle> {
         let (
             Action::Write {
-                content:
-                    PlainWrite {
-                        value,
-                        expires_at_ms,
-                    },
+                content: content @ PlainWrite { value, .. },
                 retry_of,
             },
             [key],
@@ -594,6 +593,9 @@ impl Run {
             self.answer(Err(error), false);
             return Ok(());
         }
+        if source.may_be_indexed(key) && !planted!(PlainWriteSkipsIndex) {
+            return self.run_programs(source);
+        }
         if self.unreadable.contains_key(key) && source.counts(key).is_none() {
             // The write replaces the record, and only the count would have needed it.
             source.count().forget();
@@ -602,16 +604,16 @@ impl Run {
             return self.on_missing(source, vec![key.clone()]);
         };
         let (version, epoch) = self.take_stamp()?;
-        let entry = self.entries.front().filter(|_| command.has_ttl);
-        let waited_ms = entry.map_or(0, |it| {
-            self.started_ns.saturating_sub(it.since_ns) / 1_000_000
-        });
+        let Stored {
+            body,
+            expires_at_ms,
+        } = self.stored_by(command, content);
         let record = Record {
             key: key.clone(),
             version,
             epoch,
-            expires_at_ms: expires_at_ms.map(|at_ms| at_ms.saturating_add(waited_ms)),
-            body: value.clone().map_or(Body::Tombstone, Body::Value),
+            expires_at_ms,
+            body,
         };
         let events = self.environment.events;
         if events.is_any() {
@@ -628,11 +630,27 @@ impl Run {
         Ok(())
     }
 
+    /// What the first command stores, which is a plain write. Its TTL begins when it runs.
+    #[inline]
+    fn stored_by(&self, command: &Command, content: &PlainWrite) -> Stored {
+        let entry = self.entries.front().filter(|_| command.has_ttl);
+        let waited_ms = entry.map_or(0, |entry| {
+            self.started_ns.saturating_sub(entry.since_ns) / 1_000_000
+        });
+        Stored {
+            expires_at_ms: content
+                .expires_at_ms
+                .map(|at_ms| at_ms.saturating_add(waited_ms)),
+            body: content.value.clone().map_or(Body::Tombstone, Body::Value),
+        }
+    }
+
     pub(super) fn finish(self: Box<Run>) -> Effects {
         let Known {
             overlay,
             writes,
             count,
+            indexes,
             ..
         } = self.known;
         let needs_batch = self.is_batch_due || !writes.records().is_empty();
@@ -647,6 +665,7 @@ impl Run {
             is_flush: self.is_flush,
             overlay,
             count,
+            indexes,
         }
     }
 }

@@ -30,7 +30,7 @@ use super::command::{Action, Command};
 use super::fetch::Purpose;
 use super::mailbox::{Output, Scope};
 use super::replica::Local;
-use super::run::{Known, Ran, Run, RunDone, Stop};
+use super::run::{Indexes, Known, Ran, Run, RunDone, Stop};
 use super::sessions::Verdict;
 use super::term::{End, Phase, Term, refuse};
 use crate::GATHERED_MAX;
@@ -159,8 +159,9 @@ impl Term {
             cx.now.mono_ns,
         );
         let count_ns = self.count.next_step_ns(now_ns).filter(|_| may_count);
+        let build_ns = self.continue_builds(cx);
         if self.queue.is_empty() && count_ns.is_none_or(|at_ns| at_ns > now_ns) {
-            self.count_ns = count_ns;
+            self.step_ns = count_ns.into_iter().chain(build_ns).min();
             return;
         }
         if self.waits_for_links(cx) || !self.may_run(cx) {
@@ -307,7 +308,10 @@ impl Term {
             std::mem::take(&mut self.overlay),
             std::mem::take(&mut self.count),
         );
-        let known = Known::new(overlay, &self.head, count);
+        if self.head.has_indexes && !self.indexes.exist() && !planted!(TakeoverForgetsIndexes) {
+            self.indexes = Indexes::Unread;
+        }
+        let known = Known::new(overlay, &self.head, count, self.indexes.clone());
         Box::new(Run::new(
             cx,
             (self.ballot, self.top()),

@@ -18,6 +18,7 @@ use super::overlay::Overlay;
 use super::placement::Window;
 use super::replica::Local;
 use super::round::Round;
+use super::run::Indexes;
 use super::sessions::Sessions;
 use super::term::{End, NOT_SERVING, Phase, Term};
 use crate::api::RequestError;
@@ -162,7 +163,9 @@ impl Term {
             behind: Default::default(),
             overlay: Overlay::default(),
             count: Default::default(),
-            count_ns: None,
+            indexes: Indexes::None,
+            build_step_ns: 0,
+            step_ns: None,
             complete: ReplicaSet::EMPTY,
             fastest: ReplicaSet::EMPTY,
             is_quorum_prompt: false,

@@ -31,7 +31,7 @@ use super::relay::Routes;
 use super::replica::Local;
 use super::replicate::Proposal;
 use super::round::{Round, only};
-use super::run::{Entry, Run, Sender};
+use super::run::{Entry, Indexes, Run, Sender};
 use super::schedule::Gathering;
 use super::sessions::{OwnAnswers, Sessions, Verdict, Withheld};
 use super::takeover::Promises;
@@ -112,8 +112,11 @@ pub(super) struct Term {
     pub behind: (ReplicaSet, u64),
     pub overlay: Overlay,
     pub count: KeyCount,
-    /// When the next step of counting the store is due.
-    pub count_ns: Option<u64>,
+    pub indexes: Indexes,
+    /// The earliest time for the next step of building a search index.
+    pub build_step_ns: u64,
+    /// When the next step of counting the store or of building an index is due.
+    pub step_ns: Option<u64>,
     /// The acceptors without a gap, and the quorum that answered first last time.
     pub complete: ReplicaSet,
     pub fastest: ReplicaSet,
@@ -154,7 +157,7 @@ impl Term {
             && self.proposed.is_none()
             && self.queue.is_empty()
             && self.late.is_empty()
-            && self.count_ns.is_none()
+            && self.step_ns.is_none()
     }
 
     pub(super) fn next_deadline_ns(&self) -> Option<u64> {
@@ -162,7 +165,7 @@ impl Term {
             Phase::Starting(at_ns) | Phase::Announcing(_, at_ns) => Some(*at_ns),
             Phase::Preparing(round, promises) => Some(promises.next_deadline_ns(round)),
             Phase::Fetching(round, ..) => Some(round.next_deadline_ns()),
-            Phase::Idle => self.announce_ns.into_iter().chain(self.count_ns).min(),
+            Phase::Idle => self.announce_ns.into_iter().chain(self.step_ns).min(),
             Phase::Running | Phase::Stamping(..) | Phase::Ahead(_) => self.announce_ns,
         };
         let proposed = self.proposed.iter().map(|it| it.0.next_deadline_ns());
@@ -356,7 +359,7 @@ impl Term {
 
     /// Takes the next step that needs no answer of a replica.
     pub(super) fn advance(&mut self, cx: &mut Scope<'_>, local: &Local) {
-        self.count_ns = None;
+        self.step_ns = None;
         if let Some(successor) = self.successor.filter(|_| self.waits_for_disk()) {
             self.end.get_or_insert(End::Successor(successor));
         }

@@ -15,6 +15,7 @@ use mds_types::database::{DATABASE_COUNT, database_of, prefix};
 use mds_types::{Epoch, FeatureLevel, NodeId, Version};
 
 use super::command::{Answer, Done};
+use super::index_builds::build_step;
 use super::limits::{COUNTED_BYTES_MAX, Limits};
 use super::mailbox::{Output, RoleMessage, Scope};
 use super::replica::COMMIT_ROUND_TRIPS;
@@ -104,6 +105,12 @@ impl Layers {
                 self.with_keyspace(core, now, |it, cx| it.gc.note_flush(cx, database));
             }
             Output::ReadFailed => core.abilities.work.note_failed_read(now.mono_ns),
+            Output::BuildStep => {
+                let deadline_ns = now.mono_ns + core.config.timeout_ns(None);
+                let step = (database, Origin::Nobody, build_step(database));
+                // The sequencer asks again.
+                let _ = self.sequence(core, now, step, (deadline_ns, true));
+            }
             Output::Used(command) => {
                 for key in command.keys.iter().filter(|_| command.is_client_read()) {
                     self.keyspace.eviction.note_read(now, key);

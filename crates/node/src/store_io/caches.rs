@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use mds_commands::{bytes_in_pages, key_expiry};
-use mds_protocol::sequence::is_key;
+use mds_protocol::sequence::is_key_or_index;
 use mds_storage::store::{Previous, StoreError, StoreReader};
 use mds_types::database::{database_of, prefix};
 use mds_types::{Kind, Record, planted};
@@ -25,7 +25,7 @@ fn has_ttl(record: &Record) -> bool {
 
 /// `None` for a tombstone or a page.
 fn info_of(record: &Record) -> Option<KeyInfo> {
-    is_key(record).then(|| KeyInfo {
+    is_key_or_index(record).then(|| KeyInfo {
         version: record.version,
         bytes: (record.encoded_len() + bytes_in_pages(&record.body)) as u64,
         expires_at_ms: record.expires_at_ms,
@@ -35,7 +35,7 @@ fn info_of(record: &Record) -> Option<KeyInfo> {
 
 fn info_of_previous(previous: &Previous) -> Option<KeyInfo> {
     let record = previous.collectable.as_ref();
-    record.is_none_or(is_key).then(|| KeyInfo {
+    record.is_none_or(is_key_or_index).then(|| KeyInfo {
         version: previous.version,
         bytes: (previous.bytes + record.map_or(0, |it| bytes_in_pages(&it.body))) as u64,
         expires_at_ms: record.and_then(|it| it.expires_at_ms),

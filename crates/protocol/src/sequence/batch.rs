@@ -3,7 +3,7 @@
 //! ```text
 //! batch     format 1 | id | previous | previous epoch 8 | epoch 8 | top 8 | legacy epoch 8 |
 //!           legacy stamp 8 | database | commits | length 4 | sessions | (length 4 | record)*
-//! database  flushed 8 | is flush 1 | keys 8, all ones if unknown     only in formats 2 and 3
+//! database  flushed 8 | flags 1 | keys 8, all ones if unknown        not in format 1
 //! id        origin's timestamp 8 | origin's node 8 | number 8
 //! commits   count 4 | (node 8 | id)*
 //! ```
@@ -18,6 +18,13 @@ const FORMAT_2: u8 = 2;
 
 /// Format 2 for a batch that was made during a load. It needs feature level 14.
 const FORMAT_3: u8 = 3;
+
+/// Format 2 for a database with search indexes. It needs feature level 14.
+const FORMAT_4: u8 = 4;
+
+/// The flags. Only format 4 has the second.
+const IS_FLUSH: u8 = 1;
+const IS_LOADING: u8 = 2;
 
 const TRUNCATED: DecodeError = DecodeError::Truncated("batch");
 
@@ -57,6 +64,8 @@ pub struct Header {
     pub is_flush: bool,
     /// An import or a restore had closed the database, so no client has seen the state after it.
     pub is_loading: bool,
+    /// The database has search indexes after it.
+    pub has_indexes: bool,
     /// The number of keys after it, if that is known.
     pub keys: Option<u64>,
     /// What was committed before it.
@@ -212,7 +221,9 @@ impl Batch {
     pub fn new(header: Header, mut writes: Vec<Record>) -> Batch {
         let lengths = writes.iter().map(|record| 4 + record.encoded_len());
         let mut out = Vec::with_capacity(256 + header.sessions.len() + lengths.sum::<usize>());
-        let format = if header.is_loading {
+        let format = if header.has_indexes {
+            FORMAT_4
+        } else if header.is_loading {
             FORMAT_3
         } else if header.flushed_after() > Hlc(0) || header.keys.is_some() {
             FORMAT_2
@@ -229,7 +240,8 @@ impl Batch {
         out.put_u64_le(header.legacy_stamp.0);
         if format != FORMAT_1 {
             out.put_u64_le(header.flushed.0);
-            out.put_u8(header.is_flush.into());
+            let is_loading = header.is_loading && format == FORMAT_4;
+            out.put_u8(IS_FLUSH * u8::from(header.is_flush) + IS_LOADING * u8::from(is_loading));
             out.put_u64_le(header.keys.unwrap_or(u64::MAX));
         }
         header.commits.put(&mut out);
@@ -265,7 +277,7 @@ impl Batch {
     pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
         let rest = &mut bytes.clone();
         let format = rest.try_get_u8().map_err(|_| TRUNCATED)?;
-        if !(FORMAT_1..=FORMAT_3).contains(&format) {
+        if !(FORMAT_1..=FORMAT_4).contains(&format) {
             return Err(DecodeError::UnknownFormat(format));
         }
         let mut header = Header {
@@ -277,11 +289,14 @@ impl Batch {
             legacy_epoch: Epoch(take_u64(rest)?),
             legacy_stamp: Hlc(take_u64(rest)?),
             is_loading: format == FORMAT_3,
+            has_indexes: format == FORMAT_4,
             ..Header::default()
         };
         if format != FORMAT_1 {
             header.flushed = Hlc(take_u64(rest)?);
-            header.is_flush = rest.try_get_u8().map_err(|_| TRUNCATED)? != 0;
+            let flags = rest.try_get_u8().map_err(|_| TRUNCATED)?;
+            header.is_flush = flags & IS_FLUSH != 0;
+            header.is_loading |= flags & IS_LOADING != 0;
             header.keys = Some(take_u64(rest)?).filter(|keys| *keys != u64::MAX);
         }
         (header.commits, header.sessions) = (Commits::take(rest)?, take_sized(rest)?);

@@ -74,10 +74,15 @@ impl Takeover {
 /// Whether a flush with this timestamp has deleted a record. Pages are left to garbage collection,
 /// as after any deletion.
 pub fn is_flushed(record: &Record, flushed: Hlc) -> bool {
-    record.version.hlc < flushed && is_key(record)
+    record.version.hlc < flushed && is_key_or_index(record)
 }
 
 /// Whether a record counts as a key, which it does even after it has expired.
 pub fn is_key(record: &Record) -> bool {
+    record.value().is_some() && !record.is_hidden()
+}
+
+/// Whether a record is neither a tombstone nor a page.
+pub fn is_key_or_index(record: &Record) -> bool {
     record.value().is_some() && record.collection() != Some(Collection::Page)
 }

@@ -153,7 +153,7 @@ pub(crate) fn greeting(conn: &Conn) -> Reply {
         ("id", Reply::Integer(client_id(conn))),
         ("mode", Reply::text(mode(conn))),
         ("role", Reply::text("master")),
-        ("modules", Reply::Array(Vec::new())),
+        ("modules", super::monitoring::modules()),
     ])
 }
 

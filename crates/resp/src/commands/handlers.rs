@@ -14,6 +14,7 @@ use crate::pubsub::subscriptions::SubscriptionKind;
 pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     match spec.handler {
         Handler::Keyed => keyed::run(call, spec),
+        Handler::Search => keyed::search(call, spec),
         Handler::Acl => acl::acl(call),
         Handler::Auth => acl::auth(call),
         Handler::Publish | Handler::Spublish => channels::publish(call, spec),

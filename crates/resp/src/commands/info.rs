@@ -28,7 +28,7 @@ const SECTIONS: [(&str, bool, Section); 12] = [
     ("Stats", true, stats),
     ("Replication", true, replication),
     ("CPU", true, processor),
-    ("Modules", true, |_| String::new()),
+    ("Modules", true, modules),
     ("Commandstats", false, command_stats),
     ("Errorstats", true, error_stats),
     ("Latencystats", false, latency_stats),
@@ -115,6 +115,11 @@ fn server(call: &Call<'_>) -> String {
         call.now.wall_us,
         uptime_s / 86_400,
     )
+}
+
+fn modules(_: &Call<'_>) -> String {
+    let line = |(name, version)| format!("module:name={name},ver={version},api=1,filters=0\n");
+    super::monitoring::MODULES.map(line).concat()
 }
 
 fn clients(call: &Call<'_>) -> String {

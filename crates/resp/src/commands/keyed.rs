@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use mds_commands::search::NEEDS_DATABASE;
 use mds_commands::{Args, Flags, Reply, Spec, Wait, WorkingSet};
 use mds_exec::{Allowance, Program};
 use mds_node::api::{Now, Op};
@@ -15,7 +16,7 @@ use mds_types::{ClusterConfig, FeatureLevel};
 
 use super::strings::words_of;
 use super::{Access, Action, Call, Planned, Then, reply};
-use crate::jobs::{Blocked, Job, Snapshot};
+use crate::jobs::{Blocked, Job, Search, Snapshot};
 
 /// What Redis Cluster says of keys that it cannot use together.
 pub(super) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
@@ -69,17 +70,32 @@ pub(super) fn run(call: &mut Call<'_>, spec: &'static Spec) -> Planned {
     Ok(action)
 }
 
+/// Plans a command on a search index.
+pub(super) fn search(call: &Call<'_>, spec: &'static Spec) -> Planned {
+    if call.is_cluster() {
+        return Err(NEEDS_DATABASE.into());
+    }
+    let search = Search::new(
+        spec,
+        words_of(call),
+        call.conn.script_user(),
+        call.view.replicas_of_vote(),
+    );
+    Ok(Action::run(Job::Search(search)))
+}
+
 /// Runs a script or a transaction that names no keys.
 ///
 /// # Errors
-/// The keys of a Paxos round for it, if it uses keys after all, publishes, or takes long.
+/// The keys of a Paxos round for it, if it uses keys after all, publishes, searches, or takes
+/// long.
 pub(crate) fn run_without_keys(now: Now, program: &Program) -> Result<Reply, Vec<Bytes>> {
     let mut db = WorkingSet::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
     let said = program.run_within(&mut db, &mut { Allowance::BRIEF });
     if !db.missing().is_empty() {
         return Err(db.missing().to_vec());
     }
-    let said = said.filter(|_| db.take_messages().is_empty());
+    let said = said.filter(|_| db.take_messages().is_empty() && !db.needs_sequencer());
     said.ok_or_else(|| vec![idle_key(now)])
 }
 

@@ -169,11 +169,28 @@ pub(super) fn memory(call: &mut Call<'_>) -> Planned {
     }
 }
 
+/// The modules of Redis whose commands are built in, with the versions that they follow.
+pub(super) const MODULES: [(&str, i64); 2] = [("ReJSON", 20_803), ("search", 21_005)];
+
+pub(super) fn modules() -> Reply {
+    let module = |(name, version)| {
+        Reply::fields([
+            ("name", Reply::text(name)),
+            ("ver", Reply::Integer(version)),
+            ("path", Reply::text("")),
+            ("args", Reply::Array(Vec::new())),
+        ])
+    };
+    Reply::Array(MODULES.map(module).into())
+}
+
 pub(super) fn module(call: &mut Call<'_>) -> Planned {
-    match call.is(1, "LIST") {
-        true => reply(Reply::Array(Vec::new())),
-        false if call.is(1, "HELP") => call.other_subcommand(),
-        false => Err("ERR modules are not supported".into()),
+    if call.is(1, "LIST") {
+        reply(modules())
+    } else if call.is(1, "HELP") {
+        call.other_subcommand()
+    } else {
+        Err("ERR modules are not supported".into())
     }
 }
 

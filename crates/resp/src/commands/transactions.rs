@@ -426,7 +426,24 @@ pub(crate) fn execute(
     let watched = watches
         .into_iter()
         .map(|watch| (watch.key, watch.was.at_level(level)));
-    let transaction = Transaction::new(queue.commands, watched.collect());
+    let mut commands = queue.commands;
+    if let Some(user) = conn
+        .auth
+        .user
+        .as_ref()
+        .filter(|user| !user.may_do_everything())
+    {
+        let user = user.in_database(space.database().unwrap_or(0));
+        for command in &mut commands {
+            if let Some(words) = command
+                .spec()
+                .and_then(|spec| user.confine(spec, command.words()))
+            {
+                *command = Program::builtin(words);
+            }
+        }
+    }
+    let transaction = Transaction::new(commands, watched.collect());
     let program = Program::from(transaction.at_level(level));
     let mut keys: Vec<Bytes> = keys.into_iter().collect();
     let (is_cluster, is_traced) = (space == Space::Cluster, queue.is_traced);

@@ -88,6 +88,9 @@ impl Output {
 
     /// Appends a reply, and returns its [`weight`].
     pub(crate) fn put(&mut self, reply: Reply, protocol: Protocol) -> usize {
+        if let Reply::Shaped(shape, parts) = reply {
+            return self.put(shape.arrange(parts, protocol == Protocol::Resp3), protocol);
+        }
         let bytes = weight(&reply);
         let deferred_from = match self.defers_more {
             true => HANDED_BYTES_MIN,

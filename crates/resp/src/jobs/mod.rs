@@ -19,6 +19,7 @@ mod read_window;
 pub(crate) mod running;
 mod scan;
 mod script_queries;
+mod search;
 mod snapshot;
 mod walk;
 
@@ -38,6 +39,7 @@ pub(super) use libraries::{Call as FunctionCall, OnLibraries, Task as LibraryTas
 pub use scan::SCAN_PAGES_MAX;
 pub(super) use scan::{RandomKey, Scan};
 pub(super) use script_queries::{QueryHost, ScriptQueries};
+pub(super) use search::Search;
 pub use snapshot::COMBINED_BYTES_MAX;
 pub(super) use snapshot::{Evaluated, Snapshot};
 pub use walk::{KEYS_MAX, WALK_IN_FLIGHT_MAX};
@@ -64,6 +66,8 @@ pub(super) enum Job {
     RandomKey(RandomKey),
     /// How many keys there are.
     Census(Box<Census>),
+    /// A command on a search index.
+    Search(Search),
 }
 
 impl Job {
@@ -160,6 +164,7 @@ impl Job {
             Job::Scan(scan) => wanted.push((0, scan.next_page())),
             Job::RandomKey(random) => wanted.push((0, random.next_page())),
             Job::Census(census) => census.start(now, wanted),
+            Job::Search(search) => search.start(now, wanted),
         }
     }
 
@@ -181,6 +186,7 @@ impl Job {
             Job::Scan(scan) => wanted.extend(scan.on_done(result).map(|op| (0, op))),
             Job::RandomKey(random) => wanted.extend(random.on_done(result).map(|op| (0, op))),
             Job::Census(census) => census.walk.on_done(part, result, wanted),
+            Job::Search(search) => search.on_done(now, part, result, wanted),
         }
     }
 
@@ -196,6 +202,7 @@ impl Job {
             Job::Scan(scan) => Answer::Reply(scan.finish()),
             Job::RandomKey(random) => Answer::Reply(random.finish()),
             Job::Census(census) => Answer::Reply(census.finish()),
+            Job::Search(search) => search.finish(),
         }
     }
 }

@@ -228,6 +228,9 @@ impl Snapshot {
         let Some(said) = self.program.run_within(&mut db, &mut { Allowance::BRIEF }) else {
             return Evaluated::TooLong;
         };
+        if db.needs_sequencer() {
+            return Evaluated::TooLong;
+        }
         if db.is_out_of_memory() {
             return Evaluated::OutOfMemory;
         }

@@ -119,6 +119,19 @@ impl Hash {
             .map_or(0, |it| it.expired_by(time_ms))
     }
 
+    /// Shows it as it is at another time.
+    pub(crate) fn set_time(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
+    }
+
+    /// The earliest expiry of a stored field.
+    pub(crate) fn first_expiry(&self) -> Option<u64> {
+        self.expiring
+            .as_ref()
+            .filter(|expiring| expiring.len() > 0)?
+            .first_ms()
+    }
+
     /// The number of fields that will expire.
     pub(crate) fn expiring_len(&self) -> usize {
         let stored = self.expiring.as_ref().map_or(0, |it| it.len());

@@ -16,7 +16,7 @@ use mds_types::database::before_keys;
 use mds_types::{Body, Record};
 
 use super::source::COUNT_STEP_RECORDS;
-use super::{Obstacle, Run, Source, Stop};
+use super::{Indexes, Obstacle, Run, Source, Stop};
 
 impl Run {
     pub(super) fn flush(&mut self, source: &Source) -> Result<(), Obstacle> {
@@ -31,6 +31,7 @@ impl Run {
         (self.is_flush, self.is_batch_due) = (true, true);
         source.take_missing_tombstones();
         source.count().clear(self.reads_store);
+        *source.indexes() = Indexes::None;
         self.answer(Ok(self.done(Reply::Ok)), true);
         Ok(())
     }

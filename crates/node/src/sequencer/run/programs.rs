@@ -3,13 +3,15 @@
 
 use std::rc::Rc;
 
+use mds_commands::search::CATALOG_KEY;
 use mds_commands::{Events, Published, Reply};
 use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Maintenance, Program};
+use mds_types::database::PREFIX_BYTES;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Collection, Record, Version};
 
-use super::{Action, Command, Done, Obstacle, RUN_BYTES, Run, Source, Stop};
+use super::{Action, Command, Done, Indexes, Obstacle, RUN_BYTES, Run, Source, Stop};
 use crate::api::RequestError;
 use crate::loading::closed;
 use crate::memory::LARGE_BYTES;
@@ -59,8 +61,11 @@ fn serves_load(source: &Source, command: &Command) -> bool {
 }
 
 impl Run {
-    /// Runs the first command that waits, and the programs behind it.
+    /// Runs the first command that waits, and the programs behind it. A plain write runs alone.
     pub(super) fn run_programs(&mut self, source: &Rc<Source>) -> Result<(), Obstacle> {
+        if matches!(*source.indexes(), Indexes::Unread) {
+            return self.read_catalog(source);
+        }
         let first = self.entries.front().and_then(|it| it.work.as_ref().ok());
         let is_for_load = first.is_some_and(|it| serves_load(source, it));
         let (replies, effects, obstacle) = self.execute(source, is_for_load);
@@ -130,6 +135,13 @@ impl Run {
         let (mut replies, mut obstacle, mut bytes) = (Replies::new(), None, self.bytes);
         replies.reserve(self.entries.len().min(GROUP_KEYS_MAX));
         source.keys_found.set(0);
+        if let Some(Ok(command)) = self.entries.front().map(|entry| &entry.work)
+            && let Action::Write { content, .. } = &command.action
+        {
+            execution.load(&command.keys);
+            execution.write(&command.keys[0], self.stored_by(command, content));
+            replies.push((self.done(Reply::Ok), true));
+        }
         let commands = self
             .entries
             .iter()
@@ -310,6 +322,9 @@ impl Run {
                     && source.get(&key).flatten().is_some_and(is_stream)
                 {
                     self.deleted_streams.push(key.clone());
+                }
+                if key[PREFIX_BYTES..] == *CATALOG_KEY {
+                    *source.indexes() = Indexes::of(&stored.body);
                 }
                 let record = Record {
                     key,

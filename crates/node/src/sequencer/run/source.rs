@@ -2,14 +2,17 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Found, is_page};
+use mds_commands::search::{Catalog, KeyPage};
+use mds_commands::{Found, TreeName, is_page};
 use mds_protocol::sequence::{Header, is_flushed, is_key};
 use mds_storage::store::StoreReader;
-use mds_types::database::{PREFIX_BYTES, prefix, put_key_in};
+use mds_types::database::{PREFIX_BYTES, client_key, key_in, prefix, put_key_in};
 use mds_types::{Body, Hlc, Record, Version};
 
+use super::indexes::{Indexes, is_document};
 use super::writes::Writes;
 use super::{Entry, Overlay, Progress};
 use crate::loading::covers;
@@ -20,6 +23,9 @@ use crate::upgrade::first_batch::has_expired_before;
 /// The records and bytes that one step of a count reads from the store, at most.
 pub(super) const COUNT_STEP_RECORDS: usize = 1_024;
 const COUNT_STEP_BYTES: usize = 1024 * 1024;
+
+/// The records that one step of building a search index reads, at most.
+const BUILD_STEP_RECORDS: usize = 256;
 
 /// The flushed records that a run remembers for deletion, at most.
 const MISSING_TOMBSTONES_MAX: usize = 4_096;
@@ -35,6 +41,7 @@ pub(in crate::sequencer) struct Known {
     /// What it has written so far.
     pub(super) writes: Writes,
     pub(super) count: KeyCount,
+    pub(super) indexes: Indexes,
     /// The last flush.
     flushed: Hlc,
     /// See [`Header::legacy_stamp`].
@@ -44,10 +51,16 @@ pub(in crate::sequencer) struct Known {
 }
 
 impl Known {
-    pub(in crate::sequencer) fn new(overlay: Overlay, head: &Header, count: KeyCount) -> Known {
+    pub(in crate::sequencer) fn new(
+        overlay: Overlay,
+        head: &Header,
+        count: KeyCount,
+        indexes: Indexes,
+    ) -> Known {
         Known {
             overlay,
             count,
+            indexes,
             flushed: head.flushed_after(),
             legacy_stamp: head.legacy_stamp,
             ..Known::default()
@@ -179,13 +192,30 @@ impl Source {
 
     /// Counts the next keys after this one. `None` if the store cannot be read.
     pub(super) fn count_step(&self, after: &Bytes, now_ms: u64) -> Option<Step> {
-        let (store, known, prefix) = (
-            self.store.as_ref()?,
-            self.known.borrow(),
-            prefix(self.database),
-        );
+        let mut step = Step::default();
+        let known = self.known.borrow();
+        step.end = self.scan(after, COUNT_STEP_RECORDS, &mut |record| {
+            if known.is_counted(record) {
+                step.keys += 1;
+                step.expired += u64::from(record.visible_value(now_ms).is_none());
+            }
+        })?;
+        Some(step)
+    }
+
+    /// Visits the current records after a key. Returns the last key of their range, unless that
+    /// reaches the end of the database. `None` if the store cannot be read.
+    fn scan(
+        &self,
+        after: &Bytes,
+        records_max: usize,
+        visit: &mut dyn FnMut(&Record),
+    ) -> Option<Option<Bytes>> {
+        let store = self.store.as_ref()?;
+        let known = self.known.borrow();
+        let prefix = prefix(self.database);
         let partition = store.partition_of(&prefix);
-        let scan = || store.scan_page(partition, Some(after), COUNT_STEP_RECORDS, COUNT_STEP_BYTES);
+        let scan = || store.scan_page(partition, Some(after), records_max, COUNT_STEP_BYTES);
         let (stored, has_more) = self.worker.as_ref()?.switched(scan).ok()?;
         let last = stored.last().filter(|_| has_more).map(|it| &it.key);
         let end = last.filter(|key| key.starts_with(&prefix) || key[..] < prefix[..]);
@@ -197,17 +227,11 @@ impl Source {
             .chain(written.filter(is_within));
         let mut current = BTreeMap::new();
         current.extend(all.map(|record| (&record.key, record)));
-        let mut step = Step {
-            end: end.map(|key| Bytes::copy_from_slice(key)),
-            ..Step::default()
-        };
-        for (key, record) in current {
-            if key.starts_with(&prefix) && known.is_counted(record) {
-                step.keys += 1;
-                step.expired += u64::from(record.visible_value(now_ms).is_none());
-            }
-        }
-        Some(step)
+        current
+            .into_values()
+            .filter(|record| record.key.starts_with(&prefix))
+            .for_each(visit);
+        Some(end.map(|key| Bytes::copy_from_slice(key)))
     }
 
     fn read(&self, key: &[u8]) -> Option<Option<Record>> {
@@ -296,12 +320,38 @@ impl Source {
         RefMut::map(self.known.borrow_mut(), |known| &mut known.count)
     }
 
+    pub(super) fn indexes(&self) -> RefMut<'_, Indexes> {
+        RefMut::map(self.known.borrow_mut(), |known| &mut known.indexes)
+    }
+
     pub(super) fn take_known(&self) -> Known {
         self.known.take()
     }
 }
 
 impl mds_commands::Source for Source {
+    fn catalog(&self) -> Option<Arc<Catalog>> {
+        self.indexes().catalog().cloned()
+    }
+
+    fn documents_from(&self, key: &[u8]) -> Option<KeyPage> {
+        let first = key_in(self.database, key);
+        let mut keys = Vec::new();
+        let mut add =
+            |record: &Record| keys.extend(is_document(record).then(|| client_key(&record.key)));
+        let last = self.scan(&first, BUILD_STEP_RECORDS, &mut add)?;
+        self.get_stored(&first)?.iter().for_each(add);
+        // The next range begins with the last key again, or behind the tree that it belongs to.
+        let last = last.as_ref().map(client_key);
+        let next = last.map(|last| TreeName::of_page(&last).map_or(last, |(tree, _)| tree.end()));
+        Some(KeyPage { keys, next })
+    }
+
+    fn is_loading(&self, prefix: &[u8]) -> bool {
+        let overlaps = |closed: &Vec<u8>| closed.starts_with(prefix) || prefix.starts_with(closed);
+        self.closed.iter().flatten().any(overlaps)
+    }
+
     fn find(&self, key: &Bytes) -> Option<Option<Found>> {
         (self.keys_found).update(|count| count + usize::from(!is_page(key)));
         let stored = &mut *self.stored_key.borrow_mut();

@@ -1,0 +1,133 @@
+//! Creating, building and dropping indexes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::catalog::Listed;
+use super::index::Index;
+use super::index::term::Class;
+use super::{BUILDING, DAMAGED, Definition, shown};
+use crate::call::{Call, Outcome};
+use crate::work::Work;
+use crate::{Args, Change, Refusal, Reply, SYNTAX_ERROR, WorkingSet};
+
+/// What the deletion of a document counts for, in bytes of [`Work`].
+const DELETION_BYTES: usize = 8 * 1024;
+
+impl WorkingSet {
+    /// The index with this name, if the user may use it.
+    pub(super) fn listed(&mut self, name: &[u8]) -> Result<Option<Listed>, Refusal> {
+        let listed = self.catalog().find(name).cloned();
+        listed
+            .map(|listed| self.check_rights(&listed.definition).map(|()| listed))
+            .transpose()
+    }
+
+    /// Refuses an index that may lack documents.
+    pub(super) fn check_complete(&self, listed: &Listed) -> Result<(), Refusal> {
+        let is_loading = |prefix: &Bytes| {
+            self.source()
+                .is_some_and(|source| source.is_loading(prefix))
+        };
+        if listed.definition.prefixes.iter().any(is_loading) {
+            let name = shown(listed.definition.name());
+            return Err(format!("LOADING documents of the index {name} are being imported").into());
+        }
+        if !listed.is_built {
+            return Err(BUILDING.into());
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn create(call: &mut Call<'_>, work: &Work) -> Outcome {
+    let catalog = call.db.catalog();
+    if catalog.find(call.word(1)).is_some() {
+        return Err("Index already exists".into());
+    }
+    let listed = Listed {
+        definition: Arc::new(Definition::parse(call.rest(1))?),
+        number: catalog
+            .free_number()
+            .map_err(|why| call.db.over_limit(why))?,
+        is_built: false,
+    };
+    call.db.check_rights(&listed.definition)?;
+    call.db.begin_step();
+    call.db.put(&listed.key(), Index::default());
+    call.db.change_catalog(|all| all.push(listed.clone()));
+    // No listing has the keys that this execution has written.
+    call.db.mark_changes_unindexed();
+    let outcome = call.db.build_index(&listed, work);
+    call.db.end_step(outcome.is_ok());
+    outcome.map(|()| Reply::Ok)
+}
+
+/// The index with the fewest documents goes first, so that a small one waits for no large one.
+pub(super) fn build_step(call: &mut Call<'_>, work: &Work) -> Outcome {
+    let catalog = call.db.catalog();
+    let unbuilt = catalog.listed.iter().filter(|listed| !listed.is_built);
+    let size = |listed: &&Listed| {
+        call.db
+            .index(listed)
+            .map_or(usize::MAX, |index| index.rows.len())
+    };
+    if let Some(listed) = unbuilt.min_by_key(size) {
+        call.db.build_index(listed, work)?;
+    }
+    Ok(Reply::Ok)
+}
+
+pub(super) fn drop_index(call: &mut Call<'_>, work: &Work) -> Outcome {
+    match call.rest(2) {
+        [] => drop_with(call, None, work),
+        // redis-py before version 5.1 sends an empty argument.
+        [option] if option.is_empty() => drop_with(call, None, work),
+        [_] if call.is(2, "DD") => drop_with(call, Some(usize::MAX), work),
+        _ => Err(SYNTAX_ERROR.into()),
+    }
+}
+
+pub(super) fn drop_step(call: &mut Call<'_>, work: &Work) -> Outcome {
+    drop_with(call, Some(call.count(2)?), work)
+}
+
+/// Drops the index, unless it has more documents than are to be deleted.
+fn drop_with(call: &mut Call<'_>, deletions_max: Option<usize>, work: &Work) -> Outcome {
+    let listed = call.db.listed(call.word(1))?.ok_or("Unknown Index name")?;
+    let db = &mut *call.db;
+    if let Some(deletions_max) = deletions_max {
+        db.check_complete(&listed)?;
+        let index = db.index(&listed)?;
+        // As in Redis, a document that could not be indexed stays.
+        let failed = Class::Failed.term(0);
+        let mut keys = Vec::new();
+        for (number, key) in index.documents() {
+            let row = index.row(number).ok_or(DAMAGED)?;
+            work.spend(row.bytes())?;
+            if row.terms().all(|(term, _)| term != failed) {
+                work.spend(DELETION_BYTES)?;
+                keys.push(key);
+            }
+            if keys.len() >= deletions_max {
+                break;
+            }
+        }
+        let has_more = keys.len() >= deletions_max;
+        for key in keys {
+            if db.delete(&key) {
+                db.say(&key, Change::Generic, "del");
+            } else {
+                // It has expired, and has to leave the index all the same.
+                db.changed(&key);
+            }
+        }
+        if has_more {
+            return Ok(Reply::Nil);
+        }
+    }
+    db.delete(&listed.key());
+    db.change_catalog(|all| all.retain(|other| other.number != listed.number));
+    Ok(Reply::Ok)
+}

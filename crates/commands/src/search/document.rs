@@ -1,0 +1,218 @@
+//! A hash or a JSON document, as the values of its fields.
+
+use std::cell::OnceCell;
+
+use bytes::Bytes;
+use mds_types::Collection;
+
+use super::definition::{Field, Kind, Locator};
+use super::vector::Space;
+use crate::types::hash::Hash;
+use crate::types::json::text_in;
+use crate::types::json::value::Json;
+use crate::value::Data;
+use crate::work::Work;
+use crate::{Refusal, Reply, WorkingSet, double_text, parse_double};
+
+/// What parsing a byte of JSON counts for, in bytes of [`Work`].
+const PARSING_FACTOR: usize = 2;
+
+pub(super) struct Document {
+    content: Content,
+    pub(super) expires_at_ms: Option<u64>,
+    pub(super) record_bytes: usize,
+}
+
+enum Content {
+    Hash(Box<Hash>),
+    Json { text: Bytes, parsed: OnceCell<Json> },
+}
+
+/// What a document has at one place.
+enum Values<'a> {
+    Hash(Option<Bytes>),
+    Json(Vec<&'a Json>),
+}
+
+impl WorkingSet {
+    /// The document at a key, even if the key has expired. It lacks the hash fields that have
+    /// expired by `at_ms`.
+    pub(super) fn document(&mut self, key: &Bytes, at_ms: u64) -> Option<Document> {
+        let mut value = self.stored_value(key)?;
+        let record_bytes = value.data.bytes();
+        if value.data.collection() == Some(Collection::Hash) {
+            value.data.open(self.page_reader(), at_ms)?;
+        }
+        let content = match value.data {
+            Data::Hash(mut hash) => {
+                hash.set_time(at_ms);
+                (hash.len() > 0).then_some(Content::Hash(hash))?
+            }
+            Data::Closed(Collection::Json, record) => {
+                let text = text_in(&record);
+                self.reserve_for_json(&text).ok()?;
+                Content::Json {
+                    text,
+                    parsed: OnceCell::new(),
+                }
+            }
+            _ => return None,
+        };
+        Some(Document {
+            content,
+            expires_at_ms: value.expires_at_ms,
+            record_bytes,
+        })
+    }
+}
+
+/// The matches of a path with arrays replaced by their elements, and without nulls.
+fn scalars(matches: Vec<&Json>) -> impl Iterator<Item = &Json> {
+    let all = matches.into_iter().flat_map(|value| match value {
+        Json::Array(elements) => &elements[..],
+        other => std::slice::from_ref(other),
+    });
+    all.filter(|value| !matches!(value, Json::Null))
+}
+
+fn wrong_type(value: &Json) -> Refusal {
+    format!("invalid JSON type: {}", value.type_name()).into()
+}
+
+impl Document {
+    pub(super) fn collection(&self) -> Collection {
+        match self.content {
+            Content::Hash(_) => Collection::Hash,
+            Content::Json { .. } => Collection::Json,
+        }
+    }
+
+    /// The earliest expiry of a stored hash field.
+    pub(super) fn first_field_expiry(&self) -> Option<u64> {
+        match &self.content {
+            Content::Hash(hash) => hash.first_expiry(),
+            Content::Json { .. } => None,
+        }
+    }
+
+    fn values(&self, source: &Locator, work: &Work) -> Result<Values<'_>, Refusal> {
+        match (&self.content, &source.path) {
+            (Content::Hash(hash), _) => {
+                let value = hash.get(&source.identifier);
+                work.spend(value.as_ref().map_or(0, Bytes::len))?;
+                Ok(Values::Hash(value))
+            }
+            (Content::Json { text, parsed }, Some(path)) => {
+                if parsed.get().is_none() {
+                    work.spend(PARSING_FACTOR * text.len())?;
+                }
+                let root = parsed.get_or_init(|| Json::parse(text).unwrap_or_default());
+                Ok(Values::Json(
+                    path.select(root, work)?
+                        .iter()
+                        .map(|found| found.value)
+                        .collect(),
+                ))
+            }
+            (Content::Json { .. }, None) => Ok(Values::Json(Vec::new())),
+        }
+    }
+
+    pub(super) fn lacks(&self, field: &Field, work: &Work) -> Result<bool, Refusal> {
+        Ok(match self.values(&field.source, work)? {
+            Values::Hash(value) => value.is_none(),
+            Values::Json(matches) => matches.is_empty(),
+        })
+    }
+
+    /// The values of a tag field or a text field.
+    pub(super) fn strings(&self, field: &Field, work: &Work) -> Result<Vec<Bytes>, Refusal> {
+        let string_of = |value: &Json| match (value, &field.kind) {
+            (Json::String(text), _) => work
+                .spend(text.len() + size_of::<Bytes>())
+                .map(|()| text.clone().into()),
+            (Json::Boolean(value), Kind::Tag { .. }) => Ok(value.to_string().into()),
+            _ => Err(wrong_type(value)),
+        };
+        match self.values(&field.source, work)? {
+            Values::Hash(value) => Ok(Vec::from_iter(value)),
+            Values::Json(matches) => scalars(matches).map(string_of).collect(),
+        }
+    }
+
+    pub(super) fn numbers(&self, field: &Field, work: &Work) -> Result<Vec<f64>, Refusal> {
+        let number_of = |value: &Json| {
+            work.spend(size_of::<f64>())?;
+            value.as_f64().ok_or_else(|| wrong_type(value))
+        };
+        match self.values(&field.source, work)? {
+            Values::Hash(None) => Ok(Vec::new()),
+            Values::Hash(Some(text)) => Ok(vec![
+                parse_double(text.trim_ascii_start()).ok_or("invalid numeric value")?,
+            ]),
+            Values::Json(matches) => scalars(matches).map(number_of).collect(),
+        }
+    }
+
+    pub(super) fn vectors(
+        &self,
+        field: &Field,
+        space: Space,
+        work: &Work,
+    ) -> Result<Vec<Vec<f32>>, Refusal> {
+        let vector_of = |value: &Json| {
+            let Json::Array(elements) = value else {
+                return Err(wrong_type(value));
+            };
+            work.spend(size_of::<f32>() * elements.len())?;
+            let components = elements
+                .iter()
+                .map(|element| element.as_f64().unwrap_or(f64::NAN) as f32);
+            Ok(space.check(components.collect())?)
+        };
+        match self.values(&field.source, work)? {
+            Values::Hash(None) => Ok(Vec::new()),
+            Values::Hash(Some(blob)) => Ok(vec![space.decode(&blob)?]),
+            Values::Json(matches) => matches
+                .into_iter()
+                .filter(|value| **value != Json::Null)
+                .map(vector_of)
+                .collect(),
+        }
+    }
+
+    /// The first value at a place, as `RETURN` shows it.
+    pub(super) fn returned(&self, source: &Locator, work: &Work) -> Result<Option<Reply>, Refusal> {
+        let matches = match self.values(source, work)? {
+            Values::Hash(value) => return Ok(value.map(Reply::Bulk)),
+            Values::Json(matches) => matches,
+        };
+        let text: Bytes = match matches.first() {
+            None => return Ok(None),
+            Some(Json::Null) => return Ok(Some(Reply::Nil)),
+            Some(Json::Boolean(value)) => u8::from(*value).to_string().into(),
+            Some(Json::String(text)) => text.clone().into(),
+            Some(Json::Number(number)) if number.is_f64() => {
+                double_text(number.as_f64().unwrap_or_default()).into()
+            }
+            Some(other) => other.text().into(),
+        };
+        work.spend(text.len())?;
+        Ok(Some(Reply::Bulk(text)))
+    }
+
+    /// All fields of a hash, or the text of a JSON document under the name `$`.
+    pub(super) fn whole(&self, work: &Work) -> Result<Vec<(Bytes, Bytes)>, Refusal> {
+        let copy = |name: &Bytes, value: &Bytes| {
+            work.spend(name.len() + value.len() + 2 * size_of::<Reply>())?;
+            Ok((name.clone(), value.clone()))
+        };
+        match &self.content {
+            Content::Hash(hash) => hash
+                .iter()
+                .map(|(name, value, _)| copy(name, value))
+                .collect(),
+            Content::Json { text, .. } => Ok(vec![copy(&"$".into(), text)?]),
+        }
+    }
+}

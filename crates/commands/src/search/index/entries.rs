@@ -1,0 +1,239 @@
+//! Computes the entries that a document has in an index.
+
+use bytes::{Bytes, BytesMut};
+use mds_types::planted;
+
+use super::row::{LONG_STRING, NUMBER, STRING};
+use super::term::{Class, SHORT_BYTES_MAX, ordered};
+use crate::Refusal;
+use crate::part::{put_number, put_part};
+use crate::search::definition::{Definition, Field, Flag, Kind};
+use crate::search::document::Document;
+use crate::search::text::{Words, lowercase_bytes, stem};
+use crate::search::{shown, vector};
+use crate::work::Work;
+
+/// What a term counts for, in bytes of [`Work`].
+const TERM_BYTES: usize = 128;
+
+pub(in crate::search) struct Entries {
+    /// Its encoded [row](super::row).
+    pub(super) row: Bytes,
+    /// For each field, the codes of its vectors.
+    pub(super) codes: Vec<Vec<u8>>,
+}
+
+/// The value of a word's posting.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Occurrences {
+    pub(crate) count: usize,
+    /// The length of the text.
+    pub(crate) text_bytes: usize,
+}
+
+impl Occurrences {
+    pub(crate) fn of(value: &[u8]) -> Occurrences {
+        match *value {
+            [count, text_bytes] => Occurrences {
+                count: count.into(),
+                text_bytes: text_bytes.into(),
+            },
+            _ => Occurrences::default(),
+        }
+    }
+
+    fn encode(self) -> Vec<u8> {
+        [self.count, self.text_bytes]
+            .map(|number| u8::try_from(number).unwrap_or(u8::MAX))
+            .into()
+    }
+}
+
+impl Field {
+    /// A tag as it is stored.
+    pub(in crate::search) fn normalised_tag(&self, tag: &[u8]) -> Vec<u8> {
+        if self.has(Flag::CaseSensitive) {
+            tag.to_vec()
+        } else {
+            lowercase_bytes(tag)
+        }
+    }
+}
+
+impl Entries {
+    /// As in Redis, no query finds a document of which one field has the wrong type.
+    pub(in crate::search) fn of(
+        key: &[u8],
+        document: &Document,
+        definition: &Definition,
+        work: &Work,
+    ) -> Entries {
+        let mut builder = Builder {
+            definition,
+            document,
+            work,
+            terms: Vec::new(),
+            columns: BytesMut::new(),
+            codes: vec![Vec::new(); definition.fields.len()],
+        };
+        for field in &definition.fields {
+            if let Err(why) = builder.add_field(field) {
+                let why = format!("field `{}`: {why}", shown(&field.name));
+                builder.terms = vec![(Class::Failed.term(0), why.into_bytes())];
+                builder.columns.clear();
+                builder.codes.clear();
+                break;
+            }
+        }
+        let mut terms = builder.terms;
+        if let Some(at_ms) = document
+            .expires_at_ms
+            .filter(|_| !planted!(IndexIgnoresExpiry))
+        {
+            terms.push((Class::Expiry.integer(0, at_ms), Vec::new()));
+        }
+        if let Some(at_ms) = document.first_field_expiry() {
+            terms.push((Class::FieldExpiry.integer(0, at_ms), Vec::new()));
+        }
+        terms.sort_unstable();
+        terms.dedup();
+        let mut row = BytesMut::with_capacity(key.len() + 3 * builder.columns.len());
+        put_part(&mut row, key);
+        put_part(&mut row, &builder.columns);
+        for (term, value) in terms {
+            put_part(&mut row, &term);
+            put_part(&mut row, &value);
+        }
+        Entries {
+            row: row.freeze(),
+            codes: builder.codes,
+        }
+    }
+}
+
+struct Builder<'a> {
+    definition: &'a Definition,
+    document: &'a Document,
+    work: &'a Work,
+    terms: Vec<(Vec<u8>, Vec<u8>)>,
+    columns: BytesMut,
+    codes: Vec<Vec<u8>>,
+}
+
+impl Builder<'_> {
+    fn add_field(&mut self, field: &Field) -> Result<(), Refusal> {
+        match field.kind {
+            Kind::Tag { separator } => self.add_tags(field, separator)?,
+            Kind::Text { .. } => self.add_texts(field)?,
+            Kind::Numeric => self.add_numbers(field)?,
+            Kind::Vector { space, .. } => {
+                self.add_column(0, &[]);
+                for vector in self.document.vectors(field, space, self.work)? {
+                    vector::put_code(&vector, &mut self.codes[usize::from(field.id)]);
+                }
+            }
+        }
+        if field.has(Flag::IndexMissing) && self.document.lacks(field, self.work)? {
+            self.add_term(field, Class::Missing.term(field.id), Vec::new())?;
+        }
+        Ok(())
+    }
+
+    fn add_term(&mut self, field: &Field, term: Vec<u8>, value: Vec<u8>) -> Result<(), Refusal> {
+        if !field.has(Flag::NoIndex) {
+            self.terms.push((term, value));
+        }
+        self.work.spend(TERM_BYTES)
+    }
+
+    fn add_column(&mut self, text_bytes: usize, first: &[&[u8]]) {
+        put_number(&mut self.columns, text_bytes as u64);
+        put_part(&mut self.columns, &first.concat());
+    }
+
+    fn add_string_column(&mut self, text_bytes: usize, strings: &[Bytes]) {
+        match strings.first() {
+            None => self.add_column(text_bytes, &[]),
+            Some(first) if first.len() > SHORT_BYTES_MAX => {
+                self.add_column(text_bytes, &[&[LONG_STRING]])
+            }
+            Some(first) => self.add_column(text_bytes, &[&[STRING], first]),
+        }
+    }
+
+    fn add_numbers(&mut self, field: &Field) -> Result<(), Refusal> {
+        let numbers = self.document.numbers(field, self.work)?;
+        match numbers.first() {
+            Some(first) => self.add_column(0, &[&[NUMBER], &first.to_le_bytes()]),
+            None => self.add_column(0, &[]),
+        }
+        for number in numbers {
+            self.add_term(
+                field,
+                Class::Value.integer(field.id, ordered(number)),
+                Vec::new(),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn add_tags(&mut self, field: &Field, separator: Option<u8>) -> Result<(), Refusal> {
+        let strings = self.document.strings(field, self.work)?;
+        self.add_string_column(0, &strings);
+        for tag in strings
+            .iter()
+            .flat_map(|string| string.split(|byte| Some(*byte) == separator))
+        {
+            let tag = if separator.is_some() {
+                tag.trim_ascii()
+            } else {
+                tag
+            };
+            if !tag.is_empty() || field.has(Flag::IndexEmpty) {
+                self.add_term(
+                    field,
+                    Class::Value.string(field.id, &field.normalised_tag(tag)),
+                    Vec::new(),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_texts(&mut self, field: &Field) -> Result<(), Refusal> {
+        let texts = self.document.strings(field, self.work)?;
+        let text_bytes = texts.iter().map(Bytes::len).sum();
+        self.add_string_column(text_bytes, &texts);
+        if field.has(Flag::IndexEmpty) && texts.iter().any(Bytes::is_empty) {
+            self.add_term(field, Class::Value.string(field.id, b""), Vec::new())?;
+        }
+        if text_bytes > SHORT_BYTES_MAX {
+            return self.add_term(field, Class::Long.term(field.id), Vec::new());
+        }
+        let mut words = Words::default();
+        for text in &texts {
+            words.add(text, &self.definition.stop_words);
+        }
+        let mut terms = Vec::new();
+        for word in words.iter() {
+            terms.push(Class::Value.string(field.id, word.as_bytes()));
+            let stem = if field.has(Flag::NoStem) {
+                word.into()
+            } else {
+                stem(word)
+            };
+            if stem != word {
+                terms.push(Class::Stem.string(field.id, stem.as_bytes()));
+            }
+        }
+        terms.sort_unstable();
+        for equal in terms.chunk_by(Vec::eq) {
+            let occurrences = Occurrences {
+                count: equal.len(),
+                text_bytes,
+            };
+            self.add_term(field, equal[0].clone(), occurrences.encode())?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! What an index keeps about one document. With it, a deletion or a sort reads no document.
+//!
+//! ```text
+//! row       key | columns | (term | value of its posting) ...       all parts; the terms ascend
+//! columns   (bytes of text | first value, a part) for each field
+//! ```
+
+use bytes::Bytes;
+
+use super::pair::read_pair;
+use crate::part::{read_number, read_part, take_part};
+
+/// The first byte of a first value, which is empty if the field has none.
+pub(super) const NUMBER: u8 = 0;
+pub(super) const STRING: u8 = 1;
+pub(super) const LONG_STRING: u8 = 2;
+
+#[derive(Default)]
+pub(crate) struct Row {
+    pub(crate) key: Bytes,
+    columns: Bytes,
+    terms: Bytes,
+}
+
+/// The first value of a field.
+#[derive(PartialEq)]
+pub(crate) enum First {
+    Absent,
+    Number(f64),
+    String(Bytes),
+    /// Only the document has it.
+    LongString,
+}
+
+impl Row {
+    pub(super) fn of(mut bytes: Bytes) -> Option<Row> {
+        Some(Row {
+            key: take_part(&mut bytes)?,
+            columns: take_part(&mut bytes)?,
+            terms: bytes,
+        })
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.key.len() + self.columns.len() + self.terms.len()
+    }
+
+    /// Each term with the value of its posting.
+    pub(crate) fn terms(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut rest = &self.terms[..];
+        std::iter::from_fn(move || read_pair(&mut rest))
+    }
+
+    fn columns(&self) -> impl Iterator<Item = (u64, &[u8])> {
+        let mut rest = &self.columns[..];
+        std::iter::from_fn(move || Some((read_number(&mut rest)?, read_part(&mut rest)?)))
+    }
+
+    /// The bytes of text in each field.
+    pub(crate) fn text_bytes(&self) -> impl Iterator<Item = u64> {
+        self.columns().map(|(bytes, _)| bytes)
+    }
+
+    pub(crate) fn first(&self, field: u8) -> First {
+        match self.columns().nth(field.into()) {
+            Some((_, [NUMBER, bytes @ ..])) => bytes
+                .try_into()
+                .map(f64::from_le_bytes)
+                .map_or(First::Absent, First::Number),
+            Some((_, [STRING, bytes @ ..])) => First::String(self.columns.slice_ref(bytes)),
+            Some((_, [LONG_STRING])) => First::LongString,
+            _ => First::Absent,
+        }
+    }
+}

@@ -1,0 +1,392 @@
+//! The grammar of queries, in RediSearch's dialect 2.
+//!
+//! ```text
+//! query    union [ => [KNN ...] ]
+//! union    factor ... | factor ... | ...
+//! factor   -factor    ~factor    atom [ => { attributes } ]
+//! atom     ( union )    *    word    prefix*    "phrase"    $parameter    ismissing(@field)
+//!          @field:factor    @field:{ tags }    @field:[ range ]    @field >= number
+//! ```
+//!
+//! A part that consists of stop words is `None`, and is left out. In dialect 1 the operators have
+//! other precedences, so a query that depends on them is refused there.
+
+use super::options::QueryOptions;
+use super::{Node, Query, Terms, TextClause};
+use crate::Refusal;
+use crate::scanner::{Scanner, unescaped};
+use crate::search::definition::{Definition, Field, Flag, Kind};
+use crate::search::index::term::{Class, SHORT_BYTES_MAX, starting_with};
+use crate::search::text::{Pattern, Words, is_separator, lowercase, stem};
+use crate::search::{shown, unsupported};
+use crate::work::Work;
+
+const QUERY_BYTES_MAX: usize = 1024 * 1024;
+
+/// What a clause counts for, in bytes of [`Work`].
+const CLAUSE_BYTES: usize = 1024;
+
+pub(super) const NO_EMPTY: &str =
+    "ERR Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
+
+type Parsed<'a> = Result<Option<Node<'a>>, Refusal>;
+
+/// The fields that an enclosing `@field:` names. Empty outside of any.
+type Scope<'s, 'a> = &'s [&'a Field];
+
+pub(super) struct Parser<'a> {
+    pub(super) input: Scanner<'a>,
+    definition: &'a Definition,
+    options: &'a QueryOptions<'a>,
+    work: &'a Work,
+}
+
+pub(super) fn parse<'a>(
+    text: &'a [u8],
+    definition: &'a Definition,
+    options: &'a QueryOptions<'a>,
+    work: &'a Work,
+) -> Result<Query<'a>, Refusal> {
+    let input = Scanner::new("query", text, QUERY_BYTES_MAX)?;
+    work.spend(8 * text.len())?;
+    let mut parser = Parser {
+        input,
+        definition,
+        options,
+        work,
+    };
+    let filter = if text.trim_ascii().is_empty() {
+        None
+    } else {
+        parser.union(&[])?
+    };
+    let mut filters = vec![filter.unwrap_or(Node::Any(Vec::new()))];
+    let nearest = parser
+        .input
+        .take("=>")
+        .then(|| parser.nearest())
+        .transpose()?;
+    parser.input.expect_end()?;
+    for [name, min, max] in &options.ranges {
+        filters.push(super::fields::between(parser.field_named(name)?, min, max)?);
+    }
+    Ok(Query {
+        filter: Node::All(filters),
+        nearest,
+    })
+}
+
+/// One node for some parts.
+fn joined<'a>(mut parts: Vec<Node<'a>>, join: fn(Vec<Node<'a>>) -> Node<'a>) -> Option<Node<'a>> {
+    if parts.len() > 1 {
+        Some(join(parts))
+    } else {
+        parts.pop()
+    }
+}
+
+pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Refusal> {
+    if prefix.len() > SHORT_BYTES_MAX {
+        return Err(
+            format!("ERR a prefix in a query may have at most {SHORT_BYTES_MAX} bytes").into(),
+        );
+    }
+    Ok(())
+}
+
+impl<'a> Parser<'a> {
+    fn union(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        let mut alternatives = Vec::new();
+        let mut is_union = false;
+        loop {
+            let mut factors = Vec::new();
+            let count = self.intersection(scope, &mut factors)?;
+            alternatives.extend(joined(factors, Node::All));
+            let has_more = self.input.take("|");
+            is_union |= has_more;
+            if is_union && count > 1 {
+                self.require_dialect_2()?;
+            }
+            if !has_more {
+                return Ok(joined(alternatives, Node::Any));
+            }
+        }
+    }
+
+    /// Returns the number of factors that it has read.
+    fn intersection(
+        &mut self,
+        scope: Scope<'_, 'a>,
+        factors: &mut Vec<Node<'a>>,
+    ) -> Result<usize, Refusal> {
+        for count in 1.. {
+            self.skip_punctuation();
+            let start = self.input.rest;
+            match self.factor(scope)? {
+                Some(Node::All(parts)) if !parts.is_empty() => factors.extend(parts),
+                other => factors.extend(other),
+            }
+            let factor = start[..start.len() - self.input.rest.len()].trim_end();
+            self.skip_punctuation();
+            // In dialect 1, these operators also apply to the words that follow.
+            let is_open = factor.starts_with(['-', '~'])
+                || factor.starts_with('@') && !factor.ends_with(['}', ']']);
+            let rest = self.input.rest;
+            let is_end = rest.is_empty() || rest.starts_with(')') || rest.starts_with("=>");
+            if is_open
+                && !is_end
+                && !rest
+                    .trim_start_matches(['-', '~', '(', ' '])
+                    .starts_with('@')
+            {
+                self.require_dialect_2()?;
+            }
+            if is_end || rest.starts_with('|') {
+                return Ok(count);
+            }
+        }
+        Ok(0)
+    }
+
+    fn require_dialect_2(&self) -> Result<(), Refusal> {
+        if self.options.is_dialect_2 {
+            return Ok(());
+        }
+        Err(
+            "ERR this query has another meaning in DIALECT 1, which is not supported: add \
+             parentheses, or DIALECT 2"
+                .into(),
+        )
+    }
+
+    /// Skips the characters that only separate words.
+    fn skip_punctuation(&mut self) {
+        self.input
+            .take_while(|next| next.is_ascii_control() || " !#&'+,./?^`".contains(next));
+    }
+
+    fn factor(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        self.input.enter()?;
+        let node = if self.input.take("-") {
+            self.factor(scope)?.map(|node| Node::Not(Box::new(node)))
+        } else if self.input.take("~") {
+            self.factor(scope)?
+                .map(|node| Node::Optional(Box::new(node)))
+        } else {
+            let mut node = self.atom(scope)?;
+            let attributes = self.attributes()?;
+            if let (Some(Node::Within(_, clause)), Some(alias)) = (&mut node, attributes.alias) {
+                clause.alias = Some(alias);
+            }
+            match attributes.weight {
+                Some(weight) => node.map(|node| Node::Weighted(weight, Box::new(node))),
+                None => node,
+            }
+        };
+        self.input.leave();
+        Ok(node)
+    }
+
+    fn atom(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        if self.input.take("(") {
+            let node = self.union(scope)?;
+            self.input.expect(")")?;
+            return Ok(node);
+        }
+        if self.input.take("ismissing(") {
+            return self.missing().map(Some);
+        }
+        if self.input.take("w'") {
+            return Err(unsupported("wildcard search (`w'...'`)"));
+        }
+        match self.input.peek() {
+            Some('@') => self.field_clause(),
+            Some('%') => Err(unsupported("fuzzy search (`%word%`)")),
+            Some('"') => self.phrase(scope),
+            Some('*') => {
+                self.input.next_char();
+                if !self.word().is_empty() || self.input.peek() == Some('$') {
+                    return Err(unsupported("suffix and infix search (`*word`)"));
+                }
+                Ok(Some(Node::All(Vec::new())))
+            }
+            _ => self.single_word(scope),
+        }
+    }
+
+    fn field_clause(&mut self) -> Parsed<'a> {
+        let field = self.field()?;
+        if let Some(comparison) = self.input.comparison() {
+            return self.compared(field, comparison).map(Some);
+        }
+        let mut fields = vec![field];
+        while self.input.take("|") {
+            let name = self.word();
+            fields.push(self.field_named(name.as_bytes())?);
+        }
+        self.input.expect(":")?;
+        if fields.len() == 1 && self.input.take("{") {
+            return self.tags(field).map(Some);
+        }
+        if fields.len() == 1 && self.input.take("[") {
+            return self.range(field).map(Some);
+        }
+        match fields
+            .iter()
+            .find(|field| !matches!(field.kind, Kind::Text { .. }))
+        {
+            Some(other) => Err(other.is_not("TEXT")),
+            None => self.factor(&fields),
+        }
+    }
+
+    /// Letters, digits and escaped separators.
+    pub(super) fn word(&mut self) -> String {
+        let start = self.input.rest;
+        loop {
+            self.input.take_while(|next| !is_separator(next));
+            if !self.input.take_adjacent("\\") {
+                return unescaped(&start[..start.len() - self.input.rest.len()]);
+            }
+            self.input.next_char();
+        }
+    }
+
+    pub(super) fn field(&mut self) -> Result<&'a Field, Refusal> {
+        self.input.expect("@")?;
+        let name = self.word();
+        self.field_named(name.as_bytes())
+    }
+
+    fn field_named(&self, name: &[u8]) -> Result<&'a Field, Refusal> {
+        self.work.spend(CLAUSE_BYTES)?;
+        self.definition
+            .field(name)
+            .ok_or_else(|| format!("ERR Unknown field `{}`", shown(name)).into())
+    }
+
+    /// The value of a `$name`, if one follows. It is never parsed as a query.
+    pub(super) fn parameter(&mut self) -> Result<Option<&'a [u8]>, Refusal> {
+        if !self.input.take("$") {
+            return Ok(None);
+        }
+        let name = self.word();
+        let Some(value) = self.options.parameters.get(name.as_bytes()) else {
+            return Err(format!("ERR No such parameter `{}`", shown(name.as_bytes())).into());
+        };
+        self.work.spend(2 * value.len())?;
+        Ok(Some(value))
+    }
+
+    fn single_word(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        let word = match self.parameter()? {
+            Some([]) => return self.empty_text(scope),
+            Some(value) => lowercase(&String::from_utf8_lossy(value)),
+            None => lowercase(&self.word()),
+        };
+        let pattern = if word.is_empty() {
+            return Err(self.input.expected("a word, a field or `(`"));
+        } else if self.input.take_adjacent("*") {
+            check_prefix(word.as_bytes())?;
+            Pattern::Prefix(word)
+        } else if self.definition.stop_words.contains(&word) {
+            return Ok(None);
+        } else if self.options.is_verbatim
+            || self.text_fields(scope).all(|field| field.has(Flag::NoStem))
+        {
+            Pattern::Exact(word)
+        } else {
+            Pattern::Stemmed {
+                stem: stem(&word).into_owned(),
+                word,
+            }
+        };
+        self.text(scope, &pattern)
+    }
+
+    fn phrase(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        let text = self.input.quoted()?.unwrap_or_default();
+        if text.is_empty() {
+            return self.empty_text(scope);
+        }
+        if self.input.take_adjacent("*") {
+            let prefix = lowercase(&unescaped(text));
+            check_prefix(prefix.as_bytes())?;
+            return self.text(scope, &Pattern::Prefix(prefix));
+        }
+        let mut words = Words::default();
+        words.add(text.as_bytes(), &self.definition.stop_words);
+        let pattern = match words.iter().count() {
+            // Leaving it out would widen the query.
+            0 => return Ok(Some(Node::Any(Vec::new()))),
+            1 => Pattern::Exact(words.iter().collect()),
+            _ => Pattern::Phrase(words),
+        };
+        self.text(scope, &pattern)
+    }
+
+    fn text_fields(&self, scope: Scope<'_, 'a>) -> impl Iterator<Item = &'a Field> {
+        let allowed = self.options.text_fields;
+        self.definition.fields.iter().filter(move |field| {
+            matches!(field.kind, Kind::Text { .. })
+                && (scope.is_empty() || scope.iter().any(|named| named.id == field.id))
+                && (allowed.is_empty() || allowed.contains(&field.name))
+        })
+    }
+
+    fn empty_text(&self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        self.work
+            .spend(CLAUSE_BYTES * self.definition.fields.len())?;
+        let fields = self
+            .text_fields(scope)
+            .filter(|field| field.has(Flag::IndexEmpty));
+        let ranges =
+            Vec::from_iter(fields.map(|field| starting_with(Class::Value.string(field.id, b""))));
+        if ranges.is_empty() {
+            return Err(NO_EMPTY.into());
+        }
+        Ok(Some(Node::Terms(Terms::of(ranges))))
+    }
+
+    fn text(&self, scope: Scope<'_, 'a>, pattern: &Pattern) -> Parsed<'a> {
+        self.work
+            .spend(self.definition.fields.len() * (scope.len() + self.options.text_fields.len()))?;
+        let mut clauses = Vec::new();
+        for field in self.text_fields(scope) {
+            let Kind::Text { weight } = field.kind else {
+                continue;
+            };
+            let range_of =
+                |class: Class, word: &str| starting_with(class.string(field.id, word.as_bytes()));
+            let exact = |word: &str| Terms::of(vec![range_of(Class::Value, word)]);
+            let short = match pattern {
+                Pattern::Exact(word) => vec![exact(word)],
+                Pattern::Phrase(words) => words.iter().map(exact).collect(),
+                Pattern::Prefix(prefix) => {
+                    vec![Terms::of(vec![starting_with(
+                        Class::Value.prefix(field.id, prefix.as_bytes()),
+                    )])]
+                }
+                Pattern::Stemmed { word, stem } => {
+                    let mut ranges =
+                        vec![range_of(Class::Value, stem), range_of(Class::Stem, stem)];
+                    if field.has(Flag::NoStem) && word != stem {
+                        ranges.push(range_of(Class::Value, word));
+                    }
+                    vec![Terms::of(ranges)]
+                }
+            };
+            self.work
+                .spend(CLAUSE_BYTES * short.len() + pattern.bytes())?;
+            let long = Terms::of(vec![starting_with(Class::Long.term(field.id))]);
+            clauses.push(Node::Text(TextClause {
+                field,
+                weight,
+                pattern: pattern.clone(),
+                short,
+                long,
+            }));
+        }
+        Ok(Some(Node::Any(clauses)))
+    }
+}

@@ -1,0 +1,255 @@
+//! Distances between vectors, and bounds on them from 8-bit codes.
+//!
+//! ```text
+//! code   scale 8 | length 8 | length of the rounding error 8 | a signed byte for each dimension
+//! ```
+//!
+//! By the Cauchy-Schwarz inequality, rounding one vector changes its dot product with another by
+//! at most the length of the error times the length of the other.
+//!
+//! **Invariant**: [`Probe::distance`] is within [`Probe::bounds`] of the vector's code.
+
+use bytes::{Buf, BufMut};
+
+pub(super) const DIMENSIONS_MAX: usize = 4_096;
+
+const HEADER_BYTES: usize = 3 * size_of::<f64>();
+
+/// The greatest component of a code, and of a rounded query. Their dot product fits into an `i32`.
+const CODE_MAX: f64 = 127.0;
+const QUERY_MAX: f64 = 4_095.0;
+
+/// An upper bound of the relative error of the arithmetic itself.
+const SLACK: f64 = 1e-10;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Metric {
+    /// The square of the Euclidean distance.
+    L2,
+    /// One minus the dot product.
+    InnerProduct,
+    /// One minus the cosine. A zero vector has the distance 1 from all.
+    Cosine,
+}
+
+impl Metric {
+    pub(super) const ALL: [Metric; 3] = [Metric::L2, Metric::InnerProduct, Metric::Cosine];
+
+    pub(super) fn named(name: &str) -> Option<Metric> {
+        Metric::ALL.into_iter().find(|metric| metric.name() == name)
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Metric::L2 => "L2",
+            Metric::InnerProduct => "IP",
+            Metric::Cosine => "COSINE",
+        }
+    }
+}
+
+/// The vectors of one field.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Space {
+    pub(super) dimensions: usize,
+    pub(super) metric: Metric,
+}
+
+impl Space {
+    /// Reads little-endian floats. The error says what is wrong with them.
+    pub(super) fn decode(self, blob: &[u8]) -> Result<Vec<f32>, String> {
+        let expected = self.dimensions * size_of::<f32>();
+        if blob.len() != expected {
+            let size = blob.len();
+            return Err(format!(
+                "vector blob size ({size}) does not match index's expected size ({expected})"
+            ));
+        }
+        self.check(
+            blob.as_chunks()
+                .0
+                .iter()
+                .map(|bytes| f32::from_le_bytes(*bytes))
+                .collect(),
+        )
+    }
+
+    pub(super) fn check(self, vector: Vec<f32>) -> Result<Vec<f32>, String> {
+        if vector.len() != self.dimensions {
+            return Err(format!(
+                "vector has {} dimensions instead of {}",
+                vector.len(),
+                self.dimensions
+            ));
+        }
+        if !vector.iter().all(|component| component.is_finite()) {
+            return Err("vector has a component that is not a finite number".to_owned());
+        }
+        Ok(vector)
+    }
+}
+
+fn dot(left: &[f32], right: &[f32]) -> f64 {
+    left.iter()
+        .zip(right)
+        .map(|(left, right)| f64::from(*left) * f64::from(*right))
+        .sum()
+}
+
+/// A vector as `scale` times integers.
+#[derive(Debug)]
+struct Rounded {
+    integers: Vec<i16>,
+    scale: f64,
+    length: f64,
+    error: f64,
+}
+
+impl Rounded {
+    fn of(vector: &[f32], integer_max: f64) -> Rounded {
+        let greatest = vector
+            .iter()
+            .map(|component| component.abs())
+            .fold(f32::MIN_POSITIVE, f32::max);
+        let scale = f64::from(greatest) / integer_max;
+        let mut integers = Vec::with_capacity(vector.len());
+        let mut squared_error = 0.0;
+        for component in vector.iter().copied().map(f64::from) {
+            let integer = (component / scale + 0.5_f64.copysign(component)) as i16;
+            let error = component - scale * f64::from(integer);
+            squared_error += error * error;
+            integers.push(integer);
+        }
+        Rounded {
+            integers,
+            scale,
+            length: dot(vector, vector).sqrt(),
+            error: squared_error.sqrt(),
+        }
+    }
+}
+
+pub(super) fn put_code(vector: &[f32], out: &mut Vec<u8>) {
+    let rounded = Rounded::of(vector, CODE_MAX);
+    out.put_f64_le(rounded.scale);
+    out.put_f64_le(rounded.length);
+    out.put_f64_le(rounded.error);
+    out.extend(rounded.integers.iter().map(|integer| *integer as u8));
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    pub(super) lower: f32,
+    pub(super) upper: f32,
+}
+
+/// The vector of a query.
+#[derive(Debug)]
+pub(super) struct Probe {
+    vector: Vec<f32>,
+    rounded: Rounded,
+    metric: Metric,
+}
+
+impl Probe {
+    pub(super) fn new(vector: Vec<f32>, metric: Metric) -> Probe {
+        Probe {
+            rounded: Rounded::of(&vector, QUERY_MAX),
+            vector,
+            metric,
+        }
+    }
+
+    pub(super) fn distance(&self, other: &[f32]) -> f32 {
+        let own = &self.vector;
+        let distance = match self.metric {
+            Metric::L2 => {
+                let pairs = own.iter().zip(other);
+                pairs
+                    .map(|(own, other)| (f64::from(*own) - f64::from(*other)).powi(2))
+                    .sum()
+            }
+            Metric::InnerProduct => 1.0 - dot(own, other),
+            Metric::Cosine => {
+                let lengths = (dot(own, own) * dot(other, other))
+                    .sqrt()
+                    .max(f64::MIN_POSITIVE);
+                (1.0 - dot(own, other) / lengths).max(0.0)
+            }
+        };
+        distance as f32
+    }
+
+    /// Bounds on the distance to the nearest of the vectors with these codes.
+    pub(super) fn bounds(&self, mut codes: &[u8]) -> Bounds {
+        let own = &self.rounded;
+        let mut bounds = Bounds {
+            lower: f32::INFINITY,
+            upper: f32::INFINITY,
+        };
+        while let Some(mut code) = codes.split_off(..HEADER_BYTES + self.vector.len()) {
+            let scale = code.get_f64_le();
+            let length = code.get_f64_le();
+            let error = code.get_f64_le();
+            let lengths = own.length * length;
+            let dot = own.scale * scale * f64::from(integer_dot(&own.integers, code));
+            let dot_error = own.length * error + own.error * (length + error) + SLACK * lengths;
+            let (estimate, margin) = match self.metric {
+                Metric::L2 => {
+                    let squares = own.length * own.length + length * length;
+                    (squares - 2.0 * dot, 2.0 * dot_error + SLACK * squares)
+                }
+                Metric::InnerProduct => (1.0 - dot, dot_error + SLACK),
+                Metric::Cosine => {
+                    let inverse = 1.0 / lengths.max(f64::MIN_POSITIVE);
+                    (1.0 - dot * inverse, dot_error * inverse)
+                }
+            };
+            bounds.lower = bounds.lower.min((estimate - margin) as f32);
+            bounds.upper = bounds.upper.min((estimate + margin) as f32);
+        }
+        bounds
+    }
+}
+
+pub(super) fn integer_dot(query: &[i16], code: &[u8]) -> i32 {
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("avx2") {
+        // SAFETY: the processor has AVX2.
+        return unsafe { avx2_dot(query, code) };
+    }
+    portable_dot(query, code)
+}
+
+/// The compiler turns this into the vector instructions that all processors of the target have.
+pub(super) fn portable_dot(query: &[i16], code: &[u8]) -> i32 {
+    query
+        .iter()
+        .zip(code)
+        .map(|(left, right)| i32::from(*left) * i32::from(right.cast_signed()))
+        .sum()
+}
+
+#[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx2")]
+fn avx2_dot(query: &[i16], code: &[u8]) -> i32 {
+    use std::arch::x86_64::{
+        __m128i, __m256i, _mm256_add_epi32, _mm256_cvtepi8_epi16, _mm256_madd_epi16,
+        _mm256_setzero_si256,
+    };
+    use std::mem::transmute;
+
+    let (query, query_rest) = query.as_chunks();
+    let (code, code_rest) = code.as_chunks();
+    let mut sums = _mm256_setzero_si256();
+    // SAFETY: any bits are valid for arrays of integers and for vector registers.
+    let sums = unsafe {
+        for (query, code) in query.iter().zip(code) {
+            let query = transmute::<[i16; 16], __m256i>(*query);
+            let code = _mm256_cvtepi8_epi16(transmute::<[u8; 16], __m128i>(*code));
+            sums = _mm256_add_epi32(sums, _mm256_madd_epi16(query, code));
+        }
+        transmute::<__m256i, [i32; 8]>(sums)
+    };
+    sums.iter().sum::<i32>() + portable_dot(query_rest, code_rest)
+}

@@ -1,0 +1,255 @@
+//! JSON documents, with the commands of RedisJSON.
+//!
+//! ```text
+//! record   0 | the text of the document, without white space
+//! ```
+//!
+//! **Invariants**
+//!
+//! 1. A stored text is valid and within the limits, so reading the root is a copy.
+//! 2. A change at a path parses the document and stores it again. If it fails at any match, nothing
+//!    is stored.
+//! 3. The work of a command is at most proportional to its documents and arguments.
+
+mod edit;
+mod format;
+pub(crate) mod path;
+mod read;
+mod select;
+#[cfg(test)]
+mod tests;
+pub(crate) mod value;
+mod write;
+
+use bytes::Bytes;
+use mds_types::limits::VALUE_BYTES_MAX;
+use mds_types::{Body, Collection, FeatureLevel};
+
+use self::path::Path;
+use self::value::{Json, NESTING_MAX, TOO_DEEP};
+use crate::call::{Call, Outcome};
+use crate::spec::{Spec, commands};
+use crate::value::{Data, Value};
+use crate::work::Work;
+use crate::{Args, OUT_OF_MEMORY, Refusal, WRONG_TYPE, WorkingSet};
+
+/// The first byte of a record, as of any collection without pages.
+const FORMAT: u8 = 0;
+
+/// The work that any command may do, and what each byte of a document adds to that.
+const BASE_WORK_BYTES: usize = 4 * 1024 * 1024;
+const WORK_PER_BYTE: usize = 128;
+
+/// The memory of a parsed value or name besides its text, and that of an array or object.
+const VALUE_BYTES: usize = 64;
+const CONTAINER_BYTES: usize = 320;
+
+/// Parsing a shorter text needs no check of the free memory.
+const UNCHECKED_BYTES_MAX: usize = 16 * 1024;
+
+const NO_KEY: &str = "ERR could not perform this operation on a key that doesn't exist";
+
+/// The text of the document in a record.
+pub fn json_text(body: &Body) -> Option<Bytes> {
+    match body {
+        Body::Collection(Collection::Json, record) => Some(text_in(record)),
+        _ => None,
+    }
+}
+
+/// A JSON text as it would be stored.
+///
+/// # Errors
+/// Why it is not a valid document.
+pub fn normalised_json(text: &[u8]) -> Result<Bytes, Refusal> {
+    Ok(Json::parse(text)?.text().into())
+}
+
+pub(crate) fn text_in(record: &Bytes) -> Bytes {
+    record.slice(record.len().min(1)..)
+}
+
+impl WorkingSet {
+    /// The text of the document at a key.
+    pub(crate) fn json_text(&mut self, key: &Bytes) -> Result<Option<Bytes>, Refusal> {
+        match self.value(key).map(|value| &value.data) {
+            None => Ok(None),
+            Some(Data::Closed(Collection::Json, record)) => Ok(Some(text_in(record))),
+            Some(_) => Err(WRONG_TYPE.into()),
+        }
+    }
+
+    /// Parses a document or an argument, if there is memory for that.
+    pub(crate) fn parse_json(&self, text: &[u8]) -> Result<Json, Refusal> {
+        if text.len() > VALUE_BYTES_MAX {
+            return Err(self.json_too_long());
+        }
+        self.reserve_for_json(text)?;
+        Json::parse(text).map_err(|why| {
+            if why == TOO_DEEP {
+                self.over_limit(why)
+            } else {
+                why
+            }
+        })
+    }
+
+    pub(crate) fn reserve_for_json(&self, text: &[u8]) -> Result<(), Refusal> {
+        let memory_of = |byte: &u8| match byte {
+            b',' | b':' => VALUE_BYTES,
+            b'[' | b'{' => CONTAINER_BYTES,
+            _ => 1,
+        };
+        if text.len() > UNCHECKED_BYTES_MAX
+            && !self.page_reader().reserve(text.iter().map(memory_of).sum())
+        {
+            return Err(OUT_OF_MEMORY.into());
+        }
+        Ok(())
+    }
+
+    fn json_too_long(&self) -> Refusal {
+        let limit = self.bytes_max().min(VALUE_BYTES_MAX) - 1;
+        self.over_limit(format!(
+            "ERR a JSON document may have at most {limit} bytes"
+        ))
+    }
+
+    /// The stored form of a document.
+    pub(crate) fn json_data(&self, document: &Json) -> Result<Data, Refusal> {
+        self.require(FeatureLevel::JSON_AND_SEARCH, "a JSON document")?;
+        if document.nesting() > NESTING_MAX {
+            return Err(self.over_limit(TOO_DEEP));
+        }
+        let mut record = vec![FORMAT];
+        document.write(&mut record);
+        if record.len() > self.bytes_max().min(VALUE_BYTES_MAX) {
+            return Err(self.json_too_long());
+        }
+        Ok(Data::Closed(Collection::Json, record.into()))
+    }
+}
+
+/// A call of a JSON command.
+struct JsonCall<'a, 'c> {
+    call: &'a mut Call<'c>,
+    work: &'a Work,
+}
+
+impl JsonCall<'_, '_> {
+    fn parse(&self, text: &[u8]) -> Result<Json, Refusal> {
+        self.work.allow(WORK_PER_BYTE * text.len());
+        self.work.spend(text.len())?;
+        self.call.db.parse_json(text)
+    }
+
+    /// The argument at this position as a value.
+    fn value(&self, at: usize) -> Result<Json, Refusal> {
+        self.parse(self.call.word(at))
+    }
+
+    /// The argument at this position as a path. The default is the root, in the legacy syntax.
+    fn path(&self, at: usize) -> Result<Path, Refusal> {
+        Path::parse(self.call.words.get(at).map_or(b".", |word| word))
+    }
+
+    /// The document whose key is at this position.
+    fn document(&mut self, at: usize) -> Result<Option<Json>, Refusal> {
+        let text = self.call.db.json_text(self.call.word(at))?;
+        text.map(|text| self.parse(&text)).transpose()
+    }
+
+    /// Stores the document whose key is at this position. The key keeps its expiry.
+    fn store(&mut self, at: usize, document: &Json, event: &'static str) -> Result<(), Refusal> {
+        let key = self.call.word(at);
+        let value = Value {
+            data: self.call.db.json_data(document)?,
+            expires_at_ms: self.call.db.expiry_of(key).flatten(),
+        };
+        self.call.db.replace(key, Some(value));
+        self.call.changed(at, event);
+        Ok(())
+    }
+
+    /// Refuses to copy arguments to so many places that no document could hold them.
+    fn check_copies(&self, arguments: &[Bytes], copies: usize) -> Result<(), Refusal> {
+        let bytes = arguments
+            .iter()
+            .map(Bytes::len)
+            .sum::<usize>()
+            .saturating_mul(copies);
+        if bytes > VALUE_BYTES_MAX {
+            return Err(self.call.db.json_too_long());
+        }
+        self.work.spend(bytes)
+    }
+
+    fn expect_at_most(&self, words: usize) -> Result<(), Refusal> {
+        if self.call.len() > words {
+            return Err(self.call.wrong_number());
+        }
+        Ok(())
+    }
+}
+
+fn run(call: &mut Call<'_>, function: fn(&mut JsonCall<'_, '_>) -> Outcome) -> Outcome {
+    let work = call.db.begin_work(BASE_WORK_BYTES);
+    let outcome = function(&mut JsonCall { call, work: &work });
+    call.db.end_work(&work);
+    outcome
+}
+
+const LEVEL: FeatureLevel = FeatureLevel::JSON_AND_SEARCH;
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Json:
+    "JSON.ARRAPPEND" -4 [WRITE DENYOOM] key(RW) => |call| run(call, edit::append_elements),
+        "Appends values to arrays", level: LEVEL;
+    "JSON.ARRINDEX" -4 [READONLY] key(R) => |call| run(call, read::index_of),
+        "Finds a value in arrays", level: LEVEL;
+    "JSON.ARRINSERT" -5 [WRITE DENYOOM] key(RW) => |call| run(call, edit::insert_elements),
+        "Inserts values into arrays", level: LEVEL;
+    "JSON.ARRLEN" -2 [READONLY] key(R) => |call| run(call, read::array_length),
+        "Returns the lengths of arrays", level: LEVEL;
+    "JSON.ARRPOP" -2 [WRITE] key(RW) => |call| run(call, edit::pop),
+        "Removes and returns an element of arrays", level: LEVEL;
+    "JSON.ARRTRIM" 5 [WRITE] key(RW) => |call| run(call, edit::trim),
+        "Keeps a range of the elements of arrays", level: LEVEL;
+    "JSON.CLEAR" -2 [WRITE] key(RW) => |call| run(call, edit::clear),
+        "Empties arrays and objects, and sets numbers to zero", level: LEVEL;
+    "JSON.DEBUG" -2 [READONLY] second(R) => |call| run(call, read::debug),
+        "With MEMORY, returns the stored bytes of values", level: LEVEL;
+    "JSON.DEL" -2 [WRITE] key(RW) => |call| run(call, write::delete),
+        "Deletes values", level: LEVEL;
+    "JSON.FORGET" -2 [WRITE] key(RW) => |call| run(call, write::delete),
+        "Deletes values", level: LEVEL;
+    "JSON.GET" -2 [READONLY] key(R) => |call| run(call, read::get),
+        "Returns the values at one or more paths", level: LEVEL;
+    "JSON.MERGE" 4 [WRITE DENYOOM] key(RW) => |call| run(call, write::merge),
+        "Applies a merge patch", level: LEVEL;
+    "JSON.MGET" -3 [READONLY] range(1, -2, 1, R, R) => |call| run(call, read::get_many),
+        "Returns the values at a path of several documents", level: LEVEL;
+    "JSON.MSET" -4 [WRITE DENYOOM] range(1, -1, 3, RW, RW) => |call| run(call, write::set_many),
+        "Sets values in several documents atomically", level: LEVEL;
+    "JSON.NUMINCRBY" 4 [WRITE] key(RW) => |call| run(call, edit::add),
+        "Adds to numbers", level: LEVEL;
+    "JSON.NUMMULTBY" 4 [WRITE] key(RW) => |call| run(call, edit::multiply),
+        "Multiplies numbers", level: LEVEL;
+    "JSON.NUMPOWBY" 4 [WRITE] key(RW) => |call| run(call, edit::raise),
+        "Raises numbers to a power", level: LEVEL;
+    "JSON.OBJKEYS" -2 [READONLY] key(R) => |call| run(call, read::object_keys),
+        "Returns the names in objects", level: LEVEL;
+    "JSON.OBJLEN" -2 [READONLY] key(R) => |call| run(call, read::object_length),
+        "Returns the sizes of objects", level: LEVEL;
+    "JSON.RESP" -2 [READONLY] key(R) => |call| run(call, read::resp),
+        "Returns values as nested replies", level: LEVEL;
+    "JSON.SET" -4 [WRITE DENYOOM] key(RW) => |call| run(call, write::set),
+        "Sets a document, or values in it", level: LEVEL;
+    "JSON.STRAPPEND" -3 [WRITE DENYOOM] key(RW) => |call| run(call, edit::append_text),
+        "Appends to strings", level: LEVEL;
+    "JSON.STRLEN" -2 [READONLY] key(R) => |call| run(call, read::string_length),
+        "Returns the lengths of strings", level: LEVEL;
+    "JSON.TOGGLE" 3 [WRITE] key(RW) => |call| run(call, edit::toggle),
+        "Negates booleans", level: LEVEL;
+    "JSON.TYPE" -2 [READONLY] key(R) => |call| run(call, read::type_of),
+        "Returns the types of values", level: LEVEL;
+};
