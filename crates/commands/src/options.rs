@@ -119,7 +119,7 @@ mod tests {
         let options = |syntax: &Syntax, line| syntax.options(&split(line)).collect::<Vec<_>>();
         assert_eq!(options(&SORT, "SORT a STORE by GET b* DESC"), [2, 4, 6]);
         assert_eq!(options(&SORT, "SORT a LIMIT 0"), [2]);
-        assert_eq!(options(&SORT, "SORT a"), []);
+        assert_eq!(options(&SORT, "SORT a"), [0; 0]);
         let line = "XREADGROUP GROUP streams block STREAMS count >";
         assert_eq!(options(&XREAD, line), [1, 4]);
     }

@@ -48,6 +48,7 @@ pub(crate) fn show(reply: &Reply) -> String {
         Reply::Pairs(entries) | Reply::ByKey(entries) => format!("[{}]", pairs(entries)),
         Reply::Boolean(_) | Reply::BigNumber(_) | Reply::Verbatim(..) => format!("{reply:?}"),
         Reply::Error(why) => why.to_string(),
+        Reply::Shaped(shape, parts) => show(&shape.arrange(parts.clone(), false)),
     }
 }
 

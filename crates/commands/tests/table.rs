@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
-use mds_commands::{Flags, Handler, Need, Places, Spec, all, find};
+use mds_commands::{Flags, Group, Handler, Need, Places, Spec, all, find};
 use mds_types::FeatureLevel;
 
 fn with_subcommands(spec: &'static Spec) -> impl Iterator<Item = &'static Spec> {
@@ -32,7 +32,9 @@ fn rows_say_what_command_info_of_redis_says() {
         .replace(" no_async_loading", "")
         .replace(" no_multi", "");
     let is_of_valkey = |name: &str| name.starts_with("COMMANDLOG") || name == "CLIENT|CAPA";
-    for row in rows().filter(|row| !differing.contains(&row.name) && !is_of_valkey(row.name)) {
+    // Redis 7.4 has these as modules, which declare neither arities nor categories.
+    let built_in = rows().filter(|row| !matches!(row.group, Group::Json | Group::Search));
+    for row in built_in.filter(|row| !differing.contains(&row.name) && !is_of_valkey(row.name)) {
         let [first, last, step] = row.keys.range();
         let mut ours = format!("{} {} {first} {last} {step}", row.name, row.arity);
         let flags = row.reported_flags().names().map(str::to_owned);

@@ -141,6 +141,15 @@ impl Leaf {
         })
     }
 
+    /// The offsets of the entries at these positions.
+    pub(super) fn starts(&self, places: Range<usize>) -> impl Iterator<Item = usize> {
+        self.starts
+            .iter()
+            .take(places.end)
+            .skip(places.start)
+            .map(|start| *start as usize)
+    }
+
     /// The number of entries before a sort key, and the offset of the entry that has it.
     pub(super) fn find<E: Entry>(&self, page: &[u8], sort_key: &[u8]) -> (usize, Option<usize>) {
         let mut places = match self.heads.is_empty() {
@@ -190,6 +199,17 @@ impl Inner {
     /// The bytes that the buffer of each link removes.
     pub(super) fn removed_bytes(&self) -> impl Iterator<Item = usize> {
         self.children.iter().map(|child| child.removed_bytes)
+    }
+
+    /// Each child, with its positions and its buffered changes. The last range has no end.
+    pub(super) fn children(&self) -> impl Iterator<Item = (&Child, Range<usize>, &[Step])> {
+        self.children.iter().enumerate().map(|(at, child)| {
+            let end = self
+                .children
+                .get(at + 1)
+                .map_or(usize::MAX, |next| next.before);
+            (child, child.before..end, &self.steps[widened(&child.steps)])
+        })
     }
 
     /// The child that covers a sort key, and its buffered changes.

@@ -1,29 +1,44 @@
-//! Visits a long range of entries in their encoded form, and keeps no decoded page.
+//! Visits a range of entries in their encoded form, without decoding the pages on the way.
+//!
+//! Undoing the changes in a buffer, newest first, splits a range into entries of that buffer and
+//! ranges of the page below it.
+//!
+//! **Invariant**: the entries are the same as with decoded pages.
 
 use std::ops::Range;
 
+use super::buffer::{Kind, Step};
+use super::index::Content;
 use super::seek::DEPTH_MAX;
-use super::{Entry, LEAF, Link, Node, Pages, Tree, overflow};
+use super::{Entry, Node, Pages, Tree, overflow};
 use crate::Refusal;
 
-type Visit<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), Refusal>;
+type Scanned = Result<(), Refusal>;
+
+type Visit<'a> = &'a mut dyn FnMut(&[u8]) -> Scanned;
 
 impl<E: Entry> Tree<E> {
     /// Visits the entries at these positions in their order, until `visit` fails. The pages that
     /// it reads enter the cache.
-    pub(crate) fn scan(&self, places: Range<usize>, visit: Visit<'_>) -> Result<(), Refusal> {
-        self.root.scan(&self.pages, places, DEPTH_MAX, visit)
+    pub(crate) fn scan(&self, places: Range<usize>, visit: Visit<'_>) -> Scanned {
+        self.root.scan(&self.pages, places, visit)
     }
 }
 
+/// The part of a range that lies in a child, counted from the start of the child.
+fn within(places: &Range<usize>, child: Range<usize>) -> Option<Range<usize>> {
+    let start = places.start.max(child.start);
+    let end = places.end.min(child.end);
+    (start < end).then(|| start - child.start..end - child.start)
+}
+
+/// The entry at the start of these bytes.
+fn first_entry<E: Entry>(bytes: &[u8]) -> &[u8] {
+    &bytes[..E::measure(bytes).map_or(0, |(length, _)| length)]
+}
+
 impl<E: Entry> Node<E> {
-    fn scan(
-        &self,
-        pages: &Pages,
-        places: Range<usize>,
-        depth: usize,
-        visit: Visit<'_>,
-    ) -> Result<(), Refusal> {
+    fn scan(&self, pages: &Pages, places: Range<usize>, visit: Visit<'_>) -> Scanned {
         let links = match self {
             Node::Inner(links) => links,
             Node::Leaf(leaf) => {
@@ -31,53 +46,143 @@ impl<E: Entry> Node<E> {
                 return places.try_for_each(|place| visit(&leaf.encoded(place)));
             }
         };
-        let mut before = 0_usize;
+        let mut child = 0..0_usize;
         for link in links {
-            let start = places.start.saturating_sub(before);
-            let end = places.end.saturating_sub(before).min(link.entries);
-            if start < end && depth > 0 && !pages.reader.waits() {
-                link.scan(pages, start..end, depth - 1, visit)?;
-            }
-            before = before.saturating_add(link.entries);
+            child = child.end..child.end.saturating_add(link.entries);
+            let Some(places) = within(&places, child.clone()) else {
+                continue;
+            };
+            let Some(page) = link.page.filter(|_| link.is_skimmed()) else {
+                link.node(pages).scan(pages, places, visit)?;
+                continue;
+            };
+            let buffered = Buffered {
+                steps: link.buffer.steps::<E>(),
+                entry_at: &|start| first_entry::<E>(link.buffer.bytes_from(start)),
+                below: &|places, visit| {
+                    pages.scan::<E>((page, link.hash), places, DEPTH_MAX, visit)
+                },
+            };
+            buffered.scan(places, visit)?;
         }
         Ok(())
     }
 }
 
-impl<E: Entry> Link<E> {
-    fn scan(
+impl Pages {
+    fn scan<E: Entry>(
         &self,
-        pages: &Pages,
+        (number, hash): (u64, u64),
         places: Range<usize>,
         depth: usize,
         visit: Visit<'_>,
-    ) -> Result<(), Refusal> {
-        let number = self
-            .page
-            .filter(|page| self.node.get().is_none() && !overflow::is_head(*page));
-        let Some((location, number)) = pages.location.as_ref().zip(number) else {
-            return self.node(pages).scan(pages, places, depth, visit);
-        };
-        let Some(page) = pages
-            .reader
-            .read_indexed::<E>(location.name_of(number), self.hash)
+    ) -> Scanned {
+        let Some(location) = self
+            .location
+            .as_ref()
+            .filter(|_| depth > 0 && !self.reader.waits())
         else {
             return Ok(());
         };
-        let Some(mut rest) = page
-            .bytes
-            .strip_prefix(&[LEAF])
-            .filter(|_| self.buffer.bytes() == 0)
+        if overflow::is_head(number) {
+            return self
+                .node::<E>(number, hash)
+                .unwrap_or_default()
+                .scan(self, places, visit);
+        }
+        let Some(page) = self
+            .reader
+            .read_indexed::<E>(location.name_of(number), hash)
         else {
-            let mut node = Node::<E>::take(page.bytes.clone()).unwrap_or_default();
-            self.buffer
-                .replay(|place, change| node.change(place, change));
-            return node.scan(pages, places, depth, visit);
+            return Ok(());
         };
-        let entries = std::iter::from_fn(|| rest.split_off(..E::measure(rest)?.0));
-        entries
-            .take(places.end)
-            .skip(places.start)
-            .try_for_each(visit)
+        let entry_at = &|start: usize| first_entry::<E>(&page.bytes[start..]);
+        match page.index.as_ref().map(|index| &index.content) {
+            Some(Content::Leaf(leaf)) => leaf
+                .starts(places)
+                .try_for_each(|start| visit(entry_at(start))),
+            Some(Content::Inner(inner)) => {
+                inner.children().try_for_each(|(child, covered, steps)| {
+                    let buffered = Buffered {
+                        steps,
+                        entry_at,
+                        below: &|places, visit| {
+                            self.scan::<E>((child.page, child.hash), places, depth - 1, visit)
+                        },
+                    };
+                    within(&places, covered).map_or(Ok(()), |places| buffered.scan(places, visit))
+                })
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// A page with the buffered changes of its link.
+struct Buffered<'a, 'b> {
+    steps: &'a [Step],
+    entry_at: &'a dyn Fn(usize) -> &'b [u8],
+    below: &'a dyn Fn(Range<usize>, Visit<'_>) -> Scanned,
+}
+
+/// Some positions of the page, perhaps none, and then the entry at an offset of the buffer.
+struct Piece {
+    places: Range<usize>,
+    then: Option<u32>,
+}
+
+impl Buffered<'_, '_> {
+    fn pieces(&self, places: Range<usize>) -> Vec<Piece> {
+        let mut pieces = vec![Piece { places, then: None }];
+        for step in self.steps.iter().rev() {
+            let mut shifted = pieces.partition_point(|piece| piece.places.end <= step.place);
+            if let Some(piece) = pieces
+                .get_mut(shifted)
+                .filter(|piece| piece.places.start <= step.place)
+            {
+                let then = (step.kind != Kind::Remove).then_some(step.start);
+                let before = Piece {
+                    places: piece.places.start..step.place,
+                    then,
+                };
+                piece.places.start = step.place + usize::from(then.is_some());
+                pieces.insert(shifted, before);
+                shifted += 1;
+            }
+            let undo = |place: usize| place.saturating_add_signed(-(step.kind as isize));
+            for piece in &mut pieces[shifted..] {
+                piece.places = undo(piece.places.start)..undo(piece.places.end);
+            }
+        }
+        pieces
+    }
+
+    fn scan(&self, places: Range<usize>, visit: Visit<'_>) -> Scanned {
+        if self.steps.is_empty() {
+            return (self.below)(places, visit);
+        }
+        let pieces = self.pieces(places);
+        let mut place = pieces[0].places.start;
+        let end = pieces[pieces.len() - 1].places.end;
+        let mut pieces = pieces.iter().peekable();
+        let end_piece = |piece: &Piece, visit: Visit<'_>| {
+            piece
+                .then
+                .map_or(Ok(()), |start| visit((self.entry_at)(start as usize)))
+        };
+        (self.below)(place..end, &mut |entry| {
+            while let Some(piece) = pieces.next_if(|piece| piece.places.end <= place) {
+                end_piece(piece, visit)?;
+            }
+            if pieces
+                .peek()
+                .is_some_and(|piece| piece.places.start <= place)
+            {
+                visit(entry)?;
+            }
+            place += 1;
+            Ok(())
+        })?;
+        pieces.try_for_each(|piece| end_piece(piece, visit))
     }
 }

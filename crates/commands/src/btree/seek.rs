@@ -157,7 +157,7 @@ fn is_at_most(from: &[u8], sort_key: &[u8]) -> bool {
 
 impl<E: Entry> Link<E> {
     /// Whether its child is searched without being decoded.
-    fn is_skimmed(&self) -> bool {
+    pub(super) fn is_skimmed(&self) -> bool {
         self.node.get().is_none()
             && self.buffer.bytes() <= SKIMMED_BYTES_MAX
             && self.buffer.added_changes() <= SKIMMED_CHANGES_MAX

@@ -24,8 +24,9 @@ use crate::{Refusal, WorkingSet};
 /// What listing keys counts for. It reads the disk, so this is more than the data thread takes on.
 const LISTING_BYTES: usize = 1024 * 1024;
 
-/// The listings of one step, at most. Only one that finishes a prefix is followed by another.
-const STEP_LISTINGS_MAX: usize = 8;
+/// A step ends after so many listings, or once it has added so many documents.
+const STEP_LISTINGS_MAX: usize = 16;
+const STEP_DOCUMENTS: usize = 128;
 
 /// The hashes and JSON documents in a range of keys, including those that have expired.
 #[derive(Default, Debug)]
@@ -140,6 +141,7 @@ impl WorkingSet {
     pub(super) fn build_index(&mut self, listed: &Listed, work: &Work) -> Result<(), Refusal> {
         let definition = &listed.definition;
         let mut from = first_covered(definition, self.index(listed)?.cursor.clone());
+        let mut added = 0;
         for _ in 0..STEP_LISTINGS_MAX {
             let Some(start) = &from else { break };
             work.spend(LISTING_BYTES)?;
@@ -150,6 +152,7 @@ impl WorkingSet {
                 return Ok(());
             };
             for key in page.keys.iter().filter(|key| definition.covers(key)) {
+                added += 1;
                 let document = self.document(key, 0);
                 self.update_index(listed, key, document.as_ref());
             }
@@ -161,7 +164,7 @@ impl WorkingSet {
                 index.cursor = from.clone().unwrap_or_default();
             }
             self.changed(&listed.key());
-            if from == page.next {
+            if added >= STEP_DOCUMENTS {
                 break;
             }
         }

@@ -36,7 +36,7 @@ mod query;
 mod results;
 mod rights;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod text;
 mod vector;
 mod verify;

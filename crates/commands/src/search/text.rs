@@ -67,6 +67,14 @@ pub(super) fn lowercase_bytes(bytes: &[u8]) -> Vec<u8> {
     }
 }
 
+/// The length of a text for BM25. This is much faster than finding its [`Words`].
+pub(super) fn count_words(text: &[u8]) -> usize {
+    1 + text
+        .iter()
+        .filter(|byte| byte.is_ascii_whitespace())
+        .count()
+}
+
 pub(super) fn stem(word: &str) -> Cow<'_, str> {
     if !(STEMMED_BYTES_MIN..=STEMMED_BYTES_MAX).contains(&word.len()) || word.starts_with('\'') {
         return word.into();

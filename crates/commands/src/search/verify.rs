@@ -38,12 +38,12 @@ impl WorkingSet {
                 };
                 fresh.update(definition, key, Some(entries));
             }
-            fresh.text_bytes.resize(stored.text_bytes.len(), 0);
+            fresh.word_counts.resize(stored.word_counts.len(), 0);
             let parts = [
                 ("documents", stored.rows.iter().eq(fresh.rows.iter())),
                 ("terms", stored.terms.iter().eq(fresh.terms.iter())),
                 ("vectors", stored.vectors.iter().eq(fresh.vectors.iter())),
-                ("text lengths", stored.text_bytes == fresh.text_bytes),
+                ("text lengths", stored.word_counts == fresh.word_counts),
                 ("pages", !self.is_short_of_pages()),
             ];
             if let Some((part, _)) = parts.iter().find(|(_, is_equal)| !is_equal) {

@@ -130,7 +130,9 @@ fn every_command_on_data_has_a_case() {
     let measured = cases().filter_map(|(_, case)| lookup(&split(case.rsplit("; ").next()?)));
     let measured: Vec<_> = measured.map(|row| row.name).collect();
     let on_data = |spec: &&Spec| {
-        spec.is_runnable() && !matches!(spec.group, Group::Connection | Group::Server)
+        // A JSON document has no pages, and the tests of search measure its queries.
+        let others = [Group::Connection, Group::Server, Group::Json, Group::Search];
+        spec.is_runnable() && !others.contains(&spec.group)
     };
     let rows = all()
         .iter()

@@ -9,7 +9,7 @@ use crate::Refusal;
 use crate::part::{put_number, put_part};
 use crate::search::definition::{Definition, Field, Flag, Kind};
 use crate::search::document::Document;
-use crate::search::text::{Words, lowercase_bytes, stem};
+use crate::search::text::{Words, count_words, lowercase_bytes, stem};
 use crate::search::{shown, vector};
 use crate::work::Work;
 
@@ -28,22 +28,22 @@ pub(in crate::search) struct Entries {
 pub(crate) struct Occurrences {
     pub(crate) count: usize,
     /// The length of the text.
-    pub(crate) text_bytes: usize,
+    pub(crate) word_count: usize,
 }
 
 impl Occurrences {
     pub(crate) fn of(value: &[u8]) -> Occurrences {
         match *value {
-            [count, text_bytes] => Occurrences {
+            [count, word_count] => Occurrences {
                 count: count.into(),
-                text_bytes: text_bytes.into(),
+                word_count: word_count.into(),
             },
             _ => Occurrences::default(),
         }
     }
 
     fn encode(self) -> Vec<u8> {
-        [self.count, self.text_bytes]
+        [self.count, self.word_count]
             .map(|number| u8::try_from(number).unwrap_or(u8::MAX))
             .into()
     }
@@ -146,18 +146,18 @@ impl Builder<'_> {
         self.work.spend(TERM_BYTES)
     }
 
-    fn add_column(&mut self, text_bytes: usize, first: &[&[u8]]) {
-        put_number(&mut self.columns, text_bytes as u64);
+    fn add_column(&mut self, word_count: usize, first: &[&[u8]]) {
+        put_number(&mut self.columns, word_count as u64);
         put_part(&mut self.columns, &first.concat());
     }
 
-    fn add_string_column(&mut self, text_bytes: usize, strings: &[Bytes]) {
+    fn add_string_column(&mut self, word_count: usize, strings: &[Bytes]) {
         match strings.first() {
-            None => self.add_column(text_bytes, &[]),
+            None => self.add_column(word_count, &[]),
             Some(first) if first.len() > SHORT_BYTES_MAX => {
-                self.add_column(text_bytes, &[&[LONG_STRING]])
+                self.add_column(word_count, &[&[LONG_STRING]])
             }
-            Some(first) => self.add_column(text_bytes, &[&[STRING], first]),
+            Some(first) => self.add_column(word_count, &[&[STRING], first]),
         }
     }
 
@@ -202,12 +202,12 @@ impl Builder<'_> {
 
     fn add_texts(&mut self, field: &Field) -> Result<(), Refusal> {
         let texts = self.document.strings(field, self.work)?;
-        let text_bytes = texts.iter().map(Bytes::len).sum();
-        self.add_string_column(text_bytes, &texts);
+        let word_count = texts.iter().map(|text| count_words(text)).sum();
+        self.add_string_column(word_count, &texts);
         if field.has(Flag::IndexEmpty) && texts.iter().any(Bytes::is_empty) {
             self.add_term(field, Class::Value.string(field.id, b""), Vec::new())?;
         }
-        if text_bytes > SHORT_BYTES_MAX {
+        if texts.iter().map(Bytes::len).sum::<usize>() > SHORT_BYTES_MAX {
             return self.add_term(field, Class::Long.term(field.id), Vec::new());
         }
         let mut words = Words::default();
@@ -230,7 +230,7 @@ impl Builder<'_> {
         for equal in terms.chunk_by(Vec::eq) {
             let occurrences = Occurrences {
                 count: equal.len(),
-                text_bytes,
+                word_count,
             };
             self.add_term(field, equal[0].clone(), occurrences.encode())?;
         }

@@ -7,7 +7,7 @@
 //! | Vectors | a field and a document number | [codes](super::vector) |
 //!
 //! ```text
-//! record   locations | format 1 | next number | cursor | fields | bytes of text in each ... |
+//! record   locations | format 1 | next number | cursor | fields | words in each ... |
 //!          (has pages 1 | root or entries, a part) for each tree
 //! ```
 //!
@@ -44,8 +44,8 @@ pub(crate) struct Index {
     pub(super) next_number: u64,
     /// While it is being built, the documents from this key on may be missing.
     pub(super) cursor: Bytes,
-    /// For each field, the bytes of text in all documents.
-    pub(super) text_bytes: Vec<u64>,
+    /// For each field, the words in all documents.
+    pub(super) word_counts: Vec<u64>,
 }
 
 fn put_tree<E: Entry>(tree: &Tree<E>, out: &mut BytesMut) {
@@ -71,7 +71,7 @@ impl Form for Index {
         Some(Index {
             next_number: take_number(bytes)?,
             cursor: take_part(bytes)?,
-            text_bytes: (0..take_number(bytes)?)
+            word_counts: (0..take_number(bytes)?)
                 .map(|_| take_number(bytes))
                 .collect::<Option<_>>()?,
             terms: take_tree(&mut opened)?,
@@ -99,9 +99,9 @@ impl Form for Index {
         out.put_u8(FORMAT);
         put_number(&mut out, self.next_number);
         put_part(&mut out, &self.cursor);
-        put_number(&mut out, self.text_bytes.len() as u64);
-        for bytes in &self.text_bytes {
-            put_number(&mut out, *bytes);
+        put_number(&mut out, self.word_counts.len() as u64);
+        for words in &self.word_counts {
+            put_number(&mut out, *words);
         }
         put_tree(&self.terms, &mut out);
         put_tree(&self.rows, &mut out);
@@ -181,7 +181,7 @@ impl Index {
         if is_changed {
             let [old, new] =
                 [old_row, new_row].map(|row| row.and_then(Row::of).unwrap_or_default());
-            self.text_bytes.resize(definition.fields.len(), 0);
+            self.word_counts.resize(definition.fields.len(), 0);
             self.replace_postings(number, &old, &new);
         }
         let mut codes = codes.into_iter().flatten();
@@ -239,11 +239,11 @@ impl Index {
                 );
             }
         }
-        for (total, bytes) in self.text_bytes.iter_mut().zip(old.text_bytes()) {
-            *total = total.saturating_sub(bytes);
+        for (total, words) in self.word_counts.iter_mut().zip(old.word_counts()) {
+            *total = total.saturating_sub(words);
         }
-        for (total, bytes) in self.text_bytes.iter_mut().zip(new.text_bytes()) {
-            *total = total.saturating_add(bytes);
+        for (total, words) in self.word_counts.iter_mut().zip(new.word_counts()) {
+            *total = total.saturating_add(words);
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! row       key | columns | (term | value of its posting) ...       all parts; the terms ascend
-//! columns   (bytes of text | first value, a part) for each field
+//! columns   (words | first value, a part) for each field
 //! ```
 
 use bytes::Bytes;
@@ -56,9 +56,9 @@ impl Row {
         std::iter::from_fn(move || Some((read_number(&mut rest)?, read_part(&mut rest)?)))
     }
 
-    /// The bytes of text in each field.
-    pub(crate) fn text_bytes(&self) -> impl Iterator<Item = u64> {
-        self.columns().map(|(bytes, _)| bytes)
+    /// The words in each field.
+    pub(crate) fn word_counts(&self) -> impl Iterator<Item = u64> {
+        self.columns().map(|(words, _)| words)
     }
 
     pub(crate) fn first(&self, field: u8) -> First {

@@ -16,7 +16,7 @@ use super::{Node, TextClause, VectorClause};
 use crate::Refusal;
 use crate::search::definition::Flag;
 use crate::search::index::entries::Occurrences;
-use crate::search::text::{Pattern, Words};
+use crate::search::text::{Pattern, Words, count_words};
 
 /// The usual parameters of BM25: the saturation of frequencies, and the influence of the length.
 const K1: f64 = 1.2;
@@ -180,7 +180,7 @@ impl Evaluator<'_, '_> {
                 .postings(&clause.short[0], within, &mut |number, occurrences| {
                     let sum = found.entry(number).or_default();
                     sum.count += occurrences.count;
-                    sum.text_bytes = occurrences.text_bytes;
+                    sum.word_count = occurrences.word_count;
                 })?;
         }
         let mut frequency = self.count_short(clause)?;
@@ -200,13 +200,13 @@ impl Evaluator<'_, '_> {
     fn read_text(&mut self, clause: &TextClause<'_>, number: u64) -> Result<Occurrences, Refusal> {
         let view = &mut *self.view;
         let place = (number, clause.field.id);
-        let (words, text_bytes) = self.texts.entry(place).or_default();
-        if *text_bytes == 0
+        let (words, word_count) = self.texts.entry(place).or_default();
+        if *word_count == 0
             && let Some(document) = view.document(&view.row(number)?)?
         {
             for text in document.strings(clause.field, view.work)? {
                 words.add(&text, &view.definition.stop_words);
-                *text_bytes += text.len();
+                *word_count += count_words(&text);
             }
         }
         view.work.spend(words.bytes() / 2)?;
@@ -215,7 +215,7 @@ impl Evaluator<'_, '_> {
             .count_in(words, !clause.field.has(Flag::NoStem));
         Ok(Occurrences {
             count,
-            text_bytes: *text_bytes,
+            word_count: *word_count,
         })
     }
 
@@ -231,11 +231,11 @@ impl Evaluator<'_, '_> {
         let documents = index.rows.len() as f64;
         let frequency = (frequency as f64).min(documents);
         let rarity = ((documents - frequency + 0.5) / (frequency + 0.5)).ln_1p();
-        let total_bytes = index.text_bytes.get(usize::from(clause.field.id));
-        let average_bytes = (total_bytes.map_or(0.0, |bytes| *bytes as f64) / documents).max(1.0);
+        let total_words = index.word_counts.get(usize::from(clause.field.id));
+        let average_words = (total_words.map_or(0.0, |words| *words as f64) / documents).max(1.0);
         for (number, occurrences) in found {
             let count = occurrences.count as f64;
-            let length = 1.0 - B + B * occurrences.text_bytes as f64 / average_bytes;
+            let length = 1.0 - B + B * occurrences.word_count as f64 / average_words;
             *self.scores.entry(*number).or_default() +=
                 weight * rarity * count * (K1 + 1.0) / (count + K1 * length);
         }

@@ -39,6 +39,8 @@ pub(super) struct Parser<'a> {
     definition: &'a Definition,
     options: &'a QueryOptions<'a>,
     work: &'a Work,
+    /// Words are not stemmed here. As in Redis, that includes `-`, `~` and the filter of `KNN`.
+    is_verbatim: bool,
 }
 
 pub(super) fn parse<'a>(
@@ -54,6 +56,7 @@ pub(super) fn parse<'a>(
         definition,
         options,
         work,
+        is_verbatim: options.is_verbatim || has_knn(text),
     };
     let filter = if text.trim_ascii().is_empty() {
         None
@@ -76,6 +79,11 @@ pub(super) fn parse<'a>(
     })
 }
 
+fn has_knn(query: &[u8]) -> bool {
+    let mut arrows = (0..query.len()).filter_map(|at| query[at..].strip_prefix(b"=>"));
+    arrows.any(|rest| rest.trim_ascii_start().starts_with(b"["))
+}
+
 /// One node for some parts.
 fn joined<'a>(mut parts: Vec<Node<'a>>, join: fn(Vec<Node<'a>>) -> Node<'a>) -> Option<Node<'a>> {
     if parts.len() > 1 {
@@ -83,6 +91,15 @@ fn joined<'a>(mut parts: Vec<Node<'a>>, join: fn(Vec<Node<'a>>) -> Node<'a>) -> 
     } else {
         parts.pop()
     }
+}
+
+/// Whether dialect 1 applies the operator or the field of a factor also to what follows it.
+fn extends_in_dialect_1(factor: &str, rest: &str) -> bool {
+    let is_word_next = !rest
+        .trim_start_matches(['-', '~', '(', ' ', '|'])
+        .starts_with('@');
+    let is_closed = factor.ends_with(']') || factor.ends_with('}') && !rest.starts_with('|');
+    factor.starts_with(['-', '~']) || factor.starts_with('@') && !is_closed && is_word_next
 }
 
 pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Refusal> {
@@ -119,7 +136,9 @@ impl<'a> Parser<'a> {
         scope: Scope<'_, 'a>,
         factors: &mut Vec<Node<'a>>,
     ) -> Result<usize, Refusal> {
-        for count in 1.. {
+        let mut count = 0;
+        loop {
+            count += 1;
             self.skip_punctuation();
             let start = self.input.rest;
             match self.factor(scope)? {
@@ -127,25 +146,20 @@ impl<'a> Parser<'a> {
                 other => factors.extend(other),
             }
             let factor = start[..start.len() - self.input.rest.len()].trim_end();
+            // An apostrophe directly after a word opens no phrase.
+            if factor.len() + self.input.rest.len() == start.len() {
+                self.input.take_adjacent("'");
+            }
             self.skip_punctuation();
-            // In dialect 1, these operators also apply to the words that follow.
-            let is_open = factor.starts_with(['-', '~'])
-                || factor.starts_with('@') && !factor.ends_with(['}', ']']);
             let rest = self.input.rest;
             let is_end = rest.is_empty() || rest.starts_with(')') || rest.starts_with("=>");
-            if is_open
-                && !is_end
-                && !rest
-                    .trim_start_matches(['-', '~', '(', ' '])
-                    .starts_with('@')
-            {
+            if !is_end && extends_in_dialect_1(factor, rest) {
                 self.require_dialect_2()?;
             }
             if is_end || rest.starts_with('|') {
                 return Ok(count);
             }
         }
-        Ok(0)
     }
 
     fn require_dialect_2(&self) -> Result<(), Refusal> {
@@ -162,15 +176,16 @@ impl<'a> Parser<'a> {
     /// Skips the characters that only separate words.
     fn skip_punctuation(&mut self) {
         self.input
-            .take_while(|next| next.is_ascii_control() || " !#&'+,./?^`".contains(next));
+            .take_while(|next| next.is_ascii_control() || " !#&+,./?^`".contains(next));
     }
 
     fn factor(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
         self.input.enter()?;
         let node = if self.input.take("-") {
-            self.factor(scope)?.map(|node| Node::Not(Box::new(node)))
+            self.verbatim_factor(scope)?
+                .map(|node| Node::Not(Box::new(node)))
         } else if self.input.take("~") {
-            self.factor(scope)?
+            self.verbatim_factor(scope)?
                 .map(|node| Node::Optional(Box::new(node)))
         } else {
             let mut node = self.atom(scope)?;
@@ -185,6 +200,13 @@ impl<'a> Parser<'a> {
         };
         self.input.leave();
         Ok(node)
+    }
+
+    fn verbatim_factor(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        let outer = std::mem::replace(&mut self.is_verbatim, true);
+        let node = self.factor(scope);
+        self.is_verbatim = outer;
+        node
     }
 
     fn atom(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
@@ -202,7 +224,7 @@ impl<'a> Parser<'a> {
         match self.input.peek() {
             Some('@') => self.field_clause(),
             Some('%') => Err(unsupported("fuzzy search (`%word%`)")),
-            Some('"') => self.phrase(scope),
+            Some('"' | '\'') => self.phrase(scope),
             Some('*') => {
                 self.input.next_char();
                 if !self.word().is_empty() || self.input.peek() == Some('$') {
@@ -291,9 +313,7 @@ impl<'a> Parser<'a> {
             Pattern::Prefix(word)
         } else if self.definition.stop_words.contains(&word) {
             return Ok(None);
-        } else if self.options.is_verbatim
-            || self.text_fields(scope).all(|field| field.has(Flag::NoStem))
-        {
+        } else if self.is_verbatim || self.text_fields(scope).all(|field| field.has(Flag::NoStem)) {
             Pattern::Exact(word)
         } else {
             Pattern::Stemmed {

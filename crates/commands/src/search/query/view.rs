@@ -267,7 +267,7 @@ impl<'a> View<'a> {
             .iter()
             .filter(|places| places.start < places.end)
         {
-            self.work.spend(8 * SEEK_BYTES)?;
+            self.work.spend(2 * SEEK_BYTES)?;
             self.index.terms.scan(places.clone(), &mut |mut entry| {
                 self.work.spend(entry.len())?;
                 let (posting, value) = read_pair(&mut entry).ok_or(DAMAGED)?;

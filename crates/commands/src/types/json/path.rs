@@ -30,9 +30,16 @@ pub(super) struct Segment {
 pub(super) enum Selector {
     Name(String),
     Index(i64),
-    Slice { start: i64, end: i64, step: usize },
+    Slice {
+        start: i64,
+        end: i64,
+        step: usize,
+    },
     Wildcard,
+    /// It tests the children of an array or an object, and any other value itself.
     Filter(Condition<Operand>),
+    /// A filter behind another. As in Redis, it tests the same values again.
+    Test(Condition<Operand>),
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -98,7 +105,7 @@ struct Parser {
 
 impl Parser {
     fn segments(&mut self, input: &mut Scanner<'_>) -> Result<Vec<Segment>, Refusal> {
-        let mut segments = Vec::new();
+        let mut segments = Vec::<Segment>::new();
         loop {
             let is_recursive = input.take("..");
             if !is_recursive && !input.take(".") && input.peek() != Some('[') {
@@ -110,7 +117,18 @@ impl Parser {
                     format!("ERR a JSON path may have at most {SEGMENTS_MAX} segments").into(),
                 );
             }
-            let selectors = self.selectors(input)?;
+            let mut selectors = self.selectors(input)?;
+            let previous = segments
+                .last()
+                .filter(|_| !is_recursive)
+                .map(|last| &last.selectors[..]);
+            if let (
+                Some([Selector::Filter(_) | Selector::Test(_)]),
+                [Selector::Filter(condition)],
+            ) = (previous, &selectors[..])
+            {
+                selectors = vec![Selector::Test(condition.clone())];
+            }
             segments.push(Segment {
                 is_recursive,
                 selectors,

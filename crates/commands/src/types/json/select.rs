@@ -89,7 +89,10 @@ impl<'a> Walk<'a, '_> {
         let mut ancestors = Vec::new();
         let mut current = value;
         'values: loop {
-            for selector in &segment.selectors {
+            // A filter has tested a scalar already, as the child of its parent.
+            let is_tested = !ancestors.is_empty() && current.child(0).is_none();
+            self.may_spend(VISIT_BYTES);
+            for selector in segment.selectors.iter().take_while(|_| !is_tested) {
                 self.apply(selector, current, rest, progress);
             }
             if !segment.is_recursive || self.is_stopped.get() {
@@ -135,6 +138,16 @@ impl<'a> Walk<'a, '_> {
             }
             (Selector::Slice { start, end, step }, Json::Array(elements)) => {
                 (clamped(*start, elements.len())..clamped(*end, elements.len())).step_by(*step)
+            }
+            (Selector::Test(condition), _)
+            | (
+                Selector::Filter(condition),
+                Json::Null | Json::Boolean(_) | Json::Number(_) | Json::String(_),
+            ) => {
+                if condition.holds(&|left, compared| self.test(parent, left, compared)) {
+                    self.visit(rest, parent, progress);
+                }
+                return;
             }
             (Selector::Wildcard | Selector::Filter(_), _) => (0..usize::MAX).step_by(1),
             _ => return,

@@ -337,8 +337,12 @@ impl mds_commands::Source for Source {
     fn documents_from(&self, key: &[u8]) -> Option<KeyPage> {
         let first = key_in(self.database, key);
         let mut keys = Vec::new();
-        let mut add =
-            |record: &Record| keys.extend(is_document(record).then(|| client_key(&record.key)));
+        let flushed = self.known.borrow().flushed;
+        let mut add = |record: &Record| {
+            if is_document(record) && !is_flushed(record, flushed) {
+                keys.push(client_key(&record.key));
+            }
+        };
         let last = self.scan(&first, BUILD_STEP_RECORDS, &mut add)?;
         self.get_stored(&first)?.iter().for_each(add);
         // The next range begins with the last key again, or behind the tree that it belongs to.
