@@ -13,6 +13,8 @@ let browser
 let lab
 
 const PROFILE = '{"name":"Ann Lee","id":9007199254740993,"roles":["admin","editor"]}'
+const DOCUMENT =
+  '{"name":"<img src=x>","id":9007199254740993,"2":true,"1":null,"address":{"city":"Łódź","at":[51.75,19.0]}}'
 const numbers = (/** @type {number} */ count) => Array.from({ length: count }, (_, i) => i)
 
 /** Runs commands as another client. @param {any[][]} commands @returns {Promise<any[]>} */
@@ -54,6 +56,16 @@ before(async () => {
     ['XREADGROUP', 'GROUP', 'billing', 'worker-1', 'COUNT', 3, 'STREAMS', 'orders', '>'],
   ])
   await redis([['SET', 'cache:a', '1']], '3')
+  await redis(
+    [
+      'FT.CREATE people ON JSON PREFIX 1 user: SCHEMA $.name AS name TEXT $.id AS id NUMERIC'.split(' '),
+      'FT.CREATE <b>all</b> SCHEMA type TAG SORTABLE'.split(' '),
+      ['JSON.SET', 'user:1', '$', DOCUMENT],
+      ['JSON.SET', 'user:2', '$', '{"id":"none"}'],
+      ['SET', 'plain', '1'],
+    ],
+    '9',
+  )
 })
 after(async () => {
   await browser?.close()
@@ -310,6 +322,86 @@ test('the console keeps the database and a transaction from line to line', async
   await close()
 })
 
+test('a JSON document is an exact tree, which keeps its branches when the document changes', async () => {
+  const { page, press, says, save, saved, quiet, close } = await screen('db/10/key/new')
+  await press('Create a JSON document')
+  await save({ Document: DOCUMENT })
+  await says('.document', 'Łódź')
+  assert.equal(
+    (await page.locator('.document code').allTextContents()).join(' '),
+    '"name" "<img src=x>" "id" 9007199254740993 "2" true "1" null "address" "city" "Łódź" "at" 0 51.75 1 19.0',
+  )
+  await press('{2 members}')
+  await press('Edit')
+  await page.locator('.edit').waitFor()
+  await redis(
+    [
+      ['JSON.SET', 'new', '$.name', '"other"'],
+      ['EXPIRE', 'new', 3600],
+    ],
+    '10',
+  )
+  await save({ Document: '1' })
+  await says('.edit', 'Nothing was written')
+  await says('.document', '"other"')
+  assert.equal(await page.locator('.document').getByText('Łódź').isVisible(), false)
+  await press('Cancel')
+  await press('Edit')
+  await save({ Document: '{ "b": 1, "a": 2 }' })
+  await saved()
+  assert.equal(await lab.command(['get', 'new', '--db', '10']), '{"b":1,"a":2}')
+  assert.ok((await redis([['TTL', 'new']], '10'))[0] > 0)
+  quiet()
+  await close()
+})
+
+test('a JSON document of 10 MB and 127 levels is shown in parts', async () => {
+  const script = `return redis.call('JSON.SET', KEYS[1], '$', '{"wide":[' .. string.rep('1,', 49999) .. '1],"deep":' ..
+    string.rep('[', 126) .. '"' .. string.rep('x', 1e7) .. '"' .. string.rep(']', 126) .. '}')`
+  await redis([['EVAL', script, 1, 'large']], '10')
+  const { page, press, says, quiet, close } = await screen('db/10/key/large', {
+    viewport: { width: 390, height: 800 },
+  })
+  await press('Load the document')
+  await says('.document', 'at level 8')
+  await page.evaluate(() => {
+    const closed = () =>
+      /** @type {HTMLElement | null} */ (document.querySelector('.document [aria-expanded=false]'))
+    while (closed()) closed()?.click()
+  })
+  await says('.document button', /9\s999\s802 more characters/)
+  await page.getByText(/Show more \(49\s900 left/).click()
+  assert.equal(await page.locator('.document li').count(), 3 + 200 + 126)
+  assert.equal(await overflow(page), 0)
+  await redis([['DEL', 'large']], '10')
+  quiet()
+  await close()
+})
+
+test('search indexes are listed, are no keys, and answer in the console', async () => {
+  const { page, press, says, quiet, close } = await screen('db/9')
+  await says('[role=status]', /^3 keys/)
+  await page.getByLabel('Type').selectOption({ label: 'JSON' })
+  await says('[role=status]', /^2 keys/)
+  // A real build is over too soon to be seen.
+  await page.route(/commands/, async (route) => {
+    const body = await (await route.fetch()).text()
+    await route.fulfill({ body: body.replace('"indexing"},0', '"indexing"},1') })
+  })
+  await page.getByText('Search indexes (2)').click()
+  await says('.indexes td', 'building')
+  await page.unrouteAll({ behavior: 'wait' })
+  await page.getByText('building').waitFor({ state: 'detached' })
+  await says('.indexes tr', /^peopleJSONuser:name TEXTid NUMERIC11user:2: .*\d\sBready$/)
+  await says('.indexes tr', /^<b>all<\/b>HASHall keystype TAG00/)
+  await page.goto(`${lab.url(1)}#/console/9`)
+  await page.getByRole('textbox', { name: 'Command' }).fill('FT.SEARCH people * NOCONTENT')
+  await press('Run')
+  await says('.log pre', '1) (integer) 1 2) "user:1"')
+  quiet()
+  await close()
+})
+
 for (const [width, colorScheme] of /** @type {const} */ ([
   [1280, 'light'],
   [1280, 'dark'],
@@ -335,6 +427,11 @@ for (const [width, colorScheme] of /** @type {const} */ ([
         await press('Details', row('billing'))
         await says('.group button', 'Acknowledge')
       },
+      'db/9': async () => {
+        await page.getByText('Search indexes (2)').click()
+        await says('.indexes td', 'people')
+      },
+      'db/9/key/user:1': () => says('.document', 'Łódź'),
       'console/0': async () => {
         await page.getByRole('textbox', { name: 'Command' }).fill('HGETALL user:1:settings\nLLEN greeting')
         await press('Run')
@@ -355,7 +452,7 @@ for (const [width, colorScheme] of /** @type {const} */ ([
 
 test('each user sees and changes what its rules allow, and a password alone logs in as default', async () => {
   await redis([
-    ['ACL', 'SETUSER', 'shop', 'on', '>shop', '~user:*', '+@read', '+@write'],
+    ['ACL', 'SETUSER', 'shop', 'on', '>shop', '~user:*', '+@read', '+@write', '+select'],
     ['ACL', 'SETUSER', 'watcher', 'on', '>watcher', '%R~*', '+get', '+scan', '+mds.status'],
     ['ACL', 'SETUSER', 'default', '>secret'],
   ])
@@ -381,6 +478,9 @@ test('each user sees and changes what its rules allow, and a password alone logs
   await page.getByRole('textbox', { name: 'Command' }).fill('get greeting')
   await press('Run')
   await says('.log pre', 'NOPERM')
+  await page.goto(`${lab.url(1)}#/db/9`)
+  await page.getByText('Search indexes (1)').click()
+  await says('.indexes td', 'people')
   await press('Log out')
 
   await as('watcher', 'watcher')

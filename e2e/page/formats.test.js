@@ -12,6 +12,7 @@ import {
   unescaped,
 } from '../../crates/http/page/js/data/formats.js'
 import { linesOf, split } from '../../crates/http/page/js/data/line.js'
+import { Outline } from '../../crates/http/page/js/data/outline.js'
 import { sorted, Tally } from '../../crates/http/page/js/data/tree.js'
 import { bytesOf, textOf } from '../../crates/http/page/js/value.js'
 
@@ -23,6 +24,26 @@ test('any bytes survive editing', () => {
   assert.deepEqual(texts.map(editable), ['', 'Łódź 🎉', '\\x41\\', null, null])
   for (const wrong of ['\\x4', '\\q', 'a\\']) assert.throws(() => unescaped(wrong), /not an escape/)
   assert.equal(hexDump(Uint8Array.of(65, 0, 255), 2), '00000  41 00  A.\n00002  ff     .')
+})
+
+test('an outline finds each value of a document as it is written', () => {
+  const text = String.raw`{"2":18446744073709551615,"1":[1.0,{},[[]],"],\\"],"\":{":null,"":""}`
+  const outline = new Outline(text)
+  /** @param {import('../../crates/http/page/js/data/outline.js').Child} value @returns {unknown} */
+  function read(value) {
+    const length = outline.length(value)
+    const content = length
+      ? [length, ...Array.from(outline.children(value), read)]
+      : text.slice(value.start, value.end)
+    return value.name ? [JSON.parse(text.slice(value.name.start, value.name.end)), content] : content
+  }
+  assert.deepEqual(read(outline.root), [
+    4,
+    ['2', '18446744073709551615'],
+    ['1', [4, '1.0', '{}', [1, '[]'], '"],\\\\"']],
+    ['":{', 'null'],
+    ['', '""'],
+  ])
 })
 
 test('JSON is indented, and nothing but its white space changes', () => {

@@ -4,7 +4,7 @@
 //! They are written through Redis' commands; here they can be looked at.
 
 use bytes::Bytes;
-use mds_commands::{Elements, bytes_in_pages, elements, string_length};
+use mds_commands::{Elements, bytes_in_pages, elements, json_text, string_length};
 use mds_types::{Body, Collection, Record};
 use serde_json::{Number, Value, json};
 
@@ -17,10 +17,13 @@ fn object(fields: &[(Bytes, Bytes)]) -> Value {
     fields.iter().map(pair).collect()
 }
 
-/// The length of a string, or the size of a collection with its pages.
+/// The length of a string or of a JSON text, or the size of a collection with its pages.
 pub(super) fn value_bytes(record: &Record) -> u64 {
     if let Body::Collection(Collection::String, root) = &record.body {
         return string_length(root).unwrap_or(0) as u64;
+    }
+    if let Some(text) = json_text(&record.body) {
+        return text.len() as u64;
     }
     (record.value().map_or(0, Bytes::len) + bytes_in_pages(&record.body)) as u64
 }

@@ -54,5 +54,5 @@ pub(super) async fn add(State(app): Shared, request: Request) -> Handled {
     };
     // The digits go out as they are: a JSON number of the library would round them.
     let text = format!("{{\"value\":{digits}}}\n");
-    Ok(reply::json_text(StatusCode::OK, text.into()))
+    Ok(reply::json_text(StatusCode::OK, text))
 }

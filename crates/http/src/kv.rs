@@ -25,7 +25,7 @@ use mds_commands::type_name;
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::limits::{KEY_BYTES_MAX, REPLICAS_MAX};
-use mds_types::{Quorum, Version};
+use mds_types::{Collection, Quorum, Version};
 use tokio::sync::SemaphorePermit;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -129,15 +129,19 @@ fn found(value: Shown, reader: Reader) -> Response {
             response
         }
         Shown::Collection(collection, document) => {
-            let mut response = reply::ok(&document);
-            let name = HeaderValue::from_static(type_name(Some(collection)));
-            response.headers_mut().insert(&TYPE, name);
-            return response;
+            return with_type(reply::ok(&document), collection);
+        }
+        Shown::Json(text) => {
+            return with_type(reply::json_text(StatusCode::OK, text), Collection::Json);
         }
     };
     let bytes = HeaderValue::from_static("application/octet-stream");
     response.headers_mut().insert(CONTENT_TYPE, bytes);
     response
+}
+
+fn with_type(response: Response, collection: Collection) -> Response {
+    ([(&TYPE, type_name(Some(collection)))], response).into_response()
 }
 
 fn with_expiry(response: impl IntoResponse, expires_at_ms: Option<u64>) -> Response {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use mds_commands::{Elements, Pages, elements_in_pages, string_length, string_part};
+use mds_commands::{Elements, Pages, elements_in_pages, json_text, string_length, string_part};
 use mds_node::api::{Op, Outcome, RequestError, RequestOptions};
 use mds_types::database::{database_of, key_in};
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -43,13 +43,15 @@ pub(super) enum Shown {
     /// A string that is too long for one piece of memory: its record and its length.
     LongString(Bytes, usize),
     Collection(Collection, Value),
+    /// The text of a document. It is not parsed, which would change the order of its members.
+    Json(Bytes),
 }
 
 impl Shown {
     /// The value as a field of a JSON reply. Of a long string, that is only its length.
     pub(super) fn into_bytes(self) -> Bytes {
         let document = match self {
-            Shown::String(bytes) => return bytes,
+            Shown::String(bytes) | Shown::Json(bytes) => return bytes,
             Shown::LongString(_, length) => collections::document(Some(Elements::Many(length))),
             Shown::Collection(_, document) => document,
         };
@@ -105,6 +107,7 @@ impl Reader {
                 return Err(not_ready("internal error: a read has another outcome"));
             };
             let value = match (value, collection) {
+                (_, Some(collection)) if collection.is_hidden() => None,
                 (Some(record), Some(collection)) => match self.show(collection, record).await? {
                     None => continue,
                     shown => shown,
@@ -122,6 +125,9 @@ impl Reader {
 
     /// `None` if a page does not belong to the record.
     async fn show(&mut self, kind: Collection, record: Bytes) -> Result<Option<Shown>, AskError> {
+        if let Some(text) = json_text(&mds_types::Body::Collection(kind, record.clone())) {
+            return Ok(Some(Shown::Json(text)));
+        }
         if kind != Collection::String {
             let now_ms = mds_runtime::now().wall_ms();
             let elements = self.load(|pages| elements_in_pages(kind, &record, now_ms, pages));

@@ -111,6 +111,10 @@ fn with_record(view: &ClusterView, body: ReplicaBody, record: &Record) -> Replic
             kind: None,
             ..body
         },
+        Some(Collection::Json) => ReplicaBody {
+            value_bytes: Some(collections::value_bytes(record)),
+            ..body
+        },
         _ => body,
     }
 }

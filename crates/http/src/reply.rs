@@ -123,9 +123,9 @@ pub(super) fn json(status: StatusCode, document: &impl Serialize) -> Response {
 }
 
 /// A document that is encoded already.
-pub(super) fn json_text(status: StatusCode, text: Vec<u8>) -> Response {
+pub(super) fn json_text(status: StatusCode, text: impl Into<Body>) -> Response {
     let json = HeaderValue::from_static("application/json");
-    (status, [(CONTENT_TYPE, json)], Body::from(text)).into_response()
+    (status, [(CONTENT_TYPE, json)], text.into()).into_response()
 }
 
 /// 400.

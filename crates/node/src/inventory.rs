@@ -28,7 +28,7 @@ const PAGE_BYTES: usize = 1024 * 1024;
 pub struct Totals {
     /// Keys that clients see.
     pub keys: u64,
-    /// Their records, and the pages of long collections.
+    /// Their records, the pages of long collections, and search indexes.
     pub bytes: u64,
     /// Tombstones, and expired and flushed records, which wait for garbage collection.
     pub tombstones: u64,
@@ -164,6 +164,8 @@ mod tests {
         let page = Body::Collection(Collection::Page, vec![0; 4_000].into());
         let mut records: Vec<Record> = strings.collect();
         records.push(record(key_in(2, b"page"), page, None));
+        let index = Body::Collection(Collection::Index, vec![0; 4_000].into());
+        records.push(record(key_in(2, b"index"), index, None));
         let live_bytes: usize = records.iter().map(Record::encoded_len).sum();
         records.extend([
             record(key_in(2, b"deleted"), Body::Tombstone, None),
@@ -178,7 +180,7 @@ mod tests {
         inventory
             .read(&store.reader(), PartitionId(0), 10, &Unpaced, on_page)
             .unwrap();
-        assert_eq!(read, 1_005);
+        assert_eq!(read, 1_006);
         let totals = &inventory.partitions[&PartitionId(0)];
         let two = totals[&Some(2)];
         assert_eq!((two.keys, two.bytes), (1_000, live_bytes as u64));

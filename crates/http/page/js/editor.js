@@ -1,14 +1,14 @@
-// Changes of a key as a whole: its string value, TTL and name, its creation and deletion. A value is written or
+// Changes of a key as a whole: its string or JSON value, TTL and name, its creation and deletion. A value is written or
 // deleted only if it still is as it was seen.
 
 import { EDITED_BYTES_MAX, form } from './data/form.js'
-import { milliseconds } from './data/formats.js'
+import { indented, milliseconds } from './data/formats.js'
 import { linkTo } from './data/keyspaces.js'
 import { act } from './data/table.js'
 import { h } from './dom.js'
 import { call } from './redis.js'
 import { session } from './session.js'
-import { decode, encode, kindOf, textOf } from './value.js'
+import { bytesOf, decode, encode, JSON_TYPE, kindOf, textOf } from './value.js'
 
 /** @typedef {{version: string, exists: boolean, type?: string, expires: boolean}} Seen */
 /** @typedef {import('./data/table.js').Context} Context */
@@ -57,7 +57,7 @@ export function editor(key, context, collections) {
     if (!seen) return
     const buttons = seen.exists
       ? [
-          !seen.type && button('Edit', edit),
+          (!seen.type || seen.type === JSON_TYPE) && button('Edit', edit),
           button('Set TTL', expire),
           button('Rename', rename),
           button('Delete', remove),
@@ -68,6 +68,7 @@ export function editor(key, context, collections) {
             const { add } = source(name)
             return add && button(`Create a ${kindOf(type)}`, () => act(body, add, context, close))
           }),
+          button('Create a JSON document', createDocument),
         ]
     const note = !allowed && h('span', { class: 'dim' }, 'You have read-only access to this key.')
     body.replaceChildren(h('div', { class: 'controls' }, buttons, note))
@@ -81,11 +82,13 @@ export function editor(key, context, collections) {
   async function edit() {
     try {
       const answer = await session.ask(path)
+      const isDocument = answer.headers.get('x-mds-type') === JSON_TYPE
       const isLong = Number(answer.headers.get('content-length')) > EDITED_BYTES_MAX
       if (isLong) await answer.body?.cancel()
       const value = new Uint8Array(isLong ? [] : await answer.arrayBuffer())
       if (isLong || value.length > EDITED_BYTES_MAX)
-        said.textContent = 'This value is too long to edit here. Use `mydatastore put` or curl.'
+        said.textContent = `This value is too long to edit here. Use ${isDocument ? 'JSON.SET with a path in the console' : '`mydatastore put` or curl'}.`
+      else if (isDocument) editDocument(value)
       else write(value, answer.headers.get('x-mds-version') ?? '', answer.headers.get('x-mds-expires-at-ms'))
     } catch (error) {
       said.textContent = `The request failed: ${/** @type {Error} */ (error).message}.`
@@ -117,6 +120,26 @@ export function editor(key, context, collections) {
   function write(value, version, expires) {
     const submit = conditional('PUT', version, expires ? `&expires_at_ms=${expires}` : '', 'Saved.')
     form(body, { fields: [{ label: 'New value', value }], action: 'Save', submit, close })
+  }
+
+  function createDocument() {
+    const change = (/** @type {Uint8Array[]} */ [text]) => ({
+      commands: [['JSON.SET', name, '$', text, 'NX']],
+      ifZero: 'A key with this name exists already',
+    })
+    act(body, { label: 'Create', fields: [{ label: 'Document' }], change }, context, close)
+  }
+
+  /** @param {Uint8Array} stored */
+  function editDocument(stored) {
+    const readable = indented(textOf(stored) ?? '')
+    const value = readable && readable.length <= EDITED_BYTES_MAX ? bytesOf(readable) : stored
+    /** @param {Uint8Array[]} values @returns {import('./data/changes.js').Change} */
+    const change = ([text]) => ({
+      commands: [['JSON.SET', name, '$', text]],
+      only: [['JSON.GET', name], stored],
+    })
+    act(body, { label: 'Edit', fields: [{ label: 'Document', value }], change }, context, close)
   }
 
   function remove() {

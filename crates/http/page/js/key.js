@@ -1,6 +1,7 @@
 // One key: its value, the forms that change it, and what each replica holds. Looking at it repairs no replica.
 
 import { hash, list, set, zset } from './data/collections.js'
+import { documentView } from './data/document.js'
 import { nameOf } from './data/keyspaces.js'
 import { groups, stream } from './data/streams.js'
 import { table } from './data/table.js'
@@ -10,7 +11,7 @@ import { editor } from './editor.js'
 import { signs } from './marks.js'
 import { judge } from './replicas.js'
 import { session } from './session.js'
-import { decode, keyText, kindOf, pathOf, writtenAt } from './value.js'
+import { decode, JSON_TYPE, keyText, kindOf, pathOf, writtenAt } from './value.js'
 
 const AGAIN_MS = 3000
 const PAGE = 50 // elements, unless they are large
@@ -58,6 +59,8 @@ const card = (replica, kind) =>
 
 /** @param {Replica} replica */
 function value(replica) {
+  if (replica.type === JSON_TYPE)
+    return h('p', { class: 'state' }, `a JSON document of ${bytes(replica.value_bytes ?? 0)}`)
   if (replica.type) return h('p', { class: 'state' }, `a ${kindOf(replica.type)} of length ${replica.length}`)
   if (replica.value === undefined && replica.value_bytes)
     return h('p', { class: 'state' }, `a string of ${bytes(replica.value_bytes)}`)
@@ -70,7 +73,7 @@ const SHOWN_BYTES_MAX = 16 * 1024 * 1024
 /** @param {Replica} replica @param {boolean} expired */
 const facts = ({ type, length, value_bytes = 0, page_bytes = 0, expires_at_ms: at }, expired) => [
   h('span', { class: 'type' }, kindOf(type)),
-  type && h('span', null, plural(length ?? 0, 'element')),
+  type && type !== JSON_TYPE && h('span', null, plural(length ?? 0, 'element')),
   h('span', null, bytes(value_bytes + page_bytes)),
   h(
     'span',
@@ -102,7 +105,7 @@ export function keyScreen(db, address) {
   const cards = part('ul', { class: 'replicas' })
   /** The newest value that any replica has. @type {Replica | undefined} */
   let latest
-  /** @type {ReturnType<typeof table>[]} */
+  /** @type {{root: HTMLElement, refresh: () => unknown}[]} */
   let tables = []
   let differ = false
   let hasWritten = false
@@ -127,9 +130,23 @@ export function keyScreen(db, address) {
   }
   const change = editor(key, context, COLLECTIONS)
 
+  const read = () => session.ask(`/v1/kv/${key}?db=${db}${context.isPeeking() ? '&r=1' : ''}`)
+
+  async function readDocument() {
+    const answer = await read()
+    if (answer.headers.get('x-mds-type') === JSON_TYPE) return answer
+    await answer.body?.cancel()
+    throw new Error('the key holds no JSON document any more')
+  }
+
+  function largeSize() {
+    const size = latest?.value_bytes ?? 0
+    return size > PAGE_BYTES && size
+  }
+
   /** The value as `/v1/kv` gives it: a string, or a short collection as JSON. */
   async function whole() {
-    const answer = await session.ask(`/v1/kv/${key}?db=${db}${context.isPeeking() ? '&r=1' : ''}`)
+    const answer = await read()
     const size = Number(answer.headers.get('content-length'))
     if (size <= SHOWN_BYTES_MAX || !answer.body) return viewer(new Uint8Array(await answer.arrayBuffer()))
     const [reader, beginning] = [answer.body.getReader(), new Uint8Array(SHOWN_BYTES_MAX)]
@@ -146,6 +163,10 @@ export function keyScreen(db, address) {
 
   /** @param {Replica} replica */
   function content(replica) {
+    if (replica.type === JSON_TYPE) {
+      tables = [documentView(readDocument, largeSize)]
+      return [h('h2', null, 'Document'), tables[0].root]
+    }
     const name = decode(key)
     const source = COLLECTIONS[replica.type ?? '']
     tables = source ? [table(source(name), { ...context, withoutCommands: whole })] : []

@@ -1,6 +1,7 @@
 // The keys of one keyspace, as a tree or a list, with type, size and TTL.
 
 import { form } from './data/form.js'
+import { indexes } from './data/indexes.js'
 import { chooser, linkTo, nameOf, usual } from './data/keyspaces.js'
 import { Level } from './data/level.js'
 import { purge } from './data/purge.js'
@@ -71,6 +72,7 @@ export function keysScreen(db, address) {
   const remove = h('button', { type: 'button', class: 'writes', onclick: preview }, 'Delete these keys…')
   const result = h('strong', { role: 'alert' })
   const naming = h('div', { class: 'naming' })
+  const indexList = indexes(db)
   /** How many rows each folder shows, if more than at first. @type {Map<string, number>} */
   const shown = new Map()
   /** @type {import('./data/tree.js').Order} */
@@ -83,6 +85,7 @@ export function keysScreen(db, address) {
     loading.abort()
     loading = new AbortController()
     levels.clear()
+    indexList.refresh()
     result.textContent = ''
     draw()
   }
@@ -270,6 +273,7 @@ export function keysScreen(db, address) {
         h('button', { type: 'button', class: 'writes', onclick: name }, 'New key'),
       ),
       naming,
+      indexList.root,
       search &&
         !text.includes('*') &&
         h(
@@ -281,7 +285,10 @@ export function keysScreen(db, address) {
       h('div', { class: 'controls' }, said, more, remove, result),
       table,
     ),
-    close: () => loading.abort(),
+    close() {
+      loading.abort()
+      indexList.close()
+    },
   }
 }
 

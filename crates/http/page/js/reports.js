@@ -3,7 +3,7 @@
 import { linkTo } from './data/keyspaces.js'
 import { bytes, count, h, moment, plain, plural, span } from './dom.js'
 import { FILE_KINDS, known } from './usage.js'
-import { decode, keyText } from './value.js'
+import { decode, keyText, kindOf } from './value.js'
 
 /**
  * @typedef {import('./dom.js').Child} Child
@@ -105,7 +105,7 @@ export function bigKeys({ keys, count }) {
     [
       ['Database', 'short', databaseOf],
       ['Key', 'name', keyLink],
-      ['Type', 'short', (key) => key.type],
+      ['Type', 'short', (key) => kindOf(key.type)],
       ['Size', 'figure', (key) => [bytes(key.bytes), bar(key.bytes / keys[0].bytes)]],
     ],
     [isEmpty ? 'There are no keys.' : 'Sizes are those of one copy, uncompressed.', coverage(count)],

@@ -60,11 +60,14 @@ export function keyText(encoded) {
   return text === null ? raw(bytes) : plain(text)
 }
 
+/** What TYPE calls a JSON document. */
+export const JSON_TYPE = 'ReJSON-RL'
+
 /** As Redis' TYPE names them. */
-export const TYPES = ['string', 'hash', 'list', 'set', 'zset', 'stream']
+export const TYPES = ['string', 'hash', 'list', 'set', 'zset', 'stream', JSON_TYPE]
 
 /** What a value is, in words. @param {string} [type] */
-export const kindOf = (type = 'string') => (type === 'zset' ? 'sorted set' : type)
+export const kindOf = (type = 'string') => ({ zset: 'sorted set', [JSON_TYPE]: 'JSON' })[type] ?? type
 
 /** A version is a time in microseconds, a counter of 12 bits, and who stamped it. @param {string} version */
 export const writtenAt = (version) => Number(BigInt(`0x${version.split('-')[0]}`) >> 12n) / 1000

@@ -12,7 +12,10 @@ use crate::keyspace::Keyspace;
 use crate::limits::PATTERN_BYTES_MAX;
 use crate::query::Query;
 
-const TYPES: [&str; 6] = ["string", "hash", "list", "set", "zset", "stream"];
+/// What `TYPE` calls a JSON document. The filter also takes `json`.
+const JSON: &str = "ReJSON-RL";
+
+const TYPES: [&str; 7] = ["string", "hash", "list", "set", "zset", "stream", JSON];
 
 /// The parameters `db`, `prefix`, `match` and `type`.
 pub(super) struct Filter<'a> {
@@ -26,7 +29,11 @@ pub(super) struct Filter<'a> {
 
 impl<'a> Filter<'a> {
     pub(super) fn new(query: &'a Query, keyspace: Option<Keyspace>) -> Result<Filter<'a>, String> {
-        let (pattern, kind) = (query.bytes("match"), query.bytes("type"));
+        let pattern = query.bytes("match");
+        let kind = match query.bytes("type") {
+            Some(b"json") => Some(JSON.as_bytes()),
+            other => other,
+        };
         if let Some(kind) = kind.map(String::from_utf8_lossy)
             && !TYPES.contains(&&*kind)
         {

@@ -21,7 +21,7 @@ use mds_commands::type_name;
 use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_types::database::{client_key, database_of, prefix};
 use mds_types::limits::KEY_BYTES_MAX;
-use mds_types::{PartitionId, Record};
+use mds_types::{Collection, PartitionId, Record};
 use tokio::time::Instant;
 
 use self::filter::Filter;
@@ -208,6 +208,7 @@ impl PageOptions {
             };
             let kind = match &value {
                 Shown::Collection(collection, _) => Some(*collection),
+                Shown::Json(_) => Some(Collection::Json),
                 Shown::String(_) | Shown::LongString(..) => None,
             };
             let value = value.into_bytes();

@@ -71,7 +71,7 @@ fn listings_filter_by_keyspace_prefix_pattern_and_type() {
     ] {
         assert_eq!(listed(&served, query, &[]), expected, "{query}");
     }
-    assert_eq!(served.get("/v1/list?type=json").status, 400);
+    assert_eq!(served.get("/v1/list?type=graph").status, 400);
     let stored = &served.get("/v1/list?match=three").json()["records"][0];
     assert_eq!(
         [&stored["database"], &stored["name"], &stored["type"]],

@@ -1,4 +1,4 @@
-//! Values that have pages.
+//! Values that have pages, and JSON documents.
 
 use bytes::Bytes;
 use mds_commands::WorkingSet;
@@ -65,4 +65,37 @@ fn a_short_list_with_pages_is_shown_with_its_elements() {
         json!(vec!["element"; 500])
     );
     assert_eq!(served.get("/v1/kv/long").json(), json!({"length": 5_000}));
+}
+
+#[test]
+fn a_json_document_keeps_its_digits_and_the_order_of_its_members() {
+    let served = Served::new();
+    let text = r#"{"z":9007199254740993,"a":[1.0,null]}"#;
+    store(
+        &served,
+        &[&format!("JSON.SET k $ {text}"), "APPEND other 1"],
+    );
+    let read = served.get("/v1/kv/k");
+    assert_eq!(read.text(), text);
+    assert_eq!(read.header("content-type"), "application/json");
+    assert_eq!(read.header("x-mds-type"), "ReJSON-RL");
+    assert_eq!(served.get("/get?key=k").json()["Value"], text);
+    for name in ["json", "ReJSON-RL"] {
+        let page = served
+            .get(&format!("/v1/list?type={name}&values=true"))
+            .json();
+        let records = page["records"].as_array().unwrap();
+        assert_eq!(records.len(), 1);
+        assert_eq!(records[0]["type"], "ReJSON-RL");
+        assert_eq!(records[0]["value"], crate::key::encode(text.as_bytes()));
+        assert_eq!(records[0]["value_bytes"], text.len());
+    }
+}
+
+#[test]
+fn the_record_of_an_index_is_no_key() {
+    let served = Served::new();
+    let index = mds_types::Body::Collection(mds_types::Collection::Index, "\0".into());
+    served.database.store(&Bytes::from("k"), index);
+    assert_eq!(served.get("/v1/kv/k").status, 404);
 }

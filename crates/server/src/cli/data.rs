@@ -114,7 +114,7 @@ pub(super) struct ScanArgs {
     /// List only keys that match this glob pattern, as Redis' SCAN does
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<OsString>,
-    /// List only keys of this type: string, hash, list, set, zset or stream
+    /// List only keys of this type: string, hash, list, set, zset, stream or json
     #[arg(long = "type", value_name = "TYPE")]
     kind: Option<String>,
     /// Stop after this many records

@@ -10,7 +10,7 @@ import { bytesOf } from '../value.js'
  * @property {Command[]} commands their second word is the key
  * @property {[Command, Uint8Array]} [only] a read, and the reply that it must still give
  * @property {boolean} [isByIndex] another client's write could make it hit a different element
- * @property {string} [ifZero] what a reply of 0 means, if it is a failure
+ * @property {string} [ifZero] what a reply of 0 or nil means, if it is a failure
  */
 
 const CHANGED = 'Nothing was written: another client changed this element. Reload to see it as it is now'
@@ -46,5 +46,5 @@ export async function apply(db, { commands, only, isByIndex, ifZero }) {
     )
       throw new Error(CHANGED)
   }
-  for (const command of commands) if ((await call(db, command)) === 0 && ifZero) throw new Error(ifZero)
+  for (const command of commands) if (!(await call(db, command)) && ifZero) throw new Error(ifZero)
 }

@@ -11,8 +11,11 @@ const CELL_LETTERS_MAX = 120
 const textIn = (bytes, isPart) =>
   bytes.some((b) => b < 0x20 && (b < 9 || b > 13)) ? null : textOf(bytes, isPart)
 
-/** @param {Uint8Array} value @param {number} [total] the size of the value, if this is only its beginning */
-export function viewer(value, total = value.length) {
+/**
+ * @param {Uint8Array} value @param {number} [total] the size of the value, if this is only its beginning
+ * @param {{tree?: Element, format?: string}} [options] a view of the whole value, and the format to begin with
+ */
+export function viewer(value, total = value.length, { tree, format } = {}) {
   if (!total) return h('p', { class: 'state' }, 'empty')
   const bytes = value.subarray(0, SHOWN_BYTES_MAX)
   const text = textIn(bytes, total > bytes.length)
@@ -24,22 +27,23 @@ export function viewer(value, total = value.length) {
       ? { ...hex, Text: () => escaped(bytes) }
       : { ...(json && { JSON: () => json }), Text: () => text, ...hex }
   const shown = h('div')
-  const buttons = Object.keys(formats).map((name) =>
-    h('button', { type: 'button', onclick: () => show(name) }, name),
-  )
+  const cut = h('p', { class: 'dim small' }, `Showing the first ${size(bytes.length)} of ${size(total)}.`)
+  const names = [...(tree ? ['Tree'] : []), ...Object.keys(formats)]
+  const buttons = names.map((name) => h('button', { type: 'button', onclick: () => show(name) }, name))
   /** @param {string} name */
   function show(name) {
-    shown.replaceChildren(h('pre', { tabindex: '0', class: name === 'Hex' && 'hex' }, formats[name]()))
+    cut.hidden = name === 'Tree'
+    if (tree && name === 'Tree') shown.replaceChildren(tree)
+    else shown.replaceChildren(h('pre', { tabindex: '0', class: name === 'Hex' && 'hex' }, formats[name]()))
     for (const button of buttons) button.setAttribute('aria-pressed', String(button.textContent === name))
   }
-  show(Object.keys(formats)[0])
+  show(names.find((name) => name === format) ?? names[0])
   return h(
     'div',
     { class: 'viewer' },
     h('div', { class: 'formats', role: 'group', 'aria-label': 'Format' }, buttons),
     shown,
-    total > bytes.length &&
-      h('p', { class: 'dim small' }, `Showing the first ${size(bytes.length)} of ${size(total)}.`),
+    total > bytes.length && cut,
   )
 }
 
