@@ -127,6 +127,14 @@ def with_links_of_site(page: Path, text: str, pages: set[Path], out: Path, error
     return CODE_OR_LINK.sub(rewrite, text)
 
 
+def link_to_manual(course: Path) -> None:
+    """Adds a link to the course's header. `mydatastore course` writes none, because its output has no manual."""
+    before, controls, after = course.read_text().partition('<div class="via">')
+    if not controls:
+        sys.exit(f"the header of {course} has no place for the link to the manual")
+    course.write_text(f'{before}{controls}<a href="../index.html">Manual</a>{after}')
+
+
 def main(out: Path) -> None:
     pages = {*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")}
     errors: list[str] = []
@@ -140,6 +148,7 @@ def main(out: Path) -> None:
     if errors:
         sys.exit("\n".join(errors))
     (out / "SUMMARY.md").write_text(summary(pages))
+    link_to_manual(out / "course/index.html")
 
 
 if __name__ == "__main__":

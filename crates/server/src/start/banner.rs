@@ -269,8 +269,9 @@ pub(super) fn invitation(
         None => "To see the token, run",
     };
     format!(
-        "To keep three copies, run this on {machines}:\n\n  {command}\n\n{about} `mydatastore \
-         token --dir {dir}`.\n"
+        "To keep three copies, run this on {machines}:\n\n  {command}\n\n\
+         Afterwards, always start all three nodes, this one too, with the --join list that they \
+         print.\n{about} `mydatastore token --dir {dir}`.\n"
     )
 }
 
@@ -352,6 +353,7 @@ mod tests {
         let command = "mydatastore start --join db1 --token mds1-a --bind 0.0.0.0\n";
         assert!(invitation(&config(), 1, Some("mds1-a"), "").contains(command));
         assert!(invitation(&config(), 2, None, "").contains("--token TOKEN"));
+        assert!(invitation(&config(), 1, None, "").contains("this one too, with the --join list"));
         assert_eq!(invitation(&config(), 3, Some("mds1-a"), ""), "");
         let local = invitation(&NodeConfig::default(), 1, Some("mds1-a"), "");
         assert!(local.contains("--advertise HOST"), "{local}");
