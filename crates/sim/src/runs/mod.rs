@@ -45,6 +45,7 @@ use crate::runs::administrator::Administrator;
 use crate::runs::programs::Programs;
 use crate::runs::progress::Probes;
 use crate::runs::progress::pubsub::{self, PubSub};
+use crate::runs::progress::search::{self, Searchers};
 use crate::runs::recipes::Writers;
 use crate::runs::run::health::backup::StalledBackup;
 use crate::workloads::backups::{self, Backups};
@@ -86,6 +87,7 @@ pub(crate) struct World {
     pub(crate) probes: Probes,
     pub(crate) writers: Writers,
     pub(crate) pubsub: PubSub,
+    pub(crate) searchers: Searchers,
     pub(crate) backups: Backups,
     pub(crate) programs: Programs,
     pub(crate) stalled_backup: Option<StalledBackup>,
@@ -131,6 +133,7 @@ impl World {
             probes: Probes::new(random),
             writers: Writers::default(),
             pubsub: PubSub::new(random),
+            searchers: Searchers::new(random),
             backups: Backups::new(random, nodes, PARTITION_COUNT),
             programs: Programs::default(),
             stalled_backup: None,
@@ -242,6 +245,9 @@ impl World {
             }
             Event::RedisClient(client, input) if client >= recipes::FIRST_CLIENT => {
                 self.on_writer_input(client, &input);
+            }
+            Event::RedisClient(client, input) if client >= search::FIRST_CLIENT => {
+                self.on_searcher_input(client, &input);
             }
             Event::RedisClient(client, input) if client >= pubsub::FIRST_CLIENT => {
                 self.pubsub.on_input(client, &input, &mut self.env);

@@ -203,6 +203,18 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         Mutation::EarlyMessagesUncounted => {
             with_only(&[Feature::SinglePort, Feature::PubSub, Feature::LostDisk])
         }
+        Mutation::IndexKeepsOldTerms
+        | Mutation::IndexIgnoresExpiry
+        | Mutation::UnbuiltIndexMissesWrites
+        | Mutation::PlainWriteSkipsIndex => with_only(&[
+            Feature::OneNode,
+            Feature::SinglePort,
+            Feature::Search,
+            Feature::Expiry,
+        ]),
+        Mutation::TakeoverForgetsIndexes => {
+            with_only(&[Feature::SinglePort, Feature::Search, Feature::Crashes])
+        }
         Mutation::RoundsAwaitExcluded => Settings::resp()
             .in_regions(RegionTrial::RandomFaults)
             .only_destroying(Destroyed::Drawn),

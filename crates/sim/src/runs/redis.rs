@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use mds_types::database::key_in;
+use mds_types::database::{database_of, key_in};
 use mds_types::limits::CLOCK_SKEW_US_MAX;
 use mds_types::{Collection, FeatureLevel, Quorum};
 
-use super::progress;
+use super::progress::{self, Keyspace};
 use crate::checks::true_time::wall_error_us_max;
 use crate::random::Random;
 use crate::runs::World;
@@ -243,9 +243,14 @@ fn delete_and_collect(world: &mut World) {
     bounded(world, READ_NS_MAX, "a healthy cluster answers", |world| {
         world.redis.are_idle()
     });
+    await_collected_pages(world, |keyspace| !progress::search::is_indexed(keyspace));
+}
+
+/// Waits until the keyspaces whose keys have been deleted have no pages.
+pub(crate) fn await_collected_pages(world: &mut World, is_emptied: fn(Keyspace) -> bool) {
     let until_ns = world.env.now_ns + COLLECTED_NS_MAX;
     while world.env.violations.is_empty() {
-        match live_page(world) {
+        match live_page(world, is_emptied) {
             None => return world.env.reached.count("all pages collected"),
             Some(key) if world.env.now_ns >= until_ns => {
                 let invariant = "the pages of deleted collections are collected";
@@ -257,10 +262,11 @@ fn delete_and_collect(world: &mut World) {
 }
 
 /// A page that a majority of its replicas hold.
-fn live_page(world: &World) -> Option<Bytes> {
+fn live_page(world: &World, is_emptied: fn(Keyspace) -> bool) -> Option<Bytes> {
     let mut copies: BTreeMap<Bytes, usize> = BTreeMap::new();
     for process in world.processes() {
         let records = process.all_records().unwrap_or_default().into_iter();
+        let records = records.filter(|record| is_emptied(database_of(&record.key)));
         for page in records.filter(|record| record.collection() == Some(Collection::Page)) {
             let replicas = process.holders(&page.key);
             let count = copies.entry(page.key.clone()).or_default();

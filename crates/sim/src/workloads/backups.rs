@@ -7,6 +7,7 @@
 //! 2. It has all that was acknowledged before its last pin, or before any write in it began, or
 //!    something newer. It has no write that began after it was taken.
 //! 3. It has both increments of a transaction on two counters, or neither.
+//! 4. Its search indexes agree with its documents.
 //!
 //! Runs with Redis clients check more, against their model: see [`crate::workloads::redis`].
 
@@ -21,10 +22,13 @@ use mds_types::slot::partition_of;
 use mds_types::{Collection, PartitionId, Record};
 
 use crate::checks::history::{History, Page};
+use crate::checks::indexes;
 use crate::random::Random;
+use crate::workloads::documents;
 use crate::world::env::Env;
 use crate::world::event::{Asker, ClientEvent};
 use crate::world::faults::{MILLISECOND_NS, SECOND_NS};
+use crate::world::feature::Feature;
 
 /// Its number among the clients.
 pub(crate) const CLIENT: usize = 30_000;
@@ -216,6 +220,7 @@ impl Backups {
                     State::Reading { backup, at, after }
                 } else {
                     backup.check_collections(env);
+                    backup.check_indexes(env);
                     env.reached.count("backup read");
                     let id = backup.cut.id;
                     self.complete.push(*backup);
@@ -241,6 +246,17 @@ impl Backup {
         pages.map(|page| (client_key(&page.key), page))
     }
 
+    fn check_indexes(&self, env: &mut Env) {
+        // A cut leaves out expired documents, which stay in their indexes until they are collected.
+        if env.has(Feature::Search)
+            && env.lacks(Feature::Expiry)
+            && let Err(why) = indexes::verify(documents::DATABASE, self.records.values())
+        {
+            let detail = format!("in the cut at {} ns, {why}", self.taken_ns);
+            env.violated(indexes::INVARIANT, detail);
+        }
+    }
+
     fn check_collections(&self, env: &mut Env) {
         let (taken_ns, all) = (self.taken_ns, || self.records.values());
         for record in all() {
@@ -248,8 +264,10 @@ impl Backup {
                 continue;
             };
             let is_right = match TreeName::of_page(&client_key(&record.key)) {
+                // Its key only has the form of a page's name.
+                _ if kind == Collection::Index => true,
                 Some((tree, _)) => all().any(|owner| tree.is_in(&owner.body)),
-                None if kind == Collection::String => true,
+                None if matches!(kind, Collection::String | Collection::Json) => true,
                 None => {
                     let pages = self.pages(database_of(&record.key));
                     let pages = pages.filter_map(|(name, it)| Some((name, it.value()?.clone())));
@@ -287,8 +305,7 @@ impl Backup {
         let count = self.cut.partitions.len() as u16;
         for (token, _) in &self.cut.partitions {
             let records = own.values().filter(|record| {
-                partition_of(&record.key, count) == token.partition()
-                    && record.collection() != Some(Collection::Page)
+                partition_of(&record.key, count) == token.partition() && !record.is_hidden()
             });
             history.pages.push(Page {
                 partition: token.partition().0,

@@ -77,6 +77,8 @@ features! {
     VolatileCache: "volatile-cache", 15, ["volatile cache checked"];
     /// Clients publish and subscribe.
     PubSub: "pubsub", 35, ["message received"];
+    /// Clients change hashes and JSON documents, and query their search indexes.
+    Search: "search", 25, ["document found"];
     /// Clients take snapshots, and store backups.
     Backups: "backups", 30, ["backup read"];
     /// Three continuous backups store deltas.

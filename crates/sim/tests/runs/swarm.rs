@@ -76,12 +76,18 @@ fn a_script_does_not_overtake_the_first_messages_of_a_link() {
     assert_eq!(report.violations, []);
 }
 
+/// The swarm in which the following seeds have failed.
+fn without_search() -> Settings {
+    let without = Features::from_iter([Feature::Search]);
+    Settings::of_swarm(Swarm::new(Features::default(), without).unwrap())
+}
+
 /// A node that its peers judged unstable held the last ballot of a database. It declined the role,
 /// and the other replicas sent its commands back to it.
 #[test]
 #[ignore = "the sweep of seeds that once failed, which .ci/run runs"]
 fn an_unstable_node_finds_a_sequencer_for_a_database_that_it_had() {
-    let report = run(710_100, &Settings::of_swarm(Swarm::default()));
+    let report = run(710_100, &without_search());
     assert_eq!(report.violations, []);
 }
 
@@ -90,7 +96,7 @@ fn an_unstable_node_finds_a_sequencer_for_a_database_that_it_had() {
 #[test]
 #[ignore = "the sweep of seeds that once failed, which .ci/run runs"]
 fn a_script_does_not_overtake_earlier_messages_after_a_loss() {
-    let report = run(710_142, &Settings::of_swarm(Swarm::default()));
+    let report = run(710_142, &without_search());
     assert_eq!(report.violations, []);
 }
 
@@ -99,7 +105,7 @@ fn a_script_does_not_overtake_earlier_messages_after_a_loss() {
 #[test]
 #[ignore = "the sweep of seeds that once failed, which .ci/run runs"]
 fn a_restarted_node_learns_of_a_takeover_that_its_earlier_process_asked_for() {
-    let report = run(1_000_274, &Settings::of_swarm(Swarm::default()));
+    let report = run(1_000_274, &without_search());
     assert_eq!(report.violations, []);
 }
 
@@ -108,6 +114,6 @@ fn a_restarted_node_learns_of_a_takeover_that_its_earlier_process_asked_for() {
 #[test]
 #[ignore = "the sweep of seeds that once failed, which .ci/run runs"]
 fn a_restarted_node_in_a_region_soon_closes_short_epochs() {
-    let report = run(1_001_007, &Settings::of_swarm(Swarm::default()));
+    let report = run(1_001_007, &without_search());
     assert_eq!(report.violations, []);
 }

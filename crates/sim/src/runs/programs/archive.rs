@@ -73,16 +73,7 @@ pub(crate) fn start_followers(world: &mut World, random: &Random) {
 
 fn spawn(world: &mut World, random: Random, pace: Pace) {
     world.spawn(random, move |link| {
-        let archive = Archive {
-            link,
-            pace,
-            node: Cell::new(0),
-            location: Location::default(),
-            shown: RefCell::default(),
-            cut: RefCell::default(),
-            read: RefCell::default(),
-            waited_ms: Cell::new(0),
-        };
+        let archive = Archive::new(link, pace);
         let mut expected = BTreeMap::new();
         loop {
             link.sleep(link.below(PAUSE_NS_MAX));
@@ -96,7 +87,7 @@ fn spawn(world: &mut World, random: Random, pace: Pace) {
     });
 }
 
-struct Archive<'a> {
+pub(super) struct Archive<'a> {
     link: &'a Link,
     pace: Pace,
     /// The node that it asks until a request fails.
@@ -111,7 +102,20 @@ struct Archive<'a> {
 }
 
 impl Archive<'_> {
-    fn repository(&self) -> Repository<'_> {
+    pub(super) fn new(link: &Link, pace: Pace) -> Archive<'_> {
+        Archive {
+            link,
+            pace,
+            node: Cell::new(0),
+            location: Location::default(),
+            shown: RefCell::default(),
+            cut: RefCell::default(),
+            read: RefCell::default(),
+            waited_ms: Cell::new(0),
+        }
+    }
+
+    pub(super) fn repository(&self) -> Repository<'_> {
         Repository {
             store: &self.location,
             key: None,

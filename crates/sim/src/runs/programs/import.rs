@@ -15,15 +15,16 @@ use bytes::Bytes;
 use mds_cluster::state::Load;
 use mds_cluster::{AdminRequest, RingRequest};
 use mds_commands::Reply;
+use mds_commands::search::{BUILDING, CATALOG_KEY};
 use mds_exec::{LoadBatch, Loaded, Program};
 use mds_node::api::{Op, Outcome};
 use mds_transfer::wire::{Change, State};
 use mds_transfer::{
     Cluster, Error, Importer, Keyspace, Mapping, Page, Plan, Result, Rules, Session, Stage, wire,
 };
-use mds_types::database::{DATABASE_COUNT, key_in};
+use mds_types::database::{DATABASE_COUNT, client_key, key_in};
 use mds_types::limits::VALUE_BYTES_MAX;
-use mds_types::{FeatureLevel, PartitionId, Record, RequestId};
+use mds_types::{Body, Epoch, FeatureLevel, PartitionId, Record, RequestId};
 
 use super::Link;
 use crate::random::Random;
@@ -52,7 +53,7 @@ const RETRY_NS: u64 = 100 * MILLISECOND_NS;
 
 /// What the import and the intruder share.
 #[derive(Default)]
-struct Progress {
+pub(super) struct Progress {
     /// A request of the load has been served.
     is_served: AtomicBool,
     /// The import has asked to open the keyspace.
@@ -72,13 +73,7 @@ pub(crate) fn start(world: &mut World, random: &Random, keyspace: Keyspace) {
         if link.below(2) == 0 {
             keep_a_node_ignorant(link);
         }
-        let import = Import {
-            link,
-            keyspace,
-            progress,
-            rounds: AtomicU64::new(0),
-            crashes: AtomicU64::new(0),
-        };
+        let import = Import::new(link, keyspace, progress);
         while let Err(error) = import.load().and_then(|()| import.check()) {
             link.say(format!("the import starts again: {error}"));
             // After a refusal for lack of disk space, a user makes room and resumes the import.
@@ -155,7 +150,24 @@ fn commands(round: u64) -> Vec<String> {
         .collect()
 }
 
-struct Import<'a> {
+/// Each round adds a document that has expired long ago, and the next one revives it. The index
+/// comes after the first documents.
+fn indexed_commands(round: u64) -> Vec<String> {
+    let mut commands = vec![format!(r#"JSON.SET doc:{round} $ {{"state":"new"}}"#)];
+    if round < ROUNDS - 1 {
+        commands.push(format!("PEXPIREAT doc:{round} 1000"));
+    }
+    if round == 2 {
+        commands.push("FT.CREATE imported ON JSON SCHEMA $.state AS state TAG".to_owned());
+    }
+    if let Some(previous) = round.checked_sub(1) {
+        commands.push(format!(r#"JSON.SET doc:{previous} $.state "old""#));
+        commands.push(format!("PERSIST doc:{previous}"));
+    }
+    commands
+}
+
+pub(super) struct Import<'a> {
     link: &'a Link,
     keyspace: Keyspace,
     progress: Arc<Progress>,
@@ -165,6 +177,16 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
+    pub(super) fn new(link: &Link, keyspace: Keyspace, progress: Arc<Progress>) -> Import<'_> {
+        Import {
+            link,
+            keyspace,
+            progress,
+            rounds: AtomicU64::new(0),
+            crashes: AtomicU64::new(0),
+        }
+    }
+
     fn load(&self) -> Result<()> {
         let plan = Plan {
             source: "the simulator".to_owned(),
@@ -186,7 +208,11 @@ impl Import<'_> {
             };
             let (mut importer, mut number) = (Importer::new(rules, Some(session.loader(0, 1))), 0);
             for round in 0..ROUNDS {
-                for command in commands(round) {
+                let mut commands = commands(round);
+                if self.has_index() {
+                    commands.extend(indexed_commands(round));
+                }
+                for command in commands {
                     number += 1;
                     let words = command.split(' ').map(|it| it.to_owned().into());
                     importer.replay(number, words.collect())?;
@@ -215,13 +241,68 @@ impl Import<'_> {
                 other => return Err(Error::Input(format!("{command} -> {other:?}"))),
             }
         }
+        if self.has_index() {
+            self.check_index()?;
+        }
         self.command("DEL list").map(drop)
     }
 
-    fn command(&self, text: &str) -> Result<Outcome> {
+    pub(super) fn command(&self, text: &str) -> Result<Outcome> {
         let program = Program::builtin(text.split(' ').map(str::to_owned));
         let keys = vec![stored(self.keyspace, &program.words()[1])];
         self.insist(&Op::Update { keys, program }, None)
+    }
+
+    fn catalog(&self, key: &Bytes, load: Option<u64>) -> Result<Option<Record>> {
+        // Other runs have no catalog, and a request would shift their recorded seeds.
+        if !self.link.look(|world| world.env.has(Feature::Search)) {
+            return Ok(None);
+        }
+        match self.insist(&Op::Get { key: key.clone() }, load)? {
+            Outcome::Read { value: None, .. } => Ok(None),
+            Outcome::Read {
+                version: Some(version),
+                value: Some(value),
+                collection: Some(collection),
+                expires_at_ms,
+            } => Ok(Some(Record {
+                key: key.clone(),
+                version,
+                epoch: Epoch(0),
+                expires_at_ms,
+                body: Body::Collection(collection, value),
+            })),
+            other => Err(Error::Refused(format!("the catalog is {other:?}"))),
+        }
+    }
+
+    /// Whether the source has documents and an index.
+    fn has_index(&self) -> bool {
+        self.keyspace.is_some()
+            && self.link.look(|world| {
+                world.env.has(Feature::Search)
+                    && !world.env.begins_below(FeatureLevel::JSON_AND_SEARCH)
+            })
+    }
+
+    /// Counts the documents of each state, and deletes them with their index.
+    fn check_index(&self) -> Result<()> {
+        for (state, count) in [("old", ROUNDS - 1), ("new", 1)] {
+            let query = format!("FT.SEARCH imported @state:{{{state}}} LIMIT 0 0");
+            match self.command(&query)? {
+                Outcome::Updated {
+                    reply: Reply::Shaped(_, parts),
+                    ..
+                } if parts == [Reply::Integer(count as i64)] => {}
+                Outcome::Updated {
+                    reply: Reply::Error(why),
+                    ..
+                } if why == BUILDING => return Err(Error::Unavailable(why.into_owned())),
+                other => return Err(Error::Input(format!("{query} -> {other:?}"))),
+            }
+        }
+        self.link.reached("search index imported");
+        self.command("FT.DROPINDEX imported DD").map(drop)
     }
 
     fn insist(&self, op: &Op, load: Option<u64>) -> Result<Outcome> {
@@ -339,8 +420,11 @@ impl Cluster for Import<'_> {
         Ok(Page { records, next })
     }
 
-    fn get(&self, _: Option<u64>, _: &[Bytes]) -> Result<Vec<Option<Record>>> {
-        Err(Error::Refused("this source copies no key".to_owned()))
+    fn get(&self, load: Option<u64>, keys: &[Bytes]) -> Result<Vec<Option<Record>>> {
+        if keys.iter().any(|key| client_key(key) != CATALOG_KEY) {
+            return Err(Error::Refused("this source copies no key".to_owned()));
+        }
+        keys.iter().map(|key| self.catalog(key, load)).collect()
     }
 
     fn add_library(&self, text: &[u8]) -> Result<Option<String>> {

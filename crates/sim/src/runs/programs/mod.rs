@@ -6,6 +6,7 @@
 //! - [`archive`] runs `backup create`, `prune` and `verify` on a [`location`] that fails.
 //! - [`import`] loads a keyspace, crashes and resumes, while another client tries to write there.
 //! - [`redis_replica`] feeds a replica with the differences between snapshots.
+//! - [`restore`] restores a backup of the database with the search indexes.
 //! - [`stray_writes`] leaves writes on one replica while deltas are taken.
 //! - [`witness`] writes keys that depend on a replica, and then damages it.
 //!
@@ -16,6 +17,7 @@ pub(crate) mod archive;
 pub(crate) mod import;
 mod location;
 pub(crate) mod redis_replica;
+pub(crate) mod restore;
 mod snapshots;
 pub(crate) mod stray_writes;
 pub(crate) mod witness;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_types::database::{LIBRARIES, client_key, database_of};
-use mds_types::{Collection, Epoch, Kind, Record};
+use mds_types::{Epoch, Kind, Record};
 
 use super::probes::DATABASES;
 use super::sessions::insist;
@@ -52,8 +52,7 @@ pub(super) fn live_keys(world: &World, database: u8, sick: Option<usize>) -> Vec
             }
         }
     }
-    let is_key =
-        |it: &Record| it.kind() != Kind::Tombstone && it.collection() != Some(Collection::Page);
+    let is_key = |record: &Record| record.kind() != Kind::Tombstone && !record.is_hidden();
     newest.into_values().filter(is_key).collect()
 }
 

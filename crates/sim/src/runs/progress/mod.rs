@@ -15,6 +15,7 @@
 //! 6. Health is true ([`crate::runs::run::health`]).
 //! 7. A subscriber gets every message in order, or is disconnected ([`pubsub`]).
 //! 8. A sick network is no worse than a sick disk ([`links`]).
+//! 9. Search indexes agree with their documents, and their builds finish ([`search`]).
 //!
 //! [`sessions`] has the connections of all these clients. This file has the phases of a run.
 
@@ -24,6 +25,7 @@ mod links;
 mod mixed_cache;
 mod probes;
 pub(crate) mod pubsub;
+pub(crate) mod search;
 mod sessions;
 mod volatile_cache;
 mod waiting;
@@ -36,6 +38,7 @@ use crate::workloads::redis::history::library;
 use crate::world::deployment::Deployment;
 use crate::world::faults::SECOND_NS;
 use crate::world::faults::sickness::Sickness;
+use crate::world::feature::Feature;
 pub(crate) use contents::flush_and_await_empty_stores;
 pub(crate) use mixed_cache::check_mixed_cache;
 use probes::Demand;
@@ -71,6 +74,9 @@ pub(super) fn prepare(world: &mut World, deployment: &Deployment) {
     sessions::insist_on_words(world, None, &["FUNCTION", "LOAD", "REPLACE", &library()]);
     if let Some(cache) = deployment.cache {
         cache::set_limit(world, cache);
+        if world.env.has(Feature::Search) {
+            search::make_cache(world);
+        }
     }
     for node in 0..world.founders {
         world.probes.add_to(node, deployment, &mut world.env);

@@ -86,6 +86,18 @@ impl Sessions {
         self.write(id, bytes, env);
     }
 
+    /// As [`Sessions::send`], for words that may contain spaces.
+    pub(super) fn send_words(&self, id: u64, commands: &[Vec<String>], env: &mut Env) {
+        let mut bytes = Vec::new();
+        for command in commands {
+            encode_words(
+                &Vec::from_iter(command.iter().map(String::as_str)),
+                &mut bytes,
+            );
+        }
+        self.write(id, bytes, env);
+    }
+
     fn write(&self, id: u64, bytes: Vec<u8>, env: &mut Env) {
         if let Some(session) = self.open.get(&id) {
             let input = ServerInput::Bytes(bytes.into());
@@ -148,18 +160,25 @@ pub(super) fn connect_beside(world: &mut World, id: u64, keyspace: Keyspace) -> 
 
 /// Sends a command, and lets the world run until it is answered.
 pub(super) fn ask(world: &mut World, id: u64, command: &str) -> Reply {
-    ask_words(world, id, &Vec::from_iter(command.split(' ')))
+    ask_all(
+        world,
+        id,
+        &[command.split(' ').map(str::to_owned).collect()],
+    )
 }
 
-fn ask_words(world: &mut World, id: u64, words: &[&str]) -> Reply {
-    let mut bytes = Vec::new();
-    encode_words(words, &mut bytes);
-    world.probes.sessions.write(id, bytes, &mut world.env);
+/// Returns the reply to the last command.
+fn ask_all(world: &mut World, id: u64, commands: &[Vec<String>]) -> Reply {
+    world
+        .probes
+        .sessions
+        .send_words(id, commands, &mut world.env);
     world.run(world.env.now_ns + REPLY_NS_MAX, |world| {
         let replies = world.probes.sessions.replies(id);
-        replies.is_none_or(|replies| !replies.is_empty())
+        replies.is_none_or(|replies| replies.len() >= commands.len())
     });
-    let reply = world.probes.sessions.take_replies(id).into_iter().next();
+    let replies = world.probes.sessions.take_replies(id);
+    let reply = replies.into_iter().nth(commands.len() - 1);
     reply.unwrap_or_else(|| Reply::Error("no reply".to_owned()))
 }
 
@@ -169,16 +188,26 @@ pub(super) fn insist(world: &mut World, keyspace: Keyspace, command: &str) -> Re
 }
 
 pub(super) fn insist_on_words(world: &mut World, keyspace: Keyspace, words: &[&str]) -> Reply {
+    let command = words.iter().copied().map(str::to_owned).collect();
+    insist_on_all(world, keyspace, &[command])
+}
+
+/// Repeats a pipeline until its last reply is no error, and returns that.
+pub(super) fn insist_on_all(
+    world: &mut World,
+    keyspace: Keyspace,
+    commands: &[Vec<String>],
+) -> Reply {
     let until_ns = world.env.now_ns + INSIST_NS_MAX;
     while world.env.violations.is_empty() {
         let id = connect(world, keyspace);
-        let reply = ask_words(world, id, words);
+        let reply = ask_all(world, id, commands);
         world.probes.sessions.close(id, &mut world.env);
         let Reply::Error(error) = &reply else {
             return reply;
         };
         if world.env.now_ns >= until_ns {
-            let detail = format!("{} in database {keyspace:?}: {error}", words[0]);
+            let detail = format!("{} in database {keyspace:?}: {error}", commands[0][0]);
             world.violated_progress("a healthy cluster answers", &detail);
         }
         world.run_for(RETRY_NS);

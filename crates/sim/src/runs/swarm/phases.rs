@@ -6,6 +6,7 @@ use super::Feature;
 use crate::checks::history::Ending;
 use crate::random::Random;
 use crate::runs::World;
+use crate::runs::programs::restore;
 use crate::runs::run::{self, health};
 use crate::runs::{progress, redis};
 
@@ -32,6 +33,12 @@ pub(crate) fn start_clients(world: &mut World, random: &Random) {
     if world.env.has(Feature::PubSub) {
         world.pubsub.start(world.founders, &mut world.env);
     }
+    if world.env.has(Feature::Search) {
+        world.searchers.start(world.founders, &mut world.env);
+        if world.env.has(Feature::Backups) {
+            restore::start(world, random);
+        }
+    }
     if world.env.has(Feature::StalledBackup) {
         health::backup::stall(world, random);
     }
@@ -41,10 +48,14 @@ pub(crate) fn start_clients(world: &mut World, random: &Random) {
 pub(crate) fn heal(world: &mut World, random: &Random) {
     world.clients.rest();
     world.weak_writers.crowd.rest();
+    world.searchers.rest();
     redis::heal(world, random);
     progress::pubsub::check_delivered(world);
     health::backup::check_reported(world);
     progress::end_probes(world);
+    if world.env.has(Feature::Search) && world.env.violations.is_empty() {
+        progress::search::check_recovered(world);
+    }
     // This comes before the record that the core's checks remove from an engine. A cache counts
     // that record twice once the scrub has restored it.
     if world.env.violations.is_empty() {

@@ -16,6 +16,7 @@ use mds_node::store_io::{
     StoreIo, StoreQueue, flush, row_seed,
 };
 use mds_node::sync_io::RootOf;
+use mds_protocol::sequence::is_flushed;
 use mds_storage::engine::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::space::Reserve;
@@ -23,6 +24,7 @@ use mds_storage::store::{
     Flusher, FsyncPolicy, Ledger, PartitionState, RUN_FILES_MAX, Store, StoreError, StoreOptions,
     StoreReader,
 };
+use mds_types::database::{database_of, prefix, slot_of_database};
 use mds_types::slot::partition_of;
 use mds_types::{ClusterId, IncarnationId, NodeId, PartitionId, Record, Version};
 
@@ -646,6 +648,28 @@ impl Process {
             records,
             settled: entry.settled,
         })
+    }
+
+    /// The records of a database after this replica's last batch, without the flushed ones. `None`
+    /// if it has a gap, or cannot be read.
+    pub(crate) fn database_state(&self, database: u8) -> Option<Vec<Record>> {
+        let reader = &self.store.as_ref()?.reader;
+        let states = reader.databases();
+        states
+            .iter()
+            .find(|state| state.database == database && state.is_consistent)?;
+        let acceptors = reader.acceptors();
+        let acceptor = acceptors.get(&slot_of_database(database))?;
+        let mut records = self.held(reader.partition_of(&prefix(database)))?.records;
+        if let Some(pending) = acceptor.pending() {
+            records.retain(|record| pending.get(&record.key).is_none());
+            records.extend(pending.writes().iter().cloned());
+        }
+        let flushed = acceptor.last().header().flushed_after();
+        records.retain(|record| {
+            database_of(&record.key) == Some(database) && !is_flushed(record, flushed)
+        });
+        Some(records)
     }
 
     /// Whether this node holds records of partitions that it is no replica of.
