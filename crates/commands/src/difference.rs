@@ -119,6 +119,7 @@ pub fn difference(
     };
     let compared = match (&old_value.data, &new_value.data) {
         (Data::String(old), Data::String(new)) if old == new => Ok(()),
+        (Data::Closed(..), Data::Closed(..)) if old.record.body == new.record.body => Ok(()),
         (Data::Paged(old), Data::Paged(new)) => new.edits_since(old, &mut edits),
         (Data::Hash(old), Data::Hash(new)) => new.edits_since(old, now_ms, &mut edits),
         (Data::Set(old), Data::Set(new)) => new.edits_since(old, &mut edits),

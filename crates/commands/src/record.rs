@@ -1,18 +1,23 @@
-//! `MDS.RECORD`: stores a short collection in the form that a backup has of it.
+//! Commands of loads: a short collection in the form that a backup has of it, and search indexes.
 //!
 //! ```text
 //! MDS.RECORD key type expires-at-ms|0 bytes [NX]
+//! MDS.LOADINDEX SET|NX name argument-of-FT.CREATE ...
+//! MDS.LOADINDEX DEL name
 //! ```
 //!
 //! A collection with pages is refused. Its trees may be alive under another key, or collected.
+//! `MDS.LOADINDEX` succeeds whether the index exists or not, so a load need not know that.
 
+use bytes::Bytes;
 use mds_types::{Body, Collection};
 
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, flag};
+use crate::search::{CATALOG_KEY, Catalog, Definition};
 use crate::spec::{Spec, commands};
-use crate::value::Value;
-use crate::{Args, is_in_pages};
+use crate::value::{Data, Value};
+use crate::{Args, Reply, is_in_pages};
 
 fn record(call: &mut Call<'_>) -> Outcome {
     let keeps_existing = match call.rest(5) {
@@ -27,7 +32,7 @@ fn record(call: &mut Call<'_>) -> Outcome {
     };
     let (key, body) = (call.word(1), call.word(4).clone());
     let body = Body::Collection(collection, body);
-    if collection == Collection::String || is_in_pages(&body) {
+    if collection == Collection::String || collection.is_hidden() || is_in_pages(&body) {
         return Err("ERR a value with pages cannot be stored as one record".into());
     }
     let is_stored = !keeps_existing || call.db.value(key).is_none();
@@ -38,7 +43,38 @@ fn record(call: &mut Call<'_>) -> Outcome {
     flag(is_stored)
 }
 
+fn load_index(call: &mut Call<'_>) -> Outcome {
+    call.db.require_sequencer()?;
+    let stored = call.db.value(&Bytes::from_static(CATALOG_KEY));
+    let catalog = match stored.map(|value| &value.data) {
+        Some(Data::Closed(collection, record)) => {
+            Catalog::of(&Body::Collection(*collection, record.clone()))
+        }
+        _ => None,
+    };
+    let name = call.word(2);
+    let mut definitions = catalog.iter().flat_map(Catalog::definitions);
+    let present = definitions
+        .find(|index| index.name() == name)
+        .map(Definition::command);
+    let wanted = match &call.word(1)[..] {
+        b"NX" if present.is_some() => return Ok(Reply::Ok),
+        b"NX" | b"SET" => Some([&["FT.CREATE".into()], call.rest(2)].concat()),
+        b"DEL" => None,
+        _ => return Err(SYNTAX_ERROR.into()),
+    };
+    if wanted == present {
+        return Ok(Reply::Ok);
+    }
+    if present.is_some() {
+        call.db.run(&["FT.DROPINDEX".into(), name.clone()])?;
+    }
+    wanted.map_or(Ok(Reply::Ok), |command| call.db.run(&command))
+}
+
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic:
     "MDS.RECORD" -5 [WRITE DENYOOM INTERNAL] key(W) => record,
         "Stores a short collection from a backup", level: FeatureLevel::BACKUPS;
+    "MDS.LOADINDEX" -3 [WRITE INTERNAL] NO_KEYS => load_index,
+        "Creates, replaces or drops an index for a load", level: FeatureLevel::JSON_AND_SEARCH;
 };

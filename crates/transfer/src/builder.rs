@@ -111,6 +111,9 @@ impl Builder {
 
     fn push_words(&mut self, piece: Piece, out: &mut Vec<Command>) {
         match piece {
+            Piece::Bytes(text) if self.key.kind == Kind::Json => {
+                self.words.extend(["$".into(), text])
+            }
             Piece::Bytes(bytes) | Piece::Element(bytes) => self.words.push(bytes),
             Piece::Member(member, score) => self.words.extend([double_text(score).into(), member]),
             Piece::Field(name, value, at_ms) => {
@@ -135,6 +138,7 @@ impl Builder {
             Kind::Hash | Kind::ExpiringHash => "HSET",
             Kind::SortedSet => "ZADD",
             Kind::Stream => "XADD",
+            Kind::Json => "JSON.SET",
         };
         if is_first && name != "SET" {
             out.push(self.command("DEL", []));

@@ -154,7 +154,8 @@ pub(crate) fn scan_prefix(
             let mut page = records.scan(partition, after)?;
             page.records
                 .retain(|it| database_of(&it.key) == keyspace && it.key != LIBRARIES);
-            page.records.retain(|it| it.key.starts_with(&start));
+            page.records
+                .retain(|record| record.key.starts_with(&start) && !record.is_hidden());
             if take(page.records)?.is_break() {
                 return Ok(());
             }

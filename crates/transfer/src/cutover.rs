@@ -238,6 +238,7 @@ fn compare(session: &Session<'_>, masters: &mut [Master], options: Options) -> R
             true => verifier.compare_all(&mut |_| ())?,
             false => verifier.compare_sample(SAMPLE_KEYS)?,
         }
+        verifier.look_for_indexes()?;
         let report = verifier.report;
         if let Some(first) = report.different.examples.first() {
             let count = report.different.count;

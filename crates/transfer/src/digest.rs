@@ -3,8 +3,10 @@
 //! It leaves out what a replica does not get exactly: the cached count of a HyperLogLog, and of a
 //! stream the counters, the times and the numbers of deliveries.
 
+use mds_commands::normalised_json;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::floats::Floats;
 use crate::value::StreamState;
 use crate::{Key, Kind, Obstacle, Piece, Result, Sink};
 
@@ -16,6 +18,8 @@ const REGISTERS: usize = 16_384;
 pub(crate) struct Summary {
     pub(crate) kind: &'static str,
     pub(crate) digest: u128,
+    /// Those of a JSON document, which the digest leaves out.
+    pub(crate) floats: Floats,
     pub(crate) expires_at_ms: Option<u64>,
 }
 
@@ -28,6 +32,7 @@ pub(crate) struct Digest {
     ordered: Xxh3Default,
     sum: u128,
     pieces: u64,
+    floats: Floats,
     /// `None` if there was no key, or nothing of it is left.
     pub(crate) summary: Option<Summary>,
     pub(crate) has_obstacle: bool,
@@ -48,6 +53,7 @@ impl Digest {
             ordered: Xxh3Default::new(),
             sum: 0,
             pieces: 0,
+            floats: Floats::default(),
             summary: None,
             has_obstacle: false,
         }
@@ -80,7 +86,13 @@ impl Sink for Digest {
 
     fn piece(&mut self, piece: Piece) -> Result<()> {
         let is_list = self.key.as_ref().is_some_and(|key| key.kind == Kind::List);
+        let is_json = self.key.as_ref().is_some_and(|key| key.kind == Kind::Json);
         match piece {
+            Piece::Bytes(text) if is_json => {
+                let (floats, rest) = Floats::split(&normalised_json(&text).unwrap_or(text));
+                self.floats = floats;
+                self.ordered.update(&rest);
+            }
             Piece::Bytes(bytes) => match registers(&bytes).filter(|_| self.pieces == 0) {
                 Some(registers) => self.add(&[&registers]),
                 None => self.ordered.update(&bytes),
@@ -113,6 +125,7 @@ impl Sink for Digest {
             .filter(|key| self.pieces > 0 || key.kind == Kind::String);
         self.summary = key.map(|key| Summary {
             kind: key.kind.name(),
+            floats: self.floats,
             digest: self.ordered.digest128().wrapping_add(self.sum),
             expires_at_ms: key.expires_at_ms,
         });

@@ -11,8 +11,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use mds_commands::{
-    FieldTimes, Found, PageCache, Reply, WorkingSet, integer, key_expiry, libraries_of_dump,
-    parse_double, type_name,
+    FieldTimes, Found, PageCache, Reply, WorkingSet, integer, json_text, key_expiry,
+    libraries_of_dump, parse_double, type_name,
 };
 use mds_types::database::{LIBRARIES, client_key, database_of};
 use mds_types::limits::VALUE_BYTES_MAX;
@@ -22,7 +22,9 @@ use crate::builder::word;
 use crate::cluster::{scan_keyspace, stored_key};
 use crate::error::{bad_input, refuse, shown};
 use crate::value::{Id, PIECE_BYTES_MAX, StreamState};
-use crate::{Key, Keyspace, Kind, Piece, Records, Result, Sink, keyspace_name, rdb};
+use crate::{
+    Index, Key, Keyspace, Kind, Piece, Records, Result, Sink, indexes_of, keyspace_name, rdb,
+};
 
 /// How often a key is read before it counts as changing too fast.
 const ATTEMPTS_MAX: usize = 20;
@@ -104,6 +106,7 @@ impl<'a> Reader<'a> {
                 "set" => Kind::Set,
                 "zset" => Kind::SortedSet,
                 "stream" => Kind::Stream,
+                "ReJSON-RL" => Kind::Json,
                 _ if FieldTimes::of(&record.body).is_some() => Kind::ExpiringHash,
                 _ => Kind::Hash,
             };
@@ -227,6 +230,10 @@ impl Attempt<'_> {
             }
             Kind::Set | Kind::Hash | Kind::ExpiringHash => self.by_cursor(kind, sink),
             Kind::Stream => self.stream(sink),
+            Kind::Json => {
+                let text = json_text(&self.record.body).unwrap_or_default();
+                Ok(sink.piece(Piece::Bytes(text))?)
+            }
         }
     }
 
@@ -365,6 +372,10 @@ pub struct Exported {
     pub keys: u64,
     /// The function libraries that were written.
     pub libraries: u64,
+    /// The definitions of search indexes that were written.
+    pub indexes: u64,
+    /// Those that the sink does not take.
+    pub indexes_left_out: Vec<String>,
     /// The keys that were left out because they changed too fast.
     pub changing: Vec<String>,
 }
@@ -382,7 +393,7 @@ pub struct Export<'a> {
 }
 
 impl Export<'_> {
-    /// Hands the function libraries and all keys to a sink. `progress` is called now and then.
+    /// Hands the libraries, indexes and keys to a sink. `progress` is called now and then.
     ///
     /// # Errors
     /// The records cannot be read, the sink has failed, or a key changes too fast.
@@ -395,6 +406,17 @@ impl Export<'_> {
         for text in libraries(self.records)? {
             sink.library(text)?;
             done.libraries += 1;
+        }
+        // A server that refuses a definition has then received no keys.
+        for &(keyspace, database) in &self.keyspaces {
+            for index in indexes_of(self.records, keyspace)? {
+                if sink.takes_indexes() {
+                    sink.index(&Index { database, ..index })?;
+                    done.indexes += 1;
+                } else {
+                    done.indexes_left_out.push(index.to_string());
+                }
+            }
         }
         for &(keyspace, database) in &self.keyspaces {
             scan_keyspace(self.records, keyspace, |page| {

@@ -22,7 +22,7 @@ use crate::redis::{Master, Replication};
 use crate::session::id_from;
 use crate::verify::{Report, Verifier};
 use crate::wire::{Change, Load};
-use crate::{Cluster, Error, Live, Result, Rules, fence};
+use crate::{Cluster, Error, Live, Result, Rules, fence, indexes_of};
 
 /// How often the replica is asked for its offset, and how often before the cluster is asked again.
 const POLL_MS: u64 = 5;
@@ -285,6 +285,28 @@ impl Handover<'_> {
         Ok(setting.is_some_and(|value| value == "no"))
     }
 
+    /// The link sends only the indexes that a replica may be able to hold.
+    fn check_indexes(&mut self, records: &Live<'_>) -> Result<()> {
+        let mut own = Vec::new();
+        for database in 0..DATABASE_COUNT {
+            own.extend(indexes_of(records, Some(database))?);
+        }
+        if own.is_empty() {
+            return Ok(());
+        }
+        let Some(present) = self.replica.indexes()? else {
+            return refuse(self.replica.hidden_indexes().why);
+        };
+        match own.iter().find(|index| !index.is_named_in(&present)) {
+            Some(index) => refuse(format!(
+                "{} lacks {index}. Only Redis 8 with its search module gets indexes, and only \
+                 those of database 0. To hand over without it, drop it with FT.DROPINDEX",
+                self.target
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn fence_and_compare(&mut self, earlier: Option<&Fence>, fence: &Fence) -> Result<Report> {
         self.check_memory()?;
         self.check_persistence()?;
@@ -307,6 +329,7 @@ impl Handover<'_> {
         if both[0] != both[1] {
             return refuse(format!("the function libraries of {} differ", self.target));
         }
+        self.check_indexes(&records)?;
         let losses = self.losses()?;
         let may_lack_keys = losses > 0 || self.may_have_evicted()?;
         let replicas = std::slice::from_mut(self.replica);

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use crate::error::{bad_input, shown};
 use crate::output::{Output, Storage};
 use crate::value::{Id, PIECE_BYTES_MAX, StreamState, Text};
-use crate::{Error, Key, Kind, Piece, Result, Sink};
+use crate::{Error, Index, Key, Kind, Piece, Result, Sink};
 
 /// The longest line. JSON may take six times the bytes of an element.
 const LINE_BYTES_MAX: u64 = 6 * mds_commands::rdb::HELD_BYTES_MAX as u64;
@@ -28,6 +28,8 @@ const LINE_ELEMENTS: usize = 1_000;
 const LINE_BYTES: usize = PIECE_BYTES_MAX;
 
 const LIBRARY: &str = "library";
+const INDEX: &str = "index";
+const JSON: &str = "json";
 
 pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -94,10 +96,15 @@ fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result
         "hash" => Kind::ExpiringHash,
         "zset" => Kind::SortedSet,
         "stream" => Kind::Stream,
+        JSON if line.more || !line.value.is_string() => {
+            return bad_input("a JSON document takes one line, with its text as a string");
+        }
+        JSON => Kind::Json,
+        INDEX if open.is_none() => return sink.index(&index_in(line)?),
         LIBRARY if open.is_none() => return sink.library(typed::<Text>(line.value)?.0),
         other => {
             return bad_input(format!(
-                "the type {} is unknown: use string, list, set, hash, zset or stream",
+                "the type {} is unknown: use string, list, set, hash, zset, stream, json or index",
                 shown(other.as_bytes())
             ));
         }
@@ -128,6 +135,22 @@ fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result
     }
 }
 
+fn index_in(line: Line) -> Result<Index> {
+    let words: Vec<Text> = typed(line.value)?;
+    match &words[..] {
+        [Text(command), Text(name), arguments @ ..]
+            if command.eq_ignore_ascii_case(b"FT.CREATE") =>
+        {
+            Ok(Index {
+                database: line.db.unwrap_or(0),
+                name: name.clone(),
+                arguments: arguments.iter().map(|word| word.0.clone()).collect(),
+            })
+        }
+        _ => bad_input("the value of an index must be the words of its FT.CREATE"),
+    }
+}
+
 /// Refuses an expiry that is plausible only as seconds.
 fn milliseconds(expiry: Option<u64>) -> Result<Option<u64>> {
     match expiry {
@@ -144,6 +167,7 @@ fn typed<T: DeserializeOwned>(value: Value) -> Result<T> {
 
 fn read_value(kind: Kind, value: Value, sink: &mut dyn Sink) -> Result<()> {
     let elements: Vec<Value> = match (kind, value) {
+        (Kind::Json, value) => return sink.piece(Piece::Bytes(typed::<Text>(value)?.0)),
         (Kind::String, value) => {
             let Text(mut rest) = typed(value)?;
             while rest.len() > PIECE_BYTES_MAX {
@@ -228,13 +252,17 @@ impl<F: Storage> Writer<F> {
         };
         let mut elements = std::mem::take(&mut self.elements);
         self.bytes = 0;
+        let kind = match key.kind {
+            Kind::Json => JSON,
+            other => other.name(),
+        };
         let line = Line {
             db: Some(key.database),
             key: Some(Text(key.name.clone())),
-            kind: Some(key.kind.name().to_owned()),
+            kind: Some(kind.to_owned()),
             expires_at_ms: key.expires_at_ms,
             value: match key.kind {
-                Kind::String => elements.pop().unwrap_or_else(|| "".into()),
+                Kind::String | Kind::Json => elements.pop().unwrap_or_else(|| "".into()),
                 _ => elements.into(),
             },
             stream: self.state.take(),
@@ -284,6 +312,19 @@ impl<F: Storage> Sink for Writer<F> {
         (self.elements, self.bytes, self.state) = (Vec::new(), 0, None);
         let open = self.open.take();
         Ok(open.map_or(Ok(()), |(_, start)| self.out.rewind(start))?)
+    }
+
+    fn takes_indexes(&self) -> bool {
+        true
+    }
+
+    fn index(&mut self, index: &Index) -> Result<()> {
+        self.write(&Line {
+            db: Some(index.database),
+            kind: Some(INDEX.to_owned()),
+            value: json!(Vec::from_iter(index.create().into_iter().map(Text))),
+            ..Line::default()
+        })
     }
 
     fn library(&mut self, text: Bytes) -> Result<()> {

@@ -6,6 +6,7 @@
 //! | Module | Content |
 //! |---|---|
 //! | `value.rs`, `obstacle.rs` | keys, sinks, and what cannot be held |
+//! | `index.rs` | the definitions of search indexes |
 //! | [`rdb`], [`json_lines`], [`aof`], [`file`](mod@file), `transactions.rs` | the file formats |
 //! | [`redis`] | a running Redis: as a source, as a master, as a target |
 //! | `import/` | keys and replayed commands become the commands of a load |
@@ -31,9 +32,11 @@ pub mod export;
 pub mod feed;
 pub mod fence;
 pub mod file;
+mod floats;
 pub mod follower;
 pub mod handover;
 mod import;
+mod index;
 pub mod json_lines;
 mod loader;
 mod mark;
@@ -54,6 +57,7 @@ pub mod wire;
 pub use cluster::{Cluster, Keyspace, Live, Page, Records, count_prefix, keyspace_name};
 pub use error::{Error, Result};
 pub use import::{Importer, Mapping, Prefixes, Rules, Survey};
+pub use index::{Index, indexes_of};
 pub use loader::Loader;
 pub use obstacle::{Obstacle, Skip};
 pub use output::Storage;
@@ -64,4 +68,4 @@ pub use value::{Key, Kind, Piece, Sink};
 
 /// Changes whenever the same source would give other commands or positions. An import is resumed
 /// only by a program with the same number.
-pub const COMMANDS_FORMAT: u32 = 2;
+pub const COMMANDS_FORMAT: u32 = 3;

@@ -30,7 +30,7 @@ use crate::builder::Command;
 use crate::cluster::scan_prefix;
 use crate::error::{refuse, shown};
 use crate::wire::{ITEMS_MAX, Outcome};
-use crate::{Error, Keyspace, Live, Result};
+use crate::{Error, Keyspace, Live, Result, index, indexes_of};
 
 /// The most that one batch has, unless it is a single command. A round on long collections takes
 /// time for each element, so the bytes include [`WORD_BYTES`].
@@ -359,6 +359,21 @@ impl<'a> Loader<'a> {
         self.flush()
     }
 
+    /// Drops the indexes that cover only keys with a prefix, as [`Loader::clear_prefix`] does.
+    pub(crate) fn clear_indexes(&mut self, keyspace: Keyspace, prefix: &[u8]) -> Result<()> {
+        self.flush()?;
+        for index in indexes_of(&self.records, keyspace)? {
+            if index.is_within(prefix) {
+                self.add(
+                    self.lane_of(keyspace, prefix),
+                    Some(index::unload(index.name)),
+                    true,
+                )?;
+            }
+        }
+        self.flush()
+    }
+
     /// Deletes one key as [`Loader::clear_prefix`] does, without flushing.
     pub(crate) fn clear_key(&mut self, keyspace: Keyspace, key: Bytes) -> Result<()> {
         let id = self.lane_of(keyspace, &key);
@@ -416,7 +431,9 @@ impl<'a> Loader<'a> {
 
 fn failed<T>((keyspace, ..): LaneId, step: Option<&Step>, why: &str) -> Result<T> {
     let command = step.and_then(|step| step.command.as_ref());
-    let words = command.iter().flat_map(|it| it.words().iter().take(2));
+    let words = command.map_or(&[][..], |command| command.words());
+    let is_on_index = words.first().is_some_and(|name| name == index::LOAD);
+    let words = words.iter().take(2 + usize::from(is_on_index));
     let words = words.map(|word| shown(word)).collect::<Vec<_>>().join(" ");
     let keyspace = crate::keyspace_name(keyspace);
     refuse(format!("the command {words} failed in {keyspace}: {why}"))

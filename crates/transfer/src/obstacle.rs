@@ -21,6 +21,8 @@ pub enum Skip {
     Limits,
     /// Function libraries.
     Functions,
+    /// Definitions of search indexes.
+    Indexes,
     /// Commands that cannot be replayed.
     Commands,
     /// The incomplete last command or transaction of an AOF.
@@ -29,12 +31,13 @@ pub enum Skip {
 
 impl Skip {
     /// All kinds.
-    pub const ALL: [Skip; 7] = [
+    pub const ALL: [Skip; 8] = [
         Skip::Modules,
         Skip::Arrays,
         Skip::Databases,
         Skip::Limits,
         Skip::Functions,
+        Skip::Indexes,
         Skip::Commands,
         Skip::Truncated,
     ];
@@ -47,6 +50,7 @@ impl Skip {
             Skip::Databases => "databases",
             Skip::Limits => "limits",
             Skip::Functions => "functions",
+            Skip::Indexes => "indexes",
             Skip::Commands => "commands",
             Skip::Truncated => "truncated",
         }
@@ -62,6 +66,16 @@ pub struct Obstacle {
     pub key: Option<(u64, Bytes)>,
     /// What it is.
     pub why: String,
+}
+
+impl Obstacle {
+    pub(crate) fn of_indexes(why: String) -> Obstacle {
+        Obstacle {
+            kind: Skip::Indexes,
+            key: None,
+            why,
+        }
+    }
 }
 
 impl fmt::Display for Obstacle {

@@ -17,7 +17,10 @@ use crate::builder::word;
 use crate::cluster::scan_keyspace;
 use crate::error::shown;
 use crate::redis::{Master, Notifications};
-use crate::{Checkpoint, Importer, Mapping, Result, Rules, Session, Survey, Transaction};
+use crate::{
+    Checkpoint, Importer, Index, Mapping, Result, Rules, Session, Sink, Survey, Transaction,
+    indexes_of,
+};
 
 /// The keys whose sizes are requested together.
 const KEYS_AT_ONCE: usize = 256;
@@ -31,6 +34,8 @@ pub struct Rescan<'a> {
     importer: Importer<'a>,
     /// The number of its last command. The session's ID is new, so it starts at zero.
     number: u64,
+    /// The definitions that it has loaded or reported.
+    indexes: Vec<Index>,
     /// The passes that it has completed.
     pub passes: u64,
     /// The keys that it has read.
@@ -55,6 +60,7 @@ impl<'a> Rescan<'a> {
             rules,
             notifications,
             number: 0,
+            indexes: Vec::new(),
             passes: 0,
             keys: 0,
         }
@@ -84,6 +90,9 @@ impl<'a> Rescan<'a> {
         let (keys, barrier) = (heard.take_keys(), heard.barrier.take());
         let has_gap = std::mem::take(&mut heard.has_gap);
         drop(heard);
+        if (has_gap || barrier.is_some()) && self.rules.is_first_master() {
+            self.load_indexes(master, has_gap)?;
+        }
         if has_gap {
             self.pass(master, watcher)?;
         }
@@ -99,6 +108,32 @@ impl<'a> Rescan<'a> {
         }
         self.passes += u64::from(has_gap);
         watcher(self)
+    }
+
+    /// No event tells of indexes, so they are compared before each pass and each barrier.
+    fn load_indexes(&mut self, master: &mut Master, is_pass: bool) -> Result<()> {
+        let indexes = match master.indexes()? {
+            None if is_pass => return self.importer.obstacle(master.hidden_indexes()),
+            Some(indexes) if is_pass || indexes != self.indexes => indexes,
+            _ => return Ok(()),
+        };
+        for (database, keyspace) in self.rules.mapping.pairs() {
+            self.importer.select(database);
+            for own in indexes_of(&self.session.records(), keyspace)? {
+                let own = Index { database, ..own };
+                if !own.is_named_in(&indexes) {
+                    self.replay(["FT.DROPINDEX".into(), own.name])?;
+                }
+            }
+        }
+        for index in &indexes {
+            if !self.indexes.contains(index) {
+                self.importer.select(index.database);
+                self.replay(index.create())?;
+            }
+        }
+        self.indexes = indexes;
+        Ok(())
     }
 
     fn pass(&mut self, master: &mut Master, watcher: Watcher<'_>) -> Result<()> {

@@ -34,7 +34,8 @@ use crate::loader::LaneId;
 use crate::value::Text;
 use crate::wire::{Change, Load};
 use crate::{
-    Cluster, Error, Keyspace, Live, Loader, Mapping, Prefixes, Result, Rules, Skip, keyspace_name,
+    Cluster, Error, Keyspace, Live, Loader, Mapping, Prefixes, Result, Rules, Skip, indexes_of,
+    keyspace_name,
 };
 
 /// The markers from this number on hold the checkpoints of the links.
@@ -329,7 +330,10 @@ impl<'a> Session<'a> {
             session.enter(Stage::Emptying, false)?;
         }
         if session.note.stage == Stage::Emptying {
-            session.start_loading()?;
+            // The user may have created indexes for the keys that are to come.
+            let keeps_indexes = !plan.replaces && session.note.loaders == 0;
+            session.empty(keeps_indexes)?;
+            session.enter_loading()?;
         }
         Ok(session)
     }
@@ -486,12 +490,17 @@ impl<'a> Session<'a> {
         })
     }
 
-    fn empty(&self) -> Result<()> {
+    fn empty(&self, keeps_indexes: bool) -> Result<()> {
         let mut loader = self.loader(0, 1);
         let prefix = prefix_of(self.note.scope.as_ref());
         let can_flush = prefix.is_empty() && self.cluster.state()?.has_flush;
         for keyspace in self.keyspaces() {
-            match keyspace.filter(|_| can_flush) {
+            let has_indexes = !indexes_of(&self.records(), keyspace)?.is_empty();
+            if has_indexes && !keeps_indexes {
+                loader.clear_indexes(keyspace, &prefix)?;
+            }
+            let spares_indexes = has_indexes && keeps_indexes;
+            match keyspace.filter(|_| can_flush && !spares_indexes) {
                 Some(database) => self.flush(database)?,
                 None => loader.clear_prefix((keyspace, &prefix), |_| true)?,
             }
@@ -515,7 +524,11 @@ impl<'a> Session<'a> {
     /// # Errors
     /// As [`Session::restart`].
     pub fn start_loading(&mut self) -> Result<()> {
-        self.empty()?;
+        self.empty(false)?;
+        self.enter_loading()
+    }
+
+    fn enter_loading(&mut self) -> Result<()> {
         (self.note.links, self.note.loaders) = (Vec::new(), 1);
         self.enter(Stage::Loading, true)
     }
@@ -645,7 +658,7 @@ impl<'a> Session<'a> {
     pub fn abort(mut self) -> Result<()> {
         if self.note.stage != Stage::Closed {
             self.begin_abort()?;
-            self.empty()?;
+            self.empty(false)?;
         }
         self.open()
     }

@@ -8,7 +8,7 @@ pub(crate) use mds_commands::rdb::{Id, PIECE_BYTES_MAX, StreamState};
 pub use mds_commands::rdb::{Kind, Piece};
 
 use crate::error::{bad_input, refuse};
-use crate::{Obstacle, Result};
+use crate::{Index, Obstacle, Result};
 
 /// All of a key but its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,6 +48,21 @@ pub trait Sink {
     /// The source text of a function library.
     fn library(&mut self, _text: Bytes) -> Result<()> {
         refuse("a function library is not expected here")
+    }
+
+    /// Whether an export may call [`Sink::index`]. Otherwise it reports the indexes as left out.
+    fn takes_indexes(&self) -> bool {
+        false
+    }
+
+    /// The definition of a search index.
+    fn index(&mut self, index: &Index) -> Result<()> {
+        refuse(format!("{index} is not expected here"))
+    }
+
+    /// The reader has passed over definitions of indexes in the private format of RediSearch.
+    fn unreadable_indexes(&mut self, obstacle: Obstacle) -> Result<()> {
+        self.obstacle(obstacle)
     }
 
     /// The database that is selected where the replication stream continues this snapshot. A

@@ -19,7 +19,9 @@ use crate::digest::{Digest, Summary};
 use crate::error::shown;
 use crate::export::{Read, Reader};
 use crate::redis::Master;
-use crate::{Keyspace, Kind, Live, Records, Result, Rules, Session, cutover, rdb};
+use crate::{
+    Keyspace, Kind, Live, Records, Result, Rules, Session, Skip, cutover, indexes_of, rdb,
+};
 
 /// How often a key that differs is looked at.
 const LOOKS: usize = 6;
@@ -38,10 +40,13 @@ pub struct Finding {
 
 impl Finding {
     fn add(&mut self, database: u64, key: &[u8], what: &str) {
+        self.note(format!("key {} of database {database}: {what}", shown(key)));
+    }
+
+    fn note(&mut self, example: String) {
         self.count += 1;
         if self.examples.len() < EXAMPLES_MAX {
-            self.examples
-                .push(format!("key {} of database {database}: {what}", shown(key)));
+            self.examples.push(example);
         }
     }
 }
@@ -74,7 +79,9 @@ fn difference(source: Seen, target: Seen) -> Option<String> {
         (Seen::Present(one), Seen::Present(other)) if one.kind != other.kind => {
             format!("it is a {} in Redis, and a {} here", one.kind, other.kind)
         }
-        (Seen::Present(one), Seen::Present(other)) if one.digest == other.digest => {
+        (Seen::Present(one), Seen::Present(other))
+            if one.digest == other.digest && one.floats == other.floats =>
+        {
             let [one, other] = [one, other].map(|it| {
                 it.expires_at_ms
                     .map_or("never".to_owned(), |ms| format!("at {ms}"))
@@ -139,6 +146,41 @@ impl<'a> Verifier<'a> {
                 progress(&self.report);
                 Ok(ControlFlow::Continue(()))
             })?;
+        }
+        Ok(())
+    }
+
+    /// Checks that each search index of the source exists here, by its name.
+    ///
+    /// # Errors
+    /// As [`Verifier::compare_all`].
+    pub fn look_for_indexes(&mut self) -> Result<()> {
+        let Some(master) = self.masters.first_mut() else {
+            return Ok(());
+        };
+        let mut indexes = master.indexes()?.unwrap_or_default();
+        if let Some(session) = self.session.filter(|_| !indexes.is_empty()) {
+            cutover::catch_up(session, 0, master, (0, &[]))?;
+            let later = master.indexes()?.unwrap_or_default();
+            indexes.retain(|index| later.contains(index));
+        }
+        for index in indexes {
+            let present = match self.rules.place_index(&index) {
+                Ok(None) => continue,
+                Ok(keyspace) => indexes_of(&self.records, keyspace)?,
+                Err(obstacle) => {
+                    self.report.left_out.note(obstacle.why);
+                    continue;
+                }
+            };
+            if present.iter().all(|own| own.name != index.name) {
+                let finding = if self.rules.skip.contains(&Skip::Indexes) {
+                    &mut self.report.left_out
+                } else {
+                    &mut self.report.different
+                };
+                finding.note(format!("{index}: it exists only in Redis"));
+            }
         }
         Ok(())
     }
@@ -226,7 +268,7 @@ impl<'a> Verifier<'a> {
                 .into_iter()
                 .zip(in_source.into_iter().zip(in_target))
             {
-                let both = (rounded(both.0, is_exact), rounded(both.1, is_exact));
+                let both = with_tolerance(rounded(both.0, is_exact), rounded(both.1, is_exact));
                 let earlier = earlier.next().filter(|_| !is_rescanned || look > 1);
                 let (first, is_steady) = earlier.unwrap_or((both, true));
                 let is_stream =
@@ -303,4 +345,14 @@ fn rounded(seen: Seen, is_exact: bool) -> Seen {
         }),
         seen => seen,
     }
+}
+
+/// Makes the floating-point numbers of two documents equal if they nearly are.
+fn with_tolerance(source: Seen, mut target: Seen) -> (Seen, Seen) {
+    if let (Seen::Present(one), Seen::Present(other)) = (source, &mut target)
+        && one.floats.is_near(other.floats)
+    {
+        other.floats = one.floats;
+    }
+    (source, target)
 }

@@ -80,7 +80,13 @@ fn dump(call: &mut Call<'_>) -> Outcome {
                 version = stream::write(stream, now_ms, &mut out);
             }
         }
-        Some(Collection::Page | Collection::Index | Collection::Json) => {
+        Some(Collection::Json) => {
+            let text = call.db.json_text(call.word(1))?.unwrap_or_default();
+            version = rdb::json::VERSION;
+            out.push(form::MODULE);
+            rdb::json::put(&mut out, &text);
+        }
+        Some(Collection::Page | Collection::Index) => {
             return Err(crate::WRONG_TYPE.into());
         }
     }
@@ -145,9 +151,7 @@ impl Dumped {
         let (version, mut rest) = without_footer(dump)?;
         let mut input = Input::of_dump(&mut rest, bytes_max);
         let form = input.byte().map_err(refusal)?;
-        let Some(kind) = Kind::of(form, version) else {
-            return Err(unsupported(&type_name(&mut input, form, version)?));
-        };
+        let kind = read_kind(&mut input, form, version)?;
         let mut dumped = Dumped {
             form,
             kind,
@@ -197,6 +201,12 @@ impl Dumped {
                 db.replace(key, Some(value));
                 return Ok(());
             }
+            Kind::Json => {
+                let document = db.parse_json(self.words.arg(0))?;
+                let value = Value::lasting(db.json_data(&document)?);
+                db.replace(key, Some(value));
+                return Ok(());
+            }
             Kind::Stream => return put_stream(db, key, stream::restore(self.pieces, self.form)?),
             Kind::ExpiringHash => return hash::put(db, key, self.pieces),
             Kind::List => "RPUSH",
@@ -226,18 +236,26 @@ fn put_stream(db: &mut WorkingSet, key: &Bytes, stream: Stream) -> Result<(), Re
     Ok(())
 }
 
-/// Names a type that has no [`Kind`].
-fn type_name(input: &mut Input<'_>, form: u8, version: u16) -> Result<String, Refusal> {
+/// Reads the ID of a module's type. A type that has no [`Kind`] is refused by name.
+fn read_kind(input: &mut Input<'_>, form: u8, version: u16) -> Result<Kind, Refusal> {
+    if let Some(kind) = Kind::of(form, version) {
+        return Ok(kind);
+    }
     let is_redis = version < VALKEY_VERSION;
-    Ok(match form {
+    let content = match form {
         form::MODULE | form::MODULE_UNTAGGED => {
-            let name = module_type_name(input.length().map_err(refusal)?);
+            let id = input.length().map_err(refusal)?;
+            if form == form::MODULE && id == rdb::json::TYPE_ID {
+                return Ok(Kind::Json);
+            }
+            let name = module_type_name(id);
             format!("a value of the module type {name}")
         }
         form::ARRAY if is_redis => "an array".to_owned(),
         form::KEY_METADATA if is_redis => "key metadata of a module".to_owned(),
         _ => format!("a value of type {form} of RDB version {version}"),
-    })
+    };
+    Err(unsupported(&content))
 }
 
 fn unsupported(content: &str) -> Refusal {

@@ -10,6 +10,7 @@
 //! ```
 
 mod input;
+pub mod json;
 mod packed;
 mod read;
 mod stream;

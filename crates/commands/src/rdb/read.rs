@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::packed::{intset, listpack, ziplist, zipmap};
-use super::{Error, Input, Kind, Piece, VALKEY_VERSION, damaged, form, stream};
+use super::{Error, Input, Kind, Piece, VALKEY_VERSION, damaged, form, json, stream};
 use crate::{integer, parse_double};
 
 /// Takes a packed string apart.
@@ -38,7 +38,8 @@ impl Kind {
 }
 
 /// Decodes a value of a type that has a [`Kind`], and hands its pieces to `sink`. Once the input
-/// [is oversized](Input::is_oversized), the rest of the value is skipped.
+/// [is oversized](Input::is_oversized), the rest of the value is skipped. For [`form::MODULE`],
+/// the caller has read [`json::TYPE_ID`].
 ///
 /// # Errors
 /// Those of the input and of `sink`.
@@ -88,6 +89,10 @@ impl<E: From<Error>> Reader<'_, '_, E> {
             form::STRING => self
                 .input
                 .pieces(&mut |piece| (self.sink)(Piece::Bytes(piece))),
+            form::MODULE => {
+                let text = json::read(self.input)?;
+                self.emit(Piece::Bytes(text))
+            }
             form::LIST | form::SET => self.each(Self::element),
             form::HASH => self.each(|it| {
                 let (name, value) = (it.input.string()?, it.input.string()?);

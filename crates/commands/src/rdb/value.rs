@@ -29,6 +29,8 @@ pub enum Kind {
     SortedSet,
     /// [`Piece::Entry`], then one [`Piece::State`].
     Stream,
+    /// One [`Piece::Bytes`] of any length, with the text of the document.
+    Json,
 }
 
 impl Kind {
@@ -41,6 +43,7 @@ impl Kind {
             Kind::Hash | Kind::ExpiringHash => "hash",
             Kind::SortedSet => "zset",
             Kind::Stream => "stream",
+            Kind::Json => "ReJSON-RL",
         }
     }
 }

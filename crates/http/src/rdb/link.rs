@@ -78,6 +78,8 @@ struct State {
     answered: u64,
     /// Whether the replica has been told that a copy follows.
     has_replied: bool,
+    /// It has dropped a transaction, on this link or on those just before it.
+    may_lack_modules: bool,
 }
 
 /// Serves a replica until it goes, or until it needs another copy.
@@ -85,6 +87,7 @@ pub(super) async fn serve(app: Arc<App>, call: RdbCall, data_dir: PathBuf) {
     let described = call.request.link.unwrap_or_default();
     let replica = format!("{}:{}", described.host, described.port);
     tracing::info!(replica, "sending a full copy to a Redis replica");
+    let may_lack_modules = app.replica_link.is_doubted(&replica);
     let link = Link {
         app,
         data_dir,
@@ -96,6 +99,7 @@ pub(super) async fn serve(app: Arc<App>, call: RdbCall, data_dir: PathBuf) {
             wanted: 0,
             answered: 0,
             has_replied: false,
+            may_lack_modules,
         }),
         described,
         has_news: Notify::new(),
@@ -105,14 +109,22 @@ pub(super) async fn serve(app: Arc<App>, call: RdbCall, data_dir: PathBuf) {
     let why = match &ended {
         _ if link.pieces.is_closed() && is_online => None,
         _ if link.pieces.is_closed() => Some(
-            "the replica has closed the connection before it had loaded its copy: see its log"
+            "the replica has closed the connection before it had loaded its copy: see its log. \
+             A copy with JSON documents needs the JSON module"
                 .to_owned(),
         ),
+        Error::Refused(why) if may_lack_modules => Some(format!(
+            "{why}. It has dropped a transaction, so it counts as having no modules until it has \
+             been disconnected for 10 s"
+        )),
         error => Some(error.to_string()),
     };
     match &why {
         Some(why) => tracing::warn!(replica, why, "the link of a Redis replica has ended"),
         None => tracing::info!(replica, "a Redis replica has closed its link"),
+    }
+    if link.state().may_lack_modules {
+        link.app.replica_link.doubt(replica.clone());
     }
     link.app.replica_link.on_end(replica, why);
     if !link.state().has_replied {
@@ -173,7 +185,8 @@ impl Link {
             match event {
                 LinkEvent::Acknowledged(offset) => {
                     let now_ms = self.now_ms();
-                    self.state().progress.on_acknowledged(offset, now_ms)?;
+                    let confirmed = self.state().progress.on_acknowledged(offset, now_ms);
+                    confirmed.inspect_err(|_| self.state().may_lack_modules = true)?;
                     self.publish();
                 }
                 LinkEvent::OffsetWanted(number) => self.state().wanted = number,
@@ -204,7 +217,8 @@ impl Link {
 
     /// Returns once the replica has loaded the copy.
     async fn send_copy(&self, snapshots: &Arc<NodeSnapshots>, options: RdbOptions) -> Result<Feed> {
-        let abilities = Abilities::of(options.valkey_version, options.is_redis_8);
+        let mut abilities = Abilities::of(options.valkey_version, options.is_redis_8);
+        abilities.has_modules &= !self.state().may_lack_modules;
         let snapshots = snapshots.clone();
         let data_dir = self.data_dir.clone();
         let made = make_file(&self.pieces, move || {

@@ -112,7 +112,9 @@ fn export(snapshots: &NodeSnapshots, options: RdbOptions, file: File) -> Result<
         keyspace.is_some() && !options.has_only_functions
     })?;
     let mut writer = Writer::new(file, Dialect::Redis);
-    export.run(&mut writer, &mut |_| ())?;
+    for index in export.run(&mut writer, &mut |_| ())?.indexes_left_out {
+        tracing::warn!(index, "an RDB file cannot hold the definition of an index");
+    }
     writer.finish()
 }
 

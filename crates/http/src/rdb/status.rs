@@ -17,9 +17,14 @@ const FAILURE_SHOWN: Duration = Duration::from_secs(60);
 /// For how long a link is shown after it has ended.
 const END_SHOWN: Duration = Duration::from_secs(60 * 60);
 
+/// A replica that has stayed away for so long may have been restarted with other modules.
+const DOUBT_KEPT: Duration = Duration::from_secs(10);
+
 #[derive(Default)]
 pub(crate) struct LinkStatus {
     latest: Mutex<Option<(RedisReplica, Instant)>>,
+    /// The address of a replica that has dropped a transaction, and the end of its last link.
+    doubted: Mutex<Option<(String, Instant)>>,
     is_up: Gauge,
     lag_seconds: Gauge<f64, AtomicU64>,
     copies: Counter,
@@ -67,6 +72,19 @@ impl LinkStatus {
         };
         let address = format!("{}:{}", link.host, link.port);
         *self.latest() = Some((RedisReplica { address, state }, Instant::now()));
+    }
+
+    /// Notes that a replica may lack the JSON module. A copy with a document would make it exit.
+    pub(super) fn doubt(&self, address: String) {
+        *self.doubted.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((address, Instant::now()));
+    }
+
+    pub(super) fn is_doubted(&self, address: &str) -> bool {
+        let doubted = self.doubted.lock().unwrap_or_else(PoisonError::into_inner);
+        doubted
+            .as_ref()
+            .is_some_and(|(own, since)| own == address && since.elapsed() < DOUBT_KEPT)
     }
 
     pub(super) fn on_copy(&self) {

@@ -17,7 +17,9 @@ use super::{Manifest, Repository};
 use crate::cluster::stored_key;
 use crate::error::{bad_input, refuse, shown};
 use crate::export::{Read, Reader};
-use crate::{Error, Keyspace, Page, Piece, Records, Result, Sink, keyspace_name};
+use crate::{
+    Error, Index, Keyspace, Page, Piece, Records, Result, Sink, indexes_of, keyspace_name,
+};
 
 /// Pages that are kept while a long collection is read. Only its inner pages are used again.
 const PAGE_CACHE_BYTES: usize = 256 * 1024;
@@ -58,7 +60,7 @@ impl Sink for Nowhere {
 
 /// Whether a record is a key that clients see at an instant, and in which keyspace.
 pub(super) fn keyspace_of(key: &[u8], summary: Summary, at_ms: u64) -> Option<Keyspace> {
-    let is_key = summary.collection != Some(Collection::Page) && key != LIBRARIES;
+    let is_key = !summary.collection.is_some_and(Collection::is_hidden) && key != LIBRARIES;
     (is_key && summary.expires_at_ms.is_none_or(|it| it > at_ms)).then(|| database_of(key))
 }
 
@@ -155,6 +157,19 @@ impl<'a> Contents<'a> {
         };
         libraries_of_dump(dump, VALUE_BYTES_MAX)
             .or_else(|why| bad_input(format!("the function libraries are damaged: {why}")))
+    }
+
+    /// The search indexes that cover any of a keyspace's keys with a prefix.
+    pub(super) fn indexes(&self, keyspace: Keyspace, prefix: &[u8]) -> Result<Vec<Index>> {
+        if self.manifest.lacks(keyspace, prefix) {
+            return Ok(Vec::new());
+        }
+        let mut indexes = indexes_of(self, keyspace).or_else(|error| {
+            let lost = format!("any search indexes of {}", keyspace_name(keyspace));
+            self.skip(error, Some(lost)).map(|()| Vec::new())
+        })?;
+        indexes.retain(|index| index.overlaps(prefix));
+        Ok(indexes)
     }
 
     /// Calls `visit` at each of a keyspace's keys with a prefix, in an order that depends only on

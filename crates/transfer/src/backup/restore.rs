@@ -12,6 +12,8 @@
 //! 3. Only keys with the chosen prefix are closed, written or deleted.
 //! 4. If existing keys stay, a value that takes several commands is built under a reserved name and
 //!    then renamed. So every key is whole, even after an abort.
+//! 5. A search index counts as a key with the prefix if it covers no other keys. Its definition is
+//!    loaded before the keys, which then fill it. Its records in the backup are never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,8 +33,8 @@ use crate::export::Reader;
 use crate::value::Text;
 use crate::wire::State;
 use crate::{
-    COMMANDS_FORMAT, Cluster, Key, Keyspace, Loader, Mapping, Piece, Plan, Result, Rules, Scope,
-    Session, Sink, Stage,
+    COMMANDS_FORMAT, Cluster, Index, Key, Keyspace, Loader, Mapping, Piece, Plan, Result, Rules,
+    Scope, Session, Sink, Stage, indexes_of,
 };
 
 /// Changes whenever the same backup would give other commands.
@@ -92,6 +94,10 @@ pub struct Restored {
     pub libraries: usize,
     /// For each library that was left out, the name that the target has already.
     pub library_conflicts: Vec<String>,
+    /// The search indexes on the restored keys that the target now has as in the backup.
+    pub indexes: u64,
+    /// The others, each with the reason.
+    pub indexes_left_out: Vec<String>,
     /// The keys that were not restored, because the target has them.
     pub skipped: Skipped,
 }
@@ -122,6 +128,8 @@ pub struct Prepared<'a, 'b> {
     pub is_estimated: bool,
     /// The source texts of the function libraries.
     libraries: Vec<Bytes>,
+    /// The search indexes on the chosen keys, by keyspace of the target.
+    indexes: BTreeMap<Keyspace, Vec<Index>>,
 }
 
 /// The users and limits of a backup that a target lacks. What the target has set stays.
@@ -284,9 +292,11 @@ impl Prepared<'_, '_> {
         if session.note().stage == Stage::Loaded {
             let loads = self.loads.iter();
             restored.keys = loads.map(|(into, (_, count))| (*into, *count)).collect();
+            self.count_indexes(&session, &mut restored)?;
             session.finish(&[], &mut [])?;
         } else {
             let loader = self.load(&session, host, &mut restored)?;
+            self.count_indexes(&session, &mut restored)?;
             hooks.before_opening()?;
             for text in &self.libraries {
                 restored
@@ -302,6 +312,26 @@ impl Prepared<'_, '_> {
         }
         restored.expired = restored.expired.saturating_sub(restored.skipped.expired);
         Ok(restored)
+    }
+
+    /// Compares the indexes of the backup with those that the target has after the load.
+    fn count_indexes(&self, session: &Session<'_>, restored: &mut Restored) -> Result<()> {
+        for (into, indexes) in &self.indexes {
+            let present = indexes_of(&session.records(), *into)?;
+            for index in indexes {
+                let why = match present.iter().find(|own| own.name == index.name) {
+                    Some(own) if own.arguments == index.arguments => {
+                        restored.indexes += 1;
+                        continue;
+                    }
+                    Some(_) => "the target keeps its own definition",
+                    None if into.is_none() => "the Cluster port has no indexes",
+                    None => "it also covers keys without the prefix",
+                };
+                restored.indexes_left_out.push(format!("{index} ({why})"));
+            }
+        }
+        Ok(())
     }
 
     /// Loads and counts all keys.
@@ -324,6 +354,11 @@ impl Prepared<'_, '_> {
         let mut done = 0;
         for (from, into) in self.targets() {
             feed.keyspace = into;
+            for index in self.indexes.get(&into).into_iter().flatten() {
+                if into.is_some() && index.is_within(&self.options.prefix) {
+                    feed.push(index.load_if_absent())?;
+                }
+            }
             let done_before = done;
             self.contents.walk(from, &self.options.prefix, |layers| {
                 host.progress("restoring", (done, total), "keys")?;
@@ -368,6 +403,7 @@ impl Restore {
             loads: BTreeMap::new(),
             is_estimated: false,
             libraries: Vec::new(),
+            indexes: BTreeMap::new(),
         };
         let noted_counts = manifest.keys();
         for (from, into) in targets {
@@ -380,8 +416,13 @@ impl Restore {
             } else {
                 self.count(contents, from, into)?
             };
-            if count > 0 || !self.keyspaces.is_empty() {
+            let indexes = contents.indexes(from, &self.prefix)?;
+            let loads_index = indexes.iter().any(|index| index.is_within(&self.prefix));
+            if count > 0 || loads_index || !self.keyspaces.is_empty() {
                 prepared.loads.insert(into, (from, count));
+                if !indexes.is_empty() {
+                    prepared.indexes.insert(into, indexes);
+                }
             }
         }
         if self.has_libraries {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::contents::keyspace_of;
 use super::layers::Layers;
-use super::manifest::name_of;
+use super::manifest::{all_keyspaces, name_of};
 use super::{Contents, Host, data_file};
 use crate::error::{bad_input, shown};
 use crate::{Error, Result};
@@ -68,6 +68,9 @@ pub fn verify(contents: &Contents<'_>, host: &dyn Host) -> Result<Verified> {
     }
     if found.faults.is_empty() {
         found.add(contents.libraries().map(drop))?;
+        for keyspace in all_keyspaces() {
+            found.add(contents.indexes(keyspace, &[]).map(drop))?;
+        }
     }
     Ok(found)
 }

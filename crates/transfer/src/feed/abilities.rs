@@ -17,6 +17,9 @@ pub struct Abilities {
     field_expiry: Ability,
     /// Idempotent producers and released entries.
     new_streams: Ability,
+    /// JSON and search, which Redis 8 comes with. A build without them drops a transaction that
+    /// needs them, which ends the link, and cannot load such a copy.
+    pub has_modules: bool,
     /// Its Lua has the name `server`.
     is_valkey: bool,
 }
@@ -42,6 +45,7 @@ impl Abilities {
             dialect,
             field_expiry,
             new_streams,
+            has_modules: is_redis_8 && valkey_version.is_none(),
             is_valkey: valkey_version.is_some(),
         }
     }
@@ -109,6 +113,14 @@ impl Sink for Checked<'_> {
         self.key = key.name.clone();
         if key.kind == Kind::ExpiringHash {
             self.abilities.check_field_expiry(key.database, &key.name)?;
+        }
+        if key.kind == Kind::Json && !self.abilities.has_modules {
+            return refuse(format!(
+                "key {} of database {} is a JSON document, which needs Redis 8 with its JSON \
+                 module as the replica",
+                shown(&key.name),
+                key.database
+            ));
         }
         self.sink.begin(key)
     }

@@ -19,6 +19,8 @@
 //! 2. A step that fails changes nothing, and its output must not be sent.
 //! 3. A replica gets only what it is known to understand. Otherwise the step is refused, with the
 //!    name of the key.
+//! 4. After each transaction, Redis 8 also has the search indexes of database 0. A copy cannot hold
+//!    them, and Redis has none in other databases. A handover checks that none is missing.
 
 mod abilities;
 mod keys;
@@ -47,7 +49,7 @@ use crate::cut::{Cut, Wanted};
 use crate::error::refuse;
 use crate::export::{Reader, check_open, libraries_in};
 use crate::mark::Mark;
-use crate::{Error, Pinned, Pins, Result, Sink};
+use crate::{Error, Index, Pinned, Pins, Result, Sink, indexes_of};
 
 /// Pages that are kept from one step to the next, so that those of the older snapshot are at hand.
 const CACHE_BYTES: usize = 16 * 1024 * 1024;
@@ -69,6 +71,8 @@ pub struct Feed {
     marks: Marks,
     /// The function libraries in it, as they are stored.
     libraries: Option<Bytes>,
+    /// The search indexes that the replica has.
+    indexes: Vec<Index>,
     cache: PageCache,
 }
 
@@ -106,6 +110,7 @@ impl Feed {
             cut,
             marks,
             libraries,
+            indexes: Vec::new(),
             cache: PageCache::new(CACHE_BYTES),
         })
     }
@@ -163,7 +168,10 @@ impl Feed {
             let mut checked = Checked::new(&mut writer, &mut self.abilities);
             add_libraries(libraries.as_ref(), &mut checked)?;
         }
+        let indexes = indexes_of(&new, self.abilities.has_modules.then_some(0))?;
+        writer.change_indexes(&self.indexes, &indexes)?;
         let written = writer.finish()?;
+        self.indexes = indexes;
         self.marks = marks;
         self.libraries = libraries;
         Ok(written)

@@ -21,6 +21,8 @@ const FAR_FUTURE_MS: u64 = 1 << 46;
 pub struct Model {
     databases: BTreeMap<u64, WorkingSet>,
     libraries: Vec<Bytes>,
+    /// The command that has created each search index, by its name.
+    pub indexes: BTreeMap<Bytes, Vec<Bytes>>,
 }
 
 impl Model {
@@ -36,6 +38,10 @@ impl Model {
                 (b"SELECT", Some(number)) => database = integer(number).unwrap_or(0) as u64,
                 (b"FUNCTION", Some(what)) if what == "FLUSH" => self.libraries.clear(),
                 (b"FUNCTION", _) => self.libraries.extend(words.last().cloned()),
+                (b"FT.CREATE", Some(name)) => {
+                    self.indexes.entry(name.clone()).or_insert(words);
+                }
+                (b"FT.DROPINDEX", Some(name)) => drop(self.indexes.remove(name)),
                 _ => drop(self.run(database, &words)?),
             }
         }
@@ -152,7 +158,7 @@ impl Sink for Contents {
             return Ok(());
         };
         match key.kind {
-            Kind::String => {
+            Kind::String | Kind::Json => {
                 let hash = xxhash_rust::xxh3::xxh3_64(&string);
                 pieces.push(format!("{} with the hash {hash:x}", shown(&string)));
             }

@@ -129,8 +129,9 @@ impl Progress {
         while let Some(sent) = self.unacknowledged.pop_front_if(|sent| sent.end <= offset) {
             if self.must_confirm && sent.missing_confirmations > 0 {
                 return refuse(
-                    "the replica has dropped a transaction, as it does if `rename-command` has \
-                     taken one of its commands away: its log names the command",
+                    "the replica has dropped a transaction, as it does if it lacks the JSON or \
+                     the search module, or if `rename-command` has taken one of its commands \
+                     away: its log names the command",
                 );
             }
             self.snapshot_ms = sent.snapshot_ms;

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::builder::{Builder, Command, WORDS_MAX, word};
 use crate::error::{refuse, shown};
 use crate::rdb::DumpWriter;
-use crate::{Key, Kind, Piece, Result, Sink};
+use crate::{Index, Key, Kind, Piece, Result, Sink};
 
 /// It keeps an idle link alive.
 pub const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
@@ -107,6 +107,18 @@ impl<'a> TransactionWriter<'a> {
         for keys in keys.chunks(WORDS_MAX) {
             self.select(database)?;
             self.command(&[&["DEL".into()], keys].concat())?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn change_indexes(&mut self, old: &[Index], new: &[Index]) -> Result<()> {
+        for index in old.iter().filter(|index| !new.contains(index)) {
+            self.select(index.database)?;
+            self.command(&[b"FT.DROPINDEX", &index.name[..]])?;
+        }
+        for index in new.iter().filter(|index| !old.contains(index)) {
+            self.select(index.database)?;
+            self.command(&index.create())?;
         }
         Ok(())
     }

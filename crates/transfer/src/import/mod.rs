@@ -8,6 +8,7 @@
 //! 3. The commands do not depend on which kinds are allowed, so a load that has stopped at an
 //!    obstacle can resume with more of them.
 
+mod indexes;
 mod replay;
 mod rules;
 
@@ -22,7 +23,7 @@ pub use self::rules::{Mapping, Prefixes, Rules};
 use crate::builder::{Builder, Command};
 use crate::error::{bad_input, refuse, shown};
 use crate::value::{Id, check_state};
-use crate::{Key, Keyspace, Kind, Loader, Obstacle, Piece, Result, Sink, Skip};
+use crate::{Index, Key, Keyspace, Kind, Loader, Obstacle, Piece, Result, Sink, Skip};
 
 /// The obstacles of one kind that a survey names.
 const EXAMPLES_MAX: usize = 10;
@@ -40,6 +41,8 @@ pub struct Survey {
     pub keyspaces: BTreeSet<Keyspace>,
     /// For each kind of obstacle their number, and the first of them.
     pub obstacles: BTreeMap<Skip, (u64, Vec<Obstacle>)>,
+    /// The search indexes, by database of the source and name.
+    pub indexes: BTreeSet<(u64, Bytes)>,
     libraries: Libraries,
 }
 
@@ -57,6 +60,7 @@ impl Survey {
         self.expired += other.expired;
         self.commands += other.commands;
         self.keyspaces.extend(other.keyspaces);
+        self.indexes.extend(other.indexes);
         for (kind, (count, examples)) in other.obstacles {
             let own = self.obstacles.entry(kind).or_default();
             own.0 += count;
@@ -93,6 +97,8 @@ pub struct Importer<'a> {
     number: u64,
     /// Whether the keyspaces also hold the keys of an earlier source.
     is_merging: bool,
+    /// The source has described its indexes, so those in its RDB data are not lost.
+    pub knows_indexes: bool,
 }
 
 impl<'a> Importer<'a> {
@@ -107,6 +113,7 @@ impl<'a> Importer<'a> {
             database: 0,
             number: 0,
             is_merging: false,
+            knows_indexes: false,
         }
     }
 
@@ -152,6 +159,27 @@ impl<'a> Importer<'a> {
 }
 
 impl Open {
+    /// Says which limit the next piece exceeds.
+    fn excess(&mut self, piece: &Piece, rules: &Rules) -> Option<String> {
+        let (what, bytes, (limit, cause)) = match (self.builder.key().kind, piece) {
+            (Kind::Json, Piece::Bytes(text)) => return rules.fault_of_json(text),
+            (Kind::String, _) => {
+                self.string_bytes += piece.bytes();
+                (
+                    "its value",
+                    self.string_bytes,
+                    (rules.string_bytes_max(), ""),
+                )
+            }
+            _ => (
+                "an element",
+                piece.bytes(),
+                rules.element_limit(self.keyspace),
+            ),
+        };
+        (bytes > limit).then(|| format!("{what} has more than {limit} bytes{cause}"))
+    }
+
     fn check(&mut self, piece: &Piece) -> Result<()> {
         match piece {
             Piece::Member(_, score) if score.is_nan() => bad_input("a score is not a number"),
@@ -187,31 +215,16 @@ impl Sink for Importer<'_> {
             return Ok(());
         };
         open.check(&piece)?;
-        let (what, bytes, (limit, cause)) = match open.builder.key().kind {
-            Kind::String => {
-                open.string_bytes += piece.bytes();
-                (
-                    "its value",
-                    open.string_bytes,
-                    (self.rules.string_bytes_max(), ""),
-                )
-            }
-            _ => (
-                "an element",
-                piece.bytes(),
-                self.rules.element_limit(open.keyspace),
-            ),
-        };
-        if bytes <= limit {
+        let Some(why) = open.excess(&piece, &self.rules) else {
             open.builder.piece(piece, &mut self.ready);
             let keyspace = open.keyspace;
             return self.push_ready(keyspace);
-        }
+        };
         let key = open.builder.key();
         let obstacle = Obstacle {
             kind: Skip::Limits,
             key: Some((key.database, key.name.clone())),
-            why: format!("{what} has more than {limit} bytes{cause}"),
+            why,
         };
         self.discard()?;
         self.obstacle(obstacle)
@@ -250,6 +263,18 @@ impl Sink for Importer<'_> {
             key: None,
             why: format!("the library {} cannot be loaded: {why}", shown(first_line)),
         })
+    }
+
+    fn index(&mut self, index: &Index) -> Result<()> {
+        self.create_index(index)
+    }
+
+    fn unreadable_indexes(&mut self, obstacle: Obstacle) -> Result<()> {
+        // RediSearch has indexes only in database 0.
+        if self.knows_indexes || matches!(self.rules.mapping, Mapping::Only(1.., _)) {
+            return Ok(());
+        }
+        self.obstacle(obstacle)
     }
 
     fn stream_database(&mut self, database: u64) {

@@ -108,6 +108,14 @@ impl Importer<'_> {
                 _ => self.cannot_replay(&words, false, "cannot be replayed here"),
             },
             (b"FUNCTION", 2..) => self.function(&words),
+            // Suggestions are keys.
+            (name, 2..) if name.starts_with(b"FT.") && !name.starts_with(b"FT.SUG") => {
+                self.replay_search(name, &words)
+            }
+            (b"JSON.MSET", 5..) => {
+                let mut triples = words[1..].chunks(3);
+                triples.try_for_each(|triple| self.run([&words[..1], triple].concat()))
+            }
             (b"RESTORE" | b"RESTORE-ASKING", 4..) => self.restore(&words),
             (b"XADD" | b"XTRIM", _) if let Some(commands) = client_stream_commands(&words) => {
                 commands.into_iter().try_for_each(|words| self.run(words))
@@ -163,7 +171,12 @@ impl Importer<'_> {
         }
     }
 
-    fn cannot_replay(&mut self, words: &[Bytes], is_on_key: bool, why: &str) -> Result<()> {
+    pub(super) fn cannot_replay(
+        &mut self,
+        words: &[Bytes],
+        is_on_key: bool,
+        why: &str,
+    ) -> Result<()> {
         self.obstacle(Obstacle {
             kind: Skip::Commands,
             key: words
@@ -249,6 +262,8 @@ impl Importer<'_> {
 
     /// Empties one database of the source, or all.
     fn clear(&mut self, database: Option<u64>) -> Result<()> {
+        let stays = |own: u64| database.is_some_and(|flushed| flushed != own);
+        self.survey.indexes.retain(|(own, _)| stays(*own));
         let (Some(loader), rules) = (&mut self.loader, &self.rules) else {
             return Ok(());
         };
@@ -257,7 +272,12 @@ impl Importer<'_> {
         };
         let mut keyspaces = loader.keyspaces.clone().into_iter().filter(is_meant);
         let is_own = |key: &[u8]| rules.slots.hold(key);
-        keyspaces.try_for_each(|keyspace| loader.clear_prefix((keyspace, &Bytes::new()), is_own))
+        keyspaces.try_for_each(|keyspace| {
+            if rules.is_first_master() {
+                loader.clear_indexes(keyspace, &[])?;
+            }
+            loader.clear_prefix((keyspace, &Bytes::new()), is_own)
+        })
     }
 
     fn function(&mut self, words: &[Bytes]) -> Result<()> {

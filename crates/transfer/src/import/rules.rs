@@ -1,14 +1,14 @@
 //! Where the keys of a source go, and which of them cannot be held.
 
 use bytes::Bytes;
-use mds_commands::{is_marker, is_page};
+use mds_commands::{is_marker, is_page, normalised_json};
 use mds_types::database::{DATABASE_COUNT, LIBRARIES, PREFIX_BYTES, database_of};
 use mds_types::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::value::Text;
 use crate::wire::State;
-use crate::{Keyspace, Obstacle, Skip, Slots};
+use crate::{Index, Keyspace, Obstacle, Skip, Slots};
 
 /// The longest element where values cannot be large. A round may have to write it together with its
 /// neighbour, in 16 MiB.
@@ -126,6 +126,37 @@ impl Rules {
         let Prefixes(prefixes) = &self.prefixes;
         !matches!(self.mapping, Mapping::Only(only, _) if only != database)
             && (prefixes.is_empty() || prefixes.iter().any(|it| key.starts_with(&it.0)))
+    }
+
+    /// All masters of a source have the same indexes, so only those of the first one count.
+    pub(crate) fn is_first_master(&self) -> bool {
+        self.slots.0.first().is_some_and(|(first, _)| *first == 0)
+    }
+
+    /// The database for an index. `None`: the user has chosen none of its keys.
+    pub(crate) fn place_index(&self, index: &Index) -> Result<Option<u8>, Obstacle> {
+        let Prefixes(prefixes) = &self.prefixes;
+        let is_chosen =
+            prefixes.is_empty() || prefixes.iter().any(|prefix| index.overlaps(&prefix.0));
+        let refuse = |why: &str| Err(Obstacle::of_indexes(format!("{index}: {why}")));
+        match self.mapping.keyspace_of(index.database) {
+            _ if !is_chosen => Ok(None),
+            None if matches!(self.mapping, Mapping::Only(..)) => Ok(None),
+            None => refuse("its database is not imported"),
+            Some(None) => refuse("the Cluster port has no indexes"),
+            Some(database) => index.fault().map_or(Ok(database), |why| refuse(&why)),
+        }
+    }
+
+    /// Says why a JSON document cannot be held.
+    pub(super) fn fault_of_json(&self, text: &[u8]) -> Option<String> {
+        // A record has one more byte.
+        let limit = self.value_bytes_max.min(VALUE_BYTES_MAX).saturating_sub(1);
+        match (text.len() <= limit).then(|| normalised_json(text)) {
+            Some(Ok(stored)) if stored.len() <= limit => None,
+            Some(Err(why)) => Some(format!("its JSON text is not accepted: {why}")),
+            _ => Some(format!("its JSON text has more than {limit} bytes")),
+        }
     }
 
     /// The keyspace for a key. `None`: the user has not chosen it.

@@ -14,6 +14,10 @@ use crate::{Key, Kind, Obstacle, Result, Sink, Skip};
 /// The first version whose files end with a checksum.
 const CHECKSUM_VERSION: u16 = 5;
 
+/// The module types of RediSearch that have data outside keys.
+const SEARCH_INDEXES: &str = "ft_index0";
+const SEARCH_DICTIONARIES: &str = "scdtype00";
+
 struct Reader<'a> {
     input: Input<'a>,
     sink: &'a mut dyn Sink,
@@ -91,14 +95,7 @@ impl Reader<'_> {
                     let text = input.string()?;
                     self.sink.library(text)?;
                 }
-                code::MODULE_DATA => {
-                    let name = self.skip_module()?;
-                    self.sink.obstacle(Obstacle {
-                        kind: Skip::Modules,
-                        key: None,
-                        why: format!("the module type {name} has data outside keys"),
-                    })?;
-                }
+                code::MODULE_DATA => self.module_data()?,
                 form => {
                     self.kind_of(form)?;
                     self.input.is_oversized = false;
@@ -133,7 +130,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The kind of a value, or `None` if it can only be skipped. Refuses a type whose end cannot be
+    /// The kind of a value, or `None` for arrays and modules. Refuses a type whose end cannot be
     /// found.
     fn kind_of(&self, form: u8) -> Result<Option<Kind>> {
         match (Kind::of(form, self.version), form) {
@@ -161,14 +158,21 @@ impl Reader<'_> {
             key: Some(key.clone()),
             why,
         };
-        let Some(kind) = self.kind_of(form)? else {
-            if form == form::ARRAY {
+        let kind = match self.kind_of(form)? {
+            Some(kind) => kind,
+            None if form == form::ARRAY => {
                 self.skip_array()?;
                 let why = "its value is an array".to_owned();
                 return self.sink.obstacle(obstacle(Skip::Arrays, why));
             }
-            let why = format!("its value has the module type {}", self.skip_module()?);
-            return self.sink.obstacle(obstacle(Skip::Modules, why));
+            None => match self.input.length()? {
+                rdb::json::TYPE_ID => Kind::Json,
+                id => {
+                    self.skip_module()?;
+                    let why = format!("its value has the module type {}", module_type_name(id));
+                    return self.sink.obstacle(obstacle(Skip::Modules, why));
+                }
+            },
         };
         let (database, name) = key.clone();
         self.sink.begin(&Key {
@@ -188,13 +192,35 @@ impl Reader<'_> {
         self.sink.obstacle(obstacle(Skip::Limits, why))
     }
 
-    /// Passes over a module's ID and its tagged parts, and returns the name of its type.
-    fn skip_module(&mut self) -> Result<String> {
+    /// Passes over what a module stores outside keys. RediSearch writes that even if it is unused.
+    fn module_data(&mut self) -> Result<()> {
+        let name = module_type_name(self.input.length()?);
+        match (name.as_str(), self.skip_module()?) {
+            (SEARCH_INDEXES | SEARCH_DICTIONARIES, 0) => Ok(()),
+            (SEARCH_INDEXES, count) => {
+                let why = format!(
+                    "the definitions of search indexes ({count}) cannot be read from RDB data: \
+                     import from the running server, or repeat their FT.CREATE here"
+                );
+                self.sink.unreadable_indexes(Obstacle::of_indexes(why))
+            }
+            _ => self.sink.obstacle(Obstacle {
+                kind: Skip::Modules,
+                key: None,
+                why: format!("the module type {name} has data outside keys"),
+            }),
+        }
+    }
+
+    /// Passes over a module's tagged parts. Returns its second integer or 0, which is the number of
+    /// items in the data of RediSearch.
+    fn skip_module(&mut self) -> Result<u64> {
         let input = &mut self.input;
-        let name = module_type_name(input.length()?);
+        let mut integers = Vec::new();
         loop {
             match input.length()? {
-                0 => return Ok(name),
+                0 => return Ok(integers.get(1).copied().unwrap_or(0)),
+                1 | 2 if integers.len() < 2 => integers.push(input.length()?),
                 1 | 2 => input.skip_lengths(1)?,
                 3 => drop(input.array::<4>()?),
                 4 => drop(input.array::<8>()?),

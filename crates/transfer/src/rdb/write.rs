@@ -8,7 +8,7 @@ use std::io::{Cursor, SeekFrom};
 use bytes::Bytes;
 use mds_commands::rdb::{
     CHECKSUM, COMMON_VERSION, FIELD_EXPIRY_VERSION, NEW_STREAMS_VERSION, NODE_ENTRIES,
-    VALKEY_VERSION, form, put_node, put_state, with_footer,
+    VALKEY_VERSION, form, json, put_node, put_state, with_footer,
 };
 
 use super::{code, header, put_length, put_string};
@@ -55,6 +55,7 @@ impl Value {
     ) -> Self {
         let (form, version) = match (kind, to) {
             (Kind::String, _) => (form::STRING, COMMON_VERSION),
+            (Kind::Json, _) => (form::MODULE, COMMON_VERSION),
             (Kind::List, _) => (form::LIST, COMMON_VERSION),
             (Kind::Set, _) => (form::SET, COMMON_VERSION),
             (Kind::Hash, _) => (form::HASH, COMMON_VERSION),
@@ -73,7 +74,9 @@ impl Value {
             out.buffer.extend(1_u64.to_le_bytes());
         }
         let count_at = out.position();
-        out.buffer.extend([0x80, 0, 0, 0, 0]);
+        if kind != Kind::Json {
+            out.buffer.extend([0x80, 0, 0, 0, 0]);
+        }
         Value {
             kind,
             dialect: to,
@@ -91,6 +94,7 @@ impl Value {
     fn piece<F: Storage>(&mut self, output: &mut Output<F>, piece: Piece) -> Result<()> {
         let (bytes, out) = (piece.bytes(), &mut output.buffer);
         match piece {
+            Piece::Bytes(text) if self.kind == Kind::Json => json::put(out, &text),
             Piece::Bytes(piece) => {
                 out.extend_from_slice(&piece);
                 self.count += bytes as u64;
@@ -157,7 +161,9 @@ impl Value {
         let Ok(count) = u32::try_from(self.count) else {
             return refuse("the value has too many elements for an RDB file");
         };
-        out.patch(self.count_at + 1, &count.to_be_bytes())?;
+        if self.kind != Kind::Json {
+            out.patch(self.count_at + 1, &count.to_be_bytes())?;
+        }
         Ok(self.version)
     }
 }
@@ -168,6 +174,7 @@ pub struct Writer<F> {
     dialect: Dialect,
     version: u16,
     database: Option<u64>,
+    has_json: bool,
     /// The open key, where it begins, and its value.
     open: Option<(Bytes, u64, Value)>,
 }
@@ -182,6 +189,7 @@ impl<F: Storage> Writer<F> {
             dialect,
             version: COMMON_VERSION,
             database: None,
+            has_json: false,
             open: None,
         }
     }
@@ -202,6 +210,11 @@ impl<F: Storage> Writer<F> {
             NEW_STREAMS_VERSION => "Redis 8.8 and later",
             _ => "Valkey 9 and later",
         }
+    }
+
+    /// Whether these servers also need the JSON module.
+    pub fn has_json(&self) -> bool {
+        self.has_json
     }
 
     /// Completes the file. It is read once more for the checksum.
@@ -225,6 +238,7 @@ impl<F: Storage> Writer<F> {
 impl<F: Storage> Sink for Writer<F> {
     fn begin(&mut self, key: &Key) -> Result<()> {
         self.require_database(key.database);
+        self.has_json |= key.kind == Kind::Json;
         let start = self.out.position();
         if let Some(at_ms) = key.expires_at_ms {
             self.out.buffer.push(code::EXPIRY_MS);

@@ -8,12 +8,14 @@
 //! | `notifications.rs` | hearing from one which keys have changed |
 //! | `target.rs` | writing keys to one |
 
+mod indexes;
 mod notifications;
 mod protocol;
 mod replica;
 mod source;
 mod target;
 
+pub use indexes::read_indexes;
 pub use notifications::Notifications;
 pub(crate) use notifications::channel;
 pub use protocol::{Connection, Reply, Socket, read_command};

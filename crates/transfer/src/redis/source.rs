@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::{Connection, Reply};
 use crate::error::refuse;
 use crate::rdb::{self, code, put_length, put_string};
-use crate::{Error, Result, Rules, Slots};
+use crate::{Error, Index, Obstacle, Result, Rules, Slots};
 
 /// The keys that one `SCAN` asks for.
 const SCAN_COUNT: &str = "256";
@@ -366,6 +366,23 @@ impl Master {
             }
         }
         Ok(())
+    }
+
+    /// See [`read_indexes`](super::read_indexes).
+    ///
+    /// # Errors
+    /// The connection or a command has failed.
+    pub fn indexes(&mut self) -> Result<Option<Vec<Index>>> {
+        self.select(0)?;
+        self.exchange(super::read_indexes)
+    }
+
+    /// What to report if the user may not read its indexes.
+    pub fn hidden_indexes(&self) -> Obstacle {
+        Obstacle::of_indexes(format!(
+            "{} may have search indexes: allow the user +ft._list +ft.info",
+            self.connection.address
+        ))
     }
 
     /// The texts of its function libraries. A server that does not know `FUNCTION` has none.

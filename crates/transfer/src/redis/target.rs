@@ -10,7 +10,7 @@ use super::{Connection, Reply};
 use crate::builder::{Builder, Command, word};
 use crate::error::{refuse, shown};
 use crate::rdb::DumpWriter;
-use crate::{Key, Kind, Piece, Result, Sink};
+use crate::{Index, Key, Kind, Piece, Result, Sink};
 
 /// The replies are read when this many commands or bytes are queued.
 const PIPELINE_COMMANDS: usize = 1_000;
@@ -23,6 +23,10 @@ enum Open {
 
 /// A standalone Redis or Valkey that receives keys.
 pub struct Target {
+    /// Whether it gets no search indexes.
+    pub skips_indexes: bool,
+    /// Whether an index replaces one of the same name.
+    pub replaces_indexes: bool,
     connection: Connection,
     database: u64,
     open: Option<Open>,
@@ -34,6 +38,8 @@ impl Target {
     /// Takes a connection on which database 0 is selected.
     pub fn new(connection: Connection) -> Target {
         Target {
+            skips_indexes: false,
+            replaces_indexes: false,
             connection,
             database: 0,
             open: None,
@@ -121,6 +127,30 @@ impl Sink for Target {
     fn discard(&mut self) -> Result<()> {
         match self.open.take() {
             Some(Open::Pieces(builder)) => self.send([builder.command("DEL", [])]),
+            _ => Ok(()),
+        }
+    }
+
+    fn takes_indexes(&self) -> bool {
+        !self.skips_indexes
+    }
+
+    fn index(&mut self, index: &Index) -> Result<()> {
+        self.select(index.database)?;
+        self.flush()?;
+        self.connection.send(&index.create());
+        match self.connection.reply()? {
+            Reply::Error(why) if self.replaces_indexes && why.contains("already exists") => {
+                self.send([
+                    vec!["FT.DROPINDEX".into(), index.name.clone()],
+                    index.create(),
+                ])?;
+                self.flush()
+            }
+            Reply::Error(why) => refuse(format!(
+                "{} refused {index}: {why}\nTo export only the keys, add --skip-indexes",
+                self.connection.address
+            )),
             _ => Ok(()),
         }
     }

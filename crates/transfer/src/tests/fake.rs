@@ -1,12 +1,15 @@
 //! One copy of all records, with the faults that a cluster can show to a loader.
 
-use std::sync::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use mds_commands::{Events, Growth, PageCache, Reply, Sizes};
+use mds_commands::search::{CATALOG_KEY, Catalog, KeyPage};
+use mds_commands::{Events, Found, Growth, PageCache, Reply, Sizes, Source};
 use mds_exec::{Allowance, Environment, Execution, LoadBatch, Loaded, Program};
 use mds_testdb::MemoryDatabase;
-use mds_types::database::database_of;
+use mds_types::database::{client_key, database_of};
 use mds_types::limits::{ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::random::SplitMix64;
 use mds_types::{FeatureLevel, Hlc, NodeId, PartitionId, Record, Version};
@@ -38,6 +41,8 @@ pub(super) struct Inner {
     pub(super) prefixes: Vec<Vec<u8>>,
     pub(super) libraries: Vec<Bytes>,
     pub(super) rounds: u64,
+    /// Whether databases can have search indexes. Each round then copies all records.
+    pub(super) has_search: bool,
     /// The time since [`NOW_MS`], for commands.
     pub(super) elapsed_ms: u64,
     /// Those of pages, unless they are small and have no buffers.
@@ -52,7 +57,51 @@ pub(super) struct Inner {
     pub(super) interference: Option<(&'static str, usize)>,
 }
 
+/// The records of one database, as a sequencer offers them.
+#[derive(Debug)]
+struct Database(BTreeMap<Bytes, Record>);
+
+impl Source for Database {
+    fn find(&self, key: &Bytes) -> Option<Option<Found>> {
+        Some(self.0.get(key).map(Found::of))
+    }
+
+    fn catalog(&self) -> Option<Arc<Catalog>> {
+        Catalog::of(&self.0.get(CATALOG_KEY)?.body).map(Arc::new)
+    }
+
+    fn documents_from(&self, first: &[u8]) -> Option<KeyPage> {
+        let later = self
+            .0
+            .iter()
+            .filter(|(key, record)| **key >= first && record.is_visible_key(0));
+        Some(KeyPage {
+            keys: later.map(|(key, _)| key.clone()).collect(),
+            next: None,
+        })
+    }
+}
+
 impl Fake {
+    pub(super) fn with_search(commands: &str) -> Fake {
+        let cluster = Fake::default();
+        cluster.lock().has_search = true;
+        for command in commands.split_terminator(';') {
+            let reply = cluster.ask(Some(0), command);
+            assert!(!matches!(reply, Reply::Error(_)), "{command}: {reply:?}");
+        }
+        cluster
+    }
+
+    /// The commands that have created the indexes of a database.
+    pub(super) fn indexes(&self, database: u8) -> Vec<String> {
+        let indexes = crate::indexes_of(&self.records(), Some(database)).unwrap();
+        indexes
+            .iter()
+            .map(|index| String::from_utf8(index.create().join(&b' ')).unwrap())
+            .collect()
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap()
     }
@@ -141,7 +190,29 @@ impl Inner {
             keys.sort_unstable();
             keys.dedup();
             let found: Vec<_> = keys.iter().map(|key| self.db.records.get(key)).collect();
-            let mut execution = Execution::new(environment, &keys, &found, (&PageCache::new(0), 0));
+            let cache = PageCache::new(0);
+            let mut execution = match keyspace.filter(|_| self.has_search) {
+                Some(database) => {
+                    let own = self
+                        .db
+                        .records
+                        .values()
+                        .filter(|record| database_of(&record.key) == keyspace);
+                    let source = Database(
+                        own.map(|record| (client_key(&record.key), record.clone()))
+                            .collect(),
+                    );
+                    let mut execution = Execution::with_source(
+                        environment,
+                        database,
+                        Rc::new(source),
+                        (&cache, usize::MAX),
+                    );
+                    execution.load(&keys);
+                    execution
+                }
+                None => Execution::new(environment, &keys, &found, (&cache, 0)),
+            };
             let reply = execution
                 .run(program, Allowance::full(mds_exec::TIME_MAX))
                 .unwrap();

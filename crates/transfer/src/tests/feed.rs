@@ -516,3 +516,32 @@ fn an_import_and_a_clock_that_has_gone_back_end_the_link() {
     node.cluster.lock().elapsed_ms = 0;
     assert!(matches!(link.send(), Err(Error::Refused(why)) if why.contains("clock")));
 }
+
+#[test]
+fn only_redis_8_gets_documents_and_indexes() {
+    let node = Node {
+        cluster: Fake::with_search("FT.CREATE i SCHEMA a TAG;JSON.SET j $ [1]"),
+        ..Node::default()
+    };
+    let why = Link::to(&node, Abilities::of(None, false))
+        .err()
+        .unwrap()
+        .to_string();
+    assert!(why.contains("`j` of database 0 is a JSON"), "{why}");
+    let mut link = Link::to_redis_8(&node);
+    for commands in [
+        "JSON.ARRAPPEND j $ 2",
+        "FT.DROPINDEX i;FT.CREATE i SCHEMA b TAG",
+        "FT.DROPINDEX i;EXPIRE j 99",
+    ] {
+        commands.split(';').for_each(|command| node.run(0, command));
+        link.send().unwrap();
+        link.assert_equal(commands);
+        let indexes = link
+            .replica
+            .indexes
+            .values()
+            .map(|words| String::from_utf8(words.join(&b' ')).unwrap());
+        assert_eq!(Vec::from_iter(indexes), node.cluster.indexes(0));
+    }
+}

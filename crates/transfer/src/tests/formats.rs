@@ -273,8 +273,8 @@ fn bad_files_are_told_why() {
             "expected a string, an integer or",
         ),
         (
-            br#"{"key":"k","type":"json","value":1}"#,
-            "the type `json` is unknown",
+            br#"{"key":"k","type":"bloom","value":1}"#,
+            "the type `bloom` is unknown",
         ),
         (
             br#"{"key":"k","value":"v","more":true}"#,
@@ -398,7 +398,7 @@ fn prefixes_choose_keys_and_a_command_across_them_is_an_obstacle() {
         prefixes: ["a:", "kept"].map(Bytes::from).into_iter().collect(),
         ..Rules::default()
     };
-    let commands = aof("MSET a:1 1 b 1 a:2 2;RENAME a:2 c;JSON.SET d $ 1;\
+    let commands = aof("MSET a:1 1 b 1 a:2 2;RENAME a:2 c;BF.ADD d 1;\
         MSETEX 2 e 1 a:3 3 NX PXAT 4102444800000");
     let cluster = Fake::default();
     import(&cluster, &rules, &commands).unwrap();

@@ -85,10 +85,7 @@ fn a_command_that_cannot_be_replayed_stops_the_load() {
     };
     for (commands, expected) in [
         ("SWAPDB 0 1", "the command `SWAPDB` cannot be replayed"),
-        (
-            "JSON.SET k $ 1",
-            "key `k` of database 0: the command `JSON.SET`",
-        ),
+        ("BF.ADD k 1", "key `k` of database 0: the command `BF.ADD`"),
         (
             "MDS.XLOAD k IDS 0-0 0-0 0",
             "the command `MDS.XLOAD` cannot",

@@ -1,6 +1,7 @@
 //! The formats and flows, against a cluster in memory that runs the real programs.
 
 pub(crate) mod backups;
+mod documents;
 mod fake;
 mod feed;
 mod formats;

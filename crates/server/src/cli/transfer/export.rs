@@ -10,7 +10,7 @@ use mds_http::Keyspace;
 use mds_transfer::export::{Export, Exported, check_open, has_keys};
 use mds_transfer::rdb::Dialect;
 use mds_transfer::redis::Target;
-use mds_transfer::{Cluster, Error, Mapping, Result, Sink, json_lines, rdb};
+use mds_transfer::{Cluster, Error, Mapping, Result, Sink, indexes_of, json_lines, rdb};
 use serde_json::json;
 
 use super::args::database_in_url;
@@ -77,6 +77,9 @@ pub(in crate::cli) struct ExportArgs {
     /// Without a snapshot, leave out a long value that changes too fast to be read whole
     #[arg(long)]
     skip_changing: bool,
+    /// Do not create the search indexes on the server
+    #[arg(long)]
+    skip_indexes: bool,
     #[command(flatten)]
     redis: RedisArgs,
     #[command(flatten)]
@@ -137,9 +140,15 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> Result<(), Failure> {
     let name = server.as_ref().map_or(name.to_owned(), Server::name);
     let document = json!({
         "target": name, "keys": done.keys, "libraries": done.libraries, "changing": done.changing,
-        "snapshot_at_ms": at_ms,
+        "snapshot_at_ms": at_ms, "indexes": done.indexes, "indexes_left_out": done.indexes_left_out,
     });
     let mut text = format!("exported {}", counted(done.keys, "key", "keys"));
+    if done.indexes > 0 {
+        text += &format!(
+            " with {}",
+            counted(done.indexes, "search index", "search indexes")
+        );
+    }
     if done.libraries > 0 {
         text += &format!(
             " and {}",
@@ -152,6 +161,9 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> Result<(), Failure> {
             .iter()
             .map(|key| format!("\nleft out, because it kept changing: {key}")),
     );
+    for index in &done.indexes_left_out {
+        text += &format!("\nleft out: {index}; an export to JSON Lines has its FT.CREATE");
+    }
     if is_piped {
         output::note(text);
         return Ok(());
@@ -160,7 +172,7 @@ pub(in crate::cli) fn export(args: &ExportArgs) -> Result<(), Failure> {
 }
 
 /// The keyspaces to export, each with its database in the target. Without a choice, these are the
-/// databases that have keys, or else the keys of the Cluster port.
+/// databases that have keys or indexes, or else the keys of the Cluster port.
 fn keyspaces(snapshot: &Snapshot<'_>, only: Option<Option<u8>>) -> Result<Vec<(Option<u8>, u64)>> {
     let (records, now_ms) = (snapshot.records, snapshot.now_ms());
     check_open(&snapshot.closed, |it| only.is_none_or(|only| only == it))?;
@@ -169,7 +181,9 @@ fn keyspaces(snapshot: &Snapshot<'_>, only: Option<Option<u8>>) -> Result<Vec<(O
     }
     let mut chosen = Vec::new();
     for (database, keyspace) in Mapping::All.pairs() {
-        chosen.extend(has_keys(records, keyspace, now_ms)?.then_some((keyspace, database)));
+        if has_keys(records, keyspace, now_ms)? || !indexes_of(records, keyspace)?.is_empty() {
+            chosen.push((keyspace, database));
+        }
     }
     if chosen.is_empty() {
         return Ok(vec![(None, 0)]);
@@ -205,6 +219,8 @@ fn to_server(args: &ExportArgs, export: &mut Export<'_>, server: &Server) -> Res
         ));
     };
     let mut target = Target::new(master.connection);
+    target.skips_indexes = args.skip_indexes;
+    target.replaces_indexes = args.replace;
     for (_, database) in &export.keyspaces {
         if target.has_keys(*database)? && !args.replace {
             return refuse(format!(
@@ -307,6 +323,9 @@ fn write(
     };
     let mut writer = rdb::Writer::new(file, dialect);
     let done = run(export, &mut writer)?;
-    let remark = format!(", which can be loaded by {}", writer.readers());
+    let mut remark = format!(", which can be loaded by {}", writer.readers());
+    if writer.has_json() {
+        remark += ", with the JSON module";
+    }
     writer.finish().map(|_| (done, remark))
 }

@@ -9,8 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
+use mds_disk::atomic_file;
 use mds_transfer::redis::{Synced, receive_snapshot, sync};
-use mds_transfer::{Cluster, Error, Importer, Mapping, Result, Rules, Session, Stage, file};
+use mds_transfer::{
+    Cluster, Error, Importer, Index, Mapping, Result, Rules, Session, Sink, Skip, Stage, file,
+    json_lines,
+};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::inputs::{self, Input, Shard};
@@ -22,6 +26,9 @@ use super::{ImportArgs, in_file, summary};
 use crate::output::{self, Failure};
 
 const BUFFER_BYTES: usize = 256 * 1024;
+
+/// The extension of the file beside a snapshot that has the definitions of its search indexes.
+const INDEXES: &str = "indexes";
 
 /// What to do about an import that has stopped after it began.
 const UNFINISHED: &str = "\nThe import is unfinished, and its databases stay closed. Run \
@@ -51,12 +58,30 @@ impl<R: Read> Read for Watched<'_, R> {
 }
 
 /// The files of an import.
-pub(super) struct Files(Vec<Shard>);
+pub(super) struct Files {
+    shards: Vec<Shard>,
+    /// See [`Importer::knows_indexes`].
+    knows_indexes: bool,
+}
 
 impl Files {
+    /// Files of the spool.
     pub(super) fn of(paths: impl IntoIterator<Item = PathBuf>) -> Result<Files> {
-        let shards = paths.into_iter().map(|path| Ok(vec![Input::open(&path)?]));
-        shards.collect::<Result<_>>().map(Files)
+        let mut shards = Vec::new();
+        let mut knows_indexes = false;
+        for path in paths {
+            let mut shard = vec![Input::open(&path)?];
+            let indexes = path.with_extension(INDEXES);
+            if indexes.exists() {
+                shard.insert(0, Input::open(&indexes)?);
+                knows_indexes = true;
+            }
+            shards.push(shard);
+        }
+        Ok(Files {
+            shards,
+            knows_indexes,
+        })
     }
 
     /// Hands the files to an importer, and returns their fingerprint.
@@ -67,7 +92,8 @@ impl Files {
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<String> {
         let mut hash = Xxh3Default::new();
-        for (index, shard) in self.0.iter().enumerate() {
+        importer.knows_indexes = self.knows_indexes;
+        for (index, shard) in self.shards.iter().enumerate() {
             if index > 0 {
                 importer.next_source()?;
             }
@@ -97,8 +123,11 @@ impl Files {
 
 pub(super) fn import_files(args: &ImportArgs) -> Result<ExitCode, Failure> {
     let node = (!args.check).then(|| args.connect()).transpose()?;
-    let files = Files(inputs::find(args)?);
-    let source = match (&files.0[..], &args.sources[0]) {
+    let files = Files {
+        shards: inputs::find(args)?,
+        knows_indexes: false,
+    };
+    let source = match (&files.shards[..], &args.sources[0]) {
         ([_], first) if first == "-" => "standard input".to_owned(),
         ([_], first) => first.clone(),
         (shards, _) => format!("{} with {} more", shards[0][0].name, shards.len() - 1),
@@ -153,6 +182,19 @@ fn take_snapshots(
             }
         })?;
     }
+    if let Some(first) = masters.first_mut() {
+        match first.indexes()? {
+            Some(indexes) => store_indexes(&path_of(0), &indexes)?,
+            // The snapshot shows whether there are any.
+            None if !args.scan => {}
+            None if rules.skip.contains(&Skip::Indexes) => output::note(first.hidden_indexes().why),
+            None => {
+                return Err(Error::Refused(
+                    first.hidden_indexes().why + ", or add --skip indexes",
+                ));
+            }
+        }
+    }
     match server
         .masters()?
         .iter()
@@ -171,6 +213,15 @@ pub(super) fn forbidden(address: &str, why: &str) -> Error {
         "{address} refused PSYNC: {why}\nAllow the user +psync +replconf, or import with \
          --scan"
     ))
+}
+
+/// Stores the definitions of search indexes beside a snapshot.
+pub(super) fn store_indexes(snapshot: &Path, indexes: &[Index]) -> Result<()> {
+    atomic_file::create(&snapshot.with_extension(INDEXES), "new", |file| {
+        let mut writer = json_lines::Writer::new(file);
+        indexes.iter().try_for_each(|index| writer.index(index))?;
+        writer.finish().map(drop)
+    })
 }
 
 /// Creates a file with what `receive` writes, and syncs it.

@@ -18,7 +18,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use mds_disk::atomic_file;
-use mds_transfer::redis::{Synced, receive_snapshot, receive_stream, sync};
+use mds_transfer::redis::{Synced, read_indexes, receive_snapshot, receive_stream, sync};
 use mds_transfer::{
     Checkpoint, Error, Importer, Link, Result, Rules, Session, Sink, Slots, Survey, Transaction,
     json_lines,
@@ -26,7 +26,7 @@ use mds_transfer::{
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::files::{Files, forbidden, store_snapshot};
+use super::files::{Files, forbidden, store_indexes, store_snapshot};
 use super::node::back_off;
 use super::redis::{SILENCE_MAX, Server};
 use super::spool::{Directory, Stream};
@@ -241,6 +241,15 @@ impl Follower {
             (Synced::Full(id, offset), None) => {
                 let receive = |out: &mut dyn std::io::Write| receive_snapshot(&mut connection, out);
                 store_snapshot(&self.snapshot(), address, receive)?;
+                // Without them the snapshot is still a copy, and reports its indexes as left out.
+                let indexes = server
+                    .connect(address)
+                    .and_then(|(mut client, _)| read_indexes(&mut client));
+                match indexes {
+                    Ok(Some(indexes)) => store_indexes(&self.snapshot(), &indexes)?,
+                    Ok(None) => {}
+                    Err(why) => output::note(format!("the search indexes were not read: {why}")),
+                }
                 (id, offset)
             }
             _ => {

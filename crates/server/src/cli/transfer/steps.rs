@@ -128,6 +128,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     verifier
         .compare_all(&mut |report| progress.show(|| format!("{} keys are equal", report.equal)))?;
     drop(progress);
+    verifier.look_for_indexes()?;
     let report = verifier.report;
     let text = [
         format!("equal: {}", counted(report.equal, "key", "keys")),

@@ -24,7 +24,7 @@ pub(super) fn keyspaces(all: impl IntoIterator<Item = Keyspace>) -> String {
     }
 }
 
-/// Its keys, commands and libraries.
+/// Its keys, commands, libraries and indexes.
 pub(super) fn content(survey: &Survey) -> String {
     let mut parts = vec![counted(survey.keys.values().sum(), "key", "keys")];
     if survey.expired > 0 {
@@ -35,6 +35,9 @@ pub(super) fn content(survey: &Survey) -> String {
     }
     if let count @ 1.. = survey.libraries().len() as u64 {
         parts.push(counted(count, "function library", "function libraries"));
+    }
+    if let count @ 1.. = survey.indexes.len() as u64 {
+        parts.push(counted(count, "search index", "search indexes"));
     }
     parts.join(", ")
 }
@@ -89,6 +92,7 @@ pub(super) fn document(source: &str, survey: &Survey) -> Value {
         "expired": survey.expired,
         "commands": survey.commands,
         "libraries": survey.libraries().len(),
+        "indexes": survey.indexes.len(),
         "left_out": Vec::from_iter(obstacles),
     })
 }

@@ -3,6 +3,7 @@
 use mds_types::random::SplitMix64;
 
 use super::*;
+use crate::tests::documents::INDEX;
 use crate::wire::State;
 use crate::{Session, Stage};
 
@@ -315,4 +316,39 @@ fn only_values_without_pages_are_stored_as_records() {
         assert!(matches!(reply, Reply::Error(_)), "{wrong}");
     }
     assert!(mds_commands::find_public(b"MDS.RECORD").is_none());
+}
+
+#[test]
+fn indexes_are_restored_as_keys_are() {
+    const OTHER: &str = "FT.CREATE i PREFIX 1 j: SCHEMA a TAG";
+    const WIDE: &str = "FT.CREATE wide SCHEMA a TAG";
+    const QUERY: &str = "FT.SEARCH i * SORTBY n";
+    let source = Fake::with_search(&format!(
+        r#"{INDEX};JSON.SET j:1 $ {{"n":1}};JSON.SET j:2 $ {{"n":0}}"#
+    ));
+    let store = Memory::default();
+    let manifest = store.back_up(&source);
+    assert_eq!(store.read(&manifest.id, None), Ok(content(&source)));
+    for (seed, (before, existing, prefix, after)) in (0..).zip([
+        (&[][..], Existing::Refused, "", &[INDEX][..]),
+        (&[INDEX], Existing::Refused, "", &[INDEX]),
+        (&[OTHER, WIDE], Existing::Deleted, "", &[INDEX]),
+        (&[OTHER, WIDE], Existing::Deleted, "j", &[WIDE, INDEX]),
+        (&[OTHER], Existing::Kept, "", &[OTHER]),
+        (&[], Existing::Deleted, "j:1", &[]),
+    ]) {
+        let target = Fake::with_search(&before.join(";"));
+        let options = Restore {
+            existing,
+            prefix: prefix.into(),
+            ..Restore::default()
+        };
+        let restored = restore_under_faults(&store, &options, &target, seed);
+        assert_eq!(target.indexes(0), after, "case {seed}");
+        assert_eq!(restored.indexes_left_out.is_empty(), after.contains(&INDEX));
+        if after.contains(&INDEX) {
+            assert_eq!(restored.keys[&Some(0)], 2);
+            assert_eq!(target.ask(Some(0), QUERY), source.ask(Some(0), QUERY));
+        }
+    }
 }

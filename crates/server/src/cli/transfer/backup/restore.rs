@@ -541,6 +541,8 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         "skipped_changed_keys": restored.skipped.names,
         "libraries": restored.libraries,
         "library_conflicts": restored.library_conflicts,
+        "indexes": restored.indexes,
+        "indexes_left_out": restored.indexes_left_out,
         "users": Vec::from_iter(settings.users.keys()),
         "kept_users": settings.kept_users,
         "database_limits": settings.database_limits,
@@ -561,6 +563,11 @@ fn remarks(restored: &Restored, settings: &Settings) -> String {
         (
             "function libraries left out",
             list(restored.library_conflicts.clone()),
+        ),
+        ("search indexes", number(restored.indexes)),
+        (
+            "search indexes left out",
+            list(restored.indexes_left_out.clone()),
         ),
         ("size limits of databases", list(limits.collect())),
         ("users", list(settings.users.keys().cloned().collect())),

@@ -1,0 +1,97 @@
+//! JSON documents and search indexes in files and streams.
+
+use mds_commands::Reply;
+use mds_commands::rdb::without_footer;
+use mds_types::random::SplitMix64;
+
+use super::*;
+
+pub(super) const INDEX: &str = "FT.CREATE i ON JSON PREFIX 1 j: SCHEMA $.n AS n NUMERIC";
+
+/// RedisJSON's dump of `{"a":[1,2.0,1e30]}`.
+const DUMP: &[u8] = b"\x07\x81E\xe2R8\xdf\x91,\x03\x05\x12{\"a\":[1,2.0,1e30]}\x00\
+    \x0e\x00\xaaP\xe8\xbd\xe93*\x97";
+
+#[test]
+fn a_document_has_the_dump_that_redis_gives_it() {
+    let mut db = mds_commands::WorkingSet::new(0, 1 << 20, 0);
+    db.run(&["RESTORE".into(), "k".into(), "0".into(), DUMP.into()])
+        .unwrap();
+    let Ok(Reply::Bulk(dump)) = db.run(&["DUMP".into(), "k".into()]) else {
+        panic!("no dump")
+    };
+    // The exponent has two spellings.
+    let text = mds_commands::normalised_json(br#"{"a":[1,2.0,1e30]}"#).unwrap();
+    let expected = [&DUMP[..11], &[text.len() as u8], &text, &[0]].concat();
+    assert_eq!(without_footer(&dump).unwrap().1, expected);
+}
+
+#[test]
+fn documents_return_from_both_formats_and_indexes_from_json_lines() {
+    let cluster = Fake::with_search(&format!(
+        r#"{INDEX};JSON.SET j:1 $ {{"z":"é","n":1.0}};PEXPIRE j:1 99;SET s v"#
+    ));
+    let rdb = as_rdb(&cluster, rdb::Dialect::Redis).unwrap();
+    for (file, indexes) in [(rdb, &[][..]), (as_json_lines(&cluster).into(), &[INDEX])] {
+        let target = Fake::with_search("");
+        import(&target, &Rules::default(), &file).unwrap();
+        assert_eq!(content(&target), content(&cluster));
+        assert_eq!(target.indexes(0), indexes);
+    }
+}
+
+#[test]
+fn a_replayed_stream_leaves_its_last_indexes_despite_faults() {
+    let file = aof(&format!(
+        "FT._CREATEIFNX old SCHEMA a TAG;FLUSHDB;FT._DROPINDEXIFX none _FORCEKEEPDOCS;\
+         FT._CREATEIFNX i SCHEMA a TAG;JSON.MSET j:1 $ 1 j:2 $ 2;{INDEX};\
+         FT._CREATEIFNX gone SCHEMA a TAG;SELECT 1;FT._DROPINDEXIFX gone _FORCEKEEPDOCS"
+    ));
+    for seed in 0..8 {
+        let target = Fake::with_search("");
+        target.lock().faults = Some(SplitMix64::new(seed));
+        assert!((0..100).any(|_| import(&target, &Rules::default(), &file).is_ok()));
+        assert_eq!(target.indexes(0), [INDEX]);
+        assert_eq!(content(&target).len(), 2);
+    }
+}
+
+#[test]
+fn an_import_keeps_prepared_indexes_and_an_abort_drops_them() {
+    let target = Fake::with_search(INDEX);
+    let session = Session::begin(&target, &plan(Mapping::All)).unwrap();
+    assert_eq!(target.indexes(0), [INDEX]);
+    session.abort().unwrap();
+    assert!(target.indexes(0).is_empty());
+}
+
+#[test]
+fn what_cannot_be_held_is_named() {
+    let rdb = |count: u8| {
+        let start = b"REDIS0014\xf7\x81~\xdf\xe2\x9d\xd7\xb1\xd0\x17\x02\x01\x02";
+        [&start[..], &[count, 0, 0xff], &[0; 8]].concat()
+    };
+    assert!(check(&rdb(0)).unwrap().obstacles.is_empty());
+    for (file, kind, expected) in [
+        (rdb(2), Skip::Indexes, "search indexes (2)"),
+        (
+            aof("FT._CREATEIFNX places SCHEMA p GEO"),
+            Skip::Indexes,
+            "`places`",
+        ),
+        (
+            aof("FT._ALTERIFNX i SCHEMA ADD z TAG"),
+            Skip::Indexes,
+            "`i`",
+        ),
+        (aof("FT.DROPINDEX i DD"), Skip::Commands, "`i`"),
+        (
+            br#"{"key":"k","type":"json","value":"{"}"#.into(),
+            Skip::Limits,
+            "`k`",
+        ),
+    ] {
+        let why = check(&file).unwrap().obstacles[&kind].1[0].to_string();
+        assert!(why.contains(expected), "{why}");
+    }
+}
