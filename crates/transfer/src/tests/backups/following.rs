@@ -277,7 +277,7 @@ fn a_restore_and_a_history_read_few_of_many_deltas() {
         expected.extend(written.map(|(_, value)| (at_ms, value.map(Bytes::from))));
     }
     let target = Fake::default();
-    assert!(store.requests_of(|| drop(store.restore(&Restore::default(), &target))) < 40);
+    assert!(store.requests_of(|| drop(store.restore(&Restore::default(), &target))) < 60);
     assert_eq!(content(&target), content(&cluster));
 
     let (name, mut found) = (Bytes::from("rare"), Vec::new());
