@@ -51,7 +51,10 @@ impl World {
         let is_step = self.searchers.is_working && matches!(input, ClientInput::Wake);
         if is_step && self.searchers.random.below(VERIFIED_ONE_IN) == 0 {
             let node = self.searchers.random.index(self.machines.len());
-            verify_replica(self, node, DATABASE);
+            // Until its repair, a replica cannot know of a record that its disk has lost.
+            if !self.env.is_damaged(node) {
+                verify_replica(self, node, DATABASE);
+            }
         }
     }
 }
@@ -66,10 +69,6 @@ pub(super) fn make_cache(world: &mut World) {
 
 /// `None` if the node has no state of the database, or a wrong one.
 fn verify_replica(world: &mut World, node: usize, database: u8) -> Option<Verified> {
-    // A replica cannot know of a record that its disk has lost.
-    if world.env.is_damaged(node) {
-        return None;
-    }
     let records = world.machines[node]
         .process
         .as_ref()?
