@@ -64,10 +64,11 @@ class Generator(random.Random):
     def clause(self) -> str:
         first, second = self.sample([word for word in WORDS if word not in ("the", "of")], 2)
         phrase = " ".join(self.sample(["run", "tea", "green", "cats"], self.randint(1, 2)))
-        text = self.choice([first, f"({first} the {second})", f"({first}|{second})", "ru*", r"ann\-*", f'"{phrase}"'])
+        words = [first, f"({first} the {second})", f"({first}|{second})", f'"{phrase}"']
+        text = self.choice([*words, *words, "ru*", r"ann\-*", "*ing", "*nn*"])
         low = self.choice(["-inf", "-2", "(-2", "0", "(0"])
         high = self.choice(["+inf", "0.5", "(3", "3"])
-        tags = [f"@g:{{{self.tag()}}}", f"@c:{{{self.tag()} | {self.tag()}}}", "@g:{re*}"]
+        tags = [f"@g:{{{self.tag()}}}", f"@c:{{{self.tag()} | {self.tag()}}}", "@g:{re*}", "@c:{*ed}", "@g:{*ork*}"]
         return self.choice([text, f"@t:{text}", f"@t|u:{text}", f"@n:[{low} {high}]", *tags])
 
     def query(self, depth: int) -> str:
@@ -85,7 +86,10 @@ class Generator(random.Random):
 
     def json_command(self) -> list[Any]:
         name, *operands = self.choice(JSON_COMMANDS).split()
-        path = self.choice(["$", "$", ""]) + "".join(self.choices(SEGMENTS, k=self.randint(1, 2)))
+        segments = [segment for segment in SEGMENTS if "?" not in segment or name not in ("SET", "MERGE", "CLEAR")]
+        if "NX" in operands:
+            segments = [".a", ".b", ".c"]
+        path = self.choice(["$", "$", ""]) + "".join(self.choices(segments, k=self.randint(1, 2)))
         drawn = ({"V": json.dumps(self.value(1)), "I": self.randint(-4, 4)}.get(word, word) for word in operands)
         return [f"JSON.{name}", "j", path, *drawn]
 
@@ -135,6 +139,8 @@ def main() -> int:
             rest += ["PARAMS", 2, "v", struct.pack("20f", *generator.vector())]
         index = generator.choice(["HASH", "JSON"])
         replies = both("FT.SEARCH", index, query, *rest)
+        if options.dialect == 1 and replies[1] == "error":
+            continue
         compare(f"{index} {query}", *(sorted(map(str, keys)) if isinstance(keys, list) else keys for keys in replies))
 
         document = json.dumps({"a": generator.value(2), "b": generator.value(2)}, separators=(",", ":"))

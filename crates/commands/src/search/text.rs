@@ -120,6 +120,23 @@ impl Words {
     }
 }
 
+/// `*suffix` or `*infix*`.
+#[derive(Clone, Debug)]
+pub(super) struct Fragment {
+    pub(super) text: String,
+    pub(super) is_suffix: bool,
+}
+
+impl Fragment {
+    pub(super) fn is_in(&self, whole: &[u8]) -> bool {
+        if self.is_suffix {
+            whole.ends_with(self.text.as_bytes())
+        } else {
+            String::from_utf8_lossy(whole).contains(&self.text)
+        }
+    }
+}
+
 /// What a query looks for in a text.
 #[derive(Clone, Debug)]
 pub(super) enum Pattern {
@@ -130,6 +147,7 @@ pub(super) enum Pattern {
         stem: String,
     },
     Prefix(String),
+    Fragment(Fragment),
     Phrase(Words),
 }
 
@@ -138,6 +156,7 @@ impl Pattern {
         match self {
             Pattern::Exact(word) | Pattern::Prefix(word) => word.len(),
             Pattern::Stemmed { word, stem } => word.len() + stem.len(),
+            Pattern::Fragment(fragment) => fragment.text.len(),
             Pattern::Phrase(words) => words.bytes(),
         }
     }
@@ -147,6 +166,10 @@ impl Pattern {
         match self {
             Pattern::Exact(wanted) => text.iter().filter(|word| word == wanted).count(),
             Pattern::Prefix(prefix) => text.iter().filter(|word| word.starts_with(prefix)).count(),
+            Pattern::Fragment(fragment) => text
+                .iter()
+                .filter(|word| fragment.is_in(word.as_bytes()))
+                .count(),
             Pattern::Phrase(phrase) => text.0.matches(&phrase.0).count(),
             Pattern::Stemmed {
                 word: wanted,

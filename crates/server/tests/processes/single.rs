@@ -176,3 +176,60 @@ fn a_string_longer_than_a_record_is_stored_in_a_database_only() {
     );
     lab.stop();
 }
+
+#[test]
+fn an_index_is_built_guarded_and_taken_over_with_its_documents() {
+    const COUNT: &str = "FT.SEARCH i * LIMIT 0 0";
+    const SCRIPT: &str = "EVAL_RO return(redis.call('FT.SEARCH','i','*')[1]) 0";
+    let words = |command: &'static str| Vec::from_iter(command.split(' '));
+    let play = |client: &mut Client, steps: &[(&'static str, &str)]| {
+        for (command, expected) in steps {
+            let reply = client.call(&words(command)).unwrap();
+            assert!(reply.starts_with(expected), "{command}: {reply}");
+        }
+    };
+    let lab = voting("search");
+    let mut client = connect(&lab, 1);
+    let fill = "for n = 1, 400 do redis.call('HSET', 'd' .. n, 'n', n) end";
+    client.call(&["EVAL", fill, "0"]).unwrap();
+    play(
+        &mut client,
+        &[
+            ("FT.CREATE i PREFIX 1 d SCHEMA n NUMERIC", "+OK"),
+            (COUNT, ":400"),
+            ("SET d1 text", "+OK"),
+            (SCRIPT, ":399"),
+            ("DBSIZE", ":400"),
+            ("ACL SETUSER all on nopass +@all %R~d*", "+OK"),
+            ("ACL SETUSER some on nopass +@all ~d1*", "+OK"),
+        ],
+    );
+    let catalog = [&b"\0p{ix}"[..], &[0; 28]].concat();
+    let overwritten = client.call_bytes(&[b"SET", &catalog, b"x"]);
+    assert!(overwritten.unwrap().contains("reserved"));
+    play(
+        &mut client,
+        &[
+            ("AUTH all any", "+OK"),
+            (COUNT, ":399"),
+            ("FT.DROPINDEX i DD", "-NOPERM"),
+            ("AUTH some any", "+OK"),
+            (COUNT, "-NOPERM"),
+            (SCRIPT, "-NOPERM"),
+            ("MULTI", "+OK"),
+            (COUNT, "+QUEUED"),
+            ("EXEC", "-NOPERM"),
+        ],
+    );
+    lab.act("kill-node", 1);
+    comes_to(&lab, 2, &words("SET d2 text"), "+OK");
+    play(
+        &mut connect(&lab, 3),
+        &[
+            (COUNT, ":398"),
+            ("FT.DROPINDEX i DD", "+OK"),
+            ("DBSIZE", ":2"),
+        ],
+    );
+    lab.stop();
+}

@@ -50,6 +50,22 @@ impl Occurrences {
 }
 
 impl Field {
+    /// The tags in a value, as they are stored.
+    pub(in crate::search) fn tags_in(&self, value: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        let separator = match self.kind {
+            Kind::Tag { separator } => separator,
+            _ => None,
+        };
+        let tags = value.split(move |byte| Some(*byte) == separator);
+        tags.map(move |tag| {
+            self.normalised_tag(if separator.is_some() {
+                tag.trim_ascii()
+            } else {
+                tag
+            })
+        })
+    }
+
     /// A tag as it is stored.
     pub(in crate::search) fn normalised_tag(&self, tag: &[u8]) -> Vec<u8> {
         if self.has(Flag::CaseSensitive) {
@@ -123,7 +139,7 @@ struct Builder<'a> {
 impl Builder<'_> {
     fn add_field(&mut self, field: &Field) -> Result<(), Refusal> {
         match field.kind {
-            Kind::Tag { separator } => self.add_tags(field, separator)?,
+            Kind::Tag { .. } => self.add_tags(field)?,
             Kind::Text { .. } => self.add_texts(field)?,
             Kind::Numeric => self.add_numbers(field)?,
             Kind::Vector { space, .. } => {
@@ -177,24 +193,12 @@ impl Builder<'_> {
         Ok(())
     }
 
-    fn add_tags(&mut self, field: &Field, separator: Option<u8>) -> Result<(), Refusal> {
+    fn add_tags(&mut self, field: &Field) -> Result<(), Refusal> {
         let strings = self.document.strings(field, self.work)?;
         self.add_string_column(0, &strings);
-        for tag in strings
-            .iter()
-            .flat_map(|string| string.split(|byte| Some(*byte) == separator))
-        {
-            let tag = if separator.is_some() {
-                tag.trim_ascii()
-            } else {
-                tag
-            };
+        for tag in strings.iter().flat_map(|string| field.tags_in(string)) {
             if !tag.is_empty() || field.has(Flag::IndexEmpty) {
-                self.add_term(
-                    field,
-                    Class::Value.string(field.id, &field.normalised_tag(tag)),
-                    Vec::new(),
-                )?;
+                self.add_term(field, Class::Value.string(field.id, &tag), Vec::new())?;
             }
         }
         Ok(())

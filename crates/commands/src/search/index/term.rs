@@ -74,6 +74,28 @@ impl Class {
     }
 }
 
+/// The string in a term. `None` if the term has only its start.
+pub(crate) fn string_in(term: &[u8]) -> Option<Vec<u8>> {
+    let [_class, _field, escaped @ .., 0] = term else {
+        return None;
+    };
+    let mut string = Vec::with_capacity(escaped.len());
+    let mut bytes = escaped.iter();
+    while let Some(byte) = bytes.next() {
+        string.push(if *byte == 1 {
+            bytes.next()?.checked_sub(1)?
+        } else {
+            *byte
+        });
+    }
+    (string.len() <= SHORT_BYTES_MAX).then_some(string)
+}
+
+/// A posting without its document number.
+pub(crate) fn term_in(posting: &[u8]) -> &[u8] {
+    &posting[..posting.len().saturating_sub(NUMBER_BYTES)]
+}
+
 /// An integer that sorts as this number does. Both zeros give the same.
 pub(crate) fn ordered(number: f64) -> u64 {
     let bits = (number + 0.0).to_bits();

@@ -12,11 +12,12 @@ use super::matches::Matches;
 use super::options::QueryOptions;
 use super::parse::parse;
 use super::view::View;
-use super::{Node, TextClause, VectorClause};
+use super::{Node, Terms, TextClause, VectorClause};
 use crate::Refusal;
-use crate::search::definition::Flag;
+use crate::search::definition::{Field, Flag};
 use crate::search::index::entries::Occurrences;
-use crate::search::text::{Pattern, Words, count_words};
+use crate::search::index::term::string_in;
+use crate::search::text::{Fragment, Pattern, Words, count_words};
 
 /// The usual parameters of BM25: the saturation of frequencies, and the influence of the length.
 const K1: f64 = 1.2;
@@ -92,7 +93,7 @@ impl Evaluator<'_, '_> {
             Node::All(parts) => costs(parts)?.into_iter().min().unwrap_or(usize::MAX),
             Node::Any(parts) => costs(parts)?.into_iter().fold(0, usize::saturating_add),
             Node::Weighted(_, inner) => self.cost(inner)?,
-            Node::Terms(terms) => self.view.count_postings(terms)?,
+            Node::Terms(terms) | Node::TagFragment(.., terms) => self.view.count_postings(terms)?,
             Node::Text(clause) => {
                 self.count_short(clause)?
                     + POSTINGS_PER_TEXT * self.view.count_postings(&clause.long)?
@@ -141,6 +142,9 @@ impl Evaluator<'_, '_> {
             Node::Optional(inner) => self.evaluate(inner, within, weight).map(|_| within.clone()),
             Node::Weighted(factor, inner) => self.evaluate(inner, within, weight * factor),
             Node::Terms(terms) => self.view.having(terms, within),
+            Node::TagFragment(field, fragment, terms) => {
+                self.tag_fragment(field, fragment, terms, within)
+            }
             Node::Text(clause) => self.text(clause, within, weight),
             Node::Within(radius, clause) => self.nearest(clause, within, usize::MAX, *radius),
         }
@@ -160,6 +164,40 @@ impl Evaluator<'_, '_> {
         Ok(matches)
     }
 
+    fn tag_fragment(
+        &mut self,
+        field: &Field,
+        fragment: &Fragment,
+        terms: &Terms,
+        within: &Matches,
+    ) -> Result<Matches, Refusal> {
+        let view = &mut *self.view;
+        let mut found = Vec::new();
+        let mut with_long_tags = Vec::new();
+        view.postings(
+            terms,
+            within,
+            &mut |number, term, _| match string_in(term) {
+                Some(tag) => found.extend(fragment.is_in(&tag).then_some(number)),
+                None => with_long_tags.push(number),
+            },
+        )?;
+        for number in with_long_tags {
+            let Some(document) = view.document(&view.row(number)?)? else {
+                continue;
+            };
+            let values = document.strings(field, view.work)?;
+            if values
+                .iter()
+                .flat_map(|value| field.tags_in(value))
+                .any(|tag| fragment.is_in(&tag))
+            {
+                found.push(number);
+            }
+        }
+        Ok(Matches::of(found))
+    }
+
     fn text(
         &mut self,
         clause: &TextClause<'_>,
@@ -176,12 +214,20 @@ impl Evaluator<'_, '_> {
             }
             to_read = to_read.union(with_all_words);
         } else {
-            self.view
-                .postings(&clause.short[0], within, &mut |number, occurrences| {
+            self.view.postings(
+                &clause.short[0],
+                within,
+                &mut |number, term, occurrences| {
+                    if let Pattern::Fragment(fragment) = &clause.pattern
+                        && !string_in(term).is_some_and(|word| fragment.is_in(&word))
+                    {
+                        return;
+                    }
                     let sum = found.entry(number).or_default();
                     sum.count += occurrences.count;
                     sum.word_count = occurrences.word_count;
-                })?;
+                },
+            )?;
         }
         let mut frequency = self.count_short(clause)?;
         for number in self.view.numbers(&to_read, usize::MAX)? {

@@ -94,13 +94,20 @@ impl<'a> Parser<'a> {
     }
 
     /// What follows `@field:{`.
-    pub(super) fn tags(&mut self, field: &Field) -> Result<Node<'a>, Refusal> {
+    pub(super) fn tags(&mut self, field: &'a Field) -> Result<Node<'a>, Refusal> {
         let Kind::Tag { .. } = field.kind else {
             return Err(field.is_not("TAG"));
         };
         let mut ranges = Vec::new();
-        while ranges.is_empty() || self.input.take("|") {
+        let mut clauses = Vec::new();
+        while ranges.len() + clauses.len() == 0 || self.input.take("|") {
+            let is_fragment = self.input.take("*");
             let tag = field.normalised_tag(&self.tag()?);
+            if is_fragment {
+                let fragment = self.fragment(String::from_utf8_lossy(&tag).into_owned());
+                clauses.push(Node::TagFragment(field, fragment, Terms::of_field(field)));
+                continue;
+            }
             if tag.is_empty() && !field.has(Flag::IndexEmpty) {
                 return Err(NO_EMPTY.into());
             }
@@ -112,7 +119,8 @@ impl<'a> Parser<'a> {
             }));
         }
         self.input.expect("}")?;
-        Ok(Node::Terms(Terms::of(ranges)))
+        clauses.push(Node::Terms(Terms::of(ranges)));
+        Ok(Node::Any(clauses))
     }
 
     fn tag(&mut self) -> Result<Vec<u8>, Refusal> {
@@ -122,8 +130,8 @@ impl<'a> Parser<'a> {
         if let Some(quoted) = self.input.quoted()? {
             return Ok(unescaped(quoted).into_bytes());
         }
-        if self.input.take("*") || self.input.take("w'") {
-            return Err(unsupported("suffix, infix and wildcard search"));
+        if self.input.take("w'") {
+            return Err(unsupported("wildcard search (`w'...'`)"));
         }
         let start = self.input.rest;
         let mut length = 0;

@@ -15,7 +15,8 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::definition::Field;
-use super::text::Pattern;
+use super::index::term::{Class, starting_with};
+use super::text::{Fragment, Pattern};
 use super::vector::{Probe, Space};
 
 /// The most results of one query, including those that `LIMIT` skips.
@@ -37,6 +38,8 @@ enum Node<'a> {
     Optional(Box<Node<'a>>),
     Weighted(f64, Box<Node<'a>>),
     Terms(Terms),
+    /// A part of a tag, with all terms of its field.
+    TagFragment(&'a Field, Fragment, Terms),
     Text(TextClause<'a>),
     /// `VECTOR_RANGE`, with its radius.
     Within(f32, VectorClause<'a>),
@@ -50,6 +53,10 @@ struct Terms {
 }
 
 impl Terms {
+    fn of_field(field: &Field) -> Terms {
+        Terms::of(vec![starting_with(Class::Value.term(field.id))])
+    }
+
     fn of(ranges: Vec<Range<Vec<u8>>>) -> Terms {
         Terms {
             ranges,

@@ -4,7 +4,8 @@
 //! query    union [ => [KNN ...] ]
 //! union    factor ... | factor ... | ...
 //! factor   -factor    ~factor    atom [ => { attributes } ]
-//! atom     ( union )    *    word    prefix*    "phrase"    $parameter    ismissing(@field)
+//! atom     ( union )    *    word    prefix*    *suffix    *infix*    "phrase"    $parameter
+//!          ismissing(@field)
 //!          @field:factor    @field:{ tags }    @field:[ range ]    @field >= number
 //! ```
 //!
@@ -17,7 +18,7 @@ use crate::Refusal;
 use crate::scanner::{Scanner, unescaped};
 use crate::search::definition::{Definition, Field, Flag, Kind};
 use crate::search::index::term::{Class, SHORT_BYTES_MAX, starting_with};
-use crate::search::text::{Pattern, Words, is_separator, lowercase, stem};
+use crate::search::text::{Fragment, Pattern, Words, is_separator, lowercase, stem};
 use crate::search::{shown, unsupported};
 use crate::work::Work;
 
@@ -93,13 +94,15 @@ fn joined<'a>(mut parts: Vec<Node<'a>>, join: fn(Vec<Node<'a>>) -> Node<'a>) -> 
     }
 }
 
-/// Whether dialect 1 applies the operator or the field of a factor also to what follows it.
+fn is_field_next(rest: &str) -> bool {
+    rest.trim_start_matches(['-', '~', '(', ' ', '|'])
+        .starts_with('@')
+}
+
+/// Whether dialect 1 continues a negation or a list of tags with what follows it.
 fn extends_in_dialect_1(factor: &str, rest: &str) -> bool {
-    let is_word_next = !rest
-        .trim_start_matches(['-', '~', '(', ' ', '|'])
-        .starts_with('@');
-    let is_closed = factor.ends_with(']') || factor.ends_with('}') && !rest.starts_with('|');
-    factor.starts_with(['-', '~']) || factor.starts_with('@') && !is_closed && is_word_next
+    factor.starts_with(['-', '~'])
+        || factor.ends_with('}') && rest.starts_with('|') && !is_field_next(rest)
 }
 
 pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Refusal> {
@@ -119,7 +122,7 @@ impl<'a> Parser<'a> {
             let mut factors = Vec::new();
             let count = self.intersection(scope, &mut factors)?;
             alternatives.extend(joined(factors, Node::All));
-            let has_more = self.input.take("|");
+            let has_more = !self.ends_scope(scope) && self.input.take("|");
             is_union |= has_more;
             if is_union && count > 1 {
                 self.require_dialect_2()?;
@@ -152,7 +155,10 @@ impl<'a> Parser<'a> {
             }
             self.skip_punctuation();
             let rest = self.input.rest;
-            let is_end = rest.is_empty() || rest.starts_with(')') || rest.starts_with("=>");
+            let is_end = rest.is_empty()
+                || rest.starts_with(')')
+                || rest.starts_with("=>")
+                || self.ends_scope(scope);
             if !is_end && extends_in_dialect_1(factor, rest) {
                 self.require_dialect_2()?;
             }
@@ -160,6 +166,11 @@ impl<'a> Parser<'a> {
                 return Ok(count);
             }
         }
+    }
+
+    /// In dialect 1, `@field:` applies to all words up to the next field.
+    fn ends_scope(&self, scope: Scope<'_, 'a>) -> bool {
+        !self.options.is_dialect_2 && !scope.is_empty() && is_field_next(self.input.rest)
     }
 
     fn require_dialect_2(&self) -> Result<(), Refusal> {
@@ -227,12 +238,25 @@ impl<'a> Parser<'a> {
             Some('"' | '\'') => self.phrase(scope),
             Some('*') => {
                 self.input.next_char();
-                if !self.word().is_empty() || self.input.peek() == Some('$') {
-                    return Err(unsupported("suffix and infix search (`*word`)"));
-                }
-                Ok(Some(Node::All(Vec::new())))
+                let word = match self.input.peek() {
+                    Some('$') => {
+                        String::from_utf8_lossy(self.parameter()?.unwrap_or_default()).into_owned()
+                    }
+                    Some(next) if next == '\\' || !is_separator(next) => self.word(),
+                    _ => return Ok(Some(Node::All(Vec::new()))),
+                };
+                let fragment = self.fragment(lowercase(&word));
+                self.text(scope, &Pattern::Fragment(fragment))
             }
             _ => self.single_word(scope),
+        }
+    }
+
+    /// The text after a `*` is a suffix, unless another `*` follows.
+    pub(super) fn fragment(&mut self, text: String) -> Fragment {
+        Fragment {
+            text,
+            is_suffix: !self.input.take_adjacent("*"),
         }
     }
 
@@ -258,7 +282,8 @@ impl<'a> Parser<'a> {
             .find(|field| !matches!(field.kind, Kind::Text { .. }))
         {
             Some(other) => Err(other.is_not("TEXT")),
-            None => self.factor(&fields),
+            None if self.options.is_dialect_2 => self.factor(&fields),
+            None => self.union(&fields),
         }
     }
 
@@ -381,6 +406,7 @@ impl<'a> Parser<'a> {
             let exact = |word: &str| Terms::of(vec![range_of(Class::Value, word)]);
             let short = match pattern {
                 Pattern::Exact(word) => vec![exact(word)],
+                Pattern::Fragment(_) => vec![Terms::of_field(field)],
                 Pattern::Phrase(words) => words.iter().map(exact).collect(),
                 Pattern::Prefix(prefix) => {
                     vec![Terms::of(vec![starting_with(

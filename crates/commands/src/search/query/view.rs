@@ -18,7 +18,7 @@ use crate::search::index::Index;
 use crate::search::index::entries::Occurrences;
 use crate::search::index::pair::read_pair;
 use crate::search::index::row::{First, Row};
-use crate::search::index::term::{Class, number_in, starting_with};
+use crate::search::index::term::{Class, number_in, starting_with, term_in};
 use crate::search::text::lowercase_bytes;
 use crate::search::{DAMAGED, shown};
 use crate::work::Work;
@@ -242,7 +242,7 @@ impl<'a> View<'a> {
         &self,
         terms: &Terms,
         within: &Matches,
-        visit: &mut dyn FnMut(u64, Occurrences),
+        visit: &mut dyn FnMut(u64, &[u8], Occurrences),
     ) -> Result<(), Refusal> {
         if let Matches::Only(numbers) = within
             && numbers.len() * (POSTINGS_PER_SEEK + terms.ranges.len())
@@ -256,7 +256,7 @@ impl<'a> View<'a> {
                         .iter()
                         .any(|range| (&range.start[..]..&range.end[..]).contains(&term))
                     {
-                        visit(*number, Occurrences::of(value));
+                        visit(*number, term, Occurrences::of(value));
                     }
                 }
             }
@@ -272,7 +272,7 @@ impl<'a> View<'a> {
                 self.work.spend(entry.len())?;
                 let (posting, value) = read_pair(&mut entry).ok_or(DAMAGED)?;
                 if within.contains(number_in(posting)) {
-                    visit(number_in(posting), Occurrences::of(value));
+                    visit(number_in(posting), term_in(posting), Occurrences::of(value));
                 }
                 Ok(())
             })?;
@@ -283,7 +283,7 @@ impl<'a> View<'a> {
     /// Those of some documents that have one of these terms.
     pub(super) fn having(&self, terms: &Terms, within: &Matches) -> Result<Matches, Refusal> {
         let mut numbers = Vec::new();
-        self.postings(terms, within, &mut |number, _| numbers.push(number))?;
+        self.postings(terms, within, &mut |number, _, _| numbers.push(number))?;
         Ok(Matches::of(numbers))
     }
 }

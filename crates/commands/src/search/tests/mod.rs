@@ -232,6 +232,22 @@ fn a_selective_query_costs_the_same_among_ten_times_the_documents() {
 }
 
 #[test]
+fn long_tags_that_differ_only_at_their_end_are_told_apart() {
+    let start = "x".repeat(300);
+    let mut database = Database::default();
+    database.ask(CREATE);
+    database.play(&format!(
+        "HSET d1 g {start}one -> 1\nHSET d2 g {start}two -> 1"
+    ));
+    for tag in [&format!("{start}two"), "*two", "*xt*"] {
+        assert_eq!(
+            database.ask(&format!("FT.SEARCH i @g:{{{tag}}} NOCONTENT")),
+            "[1 d2]"
+        );
+    }
+}
+
+#[test]
 fn a_user_needs_a_pattern_for_every_prefix() {
     let mut database = Database::default();
     database.ask("FT.CREATE i PREFIX 2 a:x b* SCHEMA g TAG");

@@ -8,7 +8,8 @@
 
 use std::sync::Arc;
 
-use mds_commands::search::{CATALOG_KEY, Catalog};
+use mds_commands::Stored;
+use mds_commands::search::{CATALOG_KEY, Catalog, is_index_key};
 use mds_types::database::{PREFIX_BYTES, key_in};
 use mds_types::{Body, Collection, Record};
 
@@ -57,12 +58,29 @@ pub(super) fn is_document(record: &Record) -> bool {
     )
 }
 
+/// Refuses to overwrite, move or expire the record of an index.
+pub(super) fn check_reserved(key: &[u8], stored: &Stored) -> Result<(), RequestError> {
+    let is_reserved = is_index_key(&key[PREFIX_BYTES..]);
+    let is_allowed = match stored.body {
+        Body::Tombstone => true,
+        Body::Collection(Collection::Index, _) => is_reserved && stored.expires_at_ms.is_none(),
+        _ => !is_reserved,
+    };
+    if is_allowed {
+        return Ok(());
+    }
+    Err(RequestError::BadRequest(
+        "this key is reserved for search indexes".to_owned(),
+    ))
+}
+
 impl Source {
     /// Whether a plain write of this key may have to change an index.
     pub(super) fn may_be_indexed(&self, key: &[u8]) -> bool {
         let is_covered = match &*self.indexes() {
             Indexes::None => false,
             Indexes::Unread => true,
+            Indexes::Listed(_) if is_index_key(&key[PREFIX_BYTES..]) => return true,
             Indexes::Listed(catalog) => catalog.covers(&key[PREFIX_BYTES..]),
         };
         is_covered

@@ -11,6 +11,7 @@ use mds_types::database::PREFIX_BYTES;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Collection, Record, Version};
 
+use super::indexes::check_reserved;
 use super::{Action, Command, Done, Indexes, Obstacle, RUN_BYTES, Run, Source, Stop};
 use crate::api::RequestError;
 use crate::loading::closed;
@@ -256,6 +257,7 @@ impl Run {
         let (mut written, mut longest) = (0, 0);
         for (key, stored) in &effects.writes {
             check_key(key)?;
+            check_reserved(key, stored)?;
             let value = match &stored.body {
                 Body::Value(value) | Body::Collection(_, value) => value.len(),
                 Body::Tombstone => 0,
