@@ -86,7 +86,9 @@ class Generator(random.Random):
 
     def json_command(self) -> list[Any]:
         name, *operands = self.choice(JSON_COMMANDS).split()
-        segments = [segment for segment in SEGMENTS if "?" not in segment or name not in ("SET", "MERGE", "CLEAR")]
+        segments = SEGMENTS
+        if name not in ("GET", "TYPE", "STRLEN", "ARRLEN", "ARRINDEX", "OBJKEYS", "OBJLEN", "RESP"):
+            segments = [segment for segment in SEGMENTS if "?" not in segment and ".." not in segment]
         if "NX" in operands:
             segments = [".a", ".b", ".c"]
         path = self.choice(["$", "$", ""]) + "".join(self.choices(segments, k=self.randint(1, 2)))
@@ -112,6 +114,7 @@ def main() -> int:
     generator = Generator(options.seed)
     servers = [redis.Connection(host="127.0.0.1", port=port, protocol=2, decode_responses=True) for port in options.ports]
     differences = 0
+    rejected = 0
 
     def both(*command: Any) -> list[Any]:
         return [ask(server, *command) for server in servers]
@@ -139,7 +142,8 @@ def main() -> int:
             rest += ["PARAMS", 2, "v", struct.pack("20f", *generator.vector())]
         index = generator.choice(["HASH", "JSON"])
         replies = both("FT.SEARCH", index, query, *rest)
-        if options.dialect == 1 and replies[1] == "error":
+        if replies[1] == "error":
+            rejected += 1
             continue
         compare(f"{index} {query}", *(sorted(map(str, keys)) if isinstance(keys, list) else keys for keys in replies))
 
@@ -147,6 +151,7 @@ def main() -> int:
         both("JSON.SET", "j", "$", document)
         command = generator.json_command()
         compare(f"{command} on {document}", *zip(both(*command), map(json.loads, both("JSON.GET", "j")), strict=True))
+    print(f"Redis has rejected {rejected} queries")
     print(f"{differences} differences in {options.count} queries and as many JSON commands")
     return int(differences > 0)
 

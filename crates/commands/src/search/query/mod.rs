@@ -1,5 +1,5 @@
-//! Queries: [`parse`] turns the text into a tree, and [`evaluate`] finds its [`matches`](mod@matches)
-//! in a [`view`] of the index. [`nearest`] does the same for vectors.
+//! Queries: `parse.rs` turns the text into a tree, and [`evaluate`] finds its matches in a [`view`]
+//! of the index. [`nearest`] does the same for vectors.
 
 pub(super) mod evaluate;
 mod fields;

@@ -165,6 +165,15 @@ pub(super) fn database_in_url(node: &NodeArgs) -> Result<Option<u8>, Failure> {
     Ok(url.and_then(|url| url.database))
 }
 
+/// Indexes are the data of a module, so `--skip modules` covers those that cannot be held.
+fn with_implied(kinds: &[Skip]) -> Vec<Skip> {
+    let mut all = kinds.to_vec();
+    if kinds.contains(&Skip::Modules) && !kinds.contains(&Skip::Indexes) {
+        all.push(Skip::Indexes);
+    }
+    all
+}
+
 impl ImportArgs {
     pub(super) fn connect(&self) -> Result<Node, Failure> {
         let mut node = Node::connect(&self.node)?;
@@ -174,7 +183,7 @@ impl ImportArgs {
 
     pub(super) fn rules(&self, source: Option<&Server>) -> Result<Rules, Failure> {
         Ok(Rules {
-            skip: self.skip.clone(),
+            skip: with_implied(&self.skip),
             ..self.databases.rules(source, &self.node)?
         })
     }
