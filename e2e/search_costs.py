@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures search: CPU time beside a Redis with its modules, or the first answer after a takeover.
 
-    e2e/search_costs.py BINARY --redis-port PORT    # that Redis runs on this machine, and is flushed
-    e2e/search_costs.py BINARY --takeover 1000000
+e2e/search_costs.py BINARY --redis-port PORT    # that Redis runs on this machine, and is flushed
+e2e/search_costs.py BINARY --takeover 1000000
 """
 
 import argparse
@@ -63,7 +63,9 @@ def compare(clients: list[Client]) -> None:
             time.sleep(0.5)
             if cpu_s(clients[0]) - busy_s < 0.025:
                 break
-        ours, theirs = ((cpu_s(client) - began) * 1e6 / len(numbers) for client, began in zip(clients, before, strict=True))
+        ours, theirs = (
+            (cpu_s(client) - began) * 1e6 / len(numbers) for client, began in zip(clients, before, strict=True)
+        )
         print(f"| {name} | {ours:,.0f} | {theirs:,.0f} | {ours / theirs:.1f} |", flush=True)
 
     definitions = [
@@ -98,7 +100,7 @@ def take_over(nodes: list[Node], documents: int) -> None:
     queries: list[Command] = [["FT.SEARCH", "i", query] for query in ("*", f"@thread:{{{documents // 10 - 1}}}")]
     began = time.monotonic()
     nodes[0].stop()
-    
+
     def is_answered() -> bool:
         counts = [reply[0] for reply in reader.pipeline(queries)]
         if counts != [documents, 10]:

@@ -3,7 +3,7 @@
 
     e2e/search_differential.py PORT REDIS_PORT [--seed N] [--count N] [--dialect N]
 
-Both servers run on this machine, and their database 0 is flushed. It needs redis-py. The generator avoids the
+Both servers run on this machine, and their database 0 is flushed. The generator avoids the
 differences that docs/reference/search.md lists.
 """
 
@@ -14,9 +14,30 @@ import struct
 import sys
 from typing import Any
 
-import redis  # type: ignore[import-not-found]
+from harness import Client, ReplyError
 
-WORDS = r"run runs running runner tea teas green dying die skies sky the of ann\-1 a\.b snake_case 42 über Cats cat".split()
+WORDS = [
+    r"run",
+    r"runs",
+    r"running",
+    r"runner",
+    r"tea",
+    r"teas",
+    r"green",
+    r"dying",
+    r"die",
+    r"skies",
+    r"sky",
+    r"the",
+    r"of",
+    r"ann\-1",
+    r"a\.b",
+    r"snake_case",
+    r"42",
+    r"über",
+    r"Cats",
+    r"cat",
+]
 TAGS = ["red", "Red", "reddish", "new york", "a-b", "x@y.z", "7", "the", "über"]
 SCHEMA = {
     "t": "TEXT",
@@ -26,11 +47,47 @@ SCHEMA = {
     "n": "NUMERIC",
     "v": "VECTOR FLAT 6 TYPE FLOAT32 DIM 20 DISTANCE_METRIC {metric}",
 }
-SEGMENTS = ".a .b .c ..a .* [*] [0] [-1] [1:] [:2] [0,2] ['a','b'] [?(@>1)] [?(@.a==1||@.b=='x')] [?(@.a)]".split()
-JSON_COMMANDS = (
-    "GET;TYPE;DEL;TOGGLE;NUMINCRBY 2;NUMMULTBY 1.5;STRLEN;STRAPPEND \"y\";ARRLEN;ARRAPPEND V;ARRINDEX V I I;"
-    "ARRPOP I;ARRTRIM I I;ARRINSERT 0 V;OBJKEYS;OBJLEN;RESP;SET V;SET V NX;SET V XX;MERGE V;CLEAR"
-).split(";")
+SEGMENTS = [
+    ".a",
+    ".b",
+    ".c",
+    "..a",
+    ".*",
+    "[*]",
+    "[0]",
+    "[-1]",
+    "[1:]",
+    "[:2]",
+    "[0,2]",
+    "['a','b']",
+    "[?(@>1)]",
+    "[?(@.a==1||@.b=='x')]",
+    "[?(@.a)]",
+]
+JSON_COMMANDS = [
+    "GET",
+    "TYPE",
+    "DEL",
+    "TOGGLE",
+    "NUMINCRBY 2",
+    "NUMMULTBY 1.5",
+    "STRLEN",
+    'STRAPPEND "y"',
+    "ARRLEN",
+    "ARRAPPEND V",
+    "ARRINDEX V I I",
+    "ARRPOP I",
+    "ARRTRIM I I",
+    "ARRINSERT 0 V",
+    "OBJKEYS",
+    "OBJLEN",
+    "RESP",
+    "SET V",
+    "SET V NX",
+    "SET V XX",
+    "MERGE V",
+    "CLEAR",
+]
 
 
 class Generator(random.Random):
@@ -96,12 +153,12 @@ class Generator(random.Random):
         return [f"JSON.{name}", "j", path, *drawn]
 
 
-def ask(server: Any, *command: Any) -> Any:
-    server.send_command(*command)
-    try:
-        return server.read_response()
-    except redis.ResponseError as error:
-        return "refused" if "DIALECT 1" in str(error) else "error"
+def ask(server: Client, *command: Any) -> Any:
+    server.send([[word.decode(errors="surrogateescape") if isinstance(word, bytes) else word for word in command]])
+    reply = server.reply()
+    if isinstance(reply, ReplyError):
+        return "refused" if "DIALECT 1" in str(reply) else "error"
+    return reply
 
 
 def main() -> int:
@@ -112,7 +169,7 @@ def main() -> int:
     parser.add_argument("--dialect", type=int, default=2)
     options = parser.parse_args()
     generator = Generator(options.seed)
-    servers = [redis.Connection(host="127.0.0.1", port=port, protocol=2, decode_responses=True) for port in options.ports]
+    servers = [Client(port, login=()) for port in options.ports]
     differences = 0
     rejected = 0
 
