@@ -230,8 +230,14 @@ impl Cluster for Nodes {
         }
     }
 
-    fn get(&self, _: Option<u64>, _: &[Bytes]) -> Result<Vec<Option<Record>>> {
-        unreachable!("no command here is copied between databases")
+    fn get(&self, _: Option<u64>, keys: &[Bytes]) -> Result<Vec<Option<Record>>> {
+        let is_catalog = |key: &Bytes| key.ends_with(mds_commands::search::CATALOG_KEY);
+        assert!(
+            keys.iter().all(is_catalog),
+            "no command here is copied between databases"
+        );
+        // These loads create no search index.
+        Ok(vec![None; keys.len()])
     }
 
     fn add_library(&self, _: &[u8]) -> Result<Option<String>> {
