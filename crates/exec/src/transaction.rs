@@ -176,7 +176,12 @@ impl Transaction {
     /// Its form on the wire.
     pub(crate) fn words(&self) -> Arc<[Bytes]> {
         let name = if self.is_batch { BATCH } else { NAME };
-        let mut words = vec![Bytes::from_static(name.as_bytes())];
+        let lengths = self
+            .commands
+            .iter()
+            .map(|command| 1 + command.words().len());
+        let mut words = Vec::with_capacity(2 + 3 * self.watched.len() + lengths.sum::<usize>());
+        words.push(Bytes::from_static(name.as_bytes()));
         words.push(number(self.watched.len() as u64));
         for (key, watched) in &self.watched {
             words.push(key.clone());
@@ -253,6 +258,11 @@ impl Transaction {
     ) -> Option<Reply> {
         if self.commands.len() > BRIEF_COMMANDS_MAX && !allowance.is_last {
             return None;
+        }
+        // Nothing can abort these, so they need no savepoint, which would copy their collections.
+        if self.is_batch && !self.has_scripts() {
+            let replies = self.commands.iter().map(|command| command.run(db));
+            return Some(Reply::Array(replies.collect()));
         }
         // As in Redis, one command that is refused for lack of space discards them all.
         if db.growth() == Growth::Refused

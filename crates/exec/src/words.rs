@@ -3,7 +3,11 @@
 use bytes::Bytes;
 
 pub(crate) fn number(number: u64) -> Bytes {
-    Bytes::from(number.to_string())
+    match number {
+        // Most commands have fewer than ten words, and their count needs no allocation.
+        0..10 => Bytes::from_static(&b"0123456789"[number as usize..][..1]),
+        _ => Bytes::from(number.to_string()),
+    }
 }
 
 pub(crate) fn number_of(word: &[u8]) -> Option<u64> {

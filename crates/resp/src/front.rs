@@ -104,7 +104,7 @@ pub(super) enum Pending {
         space: Space,
         access: Access,
         then: Then,
-        /// Later commands that get the same answer, with their slots.
+        /// Later commands that share the request, with their slots.
         sharing: Vec<(u64, Then)>,
     },
     /// Several commands as one.
@@ -370,6 +370,14 @@ impl Frontend for RespFront {
                     commands::begin_watch(conn, *space, name.clone(), was);
                 }
                 let keys = std::slice::from_ref(&name);
+                if !sharing.is_empty() && matches!(then, Then::Updated(_)) {
+                    let answers = then.answer(now, &name, result).split(sharing.len() + 1);
+                    let slots = std::iter::once(slot).chain(sharing.iter().map(|(slot, _)| *slot));
+                    for (slot, answer) in slots.zip(answers) {
+                        answer_later(conn, &mut self.shared, now, slot, (keys, false), answer);
+                    }
+                    return self.resume(now, key, core);
+                }
                 let results = std::iter::repeat_n(result, sharing.len() + 1);
                 let commands = std::iter::once((slot, then)).chain(sharing);
                 let mut paged = VecDeque::new();

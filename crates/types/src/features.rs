@@ -174,6 +174,9 @@ impl FeatureLevel {
     /// JSON documents, search indexes, and replies whose structure depends on the protocol.
     pub const JSON_AND_SEARCH: FeatureLevel = FeatureLevel(14);
 
+    /// The commands of a pipeline's batch without scripts share no limit.
+    pub const JOINED_WRITES: FeatureLevel = FeatureLevel(14);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(14);
 }

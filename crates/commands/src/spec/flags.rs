@@ -41,7 +41,7 @@ bitflags! {
         /// Short for the two flags that most commands without keys have.
         const ANYTIME = Self::LOADING.bits() | Self::STALE.bits();
 
-        /// It is quick and changes only its key, so it can share a Paxos round with its neighbours
+        /// It is quick and changes only its key, so it can share a request with its neighbours
         /// in a pipeline.
         const BATCH = 1 << 16;
         /// Its `BY` and `GET` patterns may read keys that it does not name.

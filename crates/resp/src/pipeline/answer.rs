@@ -20,6 +20,21 @@ pub(crate) enum Answer {
 const OUTCOME_UNKNOWN: &str = "UNKNOWN outcome unknown";
 
 impl Answer {
+    /// The answers of `count` commands that were sent as one. Only the first ones may have run.
+    pub(crate) fn split(self, count: usize) -> Vec<Answer> {
+        match self {
+            Answer::Written(Reply::Array(replies), replicas)
+                if count > 1 && (1..=count).contains(&replies.len()) =>
+            {
+                replies
+                    .into_iter()
+                    .map(|reply| Answer::Written(reply, replicas))
+                    .collect()
+            }
+            answer => vec![answer; count],
+        }
+    }
+
     /// Whether nobody can say what became of the command.
     pub(crate) fn is_of_unknown_outcome(&self) -> bool {
         match self {

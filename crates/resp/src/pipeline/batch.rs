@@ -19,7 +19,6 @@ use mds_types::FeatureLevel;
 use mds_types::slot::slot_of;
 
 use super::action::{Action, Then};
-use super::answer::Answer;
 use super::hazards::Access;
 use super::{answer_later, request_of, version_of};
 use crate::commands::each_once;
@@ -142,7 +141,7 @@ impl PipelineBatch {
         let next = self.commands.range(..self.count);
         let keys = next.clone().flat_map(|(_, one)| &one.keys);
         let commands: Vec<_> = next.map(|(_, one)| one.program.clone()).collect();
-        // Without scripts both do the same, and nodes of all levels know the latter.
+        // A transaction limits what its commands read and return, and all levels know it.
         let together = match commands.iter().any(|it| it.script().is_some()) {
             true => Transaction::batch(commands),
             false => Transaction::new(commands, Vec::new()),
@@ -244,17 +243,9 @@ impl RespFront {
         }
         conn.session.saw(version_of(&result));
         let (_, first) = &batch.commands[0];
-        let answers: Vec<Answer> =
-            match Then::Updated(first.replicas).answer(now, &first.keys[0], result) {
-                Answer::Written(Reply::Array(each), replicas)
-                    if count > 1 && (1..=count).contains(&each.len()) =>
-                {
-                    each.into_iter()
-                        .map(|said| Answer::Written(said, replicas))
-                        .collect()
-                }
-                answer => vec![answer; count],
-            };
+        let answers = Then::Updated(first.replicas)
+            .answer(now, &first.keys[0], result)
+            .split(count);
         let answered = answers.len();
         for ((slot, one), answer) in batch.commands.drain(..answered).zip(answers) {
             answer_later(

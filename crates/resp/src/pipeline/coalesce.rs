@@ -15,6 +15,7 @@
 //! 3. Each command gets the reply that it would have had alone.
 
 use bytes::Bytes;
+use mds_exec::Program;
 use mds_node::api::{Now, Op, Request, Submit};
 
 use super::action::{Action, Then};
@@ -33,6 +34,8 @@ pub(crate) struct Coalescer {
     pub(crate) requests: Vec<(Key, Request)>,
     /// Jobs that read one key. Their requests are submitted, and cannot be answered in this pass.
     pub(crate) snapshots: Vec<Key>,
+    /// The commands that have [joined](super::join) the first request.
+    pub(super) joined: Vec<Program>,
 }
 
 /// Whether an action may be part of a batch.
@@ -48,6 +51,7 @@ impl RespFront {
     /// Submits the requests of the batch, and ends it.
     pub(crate) fn submit_coalesced(&mut self, now: Now, core: &mut dyn Submit) {
         self.coalescer.snapshots.clear();
+        self.coalescer.end_join();
         for (pending, request) in self.coalescer.requests.drain(..) {
             let is_alone = || match self.pending.get(pending) {
                 Some(Pending::Single { conn, .. }) => {

@@ -3,10 +3,9 @@
 //!
 //! Requests complete in any order; replies leave in the order of the commands. Each command has a
 //! slot in its connection; a reply that comes early waits in it. In a database, the sequencer runs
-//! a connection's commands in their [`order`]. On the Cluster port a command waits for earlier ones
-//! on the same key, and the commands behind it wait too ([`Hazards`](crate::pipeline::hazards)),
-//! unless it can share their request ([`batch`](crate::pipeline::coalesce),
-//! [`batch`](crate::pipeline::batch)).
+//! a connection's commands in their [`order`], and additions to one key [`join`] one request. On
+//! the Cluster port a command waits for earlier ones on the same key, and the commands behind it
+//! wait too ([`hazards`]), unless it can share their request ([`coalesce`], [`batch`]).
 
 pub(crate) mod action;
 pub(crate) mod answer;
@@ -14,6 +13,7 @@ pub(crate) mod batch;
 pub(crate) mod coalesce;
 pub(crate) mod deferred;
 pub(crate) mod hazards;
+mod join;
 mod order;
 pub(crate) mod pause;
 
@@ -77,6 +77,9 @@ impl RespFront {
             }
             let has_more = !conn.input.bytes.is_empty() && database.is_none();
             if !may_coalesce(&action) {
+                if self.join(key, &action, core) {
+                    continue;
+                }
                 self.submit_coalesced(now, core);
             }
             match has_more

@@ -6,6 +6,7 @@ mod blocked;
 mod coalescing;
 mod failover;
 mod fake;
+mod joins;
 mod load;
 mod memory;
 mod one_slot;

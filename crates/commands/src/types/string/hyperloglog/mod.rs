@@ -236,7 +236,7 @@ fn murmur_64a(bytes: &[u8], seed: u64) -> u64 {
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { HyperLogLog:
-    "PFADD" -2 [WRITE DENYOOM FAST] key(W) => pfadd, "Adds elements to a HyperLogLog";
+    "PFADD" -2 [WRITE DENYOOM FAST BATCH] key(W) => pfadd, "Adds elements to a HyperLogLog";
     "PFCOUNT" -2 [READONLY] all(R, R) => pfcount, "Estimates the number of distinct elements";
     "PFMERGE" -2 [WRITE DENYOOM] all(RW, R) => pfmerge, "Merges HyperLogLogs";
     "PFDEBUG" 3 [WRITE DENYOOM ADMIN] second(RW) => pfdebug,
