@@ -1,7 +1,5 @@
 //! A collection that is drained, in whatever way, stores a small multiple of what is left.
 
-use mds_types::sweep;
-
 use super::*;
 use crate::btree::pages::TreeName;
 
@@ -109,8 +107,7 @@ fn filled(add: &str, items: &[(usize, usize)], text_bytes: usize, sizes: Sizes) 
 fn a_drained_collection_stores_a_small_multiple_of_what_is_left() {
     const ITEMS: usize = 1_200;
     let cases = (0..).zip(WAYS.iter().flat_map(|way| [way; 2]));
-    // An odd stride keeps both orders of the items.
-    for (seed, (add, remove)) in cases.step_by(sweep::short_or_full(7, 1)) {
+    for (seed, (add, remove)) in cases {
         let mut random = SplitMix64::new(seed);
         let items = items(ITEMS, (seed % 2 == 1).then_some(&mut random));
         let text_bytes = [100, 400, 1_000][random.below(3) as usize];

@@ -7,7 +7,6 @@ use mds_exec::Program;
 use mds_types::FeatureLevel;
 use mds_types::database::key_in;
 use mds_types::mutation::{Mutation, assert_noticed};
-use mds_types::sweep;
 
 use super::collections::knowing_all;
 use super::paxos::replicas;
@@ -292,7 +291,7 @@ fn an_evictor_that_was_paused_briefly_does_not_evict_by_its_old_size() {
 
 #[test]
 fn an_evictor_that_is_paused_in_a_round_does_not_repeat_the_work_of_its_successor() {
-    for steps in (0..12).step_by(sweep::short_or_full(4, 1)) {
+    for steps in 0..12 {
         let mut trio = knowing_all();
         let [first, second, _] = replicas(&mut trio, key(CACHE, 0));
         agree(&mut trio, Some(1_200 * SMALL_BYTES), Some(second));

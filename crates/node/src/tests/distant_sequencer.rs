@@ -1,7 +1,5 @@
 //! A database whose replicas are at distant sites.
 
-use mds_types::sweep;
-
 use super::sequencer::{command, key, pipelined, text_of};
 use super::sites::{ASIA, Call, EU, FARTHEST, STEP_MS, Sites, US, WORLD, longest_ms};
 use super::*;
@@ -186,7 +184,7 @@ fn distant_replicas_beyond_the_majority_slow_no_batch_and_stay_able_to_take_over
 #[test]
 fn the_sequencer_goes_to_the_primary_region_and_stays_wherever_its_clients_are() {
     for round_trips_ms in [WORLD, [[0; 3]; 3]] {
-        for &client in sweep::cases(&[1, 2, 4]) {
+        for client in [1, 2, 4] {
             let mut world = Sites::new(round_trips_ms, &[US, US, EU, EU, EU], "us=2,eu=3");
             let mut calls = world.load(&[client], 3_000, increment);
             assert!(matches!(world.sequencers()[..], [3..=5]), "{client}");
@@ -237,7 +235,7 @@ fn a_batch_crosses_to_another_region_once_and_all_replicas_there_store_it() {
 #[test]
 fn the_replicas_behind_a_relay_miss_no_batch_whichever_node_or_link_there_fails() {
     let faults_of = |node: &u64| ["kill", "freeze", "cut"].map(|fault| (*node, fault));
-    for (lost, fault) in sweep::cases(&[5, 6, 7]).iter().flat_map(faults_of) {
+    for (lost, fault) in [5, 6, 7].iter().flat_map(faults_of) {
         let mut world = Sites::new(WORLD, &[US, US, US, US, EU, EU, EU], "us=4,eu=3");
         let mut calls = world.load(&[1], 1, increment);
         // Batches are on their way when it fails.

@@ -124,13 +124,11 @@ fn the_first_link_is_down_for_many_epochs_and_fails_no_request_that_has_its_quor
 }
 
 #[test]
-#[ignore = "the rest of a long sweep of links, which .ci/run runs"]
 fn the_second_link_is_down_for_many_epochs_and_fails_no_request_that_has_its_quorum() {
     one_link_fails_no_request(1, 2);
 }
 
 #[test]
-#[ignore = "the rest of a long sweep of links, which .ci/run runs"]
 fn the_third_link_is_down_for_many_epochs_and_fails_no_request_that_has_its_quorum() {
     one_link_fails_no_request(2, 0);
 }

@@ -146,8 +146,7 @@ fn every_command_uses_an_option_in_any_position_or_refuses_it_and_omits_it_from_
             assert_eq!(is_shown, is_used, "help of {name}: --{long}");
             let words: Vec<&str> = name.split(' ').collect();
             let value = if long == "rate" { "7MiB" } else { "7" };
-            let places = Vec::from_iter(usize::from(!is_login)..=words.len());
-            for &place in mds_types::sweep::cases(&places) {
+            for place in usize::from(!is_login)..=words.len() {
                 let form = match (option.get_action().takes_values(), place % 2) {
                     (false, _) => format!("--{long}"),
                     (true, 0) => format!("--{long} {value}"),

@@ -162,7 +162,7 @@ fn more_buckets_find_a_difference_with_fewer_bytes() {
 
 #[test]
 fn the_nodes_are_as_stale_as_the_wars_model() {
-    for &(after_ms, expected) in mds_types::sweep::cases(&[(0, 44.5), (10, 92.7)]) {
+    for (after_ms, expected) in [(0, 44.5), (10, 92.7)] {
         let fresh = |rest| measured(&format!("{LNKD_DISK}&after={after_ms}&{rest}"))["fresh"];
         let (model, code) = (fresh("system=wars&ops=100000"), fresh("ops=1500"));
         assert!((model - expected).abs() < 0.5, "{model}");
