@@ -97,7 +97,7 @@ pub use space::{Growth, OUT_OF_SPACE};
 pub use spec::{CATEGORIES, Categories, Channels, Flags, Group, Keys, Need, Places, Spec};
 pub use table::{all, find, find_public, lookup};
 pub use types::hash::times::{FieldTimes, key_expiry};
-pub use types::json::{json_text, normalised_json};
+pub use types::json::{has_ambiguous_json_path, json_text, normalised_json};
 pub use types::keys::{Awaited, Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
 pub use types::stream::replicated::client_stream_commands;

@@ -9,14 +9,13 @@
 //! A collection with pages is refused. Its trees may be alive under another key, or collected.
 //! `MDS.LOADINDEX` succeeds whether the index exists or not, so a load need not know that.
 
-use bytes::Bytes;
 use mds_types::{Body, Collection};
 
 use crate::args::SYNTAX_ERROR;
 use crate::call::{Call, Outcome, flag};
-use crate::search::{CATALOG_KEY, Catalog, Definition};
+use crate::search::Definition;
 use crate::spec::{Spec, commands};
-use crate::value::{Data, Value};
+use crate::value::Value;
 use crate::{Args, Reply, is_in_pages};
 
 fn record(call: &mut Call<'_>) -> Outcome {
@@ -45,16 +44,10 @@ fn record(call: &mut Call<'_>) -> Outcome {
 
 fn load_index(call: &mut Call<'_>) -> Outcome {
     call.db.require_sequencer()?;
-    let stored = call.db.value(&Bytes::from_static(CATALOG_KEY));
-    let catalog = match stored.map(|value| &value.data) {
-        Some(Data::Closed(collection, record)) => {
-            Catalog::of(&Body::Collection(*collection, record.clone()))
-        }
-        _ => None,
-    };
+    let catalog = call.db.catalog();
     let name = call.word(2);
-    let mut definitions = catalog.iter().flat_map(Catalog::definitions);
-    let present = definitions
+    let present = catalog
+        .definitions()
         .find(|index| index.name() == name)
         .map(Definition::command);
     let wanted = match &call.word(1)[..] {

@@ -14,7 +14,7 @@ const SKETCH_HEADER_BYTES: usize = 16;
 const REGISTERS: usize = 16_384;
 
 /// What is compared of a key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Summary {
     pub(crate) kind: &'static str,
     pub(crate) digest: u128,
@@ -125,7 +125,7 @@ impl Sink for Digest {
             .filter(|key| self.pieces > 0 || key.kind == Kind::String);
         self.summary = key.map(|key| Summary {
             kind: key.kind.name(),
-            floats: self.floats,
+            floats: std::mem::take(&mut self.floats),
             digest: self.ordered.digest128().wrapping_add(self.sum),
             expires_at_ms: key.expires_at_ms,
         });

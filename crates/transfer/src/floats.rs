@@ -4,14 +4,11 @@
 //! document may have another text there.
 
 /// The units in the last place by which each number may differ.
-const TOLERANCE: u128 = 4;
+const TOLERANCE: u64 = 4;
 
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Floats {
-    count: u128,
-    /// Of the bits of each number times its position.
-    sum: u128,
-}
+/// The bits of each number, without its sign.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Floats(Vec<u64>);
 
 impl Floats {
     /// Splits a text into its floating-point numbers, and the rest with a mark for each.
@@ -32,8 +29,7 @@ impl Floats {
             let token;
             (token, text) = text.split_at(length);
             if let Some(number) = float(token) {
-                floats.count += 1;
-                floats.sum += floats.count * u128::from(number.to_bits());
+                floats.0.push(number.to_bits());
                 rest.push(b'.');
             } else {
                 rest.extend_from_slice(token);
@@ -42,9 +38,10 @@ impl Floats {
         (floats, rest)
     }
 
-    pub(crate) fn is_near(self, other: Floats) -> bool {
-        let weights = self.count * (self.count + 1) / 2;
-        self.count == other.count && self.sum.abs_diff(other.sum) <= TOLERANCE * weights
+    pub(crate) fn is_near(&self, other: &Floats) -> bool {
+        let mut pairs = self.0.iter().zip(&other.0);
+        self.0.len() == other.0.len()
+            && pairs.all(|(left, right)| left.abs_diff(*right) <= TOLERANCE)
     }
 }
 
@@ -65,13 +62,14 @@ mod tests {
             ("[0.3,1e30]", "[0.30000000000000004,1e30]", true),
             ("0.3", "0.30000000000001", false),
             ("0.3", "-0.3", false),
+            ("[1.0,1.25]", "[1.5,1.0]", false),
             ("[0.1,0.2]", "[0.2,0.1]", false),
             ("9007199254740993", "9007199254740992", false),
             (r#""\"0.3""#, r#""\"0.30000000000000004""#, false),
         ] {
             let [left, right] = [one, other].map(|text| Floats::split(text.as_bytes()));
             assert_eq!(
-                left.0.is_near(right.0) && left.1 == right.1,
+                left.0.is_near(&right.0) && left.1 == right.1,
                 is_same,
                 "{other}"
             );

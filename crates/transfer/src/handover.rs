@@ -18,11 +18,12 @@ use mds_types::database::{DATABASE_COUNT, HANDOVER_NOTE_PREFIX};
 use serde::{Deserialize, Serialize};
 
 use crate::error::refuse;
-use crate::redis::{Master, Replication};
+use crate::indexed::count_documents;
+use crate::redis::{Master, Replication, indexed_documents};
 use crate::session::id_from;
 use crate::verify::{Report, Verifier};
 use crate::wire::{Change, Load};
-use crate::{Cluster, Error, Live, Result, Rules, fence, indexes_of};
+use crate::{Cluster, Error, Index, Live, Result, Rules, fence, indexes_of};
 
 /// How often the replica is asked for its offset, and how often before the cluster is asked again.
 const POLL_MS: u64 = 5;
@@ -303,8 +304,33 @@ impl Handover<'_> {
                  those of database 0. To hand over without it, drop it with FT.DROPINDEX",
                 self.target
             )),
-            None => Ok(()),
+            None => own
+                .iter()
+                .try_for_each(|index| self.check_documents(records, index)),
         }
+    }
+
+    /// Redis answers from an index that it is still building. It also removes a document from its
+    /// index when a key of that name is deleted in another database.
+    fn check_documents(&mut self, records: &Live<'_>, index: &Index) -> Result<()> {
+        let info = self.replica.call(&[b"FT.INFO", &index.name[..]])?;
+        let Some(there) = indexed_documents(&info) else {
+            return refuse(format!(
+                "{} is still building {index}. Try again when its FT.INFO shows `indexing` as 0",
+                self.target
+            ));
+        };
+        // This count comes second, because documents expire meanwhile.
+        let here = count_documents(records, index, self.cluster.now_ms())?;
+        if there < here {
+            return refuse(format!(
+                "{} has only {there} of the {here} documents in {index}. Unless its FT.INFO shows \
+                 indexing errors, give it a new copy: send it REPLICAOF NO ONE, and then \
+                 REPLICAOF with the address of a node",
+                self.target
+            ));
+        }
+        Ok(())
     }
 
     fn fence_and_compare(&mut self, earlier: Option<&Fence>, fence: &Fence) -> Result<Report> {

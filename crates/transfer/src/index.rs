@@ -69,6 +69,14 @@ impl Index {
         self.prefixes().iter().any(overlaps)
     }
 
+    /// See [`Definition::finds_same_as`]. An unsupported definition equals none.
+    pub(crate) fn finds_same_as(&self, other: &Index) -> bool {
+        match [self, other].map(|index| Definition::parse(&index.after(&[]))) {
+            [Ok(own), Ok(other)] => own.finds_same_as(&other),
+            _ => false,
+        }
+    }
+
     /// Whether one of these has its database and its name.
     pub(crate) fn is_named_in(&self, others: &[Index]) -> bool {
         others
@@ -119,4 +127,33 @@ pub fn indexes_of(records: &dyn Records, keyspace: Keyspace) -> Result<Vec<Index
         arguments: definition.command().split_off(2),
     };
     Ok(catalog.definitions().map(index).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn definitions_are_compared_by_what_they_find() {
+        let index = |arguments: &'static str| Index {
+            database: 0,
+            name: "i".into(),
+            arguments: arguments.split(' ').map(Bytes::from).collect(),
+        };
+        let own = index("SCHEMA a TAG b TEXT");
+        let described = "ON HASH NOHL SCHEMA b AS b TEXT WEIGHT 1 a TAG SEPARATOR , SORTABLE";
+        assert!(own.finds_same_as(&index(described)));
+        for other in [
+            "SCHEMA a TAG",
+            "SCHEMA a TAG b TEXT c TAG",
+            "SCHEMA a TAG b NUMERIC",
+            "SCHEMA a TAG c AS b TEXT",
+            "SCHEMA a TAG b TEXT NOSTEM",
+            "SCHEMA a TAG SEPARATOR ; b TEXT",
+            "PREFIX 1 p SCHEMA a TAG b TEXT",
+            "STOPWORDS 0 SCHEMA a TAG b TEXT",
+        ] {
+            assert!(!own.finds_same_as(&index(other)), "{other}");
+        }
+    }
 }

@@ -37,6 +37,7 @@ pub mod follower;
 pub mod handover;
 mod import;
 mod index;
+mod indexed;
 pub mod json_lines;
 mod loader;
 mod mark;

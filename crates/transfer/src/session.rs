@@ -495,15 +495,16 @@ impl<'a> Session<'a> {
         let prefix = prefix_of(self.note.scope.as_ref());
         let can_flush = prefix.is_empty() && self.cluster.state()?.has_flush;
         for keyspace in self.keyspaces() {
-            let has_indexes = !indexes_of(&self.records(), keyspace)?.is_empty();
-            if has_indexes && !keeps_indexes {
+            let spares_indexes =
+                keeps_indexes && !indexes_of(&self.records(), keyspace)?.is_empty();
+            if let Some(database) = keyspace.filter(|_| can_flush && !spares_indexes) {
+                self.flush(database)?;
+                continue;
+            }
+            if !keeps_indexes {
                 loader.clear_indexes(keyspace, &prefix)?;
             }
-            let spares_indexes = has_indexes && keeps_indexes;
-            match keyspace.filter(|_| can_flush && !spares_indexes) {
-                Some(database) => self.flush(database)?,
-                None => loader.clear_prefix((keyspace, &prefix), |_| true)?,
-            }
+            loader.clear_prefix((keyspace, &prefix), |_| true)?;
         }
         loader.delete_markers(self.all_lanes(loader.lanes()))
     }
@@ -513,7 +514,10 @@ impl<'a> Session<'a> {
     fn flush(&self, database: u8) -> Result<()> {
         let before_any_expiry = 0;
         let all_keys = (Some(database), &Bytes::new());
-        if has_prefix(&self.records(), all_keys, before_any_expiry)? {
+        // The flush also removes a catalog that cannot be read.
+        let has_no_index =
+            || indexes_of(&self.records(), Some(database)).is_ok_and(|all| all.is_empty());
+        if has_prefix(&self.records(), all_keys, before_any_expiry)? || !has_no_index() {
             self.cluster.flush(self.load.id, database)?;
         }
         Ok(())

@@ -65,7 +65,7 @@ pub struct Report {
 }
 
 /// What one side has of a key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 enum Seen {
     Absent,
     Present(Summary),
@@ -73,7 +73,7 @@ enum Seen {
     Changing,
 }
 
-fn difference(source: Seen, target: Seen) -> Option<String> {
+fn difference(source: &Seen, target: &Seen) -> Option<String> {
     Some(match (source, target) {
         _ if source == target => return None,
         (Seen::Present(one), Seen::Present(other)) if one.kind != other.kind => {
@@ -150,7 +150,7 @@ impl<'a> Verifier<'a> {
         Ok(())
     }
 
-    /// Checks that each search index of the source exists here, by its name.
+    /// Checks that each search index of the source exists here, and finds the same documents.
     ///
     /// # Errors
     /// As [`Verifier::compare_all`].
@@ -173,14 +173,17 @@ impl<'a> Verifier<'a> {
                     continue;
                 }
             };
-            if present.iter().all(|own| own.name != index.name) {
-                let finding = if self.rules.skip.contains(&Skip::Indexes) {
-                    &mut self.report.left_out
-                } else {
-                    &mut self.report.different
-                };
-                finding.note(format!("{index}: it exists only in Redis"));
-            }
+            let what = match present.iter().find(|own| own.name == index.name) {
+                Some(own) if own.finds_same_as(&index) => continue,
+                Some(_) => "the definitions differ",
+                None => "it exists only in Redis",
+            };
+            let finding = if self.rules.skip.contains(&Skip::Indexes) {
+                &mut self.report.left_out
+            } else {
+                &mut self.report.different
+            };
+            finding.note(format!("{index}: {what}"));
         }
         Ok(())
     }
@@ -270,11 +273,11 @@ impl<'a> Verifier<'a> {
             {
                 let both = with_tolerance(rounded(both.0, is_exact), rounded(both.1, is_exact));
                 let earlier = earlier.next().filter(|_| !is_rescanned || look > 1);
-                let (first, is_steady) = earlier.unwrap_or((both, true));
+                let (first, is_steady) = earlier.unwrap_or_else(|| (both.clone(), true));
                 let is_stream =
-                    matches!(both.0, Seen::Present(it) if it.kind == Kind::Stream.name());
+                    matches!(&both.0, Seen::Present(it) if it.kind == Kind::Stream.name());
                 let is_due = is_rescanned && look == 0 && is_stream;
-                match both {
+                match &both {
                     (Seen::Unsupported, Seen::Absent) => {
                         self.report
                             .left_out
@@ -283,17 +286,15 @@ impl<'a> Verifier<'a> {
                     (Seen::Absent, Seen::Absent) => {}
                     (source, target) if source == target && !is_due => self.report.equal += 1,
                     (_, target) => {
-                        suspects.push((
-                            first,
-                            is_steady && both == first && target != Seen::Changing,
-                        ));
+                        let is_unchanged = both == first && *target != Seen::Changing;
+                        suspects.push((first, is_steady && is_unchanged));
                         keys.push(key);
                     }
                 }
             }
         }
         for (key, ((source, target), is_steady)) in keys.iter().zip(suspects) {
-            match difference(source, target).filter(|_| is_steady) {
+            match difference(&source, &target).filter(|_| is_steady) {
                 Some(what) => self.report.different.add(database, key, &what),
                 None => self.report.changing.add(database, key, "it kept changing"),
             }
@@ -349,10 +350,10 @@ fn rounded(seen: Seen, is_exact: bool) -> Seen {
 
 /// Makes the floating-point numbers of two documents equal if they nearly are.
 fn with_tolerance(source: Seen, mut target: Seen) -> (Seen, Seen) {
-    if let (Seen::Present(one), Seen::Present(other)) = (source, &mut target)
-        && one.floats.is_near(other.floats)
+    if let (Seen::Present(one), Seen::Present(other)) = (&source, &mut target)
+        && one.floats.is_near(&other.floats)
     {
-        other.floats = one.floats;
+        other.floats.clone_from(&one.floats);
     }
     (source, target)
 }

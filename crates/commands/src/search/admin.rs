@@ -7,13 +7,19 @@ use bytes::Bytes;
 use super::catalog::Listed;
 use super::index::Index;
 use super::index::term::Class;
-use super::{BUILDING, DAMAGED, Definition, shown};
+use super::{BUILDING, Definition, shown};
 use crate::call::{Call, Outcome};
 use crate::work::Work;
 use crate::{Args, Change, Refusal, Reply, SYNTAX_ERROR, WorkingSet};
 
 /// What the deletion of a document counts for, in bytes of [`Work`].
 const DELETION_BYTES: usize = 8 * 1024;
+
+/// A step deletes fewer documents if their rows are longer than this.
+const USUAL_ROW_BYTES: usize = 512;
+
+const DROPPED_MEANWHILE: &str =
+    "Unknown Index name: another client has dropped it, after some of its documents were deleted";
 
 impl WorkingSet {
     /// The index with this name, if the user may use it.
@@ -90,6 +96,10 @@ pub(super) fn drop_index(call: &mut Call<'_>, work: &Work) -> Outcome {
 }
 
 pub(super) fn drop_step(call: &mut Call<'_>, work: &Work) -> Outcome {
+    let listed = call.db.listed(call.word(1))?;
+    if call.len() > 3 && listed.is_none_or(|listed| listed.definition.digest() != call.word(3)) {
+        return Err(DROPPED_MEANWHILE.into());
+    }
     drop_with(call, Some(call.count(2)?), work)
 }
 
@@ -103,18 +113,19 @@ fn drop_with(call: &mut Call<'_>, deletions_max: Option<usize>, work: &Work) -> 
         // As in Redis, a document that could not be indexed stays.
         let failed = Class::Failed.term(0);
         let mut keys = Vec::new();
-        for (number, key) in index.documents() {
-            let row = index.row(number).ok_or(DAMAGED)?;
+        let mut deletions = 0;
+        for (_, row) in index.documents() {
             work.spend(row.bytes())?;
             if row.terms().all(|(term, _)| term != failed) {
                 work.spend(DELETION_BYTES)?;
-                keys.push(key);
+                deletions += row.bytes().div_ceil(USUAL_ROW_BYTES).max(1);
+                keys.push(row.key);
             }
-            if keys.len() >= deletions_max {
+            if deletions >= deletions_max {
                 break;
             }
         }
-        let has_more = keys.len() >= deletions_max;
+        let has_more = deletions >= deletions_max;
         for key in keys {
             if db.delete(&key) {
                 db.say(&key, Change::Generic, "del");
@@ -124,7 +135,7 @@ fn drop_with(call: &mut Call<'_>, deletions_max: Option<usize>, work: &Work) -> 
             }
         }
         if has_more {
-            return Ok(Reply::Nil);
+            return Ok(Reply::Bulk(listed.definition.digest()));
         }
     }
     db.delete(&listed.key());

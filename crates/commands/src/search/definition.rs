@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use mds_types::Collection;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::arguments::{Arguments, bad, unknown};
 use super::text::StopWords;
@@ -164,6 +165,27 @@ impl Definition {
         [&["FT.CREATE".into()], &self.arguments[..]].concat()
     }
 
+    /// Whether every query has the same matches in both. Scores and their order may differ.
+    pub fn finds_same_as(&self, other: &Definition) -> bool {
+        let is_in_other = |own: &Field| {
+            other
+                .field(&own.name)
+                .is_some_and(|field| field.finds_same_as(own))
+        };
+        self.on == other.on
+            && self.prefixes.iter().all(|prefix| other.covers(prefix))
+            && other.prefixes.iter().all(|prefix| self.covers(prefix))
+            && self.stop_words == other.stop_words
+            && self.fields.len() == other.fields.len()
+            && self.fields.iter().all(is_in_other)
+    }
+
+    /// Tells it from a later definition with the same name.
+    pub(super) fn digest(&self) -> Bytes {
+        let add = |digest, argument: &Bytes| xxh3_64_with_seed(argument, digest);
+        self.arguments.iter().fold(0, add).to_string().into()
+    }
+
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
@@ -201,11 +223,19 @@ impl Field {
         };
         let mut flags = Vec::new();
         loop {
-            if let Some((_, flag)) = FLAGS.iter().find(|(name, _)| arguments.take(name)) {
+            // As in Redis, the options of the type come first. A later `weight` is the next field.
+            let takes_type_options =
+                !flags.contains(&Flag::Sortable) && !flags.contains(&Flag::NoIndex);
+            let mut allowed = FLAGS.iter().filter(|(_, flag)| {
+                takes_type_options
+                    || !matches!(flag, Flag::CaseSensitive | Flag::NoStem | Flag::SuffixTrie)
+            });
+            if let Some((_, flag)) = allowed.find(|(name, _)| arguments.take(name)) {
                 flags.push(*flag);
                 continue;
             }
             match &mut kind {
+                _ if !takes_type_options => break,
                 Kind::Text { weight } if arguments.take("WEIGHT") => {
                     *weight = arguments.weight("WEIGHT")?
                 }
@@ -233,6 +263,25 @@ impl Field {
             kind,
             flags,
         })
+    }
+
+    fn finds_same_as(&self, other: &Field) -> bool {
+        let is_same_kind = match (&self.kind, &other.kind) {
+            (Kind::Tag { separator: own }, Kind::Tag { separator }) => own == separator,
+            (Kind::Vector { space: own, .. }, Kind::Vector { space, .. }) => own == space,
+            (Kind::Numeric, Kind::Numeric) | (Kind::Text { .. }, Kind::Text { .. }) => true,
+            _ => false,
+        };
+        let flags = [
+            Flag::CaseSensitive,
+            Flag::NoStem,
+            Flag::NoIndex,
+            Flag::IndexEmpty,
+            Flag::IndexMissing,
+        ];
+        is_same_kind
+            && self.source.identifier == other.source.identifier
+            && flags.iter().all(|flag| self.has(*flag) == other.has(*flag))
     }
 
     pub(super) fn has(&self, flag: Flag) -> bool {

@@ -87,10 +87,14 @@ impl Document {
         }
     }
 
-    /// The earliest expiry of a stored hash field.
-    pub(super) fn first_field_expiry(&self) -> Option<u64> {
+    /// The earliest expiry of a hash field that may change these fields, or empty the hash.
+    pub(super) fn first_field_expiry(&self, fields: &[Field]) -> Option<u64> {
         match &self.content {
-            Content::Hash(hash) => hash.first_expiry(),
+            Content::Hash(hash) if hash.len() == hash.expiring_len() => hash.first_expiry(),
+            Content::Hash(hash) => fields
+                .iter()
+                .filter_map(|field| hash.time_of(&field.source.identifier))
+                .min(),
             Content::Json { .. } => None,
         }
     }
@@ -179,6 +183,21 @@ impl Document {
                 .map(vector_of)
                 .collect(),
         }
+    }
+
+    /// The first value at a path, if it is a number or a boolean.
+    pub(super) fn json_number(
+        &self,
+        source: &Locator,
+        work: &Work,
+    ) -> Result<Option<f64>, Refusal> {
+        let Values::Json(matches) = self.values(source, work)? else {
+            return Ok(None);
+        };
+        Ok(matches.first().and_then(|value| match value {
+            Json::Boolean(value) => Some(f64::from(*value)),
+            other => other.as_f64(),
+        }))
     }
 
     /// The first value at a place, as `RETURN` shows it.

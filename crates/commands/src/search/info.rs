@@ -6,10 +6,10 @@ use super::definition::{FLAGS, Field, Kind};
 use super::index::term::{Class, number_in, starting_with};
 use super::query::view::View;
 use super::text::StopWords;
-use crate::Reply;
 use crate::call::{Call, Outcome};
 use crate::value::Form;
-use crate::work::Work;
+use crate::work::{WORK_BYTES_MAX, Work};
+use crate::{Refusal, Reply, WorkingSet};
 
 pub(super) fn list(call: &mut Call<'_>, _: &Work) -> Outcome {
     let catalog = call.db.catalog();
@@ -31,6 +31,23 @@ fn name(name: &[u8]) -> Reply {
 
 fn megabytes(bytes: usize) -> Reply {
     Reply::double(bytes as f64 / (1024.0 * 1024.0))
+}
+
+impl WorkingSet {
+    /// The `num_docs` of `FT.INFO`.
+    ///
+    /// # Errors
+    /// The index does not exist, or cannot be read.
+    pub fn count_documents(&mut self, index: &[u8]) -> Result<usize, Refusal> {
+        let listed = self.listed(index)?.ok_or("Unknown index name")?;
+        let work = self.begin_work(WORK_BYTES_MAX);
+        let view = View::open(self, &listed, &work)?;
+        let count = view.count(&view.live);
+        if self.is_short_of_pages() {
+            return Err(super::DAMAGED.into());
+        }
+        Ok(count)
+    }
 }
 
 pub(super) fn info(call: &mut Call<'_>, work: &Work) -> Outcome {

@@ -24,14 +24,18 @@ use crate::{Refusal, WorkingSet};
 /// What listing keys counts for. It reads the disk, so this is more than the data thread takes on.
 const LISTING_BYTES: usize = 1024 * 1024;
 
-/// A step ends after so many listings, or once it has added so many documents.
+/// A step ends after so many listings, or once it has added so many documents or bytes.
 const STEP_LISTINGS_MAX: usize = 16;
 const STEP_DOCUMENTS: usize = 128;
+const STEP_BYTES: usize = 2 * 1024 * 1024;
+
+/// A byte of a row counts so many times, because each of its terms is also inserted into a tree.
+const ROW_WEIGHT: usize = 16;
 
 /// The hashes and JSON documents in a range of keys, including those that have expired.
 #[derive(Default, Debug)]
 pub struct KeyPage {
-    /// Their keys.
+    /// Their keys in order, perhaps with those of other types.
     pub keys: Vec<Bytes>,
     /// Where the next range begins. `None` at the end of the database.
     pub next: Option<Bytes>,
@@ -51,7 +55,7 @@ pub(crate) struct SearchState {
 }
 
 impl WorkingSet {
-    pub(super) fn catalog(&mut self) -> Arc<Catalog> {
+    pub(crate) fn catalog(&mut self) -> Arc<Catalog> {
         let key = Bytes::from_static(CATALOG_KEY);
         let Some(stored) = self
             .search
@@ -116,13 +120,15 @@ impl WorkingSet {
         ))
     }
 
+    /// Returns the size of the document's row.
     pub(super) fn update_index(
         &mut self,
         listed: &Listed,
         key: &[u8],
         document: Option<&Document>,
-    ) {
+    ) -> usize {
         let entries = self.entries_of(&listed.definition, key, document);
+        let row_bytes = entries.as_ref().map_or(0, |entries| entries.row.len());
         let index_key = listed.key();
         // An index that cannot be decoded refuses all queries, so it need not stop writes.
         if let Ok(Some(index)) = self.edit::<Index>(&index_key)
@@ -130,6 +136,7 @@ impl WorkingSet {
         {
             self.changed_in_consequence(&index_key);
         }
+        row_bytes
     }
 
     pub(super) fn index(&mut self, listed: &Listed) -> Result<&Index, Refusal> {
@@ -142,19 +149,27 @@ impl WorkingSet {
         let definition = &listed.definition;
         let mut from = first_covered(definition, self.index(listed)?.cursor.clone());
         let mut added = 0;
+        let mut bytes = 0;
         for _ in 0..STEP_LISTINGS_MAX {
             let Some(start) = &from else { break };
             work.spend(LISTING_BYTES)?;
-            let Some(page) = self
+            let Some(mut page) = self
                 .source()
                 .and_then(|source| source.documents_from(start))
             else {
                 return Ok(());
             };
             for key in page.keys.iter().filter(|key| definition.covers(key)) {
+                if bytes >= STEP_BYTES {
+                    page.next = Some(key.clone());
+                    break;
+                }
                 added += 1;
                 let document = self.document(key, 0);
-                self.update_index(listed, key, document.as_ref());
+                bytes += document
+                    .as_ref()
+                    .map_or(0, |document| document.record_bytes);
+                bytes += ROW_WEIGHT * self.update_index(listed, key, document.as_ref());
             }
             from = page
                 .next
@@ -164,7 +179,7 @@ impl WorkingSet {
                 index.cursor = from.clone().unwrap_or_default();
             }
             self.changed(&listed.key());
-            if added >= STEP_DOCUMENTS {
+            if added >= STEP_DOCUMENTS || bytes >= STEP_BYTES {
                 break;
             }
         }

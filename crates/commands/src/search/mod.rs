@@ -61,8 +61,8 @@ pub const NEEDS_DATABASE: &str = "ERR only the databases of the single-Redis por
 /// The internal command that does one step of building an index.
 pub const BUILD_STEP: &str = "MDS.BUILDINDEX";
 
-/// The internal command `index count`, which is one step of `FT.DROPINDEX index DD`. It replies
-/// with nil while documents are left.
+/// The internal command `index count [digest]`, which is one step of `FT.DROPINDEX index DD`. While
+/// documents are left, it replies with the digest of the definition, which later steps must name.
 pub const DROP_STEP: &str = "MDS.DROPINDEX";
 
 const DAMAGED: &str = "ERR the index does not match its documents: drop it and create it again";
@@ -106,7 +106,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Search:
         "Lists the indexes of the database", handler: Handler::Search, level: LEVEL;
     "MDS.BUILDINDEX" 1 [WRITE DENYOOM INTERNAL] NO_KEYS => |call| run(call, admin::build_step),
         "Adds some existing documents to a new index", level: LEVEL;
-    "MDS.DROPINDEX" 3 [WRITE INTERNAL] NO_KEYS => |call| run(call, admin::drop_step),
+    "MDS.DROPINDEX" -3 [WRITE INTERNAL] NO_KEYS => |call| run(call, admin::drop_step),
         "Deletes some documents of an index, and with the last one the index", level: LEVEL;
     "MDS.CONFINED" -3 [INTERNAL] NO_KEYS => rights::run_confined,
         "Runs a command on the indexes that some key patterns cover", level: LEVEL;

@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rust_stemmers::{Algorithm, Stemmer};
 
+use crate::Refusal;
+use crate::work::Work;
+
 /// As in Redis, a shorter word of a document is not stemmed.
 const STEMMED_BYTES_MIN: usize = 4;
 
@@ -15,11 +18,15 @@ const STEMMED_BYTES_MAX: usize = 64;
 /// A stem is the start of its word, apart from at most so many letters at its end.
 const REPLACED_LETTERS_MAX: usize = 2;
 
+/// What finding a stem and looking one up count for, in bytes of [`Work`].
+const NEW_STEM_BYTES: usize = 512;
+const KNOWN_STEM_BYTES: usize = 8;
+
 /// Surrounds each word of [`Words`].
 const BOUNDARY: char = '\0';
 
 /// The words that are neither indexed nor searched for.
-#[derive(Debug)]
+#[derive(PartialEq, Eq, Debug)]
 pub(super) enum StopWords {
     English,
     Custom(BTreeSet<String>),
@@ -80,6 +87,25 @@ pub(super) fn stem(word: &str) -> Cow<'_, str> {
         return word.into();
     }
     Stemmer::create(Algorithm::English).stem(word)
+}
+
+/// The stems that a query has found so far.
+#[derive(Default)]
+pub(super) struct Stems(foldhash::HashMap<String, String>);
+
+impl Stems {
+    fn is_stem_of(&mut self, wanted: &str, word: &str, work: &Work) -> Result<bool, Refusal> {
+        if let Some(known) = self.0.get(word) {
+            work.spend(KNOWN_STEM_BYTES)?;
+            return Ok(known == wanted);
+        }
+        work.spend(NEW_STEM_BYTES)?;
+        let stem = self
+            .0
+            .entry(word.to_owned())
+            .or_insert(stem(word).into_owned());
+        Ok(stem == wanted)
+    }
 }
 
 /// The words of some texts in lower case, without stop words. No phrase spans two of the texts.
@@ -161,9 +187,15 @@ impl Pattern {
         }
     }
 
-    /// How often it occurs. `has_stems` is false for a field with `NOSTEM`.
-    pub(super) fn count_in(&self, text: &Words, has_stems: bool) -> usize {
-        match self {
+    /// How often it occurs. A field with `NOSTEM` has no `stems`.
+    pub(super) fn count_in(
+        &self,
+        text: &Words,
+        mut stems: Option<&mut Stems>,
+        work: &Work,
+    ) -> Result<usize, Refusal> {
+        work.spend(text.bytes() / 2)?;
+        Ok(match self {
             Pattern::Exact(wanted) => text.iter().filter(|word| word == wanted).count(),
             Pattern::Prefix(prefix) => text.iter().filter(|word| word.starts_with(prefix)).count(),
             Pattern::Fragment(fragment) => text
@@ -181,13 +213,18 @@ impl Pattern {
                     .saturating_sub(REPLACED_LETTERS_MAX)
                     .max(1);
                 let start = wanted_stem.as_bytes().get(..kept).unwrap_or_default();
-                let has_stem = |word: &str| {
-                    has_stems && word.as_bytes().starts_with(start) && stem(word) == **wanted_stem
-                };
-                text.iter()
-                    .filter(|word| word == wanted || word == wanted_stem || has_stem(word))
-                    .count()
+                let mut count = 0;
+                for word in text.iter() {
+                    if word == wanted || word == wanted_stem {
+                        count += 1;
+                    } else if let Some(stems) = &mut stems
+                        && word.as_bytes().starts_with(start)
+                    {
+                        count += usize::from(stems.is_stem_of(wanted_stem, word, work)?);
+                    }
+                }
+                count
             }
-        }
+        })
     }
 }

@@ -49,7 +49,7 @@ impl Metric {
 }
 
 /// The vectors of one field.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Space {
     pub(super) dimensions: usize,
     pub(super) metric: Metric,

@@ -24,7 +24,7 @@ impl WorkingSet {
                 .map_err(|_| format!("index {name} cannot be read"))?
                 .clone();
             let numbers =
-                BTreeMap::from_iter(stored.documents().map(|(number, key)| (key, number)));
+                BTreeMap::from_iter(stored.documents().map(|(number, row)| (row.key, number)));
             let mut fresh = Index::default();
             for key in keys.iter().filter(|key| definition.covers(key)) {
                 let document = self.document(key, 0);

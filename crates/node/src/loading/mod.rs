@@ -8,6 +8,8 @@
 //! 3. The node assigns a version there only for a batch with the load's present ID. So it also
 //!    refuses a write that it had queued, or that a node without the load forwards to it.
 //!
+//! The steps that build a search index are exempt from 1 and 3, since they write only the index.
+//!
 //! A load with prefixes closes only the keys that have one, and listings still show their names. A
 //! script that comes upon such a key is refused as a whole. What concerns the whole keyspace
 //! waits as for any load: a flush, a scan with values, a snapshot and eviction.

@@ -5,6 +5,7 @@
 //! only the commands that use it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::is_page;
@@ -31,7 +32,7 @@ pub(super) enum Purpose {
     Records,
     /// Keys with write intents. All have to be read from the same majority, and rewritten.
     Intents,
-    /// The list of all keys, for `DBSIZE`.
+    /// The list of all keys, for `DBSIZE` and for building a search index.
     Listing,
 }
 
@@ -178,7 +179,7 @@ impl Term {
             run.add_fetched(key, record, is_rewritten);
         }
         if fetch.purpose == Purpose::Listing {
-            run.listing = Some(fetch.into_listing(round.needs));
+            run.listing = Some(fetch.into_listing(round.needs).map(Arc::new));
         }
         run.age_ns = cx.now.mono_ns.saturating_sub(self.running.1);
         (self.fastest, self.has_progressed) = (round.acked, true);

@@ -22,7 +22,7 @@ pub(super) fn build_step(database: u8) -> Command {
     )
 }
 
-fn is_build_step(command: &Command) -> bool {
+pub(super) fn is_build_step(command: &Command) -> bool {
     command
         .program()
         .and_then(Program::spec)

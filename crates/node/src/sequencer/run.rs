@@ -137,7 +137,7 @@ pub(crate) struct Run {
     /// It begins with a step of counting the store, after this key.
     pub(super) count_after: Option<Bytes>,
     /// The keys that a majority has listed, once it was asked. `Some(None)`: they are too many.
-    pub(super) listing: Option<Option<BTreeSet<Bytes>>>,
+    pub(super) listing: Option<Option<Arc<BTreeSet<Bytes>>>>,
     /// The keys that too few replicas can read, with the error for the commands that need them.
     unreadable: BTreeMap<Bytes, RequestError>,
     is_flush: bool,
@@ -362,6 +362,7 @@ impl Run {
             stores,
             worker,
             self.closed.clone(),
+            self.listing.clone(),
         ));
         let obstacle = match self.run_all(&source) {
             Ok(()) | Err(Obstacle::Stop(Stop::Finished)) => self.conclude(&source).err(),

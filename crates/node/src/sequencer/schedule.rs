@@ -28,6 +28,7 @@ use mds_types::{FeatureLevel, planted};
 
 use super::command::{Action, Command};
 use super::fetch::Purpose;
+use super::index_builds::is_build_step;
 use super::mailbox::{Output, Scope};
 use super::replica::Local;
 use super::run::{Indexes, Known, Ran, Run, RunDone, Stop};
@@ -77,7 +78,8 @@ fn refusal_by_load(cx: &Scope<'_>, command: &Command) -> Option<RequestError> {
         }
         Action::Get | Action::Touch | Action::Barrier | Action::Size => return None,
     };
-    refusal_to_write(cx.view, &command.keys, program)
+    // A build changes no key of a client, and its index should be ready when the load ends.
+    refusal_to_write(cx.view, &command.keys, program).filter(|_| !is_build_step(command))
 }
 
 /// Unblocks the clients of this node for which a run has elements, once for each run. Returns

@@ -264,3 +264,15 @@ fn the_size_of_a_large_database_waits_for_its_count_or_is_refused() {
     trio.enter(5);
     assert_eq!(text_of(wait(&mut trio, tag)), "6");
 }
+
+#[test]
+fn a_sequencer_with_a_gap_builds_the_index_of_a_small_database() {
+    let (mut trio, [first, ..]) = first_used_without_a_replica();
+    for number in 0..300 {
+        ask(&mut trio, first, command(&format!("HSET d{number} g x")));
+    }
+    ask(&mut trio, first, command("FT.CREATE i SCHEMA g TAG"));
+    trio.pass_ms(100);
+    let reply = ask(&mut trio, first, command("FT.SEARCH i @g:{x} LIMIT 0 0"));
+    assert!(reply.contains("300"), "{reply}");
+}

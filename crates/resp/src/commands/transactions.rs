@@ -171,7 +171,15 @@ impl Queue {
         if let Some(name) = self.looking.filter(|_| writes) {
             return Err(format!("ERR a write cannot follow {name} in a transaction").into());
         }
-        if let Some(name) = self.flushing.filter(|_| !keys.is_empty() || writes) {
+        let searches = || {
+            program
+                .spec()
+                .is_some_and(|spec| spec.handler == Handler::Search)
+        };
+        if let Some(name) = self
+            .flushing
+            .filter(|_| !keys.is_empty() || writes || searches())
+        {
             return Err(
                 format!("ERR a command on keys cannot follow {name} in a transaction").into(),
             );

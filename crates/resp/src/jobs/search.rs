@@ -36,6 +36,8 @@ pub(crate) struct Search {
     deadline_ns: u64,
     /// The size of the next step, if the command deletes documents.
     deletions: Option<usize>,
+    /// What its earlier steps have replied.
+    digest: Option<Bytes>,
     reply: Reply,
 }
 
@@ -58,6 +60,7 @@ impl Search {
             replicas,
             deadline_ns: 0,
             deletions: deletes.then_some(FIRST_DELETIONS),
+            digest: None,
             reply: Reply::Nil,
         }
     }
@@ -69,11 +72,14 @@ impl Search {
 
     fn attempt(&self, wanted: &mut Vec<(u32, Op)>) {
         let program = match self.deletions {
-            Some(count) => Program::builtin([
-                DROP_STEP.into(),
-                self.words[1].clone(),
-                count.to_string().into(),
-            ]),
+            Some(count) => {
+                let words = [
+                    DROP_STEP.into(),
+                    self.words[1].clone(),
+                    count.to_string().into(),
+                ];
+                Program::builtin(words.into_iter().chain(self.digest.clone()))
+            }
             None => Program::command(self.spec, self.words.clone()),
         };
         let confined = self
@@ -102,7 +108,7 @@ impl Search {
         }
         let Ok(Outcome::Updated { reply, version }) = result else {
             self.reply = failed(result);
-            if self.deletions > Some(FIRST_DELETIONS)
+            if self.digest.is_some()
                 && let Reply::Error(why) = &self.reply
             {
                 let why =
@@ -122,7 +128,8 @@ impl Search {
                 };
                 wanted.push((PAUSE, pause));
             }
-            (Reply::Nil, Some(count)) => {
+            (Reply::Bulk(digest), Some(count)) => {
+                self.digest = Some(digest.clone());
                 *count = DELETIONS_MAX.min(*count + MORE_DELETIONS);
                 self.attempt(wanted);
             }

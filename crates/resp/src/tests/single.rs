@@ -197,3 +197,9 @@ fn a_volatile_policy_evicts_nothing_during_an_upgrade_and_the_upgrade_does_not_t
     assert!(client.text("info memory").contains("maxmemory:0\r\n"));
     assert_eq!(client.core.view.limit_of(0), None);
 }
+
+#[test]
+fn a_query_cannot_follow_a_flush_in_a_transaction() {
+    let replies = Client::single().pipeline("multi;flushdb;ft.search i *");
+    assert!(replies.contains("cannot follow FLUSHDB"), "{replies}");
+}

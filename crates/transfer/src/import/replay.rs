@@ -5,7 +5,10 @@
 //! sees the keyspaces, and an import ends only between two of them.
 
 use bytes::Bytes;
-use mds_commands::{Args, Flags, client_stream_commands, integer, libraries_of_dump, lookup};
+use mds_commands::{
+    Args, Flags, client_stream_commands, has_ambiguous_json_path, integer, libraries_of_dump,
+    lookup,
+};
 use mds_exec::Libraries;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::slot_of;
@@ -17,6 +20,9 @@ use crate::error::{bad_input, refuse, shown};
 use crate::export::{Read, Reader};
 use crate::value::PIECE_BYTES_MAX;
 use crate::{Error, Keyspace, Obstacle, Records, Result, Sink, Skip, Transaction, rdb};
+
+const AMBIGUOUS_PATH: &str = "has a path with several possible matches or an index below -1, \
+    and may change other values here than in Redis: import an RDB file, or follow with --scan";
 
 fn number(words: &[Bytes], at: usize) -> Result<u64> {
     match integer(words.arg(at)).and_then(|it| it.try_into().ok()) {
@@ -112,6 +118,7 @@ impl Importer<'_> {
             (name, 2..) if name.starts_with(b"FT.") && !name.starts_with(b"FT.SUG") => {
                 self.replay_search(name, &words)
             }
+            (b"JSON.SET", 6..) => self.cannot_replay(&words, true, "has an unsupported option"),
             (b"JSON.MSET", 5..) => {
                 let mut triples = words[1..].chunks(3);
                 triples.try_for_each(|triple| self.run([&words[..1], triple].concat()))
@@ -206,6 +213,9 @@ impl Importer<'_> {
         {
             let why = format!("also uses key {}, which --prefix leaves out", shown(other));
             return self.cannot_replay(&[words[0].clone(), Bytes::clone(chosen)], true, &why);
+        }
+        if has_ambiguous_json_path(&words) {
+            return self.cannot_replay(&words, true, AMBIGUOUS_PATH);
         }
         let mut keyspace = None;
         for key in &keys {

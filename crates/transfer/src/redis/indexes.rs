@@ -35,7 +35,9 @@ fn read_databases(connection: &mut Connection, selected: &mut u64) -> Result<Opt
         }
         connection.send(&["FT._LIST"]);
         let names = match connection.reply()? {
-            Reply::Error(why) if why.starts_with("NOPERM") => return Ok(None),
+            Reply::Error(why) if why.starts_with("NOPERM") => {
+                return Ok(reports_no_index(connection)?.then(Vec::new));
+            }
             // It has no such command.
             Reply::Error(why) if why.starts_with("ERR") => break,
             reply => connection.checked(reply, "FT._LIST")?,
@@ -61,6 +63,20 @@ fn read_databases(connection: &mut Connection, selected: &mut u64) -> Result<Opt
         }
     }
     Ok(Some(indexes))
+}
+
+/// Whether `INFO` shows that there is no index. Redis 8 has the search module even if it is unused.
+fn reports_no_index(connection: &mut Connection) -> Result<bool> {
+    connection.send(&["INFO", "modules"]);
+    let info = connection.reply()?.text();
+    let mut lines = info.split(u8::is_ascii_whitespace);
+    Ok(lines.any(|line| line == b"search_number_of_indexes:0"))
+}
+
+/// The number of documents in a reply of `FT.INFO`. `None` while the index is being built.
+pub(crate) fn indexed_documents(info: &Reply) -> Option<usize> {
+    let number = |name| str::from_utf8(&text(field(info, name)?)).ok()?.parse().ok();
+    number("num_docs").filter(|_| number("indexing") == Some(0))
 }
 
 fn is_dropped(error: &str) -> bool {
@@ -163,6 +179,13 @@ mod tests {
             ),
         };
         Reply::Array(std::iter::from_fn(next).collect())
+    }
+
+    #[test]
+    fn an_index_that_is_being_built_has_no_count() {
+        let count = |info: &'static str| indexed_documents(&nested(&mut info.split(' ')));
+        assert_eq!(count("num_docs 7 indexing 0"), Some(7));
+        assert_eq!(count("num_docs 7 indexing 1"), None);
     }
 
     #[test]

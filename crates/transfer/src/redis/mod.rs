@@ -15,6 +15,7 @@ mod replica;
 mod source;
 mod target;
 
+pub(crate) use indexes::indexed_documents;
 pub use indexes::read_indexes;
 pub use notifications::Notifications;
 pub(crate) use notifications::channel;

@@ -95,3 +95,30 @@ fn what_cannot_be_held_is_named() {
         assert!(why.contains(expected), "{why}");
     }
 }
+
+#[test]
+fn a_json_write_that_redis_may_apply_otherwise_stops_an_import() {
+    let file = aof("JSON.SET k $ {};JSON.MSET k $.a 1 k $..a 2");
+    let error = import(&Fake::with_search(""), &Rules::default(), &file).unwrap_err();
+    assert!(
+        error.to_string().contains("several possible matches"),
+        "{error}"
+    );
+}
+
+#[test]
+fn the_documents_of_an_index_are_counted_from_its_records() {
+    let writes = (0..400).map(|number| format!(r#";JSON.SET j:{number} $ {{"n":{number}}}"#));
+    let unfit = r#";JSON.SET j:x $ {"n":"x"}"#;
+    let cluster = Fake::with_search(&format!("{INDEX}{}{unfit}", String::from_iter(writes)));
+    let records = crate::Live {
+        cluster: &cluster,
+        load: None,
+        partition_count: 1,
+    };
+    let index = &crate::indexes_of(&records, Some(0)).unwrap()[0];
+    assert_eq!(
+        crate::indexed::count_documents(&records, index, 0).unwrap(),
+        400
+    );
+}

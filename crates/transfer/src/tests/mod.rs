@@ -127,7 +127,8 @@ fn content_of(records: &dyn Records) -> Result<Content> {
 
         fn end(&mut self) -> Result<()> {
             self.2.end()?;
-            self.0.insert(self.1.clone(), self.2.summary.unwrap());
+            self.0
+                .insert(self.1.clone(), self.2.summary.take().unwrap());
             Ok(())
         }
 

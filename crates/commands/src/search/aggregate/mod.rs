@@ -12,9 +12,11 @@ use indexmap::{IndexMap, IndexSet};
 use self::steps::{Operand, Reducer, SortKey, Step};
 use super::arguments::Arguments;
 use super::definition::Kind;
+use super::index::term::ordered;
 use super::query::options::QueryOptions;
 use super::query::view::{Scalar, View};
 use super::results::{Returned, not_in_schema};
+use super::unsupported;
 use crate::call::{Call, Outcome};
 use crate::scanner::Condition;
 use crate::work::Work;
@@ -85,7 +87,10 @@ pub(super) fn aggregate(call: &mut Call<'_>, work: &Work) -> Outcome {
         let mut options = QueryOptions::default();
         let steps = steps::parse(Arguments(&words[3..]), view.definition, &mut options)?;
         let found = view.find(&words[2], &options)?;
-        let numbers = view.numbers(&found.matches, usize::MAX)?;
+        let mut numbers = view.numbers(&found.matches, usize::MAX)?;
+        if let Some((_, distances)) = found.distances.last().filter(|_| found.is_knn) {
+            numbers.sort_by_key(|number| distances.get(number).copied().map(ordered));
+        }
         let mut table = Table {
             view,
             columns: IndexSet::default(),
@@ -162,6 +167,10 @@ impl Table<'_, '_> {
             })?,
             (None, None) => return Err(not_in_schema(name)),
         };
+        let has_list = |line: &Line| matches!(line.cells.get(column), Some(Cell::List(_)));
+        if self.lines.first().is_some_and(has_list) {
+            return Err(unsupported("a step on the result of TOLIST"));
+        }
         let bytes_of = |line: &Line| match line.get(column) {
             Some(Scalar::String(text)) => size_of::<Cell>() + text.len(),
             _ => size_of::<Cell>(),
@@ -188,6 +197,9 @@ impl Table<'_, '_> {
             let Some(document) = view.document(&row)? else {
                 return Ok(None);
             };
+            if let Some(number) = document.json_number(source, view.work)? {
+                return Ok(Some(Scalar::Number(number)));
+            }
             Ok(match document.returned(source, view.work)? {
                 Some(Reply::Bulk(text)) => Some(typed(view, &source.identifier, text)),
                 _ => None,

@@ -79,7 +79,7 @@ pub(super) fn parse<'a>(
             }
             "GROUPBY" => steps.push(group(&mut arguments)?),
             "FILTER" => steps.push(filter(arguments.value(&option)?)?),
-            "SORTBY" => steps.push(sort(&mut arguments)?),
+            "SORTBY" => add_sort(sort(&mut arguments)?, &mut steps),
             "LIMIT" => {
                 let page = arguments.limit()?;
                 let mut since_grouping = steps
@@ -100,6 +100,28 @@ pub(super) fn parse<'a>(
         }
     }
     Ok(steps)
+}
+
+/// As in Redis, `LIMIT` applies to sorted rows even if it comes before `SORTBY`.
+fn add_sort(mut sort: Step, steps: &mut Vec<Step>) {
+    let last = steps
+        .iter()
+        .rposition(|step| matches!(step, Step::Limit(_) | Step::Group { .. }));
+    let Some(mut position) = last.filter(|at| matches!(steps[*at], Step::Limit(_))) else {
+        return steps.push(sort);
+    };
+    let rest = position..steps.len();
+    for later in rest {
+        // The sort may need what it loads.
+        if matches!(steps[later], Step::Load(_) | Step::LoadAll) {
+            steps[position..=later].rotate_right(1);
+            position += 1;
+        }
+    }
+    if let Step::Sort { rows_max, .. } = &mut sort {
+        *rows_max = None;
+    }
+    steps.insert(position, sort);
 }
 
 fn each<T>(

@@ -18,7 +18,7 @@ const TERM_BYTES: usize = 128;
 
 pub(in crate::search) struct Entries {
     /// Its encoded [row](super::row).
-    pub(super) row: Bytes,
+    pub(in crate::search) row: Bytes,
     /// For each field, the codes of its vectors.
     pub(super) codes: Vec<Vec<u8>>,
 }
@@ -108,7 +108,7 @@ impl Entries {
         {
             terms.push((Class::Expiry.integer(0, at_ms), Vec::new()));
         }
-        if let Some(at_ms) = document.first_field_expiry() {
+        if let Some(at_ms) = document.first_field_expiry(&definition.fields) {
             terms.push((Class::FieldExpiry.integer(0, at_ms), Vec::new()));
         }
         terms.sort_unstable();

@@ -153,11 +153,11 @@ impl Index {
         Row::of(self.rows.seek(&numbered(&[], number)).entry?.value)
     }
 
-    /// The number and the key of each document, oldest first.
-    pub(super) fn documents(&self) -> impl Iterator<Item = (u64, Bytes)> {
+    /// The number and the row of each document, oldest first.
+    pub(super) fn documents(&self) -> impl Iterator<Item = (u64, Row)> {
         self.rows
             .iter()
-            .filter_map(|pair| Some((number_in(&pair.key), Row::of(pair.value.clone())?.key)))
+            .filter_map(|pair| Some((number_in(&pair.key), Row::of(pair.value.clone())?)))
     }
 
     /// Replaces or removes the entries of a key. Returns whether that has changed anything.

@@ -17,7 +17,7 @@ use crate::Refusal;
 use crate::search::definition::{Field, Flag};
 use crate::search::index::entries::Occurrences;
 use crate::search::index::term::string_in;
-use crate::search::text::{Fragment, Pattern, Words, count_words};
+use crate::search::text::{Fragment, Pattern, Stems, Words, count_words};
 
 /// The usual parameters of BM25: the saturation of frequencies, and the influence of the length.
 const K1: f64 = 1.2;
@@ -25,6 +25,9 @@ const B: f64 = 0.75;
 
 /// Reading a long text takes about as long as a scan of so many postings.
 const POSTINGS_PER_TEXT: usize = 256;
+
+/// What the score of a match counts for, in bytes of [`Work`](crate::work::Work).
+const SCORE_BYTES: usize = 64;
 
 /// A number for each of some documents.
 pub(in crate::search) type ByDocument = FxHashMap<u64, f64>;
@@ -58,6 +61,7 @@ impl View<'_> {
             scores: ByDocument::default(),
             distances: Vec::new(),
             texts: FxHashMap::default(),
+            stems: Stems::default(),
         };
         let mut matches = evaluator.evaluate(&query.filter, &live, 1.0)?;
         if let Some((count, clause)) = &query.nearest {
@@ -78,6 +82,7 @@ struct Evaluator<'v, 'a> {
     distances: Vec<(Bytes, ByDocument)>,
     /// The texts that were read, by document and field, each with its length.
     texts: FxHashMap<(u64, u8), (Words, usize)>,
+    stems: Stems,
 }
 
 impl Evaluator<'_, '_> {
@@ -237,6 +242,7 @@ impl Evaluator<'_, '_> {
                 found.insert(number, occurrences);
             }
         }
+        self.view.work.spend(SCORE_BYTES * found.len())?;
         if weight > 0.0 {
             self.add_scores(clause, &found, frequency, weight * clause.weight);
         }
@@ -255,10 +261,8 @@ impl Evaluator<'_, '_> {
                 *word_count += count_words(&text);
             }
         }
-        view.work.spend(words.bytes() / 2)?;
-        let count = clause
-            .pattern
-            .count_in(words, !clause.field.has(Flag::NoStem));
+        let stems = (!clause.field.has(Flag::NoStem)).then_some(&mut self.stems);
+        let count = clause.pattern.count_in(words, stems, view.work)?;
         Ok(Occurrences {
             count,
             word_count: *word_count,

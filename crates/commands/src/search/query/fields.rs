@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::parse::{NO_EMPTY, Parser, check_prefix};
+use super::parse::{NO_EMPTY, Parser, check_prefix, literal};
 use super::{Node, RESULTS_MAX, Terms, VectorClause};
 use crate::scanner::{Comparison, unescaped};
 use crate::search::definition::{Field, Flag, Kind};
@@ -119,13 +119,15 @@ impl<'a> Parser<'a> {
             }));
         }
         self.input.expect("}")?;
+        ranges.sort_unstable_by(|left, right| left.start.cmp(&right.start));
+        ranges.dedup();
         clauses.push(Node::Terms(Terms::of(ranges)));
         Ok(Node::Any(clauses))
     }
 
     fn tag(&mut self) -> Result<Vec<u8>, Refusal> {
         if let Some(value) = self.parameter()? {
-            return Ok(value.to_vec());
+            return Ok(literal(value));
         }
         if let Some(quoted) = self.input.quoted()? {
             return Ok(unescaped(quoted).into_bytes());

@@ -42,6 +42,7 @@ pub(super) struct Parser<'a> {
     work: &'a Work,
     /// Words are not stemmed here. As in Redis, that includes `-`, `~` and the filter of `KNN`.
     is_verbatim: bool,
+    has_stemmed: bool,
 }
 
 pub(super) fn parse<'a>(
@@ -57,19 +58,21 @@ pub(super) fn parse<'a>(
         definition,
         options,
         work,
-        is_verbatim: options.is_verbatim || has_knn(text),
+        is_verbatim: options.is_verbatim,
+        has_stemmed: false,
     };
-    let filter = if text.trim_ascii().is_empty() {
-        None
-    } else {
-        parser.union(&[])?
-    };
-    let mut filters = vec![filter.unwrap_or(Node::Any(Vec::new()))];
-    let nearest = parser
-        .input
-        .take("=>")
-        .then(|| parser.nearest())
-        .transpose()?;
+    let start = parser.input.rest;
+    let mut filter = parser.filter()?;
+    let has_knn = parser.input.take("=>");
+    if has_knn && parser.has_stemmed {
+        // Only its end shows that it is the filter of `KNN`.
+        parser.input.rest = start;
+        parser.is_verbatim = true;
+        filter = parser.filter()?;
+        parser.input.expect("=>")?;
+    }
+    let mut filters = vec![filter];
+    let nearest = has_knn.then(|| parser.nearest()).transpose()?;
     parser.input.expect_end()?;
     for [name, min, max] in &options.ranges {
         filters.push(super::fields::between(parser.field_named(name)?, min, max)?);
@@ -78,11 +81,6 @@ pub(super) fn parse<'a>(
         filter: Node::All(filters),
         nearest,
     })
-}
-
-fn has_knn(query: &[u8]) -> bool {
-    let mut arrows = (0..query.len()).filter_map(|at| query[at..].strip_prefix(b"=>"));
-    arrows.any(|rest| rest.trim_ascii_start().starts_with(b"["))
 }
 
 /// One node for some parts.
@@ -105,6 +103,19 @@ fn extends_in_dialect_1(factor: &str, rest: &str) -> bool {
         || factor.ends_with('}') && rest.starts_with('|') && !is_field_next(rest)
 }
 
+/// The tag or word in a parameter. As in Redis, punctuation and spaces may be escaped there too.
+pub(super) fn literal(parameter: &[u8]) -> Vec<u8> {
+    let mut bytes = parameter.iter().copied().peekable();
+    let mut literal = Vec::with_capacity(parameter.len());
+    while let Some(byte) = bytes.next() {
+        let is_escaped = |next: &u8| {
+            byte == b'\\' && (next.is_ascii_punctuation() || next.is_ascii_whitespace())
+        };
+        literal.push(bytes.next_if(is_escaped).unwrap_or(byte));
+    }
+    literal
+}
+
 pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Refusal> {
     if prefix.len() > SHORT_BYTES_MAX {
         return Err(
@@ -115,6 +126,14 @@ pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Refusal> {
 }
 
 impl<'a> Parser<'a> {
+    fn filter(&mut self) -> Result<Node<'a>, Refusal> {
+        let nothing = Node::Any(Vec::new());
+        if self.input.rest.trim_ascii().is_empty() {
+            return Ok(nothing);
+        }
+        Ok(self.union(&[])?.unwrap_or(nothing))
+    }
+
     fn union(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
         let mut alternatives = Vec::new();
         let mut is_union = false;
@@ -240,7 +259,8 @@ impl<'a> Parser<'a> {
                 self.input.next_char();
                 let word = match self.input.peek() {
                     Some('$') => {
-                        String::from_utf8_lossy(self.parameter()?.unwrap_or_default()).into_owned()
+                        String::from_utf8_lossy(&literal(self.parameter()?.unwrap_or_default()))
+                            .into_owned()
                     }
                     Some(next) if next == '\\' || !is_separator(next) => self.word(),
                     _ => return Ok(Some(Node::All(Vec::new()))),
@@ -326,9 +346,10 @@ impl<'a> Parser<'a> {
     }
 
     fn single_word(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
-        let word = match self.parameter()? {
+        let parameter = self.parameter()?;
+        let word = match parameter {
             Some([]) => return self.empty_text(scope),
-            Some(value) => lowercase(&String::from_utf8_lossy(value)),
+            Some(value) => lowercase(&String::from_utf8_lossy(&literal(value))),
             None => lowercase(&self.word()),
         };
         let pattern = if word.is_empty() {
@@ -337,10 +358,12 @@ impl<'a> Parser<'a> {
             check_prefix(word.as_bytes())?;
             Pattern::Prefix(word)
         } else if self.definition.stop_words.contains(&word) {
-            return Ok(None);
+            // Leaving out a user's input would widen the query.
+            return Ok(parameter.map(|_| Node::Any(Vec::new())));
         } else if self.is_verbatim || self.text_fields(scope).all(|field| field.has(Flag::NoStem)) {
             Pattern::Exact(word)
         } else {
+            self.has_stemmed = true;
             Pattern::Stemmed {
                 stem: stem(&word).into_owned(),
                 word,

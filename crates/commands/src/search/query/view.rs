@@ -24,9 +24,10 @@ use crate::search::{DAMAGED, shown};
 use crate::work::Work;
 use crate::{Refusal, Reply, WorkingSet, double_text};
 
-/// What a search in a tree and the read of a document count for, in bytes of [`Work`].
+/// What a search in a tree, a document and a posting count for, in bytes of [`Work`].
 pub(super) const SEEK_BYTES: usize = 256;
 const DOCUMENT_BYTES: usize = 1024;
+const POSTING_BYTES: usize = 32;
 
 /// A search in a tree takes about as long as a scan of so many postings.
 const POSTINGS_PER_SEEK: usize = 32;
@@ -250,7 +251,7 @@ impl<'a> View<'a> {
         {
             for number in numbers {
                 for (term, value) in self.row(*number)?.terms() {
-                    self.work.spend(terms.ranges.len())?;
+                    self.work.spend(POSTING_BYTES / 4 * terms.ranges.len())?;
                     if terms
                         .ranges
                         .iter()
@@ -269,7 +270,7 @@ impl<'a> View<'a> {
         {
             self.work.spend(2 * SEEK_BYTES)?;
             self.index.terms.scan(places.clone(), &mut |mut entry| {
-                self.work.spend(entry.len())?;
+                self.work.spend(POSTING_BYTES + entry.len())?;
                 let (posting, value) = read_pair(&mut entry).ok_or(DAMAGED)?;
                 if within.contains(number_in(posting)) {
                     visit(number_in(posting), term_in(posting), Occurrences::of(value));

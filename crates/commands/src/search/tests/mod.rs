@@ -194,8 +194,56 @@ fn an_index_answers_only_when_it_is_built_and_has_the_writes_from_meanwhile() {
     database.play("DEL d0 d9 -> 2\nHSET d00 g all -> 1");
     database.ask(BUILD_STEP);
     assert_eq!(database.ask("FT.SEARCH i @g:{all} LIMIT 0 0"), "[19]");
-    database.play("MDS.DROPINDEX i 15 -> nil\nFT.SEARCH i * LIMIT 0 0 -> [4]");
+    database.play("MDS.DROPINDEX i 15 -> ...\nFT.SEARCH i * LIMIT 0 0 -> [4]");
     database.play("MDS.DROPINDEX i 15 -> OK\nEXISTS d8 -> 0\nFT._LIST -> ~[]");
+}
+
+#[test]
+fn a_drop_does_not_go_on_with_another_index_of_its_name() {
+    let mut database = Database::default();
+    database.ask(CREATE);
+    database.add_documents(3);
+    let digest = database.ask("MDS.DROPINDEX i 1");
+    let next_step = format!("MDS.DROPINDEX i 1 {digest}");
+    assert_eq!(database.ask(&next_step), digest);
+    database.play("FT.DROPINDEX i -> OK\nFT.CREATE i SCHEMA g TAG -> OK");
+    database.play(&format!(
+        "{next_step} -> Unknown Index name: ...\nEXISTS d2 -> 1"
+    ));
+}
+
+#[test]
+fn large_documents_take_more_steps_to_index() {
+    let mut database = Database::default();
+    for number in 0..5 {
+        let text = format!("\"{}\"", "x".repeat(600_000));
+        database.run(&[
+            "JSON.SET".into(),
+            number.to_string().into(),
+            "$".into(),
+            text.into(),
+        ]);
+    }
+    database.ask("FT.CREATE i ON JSON SCHEMA $.g TAG");
+    assert_eq!(database.ask("FT.SEARCH i *"), BUILDING);
+    database.ask(BUILD_STEP);
+    assert_eq!(database.ask("FT.SEARCH i * LIMIT 0 0"), "[5]");
+}
+
+#[test]
+fn an_expired_field_outside_the_schema_costs_a_query_nothing() {
+    let mut database = Database::default();
+    database.ask(CREATE);
+    database.add_documents(2);
+    database.play("HSETEX d0 PX 5 FIELDS 1 lock 1 -> 1");
+    let [before, after] = [0, 10].map(|passed_ms| {
+        database.passed_ms += passed_ms;
+        database.execute(|db| {
+            db.run(&words("FT.SEARCH i @g:{1}")).unwrap();
+            db.take_extra_steps()
+        })
+    });
+    assert_eq!(before, after);
 }
 
 #[test]

@@ -143,7 +143,7 @@ impl Hash {
     }
 
     /// The expiry of a field that exists and has one.
-    fn time_of(&self, name: &[u8]) -> Option<u64> {
+    pub(crate) fn time_of(&self, name: &[u8]) -> Option<u64> {
         let at_ms = self.expiring.as_ref()?.expiry_of(name);
         at_ms.filter(|at_ms| *at_ms > self.now_ms)
     }

@@ -40,6 +40,9 @@ const FORMAT: u8 = 0;
 const BASE_WORK_BYTES: usize = 4 * 1024 * 1024;
 const WORK_PER_BYTE: usize = 128;
 
+/// What a stored byte counts for, in bytes of [`Work`].
+const STORING_FACTOR: usize = 2;
+
 /// The memory of a parsed value or name besides its text, and that of an array or object.
 const VALUE_BYTES: usize = 64;
 const CONTAINER_BYTES: usize = 320;
@@ -63,6 +66,19 @@ pub fn json_text(body: &Body) -> Option<Bytes> {
 /// Why it is not a valid document.
 pub fn normalised_json(text: &[u8]) -> Result<Bytes, Refusal> {
     Ok(Json::parse(text)?.text().into())
+}
+
+/// Whether a JSON command that writes may change other values here than in Redis. There, a write
+/// may skip or repeat some of several matches, and an index before an array is its first element.
+pub fn has_ambiguous_json_path(words: &[Bytes]) -> bool {
+    let [name, _, path, rest @ ..] = words else {
+        return false;
+    };
+    let is_json = name
+        .get(..5)
+        .is_some_and(|start| start.eq_ignore_ascii_case(b"JSON."));
+    let lacks_path = rest.is_empty() && words.is(0, "JSON.STRAPPEND");
+    is_json && !lacks_path && !Path::parse(path).is_ok_and(|path| path.is_plain())
 }
 
 pub(crate) fn text_in(record: &Bytes) -> Bytes {
@@ -166,6 +182,7 @@ impl JsonCall<'_, '_> {
             data: self.call.db.json_data(document)?,
             expires_at_ms: self.call.db.expiry_of(key).flatten(),
         };
+        self.work.spend(STORING_FACTOR * value.data.bytes())?;
         self.call.db.replace(key, Some(value));
         self.call.changed(at, event);
         Ok(())
@@ -181,7 +198,9 @@ impl JsonCall<'_, '_> {
         if bytes > VALUE_BYTES_MAX {
             return Err(self.call.db.json_too_long());
         }
-        self.work.spend(bytes)
+        self.work.spend(bytes)?;
+        self.work.allow(STORING_FACTOR * bytes);
+        Ok(())
     }
 
     fn expect_at_most(&self, words: usize) -> Result<(), Refusal> {

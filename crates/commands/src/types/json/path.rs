@@ -88,6 +88,13 @@ impl Path {
         })
     }
 
+    /// Whether it is static, and has no index below -1.
+    pub(super) fn is_plain(&self) -> bool {
+        let may_underflow =
+            |segment: &Segment| matches!(segment.selectors[..], [Selector::Index(..-1)]);
+        self.is_static() && !self.segments.iter().any(may_underflow)
+    }
+
     /// The error for a path without a match. `or` is appended to it.
     pub(super) fn absent(&self, or: &str) -> Refusal {
         let root = match self.text.as_bytes() {

@@ -173,14 +173,13 @@ impl<'a> Walk<'a, '_> {
         left: &Operand,
         compared: Option<(Comparison, &Operand)>,
     ) -> bool {
-        let Some(left) = self.operand(current, left) else {
-            return false;
-        };
+        let left = self.operand(current, left);
         let Some((comparison, right)) = compared else {
-            return true;
+            return left.is_some();
         };
-        let right = self.operand(current, right);
-        right.is_some_and(|right| comparison.holds(self.compare(left, right)))
+        // An absent value is unequal to everything.
+        let both = left.zip(self.operand(current, right));
+        comparison.holds(both.and_then(|(left, right)| self.compare(left, right)))
     }
 
     /// As in Redis, a path in a filter has a value only if it has exactly one match.

@@ -36,3 +36,27 @@ fn what_exceeds_a_limit_is_refused_and_changes_nothing() {
     }
     assert_eq!(database.ask("JSON.GET k"), nested(127));
 }
+
+#[test]
+fn only_plain_paths_are_known_to_write_as_in_redis() {
+    let is_ambiguous =
+        |command| super::has_ambiguous_json_path(&crate::search::tests::words(command));
+    for command in [
+        "JSON.DEL k",
+        "JSON.DEL k $.a[-1][2]",
+        "JSON.STRAPPEND k \"x\"",
+        "SET k $..a",
+    ] {
+        assert!(!is_ambiguous(command), "{command}");
+    }
+    for command in [
+        "json.del k $..a",
+        "JSON.DEL k $.*",
+        "JSON.DEL k $[-2]",
+        "JSON.DEL k $[0,0]",
+        "JSON.SET k $[?(@.a)] 1",
+        "JSON.DEL k $[?(@=~'a')]",
+    ] {
+        assert!(is_ambiguous(command), "{command}");
+    }
+}

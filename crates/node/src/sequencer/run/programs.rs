@@ -70,6 +70,9 @@ impl Run {
         let first = self.entries.front().and_then(|it| it.work.as_ref().ok());
         let is_for_load = first.is_some_and(|it| serves_load(source, it));
         let (replies, effects, obstacle) = self.execute(source, is_for_load);
+        if source.needs_listing.take() {
+            return Err(Obstacle::Stop(Stop::NeedsListing));
+        }
         if source.has_found_closed.take() && !is_for_load {
             if std::mem::replace(&mut self.is_careful, true) {
                 let prefixes = self.closed.as_deref().unwrap_or_default();

@@ -99,6 +99,9 @@ pub(super) struct Source {
     /// The prefixes that a load has closed, and whether the execution has asked for such a key.
     closed: Option<Vec<Vec<u8>>>,
     pub has_found_closed: Cell<bool>,
+    /// See [`Run::listing`](super::Run::listing), and whether the execution has missed it.
+    listing: Option<Option<Arc<BTreeSet<Bytes>>>>,
+    pub needs_listing: Cell<bool>,
     /// So many of the last commands have keys that were not prefetched.
     unprefetched: Cell<usize>,
     /// Memory for the stored form of a key.
@@ -112,6 +115,7 @@ impl Source {
         (store, unverified): (Option<StoreReader>, Option<StoreReader>),
         worker: Option<Progress>,
         closed: Option<Vec<Vec<u8>>>,
+        listing: Option<Option<Arc<BTreeSet<Bytes>>>>,
     ) -> Source {
         Source {
             database,
@@ -125,6 +129,8 @@ impl Source {
             keys_found: Cell::new(0),
             closed,
             has_found_closed: Cell::new(false),
+            listing,
+            needs_listing: Cell::new(false),
             unprefetched: Cell::new(usize::MAX),
             stored_key: RefCell::default(),
         }
@@ -234,6 +240,24 @@ impl Source {
         Some(end.map(|key| Bytes::copy_from_slice(key)))
     }
 
+    /// The next keys that a majority has listed, for a store with a gap. `None` if it has too many.
+    fn listed_from(&self, first: &Bytes) -> Option<KeyPage> {
+        self.needs_listing.set(self.listing.is_none());
+        let listed = self.listing.as_ref()?.as_ref()?;
+        let mut keys = BTreeSet::from_iter(self.keys_written()).split_off(first);
+        keys.extend(
+            listed
+                .range(first.clone()..)
+                .take(BUILD_STEP_RECORDS + 1)
+                .cloned(),
+        );
+        let mut keys = keys.iter().map(client_key);
+        Some(KeyPage {
+            keys: keys.by_ref().take(BUILD_STEP_RECORDS).collect(),
+            next: keys.next(),
+        })
+    }
+
     fn read(&self, key: &[u8]) -> Option<Option<Record>> {
         let store = self.store.as_ref()?;
         if let Some(worker) = &self.worker {
@@ -336,6 +360,9 @@ impl mds_commands::Source for Source {
 
     fn documents_from(&self, key: &[u8]) -> Option<KeyPage> {
         let first = key_in(self.database, key);
+        if self.store.is_none() {
+            return self.listed_from(&first);
+        }
         let mut keys = Vec::new();
         let flushed = self.known.borrow().flushed;
         let mut add = |record: &Record| {
@@ -343,8 +370,8 @@ impl mds_commands::Source for Source {
                 keys.push(client_key(&record.key));
             }
         };
+        self.get_stored(&first)?.iter().for_each(&mut add);
         let last = self.scan(&first, BUILD_STEP_RECORDS, &mut add)?;
-        self.get_stored(&first)?.iter().for_each(add);
         // The next range begins with the last key again, or behind the tree that it belongs to.
         let last = last.as_ref().map(client_key);
         let next = last.map(|last| TreeName::of_page(&last).map_or(last, |(tree, _)| tree.end()));
