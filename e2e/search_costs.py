@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Measures search: CPU time beside a Redis with its modules, or the first answer after a takeover.
+"""Measures search: CPU time beside a Redis with its modules or among more documents, or a takeover.
 
 e2e/search_costs.py BINARY --redis-port PORT    # that Redis runs on this machine, and is flushed
+e2e/search_costs.py BINARY --growth 4000
 e2e/search_costs.py BINARY --takeover 1000000
 """
 
@@ -18,6 +19,7 @@ from pathlib import Path
 from harness import Client, Command, Node, start_cluster, wait
 
 FIELDS = {"thread": "TAG", "id": "TAG", "kind": "TAG", "space": "TAG", "time": "NUMERIC", "step": "NUMERIC"}
+JSON_INDEX = "j ON JSON PREFIX 1 j: SCHEMA " + " ".join(f"$.{name} AS {name} {kind}" for name, kind in FIELDS.items())
 DIMENSIONS = 384
 
 
@@ -50,6 +52,30 @@ def cpu_s(client: Client) -> float:
     return sum(float(line.partition(":")[2]) for line in lines if line.startswith(("used_cpu_sys:", "used_cpu_user:")))
 
 
+def wait_until_idle(client: Client) -> None:
+    while True:
+        busy_s = cpu_s(client)
+        time.sleep(0.5)
+        if cpu_s(client) - busy_s < 0.025:
+            return
+
+
+def grow(servers: dict[int, Client]) -> None:
+    """The servers take turns, so that both meet the same noise."""
+    queries = 20_000
+    for documents, client in servers.items():
+        client.pipeline([["FT.CREATE", *JSON_INDEX.split()]])
+        for start in range(0, documents, 10):
+            client.pipeline([write_json(number) for number in range(start, start + 10)])
+        wait_until_idle(client)
+    before = {documents: cpu_s(client) for documents, client in servers.items()}
+    for number in range(queries):
+        for documents, client in servers.items():
+            client.pipeline([by_tags("j", documents)(number)])
+    few, many = ((cpu_s(client) - before[documents]) * 1e6 / queries for documents, client in servers.items())
+    print(f"a query takes {few:.0f} µs of CPU, and {many:.0f} µs among ten times the documents: {many / few:.2f}")
+
+
 def compare(clients: list[Client]) -> None:
     def row(name: str, command: Callable[[int], Command], numbers: range, in_flight: int) -> None:
         before = [cpu_s(client) for client in clients]
@@ -58,18 +84,14 @@ def compare(clients: list[Client]) -> None:
             for client in clients:
                 client.pipeline(commands)
         # Flushes and compactions count for the row that has caused them.
-        while True:
-            busy_s = cpu_s(clients[0])
-            time.sleep(0.5)
-            if cpu_s(clients[0]) - busy_s < 0.025:
-                break
+        wait_until_idle(clients[0])
         ours, theirs = (
             (cpu_s(client) - began) * 1e6 / len(numbers) for client, began in zip(clients, before, strict=True)
         )
         print(f"| {name} | {ours:,.0f} | {theirs:,.0f} | {ours / theirs:.1f} |", flush=True)
 
     definitions = [
-        "j ON JSON PREFIX 1 j: SCHEMA " + " ".join(f"$.{name} AS {name} {kind}" for name, kind in FIELDS.items()),
+        JSON_INDEX,
         "h PREFIX 1 h: SCHEMA " + " ".join(f"{name} {kind}" for name, kind in FIELDS.items()),
         f"v PREFIX 1 v: SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE",
     ]
@@ -117,11 +139,15 @@ def main() -> None:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--redis-port", type=int)
     mode.add_argument("--takeover", type=int, metavar="DOCUMENTS")
+    mode.add_argument("--growth", type=int, metavar="DOCUMENTS")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as home, contextlib.ExitStack() as stack:
         nodes = start_cluster(options.binary, Path(home), 16479, 3 if options.takeover else 1, [], stack)
         if options.takeover:
             take_over(nodes, options.takeover)
+        elif options.growth:
+            larger = start_cluster(options.binary, Path(tempfile.mkdtemp(dir=home)), 16529, 1, [], stack)
+            grow({options.growth: Client(nodes[0].port), 10 * options.growth: Client(larger[0].port)})
         else:
             compare([Client(nodes[0].port), Client(options.redis_port, login=())])
 

@@ -15,7 +15,7 @@ pub(super) const NUMBER: u8 = 0;
 pub(super) const STRING: u8 = 1;
 pub(super) const LONG_STRING: u8 = 2;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Row {
     pub(crate) key: Bytes,
     columns: Bytes,

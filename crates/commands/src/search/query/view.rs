@@ -3,11 +3,12 @@
 //! Expired keys stay in the index until garbage collection deletes them, so the view leaves them
 //! out. A hash with an expired field is indexed again, in the view's own copy.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::Bytes;
+use rustc_hash::FxHashMap;
 
 use super::Terms;
 use super::matches::Matches;
@@ -32,6 +33,8 @@ const POSTING_BYTES: usize = 32;
 /// A search in a tree takes about as long as a scan of so many postings.
 const POSTINGS_PER_SEEK: usize = 32;
 
+const KEPT_ROWS_MAX: usize = 256;
+
 pub(in crate::search) struct View<'a> {
     db: &'a mut WorkingSet,
     pub(in crate::search) definition: &'a Definition,
@@ -42,6 +45,8 @@ pub(in crate::search) struct View<'a> {
     /// A row or a document was not found. The command goes on, because a sequencer with a gap has
     /// to learn all that it lacks.
     is_incomplete: Cell<bool>,
+    /// The first rows that it has read. A selective query needs each for several of its steps.
+    rows: RefCell<FxHashMap<u64, Row>>,
 }
 
 /// A value to sort or group by.
@@ -117,7 +122,12 @@ impl<'a> View<'a> {
             live: Matches::AllExcept(Vec::new()),
             work,
             is_incomplete: Cell::new(false),
+            rows: RefCell::default(),
         };
+        let expiries_and_failures = Class::Expiry.term(0)..Class::Failed.term(1);
+        if view.places(&expiries_and_failures)?.is_empty() {
+            return Ok(view);
+        }
         let past = |class: Class| class.integers(0, 0..now_ms.saturating_add(1));
         let outdated = view.having(&Terms::of(vec![past(Class::FieldExpiry)]), &view.live)?;
         for number in view.numbers(&outdated, usize::MAX)? {
@@ -129,6 +139,7 @@ impl<'a> View<'a> {
                 .entries_of(view.definition, &row.key, document.as_ref());
             view.index.update(view.definition, &row.key, entries);
         }
+        view.rows.get_mut().clear();
         let hidden = Terms::of(vec![
             past(Class::Expiry),
             starting_with(Class::Failed.term(0)),
@@ -169,7 +180,15 @@ impl<'a> View<'a> {
     }
 
     pub(in crate::search) fn row(&self, number: u64) -> Result<Row, Refusal> {
-        let row = self.expected(self.index.row(number)).unwrap_or_default();
+        let mut kept = self.rows.borrow_mut();
+        let row = kept
+            .get(&number)
+            .cloned()
+            .or_else(|| self.index.row(number));
+        let row = self.expected(row).unwrap_or_default();
+        if kept.len() < KEPT_ROWS_MAX {
+            kept.entry(number).or_insert_with(|| row.clone());
+        }
         self.work.spend(SEEK_BYTES + row.bytes() / 4)?;
         Ok(row)
     }
