@@ -3,7 +3,6 @@
 //! It leaves out what a replica does not get exactly: the cached count of a HyperLogLog, and of a
 //! stream the counters, the times and the numbers of deliveries.
 
-use mds_commands::normalised_json;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::floats::Floats;
@@ -36,6 +35,13 @@ pub(crate) struct Digest {
     /// `None` if there was no key, or nothing of it is left.
     pub(crate) summary: Option<Summary>,
     pub(crate) has_obstacle: bool,
+}
+
+/// Redis changes the order of an object's members when it deletes one.
+fn sorted_json(text: &[u8]) -> Option<Vec<u8>> {
+    let mut document: serde_json::Value = serde_json::from_slice(text).ok()?;
+    document.sort_all_objects();
+    serde_json::to_vec(&document).ok()
 }
 
 fn feed(hash: &mut Xxh3Default, parts: &[&[u8]]) {
@@ -89,7 +95,7 @@ impl Sink for Digest {
         let is_json = self.key.as_ref().is_some_and(|key| key.kind == Kind::Json);
         match piece {
             Piece::Bytes(text) if is_json => {
-                let (floats, rest) = Floats::split(&normalised_json(&text).unwrap_or(text));
+                let (floats, rest) = Floats::split(&sorted_json(&text).map_or(text, Into::into));
                 self.floats = floats;
                 self.ordered.update(&rest);
             }

@@ -17,6 +17,7 @@
 use mds_types::database::{DATABASE_COUNT, HANDOVER_NOTE_PREFIX};
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::has_prefix;
 use crate::error::refuse;
 use crate::indexed::count_documents;
 use crate::redis::{Master, Replication, indexed_documents};
@@ -310,9 +311,20 @@ impl Handover<'_> {
         }
     }
 
-    /// Redis answers from an index that it is still building. It also removes a document from its
-    /// index when a key of that name is deleted in another database.
+    /// Redis answers from an index that it is still building. It also applies the writes and
+    /// deletes of all other databases to it.
     fn check_documents(&mut self, records: &Live<'_>, index: &Index) -> Result<()> {
+        for prefix in index.prefixes() {
+            for database in 1..DATABASE_COUNT {
+                if has_prefix(records, (Some(database), &prefix), 0)? {
+                    return refuse(format!(
+                        "database {database} has keys with a prefix of {index}, which Redis may \
+                         have indexed too. Drop the index with FT.DROPINDEX, and create it in \
+                         Redis after the handover"
+                    ));
+                }
+            }
+        }
         let info = self.replica.call(&[b"FT.INFO", &index.name[..]])?;
         let Some(there) = indexed_documents(&info) else {
             return refuse(format!(

@@ -51,7 +51,7 @@ impl Index {
     }
 
     /// An unsupported definition counts as one on all keys.
-    fn prefixes(&self) -> Vec<Bytes> {
+    pub(crate) fn prefixes(&self) -> Vec<Bytes> {
         match Definition::parse(&self.after(&[])) {
             Ok(definition) => definition.prefixes().to_vec(),
             Err(_) => vec![Bytes::new()],

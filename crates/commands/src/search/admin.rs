@@ -18,6 +18,9 @@ const DELETION_BYTES: usize = 8 * 1024;
 /// A step deletes fewer documents if their rows are longer than this.
 const USUAL_ROW_BYTES: usize = 512;
 
+/// The cursor of a built index on which `DD` has begun. A new index of that name lacks it.
+const DROPPING: &str = "DD";
+
 const DROPPED_MEANWHILE: &str =
     "Unknown Index name: another client has dropped it, after some of its documents were deleted";
 
@@ -96,9 +99,14 @@ pub(super) fn drop_index(call: &mut Call<'_>, work: &Work) -> Outcome {
 }
 
 pub(super) fn drop_step(call: &mut Call<'_>, work: &Work) -> Outcome {
-    let listed = call.db.listed(call.word(1))?;
-    if call.len() > 3 && listed.is_none_or(|listed| listed.definition.digest() != call.word(3)) {
-        return Err(DROPPED_MEANWHILE.into());
+    if call.is(3, "CONTINUE") {
+        let built = call
+            .db
+            .listed(call.word(1))?
+            .filter(|listed| listed.is_built);
+        if call.db.index(&built.ok_or(DROPPED_MEANWHILE)?)?.cursor != DROPPING {
+            return Err(DROPPED_MEANWHILE.into());
+        }
     }
     drop_with(call, Some(call.count(2)?), work)
 }
@@ -135,7 +143,11 @@ fn drop_with(call: &mut Call<'_>, deletions_max: Option<usize>, work: &Work) -> 
             }
         }
         if has_more {
-            return Ok(Reply::Bulk(listed.definition.digest()));
+            if let Some(index) = db.edit::<Index>(&listed.key())? {
+                index.cursor = DROPPING.into();
+            }
+            db.changed(&listed.key());
+            return Ok(Reply::Nil);
         }
     }
     db.delete(&listed.key());

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use mds_types::Collection;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::arguments::{Arguments, bad, unknown};
 use super::text::StopWords;
@@ -180,12 +179,6 @@ impl Definition {
             && self.fields.iter().all(is_in_other)
     }
 
-    /// Tells it from a later definition with the same name.
-    pub(super) fn digest(&self) -> Bytes {
-        let add = |digest, argument: &Bytes| xxh3_64_with_seed(argument, digest);
-        self.arguments.iter().fold(0, add).to_string().into()
-    }
-
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
@@ -228,7 +221,7 @@ impl Field {
                 !flags.contains(&Flag::Sortable) && !flags.contains(&Flag::NoIndex);
             let mut allowed = FLAGS.iter().filter(|(_, flag)| {
                 takes_type_options
-                    || !matches!(flag, Flag::CaseSensitive | Flag::NoStem | Flag::SuffixTrie)
+                    || matches!(flag, Flag::Sortable | Flag::Unnormalised | Flag::NoIndex)
             });
             if let Some((_, flag)) = allowed.find(|(name, _)| arguments.take(name)) {
                 flags.push(*flag);

@@ -61,8 +61,8 @@ pub const NEEDS_DATABASE: &str = "ERR only the databases of the single-Redis por
 /// The internal command that does one step of building an index.
 pub const BUILD_STEP: &str = "MDS.BUILDINDEX";
 
-/// The internal command `index count [digest]`, which is one step of `FT.DROPINDEX index DD`. While
-/// documents are left, it replies with the digest of the definition, which later steps must name.
+/// The internal command `index count [CONTINUE]`, which is one step of `FT.DROPINDEX index DD`. It
+/// replies with nil while documents are left. `CONTINUE` refuses an index that has had no step.
 pub const DROP_STEP: &str = "MDS.DROPINDEX";
 
 const DAMAGED: &str = "ERR the index does not match its documents: drop it and create it again";

@@ -4,7 +4,7 @@
 //! its keys are known. This reads the text as people write it; what it does not recognise may use
 //! any.
 
-use mds_commands::{Places, find};
+use mds_commands::{Handler, Places, find};
 use memchr::memmem;
 
 /// A longer text is not looked through for each call.
@@ -30,6 +30,7 @@ fn is_on_own_key(text: &[u8], call: &[u8]) -> Option<bool> {
     };
     let spec = find(name).filter(|spec| spec.subcommands.is_empty())?;
     let count = match spec.keys.places {
+        _ if spec.handler == Handler::Search => return Some(false),
         Places::None if spec.is_runnable() => 0,
         // Channels and patterns count as keys.
         Places::None | Places::Range(1, 1, _) => 1,

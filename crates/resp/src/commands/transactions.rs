@@ -171,14 +171,15 @@ impl Queue {
         if let Some(name) = self.looking.filter(|_| writes) {
             return Err(format!("ERR a write cannot follow {name} in a transaction").into());
         }
-        let searches = || {
-            program
-                .spec()
-                .is_some_and(|spec| spec.handler == Handler::Search)
+        let finds_keys = || {
+            program.finds_keys()
+                || program
+                    .spec()
+                    .is_some_and(|spec| spec.handler == Handler::Search)
         };
         if let Some(name) = self
             .flushing
-            .filter(|_| !keys.is_empty() || writes || searches())
+            .filter(|_| !keys.is_empty() || writes || finds_keys())
         {
             return Err(
                 format!("ERR a command on keys cannot follow {name} in a transaction").into(),

@@ -36,8 +36,6 @@ pub(crate) struct Search {
     deadline_ns: u64,
     /// The size of the next step, if the command deletes documents.
     deletions: Option<usize>,
-    /// What its earlier steps have replied.
-    digest: Option<Bytes>,
     reply: Reply,
 }
 
@@ -60,7 +58,6 @@ impl Search {
             replicas,
             deadline_ns: 0,
             deletions: deletes.then_some(FIRST_DELETIONS),
-            digest: None,
             reply: Reply::Nil,
         }
     }
@@ -73,12 +70,15 @@ impl Search {
     fn attempt(&self, wanted: &mut Vec<(u32, Op)>) {
         let program = match self.deletions {
             Some(count) => {
-                let words = [
+                let mut words = vec![
                     DROP_STEP.into(),
                     self.words[1].clone(),
                     count.to_string().into(),
                 ];
-                Program::builtin(words.into_iter().chain(self.digest.clone()))
+                if count > FIRST_DELETIONS {
+                    words.push("CONTINUE".into());
+                }
+                Program::builtin(words)
             }
             None => Program::command(self.spec, self.words.clone()),
         };
@@ -108,7 +108,7 @@ impl Search {
         }
         let Ok(Outcome::Updated { reply, version }) = result else {
             self.reply = failed(result);
-            if self.digest.is_some()
+            if self.deletions > Some(FIRST_DELETIONS)
                 && let Reply::Error(why) = &self.reply
             {
                 let why =
@@ -128,8 +128,7 @@ impl Search {
                 };
                 wanted.push((PAUSE, pause));
             }
-            (Reply::Bulk(digest), Some(count)) => {
-                self.digest = Some(digest.clone());
+            (Reply::Nil, Some(count)) => {
                 *count = DELETIONS_MAX.min(*count + MORE_DELETIONS);
                 self.attempt(wanted);
             }

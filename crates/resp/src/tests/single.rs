@@ -200,6 +200,9 @@ fn a_volatile_policy_evicts_nothing_during_an_upgrade_and_the_upgrade_does_not_t
 
 #[test]
 fn a_query_cannot_follow_a_flush_in_a_transaction() {
-    let replies = Client::single().pipeline("multi;flushdb;ft.search i *");
-    assert!(replies.contains("cannot follow FLUSHDB"), "{replies}");
+    let script = r#"eval_ro "return redis.call('ft.search', 'i', '*')" 0"#;
+    for query in ["ft.search i *", script] {
+        let replies = Client::single().pipeline(&format!("multi;flushdb;{query}"));
+        assert!(replies.contains("cannot follow FLUSHDB"), "{replies}");
+    }
 }

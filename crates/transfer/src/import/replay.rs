@@ -21,8 +21,9 @@ use crate::export::{Read, Reader};
 use crate::value::PIECE_BYTES_MAX;
 use crate::{Error, Keyspace, Obstacle, Records, Result, Sink, Skip, Transaction, rdb};
 
-const AMBIGUOUS_PATH: &str = "has a path with several possible matches or an index below -1, \
-    and may change other values here than in Redis: import an RDB file, or follow with --scan";
+const AMBIGUOUS_PATH: &str = "has a path with several possible matches, an index below -1 or a \
+    backslash, and may change other values here than in Redis: import an RDB file, or follow with \
+    --scan";
 
 fn number(words: &[Bytes], at: usize) -> Result<u64> {
     match integer(words.arg(at)).and_then(|it| it.try_into().ok()) {

@@ -122,3 +122,10 @@ fn the_documents_of_an_index_are_counted_from_its_records() {
         400
     );
 }
+
+#[test]
+fn documents_are_compared_without_the_order_of_their_members() {
+    let summary = |text| content(&Fake::with_search(&format!("JSON.SET k $ [{text}]")));
+    assert_eq!(summary(r#"{"a":1,"b":2}"#), summary(r#"{"b":2,"a":1}"#));
+    assert_ne!(summary(r#"{"a":1,"b":2}"#), summary(r#"{"b":1,"a":2}"#));
+}

@@ -108,6 +108,9 @@ fn add_sort(mut sort: Step, steps: &mut Vec<Step>) {
         .iter()
         .rposition(|step| matches!(step, Step::Limit(_) | Step::Group { .. }));
     let Some(mut position) = last.filter(|at| matches!(steps[*at], Step::Limit(_))) else {
+        if let Step::Sort { rows_max, .. } = &mut sort {
+            rows_max.get_or_insert(DEFAULT_SORTED_ROWS);
+        }
         return steps.push(sort);
     };
     let rest = position..steps.len();
@@ -118,9 +121,7 @@ fn add_sort(mut sort: Step, steps: &mut Vec<Step>) {
             position += 1;
         }
     }
-    if let Step::Sort { rows_max, .. } = &mut sort {
-        *rows_max = None;
-    }
+
     steps.insert(position, sort);
 }
 
@@ -146,9 +147,7 @@ fn sort(arguments: &mut Arguments<'_>) -> Result<Step, Refusal> {
         .take("MAX")
         .then(|| arguments.count("MAX"))
         .transpose()?;
-    let rows_max = rows_max
-        .filter(|rows| *rows > 0)
-        .or(Some(DEFAULT_SORTED_ROWS));
+    let rows_max = rows_max.filter(|rows| *rows > 0);
     Ok(Step::Sort { by, rows_max })
 }
 

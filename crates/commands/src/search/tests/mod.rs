@@ -194,7 +194,7 @@ fn an_index_answers_only_when_it_is_built_and_has_the_writes_from_meanwhile() {
     database.play("DEL d0 d9 -> 2\nHSET d00 g all -> 1");
     database.ask(BUILD_STEP);
     assert_eq!(database.ask("FT.SEARCH i @g:{all} LIMIT 0 0"), "[19]");
-    database.play("MDS.DROPINDEX i 15 -> ...\nFT.SEARCH i * LIMIT 0 0 -> [4]");
+    database.play("MDS.DROPINDEX i 15 -> nil\nFT.SEARCH i * LIMIT 0 0 -> [4]");
     database.play("MDS.DROPINDEX i 15 -> OK\nEXISTS d8 -> 0\nFT._LIST -> ~[]");
 }
 
@@ -203,13 +203,9 @@ fn a_drop_does_not_go_on_with_another_index_of_its_name() {
     let mut database = Database::default();
     database.ask(CREATE);
     database.add_documents(3);
-    let digest = database.ask("MDS.DROPINDEX i 1");
-    let next_step = format!("MDS.DROPINDEX i 1 {digest}");
-    assert_eq!(database.ask(&next_step), digest);
-    database.play("FT.DROPINDEX i -> OK\nFT.CREATE i SCHEMA g TAG -> OK");
-    database.play(&format!(
-        "{next_step} -> Unknown Index name: ...\nEXISTS d2 -> 1"
-    ));
+    database.play("MDS.DROPINDEX i 1 -> nil\nMDS.DROPINDEX i 1 CONTINUE -> nil");
+    database.play(&format!("FT.DROPINDEX i -> OK\n{CREATE} -> OK"));
+    database.play("MDS.DROPINDEX i 1 CONTINUE -> Unknown Index name: ...\nEXISTS d2 -> 1");
 }
 
 #[test]

@@ -69,7 +69,8 @@ pub fn normalised_json(text: &[u8]) -> Result<Bytes, Refusal> {
 }
 
 /// Whether a JSON command that writes may change other values here than in Redis. There, a write
-/// may skip or repeat some of several matches, and an index before an array is its first element.
+/// may skip or repeat some of several matches, an index before an array is its first element, and
+/// a new name keeps its backslashes.
 pub fn has_ambiguous_json_path(words: &[Bytes]) -> bool {
     let [name, _, path, rest @ ..] = words else {
         return false;

@@ -88,11 +88,11 @@ impl Path {
         })
     }
 
-    /// Whether it is static, and has no index below -1.
+    /// Whether it is static, and has no index below -1 and no escape.
     pub(super) fn is_plain(&self) -> bool {
         let may_underflow =
             |segment: &Segment| matches!(segment.selectors[..], [Selector::Index(..-1)]);
-        self.is_static() && !self.segments.iter().any(may_underflow)
+        self.is_static() && !self.segments.iter().any(may_underflow) && !self.text.contains('\\')
     }
 
     /// The error for a path without a match. `or` is appended to it.

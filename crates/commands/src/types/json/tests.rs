@@ -52,6 +52,7 @@ fn only_plain_paths_are_known_to_write_as_in_redis() {
     for command in [
         "json.del k $..a",
         "JSON.DEL k $.*",
+        r"JSON.SET k $['a\'b'] 1",
         "JSON.DEL k $[-2]",
         "JSON.DEL k $[0,0]",
         "JSON.SET k $[?(@.a)] 1",
