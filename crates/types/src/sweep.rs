@@ -31,11 +31,6 @@ pub fn seeds(all: Range<u64>) -> Range<u64> {
     all.start..all.start + share(all.end - all.start)
 }
 
-/// The cases to run: all of them, or the first tenth, rounded up.
-pub fn cases<T>(all: &[T]) -> &[T] {
-    &all[..share(all.len() as u64) as usize]
-}
-
 /// The part of a count that belongs to the seeds that run: all of it, or a tenth, rounded up.
 pub fn share(count: u64) -> u64 {
     short_or_full(count.div_ceil(SHORTENED_BY), count)

@@ -5,6 +5,7 @@ use std::process::Command;
 const CHAPTER: &str = include_str!("../../../../docs/learn/13-simulation.md");
 
 #[test]
+#[ignore = "a long sweep of seeds, which .ci/run runs"]
 fn the_commands_of_the_chapter_on_simulation_succeed() {
     let lines = CHAPTER.lines();
     let commands: Vec<&str> = lines

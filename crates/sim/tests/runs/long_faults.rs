@@ -3,6 +3,7 @@
 use mds_sim::faults::{Action, LongFault, MILLISECOND_NS, SECOND_NS};
 use mds_sim::rings::{RingAct, RingConfig};
 use mds_sim::{Report, Settings, run};
+use mds_types::sweep;
 
 /// This fault and no other.
 fn alone(nodes: usize, fault: LongFault) -> Settings {
@@ -34,7 +35,7 @@ fn assert_repaired(report: &Report) {
 #[test]
 fn every_node_acknowledges_writes_while_a_link_stays_down() {
     let links = [(3, 0, 1), (3, 1, 2), (3, 2, 0), (5, 0, 3)];
-    for (nodes, one, other) in links {
+    for &(nodes, one, other) in sweep::short_or_full(&links[..1], &links) {
         let report = passes(7, &alone(nodes, LongFault::LinkDown { one, other }));
         assert_eq!(
             reached(&report, "all nodes served while a link was down"),
@@ -64,7 +65,7 @@ fn a_node_that_acknowledges_no_write_is_noticed() {
 #[test]
 fn a_leader_restarts_while_a_follower_is_frozen() {
     let cases = [(3, 700), (3, 4_000), (5, 4_000)];
-    for (nodes, frozen_ms) in cases {
+    for &(nodes, frozen_ms) in sweep::short_or_full(&cases[..1], &cases) {
         let fault = LongFault::LeaderRestart {
             at_ns: 2 * SECOND_NS,
             after_ns: 500 * MILLISECOND_NS,
@@ -80,7 +81,8 @@ fn a_leader_restarts_while_a_follower_is_frozen() {
 
 #[test]
 fn epochs_are_verified_again_after_an_absence_that_overflows_the_index() {
-    for nodes in [3, 5] {
+    let sizes = [3, 5];
+    for &nodes in sweep::short_or_full(&sizes[..1], &sizes) {
         let report = passes(7, &alone(nodes, LongFault::ABSENCE));
         assert_repaired(&report);
         assert_eq!(reached(&report, "partition found wrong"), 0);
