@@ -36,7 +36,7 @@ const BATCH_BYTES_PER_MS: usize = 5_000;
 const VIEW_WAIT: Duration = Duration::from_secs(2);
 const VIEW_POLL: Duration = Duration::from_millis(2);
 
-/// How long, and how often, a node checks whether the fence of a new load has closed.
+/// How long, and how often, a node checks whether it has begun or ceased to serve a load.
 const FENCE_WAIT: Duration = Duration::from_secs(8);
 const FENCE_POLL: Duration = Duration::from_millis(100);
 
@@ -143,29 +143,42 @@ pub(super) async fn change(State(app): Shared, asker: Asker, body: Bytes) -> Han
     };
     app.database.change_ring(RequestId(0), request).await?;
     learns(&app, |view| view.load == becomes).await;
-    if let (None, Some(load)) = (&change.was, &becomes) {
-        wait_for_fence(&app, load.id).await;
+    match (&change.was, &becomes) {
+        // The first requests of a new load then need no retries.
+        (None, Some(load)) => wait_until(&app, load.id, Requests::Served).await,
+        // The data thread learns of a view after this thread, and would still refuse clients.
+        (Some(load), None) => wait_until(&app, load.id, Requests::Refused).await,
+        _ => {}
     }
     Ok(reply::ok(&change.becomes))
 }
 
-/// Waits a while for this node to serve a new load, so that the first requests need no retries.
-async fn wait_for_fence(app: &App, id: u64) {
-    let is_refused = async || {
+/// What this node does with the requests of a load.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Requests {
+    Served,
+    Refused,
+}
+
+/// Waits for at most [`FENCE_WAIT`].
+async fn wait_until(app: &App, id: u64, wanted: Requests) {
+    let probe = async || {
         let options = RequestOptions {
             load: Some(id),
             ..RequestOptions::default()
         };
         let key = marker_key(0, 0);
-        let outcome = app.ask(Op::Get { key }, options).await;
-        matches!(outcome, Err(AskError::Request(RequestError::NotReady(_))))
+        match app.ask(Op::Get { key }, options).await {
+            Err(AskError::Request(RequestError::NotReady(_))) => Requests::Refused,
+            _ => Requests::Served,
+        }
     };
-    let served = async {
-        while is_refused().await {
+    let reached = async {
+        while probe().await != wanted {
             tokio::time::sleep(FENCE_POLL).await;
         }
     };
-    let _ = tokio::time::timeout(FENCE_WAIT, served).await;
+    let _ = tokio::time::timeout(FENCE_WAIT, reached).await;
 }
 
 pub(super) async fn batches(State(app): Shared, asker: Asker, request: Request) -> Handled {
