@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::catalog::Listed;
 use super::index::Index;
 use super::index::term::Class;
+use super::query::view::View;
 use super::{BUILDING, Definition, shown};
 use crate::call::{Call, Outcome};
 use crate::work::Work;
@@ -21,7 +22,8 @@ const USUAL_ROW_BYTES: usize = 512;
 /// The cursor of a built index on which `DD` has begun. A new index of that name lacks it.
 const DROPPING: &str = "DD";
 
-const DROPPED_MEANWHILE: &str =
+/// The error of a step of `FT.DROPINDEX DD` whose index is gone.
+pub const DROPPED_MEANWHILE: &str =
     "Unknown Index name: another client has dropped it, after some of its documents were deleted";
 
 impl WorkingSet {
@@ -117,7 +119,7 @@ fn drop_with(call: &mut Call<'_>, deletions_max: Option<usize>, work: &Work) -> 
     let db = &mut *call.db;
     if let Some(deletions_max) = deletions_max {
         db.check_complete(&listed)?;
-        let index = db.index(&listed)?;
+        let index = View::open(db, &listed, work)?.index;
         // As in Redis, a document that could not be indexed stays.
         let failed = Class::Failed.term(0);
         let mut keys = Vec::new();

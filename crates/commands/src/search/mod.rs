@@ -43,6 +43,7 @@ mod verify;
 
 use mds_types::FeatureLevel;
 
+pub use self::admin::DROPPED_MEANWHILE;
 pub use self::catalog::{CATALOG_KEY, Catalog, is_index_key};
 pub use self::definition::Definition;
 pub use self::maintain::KeyPage;

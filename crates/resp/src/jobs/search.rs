@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_access::User;
-use mds_commands::search::{BUILDING, CATALOG_KEY, DROP_STEP};
+use mds_commands::search::{BUILDING, CATALOG_KEY, DROP_STEP, DROPPED_MEANWHILE};
 use mds_commands::{Args, Awaited, Flags, Reply, Spec};
 use mds_exec::Program;
 use mds_node::api::{Now, Op, Outcome, RequestError};
@@ -108,13 +108,7 @@ impl Search {
         }
         let Ok(Outcome::Updated { reply, version }) = result else {
             self.reply = failed(result);
-            if self.deletions > Some(FIRST_DELETIONS)
-                && let Reply::Error(why) = &self.reply
-            {
-                let why =
-                    format!("UNKNOWN some documents are deleted, so repeat the command: {why}");
-                self.reply = Reply::Error(why.into());
-            }
+
             return;
         };
         match (&reply, &mut self.deletions) {
@@ -137,9 +131,36 @@ impl Search {
     }
 
     pub(super) fn finish(self) -> Answer {
+        if self.deletions > Some(FIRST_DELETIONS)
+            && let Reply::Error(why) = &self.reply
+            && why != DROPPED_MEANWHILE
+        {
+            let why = format!("UNKNOWN some documents are deleted, so repeat the command: {why}");
+            return Answer::Reply(Reply::Error(why.into()));
+        }
         if self.spec.has(Flags::WRITE) && self.reply == Reply::Ok {
             return Answer::Written(self.reply, self.replicas);
         }
         Answer::Reply(self.reply)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_after_the_first_deletions_does_not_claim_that_nothing_was_done() {
+        let program = Program::builtin(["FT.DROPINDEX", "i", "DD"]);
+        let mut job = Search::new(program.spec().unwrap(), program.words().clone(), None, 1);
+        for reply in [Reply::Nil, Reply::Error("LOADING".into())] {
+            let outcome = Outcome::Updated {
+                reply,
+                version: Default::default(),
+            };
+            job.on_done(Now::default(), ATTEMPT, Ok(outcome), &mut Vec::new());
+        }
+        let answer = format!("{:?}", job.finish());
+        assert!(answer.contains("UNKNOWN some documents"), "{answer}");
     }
 }

@@ -4,6 +4,8 @@
 //! itself. Most of them run here as they are. Transactions need not be atomic, because no client
 //! sees the keyspaces, and an import ends only between two of them.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use mds_commands::{
     Args, Flags, client_stream_commands, has_ambiguous_json_path, integer, libraries_of_dump,
@@ -24,6 +26,9 @@ use crate::{Error, Keyspace, Obstacle, Records, Result, Sink, Skip, Transaction,
 const AMBIGUOUS_PATH: &str = "has a path with several possible matches, an index below -1 or a \
     backslash, and may change other values here than in Redis: import an RDB file, or follow with \
     --scan";
+
+const REPEATED_KEY: &str = "names it twice, and may change other values here than in Redis: \
+    import an RDB file, or follow with --scan";
 
 fn number(words: &[Bytes], at: usize) -> Result<u64> {
     match integer(words.arg(at)).and_then(|it| it.try_into().ok()) {
@@ -121,6 +126,19 @@ impl Importer<'_> {
             }
             (b"JSON.SET", 6..) => self.cannot_replay(&words, true, "has an unsupported option"),
             (b"JSON.MSET", 5..) => {
+                // Redis resolves all paths before it sets any.
+                let mut seen = BTreeSet::new();
+                let mut chosen = words[1..]
+                    .iter()
+                    .step_by(3)
+                    .filter(|key| self.rules.chooses(self.database, key));
+                if let Some(key) = chosen.find(|key| !seen.insert(*key)) {
+                    return self.cannot_replay(
+                        &[words[0].clone(), key.clone()],
+                        true,
+                        REPEATED_KEY,
+                    );
+                }
                 let mut triples = words[1..].chunks(3);
                 triples.try_for_each(|triple| self.run([&words[..1], triple].concat()))
             }

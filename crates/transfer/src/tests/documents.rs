@@ -98,12 +98,14 @@ fn what_cannot_be_held_is_named() {
 
 #[test]
 fn a_json_write_that_redis_may_apply_otherwise_stops_an_import() {
-    let file = aof("JSON.SET k $ {};JSON.MSET k $.a 1 k $..a 2");
-    let error = import(&Fake::with_search(""), &Rules::default(), &file).unwrap_err();
-    assert!(
-        error.to_string().contains("several possible matches"),
-        "{error}"
-    );
+    for write in ["JSON.MSET j $ 1 k $..a 2", "JSON.MSET k $.a 1 k $.a 2"] {
+        let file = aof(&format!("JSON.SET k $ {{}};{write}"));
+        let error = import(&Fake::with_search(""), &Rules::default(), &file).unwrap_err();
+        assert!(
+            error.to_string().contains("may change other values"),
+            "{error}"
+        );
+    }
 }
 
 #[test]
