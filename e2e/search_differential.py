@@ -122,7 +122,7 @@ class Generator(random.Random):
         first, second = self.sample([word for word in WORDS if word not in ("the", "of")], 2)
         phrase = " ".join(self.sample(["run", "tea", "green", "cats"], self.randint(1, 2)))
         words = [first, f"({first} the {second})", f"({first}|{second})", f'"{phrase}"']
-        text = self.choice([*words, *words, "ru*", r"ann\-*", "*ing", "*nn*"])
+        text = self.choice([*words, *words, "ru*", r"ann\-*", "(*ing)", "(*nn*)"])
         low = self.choice(["-inf", "-2", "(-2", "0", "(0"])
         high = self.choice(["+inf", "0.5", "(3", "3"])
         tags = [f"@g:{{{self.tag()}}}", f"@c:{{{self.tag()} | {self.tag()}}}", "@g:{re*}", "@c:{*ed}", "@g:{*ork*}"]
