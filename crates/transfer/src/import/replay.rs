@@ -23,9 +23,9 @@ use crate::export::{Read, Reader};
 use crate::value::PIECE_BYTES_MAX;
 use crate::{Error, Keyspace, Obstacle, Records, Result, Sink, Skip, Transaction, rdb};
 
-const AMBIGUOUS_PATH: &str = "has a path with several possible matches, an index below -1 or a \
-    backslash, and may change other values here than in Redis: import an RDB file, or follow with \
-    --scan";
+const AMBIGUOUS_PATH: &str = "has a path with several possible matches, an index below -1, a \
+    backslash or a name that begins with a space, and may change other values here than in Redis: \
+    import an RDB file, or follow with --scan";
 
 const REPEATED_KEY: &str = "names it twice, and may change other values here than in Redis: \
     import an RDB file, or follow with --scan";
@@ -125,23 +125,7 @@ impl Importer<'_> {
                 self.replay_search(name, &words)
             }
             (b"JSON.SET", 6..) => self.cannot_replay(&words, true, "has an unsupported option"),
-            (b"JSON.MSET", 5..) => {
-                // Redis resolves all paths before it sets any.
-                let mut seen = BTreeSet::new();
-                let mut chosen = words[1..]
-                    .iter()
-                    .step_by(3)
-                    .filter(|key| self.rules.chooses(self.database, key));
-                if let Some(key) = chosen.find(|key| !seen.insert(*key)) {
-                    return self.cannot_replay(
-                        &[words[0].clone(), key.clone()],
-                        true,
-                        REPEATED_KEY,
-                    );
-                }
-                let mut triples = words[1..].chunks(3);
-                triples.try_for_each(|triple| self.run([&words[..1], triple].concat()))
-            }
+            (b"JSON.MSET", 5..) => self.json_mset(&words),
             (b"RESTORE" | b"RESTORE-ASKING", 4..) => self.restore(&words),
             (b"XADD" | b"XTRIM", _) if let Some(commands) = client_stream_commands(&words) => {
                 commands.into_iter().try_for_each(|words| self.run(words))
@@ -256,6 +240,22 @@ impl Importer<'_> {
             );
         }
         keyspace.map_or(Ok(()), |keyspace| self.push(keyspace, &first, words))
+    }
+
+    /// Sets each key with a command of its own. That is not equivalent for a repeated key, because
+    /// Redis resolves all paths before it sets any.
+    fn json_mset(&mut self, words: &[Bytes]) -> Result<()> {
+        let mut seen = BTreeSet::new();
+        for triple in words[1..].chunks(3) {
+            let key = &triple[0];
+            let single = [&words[..1], triple].concat();
+            if !seen.insert(key) && self.rules.chooses(self.database, key) {
+                self.cannot_replay(&single, true, REPEATED_KEY)?;
+            } else {
+                self.run(single)?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes a long string in pieces. A master sends a `SET` only if its conditions were met.

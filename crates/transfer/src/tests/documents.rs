@@ -98,7 +98,11 @@ fn what_cannot_be_held_is_named() {
 
 #[test]
 fn a_json_write_that_redis_may_apply_otherwise_stops_an_import() {
-    for write in ["JSON.MSET j $ 1 k $..a 2", "JSON.MSET k $.a 1 k $.a 2"] {
+    for write in [
+        "JSON.MSET j $ 1 k $..a 2",
+        "JSON.MSET k $.a 1 k $.a 2",
+        "JSON.ARRTRIM k $ 0 -9223372036854775808",
+    ] {
         let file = aof(&format!("JSON.SET k $ {{}};{write}"));
         let error = import(&Fake::with_search(""), &Rules::default(), &file).unwrap_err();
         assert!(
@@ -130,4 +134,24 @@ fn documents_are_compared_without_the_order_of_their_members() {
     let summary = |text| content(&Fake::with_search(&format!("JSON.SET k $ [{text}]")));
     assert_eq!(summary(r#"{"a":1,"b":2}"#), summary(r#"{"b":2,"a":1}"#));
     assert_ne!(summary(r#"{"a":1,"b":2}"#), summary(r#"{"b":1,"a":2}"#));
+}
+
+#[test]
+fn only_a_space_at_the_start_of_a_name_makes_a_path_ambiguous() {
+    for (path, is_ambiguous) in [("$[' a']", true), ("$['a b ']", false)] {
+        let words = ["JSON.DEL".into(), "k".into(), path.into()];
+        assert_eq!(mds_commands::has_ambiguous_json_path(&words), is_ambiguous);
+    }
+}
+
+#[test]
+fn a_skipped_repetition_in_json_mset_leaves_out_no_other_key() {
+    let target = Fake::with_search("");
+    let rules = Rules {
+        skip: [Skip::Commands].into(),
+        ..Rules::default()
+    };
+    import(&target, &rules, &aof("JSON.MSET a $ 1 a $ 2 b $ 3")).unwrap();
+    let expected = Fake::with_search("JSON.SET a $ 1;JSON.SET b $ 3");
+    assert_eq!(content(&target), content(&expected));
 }

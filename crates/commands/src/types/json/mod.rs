@@ -69,8 +69,8 @@ pub fn normalised_json(text: &[u8]) -> Result<Bytes, Refusal> {
 }
 
 /// Whether a JSON command that writes may change other values here than in Redis. There, a write
-/// may skip or repeat some of several matches, an index before an array is its first element, and
-/// a new name keeps its backslashes.
+/// may skip or repeat some of several matches, an index before an array is its first element, a
+/// name keeps its backslashes and loses its leading spaces, and the lowest index overflows.
 pub fn has_ambiguous_json_path(words: &[Bytes]) -> bool {
     let [name, _, path, rest @ ..] = words else {
         return false;
@@ -79,6 +79,10 @@ pub fn has_ambiguous_json_path(words: &[Bytes]) -> bool {
         .get(..5)
         .is_some_and(|start| start.eq_ignore_ascii_case(b"JSON."));
     let lacks_path = rest.is_empty() && words.is(0, "JSON.STRAPPEND");
+    let is_lowest = |index: &Bytes| crate::integer(index) == Some(i64::MIN);
+    if words.is(0, "JSON.ARRTRIM") && rest.iter().any(is_lowest) {
+        return true;
+    }
     is_json && !lacks_path && !Path::parse(path).is_ok_and(|path| path.is_plain())
 }
 

@@ -88,11 +88,15 @@ impl Path {
         })
     }
 
-    /// Whether it is static, and has no index below -1 and no escape.
+    /// Whether it is static, and has no index below -1, no escape, and no name that begins with a
+    /// space.
     pub(super) fn is_plain(&self) -> bool {
-        let may_underflow =
-            |segment: &Segment| matches!(segment.selectors[..], [Selector::Index(..-1)]);
-        self.is_static() && !self.segments.iter().any(may_underflow) && !self.text.contains('\\')
+        let is_unusual = |segment: &Segment| match &segment.selectors[..] {
+            [Selector::Index(index)] => *index < -1,
+            [Selector::Name(name)] => name.starts_with(' '),
+            _ => true,
+        };
+        self.is_static() && !self.segments.iter().any(is_unusual) && !self.text.contains('\\')
     }
 
     /// The error for a path without a match. `or` is appended to it.
