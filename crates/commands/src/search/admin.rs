@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::catalog::Listed;
 use super::index::Index;
+use super::index::row::Row;
 use super::index::term::Class;
-use super::query::view::View;
 use super::{BUILDING, Definition, shown};
 use crate::call::{Call, Outcome};
 use crate::work::Work;
@@ -113,20 +113,36 @@ pub(super) fn drop_step(call: &mut Call<'_>, work: &Work) -> Outcome {
     drop_with(call, Some(call.count(2)?), work)
 }
 
+/// Whether a document has been indexed, or could be now that some of its fields have expired.
+fn is_indexable(db: &mut WorkingSet, listed: &Listed, row: &Row) -> bool {
+    let has_term_of = |class: Class| {
+        row.terms()
+            .any(|(term, _)| term.first() == Some(&(class as u8)))
+    };
+    if !has_term_of(Class::Failed) {
+        return true;
+    }
+    if !has_term_of(Class::FieldExpiry) {
+        return false;
+    }
+    let document = db.document(&row.key, db.expired_by_ms());
+    let entries = db.entries_of(&listed.definition, &row.key, document.as_ref());
+    entries.is_some_and(|entries| !entries.has_failed)
+}
+
 /// Drops the index, unless it has more documents than are to be deleted.
 fn drop_with(call: &mut Call<'_>, deletions_max: Option<usize>, work: &Work) -> Outcome {
     let listed = call.db.listed(call.word(1))?.ok_or("Unknown Index name")?;
     let db = &mut *call.db;
     if let Some(deletions_max) = deletions_max {
         db.check_complete(&listed)?;
-        let index = View::open(db, &listed, work)?.index;
-        // As in Redis, a document that could not be indexed stays.
-        let failed = Class::Failed.term(0);
+        let index = db.index(&listed)?.clone();
         let mut keys = Vec::new();
         let mut deletions = 0;
         for (_, row) in index.documents() {
             work.spend(row.bytes())?;
-            if row.terms().all(|(term, _)| term != failed) {
+            // As in Redis, a document that cannot be indexed stays.
+            if is_indexable(db, &listed, &row) {
                 work.spend(DELETION_BYTES)?;
                 deletions += row.bytes().div_ceil(USUAL_ROW_BYTES).max(1);
                 keys.push(row.key);

@@ -21,6 +21,8 @@ pub(in crate::search) struct Entries {
     pub(in crate::search) row: Bytes,
     /// For each field, the codes of its vectors.
     pub(super) codes: Vec<Vec<u8>>,
+    /// A field has a value that cannot be indexed.
+    pub(in crate::search) has_failed: bool,
 }
 
 /// The value of a word's posting.
@@ -92,12 +94,14 @@ impl Entries {
             columns: BytesMut::new(),
             codes: vec![Vec::new(); definition.fields.len()],
         };
+        let mut has_failed = false;
         for field in &definition.fields {
             if let Err(why) = builder.add_field(field) {
                 let why = format!("field `{}`: {why}", shown(&field.name));
                 builder.terms = vec![(Class::Failed.term(0), why.into_bytes())];
                 builder.columns.clear();
                 builder.codes.clear();
+                has_failed = true;
                 break;
             }
         }
@@ -123,6 +127,7 @@ impl Entries {
         Entries {
             row: row.freeze(),
             codes: builder.codes,
+            has_failed,
         }
     }
 }

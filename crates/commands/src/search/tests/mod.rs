@@ -209,6 +209,24 @@ fn a_drop_does_not_go_on_with_another_index_of_its_name() {
 }
 
 #[test]
+fn a_step_of_a_drop_does_no_work_for_the_expired_fields_of_other_documents() {
+    let work_among = |documents: usize| {
+        let mut database = Database::default();
+        database.ask("FT.CREATE i SCHEMA g TAG");
+        for number in 0..documents {
+            database.ask(&format!("HSET d{number} g tag other 1"));
+            database.ask(&format!("HPEXPIRE d{number} 1 FIELDS 1 g"));
+        }
+        database.passed_ms += 2;
+        database.execute(|db| {
+            assert_eq!(db.run(&words("MDS.DROPINDEX i 1")), Ok(Reply::Nil));
+            db.take_extra_steps()
+        })
+    };
+    assert_eq!(work_among(50), work_among(5));
+}
+
+#[test]
 fn large_documents_take_more_steps_to_index() {
     let mut database = Database::default();
     for number in 0..5 {
