@@ -148,6 +148,9 @@ struct Offer {
     /// The clients that the latest step has unblocked, and when the next step is due.
     count: usize,
     retry_ns: u64,
+    /// One of those clients may pop another of its keys. If the record is then stored unchanged,
+    /// the next step is due at once.
+    may_be_declined: bool,
 }
 
 impl Queue {
@@ -163,28 +166,37 @@ impl Queue {
             version,
             count,
             retry_ns,
+            may_be_declined: false,
         });
         self.first(count)
     }
 
     /// Offers a record to the clients of this node at the head of the queue, and returns them.
-    fn offer_locally(&mut self, record: &Record, retry_ns: u64) -> Vec<WaitId> {
+    fn offer_locally(
+        &mut self,
+        record: &Record,
+        retry_ns: u64,
+        clients: &BTreeMap<WaitId, Client>,
+    ) -> Vec<WaitId> {
         let is_local = |id: &WaitId| matches!(id, WaitId::Client(_));
         if !self.first(1).all(|id| is_local(&id)) {
             return Vec::new();
         }
         let served = self.first(clients_served_by(record));
         let ids: Vec<WaitId> = served.take_while(is_local).collect();
+        let has_other_keys = |id| clients.get(id).is_some_and(|client| client.keys.len() > 1);
         self.offer = Some(Offer {
             version: record.version,
             count: ids.len().max(1),
             retry_ns,
+            may_be_declined: ids.iter().any(has_other_keys),
         });
         ids
     }
 
     fn has_offered(&self, version: Version) -> bool {
-        self.offer.is_some_and(|offer| offer.version == version)
+        self.offer
+            .is_some_and(|offer| offer.version == version && !offer.may_be_declined)
     }
 
     /// The key had no elements under this version.
@@ -293,7 +305,7 @@ impl BlockedClients {
             let mut ids = Vec::new();
             for (awaited, queue) in self.queues.get_mut(&record.key).into_iter().flatten() {
                 if may_serve(record, awaited) {
-                    ids.extend(queue.offer_locally(record, retry_ns));
+                    ids.extend(queue.offer_locally(record, retry_ns, &self.clients));
                 }
             }
             // A client with several keys must not be counted for the next record too.

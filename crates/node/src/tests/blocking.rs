@@ -118,6 +118,24 @@ fn a_push_and_the_pops_of_the_sequencers_own_clients_share_a_batch() {
 }
 
 #[test]
+fn an_element_that_a_client_of_two_keys_leaves_goes_to_the_next_client_at_once() {
+    let (mut trio, [sequencer, ..]) = sequenced();
+    let (_, seen) = run(&mut trio, sequencer, &key("q"), "PERSIST _");
+    let on_both = Op::Await {
+        keys: vec![key("urgent"), key("q")],
+        seen,
+        timeout_ms: 60_000,
+        awaited: Awaited::ListElement,
+        waited_us: 10_000_000,
+    };
+    let first = trio.submit(sequencer, on_both, Default::default());
+    assert!(trio.answer(first).is_none());
+    let second = block(&mut trio, sequencer, &key("q"), &Awaited::ListElement, 0);
+    run(&mut trio, sequencer, &key("q"), "RPUSH _ a");
+    assert_eq!(unblocked(&mut trio, &[first, second]), [0, 1]);
+}
+
+#[test]
 fn clients_follow_the_sequencer_and_share_its_batches_there() {
     let (mut trio, [first, _, third]) = sequenced();
     let early = block(&mut trio, third, &key("q"), &Awaited::ListElement, 0);
