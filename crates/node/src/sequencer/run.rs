@@ -586,11 +586,7 @@ impl Run {
                 return Ok(());
             }
         }
-        let is_full = value.is_some() && self.environment.growth != Growth::Allowed;
-        let refusal = self.may_write.clone().err();
-        let is_too_large = value.as_ref().map_or(0, Bytes::len) > self.batch_bytes_max;
-        let refusal = refusal.or(is_too_large.then_some(RequestError::OutOfMemory));
-        if let Some(error) = refusal.or(is_full.then_some(RequestError::DiskFull)) {
+        if let Some(error) = self.refusal_of(value.as_ref()) {
             self.answer(Err(error), false);
             return Ok(());
         }
@@ -629,6 +625,19 @@ impl Run {
         source.write(record, existed);
         self.answer(Ok(self.done(Reply::Ok)), true);
         Ok(())
+    }
+
+    /// Why a plain write of this value is refused. A deletion has no value.
+    fn refusal_of(&self, value: Option<&Bytes>) -> Option<RequestError> {
+        if let Err(error) = &self.may_write {
+            Some(error.clone())
+        } else if value?.len() > self.batch_bytes_max {
+            Some(RequestError::OutOfMemory)
+        } else if self.environment.growth != Growth::Allowed {
+            Some(RequestError::DiskFull)
+        } else {
+            None
+        }
     }
 
     /// What the first command stores, which is a plain write. Its TTL begins when it runs.

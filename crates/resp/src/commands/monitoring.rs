@@ -74,7 +74,7 @@ fn on_log(log: &mut CommandLog, subcommand: &[u8], count: &[u8]) -> Planned {
         }
     };
     let entries = log.entries.iter().take(count).map(|entry| {
-        let words = entry.words.iter().cloned().map(Reply::Bulk);
+        let words = entry.words().map(Reply::Bulk);
         Reply::Array(vec![
             Reply::Integer(entry.id),
             number(entry.at_s),

@@ -90,7 +90,7 @@ impl RespFront {
             at_s: slow.at_s,
             took_us: slow.amount,
             database: slow.database,
-            words: slow.words.clone(),
+            words: slow.words().collect(),
             address: slow.client.clone(),
             client_name: slow.name.slice(..slow.name.len().min(NAME_BYTES_MAX)),
         });

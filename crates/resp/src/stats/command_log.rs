@@ -20,17 +20,28 @@ const WORD_BYTES_MAX: usize = 128;
 const SPIKES_MAX: usize = 160;
 
 /// A logged command.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Logged {
     pub(crate) id: i64,
     pub(crate) at_s: u64,
     /// Microseconds or bytes, depending on the log.
     pub(crate) amount: u64,
     pub(crate) database: Option<u8>,
-    /// Its name and its keys. Values are never logged.
-    pub(crate) words: Vec<Bytes>,
+    /// Its name in the command table.
+    command: &'static str,
+    /// Values are never logged.
+    keys: Vec<Vec<u8>>,
     pub(crate) client: String,
     pub(crate) name: Bytes,
+}
+
+impl Logged {
+    /// The command's name and its keys.
+    pub(crate) fn words(&self) -> impl Iterator<Item = Bytes> {
+        let names = self.command.split('|').map(str::to_lowercase);
+        let keys = self.keys.iter().cloned().map(Bytes::from);
+        names.map(Bytes::from).chain(keys)
+    }
 }
 
 /// The latest commands that have reached a threshold, the newest first.
@@ -68,23 +79,35 @@ impl CommandLog {
     }
 
     /// Adds a command. `command` is its name in the table.
+    ///
+    /// With deep pipelines or a slow disk, most commands are slow. So a full log reuses the memory
+    /// of its oldest entry.
     pub(crate) fn add(
         &mut self,
         now: Now,
         amount: u64,
         conn: &Conn,
-        command: &str,
+        command: &'static str,
         keys: &[Bytes],
     ) {
-        let names = command.split('|').map(|name| name.to_lowercase().into());
-        let keys = keys.iter().take(SLOW_KEYS_MAX).map(short);
+        let is_full = self.entries.len() >= self.len_max;
+        let oldest = is_full.then(|| self.entries.pop_back()).flatten();
+        let mut reused = oldest.unwrap_or_default();
+        reused.client.clone_from(&conn.peer);
+        reused
+            .keys
+            .resize(keys.len().min(SLOW_KEYS_MAX), Vec::new());
+        for (shown, key) in reused.keys.iter_mut().zip(keys) {
+            shorten_into(shown, key);
+        }
         self.entries.push_front(Logged {
             id: self.next_id,
             at_s: now.wall_us / 1_000_000,
             amount,
             database: conn.space.database(),
-            words: names.chain(keys).collect(),
-            client: conn.peer.clone(),
+            command,
+            keys: reused.keys,
+            client: reused.client,
             name: conn.client.name.clone(),
         });
         self.next_id += 1;
@@ -92,13 +115,13 @@ impl CommandLog {
     }
 }
 
-fn short(word: &Bytes) -> Bytes {
+fn shorten_into(shown: &mut Vec<u8>, word: &[u8]) {
     let more = word.len().saturating_sub(WORD_BYTES_MAX);
-    let mut shown = word[..word.len() - more].to_vec();
+    shown.clear();
+    shown.extend_from_slice(&word[..word.len() - more]);
     if more > 0 {
         shown.extend(format!("... ({more} more bytes)").into_bytes());
     }
-    shown.into()
 }
 
 /// The event `command` of Redis' latency monitor.

@@ -76,6 +76,19 @@ fn a_slow_command_is_reported_with_its_database() {
 }
 
 #[test]
+fn an_entry_of_a_full_slow_log_shows_nothing_of_the_one_that_it_replaces() {
+    let mut client = Client::single();
+    client.text("CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 1");
+    client.text("DEL first second");
+    client.text("GET k");
+    let entries = client.text("SLOWLOG GET");
+    assert!(
+        entries.contains("*2\r\n$3\r\nget\r\n$1\r\nk\r\n"),
+        "{entries}"
+    );
+}
+
+#[test]
 fn all_clients_are_counted_and_the_most_recently_active_are_listed() {
     let mut client = Client::single();
     for id in 100..100 + CONNECTIONS_MAX as u64 {
