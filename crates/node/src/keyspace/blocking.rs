@@ -149,7 +149,7 @@ struct Offer {
     count: usize,
     retry_ns: u64,
     /// One of those clients may pop another of its keys. If the record is then stored unchanged,
-    /// the next step is due at once.
+    /// as many further clients are unblocked at once.
     may_be_declined: bool,
 }
 
@@ -160,7 +160,13 @@ impl Queue {
 
     /// Takes the next step of an offer, and returns its clients.
     fn offer(&mut self, version: Version, retry_ns: u64) -> impl Iterator<Item = WaitId> {
-        let count = self.offer.map_or(1, |it| BLOCKED_MAX.min(2 * it.count));
+        let count = match self.offer {
+            None => 1,
+            Some(declined) if declined.may_be_declined && declined.version == version => {
+                declined.count
+            }
+            Some(previous) => BLOCKED_MAX.min(2 * previous.count),
+        };
         let version = self.offer.map_or(version, |it| it.version.max(version));
         self.offer = Some(Offer {
             version,

@@ -130,9 +130,10 @@ fn an_element_that_a_client_of_two_keys_leaves_goes_to_the_next_client_at_once()
     };
     let first = trio.submit(sequencer, on_both, Default::default());
     assert!(trio.answer(first).is_none());
-    let second = block(&mut trio, sequencer, &key("q"), &Awaited::ListElement, 0);
+    let second = block(&mut trio, sequencer, &key("q"), &Awaited::ListElement, 5);
+    let third = block(&mut trio, sequencer, &key("q"), &Awaited::ListElement, 0);
     run(&mut trio, sequencer, &key("q"), "RPUSH _ a");
-    assert_eq!(unblocked(&mut trio, &[first, second]), [0, 1]);
+    assert_eq!(unblocked(&mut trio, &[first, second, third]), [0, 1]);
 }
 
 #[test]
