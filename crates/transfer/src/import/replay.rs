@@ -246,16 +246,19 @@ impl Importer<'_> {
     /// Redis resolves all paths before it sets any.
     fn json_mset(&mut self, words: &[Bytes]) -> Result<()> {
         let mut seen = BTreeSet::new();
+        let mut replayable = Vec::new();
         for triple in words[1..].chunks(3) {
             let key = &triple[0];
             let single = [&words[..1], triple].concat();
             if !seen.insert(key) && self.rules.chooses(self.database, key) {
                 self.cannot_replay(&single, true, REPEATED_KEY)?;
             } else {
-                self.run(single)?;
+                replayable.push(single);
             }
         }
-        Ok(())
+        replayable
+            .into_iter()
+            .try_for_each(|single| self.run(single))
     }
 
     /// Writes a long string in pieces. A master sends a `SET` only if its conditions were met.
