@@ -6,7 +6,7 @@
 //! **Invariant**: a record in the overlay is the current one of its key.
 
 use std::collections::{HashMap, VecDeque};
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, Hasher};
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
@@ -35,7 +35,10 @@ pub(super) struct HashedKey<'a> {
 impl HashedKey<'_> {
     pub(super) fn new(bytes: &[u8]) -> HashedKey<'_> {
         static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
-        let hash = HASHER.hash_one(bytes);
+        // `hash_one` would add a length prefix, which a single value does not need.
+        let mut hasher = HASHER.build_hasher();
+        hasher.write(bytes);
+        let hash = hasher.finish();
         HashedKey { bytes, hash }
     }
 }

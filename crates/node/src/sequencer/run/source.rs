@@ -313,7 +313,9 @@ impl Source {
         let known = &mut *self.known.borrow_mut();
         let change = i64::from(is_key(&record)) - i64::from(existed);
         known.count.add(&record.key, change);
-        known.missing_tombstones.remove(&record.key);
+        if !known.missing_tombstones.is_empty() {
+            known.missing_tombstones.remove(&record.key);
+        }
         known.writes.insert(record);
     }
 
