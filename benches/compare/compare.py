@@ -139,7 +139,7 @@ def measure(name: str, args: argparse.Namespace, setup: Setup) -> Section:
     fits_in_memory = args.keys * (workloads.KEY_BYTES + workloads.VALUE_BYTES) < args.memory_mib * 2**20
     if name in LEADING:
         seconds = args.seconds or LEADING_SECONDS
-        is_trial = seconds < LEADING_SECONDS
+        is_trial = args.rounds < ROUNDS or seconds < LEADING_SECONDS
     else:
         seconds = args.seconds or SECONDS
         is_trial = args.rounds < ROUNDS or seconds < TRIAL_BELOW_S or (name == "beyond-memory" and fits_in_memory)

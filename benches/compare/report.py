@@ -165,11 +165,11 @@ def one_node_emulated(section: Section) -> str:
     return paragraphs(wrap(f"The same on **{emulated_disk(section)}**:"), one_node(section))
 
 
-def both_disks(results: Results) -> str:
-    """The README's summary of one node. It is empty until both disks have been measured."""
+def headline(results: Results) -> str:
+    """The README's summary of one node on both disks."""
     own, emulated = results.get("one-node"), results.get(EMULATED)
     if not (own and own.samples and emulated and emulated.samples):
-        return ""
+        return NOT_MEASURED
     disks, load = {"Local disk": own, "Emulated slow disk": emulated}, workloads.USUAL_LOAD
     shown: list[Test | Mix] = [*(test for test in workloads.ONE_NODE if test.name in ("set", "get")), workloads.MIX]
     rows = [[test.title, *(rate(disk, load.name_of(test)) for disk in disks.values())] for test in shown]
@@ -325,16 +325,6 @@ def problems(results: Results) -> list[str]:
     return items
 
 
-def headline(results: Results) -> str:
-    """The README's figures of three nodes."""
-    section = results.get("three-nodes")
-    if section is None or not section.samples:
-        return NOT_MEASURED
-    return paragraphs(trial_note({"": section}), three_nodes(section), wrap(
-        f"The CPU time is that of all three servers: {' and '.join(releases(section))}, on {section.date}. They share "
-        f"one machine with their clients: {section.hardware}. Runs differ by up to a third."))
-
-
 def published_blocks(results: Results) -> dict[str, str]:
     """The blocks of docs/benchmarks.md."""
     def leading(renderers: dict[str, Callable[[Section], str]]) -> str:
@@ -389,4 +379,4 @@ def files(results: Results, root: Path) -> dict[Path, str]:
     """What each file that shows figures has to contain."""
     page, readme = root / "docs/benchmarks.md", root / "README.md"
     return {page: filled(page, published_blocks(results)),
-            readme: filled(readme, {"headline": paragraphs(headline(results), both_disks(results))})}
+            readme: filled(readme, {"headline": headline(results)})}

@@ -1,7 +1,7 @@
 """What the clients send. A workload's name is its key in the results, and its title is its row in the table."""
 
 import hashlib
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 KEYS = 100_000
 KEY_BYTES = 16
@@ -142,7 +142,8 @@ APPLICATIONS: list[Steps | Queue] = [
 ]
 
 THREE_NODES: list[Workload] = [
-    *(replace(it, length=1) for it in PLAIN if not it.weak),
+    *(it for it in PLAIN if not it.weak),
+    Steps("database-set", "`SET` in a database", SET),
     *(it for it in APPLICATIONS if it.name == "enqueue"),
 ]
 
