@@ -20,7 +20,8 @@
 //!    come, and one element does not start a race among all clients.
 //! 5. Every write unblocks the clients that consume nothing.
 //! 6. Before a sequencer proposes a batch, it unblocks one client of its own node for each element,
-//!    so that the pops share that batch. They pass no client of another node.
+//!    so that the pops share that batch. They pass no client of another node. If one of them has
+//!    several keys and none pops this one, the next step comes at once and does not double.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
