@@ -64,6 +64,14 @@ pub enum Op {
         /// It names keys without the prefix of their [database](mds_types::database).
         program: Program,
     },
+    /// Consecutive commands of a Redis client, for the sequencer of a database. Each has its own
+    /// result. Unlike other requests, it may get several answers, all [`Outcome::Pipeline`].
+    Pipeline {
+        /// The database of all keys.
+        database: u8,
+        /// At least one. They take effect in this order.
+        ops: Vec<PipelinedOp>,
+    },
     /// Wait until a command may have left something at one of these keys, or until the timeout. The
     /// blocked client then runs its command again.
     Await {
@@ -113,6 +121,17 @@ pub enum Op {
     Snapshot(Box<SnapshotOp>),
 }
 
+/// A command of an [`Op::Pipeline`].
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct PipelinedOp {
+    /// A `Get`, a `Put` or an `Update`.
+    pub op: Op,
+    /// See [`RequestOptions::is_read_command`].
+    pub is_read_command: bool,
+    /// See [`RequestOptions::has_ttl`].
+    pub has_ttl: bool,
+}
+
 /// What a request came to.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Outcome {
@@ -149,6 +168,13 @@ pub enum Outcome {
         reply: Reply,
         /// For each key that it names, in order: whether that exists, and when it expires.
         found: Vec<Option<Option<u64>>>,
+    },
+    /// Answer to some commands of a `Pipeline`. Such parts may arrive in any order.
+    Pipeline {
+        /// The index of the first of them.
+        first: usize,
+        /// The results of that command and the following ones.
+        results: Vec<Result<Outcome, RequestError>>,
     },
     /// Answer to `Scan` and `Keys`.
     Page {
@@ -211,16 +237,16 @@ impl Load {
         bytes: usize::MAX,
     };
 
-    /// Adds a request of this size.
-    pub fn add(&mut self, bytes: usize) {
-        self.requests += 1;
-        self.bytes += bytes;
+    /// Adds requests.
+    pub fn add(&mut self, more: Load) {
+        self.requests += more.requests;
+        self.bytes += more.bytes;
     }
 
-    /// Removes a request of this size that was added.
-    pub fn remove(&mut self, bytes: usize) {
-        self.requests -= 1;
-        self.bytes -= bytes;
+    /// Removes requests that were added.
+    pub fn remove(&mut self, added: Load) {
+        self.requests -= added.requests;
+        self.bytes -= added.bytes;
     }
 
     /// Whether it has reached a limit. Every limit has room for one request.

@@ -87,6 +87,9 @@ impl Submit for Node {
                 }
                 return layers.submit(core, now, request, tag);
             }
+            Op::Pipeline { database, ops } => {
+                return layers.sequence_pipeline(core, now, database, ops, &request.options, tag);
+            }
             _ => return layers.submit(core, now, request, tag),
         };
         let (started_ns, request_id) = (now.mono_ns, request.options.request_id);
@@ -213,7 +216,8 @@ impl Submit for Node {
     }
 }
 
-/// What a request is counted as. Status polls and snapshots are not counted.
+/// What a request is counted as. Status polls and snapshots are not counted, and a pipeline counts
+/// its commands.
 fn kind_of(op: &Op) -> Option<OpKind> {
     match op {
         Op::Get { .. } => Some(OpKind::Get),
@@ -221,7 +225,7 @@ fn kind_of(op: &Op) -> Option<OpKind> {
         Op::Delete { .. } => Some(OpKind::Delete),
         Op::Update { .. } | Op::Await { .. } | Op::Flush { .. } => Some(OpKind::Update),
         Op::Scan { .. } | Op::Keys(_) | Op::Count { .. } | Op::Size { .. } => Some(OpKind::Scan),
-        Op::StatusPoll(_) | Op::Snapshot(_) => None,
+        Op::Pipeline { .. } | Op::StatusPoll(_) | Op::Snapshot(_) => None,
     }
 }
 
@@ -397,7 +401,9 @@ impl Layers {
                 let why = format!("this needs feature level {}", FeatureLevel::FLUSH_MARKS);
                 Err(RequestError::NotReady(why))
             }
-            Op::Put { .. } | Op::Delete { .. } => unreachable!("a plain write has its own route"),
+            Op::Put { .. } | Op::Delete { .. } | Op::Pipeline { .. } => {
+                unreachable!("plain writes and pipelines have their own routes")
+            }
         }
     }
 
@@ -405,7 +411,7 @@ impl Layers {
 
     /// Refuses a request that an import excludes, or that exceeds the limit on operations.
     #[inline]
-    fn admit(
+    pub(crate) fn admit(
         &mut self,
         core: &mut Core,
         now: Now,

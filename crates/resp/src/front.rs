@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use mds_commands::Reply;
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Now, Op, Outcome, RequestError, Submit, Tag};
@@ -40,11 +40,11 @@ use crate::connection::space::Space;
 use crate::jobs::long_reads::LongReads;
 use crate::jobs::running::RunningJob;
 use crate::nodes::failover::SentinelSettings;
-use crate::pipeline::action::Then;
 use crate::pipeline::batch::PipelineBatch;
 use crate::pipeline::coalesce::Coalescer;
-use crate::pipeline::hazards::Access;
-use crate::pipeline::{answer_later, version_of};
+use crate::pipeline::join::Joined;
+use crate::pipeline::results::Asked;
+use crate::pipeline::version_of;
 use crate::settings::ClientSettings;
 use crate::shared::Shared;
 use crate::slab::{Key, Slab};
@@ -97,16 +97,9 @@ pub struct RespFront {
 #[derive(Debug)]
 pub(super) enum Pending {
     /// All that a command asked.
-    Single {
-        conn: Key,
-        slot: u64,
-        key: Bytes,
-        space: Space,
-        access: Access,
-        then: Then,
-        /// Later commands that share the request, with their slots.
-        sharing: Vec<(u64, Then)>,
-    },
+    Single { conn: Key, asked: Asked },
+    /// Commands for a sequencer, each with its own result.
+    Joined(Joined),
     /// Several commands as one.
     PipelineBatch(Box<PipelineBatch>),
     /// A part of what a job asked.
@@ -185,6 +178,7 @@ impl RespFront {
     pub(super) fn asker_of(&self, pending: &Pending) -> Option<Key> {
         match pending {
             Pending::Single { conn, .. } => Some(*conn),
+            Pending::Joined(joined) => Some(joined.conn),
             Pending::PipelineBatch(batch) => Some(batch.conn),
             Pending::Part { job, .. } => Some(self.jobs.get(*job)?.conn),
         }
@@ -330,68 +324,22 @@ impl Frontend for RespFront {
         result: Result<Outcome, RequestError>,
         core: &mut dyn Submit,
     ) {
+        if let Ok(Outcome::Pipeline { first, results }) = result {
+            return self.on_joined_results(now, Key::from(tag.id), first, results, core);
+        }
         let Some(pending) = self.pending.remove(Key::from(tag.id)) else {
             return;
         };
-        (self.shared.throttle).on_done(now, Key::from(tag.id), &result, core);
+        (self.shared.throttle).on_done(now, Key::from(tag.id), result.is_ok(), core);
         if matches!(result, Err(RequestError::Unavailable { .. })) {
-            self.on_no_quorum(now, &pending, core);
+            self.on_no_quorum(now, self.asker_of(&pending), core);
         }
         match pending {
-            Pending::Single {
-                conn: key,
-                slot,
-                key: name,
-                space,
-                access,
-                then,
-                sharing,
-            } => {
-                if let Ok(Outcome::Evaluated { found, .. }) = &result {
-                    let keys = match &then {
-                        Then::Read(keys) => keys,
-                        _ => std::slice::from_ref(&name),
-                    };
-                    for (key, found) in keys.iter().zip(found) {
-                        self.note_found(now, space, key, *found, core);
-                    }
-                } else if then.looks_up() {
-                    for _ in 0..=sharing.len() {
-                        self.note_read(now, space, &name, &result, core);
-                    }
-                }
-                let Some(conn) = self.conns.get_mut(key) else {
-                    return;
-                };
-                conn.session.saw(version_of(&result));
-                conn.hazards.leave(std::slice::from_ref(&name), access);
-                if let Then::Watching(space) = &then {
-                    let was = commands::watched(now, &result);
-                    commands::begin_watch(conn, *space, name.clone(), was);
-                }
-                let keys = std::slice::from_ref(&name);
-                if !sharing.is_empty() && matches!(then, Then::Updated(_)) {
-                    let answers = then.answer(now, &name, result).split(sharing.len() + 1);
-                    let slots = std::iter::once(slot).chain(sharing.iter().map(|(slot, _)| *slot));
-                    for (slot, answer) in slots.zip(answers) {
-                        answer_later(conn, &mut self.shared, now, slot, (keys, false), answer);
-                    }
-                    return self.resume(now, key, core);
-                }
-                let results = std::iter::repeat_n(result, sharing.len() + 1);
-                let commands = std::iter::once((slot, then)).chain(sharing);
-                let mut paged = VecDeque::new();
-                for ((slot, then), result) in commands.zip(results) {
-                    if let Some(job) = then.job_for_pages(&name, &result) {
-                        paged.push_back((slot, job));
-                        continue;
-                    }
-                    let answer = then.answer(now, &name, result);
-                    answer_later(conn, &mut self.shared, now, slot, (keys, false), answer);
-                }
-                self.read_pages(now, key, space, paged, core);
-                self.resume(now, key, core);
+            Pending::Single { conn, asked } => {
+                self.on_result(now, conn, asked, result, core);
+                self.resume(now, conn, core);
             }
+            Pending::Joined(_) => unreachable!("a pipeline is answered command by command"),
             Pending::PipelineBatch(batch) => self.on_batch_done(now, batch, result, core),
             Pending::Part { job, part } => {
                 let Some(running) = self.jobs.get_mut(job) else {

@@ -17,6 +17,15 @@ use super::script_threads::Work;
 /// Where the core's outputs go: sockets, the store's threads, and who asked.
 pub(super) struct Outputs<'a>(pub(super) &'a Rc<DataLoop>);
 
+/// The writes that a result acknowledges.
+fn writes_in(result: &Result<Outcome, RequestError>) -> usize {
+    match result {
+        Ok(Outcome::Written { .. } | Outcome::Updated { .. }) => 1,
+        Ok(Outcome::Pipeline { results, .. }) => results.iter().map(writes_in).sum(),
+        _ => 0,
+    }
+}
+
 impl Driver for Outputs<'_> {
     /// Answers what memory can answer, and hands the rest to the threads that read.
     fn read(&mut self, core: &mut Node, now: MachineTime, questions: Vec<(Ticket, ReadQuery)>) {
@@ -55,9 +64,8 @@ impl Driver for Outputs<'_> {
         now: Now,
         answers: Vec<(Tag, Result<Outcome, RequestError>)>,
     ) {
-        let is_write =
-            |it: &&(_, _)| matches!(it.1, Ok(Outcome::Written { .. } | Outcome::Updated { .. }));
-        (self.0.writes_answered).set(answers.iter().filter(is_write).count());
+        let writes = answers.iter().map(|(_, result)| writes_in(result));
+        self.0.writes_answered.set(writes.sum());
         for (tag, result) in answers {
             if tag.front == FRONT_HTTP {
                 if let Some(caller) = self.0.calls.borrow_mut().remove(&tag.id) {

@@ -174,7 +174,7 @@ impl Core {
     /// Step 1: finds the key's replicas, and refuses a write that cannot succeed on them.
     fn admit_write(&mut self, now: Now, write: &Write) -> Result<Admitted, RequestError> {
         check_key(&write.key)?;
-        self.check_write(write)?;
+        self.check_write(&write.content, &write.options)?;
         self.check_room(write.content.bytes())?;
         if let Some(seen) = write.options.seen {
             self.observe_client(now, seen)?;
@@ -319,11 +319,15 @@ impl Core {
     /// Refuses a value that is too long and a W that is invalid, and any write while this node is
     /// not ready.
     #[inline]
-    pub fn check_write(&self, write: &Write) -> Result<(), RequestError> {
-        self.config.check_value(write.content.bytes())?;
+    pub fn check_write(
+        &self,
+        content: &PlainWrite,
+        options: &RequestOptions,
+    ) -> Result<(), RequestError> {
+        self.config.check_value(content.bytes())?;
         self.coordinating()?;
         let config = self.rings.config();
-        let w = write.options.write_quorum.unwrap_or(config.w());
+        let w = options.write_quorum.unwrap_or(config.w());
         check_quorum("w", w, config.replicas)
             .map_err(|error| RequestError::BadRequest(error.to_string()))
     }

@@ -115,6 +115,8 @@ pub(crate) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
             .includes(listing.database)
             .then_some(listing.database)?,
         Op::Flush { database } => closed_in(view, *database).map(|_| Some(*database))?,
+        // Its commands are refused one by one.
+        Op::Pipeline { .. } => return None,
         Op::Count { .. } | Op::Size { .. } | Op::StatusPoll(_) | Op::Snapshot(_) => return None,
     };
     Some(closed_in_view(view, database))

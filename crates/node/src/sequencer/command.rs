@@ -9,6 +9,7 @@ use mds_exec::{Maintenance, Program};
 use mds_types::database::database_of;
 use mds_types::{FeatureLevel, Record, Version};
 
+use super::pipelines::Position;
 use super::run::TOO_MANY_FETCHES;
 use super::sizes::SizeRequest;
 use crate::api::{Now, RequestError, Stamp, Tag};
@@ -66,6 +67,7 @@ pub(crate) enum Origin {
         tag: Tag,
         started: Now,
     },
+    Pipeline(Position),
     Size(SizeRequest),
     Nobody,
 }

@@ -176,6 +176,7 @@ impl Forwarder {
     pub(super) fn tag_of(&mut self, number: u64) -> Option<Tag> {
         match self.request(number)?.origin {
             Origin::Caller(caller, _) => caller.tag(),
+            Origin::Pipeline(position) => Some(position.tag),
             Origin::Reader { .. } | Origin::Size(_) | Origin::Nobody => None,
         }
     }

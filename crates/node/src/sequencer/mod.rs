@@ -20,8 +20,9 @@
 //!   missed batches, it has to [`catch_up`] from the [`backlog`] of another replica, and the
 //!   sequencer counts it as [`lagging`].
 //!
-//! They talk through the [`mailbox`], on this node as between nodes. [`requests`] turns the
-//! requests of clients into commands, and [`wiring`] connects the roles to the rest of the core.
+//! They talk through the [`mailbox`], on this node as between nodes. [`requests`] and
+//! [`pipelines`] turn the requests of clients into commands, and [`wiring`] connects the roles to
+//! the rest of the core.
 //!
 //! **Invariants**
 //!
@@ -46,6 +47,7 @@ mod limits;
 mod locality;
 mod mailbox;
 mod overlay;
+mod pipelines;
 mod placement;
 mod read_only;
 mod recovery;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_commands::Reply;
 use mds_dynamo::Core;
-use mds_dynamo::coordinator::write::Write;
+use mds_dynamo::coordinator::write::{PlainWrite, Write};
 use mds_types::FeatureLevel;
 use mds_types::database::DATABASE_COUNT;
 
@@ -34,6 +34,21 @@ fn client_command(keys: Vec<Bytes>, action: Action, options: &RequestOptions) ->
         is_read_command: options.is_read_command,
         ..Command::new(keys, action)
     }
+}
+
+/// Checks what the sequencer cannot check of a plain write.
+pub(super) fn check_write(
+    core: &Core,
+    now: Now,
+    content: &PlainWrite,
+    options: &RequestOptions,
+) -> Result<(), RequestError> {
+    core.check_write(content, options)?;
+    if content.expires_at_ms.is_some() {
+        // The expiry was computed by this node's clock.
+        core.time.check_for_expiry(now, now, &core.links)?;
+    }
+    Ok(())
 }
 
 impl Layers {
@@ -88,11 +103,7 @@ impl Layers {
         mut write: Write,
     ) -> Result<(), RequestError> {
         core.coordinating()?;
-        core.check_write(&write)?;
-        if write.content.expires_at_ms.is_some() {
-            // The expiry was computed here, and the sequencer cannot check it.
-            core.time.check_for_expiry(now, now, &core.links)?;
-        }
+        check_write(core, now, &write.content, &write.options)?;
         let (mut token, mut retry_of) = (None, None);
         // Only HTTP clients can repeat a write with a retry token.
         if write.writer.tag().is_some_and(|it| it.front != FRONT_RESP) {

@@ -129,27 +129,9 @@ impl Layers {
         match origin {
             Origin::Nobody => {}
             Origin::Size(request) => self.on_size(core, now, request, answer),
+            Origin::Pipeline(position) => self.answer_in_pipeline(core, now, position, answer),
             Origin::Reader { tag, started } => {
-                let answer = answer.map_err(|error| match error {
-                    RequestError::Undecided => RequestError::Overloaded(
-                        "the reply was lost when the sequencer of the database changed",
-                    ),
-                    error => error,
-                });
-                let result = answer.and_then(
-                    |Done {
-                         reply,
-                         record,
-                         found,
-                         ..
-                     }| match found.is_empty() {
-                        // By a later time, the next run may have renewed the key.
-                        true => core
-                            .show(self, (started, started), now, record.as_deref())
-                            .map(Outcome::from),
-                        false => Ok(Outcome::Evaluated { reply, found }),
-                    },
-                );
+                let result = self.outcome_of_read(core, started, now, answer);
                 self.finish(core, now, started.mono_ns, OpKind::Get, tag, result);
             }
             Origin::Caller(caller, stamp) => {
@@ -167,6 +149,29 @@ impl Layers {
                 };
                 self.reply(core, now, caller, result);
             }
+        }
+    }
+
+    /// What the client of a read is told.
+    pub(super) fn outcome_of_read(
+        &mut self,
+        core: &mut Core,
+        started: Now,
+        now: Now,
+        answer: Answer,
+    ) -> Result<Outcome, RequestError> {
+        match answer {
+            Err(RequestError::Undecided) => Err(RequestError::Overloaded(
+                "the reply was lost when the sequencer of the database changed",
+            )),
+            Err(error) => Err(error),
+            Ok(Done { reply, found, .. }) if !found.is_empty() => {
+                Ok(Outcome::Evaluated { reply, found })
+            }
+            // By a later time, the next run may have renewed the key.
+            Ok(Done { record, .. }) => core
+                .show(self, (started, started), now, record.as_deref())
+                .map(Outcome::from),
         }
     }
 

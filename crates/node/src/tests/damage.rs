@@ -122,11 +122,7 @@ fn fill_and_damage((mut trio, nodes): (Trio, [u64; 3]), damaged: [&str; 3]) -> (
 }
 
 fn pipeline(trio: &mut Trio, node: u64, op: impl Fn(&str) -> Op) -> [String; 5] {
-    let pipelined = || RequestOptions {
-        is_pipelined: true,
-        ..RequestOptions::default()
-    };
-    let tags = ["a", "b", "c", "d", "e"].map(|name| trio.submit(node, op(name), pipelined()));
+    let tags = trio.submit_pipeline(node, 0, ["a", "b", "c", "d", "e"].map(op));
     tags.map(|tag| match wait(trio, tag) {
         Err(RequestError::Unavailable { got: 1, .. }) => "unreadable".to_owned(),
         answer => text_of(answer),

@@ -479,3 +479,24 @@ fn a_repeated_write_does_not_overwrite_a_later_one() {
     }
     assert_eq!(ask(&mut trio, second, command("GET k")), "later");
 }
+
+#[test]
+fn each_command_of_one_request_runs_once_through_a_takeover() {
+    for steps in 0..STEPS_MAX {
+        let (mut trio, [first, _, third]) = sequenced();
+        let ops = [
+            command("INCR a"),
+            Op::Get { key: key("b") },
+            command("INCR b"),
+            command("INCR a"),
+        ];
+        let tags = trio.submit_pipeline(third, 0, ops);
+        for _ in 0..steps {
+            trio.step();
+        }
+        trio.kill(first);
+        let answers = tags.map(|tag| text_of(wait(&mut trio, tag)));
+        assert_eq!(answers, ["1", "Nil", "1", "2"], "after {steps} steps");
+        assert_eq!(ask(&mut trio, third, command("GET a")), "2");
+    }
+}

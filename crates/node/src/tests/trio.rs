@@ -181,8 +181,14 @@ impl Driver for Outputs<'_> {
     fn answer(&mut self, _: &mut Node, _: Now, answers: Vec<(Tag, Result<Outcome, RequestError>)>) {
         self.is_any = true;
         for (tag, result) in answers {
-            let before = self.answers.insert(tag.id, result);
-            assert!(before.is_none(), "answered twice");
+            let (first, results) = match result {
+                Ok(Outcome::Pipeline { first, results }) => (first as u64, results),
+                result => (0, vec![result]),
+            };
+            for (id, result) in (tag.id + first..).zip(results) {
+                let before = self.answers.insert(id, result);
+                assert!(before.is_none(), "answered twice");
+            }
         }
     }
 
@@ -563,6 +569,28 @@ impl Trio {
             .core
             .submit(now, Request { op, options }, tag);
         self.next_tag
+    }
+
+    /// Submits commands as one request. Returns a tag for the result of each.
+    pub(crate) fn submit_pipeline<const N: usize>(
+        &mut self,
+        number: u64,
+        database: u8,
+        ops: [Op; N],
+    ) -> [u64; N] {
+        let pipelined = |op| crate::api::PipelinedOp {
+            op,
+            is_read_command: false,
+            has_ttl: false,
+        };
+        let ops = ops.map(pipelined).into();
+        let first = self.submit(
+            number,
+            Op::Pipeline { database, ops },
+            RequestOptions::default(),
+        );
+        self.next_tag += N as u64;
+        std::array::from_fn(|index| first + index as u64)
     }
 
     pub(crate) fn answer(&mut self, tag: u64) -> Option<Result<Outcome, RequestError>> {

@@ -104,6 +104,7 @@ impl Space {
             Op::Scan { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
+            | Op::Pipeline { .. }
             | Op::StatusPoll(_)
             | Op::Snapshot(_) => op,
         }

@@ -23,7 +23,7 @@
 
 use std::collections::VecDeque;
 
-use mds_node::api::{FRONT_RESP, Load, Now, Op, Outcome, Request, RequestError, Submit, Tag};
+use mds_node::api::{FRONT_RESP, Load, Now, Op, Request, Submit, Tag};
 use mds_node::memory::LARGE_BYTES;
 use mds_node::{WINDOW_BYTES_MIN, Window};
 use mds_types::database::{DATABASE_COUNT, database_of};
@@ -58,8 +58,8 @@ struct Queue {
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     queue: usize,
-    /// Of the capacity or the reserve.
-    bytes: usize,
+    /// Of the capacity or the reserve. Each operation of a pipeline counts as a request.
+    load: Load,
     window_bytes: usize,
 }
 
@@ -97,27 +97,38 @@ fn queue_of(database: Option<u8>) -> usize {
     database.map_or(QUEUES - 1, usize::from)
 }
 
-fn cost_of(op: &Op) -> Cost {
-    let (key, bytes) = match op {
-        Op::Get { key } | Op::Delete { key } => (Some(key), key.len()),
-        Op::Put { key, value, .. } => (Some(key), key.len() + value.len()),
+/// What an operation counts for.
+pub(crate) fn bytes_of(op: &Op) -> usize {
+    let content = match op {
+        Op::Get { key } | Op::Delete { key } => key.len(),
+        Op::Put { key, value, .. } => key.len() + value.len(),
         Op::Update { keys, program } => {
             let words = keys.iter().chain(program.words().iter());
-            (keys.first(), words.map(|it| it.len() + WORD_BYTES).sum())
+            words.map(|it| it.len() + WORD_BYTES).sum()
         }
-        _ => (None, 0),
+        Op::Pipeline { ops, .. } => return ops.iter().map(|it| bytes_of(&it.op)).sum(),
+        _ => 0,
     };
-    let database = key.and_then(|key| database_of(key));
+    content + WORD_BYTES
+}
+
+fn cost_of(op: &Op) -> Cost {
+    let (database, requests) = match op {
+        Op::Get { key } | Op::Delete { key } | Op::Put { key, .. } => (database_of(key), 1),
+        Op::Update { keys, .. } => (keys.first().and_then(|key| database_of(key)), 1),
+        Op::Pipeline { database, ops } => (Some(*database), ops.len()),
+        _ => (None, 1),
+    };
     let scripts = match op {
         Op::Update { program, .. } if database.is_none() && program.has_scripts() => {
             program.text_places().len()
         }
         _ => 0,
     };
-    let bytes = bytes + WORD_BYTES;
+    let bytes = bytes_of(op);
     Cost {
         queue: queue_of(database),
-        bytes,
+        load: Load { requests, bytes },
         window_bytes: bytes.max(scripts * SCRIPT_BYTES_MIN),
     }
 }
@@ -156,7 +167,7 @@ impl Throttle {
             None => {
                 self.turns.extend(is_first.then_some(cost.queue));
                 let queue = &mut self.queues[cost.queue];
-                queue.waiting.add(cost.bytes);
+                queue.waiting.add(cost.load);
                 queue.requests.push_back((pending, request, cost));
             }
         }
@@ -167,16 +178,16 @@ impl Throttle {
         &mut self,
         now: Now,
         pending: Key,
-        result: &Result<Outcome, RequestError>,
+        is_success: bool,
         core: &mut dyn Submit,
     ) {
         if let Some(permit) = self.permits.get_mut(pending.index()).and_then(Option::take) {
             let cost = permit.cost;
-            self.in_flight[permit.pool as usize].remove(cost.bytes);
+            self.in_flight[permit.pool as usize].remove(cost.load);
             let queue = &mut self.queues[cost.queue];
-            queue.in_flight.remove(cost.bytes);
+            queue.in_flight.remove(cost.load);
             queue.window_used -= cost.window_bytes;
-            if let (Ok(_), Some(target_ns)) = (result, self.latency_target_ns) {
+            if is_success && let Some(target_ns) = self.latency_target_ns {
                 let window = &mut queue.window;
                 window.acknowledge(cost.window_bytes, permit.started_ns, now.mono_ns, target_ns);
             }
@@ -195,7 +206,7 @@ impl Throttle {
         self.turns.remove(turn);
         let queue = &mut self.queues[permit.cost.queue];
         let (pending, request, cost) = queue.requests.pop_front()?;
-        queue.waiting.remove(cost.bytes);
+        queue.waiting.remove(cost.load);
         if queue.requests.is_empty() {
             queue.requests = VecDeque::new();
         } else {
@@ -217,7 +228,9 @@ impl Throttle {
         if !self.is_window_open(now, cost.queue, 0) {
             return None;
         }
-        if !self.in_flight[Pool::Capacity as usize].fills(self.capacity) {
+        let mut limit = self.capacity;
+        limit.requests = limit.requests.saturating_sub(cost.load.requests - 1);
+        if !self.in_flight[Pool::Capacity as usize].fills(limit) {
             return Some(Permit {
                 pool: Pool::Capacity,
                 cost,
@@ -232,16 +245,16 @@ impl Throttle {
 
     /// The room for the sole command of a connection, ahead of its queue.
     fn permit_to_pass(&self, now: Now, cost: Cost) -> Option<Permit> {
-        let fits =
-            cost.bytes <= SHORT_BYTES || self.is_window_open(now, cost.queue, WINDOW_BYTES_MIN);
+        let fits = cost.load.bytes <= SHORT_BYTES
+            || self.is_window_open(now, cost.queue, WINDOW_BYTES_MIN);
         self.reserve(now, cost).filter(|_| fits)
     }
 
     fn reserve(&self, now: Now, cost: Cost) -> Option<Permit> {
         let used = self.in_flight[Pool::Reserve as usize];
-        let fits = used.requests < self.capacity.requests
-            && used.bytes + cost.bytes <= self.capacity.bytes;
-        (fits && cost.bytes <= LARGE_BYTES).then_some(Permit {
+        let fits = used.requests + cost.load.requests <= self.capacity.requests
+            && used.bytes + cost.load.bytes <= self.capacity.bytes;
+        (fits && cost.load.bytes <= LARGE_BYTES).then_some(Permit {
             pool: Pool::Reserve,
             cost,
             started_ns: now.mono_ns,
@@ -260,8 +273,8 @@ impl Throttle {
         core: &mut dyn Submit,
     ) {
         let cost = permit.cost;
-        self.in_flight[permit.pool as usize].add(cost.bytes);
-        self.queues[cost.queue].in_flight.add(cost.bytes);
+        self.in_flight[permit.pool as usize].add(cost.load);
+        self.queues[cost.queue].in_flight.add(cost.load);
         self.queues[cost.queue].window_used += cost.window_bytes;
         if self.permits.len() <= pending.index() {
             self.permits.resize(pending.index() + 1, None);

@@ -33,7 +33,7 @@ use super::nearest::client_nodes;
 use crate::commands::host_and_port;
 use crate::connection::Conn;
 use crate::connection::space::Space;
-use crate::front::{Pending, RespFront};
+use crate::front::RespFront;
 use crate::pubsub::subscriptions::Subscriptions;
 use crate::slab::Key;
 
@@ -254,13 +254,13 @@ fn are_most_down(core: &dyn Submit) -> bool {
 impl RespFront {
     /// A request has found no quorum. A connection that was opened just now, as by `redis-cli`,
     /// gets the error in any case.
-    pub(crate) fn on_no_quorum(&mut self, now: Now, pending: &Pending, core: &dyn Submit) {
+    pub(crate) fn on_no_quorum(&mut self, now: Now, asker: Option<Key>, core: &dyn Submit) {
         if !core.serves(core.view().me) || !are_most_down(core) {
             return;
         }
         self.shared.failover.is_cut_off = true;
         let is_lasting = |conn: &Conn| conn.client.age_and_idle(now).0 > 0;
-        if let Some(key) = self.asker_of(pending)
+        if let Some(key) = asker
             && self.conns.get(key).is_some_and(is_lasting)
         {
             self.cut_if_single(key);

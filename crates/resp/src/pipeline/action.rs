@@ -110,6 +110,16 @@ pub(crate) fn body_of(collection: Option<Collection>, value: Bytes) -> Body {
 }
 
 impl Then {
+    /// Whether a sequencer may evaluate the command, and return only its reply.
+    pub(crate) fn is_read_command(&self) -> bool {
+        matches!(self, Then::Value | Then::Read(_))
+    }
+
+    /// Whether it is a write whose expiry was given as a duration.
+    pub(crate) fn has_ttl(&self) -> bool {
+        matches!(self, Then::Written { has_ttl: true })
+    }
+
     /// Whether the request is a client's own look at a key.
     pub(crate) fn looks_up(&self) -> bool {
         matches!(

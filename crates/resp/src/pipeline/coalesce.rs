@@ -15,10 +15,10 @@
 //! 3. Each command gets the reply that it would have had alone.
 
 use bytes::Bytes;
-use mds_exec::Program;
 use mds_node::api::{Now, Op, Request, Submit};
 
 use super::action::{Action, Then};
+use super::join::{Joined, OpenRequest};
 use crate::connection::Conn;
 use crate::front::{Pending, RespFront};
 use crate::jobs::Job;
@@ -34,8 +34,8 @@ pub(crate) struct Coalescer {
     pub(crate) requests: Vec<(Key, Request)>,
     /// Jobs that read one key. Their requests are submitted, and cannot be answered in this pass.
     pub(crate) snapshots: Vec<Key>,
-    /// The commands that have [joined](super::join) the first request.
-    pub(super) joined: Vec<Program>,
+    /// The request behind those, which commands may still [join](super::join).
+    pub(super) open: Option<OpenRequest>,
 }
 
 /// Whether an action may be part of a batch.
@@ -51,10 +51,10 @@ impl RespFront {
     /// Submits the requests of the batch, and ends it.
     pub(crate) fn submit_coalesced(&mut self, now: Now, core: &mut dyn Submit) {
         self.coalescer.snapshots.clear();
-        self.coalescer.end_join();
+        self.close_open_request();
         for (pending, request) in self.coalescer.requests.drain(..) {
             let is_alone = || match self.pending.get(pending) {
-                Some(Pending::Single { conn, .. }) => {
+                Some(Pending::Single { conn, .. } | Pending::Joined(Joined { conn, .. })) => {
                     self.conns.get(*conn).is_some_and(Conn::has_one_command)
                 }
                 _ => false,
@@ -91,7 +91,7 @@ impl RespFront {
     ) -> Option<()> {
         let mut latest = self.coalescer.requests.iter_mut().rev().take(WINDOW);
         let (pending, request) = latest.find(|(pending, _)| {
-            matches!(self.pending.get(*pending), Some(Pending::Single { key, .. }) if key == name)
+            matches!(self.pending.get(*pending), Some(Pending::Single { asked, .. }) if asked.key == name)
         })?;
         match (&mut request.op, op) {
             (Op::Get { .. }, Op::Get { .. }) => {}
@@ -114,8 +114,10 @@ impl RespFront {
             }
             _ => return None,
         }
-        if let Pending::Single { sharing, .. } = self.pending.get_mut(*pending)? {
-            sharing.push((self.conns.get_mut(conn)?.reserve_slot(), then.clone()));
+        if let Pending::Single { asked, .. } = self.pending.get_mut(*pending)? {
+            asked
+                .sharing
+                .push((self.conns.get_mut(conn)?.reserve_slot(), then.clone()));
         }
         Some(())
     }

@@ -1,92 +1,219 @@
-//! Consecutive small additions to one key of a database go to its sequencer as one request.
+//! Consecutive short commands of a pipeline go to their database's sequencer as one request.
 //!
-//! They are then routed, numbered and answered once. Commands on different keys are not joined: a
-//! request is refused as a whole if one of its keys is closed or unreadable, and it cannot be split
-//! and sent again, because later commands are already on their way.
+//! They are then throttled, routed and answered together. Additions to one key also become one
+//! program, which the sequencer numbers and loads once.
 //!
 //! **Invariants**
 //!
-//! 1. A command joins only the request directly before it, so the pipeline keeps its order.
-//! 2. Each command has its own reply. An error of the request is the reply to all.
-//! 3. Arguments and replies are short, so the request stays far below every limit.
+//! 1. The request is submitted before any other action of the connection starts. So the pipeline
+//!    keeps its order, and all commands of a request have the same database and quorums.
+//! 2. Each command has its own reply. A refusal of the core is shared only by additions to one key.
+//! 3. The request stays in flight until all of its commands are answered.
 
-use bytes::Bytes;
 use mds_commands::Flags;
 use mds_exec::{Program, Transaction};
-use mds_node::api::{Op, Submit};
+use mds_node::api::{Now, Op, Outcome, PipelinedOp, Request, RequestError, RequestOptions, Submit};
 use mds_types::FeatureLevel;
 
 use super::action::{Action, Then};
-use super::coalesce::Coalescer;
 use super::hazards::Access;
+use super::results::Asked;
+use crate::connection::Conn;
+use crate::connection::space::Space;
 use crate::front::{Pending, RespFront};
+use crate::limits::throttle::bytes_of;
 use crate::slab::Key;
 
-/// The commands of one request. The data thread runs it without a worker.
-const COMMANDS_MAX: usize = 32;
+/// A request takes no further command once it has so many bytes, as the throttle counts them. That
+/// is some hundred commands at most, and a small part of the smallest window.
+const REQUEST_BYTES: usize = 16 * 1024;
 
-/// The limits of a command that is joined.
-const WORDS_MAX: usize = 32;
-const BYTES_MAX: usize = 1024;
+/// A longer command is a request of its own.
+const COMMAND_BYTES_MAX: usize = 4 * 1024;
 
-fn is_small_addition(program: &Program) -> bool {
-    let adds = program
-        .spec()
-        .is_some_and(|spec| spec.has(Flags::BATCH) && spec.has(Flags::DENYOOM));
-    adds && program.words().len() <= WORDS_MAX && program.bytes() <= BYTES_MAX
+/// A request begins with room for so many commands.
+const COMMANDS_RESERVED: usize = 16;
+
+/// The additions of one program, and the words of each. The data thread runs it without a worker.
+const ADDITIONS_MAX: usize = 32;
+const ADDITION_WORDS_MAX: usize = 32;
+
+/// Commands that are in flight as one request.
+#[derive(Debug)]
+pub(crate) struct Joined {
+    pub(crate) conn: Key,
+    /// One for each operation of the request, until that is answered.
+    asked: Vec<Option<Asked>>,
+    unanswered: usize,
 }
 
-impl RespFront {
-    /// Adds a command to the request before it, if it can. Returns whether it has.
-    pub(super) fn join(&mut self, conn: Key, action: &Action, core: &dyn Submit) -> bool {
-        let Coalescer {
-            requests, joined, ..
-        } = &mut self.coalescer;
-        // The batch was ended before its first update, so a longer one ends with something else.
-        if let [(pending, request)] = &requests[..]
-            && let Op::Update { program: first, .. } = &request.op
-            && let Some((key, program, then)) = ordered_update(action)
-            && let Some(Pending::Single {
-                key: first_key,
-                sharing,
-                ..
-            }) = self.pending.get_mut(*pending)
-            && key == first_key
-            && joined.len() + 1 < COMMANDS_MAX
-            && is_small_addition(first)
-            && is_small_addition(program)
-            && core.view().level >= FeatureLevel::JOINED_WRITES
-            && let Some(conn) = self.conns.get_mut(conn)
-        {
-            joined.push(program.clone());
-            sharing.push((conn.reserve_slot(), then.clone()));
-            return true;
-        }
-        false
-    }
+/// The request that further commands may still join.
+#[derive(Debug)]
+pub(crate) struct OpenRequest {
+    conn: Key,
+    database: u8,
+    options: RequestOptions,
+    ops: Vec<PipelinedOp>,
+    asked: Vec<Option<Asked>>,
+    /// The additions that follow the last operation, on its key.
+    additions: Vec<Program>,
+    bytes: usize,
 }
 
-fn ordered_update(action: &Action) -> Option<(&Bytes, &Program, &Then)> {
+/// The program of an operation that only adds to one key.
+fn addition_of<'a>(op: &'a Op, then: &Then) -> Option<&'a Program> {
+    let (Op::Update { program, .. }, Then::Updated(_)) = (op, then) else {
+        return None;
+    };
+    let spec = program.spec()?;
+    let adds = spec.has(Flags::BATCH) && spec.has(Flags::DENYOOM);
+    (adds && program.words().len() <= ADDITION_WORDS_MAX).then_some(program)
+}
+
+/// The bytes that an action would add to a request. `None` if it cannot join one.
+pub(super) fn bytes_to_join(action: &Action) -> Option<usize> {
     match action {
         Action::Ask {
-            op: Op::Update { program, .. },
+            op: op @ (Op::Get { .. } | Op::Put { .. } | Op::Update { .. }),
             access: Access::Ordered(_),
-            then: then @ Then::Updated(_),
-            key,
-        } => Some((key, program, then)),
+            ..
+        } => Some(bytes_of(op)).filter(|bytes| *bytes <= COMMAND_BYTES_MAX),
         _ => None,
     }
 }
 
-impl Coalescer {
-    /// Moves the joined commands into the first request.
-    pub(super) fn end_join(&mut self) {
-        if !self.joined.is_empty()
-            && let Some((_, request)) = self.requests.first_mut()
-            && let Op::Update { program, .. } = &mut request.op
+impl OpenRequest {
+    fn add(&mut self, conn: &mut Conn, op: Op, asked: Asked, level: FeatureLevel) {
+        if let Some(program) = addition_of(&op, &asked.then)
+            && let (Some(last_op), Some(Some(last))) = (self.ops.last(), self.asked.last_mut())
+            && last.key == asked.key
+            && addition_of(&last_op.op, &last.then).is_some()
+            && self.additions.len() + 1 < ADDITIONS_MAX
+            && level >= FeatureLevel::JOINED_WRITES
         {
-            let commands = std::iter::once(program.clone()).chain(self.joined.drain(..));
+            self.additions.push(program.clone());
+            return last.sharing.push((asked.slot, asked.then));
+        }
+        self.end_additions();
+        (conn.hazards).enter(std::slice::from_ref(&asked.key), asked.access);
+        // An operation on keys names no partition.
+        let partition_count = 1;
+        self.ops.push(PipelinedOp {
+            op: asked.space.inner(op, partition_count),
+            is_read_command: asked.then.is_read_command(),
+            has_ttl: asked.then.has_ttl(),
+        });
+        self.asked.push(Some(asked));
+    }
+
+    /// Moves the additions into the last operation.
+    fn end_additions(&mut self) {
+        if !self.additions.is_empty()
+            && let Some(Op::Update { program, .. }) = self.ops.last_mut().map(|it| &mut it.op)
+        {
+            let commands = std::iter::once(program.clone()).chain(self.additions.drain(..));
             *program = Transaction::batch(commands.collect()).into();
         }
+    }
+}
+
+impl RespFront {
+    /// Adds an action of [so many bytes](bytes_to_join) to the open request, or opens one.
+    pub(super) fn join(
+        &mut self,
+        now: Now,
+        conn_key: Key,
+        action: Action,
+        bytes: usize,
+        core: &mut dyn Submit,
+    ) {
+        let Action::Ask {
+            op,
+            key,
+            access: access @ Access::Ordered(database),
+            then,
+        } = action
+        else {
+            unreachable!("only a request for a sequencer can be joined");
+        };
+        let Some(conn) = self.conns.get_mut(conn_key) else {
+            return;
+        };
+        let open = self.coalescer.open.get_or_insert_with(|| OpenRequest {
+            conn: conn_key,
+            database,
+            options: conn.session.options(&op),
+            ops: Vec::with_capacity(COMMANDS_RESERVED),
+            asked: Vec::with_capacity(COMMANDS_RESERVED),
+            additions: Vec::new(),
+            bytes: 0,
+        });
+        let asked = Asked {
+            slot: conn.reserve_slot(),
+            key,
+            space: Space::Database(database),
+            access,
+            then,
+            sharing: Vec::new(),
+        };
+        open.add(conn, op, asked, core.view().level);
+        open.bytes += bytes;
+        if open.bytes >= REQUEST_BYTES {
+            self.submit_coalesced(now, core);
+        }
+    }
+
+    /// Puts the open request behind the others that are to be submitted.
+    pub(super) fn close_open_request(&mut self) {
+        let Some(mut open) = self.coalescer.open.take() else {
+            return;
+        };
+        open.end_additions();
+        let pending = self.pending.insert(Pending::Joined(Joined {
+            conn: open.conn,
+            unanswered: open.asked.len(),
+            asked: open.asked,
+        }));
+        let request = Request {
+            op: Op::Pipeline {
+                database: open.database,
+                ops: open.ops,
+            },
+            options: open.options,
+        };
+        self.coalescer.requests.push((pending, request));
+    }
+
+    /// Answers consecutive commands of a request, from the one with the index `first`.
+    pub(crate) fn on_joined_results(
+        &mut self,
+        now: Now,
+        pending: Key,
+        first: usize,
+        results: Vec<Result<Outcome, RequestError>>,
+        core: &mut dyn Submit,
+    ) {
+        let Some(Pending::Joined(joined)) = self.pending.get_mut(pending) else {
+            return;
+        };
+        let conn = joined.conn;
+        joined.unanswered -= results.len();
+        let answered = if joined.unanswered == 0 {
+            let rest = std::mem::take(&mut joined.asked);
+            self.pending.remove(pending);
+            let is_success = results.iter().all(Result::is_ok);
+            self.shared.throttle.on_done(now, pending, is_success, core);
+            rest
+        } else {
+            let part = joined.asked[first..].iter_mut().take(results.len());
+            part.map(Option::take).collect()
+        };
+        for (asked, result) in answered.into_iter().flatten().zip(results) {
+            if matches!(result, Err(RequestError::Unavailable { .. })) {
+                self.on_no_quorum(now, Some(conn), core);
+            }
+            self.on_result(now, conn, asked, result, core);
+        }
+        self.resume(now, conn, core);
     }
 }

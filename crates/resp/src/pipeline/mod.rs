@@ -3,8 +3,8 @@
 //!
 //! Requests complete in any order; replies leave in the order of the commands. Each command has a
 //! slot in its connection; a reply that comes early waits in it. In a database, the sequencer runs
-//! a connection's commands in their [`order`], and additions to one key [`join`] one request. On
-//! the Cluster port a command waits for earlier ones on the same key, and the commands behind it
+//! a connection's commands in their [`order`], and consecutive short ones [`join`] one request.
+//! On the Cluster port a command waits for earlier ones on the same key, and the commands behind it
 //! wait too ([`hazards`]), unless it can share their request ([`coalesce`], [`batch`]).
 
 pub(crate) mod action;
@@ -13,9 +13,10 @@ pub(crate) mod batch;
 pub(crate) mod coalesce;
 pub(crate) mod deferred;
 pub(crate) mod hazards;
-mod join;
+pub(crate) mod join;
 mod order;
 pub(crate) mod pause;
+pub(crate) mod results;
 
 use bytes::{Bytes, BytesMut};
 use mds_commands::Reply;
@@ -23,12 +24,13 @@ use mds_node::api::{Now, Op, Outcome, Request, RequestError, RequestOptions, Sub
 use mds_node::memory::LARGE_BYTES;
 use mds_types::planted;
 
-use self::action::{Action, Then};
+use self::action::Action;
 use self::answer::Answer;
 use self::batch::Joinable;
 use self::coalesce::may_coalesce;
 use self::deferred::DeferredStep;
 use self::hazards::Access;
+use self::results::Asked;
 use crate::commands;
 use crate::commands::Call;
 use crate::connection::Conn;
@@ -76,10 +78,14 @@ impl RespFront {
                 break;
             }
             let has_more = !conn.input.bytes.is_empty() && database.is_none();
-            if !may_coalesce(&action) {
-                if self.join(key, &action, core) {
-                    continue;
-                }
+            let is_request_open = self.coalescer.open.is_some();
+            if (is_request_open || !conn.input.bytes.is_empty())
+                && let Some(bytes) = join::bytes_to_join(&action)
+            {
+                self.join(now, key, action, bytes, core);
+                continue;
+            }
+            if is_request_open || !may_coalesce(&action) {
                 self.submit_coalesced(now, core);
             }
             match has_more
@@ -274,11 +280,10 @@ impl RespFront {
             } => {
                 let is_pipelined = matches!(access, Access::Ordered(_))
                     && (conn.hazards.is_busy() || matches!(op, Op::Get { .. }));
-                let is_read_command = matches!(then, Then::Value | Then::Read(_));
-                let has_ttl = matches!(then, Then::Written { has_ttl: true });
+                let is_read_command = then.is_read_command();
+                let has_ttl = then.has_ttl();
                 conn.hazards.enter(std::slice::from_ref(&name), access);
-                let pending = Pending::Single {
-                    conn: key,
+                let asked = Asked {
                     slot: conn.reserve_slot(),
                     key: name,
                     space,
@@ -293,7 +298,7 @@ impl RespFront {
                     ..conn.session.options(&op)
                 };
                 let request = request_of((op, space), options, core);
-                let pending = self.pending.insert(pending);
+                let pending = self.pending.insert(Pending::Single { conn: key, asked });
                 self.coalescer.requests.push((pending, request));
             }
             Action::Exec(mut queue, replicas) => {

@@ -66,6 +66,7 @@ impl RespFront {
             | Op::Count { .. }
             | Op::Flush { .. }
             | Op::Size { .. }
+            | Op::Pipeline { .. }
             | Op::StatusPoll(_)
             | Op::Snapshot(_) => return,
         };

@@ -3,7 +3,7 @@
 //! It behaves as the real one in what the front-end relies on: a write is stamped and takes effect
 //! when it is answered.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use mds_cluster::ClusterView;
 use mds_commands::Reply;
 use mds_exec::Program;
 use mds_node::api::{
-    Events, Load, Now, Op, Outcome, Request, RequestError, StatusPoll, Submit, Tag,
+    Events, Load, Now, Op, Outcome, Request, RequestError, RequestOptions, StatusPoll, Submit, Tag,
 };
 use mds_node::front::{Errand, ErrandDone, ErrandError, KeyChange};
 use mds_node::listing::{Goal, KeyListing, hash_bits, key_hash};
@@ -30,6 +30,8 @@ pub(super) struct FakeCore {
     pub(super) view: Arc<ClusterView>,
     pub(super) db: MemoryDatabase,
     pub(super) waiting: VecDeque<(Tag, Request)>,
+    /// The answered commands of each pipeline, by its tag. They wait and are logged one by one.
+    pub(super) pipelines: BTreeMap<u64, usize>,
     /// Every request ever submitted.
     pub(super) log: Vec<Request>,
     /// What the next requests come to instead.
@@ -136,6 +138,7 @@ impl FakeCore {
                 ..MemoryDatabase::default()
             },
             waiting: VecDeque::new(),
+            pipelines: BTreeMap::new(),
             log: Vec::new(),
             failures: VecDeque::new(),
             value_bytes_max: usize::MAX,
@@ -197,7 +200,15 @@ impl FakeCore {
         for change in &mut self.changes {
             change.writer = Some(tag);
         }
-        Some((tag, result))
+        let Some(answered) = self.pipelines.get_mut(&tag.id) else {
+            return Some((tag, result));
+        };
+        let part = Outcome::Pipeline {
+            first: *answered,
+            results: vec![result],
+        };
+        *answered += 1;
+        Some((tag, Ok(part)))
     }
 
     fn sequencer_of(&self, request: &Request) -> Option<u8> {
@@ -315,6 +326,26 @@ impl Submit for FakeCore {
         {
             let until_ns = now.mono_ns + u64::from(timeout_ms) * 1_000_000;
             return self.awaits.push((tag, keys, seen, until_ns));
+        }
+        if let Op::Pipeline { ops, .. } = request.op {
+            self.pipelines.insert(tag.id, 0);
+            for one in ops {
+                let options = RequestOptions {
+                    is_pipelined: true,
+                    is_read_command: one.is_read_command,
+                    has_ttl: one.has_ttl,
+                    ..request.options.clone()
+                };
+                self.submit(
+                    now,
+                    Request {
+                        op: one.op,
+                        options,
+                    },
+                    tag,
+                );
+            }
+            return;
         }
         self.log.push(request.clone());
         self.waiting.push_back((tag, request));

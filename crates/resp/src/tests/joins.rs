@@ -1,13 +1,15 @@
-//! Additions to one key of a database share a request.
+//! The commands of a pipeline in a database share a request, and additions to one key a program.
 
-use mds_node::api::RequestError;
-use mds_types::FeatureLevel;
+use mds_commands::Reply;
+use mds_node::api::{Outcome, RequestError};
+use mds_node::front::Frontend;
 use mds_types::random::SplitMix64;
+use mds_types::{FeatureLevel, Version};
 
 use super::Client;
 
 #[test]
-fn additions_share_requests_once_all_nodes_run_them_independently() {
+fn additions_share_programs_once_all_nodes_run_them_independently() {
     let counts = Vec::from_iter((1..=65).map(|count| format!(":{count}")));
     for (level, requests) in [(FeatureLevel(13), 65), (FeatureLevel::JOINED_WRITES, 3)] {
         let mut client = Client::single();
@@ -56,4 +58,41 @@ fn a_pipeline_gets_the_replies_of_its_commands_one_by_one() {
     let mut client = Client::single();
     assert_eq!(client.pipeline(&commands.join(";")), expected.join(" "));
     assert!(client.votes() < patient.votes());
+}
+
+#[test]
+fn a_request_ends_before_a_long_command_or_one_that_may_change_its_options() {
+    let long = format!("set c {}", "x".repeat(5_000));
+    for (between, requests) in [("set c 1", 1), ("select 0", 2), (&long, 2)] {
+        let mut client = Client::single();
+        let replies = client.pipeline(&format!("set a 1;incr b;{between};incr a;strlen b"));
+        assert_eq!(replies, "+OK :1 +OK :2 :1");
+        assert_eq!(client.core.pipelines.len(), requests);
+        assert_eq!(client.front.in_flight(), 0);
+    }
+}
+
+#[test]
+fn parts_of_a_request_may_be_answered_in_any_order() {
+    let mut client = Client::single();
+    client.send(b"incr a\r\nincr b\r\nincr c\r\nincr d\r\nincr e\r\n");
+    let (tag, _) = client.core.waiting.drain(..).next().unwrap();
+    let result_of = |index: usize| {
+        Ok(Outcome::Updated {
+            reply: Reply::length(index),
+            version: Version::default(),
+        })
+    };
+    for indexes in [2..4, 4..5, 0..2] {
+        assert_eq!(client.front.in_flight(), 1);
+        let part = Outcome::Pipeline {
+            first: indexes.start,
+            results: indexes.map(result_of).collect(),
+        };
+        client
+            .front
+            .on_done(client.now, tag, Ok(part), &mut client.core);
+    }
+    assert_eq!(client.front.in_flight(), 0);
+    assert_eq!(client.pipeline("ping"), ":0 :1 :2 :3 :4 +PONG");
 }

@@ -196,6 +196,25 @@ fn keys_beside_a_closed_prefix_are_served_and_expire() {
 }
 
 #[test]
+fn a_closed_key_fails_no_other_command_of_its_pipeline() {
+    let keyspace = Some(DATABASE);
+    let nodes = Nodes::closing(Some("k"));
+    let _session = begin(&nodes, keyspace).unwrap();
+    let open = || command(keyspace, "INCR open");
+    let closed_read = Op::Get {
+        key: stored(keyspace, b"k"),
+    };
+    let ops = [open(), plain_write(keyspace), closed_read, open()];
+    let trio = &mut nodes.world().trio;
+    let tags = trio.submit_pipeline(1, DATABASE, ops);
+    let answers = tags.map(|tag| match trio.wait_for(tag, "a command") {
+        Err(RequestError::NotReady(_)) => "closed".to_owned(),
+        answer => sequencer::text_of(answer),
+    });
+    assert_eq!(answers, ["1", "closed", "closed", "2"]);
+}
+
+#[test]
 fn a_single_command_of_a_load_can_write_the_largest_value() {
     let nodes = Nodes::new();
     let session = begin(&nodes, None).unwrap();
