@@ -62,9 +62,8 @@ use mds_storage::store::{StoreError, StoreOptions};
 use mds_tls::Tls;
 use mds_types::FeatureLevel;
 use parking_lot::Mutex;
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::task::LocalSet;
 
 pub use clock::now;
 pub use directory::random_bytes;
@@ -432,8 +431,11 @@ where
     R: Future<Output = std::io::Result<()>>,
 {
     let spawned = spawn_thread(name, move || {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        let ended = LocalSet::new().block_on(&runtime, make());
+        // The tasks of a `LocalSet` would wake each other through an eventfd.
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build_local(LocalOptions::default())?;
+        let ended = runtime.block_on(make());
         // A name that is being looked up may take longer than a node has for its end.
         runtime.shutdown_background();
         ended
