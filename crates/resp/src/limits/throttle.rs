@@ -14,7 +14,9 @@
 //!
 //! **Invariants**
 //!
-//! 1. The capacity is exceeded by one request at most, and the reserve never.
+//! 1. The capacity and the reserve are each exceeded by one request at most, and the bytes of the
+//!    reserve never. A request of several commands needs room for only one, or single commands
+//!    would take each place that is freed.
 //! 2. Requests leave a queue in their order. Only a connection's sole command passes the queue, so
 //!    the commands of each connection keep their order.
 //! 3. A request waits only while others are in flight, and the queues take turns.
@@ -228,9 +230,7 @@ impl Throttle {
         if !self.is_window_open(now, cost.queue, 0) {
             return None;
         }
-        let mut limit = self.capacity;
-        limit.requests = limit.requests.saturating_sub(cost.load.requests - 1);
-        if !self.in_flight[Pool::Capacity as usize].fills(limit) {
+        if !self.in_flight[Pool::Capacity as usize].fills(self.capacity) {
             return Some(Permit {
                 pool: Pool::Capacity,
                 cost,
@@ -252,13 +252,18 @@ impl Throttle {
 
     fn reserve(&self, now: Now, cost: Cost) -> Option<Permit> {
         let used = self.in_flight[Pool::Reserve as usize];
-        let fits = used.requests + cost.load.requests <= self.capacity.requests
+        let fits = used.requests < self.capacity.requests
             && used.bytes + cost.load.bytes <= self.capacity.bytes;
         (fits && cost.load.bytes <= LARGE_BYTES).then_some(Permit {
             pool: Pool::Reserve,
             cost,
             started_ns: now.mono_ns,
         })
+    }
+
+    /// A request takes no further command once it has so many.
+    pub(crate) fn joined_max(&self) -> usize {
+        self.part_of_queue().requests
     }
 
     fn part_of_queue(&self) -> Load {

@@ -158,7 +158,7 @@ impl RespFront {
         };
         open.add(conn, op, asked, core.view().level);
         open.bytes += bytes;
-        if open.bytes >= REQUEST_BYTES {
+        if open.bytes >= REQUEST_BYTES || open.ops.len() >= self.shared.throttle.joined_max() {
             self.submit_coalesced(now, core);
         }
     }
