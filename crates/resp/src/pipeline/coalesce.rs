@@ -91,7 +91,8 @@ impl RespFront {
     ) -> Option<()> {
         let mut latest = self.coalescer.requests.iter_mut().rev().take(WINDOW);
         let (pending, request) = latest.find(|(pending, _)| {
-            matches!(self.pending.get(*pending), Some(Pending::Single { asked, .. }) if asked.key == name)
+            let pending = self.pending.get(*pending);
+            matches!(pending, Some(Pending::Single { asked, .. }) if asked.key == name)
         })?;
         match (&mut request.op, op) {
             (Op::Get { .. }, Op::Get { .. }) => {}

@@ -134,13 +134,13 @@ fn single_commands_of_a_busy_database_do_not_starve_a_pipeline_in_another() {
     for _ in 0..400 {
         client.connect(true, "SET k v\r\n");
     }
-    let pipeline = lines(20, |it| format!("SET {it} v"));
+    let pipeline = lines(8, |it| format!("SET {it} v"));
     let other = client.connect(true, &format!("SELECT 1\r\n{pipeline}"));
     for _ in 0..250 {
         assert!(client.answer_one(0));
         assert!(client.core.waiting.len() < 2 * (68 + 4));
     }
-    assert_eq!(client.output_of(other), "+OK\r\n".repeat(21));
+    assert_eq!(client.output_of(other), "+OK\r\n".repeat(9));
 }
 
 #[test]

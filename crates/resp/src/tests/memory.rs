@@ -138,7 +138,7 @@ fn a_pipeline_advances_in_steps_that_fit_its_replies() {
         limited.client.text("GET k");
         let client = limited.using(mib);
         client.send(pipeline.as_bytes());
-        assert_eq!(client.front.in_flight(), in_flight);
+        assert_eq!(client.core.waiting.len(), in_flight);
         assert_eq!(client.front.is_paused(CONN), in_flight < 500);
         assert_eq!(client.roundtrip(b""), b"$-1\r\n".repeat(500));
     }

@@ -144,7 +144,7 @@ fn info_does_not_wait_for_the_count_of_a_large_database() {
 fn a_pipeline_goes_to_the_sequencer_at_once_and_in_order() {
     let mut client = Client::single();
     client.send(b"set a 1\r\nincr b\r\nget a\r\nmget a b\r\nset a 2\r\n");
-    assert_eq!(client.front.in_flight(), 5);
+    assert_eq!(client.core.waiting.len(), 5);
     for pick in (0..5).rev() {
         client.answer_one(pick);
     }
@@ -156,7 +156,7 @@ fn a_pipeline_goes_to_the_sequencer_at_once_and_in_order() {
 fn a_command_for_another_database_waits_for_the_earlier_ones() {
     let mut client = Client::single();
     client.send(b"set a 1\r\nset b 1\r\nselect 1\r\nset a 2\r\n");
-    assert_eq!(client.front.in_flight(), 2);
+    assert_eq!(client.core.waiting.len(), 2);
 }
 
 #[test]
