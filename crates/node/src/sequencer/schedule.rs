@@ -174,6 +174,7 @@ impl Term {
         run.count_after = count_after.flatten();
         self.sessions.has_new_attempt = false;
         self.running.1 = now_ns;
+        self.first_arrival_ns = self.queue.front().map_or(now_ns, |entry| entry.since_ns);
         self.run_queue(cx, run);
     }
 

@@ -159,6 +159,7 @@ impl Term {
             gathering: None,
             published_bytes: 0,
             running: Default::default(),
+            first_arrival_ns: 0,
             worker: Default::default(),
             behind: Default::default(),
             overlay: Overlay::default(),

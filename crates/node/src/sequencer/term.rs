@@ -107,6 +107,8 @@ pub(super) struct Term {
     pub gathering: Option<Gathering>,
     /// The forwarders whose commands are in the current run, and since when.
     pub running: (Vec<Sender>, u64),
+    /// When the first of those commands arrived. Earlier runs may have left it over.
+    pub first_arrival_ns: u64,
     pub worker: RunWatch,
     /// The replicas that have missed the last batch, and the earliest time to send them another.
     pub behind: (ReplicaSet, u64),
@@ -420,7 +422,11 @@ impl Term {
             };
         let is_slow = |since_ns: u64| is_working && now_ns >= since_ns + WORKING_AFTER_NS;
         let queued = self.queue.iter().filter(|entry| is_slow(entry.since_ns));
-        let running = self.running.0.iter().filter(|_| is_slow(self.running.1));
+        let running = self
+            .running
+            .0
+            .iter()
+            .filter(|_| is_slow(self.first_arrival_ns));
         let proposed = self.proposed.iter().filter(|it| is_slow(it.1.since_ns));
         let proposed = proposed.flat_map(|it| &it.1.results).map(|it| &it.sender);
         let senders = (proposed.chain(running)).chain(queued.map(|entry| &entry.sender));

@@ -142,3 +142,16 @@ fn the_only_replica_logs_no_answers_and_still_repeats_them_in_its_next_term() {
         takeovers + 1
     );
 }
+
+/// Like a slow script, a flush ends its run, and leaves the other commands to the next one.
+#[test]
+fn commands_that_many_short_runs_leave_over_do_not_time_out() {
+    const FLUSHES: usize = 300;
+    let (mut trio, [first, ..]) = sequenced();
+    for _ in 0..FLUSHES {
+        trio.submit(first, Op::Flush { database: 0 }, pipelined());
+    }
+    let steps = 0..FLUSHES * STEPS_MAX;
+    let answers = steps.flat_map(|_| trio.step_for_us(10_000).into_values());
+    assert_eq!(answers.take(FLUSHES).flatten().count(), FLUSHES);
+}
