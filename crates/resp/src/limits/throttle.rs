@@ -106,9 +106,9 @@ pub(crate) fn bytes_of(op: &Op) -> usize {
         Op::Put { key, value, .. } => key.len() + value.len(),
         Op::Update { keys, program } => {
             let words = keys.iter().chain(program.words().iter());
-            words.map(|it| it.len() + WORD_BYTES).sum()
+            words.map(|word| word.len() + WORD_BYTES).sum()
         }
-        Op::Pipeline { ops, .. } => return ops.iter().map(|it| bytes_of(&it.op)).sum(),
+        Op::Pipeline { ops, .. } => return ops.iter().map(|command| bytes_of(&command.op)).sum(),
         _ => 0,
     };
     content + WORD_BYTES

@@ -109,7 +109,8 @@ impl OpenRequest {
     /// Moves the additions into the last operation.
     fn end_additions(&mut self) {
         if !self.additions.is_empty()
-            && let Some(Op::Update { program, .. }) = self.ops.last_mut().map(|it| &mut it.op)
+            && let Some(last) = self.ops.last_mut()
+            && let Op::Update { program, .. } = &mut last.op
         {
             let commands = std::iter::once(program.clone()).chain(self.additions.drain(..));
             *program = Transaction::batch(commands.collect()).into();

@@ -134,7 +134,7 @@ fn single_commands_of_a_busy_database_do_not_starve_a_pipeline_in_another() {
     for _ in 0..400 {
         client.connect(true, "SET k v\r\n");
     }
-    let pipeline = lines(8, |it| format!("SET {it} v"));
+    let pipeline = lines(8, |key| format!("SET {key} v"));
     let other = client.connect(true, &format!("SELECT 1\r\n{pipeline}"));
     for _ in 0..250 {
         assert!(client.answer_one(0));
