@@ -554,7 +554,8 @@ def check_sources(lab: Lab) -> None:
     # Redis 6 has no rules for subcommands, and cannot continue its stream after a restart.
     if master.major < 7:
         return
-    manual = (Path(__file__).resolve().parent.parent / "docs/reference/import.md").read_text()
+    docs = Path(__file__).resolve().parent.parent / "docs"
+    manual = (docs / "from-redis.md").read_text() + (docs / "reference/import.md").read_text()
     rights, scan_rights = (it.split() for it in re.findall(r"^ACL SETUSER mover (.*)", manual, re.MULTILINE))
     for rules, options in ((rights, ()), (scan_rights, ("--scan",))):
         source = lab.server("--notify-keyspace-events", "EA", "--user", "mover", *rules)
