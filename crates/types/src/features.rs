@@ -177,8 +177,11 @@ impl FeatureLevel {
     /// The commands of a pipeline's batch without scripts share no limit.
     pub const JOINED_WRITES: FeatureLevel = FeatureLevel(14);
 
+    /// The engine holds compressed values, and converts its older files.
+    pub const COMPRESSED_VALUES: FeatureLevel = FeatureLevel(15);
+
     /// What this version knows.
-    pub const KNOWN: FeatureLevel = FeatureLevel(14);
+    pub const KNOWN: FeatureLevel = FeatureLevel(15);
 }
 
 impl fmt::Display for FeatureLevel {

@@ -1,5 +1,5 @@
 affinity: {}
-image: mydatastore-operator:0.5.0
+image: mydatastore-operator:0.6.0
 imagePullSecrets: []
 nodeSelector: {}
 podAnnotations: {}

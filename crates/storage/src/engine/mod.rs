@@ -30,6 +30,7 @@
 //! While an ingestion is running, a reader may see any part of its run already, key by key whole:
 //! for each key the old value or the new one, never anything else.
 
+mod backlog;
 mod directory;
 pub mod fjall;
 mod kind;
@@ -52,6 +53,7 @@ use mds_types::format::NEWER;
 
 use crate::pace::Pace;
 
+pub use self::backlog::Backlog;
 pub use self::fjall::FjallEngine;
 pub use self::kind::{
     CACHE_BYTES_DEFAULT, EngineKind, EngineOptions, UnknownEngine, open, open_with,
@@ -75,6 +77,9 @@ pub type KeyRange = (Bytes, Bytes);
 
 /// Is shown a key and its value, and returns whether it wants the next pair.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], Bytes) -> bool;
+
+/// Gives a stored value its current form, or returns `None` to leave it as it is.
+pub type Recode = fn(&[u8]) -> Option<Bytes>;
 
 /// Why an engine failed.
 #[derive(Debug, thiserror::Error)]
@@ -278,6 +283,18 @@ pub trait Engine: Send + Sync + 'static {
     /// The last run replaced values of about this many bytes with tombstones. To the engine a
     /// tombstone is an ordinary value, so only the caller knows that a purge would free space.
     fn note_superseded(&self, _bytes: u64) {}
+
+    /// Gives up compatibility with release 0.5.0, durably, and starts or resumes the conversion of
+    /// older files: in the background, each of their values passes through `recode`. The caller
+    /// repeats this after each start. An engine that has nothing to convert ignores it.
+    fn convert(&self, _recode: Recode) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Its garbage and its compaction debt. It reads no file, and does not wait.
+    fn backlog(&self) -> Backlog {
+        Backlog::default()
+    }
 
     /// Lets compaction pause between small pieces of its work. It is called once at most.
     fn set_pace(&self, _pace: Arc<dyn Pace>) {}

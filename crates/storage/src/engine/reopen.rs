@@ -30,7 +30,9 @@ use bytes::Bytes;
 use mds_disk::Shortage;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use super::{Engine, EngineError, FileId, KeyRange, Mark, RunItem, Snapshot, Trust, Visitor};
+use super::{
+    Backlog, Engine, EngineError, FileId, KeyRange, Mark, Recode, RunItem, Snapshot, Trust, Visitor,
+};
 use crate::pace::Pace;
 
 /// How long a reopening waits for calls that are running, and lets new ones wait behind it, before
@@ -94,6 +96,8 @@ pub struct ReopeningEngine {
     /// them.
     lowest_trust: Mutex<Trust>,
     pace: OnceLock<Arc<dyn Pace>>,
+    /// Set once a conversion has begun. A reopened engine resumes it.
+    recode: OnceLock<Recode>,
 }
 
 impl fmt::Debug for ReopeningEngine {
@@ -119,6 +123,7 @@ impl ReopeningEngine {
             disk_bytes: AtomicU64::new(0),
             lowest_trust: Mutex::new(Trust::Full),
             pace: OnceLock::new(),
+            recode: OnceLock::new(),
         })
     }
 
@@ -152,6 +157,9 @@ impl ReopeningEngine {
         let mut was_short = self.was_short.lock();
         if let Some(shortage) = *was_short {
             self.reopen(shortage)?;
+            if let Some(recode) = self.recode.get() {
+                self.call(|engine| engine.convert(*recode))?;
+            }
             *was_short = None;
         }
         self.call(operation).inspect_err(|error| {
@@ -271,6 +279,16 @@ impl Engine for ReopeningEngine {
 
     fn note_superseded(&self, bytes: u64) {
         self.glance(|engine| engine.note_superseded(bytes));
+    }
+
+    fn convert(&self, recode: Recode) -> Result<(), EngineError> {
+        self.change(|engine| engine.convert(recode))?;
+        self.recode.get_or_init(|| recode);
+        Ok(())
+    }
+
+    fn backlog(&self) -> Backlog {
+        self.glance(|engine| engine.backlog()).unwrap_or_default()
     }
 
     fn set_pace(&self, pace: Arc<dyn Pace>) {

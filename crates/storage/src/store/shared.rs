@@ -15,7 +15,7 @@ use super::flush::Flushing;
 use super::skips::SkipCache;
 use super::{Merged, StoreError, StoreOptions, Tables};
 use crate::cache::{RecordCache, Ticket};
-use crate::engine::{Engine, Mark};
+use crate::engine::{Backlog, Engine, Mark};
 use crate::keys::{Keyspace, with_engine_key};
 use crate::ledger::{ChangeError, Ledger, LedgerFile};
 use crate::log::segment_path;
@@ -139,6 +139,8 @@ pub struct StoreStats {
     pub run_bytes: u64,
     /// Bytes of the engine on disk, roughly.
     pub engine_bytes: u64,
+    /// The engine's garbage and compaction debt.
+    pub backlog: Backlog,
     /// Whether the store has stopped after a failure.
     pub poisoned: bool,
     /// Partitions in which the engine has met damage.
@@ -447,6 +449,7 @@ impl Shared {
             run_files: runs.len() as u64,
             run_bytes: runs.iter().map(|info| info.bytes).sum(),
             engine_bytes: self.engine.disk_bytes(),
+            backlog: self.engine.backlog(),
             poisoned: self.is_poisoned(),
             damaged_partitions: self.damaged.lock().iter().flatten().count() as u64,
         }
