@@ -19,6 +19,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{Args as ClapArgs, CommandFactory, Parser, Subcommand};
+use mds_mutations::{ARE_PLANTED, Mutation, switch};
 use mds_sim::batch::{Stopwatch, cores as machine_cores, for_each_seed};
 use mds_sim::coverage::SEEDS_MIN;
 use mds_sim::faults::{Counts, LongFault, SECOND_NS};
@@ -28,7 +29,6 @@ use mds_sim::swarm::{Feature, Features, PAIRS_SEEDS_MIN, Pairs, Swarm, all_pairs
 use mds_sim::{
     Coverage, Destroyed, Detail, RegionTrial, Report, Settings, Trial, cores, run, shrink,
 };
-use mds_types::mutation::{ARE_PLANTED, Mutation, switch};
 use tracing_subscriber::EnvFilter;
 
 use page::{PageArgs, perform, write};

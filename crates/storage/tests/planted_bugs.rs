@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_disk::FaultyDisk;
+use mds_mutations::{Mutation, assert_noticed, switch};
 use mds_storage::engine::MemoryEngine;
 use mds_storage::store::{
     FsyncPolicy, Merged, Prepare, PrepareReply, Purpose, Settlement, Store, StoreOptions,
     WipeProgress,
 };
-use mds_types::mutation::{Mutation, assert_noticed, switch};
 use mds_types::{Body, Epoch, Hlc, NodeId, PartitionId, Record, Version};
 
 fn record(epoch: u64, body: Body) -> Record {

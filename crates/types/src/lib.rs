@@ -20,7 +20,7 @@
 //! - [`fifo`]: a bounded map that forgets its oldest key first;
 //! - [`random`]: a seeded generator, the numbers of which never change;
 //! - [`limits`]: every bound that more than one crate respects, with its unit;
-//! - [`mutation`]: planted bugs for the simulator, compiled into nothing else;
+//! - [`mutation`]: the switch for planted bugs, which a release build does not have;
 //! - `sweep`: how many seeds a test runs. It reads the environment, and only tests have it.
 
 pub mod backup;

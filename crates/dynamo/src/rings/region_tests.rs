@@ -1,8 +1,8 @@
 //! Quorums by region, checked for every set of replicas.
 
+use mds_mutations::{Mutation, assert_noticed};
 use mds_protocol::quorum::Needs;
 use mds_types::Quorum::{Count, Each, Local};
-use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::quorums::majority;
 use mds_types::{Quorum, Quorums, Topology, TopologyMember};
 

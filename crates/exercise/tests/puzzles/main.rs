@@ -15,10 +15,10 @@ mod recording;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use mds_mutations::{Mutation, switch};
 use mds_sim::batch::{cores, for_each_seed};
 use mds_sim::mutations::named;
 use mds_sim::play::{Play, play};
-use mds_types::mutation::{Mutation, switch};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 
 use mds_exec::Program;
+use mds_mutations::{Mutation, assert_noticed};
 use mds_types::FeatureLevel;
 use mds_types::database::key_in;
-use mds_types::mutation::{Mutation, assert_noticed};
 
 use super::collections::knowing_all;
 use super::paxos::replicas;

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::AtomicU64;
 
+use mds_mutations::{Mutation, assert_noticed};
 use mds_types::database::slot_of_database;
-use mds_types::mutation::{Mutation, assert_noticed};
 
 use super::sequencer::{ask, command, key, replicas, sequenced, transaction, wait};
 use super::sites::{EU, Sites, US, WORLD};

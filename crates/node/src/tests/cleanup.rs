@@ -1,7 +1,7 @@
 //! Write intents that a failed proposer has left on one replica.
 
+use mds_mutations::{Mutation, assert_noticed};
 use mds_storage::store::{PROMISES_MAX, Prepare};
-use mds_types::mutation::{Mutation, assert_noticed};
 
 use super::collections::knowing_all;
 use super::paxos::{KEYS, replicas, transaction, update, voting};

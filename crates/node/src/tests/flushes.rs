@@ -111,7 +111,7 @@ fn no_diagnostic_shows_or_counts_a_flushed_key() {
 
 #[test]
 fn planted_bugs_of_flushes_are_noticed() {
-    use mds_types::mutation::{Mutation, assert_noticed};
+    use mds_mutations::{Mutation, assert_noticed};
     assert_noticed(
         Mutation::FlushIgnored,
         keys_shown_by_a_replica_that_missed_the_flush,

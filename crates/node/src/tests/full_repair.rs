@@ -269,7 +269,7 @@ fn a_replica_that_missed_a_collected_deletion_is_wiped_and_copied() {
 
 #[test]
 fn planted_a_full_repair_that_keeps_deleted_values_is_noticed() {
-    use mds_types::mutation::{Mutation, assert_noticed};
+    use mds_mutations::{Mutation, assert_noticed};
     assert_noticed(
         Mutation::FullRepairKeepsDeleted,
         deleted_values_after_an_exclusion,

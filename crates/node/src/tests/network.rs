@@ -3,8 +3,8 @@
 
 use mds_cluster::PeerView;
 use mds_exec::{Program, Script};
+use mds_mutations::{Mutation, assert_noticed};
 use mds_types::database::client_key;
-use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::{ClusterId, MemberInfo};
 
 use super::sequencer::{ask, command, key, sequenced, text_of, wait};

@@ -2,9 +2,9 @@
 
 use mds_commands::{Reply, Sweep, TreeName};
 use mds_exec::Maintenance;
+use mds_mutations::{Mutation, assert_noticed};
 use mds_protocol::quorum::ReadQuorum;
 use mds_storage::store::Purpose;
-use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::{Body, FeatureLevel, Hlc, Record};
 
 use super::collections::{counted_on_old_pages, fill, knowing_all};

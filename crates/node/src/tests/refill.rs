@@ -292,7 +292,7 @@ fn an_epoch_is_verified_although_a_key_of_it_is_always_under_a_write_intent() {
 
 #[test]
 fn planted_bugs_of_the_refill_are_noticed() {
-    use mds_types::mutation::{Mutation, assert_noticed};
+    use mds_mutations::{Mutation, assert_noticed};
     assert_noticed(Mutation::RefillCountsEarly, late_writes_missed);
     assert_noticed(
         Mutation::RefillFromOneSource,

@@ -1,7 +1,7 @@
 //! Commands that run while the previous batch is in flight, and the answers of a sequencer's own
 //! clients. Functions that return a number count what clients must not see.
 
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_mutations::{Mutation, assert_noticed};
 
 use super::ability::with_one_replica;
 use super::sequencer::{STEPS_MAX, ask, command, pipelined, sequenced, text_of, wait};

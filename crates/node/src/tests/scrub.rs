@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use mds_dynamo::anti_entropy::STEP_LOOKS_MIN;
+use mds_mutations::{Mutation, assert_noticed};
 use mds_storage::engine::Engine as _;
 use mds_storage::keys::{Keyspace, engine_key};
 use mds_storage::store::Purpose;
 use mds_types::Record;
-use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::slot::partition_of;
 
 use super::trio::{Trio, put};

@@ -326,7 +326,7 @@ fn one_broken_link_causes_no_duel() {
 
 #[test]
 fn planted_bugs_of_the_sequencer_are_noticed() {
-    use mds_types::mutation::{Mutation, assert_noticed};
+    use mds_mutations::{Mutation, assert_noticed};
     assert_noticed(Mutation::ResentRunsAgain, pipelines_broken_by_a_failover);
     assert_noticed(Mutation::ReadReplyNotKept, pipelines_broken_by_a_failover);
     assert_noticed(

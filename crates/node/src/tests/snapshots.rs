@@ -1,10 +1,10 @@
 //! Snapshots of three cores. Functions that return a number count what a backup must not show.
 
 use mds_exec::{Program, Transaction};
+use mds_mutations::{Mutation, assert_noticed};
 use mds_storage::store::Settlement;
 use mds_types::changes::{ChangePage, Frontier, absent};
 use mds_types::database::{client_key, key_in};
-use mds_types::mutation::{Mutation, assert_noticed};
 use mds_types::{Collection, Record, RingStage};
 
 use super::collections::{fill, knowing_all};

@@ -1,9 +1,9 @@
 //! Paxos rounds beside writes that no majority has: `w=1` and `local`.
 
 use mds_commands::{Events, Reply};
+use mds_mutations::{Mutation, assert_noticed};
 use mds_storage::store::{PROMISES_MAX, Prepare};
 use mds_types::Quorum;
-use mds_types::mutation::{Mutation, assert_noticed};
 
 use super::collections::knowing_all;
 use super::paxos::{KEYS, STEPS_MAX, replicas, reply_of, transaction, update};

@@ -266,7 +266,7 @@ fn committed_batches_form_one_sequence_that_a_majority_holds() {
 
 #[test]
 fn every_rule_is_needed() {
-    use mds_types::mutation::{Mutation, assert_each_noticed};
+    use mds_mutations::{Mutation, assert_each_noticed};
     let bugs = [
         Mutation::BatchPassesPromise,
         Mutation::HeadNotAdopted,

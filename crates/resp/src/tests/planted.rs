@@ -1,6 +1,6 @@
 //! Planted bugs that only clients of this front-end can see.
 
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_mutations::{Mutation, assert_noticed};
 
 use super::*;
 

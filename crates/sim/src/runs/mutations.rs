@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-use mds_types::mutation::{Mutation, is_on, switch};
+use mds_mutations::{Mutation, is_on, switch};
 
 use crate::runs::recipes::Destroyed;
 use crate::runs::run::{Settings, run};

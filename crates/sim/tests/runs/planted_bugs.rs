@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use mds_mutations::{Mutation, switch};
 use mds_sim::batch::{cores, for_each_seed};
 use mds_sim::cores::run;
 use mds_sim::mutations::{CARGO_RUN, Hunter, Recorded};
-use mds_types::mutation::{Mutation, switch};
 
 /// Seeds of three bare cores for each bug, at most.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=2_000;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mds_disk::FaultyDisk;
 use mds_disk::datadir::{self, DataDir};
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_mutations::{Mutation, assert_noticed};
 use mds_types::{ClusterConfig, IncarnationId, RingStage};
 
 use super::sim::{MS, SECOND, World, copy_of};

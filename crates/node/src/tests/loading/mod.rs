@@ -391,7 +391,7 @@ fn each_command_takes_effect_once_although_nodes_and_the_loader_crash() {
 
 #[test]
 fn the_planted_bugs_of_loading_are_noticed() {
-    use mds_types::mutation::{Mutation, assert_noticed};
+    use mds_mutations::{Mutation, assert_noticed};
     assert_noticed(Mutation::MarkerWrittenApart, loaded_wrongly);
     assert_noticed(Mutation::SweepWhileLoading, expired_early);
     assert_noticed(Mutation::ExpiryWhileLoading, expired_early);

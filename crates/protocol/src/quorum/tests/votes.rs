@@ -3,7 +3,7 @@
 use mds_types::Descent;
 
 use super::super::prepare::{ABSENT_BASE, InDoubt, Promised, Resolution};
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_mutations::{Mutation, assert_noticed};
 
 use super::*;
 

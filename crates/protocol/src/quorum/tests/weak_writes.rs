@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_mutations::{Mutation, assert_noticed};
 
 use super::super::prepare::Promised;
 use super::*;

@@ -109,7 +109,7 @@ impl World {
         let thread = thread::Builder::new()
             .stack_size(STACK_BYTES)
             .spawn(move || {
-                mds_types::mutation::switch(bug);
+                mds_mutations::switch(bug);
                 main(&link);
             });
         let program = Program {

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use mds_types::mutation::{Mutation, switch};
+use mds_mutations::{Mutation, switch};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! One fault at a time: what is refused, what poisons, what is named, what is survived.
 
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_mutations::{Mutation, assert_noticed};
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_mutations::{Mutation, assert_noticed};
 
 use super::watched::{Moment, Watched};
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mds_types::mutation::{Mutation, assert_noticed};
+use mds_mutations::{Mutation, assert_noticed};
 
 use super::directory::Directory;
 use super::epochs::flush;

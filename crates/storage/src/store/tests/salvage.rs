@@ -164,7 +164,7 @@ fn without_room_for_the_copy_nothing_is_given_up() {
 
 #[test]
 fn planted_bugs_of_the_salvage_are_noticed() {
-    use mds_types::mutation::{Mutation, assert_noticed};
+    use mds_mutations::{Mutation, assert_noticed};
     assert_noticed(Mutation::SwapBeforeMark, unmarked_losses);
     assert_noticed(Mutation::DamagedFrameSkipped, unnoticed_wal_damage);
 }

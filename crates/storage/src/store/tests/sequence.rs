@@ -139,7 +139,7 @@ fn the_acceptor_keeps_its_rules() {
 
 #[test]
 fn planted_bugs_of_the_acceptor_are_noticed() {
-    use mds_types::mutation::{Mutation, assert_noticed};
+    use mds_mutations::{Mutation, assert_noticed};
     assert_noticed(Mutation::BatchVisibleAtOnce, visible_before_commit);
     assert_noticed(Mutation::SequencePromiseForgotten, promises_forgotten);
     assert_noticed(

@@ -355,7 +355,7 @@ fn a_lock_excludes_others_for_as_long_as_it_is_renewed() {
 
 #[test]
 fn planted_bugs_are_noticed() {
-    use mds_types::mutation::{Mutation, assert_noticed};
+    use mds_mutations::{Mutation, assert_noticed};
 
     assert_noticed(Mutation::CutsMixed, torn_by_a_lost_cut);
     assert_noticed(Mutation::IncrementLacksDeletion, wrong_after_changes);

@@ -3,9 +3,9 @@
 //!
 //! **The rule**: a restore does exactly what was asked, or refuses.
 
+use mds_mutations::{Mutation, assert_each_noticed};
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::database::key_in;
-use mds_types::mutation::{Mutation, assert_each_noticed};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Epoch, Hlc, sweep};
 

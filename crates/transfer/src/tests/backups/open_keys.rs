@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mds_mutations::{Mutation, assert_each_noticed};
 use mds_types::changes::{Change, Frontier, absent};
-use mds_types::mutation::{Mutation, assert_each_noticed};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Epoch, Hlc, NodeId};
 
