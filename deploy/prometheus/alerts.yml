@@ -73,6 +73,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Free disk space on {{ $labels.instance }} is below the reserve"
+      - alert: CompactionStalled
+        expr: mydatastore_store_compaction_stalled == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Compaction on {{ $labels.instance }} lacks disk space or has met a damaged file"
+      - alert: CompactionBehind
+        expr: mydatastore_store_compaction_behind == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The garbage or the compaction debt of {{ $labels.instance }} keeps growing"
       - alert: SlowSyncs
         expr: histogram_quantile(0.99, rate(mydatastore_disk_sync_duration_seconds_bucket[5m])) > 0.5
         for: 10m

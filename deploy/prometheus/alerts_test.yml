@@ -76,6 +76,19 @@ tests:
           - {labels: '{alertname="ScrubUnresolved"}', value: 1}
           - {labels: '{alertname="ClockSkew"}', value: 1}
           - {labels: '{alertname="TransitionStuck"}', value: 1}
+  - name: compaction alerts when it is behind or stays stalled
+    interval: 1m
+    input_series:
+      - {series: 'mydatastore_store_compaction_stalled{instance="stalled"}', values: '1x5'}
+      - {series: 'mydatastore_store_compaction_stalled{instance="brief"}', values: '0x4 1'}
+      - {series: 'mydatastore_store_compaction_behind{instance="behind"}', values: '1x5'}
+      - {series: 'mydatastore_store_compaction_behind{instance="brief"}', values: '0x5'}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing",alertname!="ClusterGone"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="CompactionStalled",instance="stalled"}', value: 1}
+          - {labels: '{alertname="CompactionBehind",instance="behind"}', value: 1}
   - name: only a backup that exists can be too old
     interval: 1m
     input_series:

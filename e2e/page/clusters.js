@@ -450,7 +450,13 @@ export const STATES = {
   },
 }
 
-/** `GET /v1/disk`, as far as the overview reads it. @param {Wanted} wanted @returns {object} */
+/** The compaction of a healthy node, and of a stalled one. Further nodes are too old to report it. */
+const COMPACTIONS = [
+  { garbage_bytes: 1.2e9, debt_bytes: 9e7, snapshot_bytes: 0, unconverted_bytes: 0, stalled: false },
+  { garbage_bytes: 2.6e9, debt_bytes: 1.4e9, snapshot_bytes: 8e8, unconverted_bytes: 2e9, stalled: true },
+]
+
+/** `GET /v1/disk`. @param {Wanted} wanted @returns {object} */
 export function disk(wanted) {
   const { members, config } = cluster(wanted)
   /** @type {{name: string, id: string, alive: boolean}[]} */
@@ -460,9 +466,18 @@ export function disk(wanted) {
   const partitions = config?.partition_count ?? 0
   return {
     total: records,
+    databases: [{ database: 0, ...records }],
     nodes: all
       .filter((m) => m.alive)
-      .map(({ name, id }) => ({ node: name, id, used_bytes: 7.1e9, free_bytes: 180e9, files, records })),
+      .map(({ name, id }, index) => ({
+        node: name,
+        id,
+        used_bytes: 7.1e9,
+        free_bytes: 180e9,
+        files,
+        records,
+        compaction: COMPACTIONS[index],
+      })),
     count: { partitions, partitions_counted: partitions, counted_at_ms: null, counting: [] },
     missing: all.filter((m) => !m.alive).map(({ name, id }) => ({ node: name, id })),
   }

@@ -64,6 +64,28 @@ for (const state of Object.keys(STATES)) {
   })
 }
 
+test('compaction is shown for a healthy, a stalled and an older node', async () => {
+  const { page, quiet, close } = await open(browser, `${server.url('well')}/#/diagnostics/disk`)
+  const section = page.getByRole('region', { name: 'Compaction' })
+  assert.match(
+    await section.innerText(),
+    /stalled on node-2.*Held by snapshots\sTo convert.*node-3(\s+–){4}/s,
+  )
+  assert.deepEqual(await barriers(page), [])
+  for (const size of SIZES) {
+    await page.setViewportSize(size)
+    assert.equal(await overflow(page), 0, `wider than ${size.width} pixels`)
+    const path = `${process.env.SHOTS}/compaction-${size.width}.png`
+    if (process.env.SHOTS) await page.screenshot({ path, fullPage: true })
+  }
+  await section.getByRole('link', { name: 'node-1' }).click()
+  const facts = await page.locator('.facts', { hasText: 'Garbage' }).innerText()
+  assert.match(facts, /Garbage\s+1\.1\d?\sGiB\s+Compaction debt/)
+  assert.doesNotMatch(facts, /snapshots|convert|stalled/)
+  quiet()
+  await close()
+})
+
 test('the text in the middle of the ring covers no name', async () => {
   for (const state of ['well', 'quorum', 'region-cut']) {
     const { page, quiet, close } = await open(browser, server.url(state))

@@ -10,12 +10,14 @@
 //! 2. A member without a report is never counted as well, whatever gossip says about it.
 //! 3. The level is `well` only if every member serves and reaches every node that holds data, every
 //!    partition has N complete replicas without gaps, Raft has a leader, verification keeps up, no
-//!    import has closed a keyspace, and no disk, clock, continuous backup or Redis replica needs
-//!    attention.
+//!    import has closed a keyspace, and no disk, compaction, clock, continuous backup or Redis
+//!    replica needs attention.
 //! 4. A node may be restarted only if reads, writes and Paxos keep a quorum in every partition of
 //!    every ring in use, and Raft keeps a majority, without it.
-//! 5. Equal inputs give equal results: nothing here reads a clock or remembers an earlier call.
+//! 5. Equal inputs give equal results: nothing here reads a clock, and an assessment remembers no
+//!    earlier one. Each node keeps its own [`BacklogTrend`], and reports the result.
 
+mod backlog;
 mod cluster;
 mod databases;
 mod findings;
@@ -34,6 +36,7 @@ use std::collections::BTreeMap;
 use mds_cluster::ClusterView;
 use mds_types::NodeId;
 
+pub use backlog::{BacklogReading, BacklogTrend, CompactionReport};
 pub use databases::{
     DatabaseOutlook, DatabaseReport, database_names, databases_after_loss, inconsistent_without,
 };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mds_types::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::backlog::CompactionReport;
 use crate::databases::DatabaseReport;
 
 /// The result of asking one node for its report.
@@ -134,6 +135,9 @@ pub struct Report {
     pub promise_room_used_percent: u64,
     /// The file system of its data directory, if it has been measured.
     pub disk: Option<Disk>,
+    /// What needs attention in its compaction. Older versions report nothing.
+    #[serde(default)]
+    pub compaction: CompactionReport,
 }
 
 /// The space on the file system of a data directory.

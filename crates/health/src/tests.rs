@@ -1,6 +1,7 @@
 //! Clusters and what is said about them. `sim/src/runs/run/health.rs` tests the same against real
 //! nodes.
 
+mod backlog;
 mod regions;
 
 use std::sync::Arc;

@@ -54,6 +54,7 @@ pub mod bodies;
 pub mod bounds;
 mod collections;
 mod commands;
+mod compaction;
 mod conditions;
 mod counters;
 mod cuts;
@@ -131,6 +132,7 @@ pub struct App {
     metrics: metrics::Metrics,
     watch: watch::Watch,
     history: history::History,
+    compaction: compaction::CompactionStatus,
     /// The location of the setting `backup`.
     own_backup: std::sync::OnceLock<own_backup::OwnBackup>,
     replica_link: rdb::status::LinkStatus,
@@ -166,10 +168,12 @@ impl App {
         let settings = settings.into();
         let inquiries = database.inquiries();
         let replica_link = rdb::status::LinkStatus::default();
+        let compaction = compaction::CompactionStatus::default();
         let app = Arc::new(App {
             gate: Semaphore::new(settings.requests_max),
             body_budget: Semaphore::new(settings.memory.budget().http_bodies / 1024),
-            metrics: metrics::Metrics::new(Arc::clone(&database), &replica_link),
+            metrics: metrics::Metrics::new(Arc::clone(&database), &replica_link, &compaction),
+            compaction,
             replica_link,
             names: names::Names::of(&settings),
             watch: watch::Watch::new(look_every),

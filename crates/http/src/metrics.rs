@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::middleware::Next;
 use super::reply::{Handled, Refusal};
 use super::{App, Shared};
+use crate::compaction::CompactionStatus;
 use crate::database::{Database, Reading};
 use crate::rdb::status::LinkStatus;
 
@@ -110,7 +111,11 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    pub(super) fn new(database: Arc<dyn Database>, replica_link: &LinkStatus) -> Metrics {
+    pub(super) fn new(
+        database: Arc<dyn Database>,
+        replica_link: &LinkStatus,
+        compaction: &CompactionStatus,
+    ) -> Metrics {
         let mut registry = Registry::with_prefix("mydatastore");
         // The registry puts a full stop behind each help text.
         let requests = Family::default();
@@ -129,6 +134,7 @@ impl Metrics {
             shed.clone(),
         );
         replica_link.register(&mut registry);
+        compaction.register(&mut registry);
         registry.register_collector(Box::new(Samples(database)));
         Metrics {
             registry,

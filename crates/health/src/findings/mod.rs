@@ -2,6 +2,7 @@
 
 mod agreement;
 mod backups;
+mod compaction;
 mod databases;
 mod hosts;
 mod loading;
@@ -135,6 +136,8 @@ pub(crate) fn of(
         nodes::damage,
         nodes::promises_full,
         nodes::disk_space,
+        compaction::stalled,
+        compaction::behind,
         nodes::clocks,
         redundancy::too_few_replicas,
         redundancy::verification_lag,

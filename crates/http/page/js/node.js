@@ -6,7 +6,7 @@ import { findings } from './health.js'
 import { grave } from './marks.js'
 import { state } from './nodes.js'
 import { forHere } from './session.js'
-import { FILE_KINDS, followDisk, known, reported, versionOf } from './usage.js'
+import { backlogKinds, FILE_KINDS, followDisk, known, reported, versionOf } from './usage.js'
 
 /** @typedef {import('./model.js').Model} Model @typedef {import('./model.js').Node} Node */
 /** @typedef {import('./usage.js').NodeDisk} NodeDisk */
@@ -71,6 +71,9 @@ function facts(node, disk) {
           FILE_KINDS.map(([kind, title]) =>
             fact(h('span', { class: 'part' }, title), bytes(disk.files[kind])),
           ),
+        disk &&
+          backlogKinds([disk]).map(([kind, title]) => fact(title, known(disk.compaction?.[kind], bytes))),
+        fact('Compaction', disk?.compaction?.stalled && h('strong', null, 'stalled')),
       ),
     node.here &&
       group(

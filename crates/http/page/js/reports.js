@@ -1,8 +1,8 @@
 // The reports of the screen Diagnostics: each turns a document of the HTTP API into tables.
 
 import { linkTo } from './data/keyspaces.js'
-import { bytes, count, h, moment, plain, plural, span } from './dom.js'
-import { FILE_KINDS, known } from './usage.js'
+import { bytes, count, h, list, moment, plain, plural, span } from './dom.js'
+import { backlogKinds, FILE_KINDS, known } from './usage.js'
 import { decode, keyText, kindOf } from './value.js'
 
 /**
@@ -187,6 +187,13 @@ export function disk({ nodes, databases, total, count: counted }) {
     size ? [`${Math.round((1 - (free ?? 0) / size) * 100)}\u00a0%`, bar(1 - (free ?? 0) / size)] : '–'
   /** @type {Column<Disk['nodes'][number]>[]} */
   const files = FILE_KINDS.map(([kind, title]) => [title, 'figure', (one) => bytes(one.files[kind])])
+  /** @type {Column<Disk['nodes'][number]>[]} */
+  const backlog = backlogKinds(nodes).map(([kind, title]) => [
+    title,
+    'figure',
+    (node) => known(node.compaction?.[kind], bytes),
+  ])
+  const stalled = nodes.filter((node) => node.compaction?.stalled).map(({ node }) => node)
   return [
     table(
       'Free space',
@@ -202,6 +209,16 @@ export function disk({ nodes, databases, total, count: counted }) {
       'A node refuses new data when its free space falls below the reserve.',
     ),
     table('Files', nodes, [name, ...files], 'Allocated blocks, as du counts them.'),
+    table(
+      'Compaction',
+      nodes,
+      [name, ...backlog],
+      [
+        'Garbage is the space of overwritten and deleted values. The debt is what compaction has still to merge.',
+        stalled.length > 0 &&
+          h('strong', null, ` Compaction is stalled on ${list(stalled)}: check the free space and the log.`),
+      ],
+    ),
     table(
       'Databases',
       databases.filter((one) => one.bytes || one.tombstones),

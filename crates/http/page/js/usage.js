@@ -15,6 +15,9 @@ import { poll } from './poll.js'
  * @property {number | null} counted_at_ms
  * @property {{node: string, records: number, partitions_done: number, partitions: number}[]} counting
  *
+ * @typedef {'garbage_bytes' | 'debt_bytes' | 'snapshot_bytes' | 'unconverted_bytes'} BacklogKind
+ * @typedef {Record<BacklogKind, number> & {stalled: boolean}} Compaction
+ *
  * @typedef {object} NodeDisk
  * @property {string} node
  * @property {string} id
@@ -24,6 +27,7 @@ import { poll } from './poll.js'
  * @property {number | null} total_bytes
  * @property {number | null} reserve_bytes
  * @property {Totals | null} records
+ * @property {Compaction | null} [compaction] older versions lack it
  *
  * @typedef {object} Disk as `GET /v1/disk`
  * @property {Totals} total
@@ -44,6 +48,20 @@ export const FILES = {
 
 /** Each kind with its title. */
 export const FILE_KINDS = /** @type {[keyof typeof FILES, string][]} */ (Object.entries(FILES))
+
+/** The sizes of compaction to show for these nodes, with their titles. @param {NodeDisk[]} nodes @returns {[BacklogKind, string][]} */
+export function backlogKinds(nodes) {
+  /** @type {[BacklogKind, string][]} */
+  const occasional = [
+    ['snapshot_bytes', 'Held by snapshots'],
+    ['unconverted_bytes', 'To convert'],
+  ]
+  return [
+    ['garbage_bytes', 'Garbage'],
+    ['debt_bytes', 'Compaction debt'],
+    ...occasional.filter(([kind]) => nodes.some((node) => node.compaction?.[kind])),
+  ]
+}
 
 /** A count that is older than this is shown with its time, in milliseconds. */
 const OLD_MS = 60e3

@@ -57,12 +57,41 @@ pub struct NodeDiskBody {
     pub reserve_bytes: Option<u64>,
     /// The records that it holds. None: it has not finished a count yet.
     pub records: Option<TotalsBody>,
+    /// What its engine has still to do. None: it runs an older version, or its store is not open.
+    pub compaction: Option<CompactionBody>,
+}
+
+/// Estimates of the space that an engine has still to free, and of the work that it has to do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct CompactionBody {
+    /// Overwritten and deleted values in the current files.
+    pub garbage_bytes: u64,
+    /// What compaction has to merge or move before it can rest.
+    pub debt_bytes: u64,
+    /// Replaced files that stay on disk because a snapshot reads them.
+    pub snapshot_bytes: u64,
+    /// Files in an older format that are still to be converted.
+    pub unconverted_bytes: u64,
+    /// Whether compaction cannot go on, for lack of space or because of a damaged file.
+    pub stalled: bool,
+}
+
+impl CompactionBody {
+    fn of(metric: impl Fn(&str) -> Option<u64>) -> Option<CompactionBody> {
+        Some(CompactionBody {
+            garbage_bytes: metric("store_garbage_bytes")?,
+            debt_bytes: metric("store_compaction_debt_bytes")?,
+            snapshot_bytes: metric("store_snapshot_bytes")?,
+            unconverted_bytes: metric("store_unconverted_bytes")?,
+            stalled: metric("store_compaction_stalled")? > 0,
+        })
+    }
 }
 
 /// Allocated bytes by the kind of file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct FilesBody {
-    /// The storage engine: the records, and overwritten ones that compaction has not removed yet.
+    /// The storage engine: the compressed records, garbage, and the files that snapshots hold.
     pub engine: u64,
     /// The write-ahead log.
     pub wal: u64,
@@ -117,6 +146,7 @@ pub(super) async fn report(app: &App, mode: CountMode) -> Report {
             total_bytes: number("disk_total_bytes"),
             reserve_bytes: number("disk_reserve_bytes"),
             records: count.latest.is_some().then_some(records),
+            compaction: CompactionBody::of(number),
         },
     }
 }

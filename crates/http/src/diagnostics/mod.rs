@@ -37,7 +37,7 @@ pub use self::clients::{ClientsBody, ConnectionBody, HostBody, NodeClientsBody};
 use self::count::CountMode;
 pub use self::count::{CountBody, CountingBody, TotalsBody};
 pub(crate) use self::disk::disk;
-pub use self::disk::{DatabaseUsageBody, DiskBody, FilesBody, NodeDiskBody};
+pub use self::disk::{CompactionBody, DatabaseUsageBody, DiskBody, FilesBody, NodeDiskBody};
 pub(crate) use self::history::history;
 pub(crate) use self::hot_keys::hot_keys;
 pub use self::hot_keys::{HotKeyBody, HotKeysBody};

@@ -97,7 +97,7 @@ impl History {
 }
 
 /// Opens the history in the data directory, which the node must have locked. The future records
-/// until the node ends.
+/// until the node ends. It also takes the readings of compaction, which saves an idle node a timer.
 pub fn record(app: Arc<App>, mut node: NodeHandle, dir: &Path) -> impl Future<Output = ()> + use<> {
     *app.history.files() = Some(Files {
         points: RingFile::open(&dir.join("history-points"), POINTS_MAX, |it| it.at_ms),
@@ -120,6 +120,9 @@ pub fn record(app: Arc<App>, mut node: NodeHandle, dir: &Path) -> impl Future<Ou
     );
     async move {
         while tokio::time::timeout(CHECK_EVERY, node.view_changed()).await != Ok(false) {
+            if let Some(store) = &node.stats().store {
+                app.compaction.observe(now().mono_ns / 1_000_000, store);
+            }
             let after = observe(&node);
             let minute = before.at_ms / MINUTE_MS;
             let point = (after.at_ms / MINUTE_MS != minute).then(|| {

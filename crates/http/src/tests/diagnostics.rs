@@ -230,6 +230,13 @@ fn each_partition_is_counted_once_by_its_newest_count() {
     assert_eq!((&own["files"], &own["used_bytes"]), (&files, &json!(63)));
     assert_eq!(own["records"]["keys"], 21);
     assert_eq!(own["free_bytes"], 60u64 << 30);
+    let compaction = json!({"garbage_bytes": 0, "debt_bytes": 0, "snapshot_bytes": 0,
+        "unconverted_bytes": 0, "stalled": false});
+    assert_eq!(own["compaction"], compaction);
+    let mut older = own.clone();
+    older.as_object_mut().unwrap().remove("compaction");
+    let older: crate::diagnostics::NodeDiskBody = serde_json::from_value(older).unwrap();
+    assert_eq!(older.compaction, None);
 
     let big = served(r#"{"big_keys": "now"}"#).get("/v1/bigkeys").json();
     let keys = big["keys"].as_array().unwrap().iter();

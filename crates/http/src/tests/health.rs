@@ -93,6 +93,18 @@ fn every_part_of_another_nodes_portrait_counts() {
 }
 
 #[test]
+fn another_nodes_compaction_counts() {
+    for (compaction, expected) in [
+        (json!({"growing_garbage_bytes": 9}), "compaction_behind"),
+        (json!({"has_lasting_stall": true}), "compaction_stalled"),
+    ] {
+        let mut portrait = older_portrait();
+        portrait["compaction"] = compaction;
+        assert_eq!(kinds(&cluster(&portrait)), expected);
+    }
+}
+
+#[test]
 fn a_node_that_lacks_an_overdue_entry_of_raft_is_found() {
     let mut portrait = older_portrait();
     portrait["status"]["raft"]["applied"] = json!(9);

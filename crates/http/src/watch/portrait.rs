@@ -127,6 +127,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
         "settings": compared_settings(app),
         "backup": app.expected_backup(),
         "redis_replica": app.replica_link.shown(),
+        "compaction": app.compaction.shown(),
         "hints": hints(app, |node| name(&view, node)),
         "hints_by_id": hints(app, |node| node.to_string()),
         "unreachable": unreachable.map(ToString::to_string).collect::<Vec<_>>(),

@@ -1,8 +1,8 @@
 //! Reads from a portrait what the cluster's health depends on.
 //!
 //! Nodes of older versions send portraits too. Theirs lack `unreachable`, `unstable`,
-//! `hints_by_id`, `round_trips_ms`, `databases`, `scrub_undecided`, the indexes of Raft and the
-//! numbers about the disk.
+//! `hints_by_id`, `round_trips_ms`, `databases`, `scrub_undecided`, `compaction`, the indexes of
+//! Raft and the numbers about the disk.
 
 use mds_cluster::ClusterView;
 use mds_health::{Disk, Report};
@@ -64,6 +64,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         undecided_differences: undecided,
         is_store_damaged: whole(&numbers["store_damaged"]) > 0,
         promise_room_used_percent: whole(&numbers["promise_room_used_percent"]),
+        compaction: serde_json::from_value(portrait["compaction"].clone()).unwrap_or_default(),
         disk: numbers["disk_total_bytes"]
             .as_u64()
             .map(|total_bytes| Disk {

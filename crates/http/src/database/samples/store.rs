@@ -51,6 +51,16 @@ pub(super) fn store_samples(store: &StoreStats) -> Vec<Sample> {
         gauge "store_run_bytes" = store.run_bytes, "Bytes of the epoch index.";
         gauge "store_engine_bytes" = store.engine_bytes,
             "Approximate size of the storage engine on disk, in bytes.";
+        gauge "store_garbage_bytes" = store.backlog.garbage_bytes,
+            "Estimated bytes of overwritten and deleted values in the storage engine's files.";
+        gauge "store_compaction_debt_bytes" = store.backlog.debt_bytes,
+            "Bytes that compaction has to merge or move before it can rest.";
+        gauge "store_snapshot_bytes" = store.backlog.snapshot_bytes,
+            "Bytes of replaced files that stay on disk because a snapshot reads them.";
+        gauge "store_unconverted_bytes" = store.backlog.unconverted_bytes,
+            "Bytes of files in an older format that are still to be converted.";
+        gauge "store_compaction_stalled" = store.backlog.is_stalled.into(),
+            "1 if compaction cannot go on, for lack of space or because of a damaged file.";
         gauge "store_poisoned" = store.poisoned.into(), "1 if the store stopped after a failure.";
         gauge "store_damaged_partitions" = store.damaged_partitions,
             "Partitions in which the storage engine has met damage that is not repaired yet.";

@@ -5,7 +5,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use mds_http::diagnostics::{BigKeysBody, CountBody, DiskBody, MissingBody, NodeDiskBody};
+use mds_http::diagnostics::{
+    BigKeysBody, CompactionBody, CountBody, DiskBody, MissingBody, NodeDiskBody,
+};
 use mds_units::size_text;
 use serde::de::DeserializeOwned;
 
@@ -185,6 +187,7 @@ fn print_disk(body: &DiskBody) -> Result<(), Failure> {
             sizes.map(size_text).into()
         },
     )?;
+    print_compaction(&body.nodes)?;
     output::line("one copy of each database, uncompressed:")?;
     let databases = body.databases.iter();
     let used = databases.filter(|it| it.totals != Default::default());
@@ -203,4 +206,36 @@ fn print_disk(body: &DiskBody) -> Result<(), Failure> {
         });
     let heads = ["db", "keys", "size", "tombstones", "tombstone size"];
     print_table(&heads, rows.collect(), 0)
+}
+
+fn print_compaction(nodes: &[NodeDiskBody]) -> Result<(), Failure> {
+    let mut heads = vec!["node"];
+    let mut rows: Vec<_> = nodes.iter().map(|node| vec![node.node.clone()]).collect();
+    let mut add_column = |head, bytes_of: fn(CompactionBody) -> u64| {
+        heads.push(head);
+        for (row, node) in rows.iter_mut().zip(nodes) {
+            let bytes = node.compaction.map(bytes_of);
+            row.push(bytes.map_or("?".to_owned(), size_text));
+        }
+    };
+    let reported = || nodes.iter().filter_map(|node| node.compaction);
+    add_column("garbage", |compaction| compaction.garbage_bytes);
+    add_column("debt", |compaction| compaction.debt_bytes);
+    if reported().any(|compaction| compaction.snapshot_bytes > 0) {
+        add_column("held by snapshots", |compaction| compaction.snapshot_bytes);
+    }
+    if reported().any(|compaction| compaction.unconverted_bytes > 0) {
+        add_column("to convert", |compaction| compaction.unconverted_bytes);
+    }
+    output::line("the compaction of each engine:")?;
+    print_table(&heads, rows, 0)?;
+    for node in nodes {
+        if node.compaction.is_some_and(|compaction| compaction.stalled) {
+            output::line(format!(
+                "compaction is stalled on {}: check its free space and its log",
+                node.node
+            ))?;
+        }
+    }
+    Ok(())
 }

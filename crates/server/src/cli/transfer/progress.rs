@@ -61,7 +61,13 @@ impl Progress {
         (done, total): (u64, u64),
         in_words: &dyn Fn(u64) -> String,
     ) {
-        let (started, total) = (self.started, total.max(done).max(1));
+        if done > total {
+            // The total was an estimate, such as the compressed size of a store.
+            self.show(|| format!("{label}: {} so far", in_words(done)));
+            return;
+        }
+        let started = self.started;
+        let total = total.max(1);
         self.show(|| {
             let full = (done * BAR_COLUMNS / total) as usize;
             let bar = "#".repeat(full) + &"-".repeat(BAR_COLUMNS as usize - full);

@@ -71,6 +71,8 @@ pub(super) fn report(
         undecided_differences: scrub.undecided,
         is_store_damaged: stats.is_store_damaged,
         promise_room_used_percent: stats.promise_room_used_percent,
+        // The simulated engine is a map in memory.
+        compaction: Default::default(),
         disk: stats.disk.map(|disk| Disk {
             free_bytes: disk.free_bytes,
             total_bytes: disk.total_bytes,
