@@ -11,11 +11,13 @@ import socket
 import ssl
 import subprocess
 import sys
+import threading
 import time
 import urllib.request
+from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 PASSWORD = "e2e-password"
 PATIENCE_S = 60.0
@@ -140,6 +142,10 @@ class Node:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE_S) as reply:
             return json.load(reply)
 
+    def metrics(self) -> dict[str, float]:
+        """By their names without `mydatastore_` and `_total`."""
+        return dict(self.get("/v1/status")["numbers"])
+
     def cpu_s(self) -> float:
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
@@ -162,6 +168,45 @@ class Node:
                 with contextlib.suppress(FileNotFoundError):
                     sizes.append(Path(folder, name).stat().st_blocks * 512)
         return sizes
+
+
+def space_by_folder(directory: Path) -> Counter[str]:
+    """The allocated bytes under each folder of a directory. Its own files count as `.`."""
+    sizes: Counter[str] = Counter()
+    for folder, _, names in os.walk(directory):
+        top = os.path.relpath(folder, directory).partition(os.sep)[0]
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                sizes[top] += os.stat(f"{folder}/{name}").st_blocks * 512
+    return sizes
+
+
+class SpaceWatch:
+    """Measures a directory five times a second during a `with` block."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.latest = space_by_folder(directory)
+        self.peak = self.latest
+        self.is_over = threading.Event()
+        self.thread = threading.Thread(target=self.run)
+
+    def __enter__(self) -> Self:
+        self.thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.is_over.set()
+        self.thread.join()
+        self.sample()
+
+    def run(self) -> None:
+        while not self.is_over.wait(0.2):
+            self.sample()
+
+    def sample(self) -> None:
+        self.latest = space_by_folder(self.directory)
+        self.peak = max(self.peak, self.latest, key=Counter.total)
 
 
 def start_cluster(
