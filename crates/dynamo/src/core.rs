@@ -8,7 +8,7 @@ use mds_cluster::{ClusterView, MemberState};
 use mds_protocol::placement::Placement;
 use mds_storage::store::Ledger;
 use mds_types::slot::partition_of;
-use mds_types::{Epoch, Hlc, HlcClock, NodeId, PartitionId, planted};
+use mds_types::{Epoch, FeatureLevel, Hlc, HlcClock, NodeId, PartitionId, planted};
 
 use crate::anti_entropy::reunion::Reunion;
 use crate::anti_entropy::{AntiEntropy, RingReport, SyncReport};
@@ -179,6 +179,7 @@ impl Core {
         self.unshare_reads();
 
         let epoch_before = self.view.epoch;
+        let level_before = self.view.level;
         let floors_before = std::mem::replace(&mut self.view, view).floors.clone();
         self.rings.adopt(self.view.rings.clone());
 
@@ -190,6 +191,10 @@ impl Core {
         } else if floors_before != self.view.floors {
             self.store.batch.floors = Some(self.view.floors.clone());
         }
+        if self.view.level > level_before {
+            self.tell_store_of_level();
+        }
+        self.forget_withdrawn_damage();
         let members = &self.view.members;
         self.links.forget_all_but(|peer| members.contains_key(peer));
         let is_known = |node: &NodeId| members.contains_key(node) || *node == self.view.me;
@@ -197,6 +202,10 @@ impl Core {
         self.abilities.retain(is_known);
         self.relays.retain(is_known);
         self.sync.regroup(&self.rings, self.view.me);
+    }
+
+    fn tell_store_of_level(&mut self) {
+        self.store.batch.allows_compression |= self.view.level >= FeatureLevel::COMPRESSED_VALUES;
     }
 
     /// The cluster is in a later epoch: what is two behind is closed.
@@ -216,6 +225,7 @@ impl Core {
         self.ticker.wake();
 
         self.is_store_open = true;
+        self.tell_store_of_level();
         if self.view.epoch > Epoch(0) {
             self.begin_epoch();
         }
@@ -341,6 +351,9 @@ impl Core {
         }
         if let Some(partitions) = done.damaged.take() {
             self.on_damage(partitions);
+        }
+        if done.is_damage_refuted {
+            self.on_damage_refuted();
         }
         self.store.on_done(done);
         self.abilities.work.on_store_done();

@@ -38,6 +38,7 @@ const CLOCK_SKEW_US_MAX: u64 = 5_000_000;
 #[rustfmt::skip]
 const SETTINGS: &[(&str, Kind)] = &[
     ("engine", Ruled(&["fjall", "leveldb"])),
+    ("compression", Word(&["lz4", "none"])),
     ("single_listen", Listen),
     ("http_names", Names),
     ("sentinel_names", Names),

@@ -6,8 +6,7 @@
 //!
 //! Partition first, so that a partition is one contiguous range: scanned, streamed and dropped as a
 //! whole. The key comes last and is not delimited, so no client can inject a separator. The value
-//! is the record's binary form ([`mds_types::Record::encode`]), which holds everything, the key
-//! included.
+//! is the record's [stored form](crate::stored), which holds everything, the key included.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use mds_types::PartitionId;

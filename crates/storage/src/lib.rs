@@ -11,6 +11,7 @@ pub mod pace;
 pub mod runs;
 pub mod space;
 pub mod store;
+pub mod stored;
 
 mod cache;
 mod closed_leaves;

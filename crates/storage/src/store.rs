@@ -36,6 +36,7 @@
 mod acceptor;
 mod chores;
 mod collect;
+mod compression;
 mod damage;
 mod damage_record;
 mod flush;
@@ -94,6 +95,7 @@ use crate::table::{Entry, Table};
 pub use self::acceptor::promises::PROMISES_MAX;
 pub use self::acceptor::{Held, Prepare, PrepareReply, Undecided};
 pub use self::collect::{Collected, Dead};
+pub use self::compression::Compression;
 pub use self::flush::Flusher;
 pub use self::listing::{KeyPage, KeySpan};
 pub use self::many::{KeyQuery, KeyState};
@@ -742,6 +744,7 @@ impl Store {
     /// Whether there is work for the flusher: a table waits, or one of its chores.
     pub fn wants_flush(&self) -> bool {
         self.shared.wants_flush()
+            || self.shared.conversion.is_due()
             || self.shared.chores.lock().is_any_due()
             || self.shared.runs.damaged_epoch().is_some()
     }

@@ -53,6 +53,7 @@ impl Origin {
             }
             Command::Ack { member, .. }
             | Command::Ready { member, .. }
+            | Command::WithdrawDamage { member, .. }
             | Command::ReportStore { member, .. } => *member == self.node && self.is_present(local),
             _ => false,
         }

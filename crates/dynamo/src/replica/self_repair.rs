@@ -15,6 +15,8 @@
 //!    replace it like any dead node.
 //! 4. A node whose store has stopped exits, because only a restart can tell what is on its disk. If
 //!    the store has met damage, the node first waits for a grant in the same way.
+//! 5. A node withdraws its report only if this start has found the whole store intact, and has met
+//!    no damage since. The store keeps its own record until Raft has none.
 
 use mds_cluster::state::{Damage, Obstacle, StoreReport};
 use mds_cluster::{ClusterView, MemberState};
@@ -45,6 +47,8 @@ pub(crate) struct SelfRepair {
     /// The grant of the latest salvage. `None` until the shell has tried to open the store.
     salvaged: Option<u64>,
     damage: Option<Damage>,
+    /// The store has refuted its record of damage, and still keeps it.
+    is_refuted: bool,
     /// Why the store does not open, and since when.
     refusal: Option<(String, u64)>,
     /// Why the store has stopped after it had opened, and since when.
@@ -100,6 +104,22 @@ impl Core {
         damage.partitions.extend(partitions);
     }
 
+    /// The store had a record of damage, and this start has found it intact.
+    pub(crate) fn on_damage_refuted(&mut self) {
+        self.repair.is_refuted = true;
+        self.forget_withdrawn_damage();
+    }
+
+    /// Lets the store drop a refuted record once Raft has no report. Only a view that shows this
+    /// start includes all reports of the earlier ones.
+    pub(crate) fn forget_withdrawn_damage(&mut self) {
+        let view = &*self.view;
+        let known_boot = view.members.get(&view.me).map(|member| member.boot);
+        if known_boot == Some(view.my_boot) && !view.repairs.open.contains_key(&view.me) {
+            self.store.batch.forgets_damage |= std::mem::take(&mut self.repair.is_refuted);
+        }
+    }
+
     /// Whether the store has met damage, whether or not Raft has recorded that.
     pub fn is_store_damaged(&self) -> bool {
         self.repair.damage.is_some()
@@ -115,6 +135,7 @@ impl Core {
             salvaged_ms: self.repair.salvaged?,
             damage: damage.clone(),
             missing: self.missing_partitions().collect(),
+            is_proven_intact: self.repair.is_refuted && damage.is_none(),
         })
     }
 

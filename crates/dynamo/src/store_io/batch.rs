@@ -74,6 +74,10 @@ pub struct StoreBatch {
     pub rounds_above: Option<Hlc>,
     /// Databases are written only through sequencers from now on.
     pub expects_batches: bool,
+    /// The cluster's level allows compressed values from now on.
+    pub allows_compression: bool,
+    /// Raft has no report of the damage that the store has refuted, so its record can go.
+    pub forgets_damage: bool,
     /// A clock mark to make durable.
     pub mark: Option<Hlc>,
     /// Writes to keep for replicas that missed them.
@@ -114,6 +118,8 @@ impl StoreBatch {
             && !self.asks_for_left_over
             && self.rounds_above.is_none()
             && !self.expects_batches
+            && !self.allows_compression
+            && !self.forgets_damage
             && self.mark.is_none()
             && self.hints.is_empty()
             && self.hint_reads.is_empty()
@@ -166,6 +172,8 @@ impl StoreBatch {
         self.asks_for_left_over |= later.asks_for_left_over;
         self.rounds_above = self.rounds_above.or(later.rounds_above);
         self.expects_batches |= later.expects_batches;
+        self.allows_compression |= later.allows_compression;
+        self.forgets_damage |= later.forgets_damage;
         self.mark = later.mark.max(self.mark);
         self.hints.append(&mut later.hints);
         self.hint_reads.append(&mut later.hint_reads);
@@ -280,6 +288,8 @@ pub struct StoreDone {
     pub wrong: Vec<PartitionId>,
     /// The partitions in which the engine has met damage, when there is more of it.
     pub damaged: Option<Vec<u16>>,
+    /// The store had a record of damage, and this start has found it intact. It is told once.
+    pub is_damage_refuted: bool,
 }
 
 impl StoreDone {
@@ -289,6 +299,7 @@ impl StoreDone {
     pub(super) fn is_news(&self) -> bool {
         self.failed.is_some()
             || self.damaged.is_some()
+            || self.is_damage_refuted
             || self.ledger.is_some()
             || self.disk.is_some()
             || self.collected > 0

@@ -140,6 +140,8 @@ pub struct StoreIo {
     cache_watch: CacheWatch,
     /// The damage that was last reported.
     damaged: Option<BTreeSet<PartitionId>>,
+    /// The start has refuted a record of damage, and the core has not heard of that yet.
+    is_refutation_untold: bool,
 }
 
 /// Records to merge, and who waits for what becomes of them.
@@ -173,6 +175,7 @@ impl StoreIo {
             sequenced: BTreeSet::new(),
             cache_watch: CacheWatch::default(),
             damaged: None,
+            is_refutation_untold: store.is_damage_refuted(),
             disk,
             store,
             hints,
@@ -208,6 +211,9 @@ impl StoreIo {
         let mut done = StoreDone::default();
         if let Some(is_only_copy) = group.is_only_copy {
             self.store.set_only_copy(is_only_copy);
+        }
+        if group.allows_compression {
+            self.store.allow_compression();
         }
         self.keep_reserve(&mut group, &mut done);
         if let Some(watch) = group.cache_watch.take() {
@@ -318,6 +324,10 @@ impl StoreIo {
             self.ledger = ledger.clone();
             done.ledger = Some(ledger);
         }
+        if batch.forgets_damage {
+            self.store.forget_refuted_damage();
+        }
+        done.is_damage_refuted = std::mem::take(&mut self.is_refutation_untold);
         let damaged = self.store.record_damage(batch.mono_ns);
         if damaged != self.damaged {
             done.damaged = Some(damaged.iter().flatten().map(|it| it.0).collect());

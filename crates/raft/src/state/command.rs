@@ -228,6 +228,14 @@ pub enum Command {
         /// The keys that it evicts.
         policy: mds_types::EvictionPolicy,
     },
+    /// A member has found its whole store intact, and withdraws its report of damage. Only once
+    /// [`FeatureLevel::COMPRESSED_VALUES`] is in force.
+    WithdrawDamage {
+        /// The member.
+        member: NodeId,
+        /// Its start number. The evidence of an earlier start is refused.
+        boot: u64,
+    },
 }
 
 impl fmt::Display for Command {
@@ -287,6 +295,7 @@ impl fmt::Display for Command {
             Command::NoteFollower(it) => write!(f, "note the backup to {:?}", it.location),
             Command::ForgetFollower(location) => write!(f, "forget the backup to {location:?}"),
             Command::ReportStore { member, .. } => write!(f, "{member} reports on its store"),
+            Command::WithdrawDamage { member, .. } => write!(f, "{member} has an intact store"),
             Command::GrantRepair { member, .. } => write!(f, "grant a repair to {member}"),
             Command::MergeSettings(_) => write!(f, "store the cluster's settings"),
             // What is kept of passwords is for no log.

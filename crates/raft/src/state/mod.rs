@@ -191,6 +191,7 @@ impl ClusterState {
                 boot,
                 report,
             } => self.report_store(*member, *boot, report),
+            Command::WithdrawDamage { member, boot } => self.withdraw_damage(*member, *boot),
             Command::GrantRepair { member, at_ms } => self.grant_repair(*member, *at_ms),
             Command::MergeSettings(change) => self.merge_settings(change),
             Command::SetUser { name, was, becomes } => {

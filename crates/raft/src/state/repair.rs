@@ -11,6 +11,7 @@
 //! 3. A member gets one grant in [`REPAIR_INTERVAL_MS`] at most.
 //! 4. The ring does not change between a grant and its salvage, unless the member is removed. What
 //!    the member has reported to a ring change therefore stays true.
+//! 5. A member that finds its whole store intact can withdraw its report, but only before a grant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -47,6 +48,10 @@ pub struct StoreReport {
     pub salvaged_ms: u64,
     /// Its partitions that it has still to refill.
     pub missing: BTreeSet<u16>,
+    /// This start has found the whole store intact. Older nodes know no such field, so it travels
+    /// as [`Command::WithdrawDamage`](super::Command::WithdrawDamage).
+    #[serde(skip)]
+    pub is_proven_intact: bool,
 }
 
 /// How far a repair is.
@@ -236,6 +241,23 @@ impl ClusterState {
             Some(repair) => self.repairs.open.insert(member, repair),
             None => self.repairs.open.remove(&member),
         };
+        Response::Done
+    }
+
+    /// Whether a member has a report of damage that it could withdraw now.
+    pub fn can_withdraw_damage(&self, member: NodeId) -> bool {
+        let mut waiting = self.repairs.in_stage(RepairStage::Reported);
+        self.level >= FeatureLevel::COMPRESSED_VALUES && waiting.any(|node| node == member)
+    }
+
+    pub(super) fn withdraw_damage(&mut self, member: NodeId, boot: u64) -> Response {
+        if self.members.get(&member).map(|known| known.boot) != Some(boot) {
+            return Response::Refused("the report is not from a running member".to_owned());
+        }
+        if !self.can_withdraw_damage(member) {
+            return Response::Refused("the member has no report that it can withdraw".to_owned());
+        }
+        self.repairs.open.remove(&member);
         Response::Done
     }
 

@@ -10,8 +10,8 @@ use mds_types::{FeatureLevel, MemberInfo};
 
 use super::units;
 use super::value::{
-    ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop, ProtectedMode,
-    RingModeKind, TlsMode, with_host,
+    Compression, ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop,
+    ProtectedMode, RingModeKind, TlsMode, with_host,
 };
 
 /// One field, as tools and people see it.
@@ -158,6 +158,10 @@ config_fields! {
     engine: EngineKind = EngineKind::Fjall, "fjall|leveldb|memory",
         "The storage engine. A data directory records the engine that created it.",
         "A directory cannot be opened with another engine. `memory` loses all data on restart.";
+    compression: Compression = Compression::Lz4, "lz4|none",
+        "How the storage engine compresses values, from feature level 15 on. A change applies to \
+         values that are written afterwards.",
+        "With `none`, text and JSON take more disk space.";
     fsync: FsyncPolicy = FsyncPolicy::Always, "always|interval:MS|os",
         "When the WAL is synced to disk: before each acknowledgement (`always`), within MS \
          milliseconds, or when the operating system decides (`os`).",

@@ -25,8 +25,8 @@ pub use sources::{ConfigError, Effective, Origin, mistyped};
 pub(crate) use sources::{read_text, unquoted};
 pub(crate) use value::with_host;
 pub use value::{
-    ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop, ProtectedMode,
-    RingModeKind, TlsMode,
+    Compression, ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop,
+    ProtectedMode, RingModeKind, TlsMode,
 };
 
 /// What the environment variable of a field begins with.

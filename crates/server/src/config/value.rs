@@ -252,6 +252,16 @@ word_value! {
 }
 
 word_value! {
+    /// How the storage engine holds values.
+    Compression {
+        /// Each value that gains from it is compressed with LZ4.
+        Lz4 = "lz4",
+        /// New values stay plain.
+        None = "none",
+    }
+}
+
+word_value! {
     /// Who decides on changes of the ring.
     RingModeKind {
         /// Only administrators do.

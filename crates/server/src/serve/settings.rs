@@ -7,10 +7,12 @@ use mds_cluster::membership::Introduction;
 use mds_cluster::{GossipTiming, RaftTiming, RingMode};
 use mds_node::{CoreConfig, GcConfig, LayerConfig};
 use mds_storage::hints::HintLimits;
-use mds_storage::store::{FsyncPolicy as StoreFsync, StoreOptions};
+use mds_storage::store::{
+    Compression as StoreCompression, FsyncPolicy as StoreFsync, StoreOptions,
+};
 use mds_tls::Tls;
 
-use crate::config::{ConfigValue, EngineKind, FsyncPolicy, NodeConfig, RingModeKind};
+use crate::config::{Compression, ConfigValue, EngineKind, FsyncPolicy, NodeConfig, RingModeKind};
 use crate::resp::ClientSettings;
 
 /// Raft's election timeout is drawn from once to this many times the configured one.
@@ -31,6 +33,10 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
                 FsyncPolicy::Always => StoreFsync::Always,
                 FsyncPolicy::IntervalMs(ms) => StoreFsync::Interval { ms },
                 FsyncPolicy::Os => StoreFsync::Os,
+            },
+            compression: match config.compression {
+                Compression::Lz4 => StoreCompression::Lz4,
+                Compression::None => StoreCompression::None,
             },
             cache_bytes_max: size(config.cache_bytes_max),
             table_bytes_max: budget.memtable,

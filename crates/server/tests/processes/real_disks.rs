@@ -4,6 +4,8 @@
 
 use std::time::{Duration, Instant};
 
+use mds_types::random::SplitMix64;
+
 use crate::cluster::lab::Lab;
 use crate::cluster::load::{Load, check_all};
 
@@ -18,7 +20,10 @@ const VICTIM: usize = 3;
 
 /// Writes large values through the other nodes, which have to take each of them.
 fn put_ballast(lab: &Lab, count: usize) {
-    let value = vec![b'b'; BALLAST_BYTES];
+    // Random letters keep their size in the engine.
+    let mut random = SplitMix64::new(1);
+    let letter = |_| b'a' + random.below(26) as u8;
+    let value: Vec<u8> = (0..BALLAST_BYTES).map(letter).collect();
     for number in 0..count {
         let node = number % 2 + 1;
         let path = format!("/v1/kv/ballast-{number}");

@@ -476,8 +476,11 @@ fn a_damaged_single_node_fails_digest_export_and_dbsize_and_says_why() {
     };
     let node = fresh(root.path(), NODE);
     // The keys fill several blocks, and an ordinary start reads none in the middle.
+    let mut random = mds_types::random::SplitMix64::new(1);
     for number in 10..70 {
-        let set = format!("SET key{number} value{number}{}", "x".repeat(200));
+        let letter = |_| char::from(b'a' + random.below(26) as u8);
+        let incompressible: String = (0..200).map(letter).collect();
+        let set = format!("SET key{number} value{number}{incompressible}");
         assert_eq!(reply(NODE, &set), "+OK");
     }
     let node = restart(node);
@@ -513,6 +516,44 @@ fn a_damaged_single_node_fails_digest_export_and_dbsize_and_says_why() {
     assert_eq!(reply(NODE, "SET key40 new"), "+OK");
     let size = reply(NODE, "DBSIZE");
     assert!(size.contains("the store is damaged"), "{size}");
+}
+
+#[test]
+fn a_single_node_withdraws_its_report_of_damage_once_its_files_are_intact() {
+    const NODE: u16 = 86;
+    let root = tempfile::tempdir().unwrap();
+    let home = root.path().join((PORT + NODE).to_string());
+    let stop = |mut node: Node| {
+        drop(Client::connect(PORT + NODE).unwrap().call(&["SHUTDOWN"]));
+        assert!(node.child.wait().unwrap().success());
+    };
+    let is_reported = || {
+        let (_, status) = ask(NODE, &["status", "--json"]);
+        status.contains("repair_refused")
+    };
+    let node = fresh(root.path(), NODE);
+    assert_eq!(reply(NODE, "SET key value"), "+OK");
+    stop(node);
+
+    let node = fresh(root.path(), NODE);
+    let mut tables = fs::read_dir(home.join("engine/keyspaces/1/tables")).unwrap();
+    let table = tables.next().unwrap().unwrap().path();
+    let intact = fs::read(&table).unwrap();
+    let mut damaged = intact.clone();
+    damaged[50] ^= 1;
+    fs::write(&table, damaged).unwrap();
+    assert_eq!(ask(NODE, &["digest"]).0, 1);
+    eventually(is_reported);
+    stop(node);
+    let record = home.join(mds_disk::datadir::DAMAGE_RECORD);
+    assert!(record.exists());
+
+    fs::write(&table, intact).unwrap();
+    let _node = fresh(root.path(), NODE);
+    eventually(|| !record.exists() && !is_reported());
+    let location = root.path().join("backups");
+    let location = location.to_str().unwrap();
+    assert_eq!(ask(NODE, &["backup", "create", location]).0, 0);
 }
 
 #[test]

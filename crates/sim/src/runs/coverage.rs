@@ -73,7 +73,7 @@ const FAULTS: [&str; 59] = [
 ];
 
 /// States of the nodes that every such batch reaches.
-const STATES: [&str; 36] = [
+const STATES: [&str; 37] = [
     "all closed epochs verified",
     "leader elected",
     "epoch closed",
@@ -88,6 +88,7 @@ const STATES: [&str; 36] = [
     "request refused by a replica",
     "record superseded",
     "segment flushed",
+    "value compressed",
     "write refused for lack of disk space",
     "token refused by a wrong clock",
     "more nodes than replicas",

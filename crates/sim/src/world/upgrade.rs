@@ -21,8 +21,11 @@ const LATER: [Upgrade; 2] = [
     Upgrade::of_release(12, "upgraded from level 12"),
 ];
 
-/// The latest release. Only a swarm draws it.
-const LATEST: Upgrade = Upgrade::of_release(13, "upgraded from level 13");
+/// The latest releases. Only a swarm draws them.
+const LATEST: [Upgrade; 2] = [
+    Upgrade::of_release(13, "upgraded from level 13"),
+    Upgrade::of_release(14, "upgraded from level 14"),
+];
 
 /// The upgrade of a run.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +56,7 @@ impl Upgrade {
     pub(crate) fn draw_from(least: FeatureLevel, random: &Random) -> Upgrade {
         let mut releases = Vec::from(LATER);
         releases.retain(|release| release.from >= least);
-        releases.push(LATEST);
+        releases.extend(LATEST);
         releases[random.part("upgrade", 2).index(releases.len())]
     }
 

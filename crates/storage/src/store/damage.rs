@@ -8,6 +8,7 @@ use mds_types::{PartitionId, Record};
 use super::shared::Shared;
 use super::{StoreError, StoreReader};
 use crate::engine::FileId;
+use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_range};
 
 /// The search for the end of a damaged range compares so many bytes beyond the last readable key's
 /// length, and never more than [`SEARCHED_BYTES_MAX`]. It takes eight reads for each.
@@ -51,6 +52,31 @@ impl StoreReader {
             }
         }
         first_error.map_or_else(|| self.shared.check_trusted(), Err)
+    }
+
+    /// Whether all of the engine is shown to be intact: each file, and each record of the
+    /// partitions that are here. An engine without checksums of whole files cannot show that. This
+    /// is one long read, for a store that does not serve yet.
+    pub(super) fn prove_intact(&self) -> Result<bool, StoreError> {
+        let engine = &*self.shared.engine;
+        self.check_files()?;
+        if engine.files()?.is_empty() {
+            return Ok(false);
+        }
+        let ledger = self.ledger();
+        for (partition, _) in ledger.partitions().filter(|(_, entry)| entry.is_indexed()) {
+            let (from, to) = engine_range(partition, Keyspace::Eventual, None);
+            let mut decoded = Ok(());
+            let visited = engine.visit(&from, &to, &mut |key, value| {
+                let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
+                decoded = self.shared.decode_engine(key, value).map(drop);
+                decoded.is_ok()
+            });
+            self.shared.noting_damage(Some(partition), visited)?;
+            decoded?;
+        }
+        self.shared.check_trusted()?;
+        Ok(!engine.has_met_damage())
     }
 
     /// Checks one of these files, and returns its length.

@@ -9,16 +9,19 @@
 //!
 //! 1. The cell exists only if the present engine has met damage. So a cell that cannot be read
 //!    stands for damage in unknown partitions.
-//! 2. Only a salvage that replaces the engine removes it. One that is given up does not.
+//! 2. A salvage that replaces the engine removes it. One that is given up does not.
 //! 3. A disk that refuses the cell delays no report and fails no request.
+//! 4. Without a salvage only evidence ends it: a start that finds the whole engine intact *refutes*
+//!    it. The store then counts as undamaged. The cell stays until Raft has no report either,
+//!    because only the cell makes the next start gather that evidence again.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
 use bytes::{Buf, BufMut};
-use mds_disk::Disk;
 use mds_disk::cell::DurableCell;
 use mds_disk::datadir::DAMAGE_RECORD;
+use mds_disk::{Disk, remove_durably};
 use mds_types::PartitionId;
 
 use super::{Store, StoreError};
@@ -79,6 +82,40 @@ fn read_partitions(disk: &dyn Disk) -> Option<BTreeSet<PartitionId>> {
 }
 
 impl Store {
+    /// At a start: refutes the record, or has the engine find again any damage that would pass the
+    /// checks of a read.
+    pub(super) fn check_recorded_damage(&mut self) {
+        if self.damage_record.partitions.is_none() {
+            return;
+        }
+        tracing::info!("the store has met damage before: checking the engine's files");
+        match self.reader().prove_intact() {
+            Ok(true) => {
+                tracing::info!("all files and records are intact: the store is not damaged");
+                *self.shared.damaged.lock() = None;
+            }
+            Ok(false) => {}
+            Err(error) => tracing::warn!(%error, "the engine has failed its check"),
+        }
+    }
+
+    /// Whether damage is recorded, but this start has found the engine intact and met none since.
+    pub fn is_damage_refuted(&self) -> bool {
+        self.damage_record.partitions.is_some() && self.reader().damaged_partitions().is_none()
+    }
+
+    /// Removes the record of damage if it is refuted. After a failure the next start checks again.
+    pub fn forget_refuted_damage(&mut self) {
+        if !self.is_damage_refuted() {
+            return;
+        }
+        // A failed removal may have taken effect, so new damage has to write the cell in any case.
+        self.damage_record.partitions = None;
+        if let Err(error) = remove_durably(&*self.shared.disk, DAMAGE_RECORD) {
+            tracing::warn!(%error, "cannot delete the refuted record of damage");
+        }
+    }
+
     /// Returns the [damaged partitions](super::StoreReader::damaged_partitions), and makes them
     /// durable if they have changed. It then stops a store whose engine is unusable, because a
     /// write could be neither flushed nor backed up.

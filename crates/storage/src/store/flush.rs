@@ -52,6 +52,9 @@ const ROOM_PROBE_WRITE_BYTES: usize = 64 * 1024;
 /// Rows that are flushed between two looks at whether to give way: some tens of microseconds.
 const ROWS_A_STEP: usize = 64;
 
+/// The same in bytes of records, which take time to compress.
+const BYTES_A_STEP: usize = 32 * 1024;
+
 /// What one attempt to flush leaves to the next.
 #[derive(Default)]
 pub(super) struct Flushing {
@@ -187,10 +190,14 @@ impl Flusher {
         probed.map_err(|error| Shortage::of(&error))
     }
 
-    /// Flushes the oldest frozen table, however busy the engine is.
+    /// Flushes the oldest frozen table, however busy the engine is. A conversion that is due begins
+    /// first, also if no table waits.
     pub(super) fn flush_oldest(&self) -> Result<bool, StoreError> {
         let mut flushing = self.shared.flushing.lock();
         self.shared.check_sound()?;
+        if self.shared.conversion.is_due() {
+            self.attempt(&mut flushing, 0, |_| self.begin_conversion())?;
+        }
         let next = {
             let tables = self.shared.tables.read();
             let frozen = &tables.frozen;
@@ -199,17 +206,29 @@ impl Flusher {
         let Some(table) = next else {
             return Ok(false);
         };
-        if let Some(before) = flushing.was_short
-            && let Err(now) = self.find_room(table.bytes())
-        {
-            return Err(StoreError::short(now.unwrap_or(before)));
-        }
-        let flushed = self.flush(&table, &mut flushing);
-        flushing.was_short = flushed.as_ref().err().and_then(StoreError::shortage);
-        flushed.map_err(|error| self.shared.poison_unless_short(error))?;
+        self.attempt(&mut flushing, table.bytes(), |flushing| {
+            self.flush(&table, flushing)
+        })?;
         self.shared.add(Counter::Flushes, 1);
         self.enforce_run_limits()?;
         Ok(true)
+    }
+
+    /// Does work that writes about so many bytes. After a shortage it first looks for room.
+    fn attempt(
+        &self,
+        flushing: &mut Flushing,
+        bytes: usize,
+        work: impl FnOnce(&mut Flushing) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        if let Some(before) = flushing.was_short
+            && let Err(now) = self.find_room(bytes)
+        {
+            return Err(StoreError::short(now.unwrap_or(before)));
+        }
+        let done = work(flushing);
+        flushing.was_short = done.as_ref().err().and_then(StoreError::shortage);
+        done.map_err(|error| self.shared.poison_unless_short(error))
     }
 
     fn flush(&self, table: &Arc<Table>, flushing: &mut Flushing) -> Result<(), StoreError> {
@@ -265,13 +284,21 @@ impl Flusher {
             rows.add_next(self, table);
             sorted
         });
+        let recode = self.recode();
+        let mut bytes_since_step = 0;
         let mut run = entries.enumerate().map(|(at, entry)| {
             let key = engine_key(entry.partition, Keyspace::Eventual, entry.key());
             self.step_at(at);
+            bytes_since_step += entry.encoded.len();
+            if bytes_since_step >= BYTES_A_STEP {
+                bytes_since_step = 0;
+                self.step();
+            }
             let is_tombstone = |record: Record| record.kind() == Kind::Tombstone;
             let is_gone = entry.gone
                 || (planted!(TombstoneDropped) && entry.record().is_ok_and(is_tombstone));
-            (key, (!is_gone).then(|| entry.encoded.clone()))
+            let stored = || recode(&entry.encoded).unwrap_or_else(|| entry.encoded.clone());
+            (key, (!is_gone).then(stored))
         });
         match self.shared.engine.ingest(&mut run) {
             // A failed write says nothing about the stored data.

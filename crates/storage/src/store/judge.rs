@@ -60,6 +60,7 @@ use crate::keys::bucket_of;
 use crate::ledger::{Ledger, NeededRows, has_passed};
 use crate::prefetch::GROUP_KEYS;
 use crate::row::{Rank, row_hash};
+use crate::stored;
 use crate::table::{Entry, KeyHashing, is_collectable};
 
 /// What is written for a record.
@@ -122,6 +123,34 @@ impl Accepted<'_> {
     }
 }
 
+/// A compressed string in the engine, whose value a merge does not need.
+struct Unexpanded {
+    version: Version,
+    epoch: Epoch,
+    plain_bytes: usize,
+}
+
+impl Unexpanded {
+    /// `None` if the stored record has to be decoded. Its digest counts at the same version and in
+    /// the same epoch, and a collectable record goes to the caller of the merge.
+    fn of(value: &Bytes, arriving: &Record) -> Option<Unexpanded> {
+        if !stored::is_compressed(value) {
+            return None;
+        }
+        let header = stored::decode_header(value.clone()).ok()?;
+        let is_enough = header.key == arriving.key
+            && header.kind() == Kind::Value
+            && header.version != arriving.version
+            && header.epoch != arriving.epoch
+            && !is_collectable(&header);
+        is_enough.then(|| Unexpanded {
+            version: header.version,
+            epoch: header.epoch,
+            plain_bytes: stored::plain_len(value),
+        })
+    }
+}
+
 /// The current record of a key, and where it is.
 enum Current<'a> {
     /// In the table that is being written. This much of it is enough, nearly always.
@@ -130,6 +159,8 @@ enum Current<'a> {
     Older(Entry),
     /// In the engine, or the cache of what it holds.
     Engine(Record),
+    /// In the engine, and only its header was read.
+    Unexpanded(Unexpanded),
     /// Earlier in the batch.
     Batch(&'a Record),
     /// In the engine, if there is one, and it cannot be read. Its version is this one at most.
@@ -142,6 +173,7 @@ impl Current<'_> {
             Current::Active { version, .. } => *version,
             Current::Older(entry) => entry.version,
             Current::Engine(record) => record.version,
+            Current::Unexpanded(header) => header.version,
             Current::Batch(record) => record.version,
             Current::Unreadable(at_most) => *at_most,
         }
@@ -152,6 +184,7 @@ impl Current<'_> {
             Current::Active { epoch, .. } => *epoch,
             Current::Older(entry) => entry.epoch,
             Current::Engine(record) => record.epoch,
+            Current::Unexpanded(header) => header.epoch,
             Current::Batch(record) => record.epoch,
             // It may be any, so the hashes of all later epochs are rebuilt.
             Current::Unreadable(_) => Epoch(u64::MAX),
@@ -170,6 +203,11 @@ impl Current<'_> {
             Current::Older(entry) => Ok(shared.decode(entry)?.rank()),
             Current::Engine(record) => Ok(record.rank()),
             Current::Batch(record) => Ok(record.rank()),
+            Current::Unexpanded(_) => {
+                let record = shared.get_from_engine(key)?;
+                let missing = || StoreError::corrupt("engine", 0, "a record has vanished");
+                Ok(record.ok_or_else(missing)?.rank())
+            }
             Current::Unreadable(_) => Err(StoreError::corrupt("engine", 0, "unreadable record")),
         }
     }
@@ -186,6 +224,8 @@ enum InTables {
     Older(Entry),
     /// In the cache or the engine, which have answered without waiting.
     Beneath(Record),
+    /// In the engine, which has answered without waiting.
+    Unexpanded(Unexpanded),
     /// There is no record of it.
     Gone,
     /// The cache and the engine have to be asked.
@@ -275,7 +315,7 @@ pub(super) fn judge<'a>(
                 if matches!(purpose, Purpose::Rebuild { .. }) {
                     shared.cache.forget(&record.key);
                 }
-                let current = current_of(shared, ticket, partition, &record.key, in_tables);
+                let current = current_of(shared, ticket, partition, record, in_tables);
                 // The place right behind the unreadable version is reserved.
                 let is_below = |max: &Version| max.hlc.0.saturating_add(1) < record.version.hlc.0;
                 let overwritten = || {
@@ -368,7 +408,7 @@ fn find_all<'a>(
         }
         for ((purpose, record), (in_tables, _)) in group.zip(&mut found[first..]) {
             if matches!(in_tables, InTables::No) && !matches!(purpose, Purpose::Rebuild { .. }) {
-                *in_tables = find_beneath(shared, &record.key).unwrap_or(InTables::No);
+                *in_tables = find_beneath(shared, record).unwrap_or(InTables::No);
             }
         }
     }
@@ -377,13 +417,17 @@ fn find_all<'a>(
 
 /// Asks the cache and the engine. The engine starts to read what it lacks, so the disk reads of a
 /// batch overlap. A record that is about to be replaced is not put into the cache.
-fn find_beneath(shared: &Shared, key: &[u8]) -> Option<InTables> {
+fn find_beneath(shared: &Shared, arriving: &Record) -> Option<InTables> {
+    let key = &arriving.key[..];
     if let Some(record) = shared.get_from_cache(key) {
         return Some(InTables::Beneath(record));
     }
     let partition = partition_of(key, shared.options.partition_count);
     Some(match shared.engine_value_without_waiting(partition, key)? {
-        Some(value) => InTables::Beneath(shared.decode_engine(key, value).ok()?),
+        Some(value) => match Unexpanded::of(&value, arriving) {
+            Some(header) => InTables::Unexpanded(header),
+            None => InTables::Beneath(shared.decode_engine(key, value).ok()?),
+        },
         None => InTables::Gone,
     })
 }
@@ -467,7 +511,7 @@ pub(super) fn judge_rows<'a>(
             partition,
         };
         let in_tables = shared.tables.read().find(&header.key);
-        let verdict = current_of(shared, ticket, partition, &header.key, in_tables)
+        let verdict = current_of(shared, ticket, partition, header, in_tables)
             .and_then(|current| arriving.judge_row(*rank, current.as_ref(), &accepted));
         let (outcome, row) = shared
             .readable(verdict)?
@@ -483,7 +527,7 @@ fn current_of<'a>(
     shared: &Shared,
     ticket: Ticket,
     partition: PartitionId,
-    key: &[u8],
+    arriving: &Record,
     in_tables: InTables,
 ) -> Result<Option<Current<'a>>, StoreError> {
     match in_tables {
@@ -491,9 +535,19 @@ fn current_of<'a>(
         InTables::Active(version, epoch) => Ok(Some(Current::Active { version, epoch })),
         InTables::Older(entry) => Ok(Some(Current::Older(entry))),
         InTables::Beneath(record) => Ok(Some(Current::Engine(record))),
+        InTables::Unexpanded(header) => Ok(Some(Current::Unexpanded(header))),
         InTables::No => {
-            let record = shared.get_beneath_tables(ticket, partition, key)?;
-            Ok(record.map(Current::Engine))
+            let key = &arriving.key[..];
+            if let Some(record) = shared.get_from_cache(key) {
+                return Ok(Some(Current::Engine(record)));
+            }
+            let Some(value) = shared.engine_value(partition, key)? else {
+                return Ok(None);
+            };
+            Ok(Some(match Unexpanded::of(&value, arriving) {
+                Some(header) => Current::Unexpanded(header),
+                None => Current::Engine(shared.decode_and_cache(ticket, partition, key, value)?),
+            }))
         }
     }
 }
@@ -553,6 +607,11 @@ impl<'a> Arriving<'a, '_> {
                     beneath: match current {
                         Some(Current::Older(entry)) => entry.record().ok().map(Beneath::of),
                         Some(Current::Engine(record)) => Some(Beneath::of(record)),
+                        Some(Current::Unexpanded(header)) => Some(Beneath {
+                            kind: Kind::Value,
+                            collectable: None,
+                            bytes: header.plain_bytes,
+                        }),
                         Some(
                             Current::Active { .. } | Current::Batch(_) | Current::Unreadable(_),
                         )

@@ -20,6 +20,7 @@ use mds_types::{PartitionId, Record};
 use super::skips::{RECORD_COST, SKIPPED_COST_MIN, Skip, successor};
 use super::{StoreError, StoreReader, Tables};
 use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_key};
+use crate::stored;
 use crate::table::{PartitionKeys, Table, is_live_key};
 
 /// The cost of the records that one page reads, in bytes: about 25,000 tombstones.
@@ -97,8 +98,8 @@ struct EnginePass {
 }
 
 impl EnginePass {
-    fn take_record(&mut self, record: &Record) {
-        let cost = RECORD_COST + record.encoded_len();
+    fn take_record(&mut self, record: &Record, plain_bytes: usize) {
+        let cost = RECORD_COST + plain_bytes;
         self.cost += cost;
         if !is_live_key(record) {
             self.extend_gap(&record.key, &record.key, cost);
@@ -185,7 +186,11 @@ impl StoreReader {
             let skip = self.shared.skips.lock().containing(partition, key).cloned();
             match skip.and_then(|skip| skip.header) {
                 Some(header) => Ok(Some(header)),
-                None => self.shared.get_from_engine(key),
+                None => {
+                    let value = self.shared.engine_value(partition, key)?;
+                    let decode = |value| self.shared.decode_header(key, value);
+                    value.map(decode).transpose()
+                }
             }
         })?;
         Ok(record.as_ref().map(Record::header))
@@ -304,8 +309,9 @@ impl StoreReader {
             let skip = shared.skips.lock().next_from(partition, &from).cloned();
             let skip = skip.filter(|skip| span.engine_key(&skip.start) < end);
             let to = (skip.as_ref()).map_or(end.clone(), |skip| span.engine_key(&skip.start));
-            self.visit_records(partition, (&span.engine_key(&from), &to), |record| {
-                pass.take_record(record);
+            let start = span.engine_key(&from);
+            self.visit_headers(partition, (&start, &to), |record, plain_bytes| {
+                pass.take_record(record, plain_bytes);
                 !pass.ends_at(&record.key, limit)
             })?;
             let Some(skip) = skip.filter(|_| pass.page.end.is_none()) else {
@@ -327,12 +333,13 @@ impl StoreReader {
         Ok(pass.page)
     }
 
-    /// Shows the engine's records in a range of engine keys, until `visitor` returns false.
-    fn visit_records(
+    /// Shows the header and the plain length of each record in a range of engine keys, until
+    /// `visitor` returns false.
+    fn visit_headers(
         &self,
         partition: PartitionId,
         (from, to): (&[u8], &[u8]),
-        mut visitor: impl FnMut(&Record) -> bool,
+        mut visitor: impl FnMut(&Record, usize) -> bool,
     ) -> Result<(), StoreError> {
         if from >= to {
             return Ok(());
@@ -341,7 +348,9 @@ impl StoreReader {
         let engine = self.shared.readable_engine()?;
         let visited = engine.visit(from, to, &mut |key, value| {
             let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
-            goes_on = self.shared.decode_engine(key, value).map(|it| visitor(&it));
+            let plain_bytes = stored::plain_len(&value);
+            let header = self.shared.decode_header(key, value);
+            goes_on = header.map(|header| visitor(&header, plain_bytes));
             matches!(goes_on, Ok(true))
         });
         self.shared.noting_damage(Some(partition), visited)?;

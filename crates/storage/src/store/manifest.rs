@@ -5,10 +5,10 @@
 //! writes. The newest segment is vouched for by its [synced length](mds_disk::synced_length).
 //!
 //! ```text
-//! cell of: oldest segment 8 | (epoch 8 | segment 8)* | format 1 | mark 12
+//! cell of: oldest segment 8 | (epoch 8 | segment 8)* | format 1 | mark 12 | 1 if compression is allowed
 //! ```
 //!
-//! Older releases ignore the last two fields, which are shorter than a run, and do not write them.
+//! Older releases ignore the last fields, which are shorter than a run, and do not write them.
 //!
 //! **Invariants**
 //!
@@ -31,6 +31,7 @@ use crate::engine::Mark;
 use crate::runs::RunInfo;
 
 const MARK_FORMAT_1: u8 = 1;
+const ALLOWS_COMPRESSION: u8 = 1;
 
 /// The files that a store has had.
 #[derive(PartialEq, Eq, Debug)]
@@ -40,6 +41,8 @@ pub(super) struct Manifest {
     pub(super) runs: Vec<(Epoch, u64)>,
     /// The engine has reached at least this mark.
     pub(super) mark: Option<Mark>,
+    /// See [`compression`](super::compression). It is recorded only with a mark.
+    pub(super) allows_compression: bool,
 }
 
 /// The limit on run files bounds its size.
@@ -57,11 +60,13 @@ impl Manifest {
         let oldest_segment = rest.try_get_u64_le().ok()?;
         let run = |mut entry: &[u8]| (Epoch(entry.get_u64_le()), entry.get_u64_le());
         let runs = rest.chunks_exact(16);
-        let mark = runs.remainder().strip_prefix(&[MARK_FORMAT_1]);
+        let mut tail = runs.remainder().strip_prefix(&[MARK_FORMAT_1]);
+        let mark = tail.as_mut().and_then(Mark::take);
         Some(Manifest {
             oldest_segment,
             runs: runs.map(run).collect(),
-            mark: mark.and_then(|mut bytes| Mark::take(&mut bytes)),
+            mark,
+            allows_compression: mark.is_some() && tail == Some(&[ALLOWS_COMPRESSION]),
         })
     }
 
@@ -74,6 +79,7 @@ impl Manifest {
         if let Some(mark) = self.mark {
             bytes.put_u8(MARK_FORMAT_1);
             mark.put(&mut bytes);
+            bytes.extend(self.allows_compression.then_some(ALLOWS_COMPRESSION));
         }
         match cell().write(disk, &bytes) {
             Err(CellError::Io { source, .. }) if Shortage::of(&source).is_some() => {
@@ -108,6 +114,7 @@ impl Shared {
             oldest_segment,
             runs: kept.map(|info| (info.epoch, info.segment)).collect(),
             mark: Some(*self.mark.lock()),
+            allows_compression: self.conversion.is_allowed(),
         };
         let doing = format!("write {MANIFEST}");
         let written = manifest.write(&*self.disk);

@@ -2,6 +2,8 @@
 
 use mds_types::limits::{SLOT_COUNT, VALUE_BYTES_MAX};
 
+use super::Compression;
+
 /// Default bound on a log segment, bytes: beyond it the next batch starts a new one. Memory is
 /// about (frozen tables + 1) times this; the replay of a full one takes about a tenth of a second.
 pub const SEGMENT_BYTES_MAX: usize = 48 * 1024 * 1024;
@@ -63,6 +65,8 @@ pub struct StoreOptions {
     pub bucket_count: u16,
     /// When the log is synced.
     pub fsync: FsyncPolicy,
+    /// How values are stored, once [that is allowed](super::Store::allow_compression).
+    pub compression: Compression,
     /// See [`SEGMENT_BYTES_MAX`].
     pub segment_bytes_max: usize,
     /// Bound on the memory of a table: its segment, and its index of the keys.
@@ -102,6 +106,7 @@ impl Default for StoreOptions {
             partition_count: 256,
             bucket_count: BUCKET_COUNT,
             fsync: FsyncPolicy::Always,
+            compression: Compression::default(),
             segment_bytes_max: SEGMENT_BYTES_MAX,
             table_bytes_max: usize::MAX,
             promised_bytes_max: usize::MAX,

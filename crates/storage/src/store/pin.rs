@@ -28,6 +28,7 @@ use super::tracking::Life;
 use super::{Acceptors, FsyncPolicy, Ledger, Store, StoreError, StoreReader};
 use crate::engine::Snapshot;
 use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_key, engine_range};
+use crate::stored;
 use crate::table::{Entry, Table, View};
 
 /// The writer waits while a reader is in the active table, so a reader takes only this many entries
@@ -184,7 +185,7 @@ impl Pin {
         let (mut left, mut pairs) = (limit, Vec::new());
         let has_more = self.engine.visit(&from, &to, &mut |key, value| {
             let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
-            let has_room = left.take(value.len());
+            let has_room = left.take(stored::plain_len(&value));
             pairs.push(self.shared.decode_engine(key, value));
             has_room
         })?;
@@ -369,7 +370,7 @@ impl Pin {
         let (mut values, mut skipped) = (VecDeque::new(), 0);
         self.engine.visit(&from, &to, &mut |key, value| {
             let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
-            let has_room = limit.take(value.len());
+            let has_room = limit.take(stored::plain_len(&value));
             skipped += 1;
             for wanted in keys[values.len()..].iter().take_while(|it| *it <= key) {
                 values.push_back((wanted == key).then(|| value.clone()));

@@ -81,6 +81,9 @@ pub(super) fn open(
         in_engine: engine.mark()?,
         in_manifest: manifest.as_ref().and_then(|manifest| manifest.mark),
     };
+    let allows_compression = manifest
+        .as_ref()
+        .is_some_and(|manifest| manifest.allows_compression);
     let segments = finish_flushes(&*disk, &runs, manifest, marks)?;
     let mut votes = Votes::new(&options);
     let (log, active, frozen) = match segments.split_last() {
@@ -122,6 +125,9 @@ pub(super) fn open(
     };
     let damage_record = DamageRecord::read(&*disk)?;
     let shared = Shared::new(disk, engine, options, tables, runs, ledger);
+    if allows_compression {
+        shared.conversion.allow();
+    }
     *shared.damaged.lock() = damage_record.partitions();
     let history = History::new(shared.hashing(), votes.greatest, !segments.is_empty());
     shared.adopt_marks(marks, is_new)?;
@@ -147,13 +153,7 @@ pub(super) fn open(
     };
     store.note_synced_length();
     store.resume_tracking()?;
-    if store.damage_record.partitions().is_some() {
-        // The engine has to find again any damage that would pass the checks of a read.
-        tracing::info!("the store has met damage before: checking the engine's files");
-        if let Err(error) = store.reader().check_files() {
-            tracing::warn!(%error, "a file of the engine has failed its check");
-        }
-    }
+    store.check_recorded_damage();
     store.shared.follow_trust();
     Ok(store)
 }

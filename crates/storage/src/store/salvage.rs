@@ -19,6 +19,8 @@
 //!    keeps the closed epochs and the acknowledged ring, which the order repeats.
 //! 4. Nothing is deleted. The old files move to [`aside_name`], and the node deletes that directory
 //!    after the refill.
+//! 5. Values are copied in their stored form. A copy with a compressed one is
+//!    [converted](Engine::convert) before the swap, as the original was.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -30,7 +32,7 @@ use mds_disk::datadir::{DAMAGE_RECORD, EPOCHS, LOG_DIR, RUNS_DIR};
 use mds_disk::synced_length::SyncedLength;
 use mds_disk::{Disk, remove_durably};
 use mds_types::format::NEWER;
-use mds_types::{Epoch, PartitionId, Record, TopologyVersion, planted};
+use mds_types::{Epoch, PartitionId, TopologyVersion, planted};
 
 use super::rollback::WAL_WITNESS;
 use super::{Store, StoreError, StoreOptions};
@@ -39,10 +41,12 @@ use crate::keys::{Keyspace, engine_range, user_key};
 use crate::ledger::LedgerFile;
 use crate::log::{FramedWriter, TEMPORARY_SUFFIX, segment_of};
 use crate::space::Reserve;
+use crate::stored;
 
 const CELL: &str = "salvage";
 const FORMAT_1: u8 = 1;
-/// The records and bytes that are read from the old engine at a time.
+/// The records and bytes that are read from the old engine at a time. These are stored bytes,
+/// because a page is never expanded as a whole.
 const PAGE_RECORDS: usize = 4_096;
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
@@ -218,7 +222,13 @@ impl Salvage<'_> {
             page.map_err(|error| failure = Some(error)).ok()?
         });
         let copy = self.engines.open_copy()?;
-        let ingested = copy.ingest(&mut pages.fuse().flatten());
+        let mut has_compressed = false;
+        let mut ingested = copy.ingest(&mut pages.fuse().flatten().inspect(|(_, value)| {
+            has_compressed |= value.as_deref().is_some_and(stored::is_compressed);
+        }));
+        if has_compressed {
+            ingested = ingested.and_then(|()| copy.convert(self.options.compression.recode()));
+        }
         let marked = ingested.and_then(|()| copy.set_mark(*store.shared.mark.lock()));
         marked.and(copy.close())?;
         failure.map_or(Ok(walk.lost), Err)
@@ -311,7 +321,7 @@ impl Walk<'_> {
         let (from, to) = engine_range(partition, Keyspace::Eventual, self.after.take().as_deref());
         let page = self.engine.scan(&from, &to, PAGE_RECORDS, PAGE_BYTES)?;
         for (key, value) in &page.pairs {
-            if !Record::decode(value.clone()).is_ok_and(|record| record.key == user_key(key)) {
+            if !stored::decode(value.clone()).is_ok_and(|record| record.key == user_key(key)) {
                 return Err(StoreError::corrupt(
                     "engine",
                     0,

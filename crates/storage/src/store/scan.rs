@@ -20,7 +20,9 @@ use bytes::Bytes;
 use mds_types::{Census, PartitionId, Record};
 
 use super::{StoreError, StoreReader};
+use crate::engine::EnginePage;
 use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_range, user_key};
+use crate::stored;
 use crate::table::Entry;
 
 /// Bytes of records that [`StoreReader::scan`] reads at a time.
@@ -51,7 +53,7 @@ impl Found {
     fn encoded_len(&self) -> usize {
         match self {
             Found::InTable(entry) => entry.encoded.len(),
-            Found::InEngine(value) => value.len(),
+            Found::InEngine(value) => stored::plain_len(value),
         }
     }
 }
@@ -130,11 +132,15 @@ impl StoreReader {
         self.shared.check_sound()?;
         let tables = self.table_part(partition, after, limit, bytes_max);
         let (from, to) = range_up_to(partition, after, tables.horizon.as_deref());
-        let page = self
-            .shared
-            .readable_engine()?
-            .scan(&from, &to, limit, bytes_max);
-        let page = self.shared.noting_damage(Some(partition), page)?;
+        let mut page = EnginePage::default();
+        let mut read_bytes = 0usize;
+        let engine = self.shared.readable_engine()?;
+        let has_more = engine.visit(&from, &to, &mut |key, value| {
+            read_bytes = read_bytes.saturating_add(key.len() + stored::plain_len(&value));
+            page.pairs.push((Bytes::copy_from_slice(key), value));
+            page.pairs.len() < limit && read_bytes < bytes_max
+        });
+        page.more = self.shared.noting_damage(Some(partition), has_more)?;
         let engine_end = match page.pairs.last() {
             Some((key, _)) if page.more => Some(user_key(key)),
             _ => None,
@@ -212,6 +218,7 @@ impl StoreReader {
     }
 
     /// Counts those of them that begin with `prefix` and are not hidden, and how many may expire.
+    /// `is_hidden` may be shown a record without its value.
     ///
     /// # Errors
     /// As [`StoreReader::get`].
@@ -264,9 +271,9 @@ impl StoreReader {
         let engine_has_more = engine.visit(&from, &to, &mut |key, value| {
             let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
             seen += 1;
-            bytes += key.len() + value.len();
+            bytes += key.len() + stored::plain_len(&value);
             if !tables.newest.contains_key(key) {
-                match self.shared.decode_engine(key, value) {
+                match self.shared.decode_header(key, value) {
                     Ok(record) => count(&record),
                     Err(error) => damage = Some(error),
                 }

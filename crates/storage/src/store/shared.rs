@@ -7,10 +7,11 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use mds_disk::Disk;
 use mds_types::slot::partition_of;
-use mds_types::{Epoch, PartitionId, Record};
+use mds_types::{DecodeError, Epoch, PartitionId, Record};
 use parking_lot::{Mutex, RwLock};
 
 use super::chores::Chores;
+use super::compression::Conversion;
 use super::flush::Flushing;
 use super::skips::SkipCache;
 use super::{Merged, StoreError, StoreOptions, Tables};
@@ -22,7 +23,11 @@ use crate::log::segment_path;
 use crate::prefetch::Hashes;
 use crate::row::{Place, Rank};
 use crate::runs::Runs;
+use crate::stored;
 use crate::table::{Entry, KeyHashing, Table};
+
+/// The longest record that a read expands if it must not wait.
+const EXPANDED_AT_ONCE_BYTES_MAX: usize = 16 * 1024;
 
 /// The state of one store.
 pub(super) struct Shared {
@@ -41,6 +46,7 @@ pub(super) struct Shared {
     pub(super) ledger: LedgerFile,
     /// Held by the one that flushes.
     pub(super) flushing: Mutex<Flushing>,
+    pub(super) conversion: Conversion,
     /// Held for moments only.
     pub(super) chores: Mutex<Chores>,
     /// See [`StoreReader::damaged_partitions`](super::StoreReader::damaged_partitions).
@@ -168,6 +174,7 @@ impl Shared {
             ledger,
             mark: Mutex::default(),
             flushing: Mutex::default(),
+            conversion: Conversion::default(),
             chores: Mutex::default(),
             damaged: Mutex::default(),
             read_permission: Default::default(),
@@ -300,9 +307,24 @@ impl Shared {
         let Some(value) = self.engine_value(partition, key)? else {
             return Ok(None);
         };
-        let record = self.decode_engine(key, value.clone())?;
-        self.cache.fill(ticket, partition, key, &value);
-        Ok(Some(record))
+        self.decode_and_cache(ticket, partition, key, value)
+            .map(Some)
+    }
+
+    /// As [`Shared::decode_engine`], and the cache keeps the plain record.
+    pub(super) fn decode_and_cache(
+        &self,
+        ticket: Ticket,
+        partition: PartitionId,
+        key: &[u8],
+        value: Bytes,
+    ) -> Result<Record, StoreError> {
+        let plain = stored::expand(value);
+        let record = self.check_decoded(key, plain.clone().and_then(Record::decode))?;
+        if let Ok(plain) = plain {
+            self.cache.fill(ticket, partition, key, &plain);
+        }
+        Ok(record)
     }
 
     /// As [`Shared::get_beneath_tables`]. `None` if that would wait for the disk, or fail.
@@ -314,12 +336,11 @@ impl Shared {
         let Some(value) = self.engine_value_without_waiting(partition, key)? else {
             return Some(None);
         };
-        let record = self.decode_engine(key, value.clone()).ok()?;
-        self.cache.fill(ticket, partition, key, &value);
+        let record = self.decode_and_cache(ticket, partition, key, value).ok()?;
         Some(Some(record))
     }
 
-    /// See [`Engine::get_without_waiting`].
+    /// See [`Engine::get_without_waiting`]. Expanding a large value counts as waiting.
     pub(super) fn engine_value_without_waiting(
         &self,
         partition: PartitionId,
@@ -328,6 +349,12 @@ impl Shared {
         let engine = self.readable_engine().ok()?;
         let get = |key: &[u8]| engine.get_without_waiting(key);
         let value = with_engine_key(partition, Keyspace::Eventual, key, get)?;
+        if let Some(value) = &value
+            && stored::is_compressed(value)
+            && stored::plain_len(value) > EXPANDED_AT_ONCE_BYTES_MAX
+        {
+            return None;
+        }
         self.add(Counter::EngineGets, 1);
         Some(value)
     }
@@ -348,7 +375,8 @@ impl Shared {
             .transpose()
     }
 
-    fn engine_value(
+    /// The stored form of a key's record in the engine.
+    pub(super) fn engine_value(
         &self,
         partition: PartitionId,
         key: &[u8],
@@ -361,8 +389,21 @@ impl Shared {
 
     /// Reads an engine value, which must be a record of this key.
     pub(super) fn decode_engine(&self, key: &[u8], value: Bytes) -> Result<Record, StoreError> {
+        self.check_decoded(key, stored::decode(value))
+    }
+
+    /// As [`Shared::decode_engine`], but a compressed value is left empty.
+    pub(super) fn decode_header(&self, key: &[u8], value: Bytes) -> Result<Record, StoreError> {
+        self.check_decoded(key, stored::decode_header(value))
+    }
+
+    fn check_decoded(
+        &self,
+        key: &[u8],
+        decoded: Result<Record, DecodeError>,
+    ) -> Result<Record, StoreError> {
         let file = || format!("engine {}", self.engine.name());
-        let error = match Record::decode(value) {
+        let error = match decoded {
             Ok(record) if record.key == key => return Ok(record),
             Ok(_) => StoreError::corrupt(file(), 0, "a record is stored under the wrong key"),
             Err(error) => StoreError::record(&file(), 0, error),

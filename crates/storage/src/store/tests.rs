@@ -7,9 +7,11 @@ use mds_disk::FaultyDisk;
 use mds_types::slot::partition_of;
 use mds_types::{Body, Collection, Hlc, NodeId, PartitionId, Version};
 
+mod compression;
 mod damage;
 mod directory;
 mod epochs;
+mod false_damage;
 mod faults;
 mod files;
 mod hashes;

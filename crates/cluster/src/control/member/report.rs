@@ -76,6 +76,11 @@ impl Reports {
             });
         }
         if let Some(report) = &self.store
+            && report.is_proven_intact
+            && state.can_withdraw_damage(me)
+        {
+            commands.push(Command::WithdrawDamage { member: me, boot });
+        } else if let Some(report) = &self.store
             && state.level >= FeatureLevel::SELF_REPAIR
             && state.repairs.is_news(me, report)
         {

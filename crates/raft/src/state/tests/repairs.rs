@@ -47,6 +47,7 @@ fn salvaged(missing: &[u16]) -> StoreReport {
         damage: None,
         salvaged_ms: NOW_MS,
         missing: missing.iter().copied().collect(),
+        is_proven_intact: false,
     }
 }
 
@@ -136,4 +137,24 @@ fn the_ring_stands_still_between_a_grant_and_its_salvage() {
     assert_eq!(alone.repairs.granted(NodeId(1)), None);
     report(state, 1, salvaged(&[4]));
     assert_eq!(state.apply(&change), Response::Done);
+}
+
+#[test]
+fn a_report_is_withdrawn_at_level_15_by_the_running_member_and_before_a_grant() {
+    let is_withdrawn = |state: &mut ClusterState, node, boot| {
+        let member = NodeId(node);
+        state.apply(&Command::WithdrawDamage { member, boot });
+        !state.repairs.open.contains_key(&member)
+    };
+    let state = &mut cluster(3, 3);
+    report(state, 1, damaged(&[4]));
+    report(state, 2, damaged(&[5]));
+    assert!(!is_withdrawn(state, 1, 0));
+    state.level = FeatureLevel::COMPRESSED_VALUES;
+    assert!(!is_withdrawn(state, 1, 7));
+    assert!(is_withdrawn(state, 1, 0));
+    assert!(is_granted(state, 2, NOW_MS));
+    assert!(!is_withdrawn(state, 2, 0));
+    report(state, 2, salvaged(&[5]));
+    assert!(!is_withdrawn(state, 2, 0));
 }

@@ -189,7 +189,8 @@ impl Replica {
         };
         let mut tables = Vec::new();
         for table in self.engine.tables()? {
-            let row = |(_, value)| Record::decode(value).map(|record| Row::from(&record));
+            let row =
+                |(_, value)| mds_storage::stored::decode(value).map(|record| Row::from(&record));
             let rows = table.pairs.into_iter().map(row).collect::<Result<_, _>>()?;
             let (id, level) = (table.id, table.level);
             tables.push(Table { id, level, rows });

@@ -11,13 +11,16 @@
 
 use std::io;
 use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use mds_disk::{Disk, FaultyDisk};
 use mds_storage::engine::{
-    Engine, EngineError, KeyRange, Mark, MemoryEngine, RunItem, Snapshot, Visitor,
+    Engine, EngineError, KeyRange, Mark, MemoryEngine, Recode, RunItem, Snapshot, Visitor,
 };
 use mds_storage::store::Flusher;
+use mds_storage::stored::is_compressed;
 
 /// Where the engine's files would be.
 const DIRECTORY: &str = "engine";
@@ -31,6 +34,7 @@ pub(super) struct EngineOnDisk {
     disk: FaultyDisk,
     /// It works right after the next snapshot, as its thread may.
     racing: Mutex<Option<Flusher>>,
+    compressed_values: AtomicU64,
 }
 
 impl EngineOnDisk {
@@ -39,12 +43,18 @@ impl EngineOnDisk {
             engine,
             disk,
             racing: Mutex::default(),
+            compressed_values: AtomicU64::new(0),
         }
     }
 
     /// Sets the flusher that races with the next snapshot, and returns the one before.
     pub(super) fn race_with(&self, flusher: Option<Flusher>) -> Option<Flusher> {
         std::mem::replace(&mut *self.racing.lock().ok()?, flusher)
+    }
+
+    /// The number of compressed values that it has ingested since the last call.
+    pub(super) fn take_compressed_count(&self) -> u64 {
+        self.compressed_values.swap(0, Relaxed)
     }
 
     /// What makes a run durable.
@@ -73,7 +83,15 @@ impl Engine for EngineOnDisk {
             }
             return Err(error.into());
         }
+        let values = items.iter().filter_map(|(_, value)| value.as_ref());
+        let compressed = values.filter(|value| is_compressed(value)).count();
+        self.compressed_values.fetch_add(compressed as u64, Relaxed);
         self.engine.ingest(&mut items.into_iter())
+    }
+
+    fn convert(&self, recode: Recode) -> Result<(), EngineError> {
+        self.write_run()?;
+        self.engine.convert(recode)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

@@ -568,6 +568,8 @@ impl Process {
         if self.disk.is_stopped() {
             return;
         }
+        let compressed = lane.engine.take_compressed_count();
+        env.reached.add("value compressed", compressed);
         let (least_ms, most_ms) = match flushed {
             Ok(Flushed::Some) => (1, 10),
             Ok(Flushed::All(dropped)) => {

@@ -5,9 +5,11 @@ use mds_disk::RealDisk;
 use mds_disk::frame::FILE_HEADER_BYTES;
 use mds_types::sweep;
 
+use super::compression::{flush_compressed, forms};
 use super::epochs::flush;
+use super::watched::Watched;
 use super::*;
-use crate::engine::{EngineKind, EngineOptions, EnginesOnDisk, Trust};
+use crate::engine::{EngineError, EngineKind, EngineOptions, EnginesOnDisk, Trust};
 use crate::space::Reserve;
 use crate::store::salvage::{self, Engines, Order, Salvage};
 
@@ -279,4 +281,40 @@ fn a_doubtful_engine_and_its_cache_are_read_only_if_there_is_no_other_copy() {
     drop(store);
     let reader = bench.open().reader();
     assert!(reader.get(flushed.as_bytes()).unwrap_err().is_damage());
+}
+
+/// A memory engine, and a watch on its copy.
+struct WatchedCopy(MemoryEngine, std::sync::OnceLock<Arc<Watched>>);
+
+impl Engines for WatchedCopy {
+    fn open(&self) -> Result<Arc<dyn Engine>, EngineError> {
+        Engines::open(&self.0)
+    }
+
+    fn open_copy(&self) -> Result<Arc<dyn Engine>, EngineError> {
+        Ok(self.1.get_or_init(|| Watched::new(self.0.copy())).clone())
+    }
+
+    fn remove_copy(&self) -> std::io::Result<()> {
+        self.0.remove_copy()
+    }
+
+    fn swap(&self, aside: &str) -> std::io::Result<()> {
+        self.0.swap(aside)
+    }
+}
+
+#[test]
+fn a_copy_keeps_the_stored_forms_and_is_converted_if_one_is_compressed() {
+    for (length, conversions) in [(5, 0), (500, 1)] {
+        let bench = filled(1);
+        flush_compressed(&mut bench.open(), &[record("x", 110, &"x".repeat(length))]);
+        let before = forms(&bench.engine);
+        let engines = WatchedCopy(bench.engine.clone(), Default::default());
+        salvage::order(&bench.disk, ORDER).unwrap();
+        finish(Arc::new(bench.disk.clone()), &engines, &bench.options).unwrap();
+        assert_eq!(engines.1.get().unwrap().recodes.lock().len(), conversions);
+        assert_eq!(forms(&bench.engine), before);
+        assert_eq!(held(&bench.open()).len(), 4);
+    }
 }

@@ -1,9 +1,13 @@
 //! A memory engine that lets a test act in the middle of the store's calls.
 
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use parking_lot::Mutex;
 
 use super::*;
-use crate::engine::{EngineError, KeyRange, Mark, RunItem, Snapshot};
+use crate::engine::{EngineError, FileId, KeyRange, Mark, Recode, RunItem, Snapshot, Trust};
 
 /// When the watcher is called.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,15 +22,25 @@ pub(super) enum Moment {
 
 type Watcher = Box<dyn Fn(Moment) + Send + Sync>;
 
+#[derive(Default)]
 pub(super) struct Watched {
     engine: MemoryEngine,
     watcher: OnceLock<Watcher>,
+    /// What each successful conversion was given.
+    pub(super) recodes: Mutex<Vec<Recode>>,
+    pub(super) lacks_room_to_convert: AtomicBool,
+    pub(super) never_waits: AtomicBool,
+    /// Whether it pretends to have a file with a checksum.
+    pub(super) has_file: AtomicBool,
+    pub(super) is_file_damaged: AtomicBool,
 }
 
 impl Watched {
     pub(super) fn new(engine: MemoryEngine) -> Arc<Watched> {
-        let watcher = OnceLock::new();
-        Arc::new(Watched { engine, watcher })
+        Arc::new(Watched {
+            engine,
+            ..Watched::default()
+        })
     }
 
     pub(super) fn watch(&self, watcher: impl Fn(Moment) + Send + Sync + 'static) {
@@ -86,6 +100,34 @@ impl Engine for Watched {
 
     fn set_mark(&self, mark: Mark) -> Result<(), EngineError> {
         self.engine.set_mark(mark)
+    }
+
+    fn get_without_waiting(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.never_waits.load(Relaxed).then(|| self.get(key).ok())?
+    }
+
+    fn convert(&self, recode: Recode) -> Result<(), EngineError> {
+        if self.lacks_room_to_convert.load(Relaxed) {
+            return Err(EngineError::Io(std::io::ErrorKind::StorageFull.into()));
+        }
+        self.recodes.lock().push(recode);
+        Ok(())
+    }
+
+    fn trust(&self) -> Trust {
+        self.engine.trust()
+    }
+
+    fn files(&self) -> Result<Vec<FileId>, EngineError> {
+        let file = self.has_file.load(Relaxed).then_some(FileId(1));
+        Ok(Vec::from_iter(file))
+    }
+
+    fn check_file(&self, _file: FileId) -> Result<u64, EngineError> {
+        if self.is_file_damaged.load(Relaxed) {
+            return Err(EngineError::Corrupt("a wrong checksum".to_owned()));
+        }
+        Ok(1)
     }
 
     fn disk_bytes(&self) -> u64 {
