@@ -250,12 +250,12 @@ case $verb in
         ;;
     test)
         need cargo "https://rustup.rs"
-        cargo test --workspace --profile dev "$@"
+        cargo test --workspace "$@"
         ;;
     rtest)
         need cargo "https://rustup.rs"
         need watchexec "cargo install watchexec-cli"
-        watchexec --exts rs,toml -- cargo test --workspace --profile dev "$@"
+        watchexec --exts rs,toml -- cargo test --workspace "$@"
         ;;
     deps)
         need cargo "https://rustup.rs"

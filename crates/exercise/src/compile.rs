@@ -13,6 +13,7 @@ use crate::Result;
 use crate::copy::{mirror, shown};
 
 /// The shortest time from an edit to a verdict. Blank functions would cause many warnings.
+/// A copy that was started with 0.5.0 has a profile `test` of its own.
 const SETTINGS: [(&str, &str); 6] = [
     ("CARGO_PROFILE_DEV_OPT_LEVEL", "0"),
     ("CARGO_PROFILE_TEST_OPT_LEVEL", "0"),

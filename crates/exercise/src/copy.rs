@@ -16,6 +16,12 @@ pub(crate) const TASK_FILE: &str = "TASK.txt";
 /// What a build needs of the repository.
 const SOURCES: [&str; 4] = ["Cargo.toml", "Cargo.lock", "rustfmt.toml", "crates"];
 
+/// The manifest that gives the tests of all crates the same dependencies.
+const TEST_DEPENDENCIES: &str = "crates/testdeps/Cargo.toml";
+
+/// A copy has that manifest up to this line. The rest would only lengthen a student's first build.
+const CUT: &str = "# `cargo exercise` leaves the rest out";
+
 /// The directory in which a student solves one exercise. It may not exist yet.
 pub(crate) struct WorkingCopy {
     pub(crate) exercise: &'static Exercise,
@@ -75,6 +81,10 @@ impl WorkingCopy {
 
     fn fill(&self, root: &Path, to: &Path) -> Result<()> {
         mirror(root, to)?;
+        let manifest = fs::read_to_string(to.join(TEST_DEPENDENCIES))?;
+        let end = manifest.find(CUT);
+        let end = end.ok_or_else(|| format!("{TEST_DEPENDENCIES} lacks the line {CUT:?}"))?;
+        fs::write(to.join(TEST_DEPENDENCIES), &manifest[..end])?;
         for (file, names) in self.exercise.blanks {
             let source = blanked(&fs::read_to_string(to.join(file))?, names);
             fs::write(
