@@ -19,7 +19,9 @@ const SYNCS_DELAYED: u64 = 6;
 const SYNCS_FAILED: u64 = 7;
 const BAD_INODE: u64 = 8;
 const BAD_SECTOR: u64 = 9;
-const PLACES: u64 = 10;
+const CALLS_UNTIL_KILL: u64 = 10;
+const KILLS_IN_BACKGROUND: u64 = 11;
+const PLACES: u64 = 12;
 
 /// The variables with which a process uses faulty disks below a directory, given absolutely.
 /// `None`, with a line that says so, where there is no such thing.
@@ -173,6 +175,18 @@ impl FaultyDisk {
         let inode = |file: &File| file.metadata().expect("an open file").ino();
         self.set(BAD_SECTOR, bad.map_or(0, |(_, offset)| offset));
         self.set(BAD_INODE, bad.map_or(0, |(file, _)| inode(file)));
+    }
+
+    /// Lets so many writes, syncs and deletions pass, and kills the process before the next. It
+    /// prints `killed in THREAD` to its standard error first.
+    pub fn kill_after(&self, calls: u64) {
+        self.set(CALLS_UNTIL_KILL, calls + 1);
+    }
+
+    /// As [`FaultyDisk::kill_after`], but it ignores the thread that changes the disk first.
+    pub fn kill_in_background_after(&self, calls: u64) {
+        self.set(KILLS_IN_BACKGROUND, 1);
+        self.kill_after(calls);
     }
 
     /// What has happened.

@@ -13,7 +13,7 @@
 //! `ENOSPC` when there is none; new files and directories fail then as well. What is deleted gives
 //! no room back: on a full disk others are faster. **Slowness** is a pause before each sync.
 //! **Brokenness** is `EIO` from each sync. A **bad sector** is `EIO` from each read that includes
-//! it.
+//! it. A **kill** is `SIGKILL` just before a chosen write, sync or deletion, of whichever thread.
 //!
 //! What it does not do: see raw system calls, io_uring or memory-mapped writes (the database uses
 //! none), or forget unsynced data; that is for simulated disks.
@@ -43,11 +43,14 @@ const SYNCS_DELAYED: usize = 6;
 const SYNCS_FAILED: usize = 7;
 const BAD_INODE: usize = 8;
 const BAD_SECTOR: usize = 9;
-const PLACES: usize = 10;
+const CALLS_UNTIL_KILL: usize = 10;
+const KILLS_IN_BACKGROUND: usize = 11;
+const PLACES: usize = 12;
 
 /// There is room for everything.
 const ENDLESS: u64 = u64::MAX;
 
+const SIGKILL: c_int = 9;
 const EIO: c_int = 5;
 const ENOSPC: c_int = 28;
 const O_CREAT: c_int = 0o100;
@@ -78,6 +81,8 @@ unsafe extern "C" {
         fd: c_int,
         offset: i64,
     ) -> *mut c_void;
+    safe fn raise(signal: c_int) -> c_int;
+    safe fn pthread_self() -> usize;
     fn __errno_location() -> *mut c_int;
 }
 
@@ -190,8 +195,24 @@ fn numbers_of_fd(fd: c_int) -> Option<&'static [AtomicU64; PLACES]> {
     numbers_of(&path[..usize::try_from(bytes).ok()?])
 }
 
+/// Counts a call that changes the disk. If the kill is due, prints the thread's name and dies.
+fn kill_if_due(numbers: &[AtomicU64; PLACES]) {
+    static FIRST_THREAD: OnceLock<usize> = OnceLock::new();
+    let is_first_thread = *FIRST_THREAD.get_or_init(|| pthread_self()) == pthread_self();
+    if is_first_thread && numbers[KILLS_IN_BACKGROUND].load(SeqCst) != 0 {
+        return;
+    }
+    let count_down = |calls: u64| calls.checked_sub(1);
+    if numbers[CALLS_UNTIL_KILL].fetch_update(SeqCst, SeqCst, count_down) == Ok(1) {
+        let thread = std::fs::read_to_string("/proc/thread-self/comm").unwrap_or_default();
+        let _ = std::io::stderr().write_all(format!("killed in {thread}").as_bytes());
+        raise(SIGKILL);
+    }
+}
+
 /// Takes room for a write: how much of it fits, at least one byte of any. `None`: it is refused.
 fn take_room(numbers: &[AtomicU64; PLACES], wanted: usize) -> Option<usize> {
+    kill_if_due(numbers);
     let wanted = wanted as u64;
     let take = |room: u64| (room != ENDLESS).then(|| room - room.min(wanted));
     let room = numbers[ROOM]
@@ -249,6 +270,7 @@ fn before_sync(fd: c_int) -> bool {
     let Some(numbers) = numbers_of_fd(fd) else {
         return true;
     };
+    kill_if_due(numbers);
     numbers[SYNCS].fetch_add(1, SeqCst);
     let delay_ms = numbers[SYNC_DELAY_MS].load(SeqCst);
     if delay_ms > 0 {
@@ -315,6 +337,15 @@ pub unsafe extern "C" fn mkdir(path: *const c_char, mode: u32) -> c_int {
     }
     let real = real!(c"mkdir", fn(*const c_char, u32) -> c_int);
     unsafe { real(path, mode) }
+}
+
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn unlink(path: *const c_char) -> c_int {
+    if let Some(numbers) = numbers_of(unsafe { CStr::from_ptr(path) }.to_bytes()) {
+        kill_if_due(numbers);
+    }
+    let real = real!(c"unlink", fn(*const c_char) -> c_int);
+    unsafe { real(path) }
 }
 
 #[unsafe(no_mangle)]
