@@ -8,10 +8,10 @@
 //!     cargo test -p mds-storage --test released_data -- --ignored make_the_files
 //! ```
 //!
-//! The folders `cbd6f49`, `08e0fad4` and `4b0fa3ad` have all types, functions, users and Paxos
-//! promises, and the last two also batches of sequencers and a flush. The server's test `released`
-//! also starts them and reads them as clients do. To make one again, build that commit, install
-//! `faketime`, and run:
+//! The folders that are named after commits have all types, functions, users and Paxos promises.
+//! From `08e0fad4` on they have batches of sequencers and a flush, and from `2d7f7b14` on a JSON
+//! document and search indexes. The server's test `released` also starts them and reads them as
+//! clients do. To make one again, build that commit, install `faketime`, and run:
 //!
 //! ```text
 //! MDS_RELEASE=08e0fad4 MDS_PROGRAM=PATH/OF/mydatastore \
@@ -47,6 +47,42 @@ fn data_of_every_released_format_opens_whole() {
             assert_eq!(found.len(), expected.len());
             // What this version has made of it opens too.
             assert_eq!(that_stays(&tell(&data)), that_stays(&expected));
+        }
+    }
+}
+
+/// The size of the engine's tables and blob files.
+fn engine_bytes(data: &std::path::Path) -> u64 {
+    let keyspace = data.join("engine/keyspaces/1");
+    let folders = ["tables", "blobs"].map(|name| fs::read_dir(keyspace.join(name)).unwrap());
+    let files = folders.into_iter().flatten();
+    files
+        .map(|file| file.unwrap().metadata().unwrap().len())
+        .sum()
+}
+
+#[test]
+fn data_of_every_release_is_whole_and_smaller_after_its_conversion() {
+    for release in RELEASES {
+        let folder = released::folder().join(release.folder);
+        let root = tempfile::tempdir().unwrap();
+        unpack(&fs::read(folder.join(PACK)).unwrap(), root.path());
+        for node in 1..=NODES {
+            let place = format!("{} node {node}", release.folder);
+            let data = data(root.path(), node);
+            let before = engine_bytes(&data);
+            released::convert(&data);
+            let expected = fs::read_to_string(told(&folder, node)).unwrap();
+            let found = tell(&data);
+            for (found, expected) in found.lines().zip(expected.lines()) {
+                assert_eq!(found, expected, "{place}");
+            }
+            assert_eq!(found.len(), expected.len(), "{place}");
+            let after = engine_bytes(&data);
+            assert!(
+                after < before * 3 / 4,
+                "{place}: {before} bytes, then {after}"
+            );
         }
     }
 }

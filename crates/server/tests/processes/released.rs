@@ -119,6 +119,11 @@ fn all_that_4b0fa3ad_has_stored_is_served_and_can_be_changed() {
     serve_and_change(&RELEASES[2]);
 }
 
+#[test]
+fn all_that_2d7f7b14_has_stored_is_served_and_can_be_changed() {
+    serve_and_change(&RELEASES[3]);
+}
+
 fn serve_and_change(release: &Release) {
     let packed = std::fs::read(folder().join(release.folder).join(PACK)).unwrap();
     let temp = tempfile::tempdir().unwrap();
@@ -131,6 +136,7 @@ fn serve_and_change(release: &Release) {
     lab.wait_until("the features of this version are in force", || {
         lab.metric(1, "feature_level") == f64::from(FeatureLevel::KNOWN.0)
     });
+    check_keys(&lab, 1, release);
     write_on(&lab);
     lab.wait_equal();
     lab.stop();

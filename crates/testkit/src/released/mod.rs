@@ -146,6 +146,24 @@ pub fn try_open(data: &Path) -> Result<(), String> {
     opened.map(drop).map_err(|e| e.to_string())
 }
 
+/// Opens a data directory, switches compression on, and waits until all its files are converted.
+pub fn convert(data: &Path) {
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(data.to_owned()));
+    let engine = engine::open("fjall", &data.join(datadir::ENGINE_DIR)).unwrap();
+    let options = StoreOptions {
+        partition_count: datadir::read_partition_count(&*disk).unwrap().unwrap(),
+        ..StoreOptions::default()
+    };
+    let mut store = Store::open(disk, engine.clone(), options).unwrap();
+    store.allow_compression();
+    make::wait_until("the conversion has ended", || {
+        while store.flusher().work().unwrap() {}
+        !store.wants_flush() && engine.backlog().unconverted_bytes == 0 && !engine.is_compacting()
+    });
+    drop(store);
+    engine.close().unwrap();
+}
+
 /// All records, and the newest epoch among them.
 fn tell_records(
     reader: &mds_storage::StoreReader,

@@ -15,7 +15,7 @@ pub struct Release {
 }
 
 /// Oldest first.
-pub const RELEASES: [Release; 3] = [
+pub const RELEASES: [Release; 4] = [
     Release {
         folder: "cbd6f49",
         offset: 12_900,
@@ -32,6 +32,12 @@ pub const RELEASES: [Release; 3] = [
         folder: "4b0fa3ad",
         offset: 12_920,
         level: 13,
+        has_sequencers: true,
+    },
+    Release {
+        folder: "2d7f7b14",
+        offset: 12_930,
+        level: 14,
         has_sequencers: true,
     },
 ];
@@ -254,6 +260,37 @@ fn others(database: Option<u8>) -> Vec<Key> {
     ]
 }
 
+/// Hashes and a JSON document, each with a search index. That of the hashes has pages.
+fn indexed() -> Vec<Key> {
+    const ITEMS: usize = 200;
+    let item = |number: usize| {
+        let color = ["red", "blue"][number % 2];
+        let fields = format!("price {number} color {color} note word{number}");
+        Key::new(Some(0), &format!("item:{number}"), "hash")
+            .early(format!("HSET KEY {fields} code {}", element(number)))
+    };
+    let search =
+        |query: &str| format!("FT.SEARCH items {query} NOCONTENT SORTBY price LIMIT 0 {ITEMS}");
+    let all = each(0..ITEMS, |number| format!("item:{number}"));
+    let red = each(1..ITEMS / 2, |half| format!("item:{}", 2 * half));
+    let first = item(0)
+        .early("FT.CREATE items PREFIX 1 item: SCHEMA price NUMERIC color TAG note TEXT code TAG")
+        .late("HSET KEY color green")
+        .reads(search("*"), format!(":{ITEMS} {all}"))
+        .reads(search("@color:{red}"), format!(":{} {red}", ITEMS / 2 - 1))
+        .reads(search("@color:{green}"), ":1 item:0")
+        .reads(search("word77"), ":1 item:77");
+    let document = Key::new(Some(0), "order:1", "ReJSON-RL")
+        .early("FT.CREATE orders ON JSON PREFIX 1 order: SCHEMA $.city AS city TAG")
+        .early(r#"JSON.SET KEY $ {"city":"oslo","total":120}"#)
+        .late("JSON.NUMINCRBY KEY $.total 1")
+        .reads("JSON.GET KEY", r#"{"city":"oslo","total":121}"#)
+        .reads("FT.SEARCH orders @city:{oslo} NOCONTENT", ":1 order:1");
+    let mut keys = vec![document, first];
+    keys.extend((1..ITEMS).map(item));
+    keys
+}
+
 /// All keys.
 pub fn keys(release: &Release) -> Vec<Key> {
     let mut keys = Vec::new();
@@ -281,6 +318,13 @@ pub fn keys(release: &Release) -> Vec<Key> {
         let hash = hash.early("HDEL KEY field-0").late("HSET KEY field-1 new");
         let hash = hash.reads("HMGET KEY field-1 field-299", "new 299");
         keys.push(hash.reads("HLEN KEY", ":299"));
+    }
+    if release.level >= 14 {
+        keys.extend(indexed());
+        // Above the length from which level 15 stores an uncompressed value in a blob file.
+        let value = each(0..3_000, element).replace(' ', ",");
+        let huge = Key::new(Some(0), "huge", "string").early(format!("SET KEY {value}"));
+        keys.push(huge.reads("GET KEY", value));
     }
     if release.has_sequencers {
         keys.push(Key::new(Some(FLUSHED), "before-flush", "none").early("SET KEY v"));

@@ -7,7 +7,8 @@ use std::path::Path;
 use mds_types::random::SplitMix64;
 
 use super::*;
-use crate::json_lines;
+use crate::tests::import;
+use crate::{Rules, json_lines};
 
 pub(super) fn key(digit: &str) -> Option<SecretKey> {
     Some(SecretKey::parse(&digit.repeat(64)).unwrap())
@@ -349,4 +350,35 @@ fn the_continuous_backup_of_4b0fa3ad_is_restored() {
             assert_eq!(target.ask(Some(database), command), reply, "{command}");
         }
     }
+}
+
+/// A plain chain of 2d7f7b14's `start --backup`, beside that node's last export.
+#[test]
+fn a_chain_of_format_3_is_restored_with_its_search_index() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/fixtures/backup-3");
+    let store = Memory::default();
+    load(&store, &root.join("plain"), "");
+    let expected = Fake::with_search("");
+    let exported = fs::read(root.join("expected.jsonl")).unwrap();
+    import(&expected, &Rules::default(), &exported).unwrap();
+    assert_eq!(content(&expected).len(), 10);
+
+    let name = store.choose(Which::Latest, None).unwrap();
+    assert_eq!(store.read(&name, None), Ok(content(&expected)));
+    let manifest = store.repository(None).open(&name).unwrap();
+    assert_eq!(manifest.volatile_limits, [(3, 50_000_000)].into());
+
+    let options = Restore::default();
+    let latest = Fake::with_search("");
+    store.restore(&options, &latest).unwrap();
+    assert_eq!(content(&latest), content(&expected));
+    assert_eq!(latest.indexes(0), expected.indexes(0));
+    let query = "FT.SEARCH i * SORTBY n";
+    assert_eq!(latest.ask(Some(0), query), expected.ask(Some(0), query));
+
+    let earlier = Fake::with_search("");
+    let restored = store.restore_as(Which::BeforeFlush, &options, &earlier);
+    restored.unwrap();
+    assert_eq!(earlier.ask(Some(0), "LLEN list"), Reply::Integer(800));
+    assert_eq!(earlier.ask(Some(3), "EXISTS flushed"), Reply::Integer(1));
 }
