@@ -124,6 +124,11 @@ impl Reserve {
         }
     }
 
+    /// Bytes that can be added before the disk may be low.
+    pub(crate) fn spare_bytes(self, free_bytes: u64) -> u64 {
+        free_bytes.saturating_sub(self.bytes.saturating_add(self.bytes / 8))
+    }
+
     /// Bytes that a compaction should plan to write. It uses the reserve only if that is in use
     /// already: clients would otherwise be refused because of its temporary copy.
     pub(crate) fn compaction_budget(self, free_bytes: u64) -> u64 {

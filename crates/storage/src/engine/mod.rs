@@ -198,7 +198,7 @@ pub enum Trust {
 }
 
 /// The number by which an engine knows one of its data files.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FileId(pub u64);
 
 /// An ordered map on disk. See the module's contract.

@@ -11,15 +11,14 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::Buf;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::strays::has_number_as_name;
-use super::{BLOBS_DIRECTORY, KEYSPACES_DIRECTORY, TABLES_DIRECTORY};
+use super::{BLOBS_DIRECTORY, TABLES_DIRECTORY};
 use crate::engine::EngineError;
-use crate::engine::directory::entries;
 
 const TRAILER_BYTES: u64 = 38;
 const OFFSET_IN_TRAILER: u64 = 22;
@@ -50,20 +49,9 @@ pub(super) fn check_all(directory: &Path) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// The error for a database that fjall cannot open. fjall does not say which file is at fault.
-pub(super) fn naming_truncated(database: &Path, mut what: String) -> EngineError {
-    const NAMED_FILES_MAX: usize = 3;
-    let list = |directory: PathBuf| entries(&directory).unwrap_or_default();
-    let keyspaces = list(database.join(KEYSPACES_DIRECTORY)).into_iter();
-    let folders = keyspaces
-        .flat_map(|keyspace| [TABLES_DIRECTORY, BLOBS_DIRECTORY].map(|name| keyspace.join(name)));
-    let truncated = folders
-        .flat_map(list)
-        .filter(|file| declared(file).is_none());
-    for file in truncated.take(NAMED_FILES_MAX) {
-        what += &format!("; {} is truncated, or its end is damaged", file.display());
-    }
-    EngineError::Corrupt(what)
+/// Whether a file ends as an archive does.
+pub(super) fn has_trailer(path: &Path) -> bool {
+    declared(path).is_some()
 }
 
 /// The number of entries that an archive declares, and the bytes from them to its trailer.

@@ -9,108 +9,101 @@
 //!    was [confirmed](super::confirmed) when it was written, and all its parts must be valid.
 //! 2. A damaged file leaves the engine's trust as it is only if the list of its parts shows that
 //!    none of them is foreign.
+//! 3. Releases before 0.5.0 confirmed no file. If a short write can have made the recorded checksum
+//!    of such a file wrong, it is intact if all its parts are valid, and is confirmed then.
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use bytes::Buf;
-use fjall::{AbstractTree, Keyspace};
 use lsm_tree::file::MAGIC_BYTES;
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, DataBlock};
-use lsm_tree::{BlobFile, CompressionType, SeqNo, Slice, Table};
+use lsm_tree::{CompressionType, SeqNo, Slice, Table};
 use mds_disk::UncachedReader;
 
-use super::Health;
 use super::archives::is_tail_intact;
-use super::confirmed::Confirmed;
+use super::blob::{BlobFile, read_metadata};
 use super::data_file::DataFile;
-use super::hashes::{Hashes, has_foreign_part, hash_to_end};
-use super::lookup::{BLOB_HEADER_BYTES, Pinned};
-use crate::engine::{EngineError, FileId};
-
-/// fjall numbers tables and blob files separately. This bit tells them apart.
-const BLOB_BIT: u64 = 1 << 63;
+use super::hashes::{Hashes, has_foreign_part};
+use super::health::Health;
+use super::lookup::Pinned;
+use super::tree::Tree;
+use super::version::Version;
+use crate::engine::EngineError;
 
 /// More than the table of contents and the trailer need.
 const TAIL_BYTES_MAX: u64 = 64 * 1024;
 
-pub(super) fn files(records: &Keyspace) -> Vec<FileId> {
-    let version = records.tree.current_version();
-    let tables = version.iter_tables().map(|table| table.id());
-    let blobs = version.blob_files.list_ids().map(|id| id | BLOB_BIT);
-    tables.chain(blobs).map(FileId).collect()
-}
+/// The sizes of lsm-tree's write buffers.
+const TABLE_BUFFER_BYTES: u32 = 65_535;
+const BLOB_BUFFER_BYTES: u32 = 8 * 1024;
 
-pub(super) fn check(
-    records: &Keyspace,
-    file: FileId,
-    confirmed: &Confirmed,
-    health: &Health,
-) -> Result<u64, EngineError> {
-    // While this version exists, compaction deletes none of its files.
-    let version = records.tree.current_version();
-    let file = if file.0 & BLOB_BIT == 0 {
-        let table = version.iter_tables().find(|table| table.id() == file.0);
-        table.map(DataFile::Table)
-    } else {
-        let blobs = version.blob_files.get(file.0 & !BLOB_BIT);
-        blobs.map(DataFile::Blobs)
-    };
-    let Some(file) = file else {
-        return Ok(0);
-    };
+/// Checks a file of this version, and returns its length.
+pub(super) fn check(file: &DataFile, version: &Version, tree: &Tree) -> Result<u64, EngineError> {
     let named = |what: String| EngineError::Corrupt(format!("{}: {what}", file.path().display()));
-    let checked = check_content(&file, confirmed, health);
-    if let (Ok(_), DataFile::Table(table)) = (&checked, &file) {
-        check_links(table, &|id| version.blob_files.get(id).is_some())?;
-    }
-    match checked {
+    match check_content(file, version, tree) {
         Err(EngineError::Corrupt(what)) => Err(named(what)),
         Err(error) if error.is_damage() => Err(named(error.to_string())),
         checked => checked,
     }
 }
 
-/// Returns the length of the file.
-pub(super) fn check_content(
-    file: &DataFile<'_>,
-    confirmed: &Confirmed,
-    health: &Health,
-) -> Result<u64, EngineError> {
+fn check_content(file: &DataFile, version: &Version, tree: &Tree) -> Result<u64, EngineError> {
+    let health = &*tree.health;
+    let recorded = file.recorded_checksum();
     let hashes = Hashes::of(file, Reader::open(file.path(), health)?)?;
-    let length = hashes.length;
-    if hashes.whole == file.recorded_checksum() {
-        confirmed.insert(hashes);
-        return Ok(length);
-    }
-    let written = confirmed.entry_of(file);
-    let may_have_foreign_part = match &written {
-        Some(written) => {
-            has_foreign_part(file, &written.parts, Reader::open(file.path(), health)?)?
+    if hashes.whole != recorded {
+        let written = tree.confirmed.entry_of(file);
+        if let Some(written) = &written
+            && has_foreign_part(file, &written.parts, Reader::open(file.path(), health)?)?
+        {
+            health.note_doubt();
         }
-        None => true,
+        check_parts(file, hashes.length, health).inspect_err(|error| {
+            if written.is_none() && error.is_damage() {
+                health.note_doubt();
+            }
+        })?;
+        let is_as_written = match written {
+            Some(written) => written.checksum == hashes.whole,
+            None => {
+                version.notes.inherited.contains(&file.id()) && has_unbuffered_part(file, &hashes)
+            }
+        };
+        if !is_as_written {
+            health.note_doubt();
+            let what = "it does not have the checksum with which it was written";
+            return Err(EngineError::Corrupt(what.to_owned()));
+        }
+    }
+    tree.confirmed.insert(recorded, &hashes);
+    Ok(hashes.length)
+}
+
+/// Whether lsm-tree has written a part past its buffer. Only then can a short write make it hash
+/// some bytes twice.
+fn has_unbuffered_part(file: &DataFile, hashes: &Hashes) -> bool {
+    let DataFile::Table(file) = file else {
+        return hashes.longest_part_bytes() >= BLOB_BUFFER_BYTES;
     };
-    if may_have_foreign_part {
-        health.note_doubt();
-    }
-    check_parts(file, length, health)?;
-    if written.is_some_and(|written| written.checksum == hashes.whole) {
-        return Ok(length);
-    }
-    health.note_doubt();
-    Err(EngineError::Corrupt(
-        "it does not have the checksum with which it was written".to_owned(),
-    ))
+    let regions = &file.table.regions;
+    let optional = [regions.index, regions.filter, regions.filter_tli];
+    let present = optional
+        .into_iter()
+        .flatten()
+        .chain([regions.tli, regions.metadata]);
+    let mut sizes = present
+        .map(|region| region.size())
+        .chain([hashes.longest_part_bytes()]);
+    sizes.any(|bytes| bytes >= TABLE_BUFFER_BYTES)
 }
 
 /// Checks each block or value by its own checksum, and the file's metadata and trailer.
-fn check_parts(file: &DataFile<'_>, length: u64, health: &Health) -> Result<(), EngineError> {
+fn check_parts(file: &DataFile, length: u64, health: &Health) -> Result<(), EngineError> {
     let mut reader = Reader::open(file.path(), health)?;
     match file {
-        DataFile::Table(table) => check_blocks(table, &mut reader)?,
+        DataFile::Table(file) => check_blocks(&file.table, &mut reader)?,
         DataFile::Blobs(blobs) => check_values(blobs, &mut reader)?,
     }
     let mut tail = Vec::new();
@@ -119,31 +112,6 @@ fn check_parts(file: &DataFile<'_>, length: u64, health: &Health) -> Result<(), 
         return Err(EngineError::Corrupt("its trailer is damaged".to_owned()));
     }
     Ok(())
-}
-
-/// Checks the list of the blob files that a table refers to, which has no checksum.
-pub(super) fn check_links(table: &Table, exists: &dyn Fn(u64) -> bool) -> Result<(), EngineError> {
-    /// The number of the file, and three counters.
-    const LINK_BYTES: usize = 32;
-    let Some(region) = table.regions.linked_blob_files else {
-        return Ok(());
-    };
-    let mut bytes = vec![0; region.size() as usize];
-    File::open(&*table.path)?.read_exact_at(&mut bytes, region.offset().0)?;
-    let mut links = &bytes[..];
-    let count = links.try_get_u32_le();
-    let is_whole = count.is_ok_and(|count| count as usize == links.len() / LINK_BYTES);
-    if is_whole
-        && links
-            .chunks_exact(LINK_BYTES)
-            .all(|mut link| exists(link.get_u64_le()))
-    {
-        return Ok(());
-    }
-    let path = table.path.display();
-    Err(EngineError::Corrupt(format!(
-        "{path}: its list of blob files is damaged"
-    )))
 }
 
 /// A table begins with the blocks of its data, its index and its filter, without gaps.
@@ -191,7 +159,7 @@ fn check_blocks(table: &Table, reader: &mut Reader<'_>) -> Result<(), EngineErro
     // The list of linked blob files lies in between, and has no checksum.
     let between = regions.metadata.offset().0.saturating_sub(end);
     io::copy(&mut reader.take(between), &mut io::sink())?;
-    if !has_id(reader, b"table_id", table.id())? || entries != table.metadata.item_count {
+    if !has_id(reader, table.id())? || entries != table.metadata.item_count {
         return Err(misplaced());
     }
     if index.is_none() {
@@ -236,36 +204,19 @@ fn continues_table(table: &Table, keys: &[Slice], last_key: &mut Option<Slice>) 
 
 /// A blob file begins with its values, each behind a header and its key.
 fn check_values(blobs: &BlobFile, reader: &mut Reader<'_>) -> Result<(), EngineError> {
-    for number in 0..blobs.len() {
-        let damaged = || EngineError::Corrupt(format!("value {number} fails its checksum"));
-        let mut header = [0; BLOB_HEADER_BYTES];
-        reader.read_exact(&mut header)?;
-        let mut fields = header.strip_prefix(b"BLOB").ok_or_else(damaged)?;
-        let recorded = fields.get_u128_le();
-        let _sequence_number = fields.get_u64_le();
-        let key_length = u64::from(fields.get_u16_le());
-        let _value_length = fields.get_u32_le();
-        let stored_length = u64::from(fields.get_u32_le());
-        let checksum = hash_to_end(reader.by_ref().take(key_length + stored_length))?;
-        if checksum != recorded {
-            return Err(damaged());
-        }
-    }
-    let mut magic = [0; 4];
-    reader.read_exact(&mut magic)?;
-    if &magic != b"META" || !has_id(reader, b"id", blobs.id())? {
-        return Err(EngineError::Corrupt("its metadata is wrong".to_owned()));
-    }
-    Ok(())
+    blobs
+        .walk(&mut *reader)
+        .try_for_each(|value| value.map(drop))?;
+    read_metadata(reader, blobs.number).map(drop)
 }
 
-/// Reads the block of metadata, and returns whether this property is the number of the file.
-fn has_id(reader: &mut Reader<'_>, property: &[u8], id: u64) -> Result<bool, EngineError> {
+/// Reads the block of metadata, and returns whether it has this number of a table.
+fn has_id(reader: &mut Reader<'_>, id: u64) -> Result<bool, EngineError> {
     let block = Block::from_reader(reader, CompressionType::None).map_err(fjall::Error::from)?;
     if block.header.block_type != BlockType::Meta {
         return Ok(false);
     }
-    let stored = DataBlock::new(block).point_read(property, SeqNo::MAX);
+    let stored = DataBlock::new(block).point_read(b"table_id", SeqNo::MAX);
     Ok(stored.is_some_and(|stored| *stored.value == id.to_le_bytes()))
 }
 
@@ -298,15 +249,15 @@ mod tests {
     use bytes::Bytes;
 
     use super::super::FjallEngine;
+    use super::super::limits::SEPARATED_BYTES_MIN;
     use super::*;
-    use crate::engine::Engine;
+    use crate::engine::{Engine, FileId};
 
     fn check_all_parts(engine: &FjallEngine) -> Result<(), EngineError> {
         engine.call(|open| {
-            let version = open.records.tree.current_version();
-            assert!(version.table_count() > 0 && version.blob_file_count() > 0);
-            let tables = version.iter_tables().map(DataFile::Table);
-            for file in tables.chain(version.blob_files.iter().map(DataFile::Blobs)) {
+            let version = open.tree.version();
+            assert!(!version.blob_files.is_empty());
+            for file in version.files() {
                 let length = std::fs::metadata(file.path())?.len();
                 check_parts(&file, length, &engine.health)?;
             }
@@ -319,7 +270,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let engine = FjallEngine::open_without_background_compaction(directory.path()).unwrap();
         let item = |number: usize| {
-            let value = Bytes::from(vec![7; number % 1_100]);
+            let length = if number < 9 {
+                SEPARATED_BYTES_MIN
+            } else {
+                number % 1_100
+            };
+            let value = Bytes::from(vec![7; length]);
             (Bytes::from(format!("key-{number:05}")), Some(value))
         };
         for _run in 0..6 {
@@ -336,14 +292,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let engine = FjallEngine::open_without_background_compaction(directory.path()).unwrap();
         for key in ["a", "b"] {
-            let item = (Bytes::from(key), Some(Bytes::from(vec![7; 2_000])));
+            let item = (
+                Bytes::from(key),
+                Some(Bytes::from(vec![7; SEPARATED_BYTES_MIN])),
+            );
             engine.ingest(&mut std::iter::once(item)).unwrap();
         }
-        let version = engine.call(|open| Ok(open.records.tree.current_version()));
+        let version = engine.call(|open| Ok(open.tree.version()));
         let version = version.unwrap();
-        let tables: Vec<_> = version.iter_tables().map(DataFile::Table).collect();
-        let blobs: Vec<_> = version.blob_files.iter().map(DataFile::Blobs).collect();
-        for files in [tables, blobs] {
+        let files: Vec<DataFile> = version.files().collect();
+        // Two tables, and two blob files.
+        for files in files.chunks(2) {
             let file = &files[0];
             let intact = std::fs::read(file.path()).unwrap();
             let flipped = |from_end: usize| {
@@ -372,8 +331,12 @@ mod tests {
                 let item = |number| (format!("{prefix}{number:04}").into(), Some("value".into()));
                 engine.ingest(&mut (0..5_000).map(item)).unwrap();
             }
-            let version = engine.call(|open| Ok(open.records.tree.current_version()));
-            let mut tables: Vec<Table> = version.unwrap().iter_tables().cloned().collect();
+            let version = engine.call(|open| Ok(open.tree.version()));
+            let mut tables: Vec<Table> = version
+                .unwrap()
+                .tables()
+                .map(|file| file.table.clone())
+                .collect();
             tables.sort_by_key(Table::id);
             let other = std::fs::read(&*tables[0].path).unwrap();
             let mut bytes = std::fs::read(&*tables[1].path).unwrap();
@@ -409,8 +372,12 @@ mod tests {
                 };
                 engine.ingest(&mut (0..5_000).map(item)).unwrap();
             }
-            let version = engine.call(|open| Ok(open.records.tree.current_version()));
-            let tables: Vec<Table> = version.unwrap().iter_tables().cloned().collect();
+            let version = engine.call(|open| Ok(open.tree.version()));
+            let tables: Vec<Table> = version
+                .unwrap()
+                .tables()
+                .map(|file| file.table.clone())
+                .collect();
             let regions = &tables[1].regions;
             let overwritten = if is_filter {
                 let filter = regions.filter.unwrap();

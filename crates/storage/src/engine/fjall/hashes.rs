@@ -14,8 +14,8 @@ use bytes::{Buf, BufMut};
 use lsm_tree::file::MAGIC_BYTES;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::blob::BLOB_HEADER_BYTES;
 use super::data_file::DataFile;
-use super::lookup::BLOB_HEADER_BYTES;
 
 const BUFFER_BYTES: usize = 64 * 1024;
 const LISTED_PART_BYTES: usize = 8;
@@ -53,7 +53,12 @@ const VALUE: Layout = Layout {
 };
 
 impl Hashes {
-    pub(super) fn of(file: &DataFile<'_>, content: impl Read) -> io::Result<Hashes> {
+    pub(super) fn longest_part_bytes(&self) -> u32 {
+        let parts = self.parts.chunks_exact(LISTED_PART_BYTES);
+        parts.map(|mut part| part.get_u32_le()).max().unwrap_or(0)
+    }
+
+    pub(super) fn of(file: &DataFile, content: impl Read) -> io::Result<Hashes> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, Hashing::new(content));
         let layout = Layout::of(file);
         let mut header = vec![0; layout.bytes];
@@ -79,7 +84,7 @@ impl Hashes {
 
 /// Whether a part with another checksum begins where one of the listed parts was written.
 pub(super) fn has_foreign_part(
-    file: &DataFile<'_>,
+    file: &DataFile,
     listed: &[u8],
     mut content: impl Read,
 ) -> io::Result<bool> {
@@ -97,7 +102,7 @@ pub(super) fn has_foreign_part(
 }
 
 impl Layout {
-    fn of(file: &DataFile<'_>) -> Layout {
+    fn of(file: &DataFile) -> Layout {
         match file {
             DataFile::Table(_) => BLOCK,
             DataFile::Blobs(_) => VALUE,
@@ -123,6 +128,11 @@ pub(super) fn hash_to_end(reader: impl Read) -> io::Result<u128> {
     let mut all = Hashing::new(reader);
     io::copy(&mut all, &mut io::sink())?;
     Ok(all.hasher.digest128())
+}
+
+/// As [`hash_to_end`], in fewer system calls.
+pub(super) fn hash_file(file: std::fs::File) -> io::Result<u128> {
+    hash_to_end(BufReader::with_capacity(BUFFER_BYTES, file))
 }
 
 /// Hashes and counts what is read through it.

@@ -1,22 +1,28 @@
-//! Snapshots that outlast a call.
-//!
-//! fjall keeps every file that compaction replaces while a snapshot exists. A [purge](super::purge)
-//! would therefore free nothing, and waits until the last snapshot is dropped.
+//! Scans of a version, and snapshots, which keep a version beyond a call.
 
-use std::ops::Range;
+use std::collections::HashMap;
+use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use fjall::{Keyspace, Readable, Slice};
+use lsm_tree::{InternalValue, Slice};
 use parking_lot::RwLock;
 
-use super::super::{EngineError, Snapshot, Visitor};
-use super::{Health, Open, call, value_bytes};
+use super::health::Health;
+use super::lookup::Wait;
+use super::version::{Version, entries_in};
+use super::{Open, call};
+use crate::engine::{EngineError, Snapshot, Visitor};
 
-/// It does not keep the database open.
+/// The versions of all snapshots. The engine owns them, so that closing it closes their files.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    versions: HashMap<u64, Arc<Version>>,
+    last_number: u64,
+}
+
+/// It does not keep the engine open.
 pub(super) struct FjallSnapshot {
-    /// `None` only while it is dropped.
-    instant: Option<fjall::Snapshot>,
+    number: u64,
     open: Arc<RwLock<Option<Open>>>,
     health: Arc<Health>,
 }
@@ -26,10 +32,15 @@ impl FjallSnapshot {
         open: &Arc<RwLock<Option<Open>>>,
         health: &Arc<Health>,
     ) -> Result<FjallSnapshot, EngineError> {
-        let instant = call(open, health, |open| Ok(open.db.snapshot()))?;
-        health.snapshots.fetch_add(1, Ordering::SeqCst);
+        let number = call(open, health, |open| {
+            let mut snapshots = open.snapshots.lock();
+            snapshots.last_number += 1;
+            let number = snapshots.last_number;
+            snapshots.versions.insert(number, open.tree.version());
+            Ok(number)
+        })?;
         Ok(FjallSnapshot {
-            instant: Some(instant),
+            number,
             open: Arc::clone(open),
             health: Arc::clone(health),
         })
@@ -38,68 +49,62 @@ impl FjallSnapshot {
 
 impl Snapshot for FjallSnapshot {
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
-        let instant = self.instant.as_ref().ok_or_else(EngineError::closed)?;
         call(&self.open, &self.health, |open| {
-            visit(instant, &open.records, (from, to), &self.health, visitor)
+            let version = open.snapshots.lock().versions.get(&self.number).cloned();
+            let version = version.ok_or_else(EngineError::closed)?;
+            visit(&version, from, to, &self.health, visitor)
         })
     }
 }
 
 impl Drop for FjallSnapshot {
     fn drop(&mut self) {
-        // Before the compactor looks for the files that no snapshot needs.
-        self.instant = None;
-        self.health.has_released.store(true, Ordering::SeqCst);
-        self.health.snapshots.fetch_sub(1, Ordering::SeqCst);
-        self.health.wake_compactor();
+        if let Some(open) = &*self.open.read_recursive() {
+            open.snapshots.lock().versions.remove(&self.number);
+            // A continuous backup drops a snapshot each second, also on an idle node.
+            if open.tree.replaced_bytes() > 0 {
+                self.health.wake_compactor();
+            }
+        }
     }
 }
 
-/// [`Snapshot::visit`] on one of fjall's snapshots.
+/// [`Snapshot::visit`] on a version.
 pub(super) fn visit(
-    instant: &fjall::Snapshot,
-    records: &Keyspace,
-    (from, to): (&[u8], &[u8]),
+    version: &Version,
+    from: &[u8],
+    to: &[u8],
     health: &Health,
     visitor: Visitor<'_>,
 ) -> Result<bool, EngineError> {
-    if from >= to {
-        return Ok(false);
-    }
-    let mut order = KeyOrder::within(from..to);
-    let mut pairs = instant.range(records, from..to);
-    while let Some(pair) = pairs.next() {
-        let (key, value) = pair.into_inner()?;
-        if visitor(order.check(key, health)?, value_bytes(value)) {
-            continue;
+    let mut entries = live_entries(version, from, to, health);
+    while let Some(entry) = entries.next().transpose()? {
+        let key = entry.key.user_key.clone();
+        if !visitor(&key, version.value_of(entry, Wait::Yes)?) {
+            return Ok(entries.next().transpose()?.is_some());
         }
-        // Of the next pair only the key is read, not a value stored apart.
-        return match pairs.next() {
-            Some(pair) => Ok(pair.key().map(|_| true)?),
-            None => Ok(false),
-        };
     }
     Ok(false)
 }
 
-/// Checks that the keys of a scan ascend within its range. A key out of order would move the
-/// caller's cursor back, again and again.
-pub(super) struct KeyOrder<'a> {
-    range: Range<&'a [u8]>,
-    last: Option<Slice>,
-}
-
-impl<'a> KeyOrder<'a> {
-    pub(super) fn within(range: Range<&'a [u8]>) -> KeyOrder<'a> {
-        KeyOrder { range, last: None }
-    }
-
-    /// Returns the key if it can be the next.
-    pub(super) fn check(&mut self, key: Slice, health: &Health) -> Result<&[u8], EngineError> {
-        let least = self.last.as_deref().unwrap_or(self.range.start);
-        if !(least..self.range.end).contains(&&*key) {
+/// The entries with `from <= key < to` that are neither hidden nor removals. It reads no blob file.
+pub(super) fn live_entries(
+    version: &Version,
+    from: &[u8],
+    to: &[u8],
+    health: &Health,
+) -> impl Iterator<Item = Result<InternalValue, EngineError>> {
+    let runs = if from < to { &version.runs[..] } else { &[] };
+    let mut last_key: Option<Slice> = None;
+    let mut if_live = move |entry: InternalValue| {
+        let key = &entry.key.user_key;
+        // A key out of order would move the caller's cursor back, again and again.
+        if !(last_key.as_deref().unwrap_or(from)..to).contains(&&key[..]) {
             return Err(health.note_misplaced_blocks("a table has keys out of order".to_owned()));
         }
-        Ok(self.last.insert(key))
-    }
+        let is_hidden = last_key.replace(key.clone()).as_ref() == Some(key);
+        Ok((!is_hidden && !entry.is_tombstone()).then_some(entry))
+    };
+    entries_in(runs, from.into(), Bound::Excluded(to.into()), health)
+        .filter_map(move |entry| entry.and_then(&mut if_live).transpose())
 }

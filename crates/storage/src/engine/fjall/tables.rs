@@ -1,11 +1,13 @@
 //! A view of the engine's tables, and compaction on request, for the lab's experiment on storage.
 
 use std::path::Path;
+use std::time::Instant;
 
 use bytes::Bytes;
-use fjall::AbstractTree;
 
-use super::{EngineError, EngineOptions, FjallEngine, Merger, value_bytes};
+use super::compaction::Next;
+use super::version::level_of;
+use super::{EngineError, EngineOptions, FjallEngine};
 
 /// An SSTable with its content.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,25 +26,21 @@ impl FjallEngine {
     /// # Errors
     /// As there.
     pub fn open_without_background_compaction(path: &Path) -> Result<FjallEngine, EngineError> {
-        FjallEngine::open_compacting(path, &EngineOptions::default(), false)
+        FjallEngine::open_idle(path, &EngineOptions::default())
     }
 
     /// Takes the steps of compaction that are due, as the background thread does after a flush.
+    /// The engine must have been opened without that thread.
     ///
     /// # Errors
     /// If a table cannot be read or written.
     pub fn compact(&self) -> Result<(), EngineError> {
-        self.call(|open| {
-            let merger = Merger {
-                db: open.db.clone(),
-                records: open.records.clone(),
-                companion: open.companion.clone(),
-                lookups: open.lookups.clone(),
-                ingesting: open.ingesting.clone(),
-                confirmed: open.confirmed.clone(),
-                health: self.health.clone(),
-            };
-            merger.compact().map(drop)
+        // No time passes, so the same runs always give the same tables.
+        let now = Instant::now();
+        let mut compactor = self.compactor()?;
+        self.change(|_| {
+            while compactor.turn(now)? == Next::Continue {}
+            Ok(())
         })
     }
 
@@ -52,14 +50,18 @@ impl FjallEngine {
     /// If a table cannot be read.
     pub fn tables(&self) -> Result<Vec<TableContent>, EngineError> {
         self.call(|open| {
-            let version = open.records.tree.current_version();
+            let version = open.tree.version();
             let mut tables = Vec::new();
-            for (level, runs) in version.iter_levels().enumerate() {
-                for table in runs.iter().flat_map(|run| run.iter()) {
+            for (index, run) in version.runs.iter().enumerate().rev() {
+                let level = level_of(index);
+                for table in run.iter().map(|file| &file.table) {
                     let mut pairs = Vec::new();
                     for item in table.iter() {
-                        let item = item.map_err(fjall::Error::from)?;
-                        pairs.push((value_bytes(item.key.user_key), value_bytes(item.value)));
+                        let item = item?;
+                        pairs.push((
+                            Bytes::from_owner(item.key.user_key),
+                            Bytes::from_owner(item.value),
+                        ));
                     }
                     let id = table.id();
                     tables.push(TableContent { id, level, pairs });

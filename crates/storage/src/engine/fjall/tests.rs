@@ -2,18 +2,45 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+use std::{fs, io};
 
-use lsm_tree::compaction::Leveled;
 use mds_types::format::NEWER;
 
-use super::merge::Abandoned;
-use super::purge::{Moving, Purged};
+use self::by_hand::{ByHand, MIB, key, small_files};
+use super::compaction::Next;
+use super::data_file::SyncNames;
+use super::database::VERSION_MARKER;
+use super::limits::{
+    LEVEL_0_RUNS_BEHIND, LEVEL_0_RUNS_MAX, LEVEL_0_RUNS_STOP, SEPARATED_BYTES_MIN,
+};
 use super::*;
+use crate::engine::directory::entries;
 use crate::space::Reserve;
 
+mod by_hand;
 mod lookups;
 mod low_disk;
+mod model;
+mod releases;
 mod silent_damage;
+
+fn check_files(engine: &FjallEngine) -> Result<(), EngineError> {
+    let mut files = engine.files()?.into_iter();
+    files.try_for_each(|file| engine.check_file(file).map(drop))
+}
+
+fn ingest_with_fjall(records: &fjall::Keyspace, run: Vec<RunItem>) {
+    let mut ingestion = records.start_ingestion().unwrap();
+    for (key, value) in run {
+        match value {
+            Some(value) => ingestion.write(&key[..], &value[..]).unwrap(),
+            None => ingestion.write_tombstone(&key[..]).unwrap(),
+        }
+    }
+    ingestion.finish().unwrap();
+}
 
 fn open(path: &Path) -> Result<FjallEngine, EngineError> {
     FjallEngine::open(path, &EngineOptions::default())
@@ -62,7 +89,7 @@ fn values_beyond_the_bounds_of_a_scan_are_not_loaded() {
             .unwrap();
     }
     let blobs = engine
-        .call(|open| Ok(open.records.path().join(BLOBS_DIRECTORY)))
+        .call(|open| Ok(open.tree.folder.path.join(BLOBS_DIRECTORY)))
         .unwrap();
     drop(engine);
     for entry in fs::read_dir(blobs).unwrap() {
@@ -106,7 +133,7 @@ fn data_without_a_version_is_damage() {
 fn level_0_is_compacted_by_our_own_thread() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path()).unwrap();
-    for _ in 0..2 * L0_RUNS_BEHIND {
+    for _ in 0..2 * LEVEL_0_RUNS_BEHIND {
         engine
             .ingest(&mut [item("a"), item("b")].into_iter())
             .unwrap();
@@ -114,7 +141,7 @@ fn level_0_is_compacted_by_our_own_thread() {
     let deadline = std::time::Instant::now() + Duration::from_secs(30);
     let runs = || {
         engine
-            .call(|open| Ok(open.records.tree.l0_run_count()))
+            .call(|open| Ok(open.tree.version().level_0_runs()))
             .unwrap()
     };
     while runs() >= 4 {
@@ -133,37 +160,15 @@ fn a_panic_inside_fjall_is_an_error() {
     assert!(error.to_string().contains("7 is odd"), "{error}");
 }
 
-/// A database without a compaction thread, of which each step is asked for.
-type ByHand = Merger;
-
-/// A companion on a disk without a limit.
-fn companion(sync_names: Arc<companion::SyncNames>) -> Companion {
-    Companion::new(sync_names, Arc::new(|_| Ok(u64::MAX)), Reserve::default())
-}
-
-impl ByHand {
-    fn open(path: &Path, companion: Companion) -> ByHand {
-        let (db, records) = open_database(path, &EngineOptions::default(), &companion).unwrap();
-        ByHand {
-            lookups: Arc::new(Lookups::new(&records, u64::MAX)),
-            confirmed: Arc::new(Confirmed::new(&records)),
-            health: Arc::default(),
-            db,
-            records,
-            companion,
-            ingesting: Arc::default(),
-        }
-    }
-
-    /// Keys of which each value is stored apart: from the first, so many, this far from each other.
-    fn ingest(&self, first: usize, count: usize, step: usize) -> Result<(), EngineError> {
-        let keys = (first..).step_by(step).take(count);
-        let mut run = keys.map(|key| {
-            let value = Bytes::from(vec![key as u8; 2 * SEPARATED_BYTES_MIN as usize]);
-            Ok((Bytes::from(format!("{key:04}")), Some(value)))
-        });
-        ingest(&self.records, &self.companion, &mut run)
-    }
+fn open_syncing_with(path: &Path, sync_names: SyncNames) -> ByHand {
+    let engine = FjallEngine::open_idle(path, &EngineOptions::default()).unwrap();
+    let mut open = engine.open.write();
+    Arc::get_mut(&mut open.as_mut().unwrap().tree)
+        .unwrap()
+        .folder
+        .sync_names = sync_names;
+    drop(open);
+    ByHand::of(engine)
 }
 
 fn names_in(directory: &Path) -> BTreeSet<OsString> {
@@ -188,8 +193,8 @@ fn names_of_new_files_are_synced_before_a_version_lists_them() {
             Ok(())
         }
     };
-    let by_hand = ByHand::open(directory.path(), companion(Arc::new(sync)));
-    let values = by_hand.records.path().join(BLOBS_DIRECTORY);
+    let mut by_hand = open_syncing_with(directory.path(), Box::new(sync));
+    let values = by_hand.tree.folder.path.join(BLOBS_DIRECTORY);
     let new_names = |change: &mut dyn FnMut()| {
         let there = names_in(&values);
         *before.lock() = current(&values);
@@ -201,21 +206,15 @@ fn names_of_new_files_are_synced_before_a_version_lists_them() {
         );
         new.len()
     };
-    for (first, step) in [(0, 1), (0, 2), (0, 4)] {
+    for step in [1, 2, 4] {
         assert_eq!(
-            new_names(&mut || by_hand.ingest(first, 8, step).unwrap()),
+            new_names(&mut || by_hand.put((0..8).step_by(step), SEPARATED_BYTES_MIN)),
             1
         );
     }
     // A step at a time: each has to have synced before its own version.
-    by_hand.settle(Leveled::default()).unwrap();
-    let moving = || {
-        let _moving = by_hand
-            .companion
-            .move_along(Moving::within(&by_hand.records, u64::MAX).unwrap());
-        by_hand.records.major_compact().unwrap();
-    };
-    let moved = (0..2).map(|_| new_names(&mut || moving()));
+    by_hand.engine.convert(|_| None).unwrap();
+    let moved = (0..5).map(|_| new_names(&mut || _ = by_hand.turn()));
     assert!(moved.sum::<usize>() > 0, "no value was moved");
 }
 
@@ -232,19 +231,20 @@ fn a_compaction_whose_names_cannot_be_synced_is_none() {
             false => Ok(()),
         }
     };
-    let by_hand = ByHand::open(directory.path(), companion(Arc::new(sync)));
-    for first in 0..4 {
-        by_hand.ingest(first, 8, 4).unwrap();
-    }
+    let mut by_hand = open_syncing_with(directory.path(), Box::new(sync));
+    by_hand.put(0..4 * 8, SEPARATED_BYTES_MIN);
+    by_hand.settle();
+    by_hand.engine.convert(|_| None).unwrap();
     is_broken.store(true, Ordering::SeqCst);
-    let before = by_hand.version();
-    let error = unwound(|| by_hand.settle(Leveled::default())).unwrap_err();
+    let before = by_hand.tree.version().number;
+    let error = by_hand.compactor.turn(by_hand.now).unwrap_err();
     assert!(matches!(error, EngineError::Io(_)), "{error}");
-    assert!(by_hand.ingest(0, 8, 1).is_err());
-    assert_eq!(by_hand.version(), before);
+    let large = (key(99), Some(vec![0; SEPARATED_BYTES_MIN].into()));
+    assert!(by_hand.engine.ingest(&mut std::iter::once(large)).is_err());
+    assert_eq!(by_hand.tree.version().number, before);
     drop(by_hand);
     let engine = open(directory.path()).unwrap();
-    let page = engine.scan(b"0", b"9", usize::MAX, usize::MAX).unwrap();
+    let page = engine.scan(b"a", b"z", usize::MAX, usize::MAX).unwrap();
     assert_eq!(page.pairs.len(), 4 * 8);
 }
 
@@ -279,7 +279,7 @@ fn numbers_behind(words: &[u8], directory: &Path, numbers: &mut BTreeSet<usize>)
 fn what_was_removed_leaves_the_disk() {
     let value =
         |key: usize, length: usize| Bytes::from(format!("secret-{key:04}-").repeat(length / 12));
-    for length in [120, 3 * SEPARATED_BYTES_MIN as usize] {
+    for length in [120, SEPARATED_BYTES_MIN + 12] {
         let directory = tempfile::tempdir().unwrap();
         let engine = open(directory.path()).unwrap();
         let key = |key: usize| Bytes::from(format!("{key:04}"));
@@ -314,24 +314,62 @@ fn what_was_removed_leaves_the_disk() {
     }
 }
 
-/// A purge that gives up leaves no files of its own, and everything as it was.
 #[test]
-fn a_purge_that_gives_up_leaves_nothing_behind() {
+fn a_step_that_ends_early_leaves_nothing_behind() {
     let directory = tempfile::tempdir().unwrap();
-    let by_hand = ByHand::open(directory.path(), companion(Arc::new(sync_directory)));
-    by_hand.ingest(0, 3_000, 1).unwrap();
-    by_hand.ingest(0, 1_000, 3).unwrap();
-    assert_eq!(by_hand.purge().unwrap(), Purged::Whole);
+    let mut by_hand = ByHand::open(directory.path(), &small_files());
+    (0..4).for_each(|run| by_hand.put((run..1_000).step_by(4), 1_000));
+    let keyspace = by_hand.tree.folder.path.clone();
     let files = || {
-        [TABLES_DIRECTORY, BLOBS_DIRECTORY].map(|name| names_in(&by_hand.records.path().join(name)))
+        ["", TABLES_DIRECTORY, "confirmed", "samples"].map(|name| names_in(&keyspace.join(name)))
     };
-    let (before, version) = (files(), by_hand.version());
-    by_hand.companion.close();
-    assert_eq!(
-        by_hand.purge().unwrap(),
-        Purged::Abandoned(Abandoned::GaveWay)
-    );
-    assert_eq!((files(), by_hand.version()), (before, version));
+    let before = files();
+    let health = by_hand.engine.health.clone();
+    let tables = keyspace.join(TABLES_DIRECTORY);
+    by_hand.compactor.free_bytes = Box::new(move || {
+        if names_in(&tables).len() > 5 {
+            health.close();
+        }
+        u64::MAX
+    });
+    by_hand.turn();
+    assert!(by_hand.engine.health.is_closing());
+    assert_eq!(files(), before);
+}
+
+#[test]
+fn a_snapshot_keeps_only_its_own_files() {
+    for length in [10_000, 40_000] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut by_hand = ByHand::open(directory.path(), &small_files());
+        by_hand.put(0..50, length);
+        let one_copy = by_hand.bytes();
+        let _snapshot = by_hand.engine.snapshot().unwrap();
+        for _ in 0..10 {
+            by_hand.put(0..50, length);
+            by_hand.settle();
+            assert!(by_hand.bytes() < 3 * one_copy);
+        }
+        assert_eq!(by_hand.engine.backlog().snapshot_bytes, one_copy);
+    }
+}
+
+#[test]
+fn a_deletion_is_swept_once_whatever_the_restarts() {
+    let directory = tempfile::tempdir().unwrap();
+    let by_hand = ByHand::open(directory.path(), &small_files());
+    by_hand.put(0..100, 1_000);
+    by_hand.put(7..8, 1);
+    by_hand.engine.note_superseded(1_000);
+    drop(by_hand);
+    for is_due in [true, false] {
+        let mut by_hand = ByHand::open(directory.path(), &small_files());
+        assert_eq!(by_hand.settle() != Next::Rest(None), is_due);
+        let before = by_hand.bytes();
+        by_hand.now += by_hand::DAY;
+        assert_eq!(by_hand.settle(), Next::Rest(None));
+        assert_eq!(by_hand.bytes() < before, is_due);
+    }
 }
 
 #[test]

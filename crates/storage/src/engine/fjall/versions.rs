@@ -1,25 +1,27 @@
-//! Checks the lists of tables before fjall opens them.
+//! Finding, checking and replacing the [version file](super::version_file) of a keyspace.
 //!
 //! Each keyspace is a directory with a version file `vN`, which lists its tables and blob files,
-//! and a file `current`, which names the version file. fjall deletes every file that is not listed,
-//! and a whole keyspace that has no `current`. It never compares the checksum in `current`, so one
-//! flipped bit would delete the data.
+//! and a file `current`, which names the version file. Opening deletes every file that is not
+//! listed, and fjall deletes a whole keyspace that has no `current`. So both are checked first.
 //!
 //! ```text
 //! current   N 8 | xxh3-128 of the version file 16 | checksum type 1
 //! ```
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use bytes::Buf;
+use bytes::{Buf, BufMut};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::version_file::VersionFile;
 use super::{BLOBS_DIRECTORY, EngineError, KEYSPACES_DIRECTORY, TABLES_DIRECTORY};
-use crate::engine::directory::entries;
+use crate::engine::directory::{entries, sync_directory};
 use crate::engine::mark::MarkFile;
 
 const CURRENT: &str = "current";
+const NEXT: &str = "current.tmp";
 
 /// The keyspace in which fjall lists the others.
 const META_KEYSPACE: &str = "0";
@@ -31,7 +33,7 @@ pub(super) fn check_all(database: &Path) -> Result<(), EngineError> {
         // Without `current`, its creation was cut short. The meta keyspace is created first.
         let is_first = keyspace.ends_with(META_KEYSPACE) && keyspaces.len() > 1;
         if is_first || has_current(keyspace)? || has_files(keyspace)? {
-            check(keyspace)?;
+            read_checked(keyspace)?;
         }
         // fjall would open without the blob files, and panic at each value in them.
         let blobs = keyspace.join(BLOBS_DIRECTORY);
@@ -65,17 +67,90 @@ pub(super) fn current(keyspace: &Path) -> Result<(u64, u128), EngineError> {
     fields.ok_or_else(|| damaged(&path, "is truncated"))
 }
 
-fn check(keyspace: &Path) -> Result<(), EngineError> {
+/// The keyspace of the records, if it is the only one and has been written to. Its creation is
+/// complete then.
+pub(super) fn used_keyspace(database: &Path) -> Result<Option<PathBuf>, EngineError> {
+    let mut used = Vec::new();
+    for keyspace in keyspaces(database)? {
+        if !keyspace.ends_with(META_KEYSPACE) && has_current(&keyspace)? {
+            let (number, _) = current(&keyspace)?;
+            used.extend((number > 0).then_some(keyspace));
+        }
+    }
+    Ok(used.pop().filter(|_| used.is_empty()))
+}
+
+/// The current version file, with its number.
+pub(super) fn read_current(keyspace: &Path) -> Result<(u64, VersionFile), EngineError> {
+    let (number, bytes) = read_checked(keyspace)?;
+    Ok((number, VersionFile::decode(&bytes)?))
+}
+
+/// A version file that is durable, but not yet current.
+pub(super) struct Prepared<'a> {
+    keyspace: &'a Path,
+}
+
+/// Writes the next version file. After an error, the current one is still current.
+pub(super) fn prepare<'a>(
+    keyspace: &'a Path,
+    number: u64,
+    content: &[u8],
+) -> io::Result<Prepared<'a>> {
+    let mut pointer = number.to_le_bytes().to_vec();
+    pointer.put_u128_le(xxh3_128(content));
+    pointer.put_u8(0);
+    for (path, bytes) in [
+        (path_of(keyspace, number), content),
+        (keyspace.join(NEXT), &pointer),
+    ] {
+        let mut file = fs::File::create(path)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+    }
+    sync_directory(keyspace)?;
+    Ok(Prepared { keyspace })
+}
+
+impl Prepared<'_> {
+    /// After an error, it is unknown which version a restart finds.
+    pub(super) fn make_current(self) -> Result<(), EngineError> {
+        fs::rename(self.keyspace.join(NEXT), self.keyspace.join(CURRENT))?;
+        Ok(sync_directory(self.keyspace)?)
+    }
+}
+
+pub(super) fn remove(keyspace: &Path, number: u64) {
+    // The next start tries again.
+    let _ = fs::remove_file(path_of(keyspace, number));
+}
+
+pub(super) fn remove_all_but(keyspace: &Path, current: u64) -> io::Result<()> {
+    let number_of = |path: &PathBuf| path.file_name()?.to_str()?.strip_prefix('v')?.parse().ok();
+    for number in entries(keyspace)?.iter().filter_map(number_of) {
+        if number != current {
+            remove(keyspace, number);
+        }
+    }
+    Ok(())
+}
+
+fn path_of(keyspace: &Path, number: u64) -> PathBuf {
+    keyspace.join(format!("v{number}"))
+}
+
+fn read_checked(keyspace: &Path) -> Result<(u64, Vec<u8>), EngineError> {
     let (number, checksum) = current(keyspace)?;
-    let path = keyspace.join(format!("v{number}"));
+    let path = path_of(keyspace, number);
     if MarkFile::read(keyspace)?.is_some_and(|marked| number < marked.version) {
         let what = "is older than the other files of the engine, as after a partial restore";
         return Err(damaged(&keyspace.join(CURRENT), what));
     }
-    match xxh3_128(&read(&path)?) == checksum {
-        true => Ok(()),
-        false => Err(damaged(&path, "does not match its checksum in `current`")),
+    let bytes = read(&path)?;
+    if xxh3_128(&bytes) != checksum {
+        return Err(damaged(&path, "does not match its checksum in `current`"));
     }
+    Ok((number, bytes))
 }
 
 fn keyspaces(database: &Path) -> io::Result<Vec<PathBuf>> {

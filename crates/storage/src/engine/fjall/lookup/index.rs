@@ -11,7 +11,7 @@
 
 use std::cmp::Ordering;
 
-use super::read::take_varint;
+use super::read::{put_varint, take_varint};
 
 /// The blocks in one group.
 const GROUP_BLOCKS: usize = 16;
@@ -47,14 +47,6 @@ fn shared_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-fn put_varint(mut number: usize, out: &mut Vec<u8>) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
 impl BlockIndex {
     /// Adds a block, whose last key is not below the previous one. `None` if it does not directly
     /// follow the previous block, or if the index is full.
@@ -73,7 +65,7 @@ impl BlockIndex {
         let shared = shared_len(&self.last_keys[previous_at..], last_key);
         let rest = &last_key[shared..];
         for number in [shared, rest.len(), bytes as usize] {
-            put_varint(number, &mut self.entries);
+            put_varint(&mut self.entries, number as u64);
         }
         self.entries.extend_from_slice(rest);
         self.last_keys.truncate(previous_at + shared);

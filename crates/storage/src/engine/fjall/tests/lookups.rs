@@ -1,31 +1,33 @@
-//! Lookups with pinned filters and indexes, against fjall's own.
+//! Lookups with pinned filters and indexes, against lsm-tree's own.
 
+use std::sync::atomic::AtomicU64;
+
+use super::super::lookup::View;
 use super::*;
 
 const KEYS: usize = 6_000;
 
-fn key(at: usize) -> Bytes {
-    Bytes::from(format!("key:{at:06}"))
-}
-
 /// Every `step`th key: some removed, some stored apart, most in their table.
 fn ingest_every(by_hand: &ByHand, step: usize) {
     let item = |at: usize| {
-        let length = if at.is_multiple_of(50) { 2_000 } else { 100 };
+        let length = if at.is_multiple_of(250) {
+            SEPARATED_BYTES_MIN
+        } else {
+            100
+        };
         let value = Bytes::from(format!("{step}:{at:>length$}"));
-        Ok((key(at), (at % 11 != step).then_some(value)))
+        (key(at), (at % 11 != step).then_some(value))
     };
     let mut run = (0..KEYS).step_by(step).map(item);
-    ingest(&by_hand.records, &by_hand.companion, &mut run).unwrap();
-    by_hand.lookups.renew(&by_hand.records, || true);
+    by_hand.engine.ingest(&mut run).unwrap();
 }
 
 fn assert_as_fjall(by_hand: &ByHand) {
+    let unpinned = View::unpinned(by_hand.tree.version(), &by_hand.tree.folder);
     for key in (0..KEYS + 50).step_by(5).map(key) {
-        // This also opens the files of values.
-        let expected = by_hand.records.get(&key).unwrap().map(value_bytes);
-        assert_eq!(by_hand.lookups.get(&key), Some(expected.clone()));
-        if let Some(found) = by_hand.lookups.get_without_waiting(&key) {
+        let expected = unpinned.get(&key, Wait::Yes).unwrap();
+        assert_eq!(by_hand.engine.get(&key).unwrap(), expected);
+        if let Some(found) = by_hand.engine.get_without_waiting(&key) {
             assert_eq!(found, expected);
         }
     }
@@ -35,14 +37,20 @@ fn assert_as_fjall(by_hand: &ByHand) {
 fn lookups_agree_with_fjall_whatever_is_pinned() {
     for (pinned_bytes, expected) in [(u64::MAX, 3), (1, 1), (0, 0)] {
         let directory = tempfile::tempdir().unwrap();
-        let mut by_hand = ByHand::open(directory.path(), companion(Arc::new(sync_directory)));
-        by_hand.lookups = Arc::new(Lookups::new(&by_hand.records, pinned_bytes));
+        let mut by_hand = ByHand::open(
+            directory.path(),
+            &EngineOptions {
+                pinned_bytes,
+                ..EngineOptions::default()
+            },
+        );
         (1..=3).for_each(|step| ingest_every(&by_hand, step));
-        assert_eq!(by_hand.lookups.pinned_tables(), (expected, 3));
+        assert_eq!(by_hand.tree.view().pinned_tables(), (expected, 3));
         assert_as_fjall(&by_hand);
         // The last level has partitioned filters.
-        assert_eq!(by_hand.purge().unwrap(), Purged::Whole);
-        assert_eq!(by_hand.lookups.pinned_tables(), (expected.min(1), 1));
+        ingest_every(&by_hand, 4);
+        by_hand.settle();
+        assert_eq!(by_hand.tree.view().pinned_tables(), (expected.min(1), 1));
         assert_as_fjall(&by_hand);
     }
 }
@@ -51,7 +59,7 @@ fn lookups_agree_with_fjall_whatever_is_pinned() {
 fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path()).unwrap();
-    let pairs = [("a", 100), ("c", 2_000)];
+    let pairs = [("a", 100), ("c", SEPARATED_BYTES_MIN)];
     let item = |(key, length)| (Bytes::from(key), Some(Bytes::from(vec![0xa5; length])));
     engine.ingest(&mut pairs.into_iter().map(item)).unwrap();
     assert!(engine.get(b"c").unwrap().is_some());
@@ -61,11 +69,10 @@ fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
         assert!(Instant::now() < deadline);
         thread::yield_now();
     }
-    let lookups = engine.call(|open| Ok(open.lookups.clone())).unwrap();
-    let home = engine.call(|open| Ok(open.records.path().to_owned()));
+    let home = engine.call(|open| Ok(open.tree.folder.path.to_owned()));
     let home = home.unwrap();
     for (folder, key) in [(BLOBS_DIRECTORY, b"c"), (TABLES_DIRECTORY, b"a")] {
-        assert!(lookups.get(key).unwrap().is_some());
+        assert!(engine.get(key).unwrap().is_some());
         for entry in fs::read_dir(home.join(folder)).unwrap() {
             let path = entry.unwrap().path();
             let mut bytes = fs::read(&path).unwrap_or_default();
@@ -74,7 +81,7 @@ fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
                 fs::write(&path, bytes).unwrap();
             }
         }
-        assert_eq!(lookups.get(key), None);
+        assert!(engine.get(key).unwrap_err().is_damage());
         assert_eq!(engine.get_without_waiting(key), None);
     }
 }
@@ -82,12 +89,12 @@ fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
 #[test]
 fn a_small_level_0_is_merged_at_eight_runs() {
     let directory = tempfile::tempdir().unwrap();
-    let by_hand = ByHand::open(directory.path(), companion(Arc::new(sync_directory)));
+    let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());
     ingest_every(&by_hand, 1);
     for expected in [0, 1, 2, 3, 4, 5, 6, 7, 0] {
-        by_hand.compact().unwrap();
-        assert_eq!(by_hand.records.tree.l0_run_count(), expected);
-        ingest_every(&by_hand, 499);
+        by_hand.settle();
+        assert_eq!(by_hand.tree.version().level_0_runs(), expected);
+        by_hand.put((0..KEYS).step_by(499), 100);
     }
 }
 
@@ -101,15 +108,30 @@ fn compaction_pauses_unless_level_0_is_filling_up() {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
-    for (runs, is_paced) in [(4, true), (L0_RUNS_BEHIND, false)] {
+    for (runs, is_paced) in [(4, true), (LEVEL_0_RUNS_BEHIND, false)] {
         let directory = tempfile::tempdir().unwrap();
-        let by_hand = ByHand::open(directory.path(), companion(Arc::new(sync_directory)));
+        let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());
         let steps = Arc::new(Steps::default());
-        by_hand.companion.set_pace(steps.clone());
-        (0..runs).for_each(|_| by_hand.ingest(0, 300, 1).unwrap());
-        by_hand.renew_view();
-        by_hand.compact().unwrap();
-        assert_eq!(by_hand.records.tree.l0_run_count(), 0);
+        by_hand.engine.set_pace(steps.clone());
+        (0..runs).for_each(|_| by_hand.put(0..300, 1_000));
+        by_hand.settle();
+        assert_eq!(by_hand.tree.version().level_0_runs(), 0);
         assert_eq!(steps.0.load(Ordering::Relaxed) > 0, is_paced);
     }
+}
+
+#[test]
+fn a_flush_waits_for_a_part_of_a_merge_and_not_for_its_end() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());
+    (0..=LEVEL_0_RUNS_BEHIND).for_each(|_| by_hand.put(0..100, 1_000));
+    let (sender, receiver) = mpsc::channel();
+    let engine = by_hand.engine.clone();
+    by_hand.compactor.free_bytes = Box::new(move || {
+        sender.send(engine.is_behind()).unwrap();
+        u64::MAX
+    });
+    by_hand.turn();
+    let was_behind: Vec<bool> = receiver.try_iter().collect();
+    assert!(was_behind[0] && !was_behind[was_behind.len() / 2]);
 }

@@ -1,86 +1,51 @@
 //! Compaction on a disk that is below its reserve, and past damaged files.
 
-use std::sync::atomic::AtomicU64;
-
-use mds_types::random::SplitMix64;
-
 use super::*;
 
-const MIB: u64 = 1024 * 1024;
-
-fn bytes_in(directory: &Path) -> u64 {
-    let size = |entry: io::Result<fs::DirEntry>| entry.unwrap().metadata().unwrap().len();
-    let bytes = |name| -> u64 { fs::read_dir(directory.join(name)).unwrap().map(size).sum() };
-    bytes(TABLES_DIRECTORY) + bytes(BLOBS_DIRECTORY)
-}
-
-fn key(number: usize) -> Bytes {
-    Bytes::from(format!("key-{number:08}"))
-}
-
 /// Fills a disk until its reserve is reached, overwrites every second value with a short one as a
-/// delete does, and purges until that frees nothing more. Returns the bytes before and after.
-fn delete_half_on_a_full_disk(count: usize, value_bytes: usize) -> (u64, u64) {
+/// delete does, and compacts until that frees nothing more. Returns the percentage that is left.
+fn delete_half_on_a_full_disk(count: usize, value_bytes: usize, has_new_format: bool) -> u64 {
     let directory = tempfile::tempdir().unwrap();
-    let reserve = Reserve::new(8 * MIB, 0);
-    let (capacity, least) = (
-        Arc::new(AtomicU64::new(u64::MAX)),
-        Arc::new(AtomicU64::new(u64::MAX)),
-    );
-    let free_bytes = {
-        let (capacity, least) = (capacity.clone(), least.clone());
-        move |values: &Path| {
-            let used = bytes_in(values.parent().unwrap());
-            let free = capacity.load(Ordering::SeqCst).saturating_sub(used);
-            least.fetch_min(free, Ordering::SeqCst);
-            Ok(free)
-        }
-    };
-    let companion = Companion::new(Arc::new(|_| Ok(())), Arc::new(free_bytes), reserve);
-    let db = ByHand::open(directory.path(), companion);
-    let write = |keys: &mut dyn Iterator<Item = usize>, value: &mut dyn FnMut() -> Bytes| {
-        let mut run = keys.map(|at| Ok((key(at), Some(value()))));
-        ingest(&db.records, &db.companion, &mut run).unwrap();
-        let strategy = Leveled::default().with_table_target_size(reserve.table_bytes());
-        db.settle(strategy).unwrap();
-    };
-    let mut random = SplitMix64::new(1);
-    let mut noise = || {
-        (0..value_bytes / 8)
-            .flat_map(|_| random.draw().to_le_bytes())
-            .collect()
-    };
+    let mut by_hand = ByHand::open(directory.path(), &small_files());
+    if has_new_format {
+        by_hand.engine.convert(|_| None).unwrap();
+    }
     // Each run has keys from everywhere, as a log segment has. Their number is odd, so that each
     // loses half of its values.
-    let runs = (count * value_bytes / reserve.segment_bytes(usize::MAX)) | 1;
+    let runs = (count * value_bytes / MIB as usize) | 1;
     for run in 0..runs {
-        write(&mut (run..count).step_by(runs), &mut noise);
+        by_hand.put((run..count).step_by(runs), value_bytes);
+        by_hand.settle();
     }
-    assert_eq!(db.purge().unwrap(), Purged::Whole);
-    let before = bytes_in(db.records.path());
-    capacity.store(before + reserve.bytes() - 1, Ordering::SeqCst);
+    let before = by_hand.bytes();
+    by_hand.leave_free(MIB);
     for run in 0..4 {
-        write(&mut (2 * run..count).step_by(8), &mut || Bytes::from("-"));
+        by_hand.put((2 * run..count).step_by(8), 1);
+        by_hand.settle();
     }
-    while db.purge().unwrap() == Purged::Partly {}
-    assert!(least.load(Ordering::SeqCst) > 0, "the disk was full");
-    for at in (0..count).step_by(7) {
-        let expected = if at % 2 == 0 { 1 } else { value_bytes };
-        assert_eq!(db.records.get(key(at)).unwrap().unwrap().len(), expected);
+    for number in (0..count).step_by(7) {
+        let expected = if number % 2 == 0 { 1 } else { value_bytes };
+        assert_eq!(
+            by_hand.engine.get(&key(number)).unwrap().unwrap().len(),
+            expected
+        );
     }
-    (before, bytes_in(db.records.path()))
+    by_hand.sweep();
+    100 * by_hand.bytes() / before
 }
 
 #[test]
 fn deleted_large_values_leave_a_disk_that_has_no_room_for_a_copy_of_the_rest() {
-    let (before, after) = delete_half_on_a_full_disk(3_000, 8_000);
-    assert!(after < before * 6 / 10, "{before} bytes, then {after}");
+    for has_new_format in [false, true] {
+        let percent = delete_half_on_a_full_disk(600, 40_000, has_new_format);
+        assert!(percent < 55, "{percent}");
+    }
 }
 
 #[test]
 fn deleted_small_values_leave_a_disk_that_has_no_room_for_a_copy_of_the_rest() {
-    let (before, after) = delete_half_on_a_full_disk(40_000, 600);
-    assert!(after < before * 7 / 10, "{before} bytes, then {after}");
+    let percent = delete_half_on_a_full_disk(40_000, 600, false);
+    assert!(percent < 55, "{percent}");
 }
 
 #[test]
@@ -90,7 +55,7 @@ fn a_damaged_table_stalls_compaction_and_nothing_else() {
     let value = |at: usize| Bytes::from(format!("{at:0100}"));
     let mut all = (0..2_000).map(|at| (key(at), Some(value(at))));
     engine.ingest(&mut all).unwrap();
-    let tables = engine.call(|open| Ok(open.records.path().join(TABLES_DIRECTORY)));
+    let tables = engine.call(|open| Ok(open.tree.folder.path.join(TABLES_DIRECTORY)));
     drop(engine);
     let table = fs::read_dir(tables.unwrap()).unwrap().next().unwrap();
     let path = table.unwrap().path();
@@ -99,18 +64,16 @@ fn a_damaged_table_stalls_compaction_and_nothing_else() {
     bytes[middle] ^= 16;
     fs::write(&path, bytes).unwrap();
 
-    let engine = open(directory.path()).unwrap();
-    let overwrite = || {
+    let mut by_hand = ByHand::open(directory.path(), &small_files());
+    let engine = by_hand.engine.clone();
+    for _ in 0..3 * LEVEL_0_RUNS_BEHIND {
         let mut ends = [0, 1_999].into_iter().map(|at| (key(at), Some(value(7))));
         engine.ingest(&mut ends).unwrap();
-    };
-    (0..=L0_RUNS_BEHIND).for_each(|_| overwrite());
-    while !engine.health.is_stalled.load(Ordering::Relaxed) {
-        engine.health.check().unwrap();
-        thread::yield_now();
+        by_hand.sweep();
+        assert!(by_hand.tree.version().level_0_runs() < LEVEL_0_RUNS_BEHIND);
     }
+    assert!(engine.backlog().is_stalled && engine.has_met_damage());
     assert!(!engine.is_behind());
-    overwrite();
     assert_eq!(engine.get(&key(0)).unwrap(), Some(value(7)));
     let read = |at: &usize| engine.get(&key(*at)).map(Option::unwrap);
     let unreadable = (0..2_000).filter(|at| read(at).is_err()).count();

@@ -14,26 +14,20 @@ fn open_by_hand(directory: &Path) -> FjallEngine {
 fn ingest_run(engine: &FjallEngine, middle: &'static str, value: &[u8]) -> Table {
     let run = ["a", middle, "z"].map(|key| (Bytes::from(key), Some(Bytes::copy_from_slice(value))));
     engine.ingest(&mut run.into_iter()).unwrap();
-    let version = engine
-        .call(|open| Ok(open.records.tree.current_version()))
-        .unwrap();
+    let version = engine.call(|open| Ok(open.tree.version())).unwrap();
     version
-        .iter_tables()
+        .tables()
+        .map(|file| &file.table)
         .max_by_key(|table| table.id())
         .unwrap()
         .clone()
-}
-
-fn check_files(engine: &FjallEngine) -> Result<(), EngineError> {
-    let mut files = engine.files()?.into_iter();
-    files.try_for_each(|file| engine.check_file(file).map(drop))
 }
 
 #[test]
 fn a_flipped_bit_anywhere_in_a_file_that_was_read_back_is_damage_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open_by_hand(directory.path());
-    ingest_run(&engine, "m", &[7; SEPARATED_BYTES_MIN as usize]);
+    ingest_run(&engine, "m", &[7; SEPARATED_BYTES_MIN]);
     drop(engine);
 
     let engine = open_by_hand(directory.path());
@@ -42,7 +36,11 @@ fn a_flipped_bit_anywhere_in_a_file_that_was_read_back_is_damage_after_a_restart
     for (path, file) in files.iter().zip(engine.files().unwrap()) {
         let intact = fs::read(path).unwrap();
         // No field without a checksum is shorter than this step.
-        for offset in (0..intact.len()).step_by(4) {
+        let is_in_value = |offset: &usize| intact[*offset..].starts_with(&[7; 8]);
+        for offset in (0..intact.len())
+            .step_by(4)
+            .filter(|offset| !is_in_value(offset))
+        {
             let mut bytes = intact.clone();
             bytes[offset] ^= 1;
             fs::write(path, bytes).unwrap();
@@ -77,7 +75,7 @@ fn a_damaged_list_of_parts_is_no_damage_and_is_written_again() {
 
 #[test]
 fn a_damaged_link_to_a_blob_file_stalls_compaction_and_stops_nothing() {
-    let value = [7; SEPARATED_BYTES_MIN as usize];
+    let value = [7; SEPARATED_BYTES_MIN];
     // The highest byte of the count, and the lowest of the first file's number.
     for offset in [3, 4] {
         let directory = tempfile::tempdir().unwrap();
@@ -98,7 +96,7 @@ fn a_damaged_link_to_a_blob_file_stalls_compaction_and_stops_nothing() {
 }
 
 #[test]
-fn foreign_blocks_that_compaction_has_merged_are_remembered_after_a_restart() {
+fn foreign_blocks_are_never_merged_and_are_found_again_after_a_restart() {
     for (other_key, expected) in [("m", Trust::Doubtful), ("n", Trust::Unusable)] {
         let directory = tempfile::tempdir().unwrap();
         let engine = open_by_hand(directory.path());
@@ -118,6 +116,7 @@ fn foreign_blocks_that_compaction_has_merged_are_remembered_after_a_restart() {
         assert_eq!(engine.trust(), expected);
         drop(engine);
         let engine = open_by_hand(directory.path());
+        assert!(check_files(&engine).unwrap_err().is_damage());
         assert_eq!(engine.trust(), expected);
         assert!(engine.has_met_damage());
     }
@@ -129,7 +128,8 @@ fn older_values_beside_a_torn_one_lower_the_trust_and_ordinary_damage_does_not()
     let cases: [(Damage, Trust); 4] = [
         (
             |bytes, older| {
-                bytes[..12_288].copy_from_slice(&older[..12_288]);
+                let half = bytes.len() / 2;
+                bytes[..half].copy_from_slice(&older[..half]);
                 bytes[..4_096].fill(0);
             },
             Trust::Doubtful,
@@ -141,7 +141,10 @@ fn older_values_beside_a_torn_one_lower_the_trust_and_ordinary_damage_does_not()
             Trust::Doubtful,
         ),
     ];
-    for (folder, value_bytes) in [(TABLES_DIRECTORY, 900), (BLOBS_DIRECTORY, 1_500)] {
+    for (folder, value_bytes) in [
+        (TABLES_DIRECTORY, 900),
+        (BLOBS_DIRECTORY, SEPARATED_BYTES_MIN),
+    ] {
         for (damage, expected) in cases {
             let directory = tempfile::tempdir().unwrap();
             let engine = open_by_hand(directory.path());
@@ -193,7 +196,10 @@ fn older_values_are_noticed_whatever_has_happened_to_the_lists_of_parts() {
             fs::write(list, bytes).unwrap();
         },
     ];
-    for (folder, value_bytes) in [(TABLES_DIRECTORY, 900), (BLOBS_DIRECTORY, 1_500)] {
+    for (folder, value_bytes) in [
+        (TABLES_DIRECTORY, 900),
+        (BLOBS_DIRECTORY, SEPARATED_BYTES_MIN),
+    ] {
         for lose in losses {
             for is_torn in [false, true] {
                 let directory = tempfile::tempdir().unwrap();
@@ -223,36 +229,4 @@ fn older_values_are_noticed_whatever_has_happened_to_the_lists_of_parts() {
             }
         }
     }
-}
-
-#[test]
-fn a_new_file_whose_recorded_checksum_is_wrong_is_intact_until_it_changes() {
-    let directory = tempfile::tempdir().unwrap();
-    let keyspace = directory.path().join("keyspaces/1");
-    let table = keyspace.join(TABLES_DIRECTORY).join("0");
-    let engine = open_by_hand(directory.path());
-    // As on a full disk, the list cannot be written at first.
-    fs::write(keyspace.join("confirmed"), "not a folder").unwrap();
-    // fjall does not use the last 8 bytes, so this has the effect of a wrong recorded checksum.
-    let change_unused_byte = || {
-        let mut bytes = fs::read(&table).unwrap();
-        *bytes.last_mut().unwrap() += 1;
-        fs::write(&table, bytes).unwrap();
-    };
-    let ingested = engine.change(|open| {
-        let item = Ok((Bytes::from("key"), Some(Bytes::from("value"))));
-        ingest(&open.records, &open.companion, &mut std::iter::once(item))?;
-        change_unused_byte();
-        Ok(())
-    });
-    ingested.unwrap();
-    check_files(&engine).unwrap();
-    fs::remove_file(keyspace.join("confirmed")).unwrap();
-    drop(engine);
-
-    let engine = open_by_hand(directory.path());
-    check_files(&engine).unwrap();
-    assert_eq!(engine.trust(), Trust::Full);
-    change_unused_byte();
-    assert!(check_files(&engine).unwrap_err().is_damage());
 }

@@ -1,0 +1,148 @@
+//! Leveled compaction, which keeps the number of runs small.
+//!
+//! The last level has no limit, and each level above it may have a fifth of the next. Level 0 is
+//! merged into the level whose limit suits its size, so the tree is only as deep as it has to be.
+//! Any other level sheds one table at a time.
+
+use std::cmp::Reverse;
+
+use super::{Action, Shape, Step, TableShape, Work, bytes_of, ratio};
+use crate::engine::fjall::version::LEVEL_0;
+
+/// The runs at which level 0 is merged down: as a rule, and while it is a small part of the tree.
+const RUNS_DUE: usize = 4;
+const SMALL_RUNS_DUE: usize = 8;
+const SMALL_PART: u64 = 8;
+
+/// A merge reads at most so many runs of level 0, and has a file of each open.
+const MERGED_RUNS_MAX: usize = 16;
+
+/// A run with more tables comes from a salvage, not from a flush.
+const FLUSHED_TABLES_MAX: usize = 32;
+
+/// The ratio between two levels. It grows if level 1 would have more than [`LEVEL_1_TABLES`].
+const FANOUT_MIN: u64 = 5;
+const LEVEL_1_TABLES: u64 = 8;
+
+/// A table that overlaps more tables' worth of the next level is split before it is merged.
+const OVERLAP_TABLES_MAX: u64 = 16;
+
+impl Shape {
+    /// The size that each level should not exceed, by the index of its run.
+    fn limits(&self) -> [u64; LEVEL_0] {
+        let last = bytes_of(&self.runs[0]);
+        let level_1_max = LEVEL_1_TABLES * self.table_bytes_max;
+        let mut fanout = FANOUT_MIN;
+        while last / fanout.pow(LEVEL_0 as u32 - 1) > level_1_max {
+            fanout += 1;
+        }
+        std::array::from_fn(|run| last / fanout.pow(run as u32))
+    }
+
+    pub(super) fn level_0_work(&self) -> Work {
+        let (levels, level_0) = self.runs.split_at(LEVEL_0);
+        let due_bytes = bytes_of(level_0.iter().flatten());
+        let is_small = due_bytes < bytes_of(levels.iter().flatten()) / SMALL_PART;
+        let is_due = level_0.len() >= if is_small { SMALL_RUNS_DUE } else { RUNS_DUE };
+        let top_level = levels.iter().rposition(|level| !level.is_empty());
+        let step = match level_0.first() {
+            Some(oldest)
+                if top_level.is_none() && (!is_due || oldest.len() > FLUSHED_TABLES_MAX) =>
+            {
+                Some(Step::moving(oldest, 0)).filter(|step| self.allows(step))
+            }
+            _ if is_due => self.merge_level_0_down(),
+            _ => return Work::default(),
+        };
+        let step = step
+            .or_else(|| self.merge_within_level_0())
+            .or_else(|| self.shed_table(LEVEL_0, top_level.unwrap_or(0)));
+        Work { due_bytes, step }
+    }
+
+    /// Merges the oldest runs of level 0, and the levels that are too small to take them.
+    fn merge_level_0_down(&self) -> Option<Step> {
+        let end = self.runs.len().min(LEVEL_0 + MERGED_RUNS_MAX);
+        let bytes = bytes_of(self.runs[LEVEL_0..end].iter().flatten());
+        let limits = self.limits();
+        let can_take =
+            |run: &usize| limits[*run] >= bytes * 2 / 3 || bytes_of(&self.runs[*run]) > 2 * bytes;
+        let target = (0..LEVEL_0).rfind(can_take).unwrap_or(0);
+        let upper = self.runs[target + 1..end].iter().flatten();
+        let first_key = upper.clone().map(|table| &table.first_key).min()?;
+        let last_key = upper.clone().map(|table| &table.last_key).max()?;
+        let lower = self.with_small_neighbours(target, self.overlap(target, first_key, last_key));
+        Some(Step::merge(upper.chain(lower), target)).filter(|step| self.allows(step))
+    }
+
+    /// Merges the adjacent runs of level 0 that cost the least for each run saved. That needs
+    /// little room, and gets past a damaged table.
+    fn merge_within_level_0(&self) -> Option<Step> {
+        let count = self.runs.len();
+        let spans = (LEVEL_0..count).flat_map(|start| {
+            (start + 2..=count.min(start + MERGED_RUNS_MAX)).map(move |end| start..end)
+        });
+        let steps = spans.map(|span| {
+            let runs_saved = span.len() as u64 - 1;
+            (
+                Step::merge(self.runs[span.clone()].iter().flatten(), span.start),
+                runs_saved,
+            )
+        });
+        let possible = steps.filter(|(step, _)| self.allows(step));
+        let cheapest = possible.min_by_key(|(step, runs_saved)| step.read_bytes / runs_saved);
+        cheapest.map(|(step, _)| step)
+    }
+
+    pub(super) fn levels_work(&self) -> Work {
+        let limits = self.limits();
+        let size = |run: usize| bytes_of(&self.runs[run]);
+        let mut overfull: Vec<usize> = (1..LEVEL_0)
+            .filter(|run| size(*run) > limits[*run])
+            .collect();
+        overfull.sort_by_cached_key(|run| Reverse(ratio(size(*run), limits[*run])));
+        Work {
+            due_bytes: overfull.iter().map(|run| size(*run) - limits[*run]).sum(),
+            step: overfull
+                .iter()
+                .find_map(|run| self.shed_table(*run, run - 1)),
+        }
+    }
+
+    /// Takes the table of a run that overlaps the least of `target`, the next run that has tables.
+    fn shed_table(&self, run: usize, target: usize) -> Option<Step> {
+        let beneath = |table: &TableShape| self.overlap(target, &table.first_key, &table.last_key);
+        let mut tables: Vec<&TableShape> = self.runs[run].iter().collect();
+        tables.sort_by_cached_key(|table| {
+            ratio(bytes_of(&self.runs[target][beneath(table)]), table.bytes)
+        });
+        let step_bytes_max = self
+            .room_bytes
+            .min(OVERLAP_TABLES_MAX * self.table_bytes_max);
+        let mut steps = tables.into_iter().map(|table| {
+            let overlapped = &self.runs[target][beneath(table)];
+            let lower = self.with_small_neighbours(target, beneath(table));
+            let merge = Step::merge(lower.iter().chain([table]), target);
+            if lower.is_empty() {
+                Step::moving(std::slice::from_ref(table), target)
+            } else if overlapped.len() > 1 && merge.written_bytes > step_bytes_max {
+                split(table, run, overlapped, step_bytes_max / 2)
+            } else {
+                merge
+            }
+        });
+        steps.find(|step| self.allows(step))
+    }
+}
+
+/// Rewrites a table in its run as several, of which each overlaps about `piece_bytes` beneath it.
+fn split(table: &TableShape, run: usize, overlapped: &[TableShape], piece_bytes: u64) -> Step {
+    let pieces = bytes_of(overlapped).div_ceil(piece_bytes.max(1)).max(2);
+    let tables_in_piece = (overlapped.len() / pieces as usize).max(1);
+    let piece_starts = overlapped.iter().step_by(tables_in_piece).skip(1);
+    let cuts = piece_starts.map(|lower| lower.first_key.clone()).collect();
+    Step {
+        action: Action::Merge { run, cuts },
+        ..Step::merge([table], run)
+    }
+}

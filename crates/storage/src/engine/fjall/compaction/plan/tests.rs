@@ -1,0 +1,121 @@
+use super::*;
+use crate::engine::fjall::version::LEVEL_0;
+
+const TABLE_BYTES: u64 = 64 << 20;
+
+fn table(id: u64, keys: Range<u64>, bytes: u64) -> TableShape {
+    TableShape {
+        id: FileId(id),
+        first_key: keys.start.to_be_bytes().into(),
+        last_key: (keys.end - 1).to_be_bytes().into(),
+        bytes,
+        hidden_bytes: 0,
+        hidden_blob_bytes: 0,
+        removal_bytes: 0,
+        has_blob_refs: false,
+        highest_seqno: 0,
+        clean_below: 1,
+    }
+}
+
+/// So many tables in the last level, each with a hundred keys.
+fn settled(tables: u64) -> Shape {
+    let mut runs = vec![Vec::new(); LEVEL_0];
+    runs[0] = (0..tables)
+        .map(|id| table(id, 100 * id..100 * id + 100, TABLE_BYTES))
+        .collect();
+    Shape {
+        runs,
+        table_bytes_max: TABLE_BYTES,
+        room_bytes: u64::MAX,
+        spare_bytes: u64::MAX,
+        is_trusted: true,
+        ..Shape::default()
+    }
+}
+
+fn add_flushes(shape: &mut Shape, count: u64) {
+    let keys = 0..100 * shape.runs[0].len() as u64;
+    shape
+        .runs
+        .extend((0..count).map(|run| vec![table(1_000_000 + run, keys.clone(), TABLE_BYTES / 2)]));
+}
+
+#[test]
+fn no_step_grows_with_the_tree() {
+    for tables in [16, 160, 1_600, 16_000] {
+        let mut shape = settled(tables);
+        assert!(Turns::default().take(&Plan::of(&shape)).is_none());
+        add_flushes(&mut shape, 8);
+        for table in &mut shape.runs[0] {
+            table.hidden_bytes = table.bytes / 2;
+        }
+        shape.runs[0][5].hidden_bytes = TABLE_BYTES;
+        let plan = Plan::of(&shape);
+        let step = |job| plan.work(job).step.as_ref().unwrap();
+        assert_eq!(step(Job::Level0).read_bytes, 4 * TABLE_BYTES);
+        assert_eq!(step(Job::Garbage).inputs, [FileId(5)].into());
+    }
+}
+
+#[test]
+fn a_table_is_split_if_its_merge_does_not_fit() {
+    let mut shape = settled(4);
+    shape.runs[1] = vec![table(9, 0..400, TABLE_BYTES)];
+    let mut action = |room_tables| {
+        shape.room_bytes = room_tables * TABLE_BYTES;
+        shape.levels_work().step.map(|step| step.action)
+    };
+    assert_eq!(
+        action(5),
+        Some(Action::Merge {
+            run: 0,
+            cuts: Vec::new()
+        })
+    );
+    assert_eq!(
+        action(4),
+        Some(Action::Merge {
+            run: 1,
+            cuts: vec![200u64.to_be_bytes().into()]
+        })
+    );
+    assert_eq!(action(0), None);
+}
+
+#[test]
+fn a_little_garbage_is_freed_only_if_the_disk_needs_it() {
+    let mut shape = settled(16);
+    shape.runs[0][3].hidden_bytes = TABLE_BYTES / 8;
+    assert_eq!(Plan::of(&shape).debt_bytes(), 0);
+    shape.spare_bytes = 0;
+    assert_eq!(Plan::of(&shape).debt_bytes(), TABLE_BYTES / 8);
+}
+
+#[test]
+fn the_more_a_sweep_frees_the_less_it_costs() {
+    let cost = |hidden_bytes| {
+        let mut shape = settled(1);
+        shape.runs[0][0].hidden_bytes = hidden_bytes;
+        shape.sweep_cost_bytes()
+    };
+    assert_eq!(
+        [0, TABLE_BYTES / 4, TABLE_BYTES / 2].map(cost),
+        [TABLE_BYTES, TABLE_BYTES / 2, 0]
+    );
+}
+
+#[test]
+fn endless_flushes_leave_the_conversion_its_share() {
+    let mut shape = settled(100);
+    add_flushes(&mut shape, 8);
+    shape.unconverted = [FileId(1)].into();
+    let plan = Plan::of(&shape);
+    let mut turns = Turns::default();
+    let mut bytes = [0; 4];
+    for _ in 0..100 {
+        let (job, step) = turns.take(&plan).unwrap();
+        bytes[job as usize] += step.read_bytes;
+    }
+    assert_eq!(bytes[Job::Upkeep as usize], bytes[Job::Level0 as usize]);
+}

@@ -1,0 +1,76 @@
+//! The garbage collection of blob files, as in WiscKey and Badger: the values that are still live
+//! are written again as a new run. That costs the size of the files, however many tables refer to
+//! them.
+//!
+//! **Invariants**
+//!
+//! 1. The new run lies directly above the runs in which its values were found live, so a flush that
+//!    is committed meanwhile hides it.
+//! 2. Afterwards every reference to the files is hidden. In the new format they therefore go in the
+//!    same commit. Release 0.5.0 would take a hidden reference to a missing file for damage.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::sync::Arc;
+
+use lsm_tree::Slice;
+
+use super::step::{Interrupted, Running};
+use crate::engine::fjall::blob::BlobRef;
+use crate::engine::fjall::data_file::blob_file_id;
+use crate::engine::fjall::lookup::Wait;
+use crate::engine::fjall::output::Output;
+
+const BUFFER_BYTES: usize = 256 * 1024;
+
+impl Running<'_> {
+    pub(super) fn relocate(&mut self) -> Result<(), Interrupted> {
+        self.check_inputs()?;
+        let mut output = Output::of_flush(self.tree);
+        for (key, place) in self.live_values()? {
+            let value = self.view.version.read_blob(&key, place, Wait::Yes);
+            let value = value.map_err(Interrupted::reading)?;
+            self.advance(value.len())?;
+            let converted = self.recode.and_then(|recode| recode(&value));
+            output.put(key, Some(&converted.unwrap_or(value)))?;
+        }
+        Ok(self.tree.commit(output, |version, output, _| {
+            self.pass_on_unconverted(version, output);
+            if version.notes.has_new_format {
+                version
+                    .blob_files
+                    .retain(|number, _| !self.inputs.contains(&blob_file_id(*number)));
+            }
+            output.insert_run(version, self.view.version.runs.len(), self.seqno)
+        })?)
+    }
+
+    /// The values of the inputs to which the newest entry of their key refers, in key order.
+    fn live_values(&mut self) -> Result<Vec<(Slice, BlobRef)>, Interrupted> {
+        let view = Arc::clone(&self.view);
+        let newest_place =
+            |key: &[u8]| match view.find(key, 0..view.version.runs.len(), Wait::Yes)? {
+                Some(entry) => BlobRef::of(&entry),
+                None => Ok(None),
+            };
+        let mut live = Vec::new();
+        for (number, used) in &view.version.blob_files {
+            if !self.inputs.contains(&blob_file_id(*number)) {
+                continue;
+            }
+            let content = File::open(&used.file.path).map_err(Interrupted::reading)?;
+            for value in used
+                .file
+                .walk(BufReader::with_capacity(BUFFER_BYTES, content))
+            {
+                let (key, place) = value.map_err(Interrupted::reading)?;
+                self.advance(place.bytes as usize)?;
+                if newest_place(&key).map_err(Interrupted::reading)? == Some(place) {
+                    live.push((key, place));
+                }
+            }
+        }
+        live.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+        Ok(live)
+    }
+}
