@@ -110,7 +110,7 @@ pub(super) fn source_of(app: &App, partition_count: u16) -> cut::Source {
     }
 }
 
-/// The size of this node's store, as if all nodes had as much. It is too low if values compress well.
+/// The size of this node's store, as if all nodes had as much. It is too low if values compress.
 fn bytes_estimate(app: &App, view: &ClusterView) -> u64 {
     let samples = app.database.samples();
     let stored = samples.iter().map(|sample| match sample.reading {

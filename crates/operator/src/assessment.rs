@@ -5,10 +5,12 @@ use serde::Deserialize;
 use crate::decide::Health;
 
 /// Kinds of findings that persist until a person acts, and that pods do not show.
-const PROBLEMS: [&str; 8] = [
+const PROBLEMS: [&str; 10] = [
     "verification_lag",
     "disk_low",
     "disk_space",
+    "compaction_stalled",
+    "compaction_behind",
     "damage",
     "clock_offset",
     "repair_refused",

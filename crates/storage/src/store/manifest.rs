@@ -5,7 +5,8 @@
 //! writes. The newest segment is vouched for by its [synced length](mds_disk::synced_length).
 //!
 //! ```text
-//! cell of: oldest segment 8 | (epoch 8 | segment 8)* | format 1 | mark 12 | 1 if compression is allowed
+//! cell of: oldest segment 8 | (epoch 8 | segment 8)* | format 1 | mark 12
+//!          | 1 if compression is allowed
 //! ```
 //!
 //! Older releases ignore the last fields, which are shorter than a run, and do not write them.

@@ -163,10 +163,6 @@ impl Driver {
         match self.store().merge_for(&[(Purpose::Write, record)])?[0] {
             Merged::Applied => drop(self.model.writes.insert(write.key, write)),
             Merged::Unreadable if self.reader().damaged_partitions().is_some() => {}
-            // LevelDB reports a truncated table as an ordinary I/O error.
-            Merged::Unreadable if self.kind == EngineKind::LevelDb => {
-                self.model.check_key(&self.reader(), write.key).unwrap_err();
-            }
             outcome => panic!("a write of key {} ends as {outcome:?}", write.key),
         }
         Ok(())

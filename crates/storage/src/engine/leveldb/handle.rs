@@ -393,7 +393,9 @@ impl ErrorSlot {
         let message = unsafe { CStr::from_ptr(self.0) }
             .to_string_lossy()
             .into_owned();
-        Err(if message.starts_with("Corruption") {
+        // LevelDB says this of a read beyond the end of a table that it has mapped into memory.
+        let is_truncated = message.ends_with(".ldb: Invalid argument");
+        Err(if message.starts_with("Corruption") || is_truncated {
             EngineError::Corrupt(message)
         } else if message.starts_with("IO error: lock") {
             EngineError::Stopped(format!(

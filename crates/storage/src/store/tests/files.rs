@@ -21,7 +21,7 @@ fn on_disk() -> (TempDir, Store) {
         options: EngineOptions::default(),
     };
     let mut store = Store::open(disk, engines.open().unwrap(), Bench::new().options).unwrap();
-    let long_value = "x".repeat(2_000);
+    let long_value = "x".repeat(40_000);
     let long_record = |number| record(&format!("key-{number}"), 110, &long_value);
     let records: Vec<Record> = (0..20).map(long_record).collect();
     store.merge(&records).unwrap();
