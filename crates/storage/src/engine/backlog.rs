@@ -5,7 +5,7 @@
 pub struct Backlog {
     /// Bytes of overwritten and deleted values in the current files.
     pub garbage_bytes: u64,
-    /// Bytes of replaced files that stay on disk because a snapshot reads them.
+    /// Bytes of overwritten and deleted values that stay on disk for a snapshot.
     pub snapshot_bytes: u64,
     /// The compaction debt: bytes that have to be merged or moved before compaction can rest.
     pub debt_bytes: u64,

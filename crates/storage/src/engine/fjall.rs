@@ -9,7 +9,7 @@
 //! | Part | Modules |
 //! |---|---|
 //! | The files of one instant, and the commit of the next | [`version`], [`tree`], [`output`] |
-//! | Reads | [`lookup`], [`snapshot`] |
+//! | Reads | [`lookup`], [`snapshot`], [`visibility`] |
 //! | Merges, garbage collection and the conversion | [`compaction`], [`sample`] |
 //! | Formats | [`version_file`], [`blob`], [`database`], [`limits`] |
 //! | Checks of files | [`checksums`], [`confirmed`], [`versions`], [`archives`] |
@@ -45,6 +45,7 @@ mod tree;
 mod version;
 mod version_file;
 mod versions;
+mod visibility;
 mod write_behind;
 
 use std::any::Any;
@@ -55,14 +56,14 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fjall::LsmError;
+use fjall::{LsmError, SeqNo};
 use parking_lot::{Mutex, RwLock};
 
 use self::compaction::{Compactor, Control};
 use self::health::Health;
 use self::lookup::Wait;
 use self::output::Output;
-use self::snapshot::{FjallSnapshot, Snapshots, live_entries};
+use self::snapshot::{FjallSnapshot, live_entries};
 pub use self::tables::TableContent;
 use self::tree::Tree;
 pub(super) use self::versions::is_created;
@@ -92,7 +93,6 @@ pub struct FjallEngine {
 
 struct Open {
     tree: Arc<Tree>,
-    snapshots: Mutex<Snapshots>,
     /// One ingestion at a time, so that runs overwrite each other by arrival.
     ingesting: Mutex<()>,
     compactor: Option<JoinHandle<()>>,
@@ -122,7 +122,6 @@ impl FjallEngine {
         health.recall_merged_damage(&database.keyspace)?;
         let open = Open {
             tree: Arc::new(tree),
-            snapshots: Mutex::default(),
             ingesting: Mutex::default(),
             compactor: None,
             _database: database,
@@ -220,7 +219,7 @@ impl Engine for FjallEngine {
     }
 
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
-        self.call(|open| snapshot::visit(&open.tree.version(), from, to, &self.health, visitor))
+        self.call(|open| snapshot::visit(&open.tree, SeqNo::MAX, from, to, visitor))
     }
 
     fn visit_keys(
@@ -230,7 +229,7 @@ impl Engine for FjallEngine {
         visitor: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<(), EngineError> {
         self.call(|open| {
-            for entry in live_entries(&open.tree.version(), from, to, &self.health) {
+            for entry in live_entries(&open.tree.version(), SeqNo::MAX, from, to, &self.health) {
                 if !visitor(&entry?.key.user_key) {
                     break;
                 }
@@ -248,7 +247,7 @@ impl Engine for FjallEngine {
             let version = tree.version();
             let mut removals = ranges
                 .iter()
-                .flat_map(|(from, to)| live_entries(&version, from, to, &self.health))
+                .flat_map(|(from, to)| live_entries(&version, SeqNo::MAX, from, to, &self.health))
                 .map(|entry| Ok((Bytes::copy_from_slice(&entry?.key.user_key), None)));
             self.add_run(tree, &mut removals)
         })

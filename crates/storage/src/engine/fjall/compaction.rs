@@ -31,6 +31,7 @@ use super::limits::{LEVEL_0_RUNS_BEHIND, LEVEL_0_RUNS_STOP};
 use super::tree::Tree;
 use super::unwound;
 use super::version::{Run, Version};
+use super::visibility::Lifetime;
 use crate::engine::{Backlog, EngineError, FileId, Recode, Trust};
 use crate::pace::Pace;
 
@@ -140,6 +141,7 @@ impl Compactor {
 
     /// Takes one step, if any is due and possible.
     pub(super) fn turn(&mut self, now: Instant) -> Result<Next, EngineError> {
+        self.tree.snapshots.lock().release_unseen();
         self.tree.remove_replaced();
         self.damaged.retain(|_, until| now < *until);
         self.reduced_room.take_if(|(_, until)| now >= *until);
@@ -148,12 +150,17 @@ impl Compactor {
         let is_surveyed = self.survey.advance(&self.tree, &view);
         let mut shape = self.shape(version);
         let sweep_at = self.begin_sweep_if_due(version, &shape, now);
-        shape.sweep = self.sweeps.running;
+        // A sweep waits for the snapshots that may see what it erases.
+        shape.sweep = self
+            .sweeps
+            .running
+            .filter(|sweep| sweep.below <= shape.oldest_snapshot);
         let plan = Plan::of(&shape);
         self.report(view.unconverted_bytes, &shape, &plan);
 
         if let Some(sweep) = shape.sweep
             && plan.work(Job::Upkeep).step.is_none()
+            && (shape.copied_bytes == 0 || shape.is_swept())
         {
             self.sweeps.end(now);
             if shape.is_swept() {
@@ -188,9 +195,11 @@ impl Compactor {
         // The new format drops such a file when it is relocated again, which writes nothing.
         self.relocated
             .retain(|file, _| !notes.has_new_format && version.file(*file).is_some());
+        let readers = self.tree.snapshots.lock().readers.clone();
+        let copied_bytes = self.tree.snapshots.lock().copied_bytes();
         let shape_of_run = |run: &Run| {
             run.iter()
-                .map(|file| shape_of_table(file, version))
+                .map(|file| shape_of_table(file, version, &readers))
                 .collect()
         };
         let blob_files = version
@@ -201,6 +210,10 @@ impl Compactor {
                 bytes: used.file.bytes,
                 stale_bytes: used.stale.bytes.min(used.file.content.bytes),
                 relocated_at: self.relocated.get(&blob_file_id(*number)).copied(),
+                is_in_snapshot: readers.see(Lifetime {
+                    written_at: used.written_at,
+                    hidden_at: SeqNo::MAX,
+                }),
             });
         let reserve = self.tree.options.reserve;
         let free_bytes = (self.free_bytes)();
@@ -217,6 +230,8 @@ impl Compactor {
                 None => BTreeSet::new(),
             },
             sweep: None,
+            oldest_snapshot: readers.oldest(),
+            copied_bytes,
             is_trusted: self.tree.health.trust() == Trust::Full,
         }
     }
@@ -260,9 +275,10 @@ impl Compactor {
     }
 
     fn report(&self, unconverted_bytes: u64, shape: &Shape, plan: &Plan) {
+        let kept_bytes: u64 = shape.tables().map(|table| table.snapshot_bytes).sum();
         let backlog = Backlog {
             garbage_bytes: shape.garbage_bytes(),
-            snapshot_bytes: self.tree.replaced_bytes(),
+            snapshot_bytes: kept_bytes + self.tree.replaced_bytes(),
             debt_bytes: plan.debt_bytes(),
             unconverted_bytes,
             is_stalled: plan.is_stalled() || !self.damaged.is_empty(),

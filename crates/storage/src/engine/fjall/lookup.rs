@@ -165,7 +165,11 @@ impl View {
         let file = self
             .descriptors
             .access_for_table(&descriptor_key(table.id()))?;
-        Some(read::data_block(&file, place, wait)?.point_read(key, SeqNo::MAX))
+        let mut found = read::data_block(&file, place, wait)?.point_read(key, SeqNo::MAX);
+        if let Some(entry) = &mut found {
+            entry.key.seqno += table.global_seqno();
+        }
+        Some(found)
     }
 
     /// The tables that are pinned, and all tables.

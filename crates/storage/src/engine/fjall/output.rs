@@ -91,7 +91,8 @@ impl<'a> Output<'a> {
             ),
         };
         // The run gets its sequence number at the commit.
-        self.put_entry(InternalValue::from_components(key, stored, 0, kind))
+        self.put_entry(InternalValue::from_components(key, stored, 0, kind), None)?;
+        self.end_key()
     }
 
     fn put_blob(&mut self, key: &Slice, value: &[u8]) -> Result<BlobRef, EngineError> {
@@ -117,8 +118,13 @@ impl<'a> Output<'a> {
         Ok(place)
     }
 
-    /// Adds an entry as it is. Keys have to ascend.
-    pub(super) fn put_entry(&mut self, entry: InternalValue) -> Result<(), EngineError> {
+    /// Adds an entry as it is, with the sequence number of the entry that hides it. Keys have to
+    /// ascend, and the entries of a key come newest first.
+    pub(super) fn put_entry(
+        &mut self,
+        entry: InternalValue,
+        hidden_at: Option<SeqNo>,
+    ) -> Result<(), EngineError> {
         let table = match &mut self.table {
             Some(table) => table,
             None => {
@@ -130,10 +136,18 @@ impl<'a> Output<'a> {
         if let Some(place) = place {
             *table.links.entry(place.file).or_default() += place.count();
         }
-        table.sampler.add(&entry, place);
+        table.sampler.add(&entry, place, hidden_at);
         table.bytes += (entry.key.user_key.len() + entry.value.len()) as u64;
-        table.writer.write(entry)?;
-        if table.bytes >= self.file_bytes {
+        Ok(table.writer.write(entry)?)
+    }
+
+    /// The next entry has another key, so a full table can end here.
+    pub(super) fn end_key(&mut self) -> Result<(), EngineError> {
+        if self
+            .table
+            .as_ref()
+            .is_some_and(|table| table.bytes >= self.file_bytes)
+        {
             self.finish_table()?;
         }
         Ok(())
@@ -222,9 +236,14 @@ impl<'a> Output<'a> {
         for Finished { number, checksum } in self.finished_blob_files.drain(..) {
             let file = self.tree.folder.open_blob_file(number, checksum)?;
             let stale = ValueCount::default();
-            version
-                .blob_files
-                .insert(number, UsedBlobFile { file, stale });
+            version.blob_files.insert(
+                number,
+                UsedBlobFile {
+                    file,
+                    written_at: seqno,
+                    stale,
+                },
+            );
         }
         version.runs.insert(index, self.open_tables(seqno, seqno)?);
         Ok(())
@@ -234,13 +253,13 @@ impl<'a> Output<'a> {
     pub(super) fn insert_merged(
         &mut self,
         run: &mut Run,
-        clean_below: SeqNo,
+        checked_below: SeqNo,
     ) -> Result<(), EngineError> {
-        insert_in_order(run, self.open_tables(0, clean_below)?);
+        insert_in_order(run, self.open_tables(0, checked_below)?);
         Ok(())
     }
 
-    fn open_tables(&mut self, seqno: SeqNo, clean_below: SeqNo) -> Result<Run, EngineError> {
+    fn open_tables(&mut self, seqno: SeqNo, checked_below: SeqNo) -> Result<Run, EngineError> {
         let mut run = Run::new();
         for (Finished { number, checksum }, sampler) in self.finished_tables.drain(..) {
             let file = self.tree.folder.open_table(ListedTable {
@@ -248,7 +267,7 @@ impl<'a> Output<'a> {
                 checksum,
                 seqno,
             })?;
-            let sample = sampler.finish(clean_below);
+            let sample = sampler.finish(checked_below);
             // Without the file, the table is sampled again after the next start.
             let _ = self.tree.samples.write(checksum, sample.encode());
             *file.sample.lock() = Some(sample);

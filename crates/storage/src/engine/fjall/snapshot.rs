@@ -1,28 +1,23 @@
-//! Scans of a version, and snapshots, which keep a version beyond a call.
+//! Scans, of the present content or of a [snapshot](super::visibility).
 
-use std::collections::HashMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use lsm_tree::{InternalValue, Slice};
+use bytes::Bytes;
+use lsm_tree::{InternalValue, SeqNo, Slice};
 use parking_lot::RwLock;
 
+use super::blob::BlobRef;
 use super::health::Health;
 use super::lookup::Wait;
+use super::tree::Tree;
 use super::version::{Version, entries_in};
 use super::{Open, call};
 use crate::engine::{EngineError, Snapshot, Visitor};
 
-/// The versions of all snapshots. The engine owns them, so that closing it closes their files.
-#[derive(Default)]
-pub(super) struct Snapshots {
-    versions: HashMap<u64, Arc<Version>>,
-    last_number: u64,
-}
-
 /// It does not keep the engine open.
 pub(super) struct FjallSnapshot {
-    number: u64,
+    seqno: SeqNo,
     open: Arc<RwLock<Option<Open>>>,
     health: Arc<Health>,
 }
@@ -32,15 +27,15 @@ impl FjallSnapshot {
         open: &Arc<RwLock<Option<Open>>>,
         health: &Arc<Health>,
     ) -> Result<FjallSnapshot, EngineError> {
-        let number = call(open, health, |open| {
-            let mut snapshots = open.snapshots.lock();
-            snapshots.last_number += 1;
-            let number = snapshots.last_number;
-            snapshots.versions.insert(number, open.tree.version());
-            Ok(number)
+        let seqno = call(open, health, |open| {
+            // The lock comes first, so a step that does not know this snapshot has no later version.
+            let mut snapshots = open.tree.snapshots.lock();
+            let seqno = open.tree.version().notes.next_seqno;
+            snapshots.readers.add(seqno);
+            Ok(seqno)
         })?;
         Ok(FjallSnapshot {
-            number,
+            seqno,
             open: Arc::clone(open),
             health: Arc::clone(health),
         })
@@ -50,9 +45,7 @@ impl FjallSnapshot {
 impl Snapshot for FjallSnapshot {
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         call(&self.open, &self.health, |open| {
-            let version = open.snapshots.lock().versions.get(&self.number).cloned();
-            let version = version.ok_or_else(EngineError::closed)?;
-            visit(&version, from, to, &self.health, visitor)
+            visit(&open.tree, self.seqno, from, to, visitor)
         })
     }
 }
@@ -60,36 +53,55 @@ impl Snapshot for FjallSnapshot {
 impl Drop for FjallSnapshot {
     fn drop(&mut self) {
         if let Some(open) = &*self.open.read_recursive() {
-            open.snapshots.lock().versions.remove(&self.number);
+            open.tree.snapshots.lock().readers.remove(self.seqno);
             // A continuous backup drops a snapshot each second, also on an idle node.
-            if open.tree.replaced_bytes() > 0 {
+            if self.seqno < open.tree.version().notes.next_seqno {
                 self.health.wake_compactor();
             }
         }
     }
 }
 
-/// [`Snapshot::visit`] on a version.
+/// [`Snapshot::visit`] on the entries with a sequence number below `seqno`.
 pub(super) fn visit(
-    version: &Version,
+    tree: &Tree,
+    seqno: SeqNo,
     from: &[u8],
     to: &[u8],
-    health: &Health,
     visitor: Visitor<'_>,
 ) -> Result<bool, EngineError> {
-    let mut entries = live_entries(version, from, to, health);
+    let version = tree.version();
+    let mut entries = live_entries(&version, seqno, from, to, &tree.health);
     while let Some(entry) = entries.next().transpose()? {
         let key = entry.key.user_key.clone();
-        if !visitor(&key, version.value_of(entry, Wait::Yes)?) {
+        if !visitor(&key, value_of(entry, &version, tree)?) {
             return Ok(entries.next().transpose()?.is_some());
         }
     }
     Ok(false)
 }
 
-/// The entries with `from <= key < to` that are neither hidden nor removals. It reads no blob file.
+/// A snapshot may see a value in a blob file that the version no longer has.
+fn value_of(entry: InternalValue, version: &Version, tree: &Tree) -> Result<Bytes, EngineError> {
+    if let Some(place) = BlobRef::of(&entry)? {
+        let relocated = tree
+            .snapshots
+            .lock()
+            .relocated
+            .get(&place.file)
+            .map(|kept| Arc::clone(&kept.file));
+        if let Some(file) = relocated {
+            return file.read(&entry.key.user_key, place, Wait::Yes);
+        }
+    }
+    version.value_of(entry, Wait::Yes)
+}
+
+/// For each key with `from <= key < to`, its newest entry below `seqno`, unless that is a removal.
+/// It reads no blob file.
 pub(super) fn live_entries(
     version: &Version,
+    seqno: SeqNo,
     from: &[u8],
     to: &[u8],
     health: &Health,
@@ -101,6 +113,9 @@ pub(super) fn live_entries(
         // A key out of order would move the caller's cursor back, again and again.
         if !(last_key.as_deref().unwrap_or(from)..to).contains(&&key[..]) {
             return Err(health.note_misplaced_blocks("a table has keys out of order".to_owned()));
+        }
+        if entry.key.seqno >= seqno {
+            return Ok(None);
         }
         let is_hidden = last_key.replace(key.clone()).as_ref() == Some(key);
         Ok((!is_hidden && !entry.is_tombstone()).then_some(entry))

@@ -338,19 +338,32 @@ fn a_step_that_ends_early_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_snapshot_keeps_only_its_own_files() {
+fn a_snapshot_keeps_only_the_values_that_it_sees() {
     for length in [10_000, 40_000] {
         let directory = tempfile::tempdir().unwrap();
         let mut by_hand = ByHand::open(directory.path(), &small_files());
-        by_hand.put(0..50, length);
+        by_hand.put(0..200, length);
         let one_copy = by_hand.bytes();
-        let _snapshot = by_hand.engine.snapshot().unwrap();
-        for _ in 0..10 {
-            by_hand.put(0..50, length);
+        let snapshot = by_hand.engine.snapshot().unwrap();
+        // That rewrites every table, and would relocate every blob file.
+        by_hand.engine.convert(|_| None).unwrap();
+        for _ in 0..20 {
+            by_hand.put((0..200).step_by(10), length);
             by_hand.settle();
-            assert!(by_hand.bytes() < 3 * one_copy);
+            assert!(
+                by_hand.bytes() < one_copy * 18 / 10,
+                "{} of {one_copy}",
+                by_hand.bytes()
+            );
         }
-        assert_eq!(by_hand.engine.backlog().snapshot_bytes, one_copy);
+        let backlog = by_hand.engine.backlog();
+        assert!(
+            (one_copy / 20..one_copy / 3).contains(&backlog.snapshot_bytes),
+            "{backlog:?}"
+        );
+        drop(snapshot);
+        by_hand.sweep();
+        assert_eq!(by_hand.engine.backlog(), Backlog::default());
     }
 }
 

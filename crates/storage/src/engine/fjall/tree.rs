@@ -4,8 +4,7 @@
 //!
 //! 1. A version lists only files whose content and name are durable. Readers see it once it is
 //!    durable itself.
-//! 2. A file is deleted when no durable version lists it, and no reader or snapshot has it. So a
-//!    snapshot keeps the files of its own version, and no others.
+//! 2. A file is deleted when no durable version lists it, and no reader has it.
 //! 3. If it is unknown which version the disk has, the files of both stay, and nothing more is
 //!    committed until the engine is reopened.
 
@@ -24,6 +23,7 @@ use super::lookup::View;
 use super::output::Output;
 use super::side_files::SideFiles;
 use super::version::{LEVEL_0, Version};
+use super::visibility::Snapshots;
 use super::write_behind::{WriteBehind, numbers_in};
 use super::{BLOBS_DIRECTORY, TABLES_DIRECTORY, versions};
 use crate::engine::directory::sync_directory;
@@ -36,6 +36,7 @@ pub(super) struct Tree {
     pub(super) confirmed: Confirmed,
     pub(super) samples: SideFiles,
     pub(super) write_behind: WriteBehind,
+    pub(super) snapshots: Mutex<Snapshots>,
     view: RwLock<Arc<View>>,
     /// It is locked during a commit.
     next_seqno: Mutex<SeqNo>,
@@ -75,6 +76,7 @@ impl Tree {
             next_blob_file: version.notes.next_blob_file.into(),
             view: RwLock::new(Arc::new(View::unpinned(Arc::new(version), &folder))),
             folder,
+            snapshots: Mutex::default(),
             replaced: Mutex::default(),
         };
         tree.remove_unlisted()?;

@@ -2,7 +2,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. The tables of a run are in key order, and do not overlap.
+//! 1. The tables of a run are in key order, and do not overlap. So the entries of a key in one
+//!    run are in one table.
 //! 2. Of two entries of a key, the one in the newer run has the higher sequence number. It *hides*
 //!    the other.
 //! 3. The blob file of every entry that is not hidden is in the version. In the old format, that
@@ -15,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lsm_tree::merge::Merger;
-use lsm_tree::{InternalValue, Slice};
+use lsm_tree::{InternalValue, SeqNo, Slice};
 
 use super::blob::{BlobFile, BlobRef};
 use super::data_file::{DataFile, Folder, TableFile, blob_file_id, blob_file_number};
@@ -45,6 +46,8 @@ pub(super) struct Version {
 #[derive(Clone)]
 pub(super) struct UsedBlobFile {
     pub(super) file: Arc<BlobFile>,
+    /// The sequence number of its run, or zero if that is from before the start.
+    pub(super) written_at: SeqNo,
     /// The values to which no table refers any more.
     pub(super) stale: ValueCount,
 }
@@ -80,7 +83,14 @@ impl Version {
         for (number, ListedBlobFile { checksum, stale }) in listed.blob_files {
             let open = || folder.open_blob_file(number, checksum);
             let file = open_named(folder, blob_file_id(number), open)?;
-            blob_files.insert(number, UsedBlobFile { file, stale });
+            blob_files.insert(
+                number,
+                UsedBlobFile {
+                    file,
+                    written_at: 0,
+                    stale,
+                },
+            );
         }
         let mut version = Version {
             number,

@@ -2,9 +2,9 @@
 //!
 //! **Invariants**
 //!
-//! 1. An entry is left out only if a newer entry hides it, in the inputs or in any newer run.
-//!    Snapshots do not matter here, because they keep their own files.
-//! 2. A removal is left out only if no older run has its key.
+//! 1. A value is left out only if a newer entry hides it, in the inputs or in any newer run, and no
+//!    snapshot sees it.
+//! 2. A removal is also left out if no older entry of its key stays, here or in an older run.
 //! 3. Each reference that is left out is counted as stale in its blob file, exactly once.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use lsm_tree::merge::Merger;
-use lsm_tree::{InternalValue, Slice, ValueType};
+use lsm_tree::{InternalValue, SeqNo, Slice, ValueType};
 
 use super::step::{Interrupted, Running};
 use crate::engine::fjall::blob::BlobRef;
@@ -21,6 +21,7 @@ use crate::engine::fjall::lookup::Wait;
 use crate::engine::fjall::output::Output;
 use crate::engine::fjall::version::{Run, Version, entries_in, insert_in_order, level_of};
 use crate::engine::fjall::version_file::ValueCount;
+use crate::engine::fjall::visibility::Lifetime;
 use crate::engine::{EngineError, Trust};
 
 /// After so many removals whose key an older run has, a merge keeps the others without looking.
@@ -114,41 +115,61 @@ impl Running<'_> {
                 Bound::Included(last_key.clone()),
                 &self.tree.health,
             )),
-            current: Slice::empty(),
+            next: None,
         };
 
-        let mut previous_key = Slice::empty();
+        let mut entries = Merger::new(inputs.iter().map(|run| scan(run)).collect());
+        let mut read = || entries.next().transpose().map_err(Interrupted::reading);
+        let mut next = read()?;
+        let mut kept: Vec<(InternalValue, Option<SeqNo>)> = Vec::new();
         let mut needed_removals = 0;
-        for entry in Merger::new(inputs.iter().map(|run| scan(run)).collect()) {
-            let mut entry = entry.map_err(Interrupted::reading)?;
-            let key = &entry.key.user_key;
-            self.advance(key.len() + entry.value.len())?;
-            if *key == previous_key || newer_keys.contains(key, self)? {
-                if let Some(place) = BlobRef::of(&entry).map_err(Interrupted::reading)? {
+        while let Some(key) = next.as_ref().map(|entry| entry.key.user_key.clone()) {
+            let mut hidden_at = newer_keys.oldest_seqno_of(&key, self)?;
+            while let Some(entry) = next.take_if(|entry| entry.key.user_key == key) {
+                self.advance(key.len() + entry.value.len())?;
+                let written_at = entry.key.seqno;
+                if hidden_at.is_none_or(|hidden_at| {
+                    self.readers.see(Lifetime {
+                        written_at,
+                        hidden_at,
+                    })
+                }) {
+                    kept.push((entry, hidden_at));
+                } else if let Some(place) = BlobRef::of(&entry).map_err(Interrupted::reading)? {
                     *stale.entry(place.file).or_default() += place.count();
                 }
-                continue;
+                hidden_at = Some(written_at);
+                next = read()?;
             }
-            previous_key = key.clone();
-            if entry.is_tombstone() && needed_removals < NEEDED_REMOVALS_MAX {
-                if !self.may_be_beneath(key, target) {
-                    continue;
+            while needed_removals < NEEDED_REMOVALS_MAX
+                && kept.last().is_some_and(|(oldest, _)| oldest.is_tombstone())
+            {
+                if self.may_be_beneath(&key, target) {
+                    needed_removals += 1;
+                    break;
                 }
-                needed_removals += 1;
+                kept.pop();
             }
-            while cuts.first().is_some_and(|cut| cut <= key) {
+            while cuts.first().is_some_and(|cut| *cut <= key) {
                 cuts = &cuts[1..];
                 output.finish_table()?;
             }
-            if let Some(recode) = self.recode
-                && entry.key.value_type == ValueType::Value
-                && let Some(value) = recode(&entry.value)
-            {
-                entry.value = value[..].into();
+            for (entry, hidden_at) in kept.drain(..) {
+                output.put_entry(self.converted(entry), hidden_at)?;
             }
-            output.put_entry(entry)?;
+            output.end_key()?;
         }
         Ok(stale)
+    }
+
+    fn converted(&self, mut entry: InternalValue) -> InternalValue {
+        if let Some(recode) = self.recode
+            && entry.key.value_type == ValueType::Value
+            && let Some(value) = recode(&entry.value)
+        {
+            entry.value = value[..].into();
+        }
+        entry
     }
 
     /// Whether a run older than `target` may have the key.
@@ -173,29 +194,40 @@ fn scan(run: &[Arc<TableFile>]) -> impl Iterator<Item = lsm_tree::Result<Interna
 struct NewerKeys<I> {
     /// `None` after their end.
     entries: Option<I>,
-    current: Slice,
+    /// An entry that was read, and is beyond the last key that was asked for.
+    next: Option<InternalValue>,
 }
 
 impl<I: Iterator<Item = Result<InternalValue, EngineError>>> NewerKeys<I> {
-    /// The keys that are asked for have to ascend.
-    fn contains(&mut self, key: &Slice, step: &mut Running<'_>) -> Result<bool, Interrupted> {
-        while let Some(entries) = &mut self.entries
-            && self.current < *key
-        {
-            match entries.next() {
-                Some(Ok(entry)) => {
-                    step.advance(entry.key.user_key.len() + entry.value.len())?;
-                    self.current = entry.key.user_key;
-                }
-                Some(Err(error)) if !error.is_damage() => return Err(error.into()),
-                // To keep a hidden entry is always safe.
-                Some(Err(_)) => {
-                    step.tree.health.note_damage();
-                    self.entries = None;
-                }
-                None => self.entries = None,
+    /// The lowest sequence number that a key has in these runs. The keys have to ascend.
+    fn oldest_seqno_of(
+        &mut self,
+        key: &Slice,
+        step: &mut Running<'_>,
+    ) -> Result<Option<SeqNo>, Interrupted> {
+        let mut oldest = None;
+        loop {
+            if self.next.is_none() {
+                self.next = self.read(step)?;
+            }
+            let Some(entry) = self.next.take_if(|entry| entry.key.user_key <= *key) else {
+                return Ok(oldest);
+            };
+            step.advance(entry.key.user_key.len() + entry.value.len())?;
+            if entry.key.user_key == *key {
+                oldest = Some(entry.key.seqno);
             }
         }
-        Ok(self.current == *key)
+    }
+
+    fn read(&mut self, step: &Running<'_>) -> Result<Option<InternalValue>, EngineError> {
+        match self.entries.as_mut().and_then(Iterator::next) {
+            // To keep a hidden entry is always safe.
+            Some(Err(error)) if error.is_damage() => step.tree.health.note_damage(),
+            Some(entry) => return entry.map(Some),
+            None => {}
+        }
+        self.entries = None;
+        Ok(None)
     }
 }

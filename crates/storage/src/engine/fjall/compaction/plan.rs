@@ -38,6 +38,9 @@ pub(super) struct Shape {
     /// The files to convert. Empty until the store has said how.
     pub(super) unconverted: BTreeSet<FileId>,
     pub(super) sweep: Option<Sweep>,
+    pub(super) oldest_snapshot: SeqNo,
+    /// The size of the relocated values whose old files stay for a snapshot.
+    pub(super) copied_bytes: u64,
     /// Whether lookups can be trusted to show which entries are hidden.
     pub(super) is_trusted: bool,
 }
@@ -48,9 +51,13 @@ pub(super) struct TableShape {
     pub(super) first_key: Slice,
     pub(super) last_key: Slice,
     pub(super) bytes: u64,
-    /// Estimates of its hidden entries: their size in the table, and in blob files.
+    /// Estimates of the hidden entries that no snapshot sees: in the table, and in blob files.
     pub(super) hidden_bytes: u64,
     pub(super) hidden_blob_bytes: u64,
+    /// An estimate of the hidden entries that a snapshot sees.
+    pub(super) snapshot_bytes: u64,
+    /// Whether it was written with such entries.
+    pub(super) has_kept_hidden: bool,
     /// An estimate of the size of its removals. Zero only if it has none.
     pub(super) removal_bytes: u64,
     pub(super) has_blob_refs: bool,
@@ -66,6 +73,8 @@ pub(super) struct BlobFileShape {
     pub(super) stale_bytes: u64,
     /// In the old format: the sequence number of the run to which its values have moved.
     pub(super) relocated_at: Option<SeqNo>,
+    /// Whether it would stay for a snapshot after a relocation.
+    pub(super) is_in_snapshot: bool,
 }
 
 /// A pass over all files that may hold a deleted value.

@@ -20,6 +20,7 @@ use crate::engine::fjall::blob::BlobRef;
 use crate::engine::fjall::data_file::blob_file_id;
 use crate::engine::fjall::lookup::Wait;
 use crate::engine::fjall::output::Output;
+use crate::engine::fjall::visibility::{Lifetime, RelocatedFile};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
@@ -34,6 +35,7 @@ impl Running<'_> {
             let converted = self.recode.and_then(|recode| recode(&value));
             output.put(key, Some(&converted.unwrap_or(value)))?;
         }
+        self.keep_for_snapshots();
         Ok(self.tree.commit(output, |version, output, _| {
             self.pass_on_unconverted(version, output);
             if version.notes.has_new_format {
@@ -43,6 +45,23 @@ impl Running<'_> {
             }
             output.insert_run(version, self.view.version.runs.len(), self.seqno)
         })?)
+    }
+
+    fn keep_for_snapshots(&self) {
+        let mut snapshots = self.tree.snapshots.lock();
+        for (number, used) in &self.view.version.blob_files {
+            if self.inputs.contains(&blob_file_id(*number)) {
+                let kept = RelocatedFile {
+                    file: Arc::clone(&used.file),
+                    lifetime: Lifetime {
+                        written_at: used.written_at,
+                        hidden_at: self.seqno,
+                    },
+                    copied_bytes: used.file.bytes.saturating_sub(used.stale.bytes),
+                };
+                snapshots.relocated.insert(*number, kept);
+            }
+        }
     }
 
     /// The values of the inputs to which the newest entry of their key refers, in key order.

@@ -15,6 +15,7 @@ use crate::engine::fjall::lookup::View;
 use crate::engine::fjall::output::Output;
 use crate::engine::fjall::tree::Tree;
 use crate::engine::fjall::version::Version;
+use crate::engine::fjall::visibility::Readers;
 use crate::engine::{EngineError, FileId, Recode};
 
 /// A step looks for a reason to pause or to end after reading so many bytes.
@@ -62,6 +63,8 @@ pub(super) struct Running<'a> {
     pub(super) view: Arc<View>,
     /// Above all entries of the view, and below all later ones.
     pub(super) seqno: SeqNo,
+    /// A snapshot that is not among these sees no entry that is hidden in the view.
+    pub(super) readers: Readers,
     /// Set if it converts its inputs.
     pub(super) recode: Option<Recode>,
     control: &'a Control,
@@ -81,6 +84,7 @@ impl<'a> Running<'a> {
         may_pause: bool,
     ) -> Running<'a> {
         let (view, seqno) = tree.view_with_seqno();
+        let readers = tree.snapshots.lock().readers.clone();
         let has_unconverted = !inputs.is_disjoint(&view.version.notes.unconverted);
         control.pace.get().inspect(|pace| pace.begin());
         Running {
@@ -88,6 +92,7 @@ impl<'a> Running<'a> {
             inputs,
             view,
             seqno,
+            readers,
             recode: control.recode.get().copied().filter(|_| has_unconverted),
             control,
             free_bytes,

@@ -13,6 +13,7 @@ use crate::engine::fjall::sample::Sample;
 use crate::engine::fjall::tree::Tree;
 use crate::engine::fjall::unwound_read;
 use crate::engine::fjall::version::{Run, Version};
+use crate::engine::fjall::visibility::{Lifetime, Readers};
 
 /// Between two steps of compaction, the samples of at most so many tables are looked up.
 const TABLES_AT_A_TIME: usize = 256;
@@ -78,13 +79,17 @@ impl Survey {
             }
             let mut sample = file.sample.lock();
             let sample = sample.get_or_insert_with(|| load_sample(tree, file, &mut bytes_read));
-            for entry in sample.entries.iter_mut().filter(|entry| !entry.is_hidden) {
+            for entry in sample
+                .entries
+                .iter_mut()
+                .filter(|entry| entry.hidden_at.is_none())
+            {
                 let found = view.find(
                     &entry.key,
                     unchecked_runs(run, sample.checked_below),
                     Wait::Yes,
                 );
-                entry.is_hidden = matches!(found, Ok(Some(_)));
+                entry.hidden_at = found.ok().flatten().map(|newer| newer.key.seqno);
             }
             sample.checked_below = version.notes.next_seqno;
         }
@@ -111,18 +116,27 @@ fn load_sample(tree: &Tree, file: &TableFile, bytes_read: &mut u64) -> Sample {
     sample
 }
 
-pub(super) fn shape_of_table(file: &TableFile, version: &Version) -> TableShape {
+pub(super) fn shape_of_table(file: &TableFile, version: &Version, readers: &Readers) -> TableShape {
     let sample = file.sample.lock();
     let mut hidden_bytes = 0;
     let mut hidden_blob_bytes = 0;
-    let entries = sample.iter().flat_map(|sample| &sample.entries);
-    for entry in entries.filter(|entry| entry.is_hidden) {
+    let mut snapshot_bytes = 0;
+    for entry in sample.iter().flat_map(|sample| &sample.entries) {
+        let Some(hidden_at) = entry.hidden_at else {
+            continue;
+        };
+        let written_at = entry.seqno.max(file.table.global_seqno());
         match entry.blob_file {
-            None => hidden_bytes += entry.bytes,
-            Some(number) if version.blob_files.contains_key(&number) => {
-                hidden_blob_bytes += entry.bytes
+            Some(number) if !version.blob_files.contains_key(&number) => {}
+            _ if readers.see(Lifetime {
+                written_at,
+                hidden_at,
+            }) =>
+            {
+                snapshot_bytes += entry.bytes
             }
-            Some(_deleted) => {}
+            Some(_) => hidden_blob_bytes += entry.bytes,
+            None => hidden_bytes += entry.bytes,
         }
     }
     let metadata = &file.table.metadata;
@@ -135,6 +149,8 @@ pub(super) fn shape_of_table(file: &TableFile, version: &Version) -> TableShape 
         bytes: file.bytes,
         hidden_bytes: file.bytes.min(hidden_bytes),
         hidden_blob_bytes,
+        snapshot_bytes,
+        has_kept_hidden: sample.as_ref().is_some_and(|sample| sample.has_kept_hidden),
         removal_bytes: metadata.tombstone_count * removal_bytes,
         has_blob_refs: file.table.regions.linked_blob_files.is_some(),
         highest_seqno: file.table.get_highest_seqno(),

@@ -14,9 +14,20 @@ const KEYS: u64 = 600;
 struct Writer {
     random: SplitMix64,
     content: Content,
+    snapshots: Vec<(Box<dyn Snapshot>, Content)>,
 }
 
 impl Writer {
+    /// Takes a snapshot, and checks and drops any one if there are several.
+    fn take_snapshot(&mut self, engine: &FjallEngine) {
+        self.snapshots
+            .push((engine.snapshot().unwrap(), self.content.clone()));
+        if self.snapshots.len() > 3 {
+            let (snapshot, expected) = self.snapshots.remove(self.random.below(3) as usize);
+            assert!(content_of(&*snapshot) == expected);
+        }
+    }
+
     fn next_run(&mut self) -> Vec<RunItem> {
         let random = &mut self.random;
         let first = random.below(KEYS);
@@ -73,7 +84,7 @@ fn roll_back(path: &Path, writer: &mut Writer) {
     assert!(pairs.eq(writer.content.clone()));
 }
 
-/// Runs arrive in the middle of steps, and the free space changes at random.
+/// Runs and snapshots arrive in the middle of steps, and the free space changes at random.
 fn disturb_steps(by_hand: &mut ByHand, writer: &Arc<Mutex<Writer>>) {
     let engine = by_hand.engine.clone();
     let writer = writer.clone();
@@ -83,6 +94,7 @@ fn disturb_steps(by_hand: &mut ByHand, writer: &Arc<Mutex<Writer>>) {
         match writer.random.below(200) {
             0 => return 0,
             1..5 => engine.ingest(&mut writer.next_run().into_iter()).unwrap(),
+            5..12 => writer.take_snapshot(&engine),
             _ => {}
         }
         free_bytes
@@ -95,13 +107,13 @@ fn run_history(seed: u64) {
     let writer = Arc::new(Mutex::new(Writer {
         random: random.split(),
         content: Content::new(),
+        snapshots: Vec::new(),
     }));
     let first_converting_life = 2 * (seed % 4);
     for life in 0..5 {
         let mut by_hand = ByHand::open(directory.path(), &small_files());
         disturb_steps(&mut by_hand, &writer);
-        let snapshot = by_hand.engine.snapshot().unwrap();
-        let at_start = writer.lock().content.clone();
+        writer.lock().take_snapshot(&by_hand.engine);
         for round in 0..16 {
             let run = writer.lock().next_run();
             by_hand.engine.ingest(&mut run.into_iter()).unwrap();
@@ -117,7 +129,9 @@ fn run_history(seed: u64) {
             }
             check(&by_hand, &writer.lock().content);
         }
-        assert!(content_of(&*snapshot) == at_start);
+        for (snapshot, expected) in writer.lock().snapshots.drain(..) {
+            assert!(content_of(&*snapshot) == expected);
+        }
         drop(by_hand);
         if life < first_converting_life && random.coin() {
             roll_back(directory.path(), &mut writer.lock());

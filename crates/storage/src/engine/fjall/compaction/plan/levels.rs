@@ -1,6 +1,6 @@
 //! Leveled compaction, which keeps the number of runs small.
 //!
-//! The last level has no limit, and each level above it may have a fifth of the next. Level 0 is
+//! The last level has no limit, and each level above it may have a sixth of the next. Level 0 is
 //! merged into the level whose limit suits its size, so the tree is only as deep as it has to be.
 //! Any other level sheds one table at a time.
 
@@ -21,7 +21,7 @@ const MERGED_RUNS_MAX: usize = 16;
 const FLUSHED_TABLES_MAX: usize = 32;
 
 /// The ratio between two levels. It grows if level 1 would have more than [`LEVEL_1_TABLES`].
-const FANOUT_MIN: u64 = 5;
+const FANOUT_MIN: u64 = 6;
 const LEVEL_1_TABLES: u64 = 8;
 
 /// A table that overlaps more tables' worth of the next level is split before it is merged.
@@ -67,7 +67,9 @@ impl Shape {
         let limits = self.limits();
         let can_take =
             |run: &usize| limits[*run] >= bytes * 2 / 3 || bytes_of(&self.runs[*run]) > 2 * bytes;
-        let target = (0..LEVEL_0).rfind(can_take).unwrap_or(0);
+        // A merge into the last level needs room for a copy of the tree, so that has to be small.
+        let deepest = if limits[0] > bytes { 1 } else { 0 };
+        let target = (1..LEVEL_0).rfind(can_take).unwrap_or(deepest);
         let upper = self.runs[target + 1..end].iter().flatten();
         let first_key = upper.clone().map(|table| &table.first_key).min()?;
         let last_key = upper.clone().map(|table| &table.last_key).max()?;

@@ -5,17 +5,23 @@
 
 use std::cmp::Reverse;
 
+use lsm_tree::SeqNo;
+
 use super::{Action, BlobFileShape, Shape, Step, TableShape, Work, bytes_of, ratio};
 use crate::engine::fjall::version::LEVEL_0;
 
 /// Garbage above this share of the files is freed at once.
-const GARBAGE_PERCENT_MAX: u64 = 30;
+const GARBAGE_PERCENT_MAX: u64 = 25;
 
 /// Even on a low disk, a file is rewritten for its garbage only if that is one part in so many.
 const GARBAGE_PART_MIN: u64 = 32;
 
 /// A relocation adds a run to level 0, so it waits while that has so many.
 const LEVEL_0_RUNS_MAX: usize = 64;
+
+/// Blob files that a snapshot keeps are relocated only until the copies are one part in so many of
+/// the tree.
+const COPIED_PART_MAX: u64 = 8;
 
 /// A relocation reads at most so many blob files.
 const RELOCATED_FILES_MAX: usize = 16;
@@ -82,6 +88,16 @@ impl Shape {
         tables.chain(blob_files.map(Candidate::Blobs))
     }
 
+    /// The candidates that need not wait for a snapshot.
+    fn ready(&self) -> impl Iterator<Item = Candidate<'_>> {
+        let may_copy =
+            self.copied_bytes <= (self.total_bytes() / COPIED_PART_MAX).min(self.room_bytes / 2);
+        self.candidates().filter(move |file| match file {
+            Candidate::Table { .. } => true,
+            Candidate::Blobs(file) => may_copy || !file.is_in_snapshot,
+        })
+    }
+
     fn garbage_work(&self) -> Work {
         let share = self.total_bytes() / 100 * GARBAGE_PERCENT_MAX;
         let allowed = share.max(self.table_bytes_max).min(self.spare_bytes);
@@ -89,7 +105,7 @@ impl Shape {
         let is_worthwhile = |file: &Candidate<'_>| {
             excess > 0 && file.garbage_bytes() * GARBAGE_PART_MIN >= file.bytes()
         };
-        let mut files: Vec<Candidate<'_>> = self.candidates().filter(is_worthwhile).collect();
+        let mut files: Vec<Candidate<'_>> = self.ready().filter(is_worthwhile).collect();
         files.sort_by_cached_key(|file| Reverse(ratio(file.garbage_bytes(), file.bytes())));
         Work {
             due_bytes: excess.min(files.iter().map(Candidate::garbage_bytes).sum()),
@@ -99,17 +115,18 @@ impl Shape {
 
     fn upkeep_work(&self) -> Work {
         let mut files: Vec<Candidate<'_>> = self
-            .candidates()
+            .ready()
             .filter(|file| self.is_unconverted(file))
             .collect();
         // Blob files come first, because merging their values down rewrites most tables.
         files.reverse();
-        files.extend(self.candidates().filter(|file| self.is_unswept(file)));
+        files.extend(self.ready().filter(|file| self.is_unswept(file)));
         self.rewrite_all(&files)
     }
 
     pub(in super::super) fn is_swept(&self) -> bool {
-        !self.candidates().any(|file| self.is_unswept(&file)) && self.holding_relocated().is_empty()
+        !self.candidates().any(|file| self.is_unswept(&file))
+            && self.holding_relocated(SeqNo::MAX).is_empty()
     }
 
     fn is_unconverted(&self, file: &Candidate<'_>) -> bool {
@@ -134,20 +151,21 @@ impl Shape {
             &self.runs[newer][self.overlap(newer, &table.first_key, &table.last_key)]
         };
         let mut newer_tables = (run + 1..self.runs.len()).flat_map(above);
-        newer_tables.any(|newer| newer.highest_seqno >= table.clean_below)
+        table.has_kept_hidden || newer_tables.any(|newer| newer.highest_seqno >= table.clean_below)
     }
 
     /// In the old format, a relocated blob file stays until no table refers to it. These are the
-    /// tables that may.
-    fn holding_relocated(&self) -> Vec<Candidate<'_>> {
+    /// tables that may refer to one that was relocated below this sequence number.
+    fn holding_relocated(&self, below: SeqNo) -> Vec<Candidate<'_>> {
         let last_relocation = self
             .blob_files
             .iter()
             .filter_map(|file| file.relocated_at)
+            .filter(|seqno| *seqno < below)
             .max();
         let is_holding = |file: &Candidate<'_>| match *file {
             Candidate::Table { table, .. } => {
-                table.has_blob_refs && Some(table.clean_below) < last_relocation
+                table.has_blob_refs && Some(table.clean_below) <= last_relocation
             }
             Candidate::Blobs(_) => false,
         };
@@ -161,7 +179,7 @@ impl Shape {
             return Default::default();
         }
         let own = [self.garbage_work(), self.upkeep_work()];
-        let release = self.rewrite_all(&self.holding_relocated());
+        let release = self.rewrite_all(&self.holding_relocated(self.oldest_snapshot));
         let relocated = self
             .blob_files
             .iter()

@@ -11,6 +11,8 @@ fn table(id: u64, keys: Range<u64>, bytes: u64) -> TableShape {
         bytes,
         hidden_bytes: 0,
         hidden_blob_bytes: 0,
+        snapshot_bytes: 0,
+        has_kept_hidden: false,
         removal_bytes: 0,
         has_blob_refs: false,
         highest_seqno: 0,
