@@ -68,7 +68,7 @@ pub struct CompactionBody {
     pub garbage_bytes: u64,
     /// What compaction has to merge or move before it can rest.
     pub debt_bytes: u64,
-    /// Replaced files that stay on disk because a snapshot reads them.
+    /// Overwritten and deleted values that stay on disk for a snapshot.
     pub snapshot_bytes: u64,
     /// Files in an older format that are still to be converted.
     pub unconverted_bytes: u64,
@@ -91,7 +91,7 @@ impl CompactionBody {
 /// Allocated bytes by the kind of file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct FilesBody {
-    /// The storage engine: the compressed records, garbage, and the files that snapshots hold.
+    /// The storage engine: the compressed records, garbage, and what snapshots hold.
     pub engine: u64,
     /// The write-ahead log.
     pub wal: u64,

@@ -56,7 +56,7 @@ pub(super) fn store_samples(store: &StoreStats) -> Vec<Sample> {
         gauge "store_compaction_debt_bytes" = store.backlog.debt_bytes,
             "Bytes that compaction has to merge or move before it can rest.";
         gauge "store_snapshot_bytes" = store.backlog.snapshot_bytes,
-            "Bytes of replaced files that stay on disk because a snapshot reads them.";
+            "Estimated bytes of overwritten and deleted values that stay on disk for a snapshot.";
         gauge "store_unconverted_bytes" = store.backlog.unconverted_bytes,
             "Bytes of files in an older format that are still to be converted.";
         gauge "store_compaction_stalled" = store.backlog.is_stalled.into(),
