@@ -192,7 +192,7 @@ class Benchmark:
                 self.await_followers()
         for number in range(1, self.options.rounds + 1):
             with self.step(f"round {number}"):
-                self.write(data.lot.choices(data.numbers, k=len(data.numbers)))
+                self.write(data.lot.choices(data.numbers, k=len(data.numbers)), self.options.mb_per_second)
         with self.step("settling"):
             self.await_followers()
             self.rest()
@@ -233,10 +233,14 @@ class Benchmark:
         self.steps.append(step)
         print(f"{name}: peak {step.peak_space:.2f}, final {step.final_space:.2f}", file=sys.stderr)
 
-    def write(self, numbers: Iterable[int]) -> None:
+    def write(self, numbers: Iterable[int], mb_per_second: float = 0) -> None:
+        due = time.monotonic()
         with contextlib.closing(Client(self.node.port)) as client:
             for batch in self.data.batches(numbers):
                 self.write_batch(client, batch)
+                if mb_per_second:
+                    due += sum(map(len, batch)) / MB / mb_per_second
+                    time.sleep(max(0, due - time.monotonic()))
 
     def write_batch(self, client: Client, batch: list[bytes]) -> None:
         """Repeats it after an error, because a store may push back."""
@@ -352,6 +356,7 @@ def parse_options() -> argparse.Namespace:
     kinds = "JSON (the default) or random bytes of 0.2 to 5 kB, or random bytes of 1 MB"
     add("--values", choices=("json", "random", "large"), default="json", help=kinds)
     add("--rounds", type=int, default=5, help="how often the data is overwritten (default: 5)")
+    add("--mb-per-second", type=float, default=0, help="the rate of overwriting (default: as fast as possible)")
     add("--backup", action="store_true", help="restart the node with a continuous backup after the load")
     add("--replica", metavar="REDIS_SERVER", help="start this program as a replica after the load")
     add("--copy-during-rounds", action="store_true", help="do not wait for the first copy of backup and replica")
