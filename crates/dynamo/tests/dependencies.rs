@@ -12,7 +12,8 @@ fn add_dependencies(name: &str, found: &mut BTreeSet<&'static str>) {
     let (_, rest) = LOCK_FILE.split_once(&heading).unwrap();
     let package = rest.split("[[package]]").next().unwrap();
     // The lock file lists dev-dependencies too.
-    let is_ours = |it: &&str| it.starts_with("mds-") && *it != "mds-testkit";
+    let for_tests = ["mds-mutations", "mds-testdeps", "mds-testkit"];
+    let is_ours = |name: &&str| name.starts_with("mds-") && !for_tests.contains(name);
     for dependency in package.split('"').filter(is_ours) {
         if found.insert(dependency) {
             add_dependencies(dependency, found);

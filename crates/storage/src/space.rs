@@ -130,12 +130,10 @@ impl Reserve {
     }
 
     /// Bytes that a compaction should plan to write. It uses the reserve only if that is in use
-    /// already: clients would otherwise be refused because of its temporary copy.
+    /// already: clients would otherwise be refused because of its temporary copy. The other half is
+    /// for the flushes meanwhile.
     pub(crate) fn compaction_budget(self, free_bytes: u64) -> u64 {
-        match self.is_near(free_bytes) {
-            true => free_bytes / 2,
-            false => free_bytes - self.bytes,
-        }
+        free_bytes.checked_sub(self.bytes).unwrap_or(free_bytes) / 2
     }
 
     /// The free space at which a compaction that began with `free_bytes` is abandoned.

@@ -22,12 +22,12 @@ use lsm_tree::SeqNo;
 use mds_disk::Capacity;
 use parking_lot::Mutex;
 
-use self::plan::{Action, BlobFileShape, Job, Plan, Shape, Step, Sweep, Turns};
+use self::plan::{Action, BlobFileShape, GROWTH_PART_MAX, Job, Plan, Shape, Step, Sweep, Turns};
 use self::step::{Interrupted, Running};
 use self::survey::{Survey, shape_of_table};
 use self::sweeps::Sweeps;
 use super::data_file::blob_file_id;
-use super::limits::{LEVEL_0_RUNS_BEHIND, LEVEL_0_RUNS_STOP};
+use super::limits::{LEVEL_0_RUNS_BEHIND, LEVEL_0_RUNS_STOP, SEPARATED_BYTES_MIN};
 use super::tree::Tree;
 use super::unwound;
 use super::version::{Run, Version};
@@ -101,6 +101,8 @@ pub(super) struct Compactor {
     reduced_room: Option<(u64, Instant)>,
     /// See [`BlobFileShape::relocated_at`].
     relocated: BTreeMap<FileId, SeqNo>,
+    /// See [`Shape::does_conversion_shrink`].
+    does_conversion_shrink: bool,
 }
 
 impl Compactor {
@@ -118,6 +120,7 @@ impl Compactor {
             damaged: BTreeMap::new(),
             reduced_room: None,
             relocated: BTreeMap::new(),
+            does_conversion_shrink: true,
         }
     }
 
@@ -210,6 +213,8 @@ impl Compactor {
                 bytes: used.file.bytes,
                 stale_bytes: used.stale.bytes.min(used.file.content.bytes),
                 relocated_at: self.relocated.get(&blob_file_id(*number)).copied(),
+                has_short_values: used.file.content.bytes
+                    < used.file.content.values * SEPARATED_BYTES_MIN as u64,
                 is_in_snapshot: readers.see(Lifetime {
                     written_at: used.written_at,
                     hidden_at: SeqNo::MAX,
@@ -217,18 +222,20 @@ impl Compactor {
             });
         let reserve = self.tree.options.reserve;
         let free_bytes = (self.free_bytes)();
-        let room_bytes_max = self.reduced_room.map_or(u64::MAX, |(bytes, _)| bytes);
+        let reduced_bytes = self.reduced_room.map_or(u64::MAX, |(bytes, _)| bytes);
         Shape {
             runs: version.runs.iter().map(shape_of_run).collect(),
             blob_files: blob_files.collect(),
             table_bytes_max: reserve.table_bytes(),
-            room_bytes: reserve.compaction_budget(free_bytes).min(room_bytes_max),
+            room_bytes: reserve.compaction_budget(free_bytes).min(reduced_bytes),
+            room_bytes_max: (free_bytes / 2).min(reduced_bytes),
             spare_bytes: reserve.spare_bytes(free_bytes),
             damaged: self.damaged.keys().copied().collect(),
             unconverted: match self.control.recode.get() {
                 Some(_) => notes.unconverted.clone(),
                 None => BTreeSet::new(),
             },
+            does_conversion_shrink: self.does_conversion_shrink,
             sweep: None,
             oldest_snapshot: readers.oldest(),
             copied_bytes,
@@ -278,7 +285,7 @@ impl Compactor {
         let kept_bytes: u64 = shape.tables().map(|table| table.snapshot_bytes).sum();
         let backlog = Backlog {
             garbage_bytes: shape.garbage_bytes(),
-            snapshot_bytes: kept_bytes + self.tree.replaced_bytes(),
+            snapshot_bytes: kept_bytes + shape.copied_bytes,
             debt_bytes: plan.debt_bytes(),
             unconverted_bytes,
             is_stalled: plan.is_stalled() || !self.damaged.is_empty(),
@@ -323,6 +330,10 @@ impl Compactor {
                 running.relocate()?;
                 self.relocated
                     .extend(step.inputs.iter().map(|file| (*file, running.seqno)));
+                if let Some(saved_bytes) = running.saved_bytes() {
+                    self.does_conversion_shrink =
+                        saved_bytes >= step.written_bytes / GROWTH_PART_MAX;
+                }
                 Ok(())
             }
         }

@@ -162,10 +162,9 @@ impl Running<'_> {
         Ok(stale)
     }
 
-    fn converted(&self, mut entry: InternalValue) -> InternalValue {
-        if let Some(recode) = self.recode
-            && entry.key.value_type == ValueType::Value
-            && let Some(value) = recode(&entry.value)
+    fn converted(&mut self, mut entry: InternalValue) -> InternalValue {
+        if entry.key.value_type == ValueType::Value
+            && let Some(value) = self.convert(&entry.value)
         {
             entry.value = value[..].into();
         }

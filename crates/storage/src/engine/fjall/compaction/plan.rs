@@ -7,6 +7,7 @@
 //! 1. A step fits in the free space, and reads no file that is known to be damaged.
 //! 2. No entry passes another entry of its key, and the tables of a run never overlap.
 //! 3. Without new runs, the steps come to an end.
+//! 4. Near the disk reserve, files are converted only while that frees space.
 
 mod levels;
 mod reclaim;
@@ -23,6 +24,9 @@ use crate::engine::FileId;
 const TABLES_IN_TREE: u64 = 64;
 const TABLE_BYTES_MIN: u64 = 8 << 20;
 
+/// A value that moves from a blob file into a table grows by at most one part in so many.
+pub(super) const GROWTH_PART_MAX: u64 = 12;
+
 /// All that the choice depends on.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Shape {
@@ -30,13 +34,16 @@ pub(super) struct Shape {
     pub(super) runs: Vec<Vec<TableShape>>,
     pub(super) blob_files: Vec<BlobFileShape>,
     pub(super) table_bytes_max: u64,
-    /// The bytes that a step may write.
+    /// The bytes that a step may write: as a rule, and if its job would be stalled otherwise.
     pub(super) room_bytes: u64,
+    pub(super) room_bytes_max: u64,
     /// The bytes that clients can add before the disk is low.
     pub(super) spare_bytes: u64,
     pub(super) damaged: BTreeSet<FileId>,
     /// The files to convert. Empty until the store has said how.
     pub(super) unconverted: BTreeSet<FileId>,
+    /// Whether the last blob file that was converted has become smaller. True before the first.
+    pub(super) does_conversion_shrink: bool,
     pub(super) sweep: Option<Sweep>,
     pub(super) oldest_snapshot: SeqNo,
     /// The size of the relocated values whose old files stay for a snapshot.
@@ -73,6 +80,8 @@ pub(super) struct BlobFileShape {
     pub(super) stale_bytes: u64,
     /// In the old format: the sequence number of the run to which its values have moved.
     pub(super) relocated_at: Option<SeqNo>,
+    /// Whether a relocation would move its values into tables.
+    pub(super) has_short_values: bool,
     /// Whether it would stay for a snapshot after a relocation.
     pub(super) is_in_snapshot: bool,
 }
@@ -145,6 +154,22 @@ pub(super) struct Plan([Work; 4]);
 
 impl Plan {
     pub(super) fn of(shape: &Shape) -> Plan {
+        let mut plan = Plan::within_room(shape);
+        if plan.is_stalled() && shape.room_bytes_max > shape.room_bytes {
+            let with_more_room = Plan::within_room(&Shape {
+                room_bytes: shape.room_bytes_max,
+                ..shape.clone()
+            });
+            for (work, other) in plan.0.iter_mut().zip(with_more_room.0) {
+                if work.is_stalled() {
+                    *work = other;
+                }
+            }
+        }
+        plan
+    }
+
+    fn within_room(shape: &Shape) -> Plan {
         let [garbage, upkeep] = shape.reclaiming_work();
         Plan([shape.level_0_work(), shape.levels_work(), garbage, upkeep])
     }

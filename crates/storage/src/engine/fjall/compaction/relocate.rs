@@ -32,7 +32,7 @@ impl Running<'_> {
             let value = self.view.version.read_blob(&key, place, Wait::Yes);
             let value = value.map_err(Interrupted::reading)?;
             self.advance(value.len())?;
-            let converted = self.recode.and_then(|recode| recode(&value));
+            let converted = self.convert(&value);
             output.put(key, Some(&converted.unwrap_or(value)))?;
         }
         self.keep_for_snapshots();

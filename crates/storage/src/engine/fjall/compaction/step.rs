@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use lsm_tree::SeqNo;
 
 use super::{Control, FreeBytes};
@@ -66,7 +67,9 @@ pub(super) struct Running<'a> {
     /// A snapshot that is not among these sees no entry that is hidden in the view.
     pub(super) readers: Readers,
     /// Set if it converts its inputs.
-    pub(super) recode: Option<Recode>,
+    recode: Option<Recode>,
+    /// The bytes by which that has shortened values.
+    saved_bytes: u64,
     control: &'a Control,
     free_bytes: &'a FreeBytes,
     /// It ends when less than this is free.
@@ -99,6 +102,7 @@ impl<'a> Running<'a> {
             floor_bytes: tree.options.reserve.compaction_floor(free_bytes()),
             may_pause,
             bytes_since_look: 0,
+            saved_bytes: 0,
         }
     }
 
@@ -154,6 +158,18 @@ impl<'a> Running<'a> {
             }
         }
         last_error.map_or(Ok(()), |error| Err(Interrupted::Damage(damaged, error)))
+    }
+
+    /// The new form of a value, if this step changes it.
+    pub(super) fn convert(&mut self, value: &[u8]) -> Option<Bytes> {
+        let converted = self.recode?(value)?;
+        self.saved_bytes += value.len().saturating_sub(converted.len()) as u64;
+        Some(converted)
+    }
+
+    /// What the conversion has saved, if this step converts.
+    pub(super) fn saved_bytes(&self) -> Option<u64> {
+        self.recode.map(|_| self.saved_bytes)
     }
 
     /// The output of unconverted inputs is unconverted too, unless this step has converted it.

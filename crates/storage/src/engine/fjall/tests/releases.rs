@@ -93,12 +93,17 @@ fn the_conversion_resumes_after_each_stop_and_needs_no_room_for_a_copy() {
     let capacity = ByHand::open(directory.path(), &small_files()).bytes() * 5 / 4;
 
     let converted = (0..100).find_map(|_start| {
-        let mut by_hand = ByHand::open(directory.path(), &small_files());
+        // The reserve has 2 MiB.
+        let options = EngineOptions {
+            reserve: Reserve::new(0, 8 * MIB),
+            ..small_files()
+        };
+        let mut by_hand = ByHand::open(directory.path(), &options);
         by_hand.leave_free(capacity - by_hand.bytes());
         // A node compacts before it has learnt the feature level.
         by_hand.turn();
         by_hand.engine.convert(recode).unwrap();
-        (0..20)
+        (0..40)
             .any(|_| by_hand.turn() != Next::Continue)
             .then_some(by_hand)
     });
@@ -124,6 +129,30 @@ fn the_conversion_resumes_after_each_stop_and_needs_no_room_for_a_copy() {
             .unwrap()
             .is_some()
     );
+}
+
+#[test]
+fn below_the_reserve_the_conversion_goes_on_only_if_it_frees_space() {
+    let cases: [(Recode, u64); 2] = [
+        (|_| None, 1_010),
+        (|value| Some(value[..1_000].to_vec().into()), 600),
+    ];
+    for (recode, per_mille_max) in cases {
+        let directory = tempfile::tempdir().unwrap();
+        let item = |number| (key(number), Some(vec![7; 2_100].into()));
+        write_as_released(
+            directory.path(),
+            (0..20).map(|run| (run..2_000).step_by(20).map(item).collect()),
+        );
+        let mut by_hand = ByHand::open(directory.path(), &small_files());
+        by_hand.settle();
+        let before = by_hand.bytes();
+        by_hand.leave_free(4 * MIB);
+        by_hand.engine.convert(recode).unwrap();
+        by_hand.sweep();
+        let per_mille = 1_000 * by_hand.bytes() / before;
+        assert!(per_mille <= per_mille_max, "{per_mille}");
+    }
 }
 
 #[test]

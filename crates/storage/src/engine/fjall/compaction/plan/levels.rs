@@ -54,22 +54,28 @@ impl Shape {
             _ if is_due => self.merge_level_0_down(),
             _ => return Work::default(),
         };
-        let step = step
-            .or_else(|| self.merge_within_level_0())
-            .or_else(|| self.shed_table(LEVEL_0, top_level.unwrap_or(0)));
+        let step = step.or_else(|| self.merge_within_level_0()).or_else(|| {
+            let suited = self.level_for(bytes_of(&level_0[0]));
+            self.shed_table(LEVEL_0, suited.max(top_level.unwrap_or(0)))
+        });
         Work { due_bytes, step }
+    }
+
+    /// The index of the level that suits so many bytes from level 0.
+    fn level_for(&self, bytes: u64) -> usize {
+        let limits = self.limits();
+        let can_take =
+            |run: &usize| limits[*run] >= bytes * 2 / 3 || bytes_of(&self.runs[*run]) > 2 * bytes;
+        // A merge into the last level needs room for a copy of the tree, so that has to be small.
+        let deepest = if limits[0] > bytes { 1 } else { 0 };
+        (1..LEVEL_0).rfind(can_take).unwrap_or(deepest)
     }
 
     /// Merges the oldest runs of level 0, and the levels that are too small to take them.
     fn merge_level_0_down(&self) -> Option<Step> {
         let end = self.runs.len().min(LEVEL_0 + MERGED_RUNS_MAX);
         let bytes = bytes_of(self.runs[LEVEL_0..end].iter().flatten());
-        let limits = self.limits();
-        let can_take =
-            |run: &usize| limits[*run] >= bytes * 2 / 3 || bytes_of(&self.runs[*run]) > 2 * bytes;
-        // A merge into the last level needs room for a copy of the tree, so that has to be small.
-        let deepest = if limits[0] > bytes { 1 } else { 0 };
-        let target = (1..LEVEL_0).rfind(can_take).unwrap_or(deepest);
+        let target = self.level_for(bytes);
         let upper = self.runs[target + 1..end].iter().flatten();
         let first_key = upper.clone().map(|table| &table.first_key).min()?;
         let last_key = upper.clone().map(|table| &table.last_key).max()?;
@@ -111,7 +117,7 @@ impl Shape {
         }
     }
 
-    /// Takes the table of a run that overlaps the least of `target`, the next run that has tables.
+    /// Takes the table of a run that overlaps the least of `target`. No table lies in between.
     fn shed_table(&self, run: usize, target: usize) -> Option<Step> {
         let beneath = |table: &TableShape| self.overlap(target, &table.first_key, &table.last_key);
         let mut tables: Vec<&TableShape> = self.runs[run].iter().collect();

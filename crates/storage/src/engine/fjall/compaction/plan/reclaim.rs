@@ -7,7 +7,10 @@ use std::cmp::Reverse;
 
 use lsm_tree::SeqNo;
 
-use super::{Action, BlobFileShape, Shape, Step, TableShape, Work, bytes_of, ratio};
+use super::{
+    Action, BlobFileShape, GROWTH_PART_MAX, Shape, Step, TableShape, Work, bytes_of, ratio,
+};
+use crate::engine::fjall::limits::LEVEL_0_RUNS_BEHIND;
 use crate::engine::fjall::version::LEVEL_0;
 
 /// Garbage above this share of the files is freed at once.
@@ -88,14 +91,26 @@ impl Shape {
         tables.chain(blob_files.map(Candidate::Blobs))
     }
 
-    /// The candidates that need not wait for a snapshot.
+    /// The candidates that need not wait for a snapshot, or for free space.
     fn ready(&self) -> impl Iterator<Item = Candidate<'_>> {
         let may_copy =
             self.copied_bytes <= (self.total_bytes() / COPIED_PART_MAX).min(self.room_bytes / 2);
         self.candidates().filter(move |file| match file {
             Candidate::Table { .. } => true,
-            Candidate::Blobs(file) => may_copy || !file.is_in_snapshot,
+            Candidate::Blobs(file) => {
+                (may_copy || !file.is_in_snapshot)
+                    && (self.has_room_to_grow() || !self.may_grow(file))
+            }
         })
+    }
+
+    fn has_room_to_grow(&self) -> bool {
+        self.spare_bytes >= self.table_bytes_max
+    }
+
+    fn may_grow(&self, file: &BlobFileShape) -> bool {
+        let is_compressed = self.does_conversion_shrink && self.unconverted.contains(&file.id);
+        file.has_short_values && !is_compressed && file.stale_bytes < file.bytes / GROWTH_PART_MAX
     }
 
     fn garbage_work(&self) -> Work {
@@ -116,7 +131,7 @@ impl Shape {
     fn upkeep_work(&self) -> Work {
         let mut files: Vec<Candidate<'_>> = self
             .ready()
-            .filter(|file| self.is_unconverted(file))
+            .filter(|file| self.is_to_convert(file))
             .collect();
         // Blob files come first, because merging their values down rewrites most tables.
         files.reverse();
@@ -129,11 +144,17 @@ impl Shape {
             && self.holding_relocated(SeqNo::MAX).is_empty()
     }
 
-    fn is_unconverted(&self, file: &Candidate<'_>) -> bool {
-        self.unconverted.contains(match file {
-            Candidate::Table { table, .. } => &table.id,
-            Candidate::Blobs(file) => &file.id,
-        })
+    fn is_to_convert(&self, file: &Candidate<'_>) -> bool {
+        match file {
+            Candidate::Table { table, .. } => {
+                self.has_room_to_grow() && self.unconverted.contains(&table.id)
+            }
+            // The conversion must not throttle the flushes with its runs.
+            Candidate::Blobs(file) => {
+                self.runs.len() - LEVEL_0 < LEVEL_0_RUNS_BEHIND
+                    && self.unconverted.contains(&file.id)
+            }
+        }
     }
 
     fn is_unswept(&self, file: &Candidate<'_>) -> bool {

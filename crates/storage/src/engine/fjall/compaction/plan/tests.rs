@@ -86,6 +86,31 @@ fn a_table_is_split_if_its_merge_does_not_fit() {
 }
 
 #[test]
+fn only_a_job_that_would_be_stalled_uses_the_reserve() {
+    let mut shape = settled(100);
+    add_flushes(&mut shape, 8);
+    shape.runs[0][1].bytes = 3 * TABLE_BYTES;
+    shape.unconverted = [FileId(1)].into();
+    shape.room_bytes = 2 * TABLE_BYTES;
+    shape.room_bytes_max = 8 * TABLE_BYTES;
+    let plan = Plan::of(&shape);
+    let written = |job| plan.work(job).step.as_ref().unwrap().written_bytes;
+    assert_eq!(written(Job::Level0), 2 * TABLE_BYTES);
+    assert_eq!(written(Job::Upkeep), 3 * TABLE_BYTES);
+}
+
+#[test]
+fn with_little_room_a_run_is_not_merged_into_the_whole_last_level() {
+    let mut shape = settled(100);
+    add_flushes(&mut shape, 8);
+    shape.room_bytes = TABLE_BYTES / 2;
+    assert_eq!(
+        shape.level_0_work().step.unwrap().action,
+        Action::Move { run: 3 }
+    );
+}
+
+#[test]
 fn a_little_garbage_is_freed_only_if_the_disk_needs_it() {
     let mut shape = settled(16);
     shape.runs[0][3].hidden_bytes = TABLE_BYTES / 8;
