@@ -52,7 +52,7 @@ const ROOM_PROBE_WRITE_BYTES: usize = 64 * 1024;
 /// Rows that are flushed between two looks at whether to give way: some tens of microseconds.
 const ROWS_A_STEP: usize = 64;
 
-/// The same in bytes of records, which take time to compress.
+/// Bytes that are flushed between two looks at whether to give way. They take time to compress.
 const BYTES_A_STEP: usize = 32 * 1024;
 
 /// What one attempt to flush leaves to the next.

@@ -1,7 +1,7 @@
 //! Compaction: one bounded step after the other, each with a commit of its own.
 //!
 //! The [survey] estimates the garbage in each file, the [plan] chooses a step, and [merge] or
-//! [relocate] carries it out. A step that is done stays done, and the next start goes on from there.
+//! [relocate] carries it out. A step that is done stays done, also after a restart.
 //!
 //! A job that lacks room, or needs a damaged file, is *stalled*. The others go on, and the engine
 //! takes runs meanwhile, which may be the deletions that make room.
@@ -350,7 +350,7 @@ impl Compactor {
             Interrupted::Closing => {}
             Interrupted::Failure(error) => return Err(error),
             Interrupted::Shortage(error) => {
-                tracing::warn!(%error, "a step of compaction was abandoned; smaller ones are tried");
+                tracing::warn!(%error, "a step of compaction was abandoned; trying smaller ones");
                 self.reduced_room = Some((step.written_bytes / 2, now + SHORTAGE_PAUSE));
             }
             Interrupted::Damage(files, error) => {

@@ -5,11 +5,12 @@
 //! |---|---|---|
 //! | Runs in a level | 8 bits | [`LEVEL_0_RUNS_MAX`]. Every other level is one run. |
 //! | Levels | exactly 7 | [`LEVELS`] |
-//! | Length of a key | 16 bits, not 0 | [`ENGINE_KEY_BYTES_MAX`](crate::engine::ENGINE_KEY_BYTES_MAX) |
+//! | Length of a key | 16 bits, not 0 | [`crate::engine::ENGINE_KEY_BYTES_MAX`] |
 //! | Length of a value, with its key | 32 bits | [`VALUE_BYTES_MAX`] |
 //! | Length of a data block | 32 bits | [`BLOCK_BYTES`] and [`SEPARATED_BYTES_MIN`] |
-//! | Length of an index or a filter; links of a table; values in a blob file | 32 bits | [`FILE_BYTES_MAX`] |
-//! | Tables in a run; blob files | 32 bits | The [version file](super::version_file) refuses more. |
+//! | Length of an index or a filter | 32 bits | [`FILE_BYTES_MAX`] |
+//! | Links of a table; values in a blob file | 32 bits | [`FILE_BYTES_MAX`] |
+//! | Tables in a run; blob files | 32 bits | [`super::version_file`] refuses more. |
 //!
 //! The library also records a wrong checksum after a short write, so [`output`](super::output)
 //! computes its own. It trusts the counts and names that it finds on disk, so

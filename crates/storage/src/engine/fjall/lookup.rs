@@ -1,6 +1,6 @@
 //! Point lookups, with pinned filters and indexes.
 //!
-//! lsm-tree's own lookup keeps filters, indexes and data in one block cache. Once the data is larger
+//! lsm-tree's lookup keeps filters, indexes and data in one block cache. Once the data is larger
 //! than that cache, random reads push out the filters and indexes. It also cannot be told not to
 //! wait for the disk. This lookup keeps the filter and a compact index of each table in memory, and
 //! reads one data block from the operating system's page cache. It verifies the same checksums.

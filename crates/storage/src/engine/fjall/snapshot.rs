@@ -28,7 +28,7 @@ impl FjallSnapshot {
         health: &Arc<Health>,
     ) -> Result<FjallSnapshot, EngineError> {
         let seqno = call(open, health, |open| {
-            // The lock comes first, so a step that does not know this snapshot has no later version.
+            // The lock comes first, so a step that misses this snapshot has no later version.
             let mut snapshots = open.tree.snapshots.lock();
             let seqno = open.tree.version().notes.next_seqno;
             snapshots.readers.add(seqno);

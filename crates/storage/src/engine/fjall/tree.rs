@@ -218,7 +218,7 @@ impl Tree {
             self.remove_side_files(file.recorded_checksum());
             if let Err(error) = self.folder.remove(file.id()) {
                 tracing::warn!(%error, file = %file.path().display(),
-                    "cannot delete a file that compaction has replaced; the next start tries again");
+                    "cannot delete a replaced file; the next start tries again");
             }
         }
     }

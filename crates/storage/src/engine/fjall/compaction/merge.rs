@@ -55,7 +55,7 @@ impl Running<'_> {
         };
         match self.check_inputs() {
             Err(Interrupted::Damage(_, error)) if self.is_trusted() => {
-                tracing::warn!(%error, "compaction has replaced a table whose index or filter was damaged");
+                tracing::warn!(%error, "replacing a table with a damaged index or filter");
             }
             checked => checked?,
         }
