@@ -17,7 +17,9 @@ impl Driver {
     pub(crate) fn await_compaction(&self) {
         eventually(|| {
             let backlog = self.engine().backlog();
-            let is_converting = self.is_upgraded() && backlog.unconverted_bytes > 0;
+            // The conversion waits for a pin, instead of making a second copy of its blob files.
+            let is_converting =
+                self.is_upgraded() && self.pins.is_empty() && backlog.unconverted_bytes > 0;
             if backlog.debt_bytes > 0 || is_converting || self.engine().is_compacting() {
                 return Err(format!("compaction does not rest: {backlog:?}"));
             }

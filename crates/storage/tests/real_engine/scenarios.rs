@@ -165,6 +165,10 @@ fn overwrite(setup: Setup, before_step: fn(&mut Driver)) {
         }
     }
     println!("  {sizes:?} values took up to {percent_max} % of their size");
+    driver.check();
+    driver.pins.clear();
+    driver.await_compaction();
+    eventually(|| driver.check_space());
     finish(driver);
 }
 

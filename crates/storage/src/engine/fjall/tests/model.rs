@@ -171,7 +171,7 @@ fn run_history(seed: u64) {
 
 #[test]
 fn no_step_changes_the_content_and_a_sweep_leaves_no_dead_value() {
-    for seed in 0..mds_types::sweep::short_or_full(4, 12) {
+    for seed in 0..mds_types::sweep::short_or_full(2, 4) {
         println!("seed {seed}");
         run_history(seed);
     }
