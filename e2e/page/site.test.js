@@ -99,7 +99,7 @@ test('the tables of the experiments show what their texts say', async () => {
     ['rivals?step=5&at=625', '.board', /^Ann\swrite 7\sOK\sincr\s9\sBob\sincr\s8$/],
     ['log?step=2&at=3500', '.board', /node 1.*2 epoch 3\s+node 2.*3 empty/s],
     ['log?step=3&at=4900', '.board', /node 1.*3 empty.*node 2/s],
-    ['join?step=3&at=2470', '.story', /1 of 3 in the current ring, and 2 of 3 in the next/],
+    ['join?step=3&at=2670', '.story', /1 of 3 in the current ring, and 2 of 3 in the next/],
     ['lsm?step=6', '.layers', /9 records for 4 keys.*tea returns nothing/],
     ['lsm?step=7', '.layers', /4 records for 4 keys/],
   ])) {
@@ -110,7 +110,7 @@ test('the tables of the experiments show what their texts say', async () => {
 })
 
 test('the diagrams of an anomaly fit a laptop together, and a phone', async () => {
-  for (const path of ['causal?step=4&at=1130', 'leader?step=3&at=3720', 'join?step=3&at=2470']) {
+  for (const path of ['causal?step=4&at=1130', 'leader?step=3&at=3720', 'join?step=3&at=2670']) {
     const { page, quiet, close } = await visit(`#/lab/${path}`, { viewport: { width: 1366, height: 768 } })
     const last = await page.locator('.spacetime').boundingBox()
     assert.ok(last && last.y + last.height <= 768, `${path}: ${JSON.stringify(last)}`)
