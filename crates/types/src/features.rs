@@ -180,6 +180,9 @@ impl FeatureLevel {
     /// The engine holds compressed values, and converts its older files.
     pub const COMPRESSED_VALUES: FeatureLevel = FeatureLevel(15);
 
+    /// Backups have format 4, whose blocks are compressed with Zstandard.
+    pub const ZSTD_BACKUPS: FeatureLevel = FeatureLevel(15);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(15);
 }
