@@ -13,8 +13,8 @@ use crate::net::exchange::encode;
 use crate::net::links::LinkId;
 use crate::store_io::ReplyTo;
 use crate::sync_io::{
-    Compared, RangeAnswer, RangeAsk, RangeQuery, RootOf, SyncAnswer, SyncQuery, VersionsPage,
-    VersionsQuery,
+    Compared, RangeAnswer, RangeAsk, RangeQuery, RootOf, StreamQuery, SyncAnswer, SyncQuery,
+    VersionsPage, VersionsQuery,
 };
 use crate::wire::{
     EpochRow, FetchReply, HashesReply, Message, Range, RangeReply, RootReply, Roots, RootsReply,
@@ -83,7 +83,7 @@ impl AntiEntropy {
             }
             Message::Versions(versions) => (versions.id, versions_query(versions)),
             Message::Stream(stream) => {
-                let query = SyncQuery::Stream {
+                let query = StreamQuery {
                     partition: partition(stream.partition),
                     after: stream.after.clone(),
                     is_probe: stream.is_probe,
@@ -95,7 +95,7 @@ impl AntiEntropy {
                         taken.map(|round| version(round.hlc, round.node)).collect()
                     }),
                 };
-                (stream.id, Some(query))
+                (stream.id, Some(SyncQuery::Stream(Box::new(query))))
             }
             _ => return false,
         };
@@ -277,7 +277,7 @@ pub(super) fn failed_answer(query: &SyncQuery) -> SyncAnswer {
             records: Vec::new(),
             taken: 0,
         },
-        SyncQuery::Stream { .. } => SyncAnswer::Stream(None),
+        SyncQuery::Stream(_) => SyncAnswer::Stream(None),
         // Only this node asks itself.
         SyncQuery::Scrub(scrub) => {
             SyncAnswer::Scrub(Box::new(((**scrub).clone(), ScrubStep::default())))
