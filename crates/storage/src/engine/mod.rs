@@ -180,6 +180,16 @@ impl RunOrder {
 pub trait Snapshot: Send + Sync {
     /// As [`Engine::visit`].
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError>;
+
+    /// As [`Engine::get`].
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let mut found = None;
+        self.visit(key, &[key, &[0]].concat(), &mut |_, value| {
+            found = Some(value);
+            true
+        })?;
+        Ok(found)
+    }
 }
 
 /// Whether a read that succeeds returns what was written. Ordinary damage does not change this,

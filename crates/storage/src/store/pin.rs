@@ -14,7 +14,7 @@
 mod changes;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -34,9 +34,6 @@ use crate::table::{Entry, Table, View};
 /// The writer waits while a reader is in the active table, so a reader takes only this many entries
 /// at a time.
 const ENTRIES_AT_A_TIME: usize = 256;
-
-/// A read of sorted keys steps over this many other records of the engine before it seeks again.
-const SKIPPED_RECORDS_MAX: usize = 4;
 
 /// How long a [`Bookmark`] lasts.
 const BOOKMARK_NS: u64 = 5_000_000_000;
@@ -244,18 +241,17 @@ impl Pin {
     ) -> Result<PinnedPage, StoreError> {
         self.shared.check_sound()?;
         self.shared.check_trusted()?;
-        let (mut known, mut ahead) = (known.iter().peekable(), VecDeque::new());
+        let mut known = known.iter().peekable();
         let mut batches = Vec::from_iter(self.pending(pending));
-        let read = |(at, key): (usize, &Bytes)| {
+        let read = |key: &Bytes| {
             let entry = known.next_if(|it| it.key() == key).map(Cow::Borrowed);
             let entry = entry.or_else(|| self.entry(key).map(Cow::Owned));
             let entry = entry.filter(|it| it.partition == partition);
-            if entry.is_none() && ahead.is_empty() {
-                ahead = self.sweep_engine(partition, &keys[at..], limit)?;
-            }
-            let mut record = match (entry, ahead.pop_front().flatten()) {
-                (Some(entry), _) => self.decode(&entry)?,
-                (None, value) => value
+            let mut record = match entry {
+                Some(entry) => self.decode(&entry)?,
+                None => self
+                    .engine
+                    .get(&engine_key(partition, Keyspace::Eventual, key))?
                     .map(|it| self.shared.decode_engine(key, it))
                     .transpose()?,
             };
@@ -266,7 +262,7 @@ impl Pin {
             }
             Ok((key.clone(), record))
         };
-        self.page(keys.iter().enumerate().map(read), limit, None)
+        self.page(keys.iter().map(read), limit, None)
     }
 
     /// Ends a page at its limit, or else at `end`.
@@ -356,32 +352,6 @@ impl Pin {
     /// `None` if the record was collected.
     fn decode(&self, entry: &Entry) -> Result<Option<Record>, StoreError> {
         (!entry.gone).then(|| self.shared.decode(entry)).transpose()
-    }
-
-    /// The engine's values of the first of these keys, and of those that lie closely behind it.
-    fn sweep_engine(
-        &self,
-        partition: PartitionId,
-        keys: &[Bytes],
-        mut limit: PageLimit,
-    ) -> Result<VecDeque<Option<Bytes>>, StoreError> {
-        let from = engine_key(partition, Keyspace::Eventual, &keys[0]);
-        let (to, _) = engine_range(partition, Keyspace::Eventual, keys.last().map(|it| &it[..]));
-        let (mut values, mut skipped) = (VecDeque::new(), 0);
-        self.engine.visit(&from, &to, &mut |key, value| {
-            let key = key.get(ENGINE_KEY_PREFIX_BYTES..).unwrap_or_default();
-            let has_room = limit.take(stored::plain_len(&value));
-            skipped += 1;
-            for wanted in keys[values.len()..].iter().take_while(|it| *it <= key) {
-                values.push_back((wanted == key).then(|| value.clone()));
-                skipped = 0;
-            }
-            has_room && skipped < SKIPPED_RECORDS_MAX
-        })?;
-        if values.is_empty() {
-            values.resize(keys.len(), None);
-        }
-        Ok(values)
     }
 }
 

@@ -10,6 +10,7 @@
 //! 1. Whatever is unusual in a table, a failed read included, is left to lsm-tree's lookup.
 //! 2. Tables are pinned from the newest on, until their budget is used. The others are read through
 //!    the block cache.
+//! 3. The last block of each run is kept, so lookups in key order read each block once.
 
 mod index;
 mod pinned;
@@ -20,8 +21,10 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lsm_tree::table::DataBlock;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{DescriptorTable, InternalValue, SeqNo, Table};
+use parking_lot::Mutex;
 
 pub(super) use self::pinned::Pinned;
 pub(super) use self::read::{Wait, put_varint, read_at, take_varint};
@@ -39,7 +42,15 @@ pub(super) struct View {
     pub(super) unconverted_bytes: u64,
     /// For each table of each run.
     pinned: Vec<Vec<Option<Arc<Pinned>>>>,
+    /// For each run. A thread that finds one locked does without it.
+    last_blocks: Vec<Mutex<Option<LastBlock>>>,
     descriptors: Arc<DescriptorTable>,
+}
+
+struct LastBlock {
+    table: u64,
+    offset: u64,
+    block: DataBlock,
 }
 
 impl View {
@@ -59,8 +70,10 @@ impl View {
             .files()
             .filter(|file| version.notes.unconverted.contains(&file.id()));
         let unconverted_bytes = unconverted.map(|file| file.bytes()).sum();
+        let last_blocks = version.runs.iter().map(|_| Mutex::default()).collect();
         View {
             version,
+            last_blocks,
             disk_bytes,
             unconverted_bytes,
             pinned,
@@ -107,7 +120,7 @@ impl View {
 
     /// The value of a key. A caller that must not wait also gets an error for a large value.
     pub(super) fn get(&self, key: &[u8], wait: Wait) -> Result<Option<Bytes>, EngineError> {
-        let found = self.find(key, 0..self.pinned.len(), wait)?;
+        let found = self.find(key, 0..self.pinned.len(), SeqNo::MAX, wait)?;
         let Some(entry) = found.filter(|entry| !entry.is_tombstone()) else {
             return Ok(None);
         };
@@ -118,11 +131,12 @@ impl View {
         self.version.value_of(entry, wait).map(Some)
     }
 
-    /// The newest entry of a key in the runs with these ascending indexes.
+    /// The newest entry of a key below a sequence number, in the runs with these ascending indexes.
     pub(super) fn find(
         &self,
         key: &[u8],
         runs: impl DoubleEndedIterator<Item = usize>,
+        below: SeqNo,
         wait: Wait,
     ) -> Result<Option<InternalValue>, EngineError> {
         let hash = Bloom::get_hash(key);
@@ -136,11 +150,12 @@ impl View {
                 continue;
             };
             let pinned = self.pinned[run][index].as_deref();
-            let found = match pinned
-                .and_then(|pinned| self.find_pinned(&file.table, pinned, key, hash, wait))
-            {
+            let newest = pinned
+                .and_then(|pinned| self.find_pinned(run, &file.table, pinned, key, hash, wait));
+            // The older entries of a key are in the same table, but perhaps in further blocks.
+            let found = match newest.filter(|found| found.iter().all(|it| it.key.seqno < below)) {
                 Some(found) => found,
-                None if wait == Wait::Yes => file.table.get(key, SeqNo::MAX, hash)?,
+                None if wait == Wait::Yes => file.table.get(key, below, hash)?,
                 None => return Err(would_block()),
             };
             if found.is_some() {
@@ -153,6 +168,7 @@ impl View {
     /// `None` if the block cannot be read.
     fn find_pinned(
         &self,
+        run: usize,
         table: &Table,
         pinned: &Pinned,
         key: &[u8],
@@ -162,10 +178,25 @@ impl View {
         let Some(place) = pinned.block_of(key, hash) else {
             return Some(None);
         };
-        let file = self
-            .descriptors
-            .access_for_table(&descriptor_key(table.id()))?;
-        let mut found = read::data_block(&file, place, wait)?.point_read(key, SeqNo::MAX);
+        let mut slot = self.last_blocks[run].try_lock();
+        let last = slot.as_mut().and_then(|slot| slot.take());
+        let block = match last.filter(|it| it.table == table.id() && it.offset == place.offset) {
+            Some(last) => last.block,
+            None => {
+                let file = self
+                    .descriptors
+                    .access_for_table(&descriptor_key(table.id()))?;
+                read::data_block(&file, place, wait)?
+            }
+        };
+        let mut found = block.point_read(key, SeqNo::MAX);
+        if let Some(mut slot) = slot {
+            *slot = Some(LastBlock {
+                table: table.id(),
+                offset: place.offset,
+                block,
+            });
+        }
         if let Some(entry) = &mut found {
             entry.key.seqno += table.global_seqno();
         }

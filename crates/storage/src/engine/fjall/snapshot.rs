@@ -1,4 +1,4 @@
-//! Scans, of the present content or of a [snapshot](super::visibility).
+//! Reads of a [snapshot](super::visibility), and scans of the present content.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -46,6 +46,17 @@ impl Snapshot for FjallSnapshot {
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
         call(&self.open, &self.health, |open| {
             visit(&open.tree, self.seqno, from, to, visitor)
+        })
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        call(&self.open, &self.health, |open| {
+            let view = open.tree.view();
+            let all_runs = 0..view.version.runs.len();
+            view.find(key, all_runs, self.seqno, Wait::Yes)?
+                .filter(|entry| !entry.is_tombstone())
+                .map(|entry| value_of(entry, &view.version, &open.tree))
+                .transpose()
         })
     }
 }

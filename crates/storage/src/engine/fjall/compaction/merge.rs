@@ -173,7 +173,12 @@ impl Running<'_> {
 
     /// Whether a run older than `target` may have the key.
     fn may_be_beneath(&self, key: &[u8], target: usize) -> bool {
-        let is_absent = || matches!(self.view.find(key, 0..target, Wait::Yes), Ok(None));
+        let is_absent = || {
+            matches!(
+                self.view.find(key, 0..target, SeqNo::MAX, Wait::Yes),
+                Ok(None)
+            )
+        };
         target > 0 && !(self.is_trusted() && is_absent())
     }
 }

@@ -13,7 +13,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::sync::Arc;
 
-use lsm_tree::Slice;
+use lsm_tree::{SeqNo, Slice};
 
 use super::step::{Interrupted, Running};
 use crate::engine::fjall::blob::BlobRef;
@@ -68,7 +68,7 @@ impl Running<'_> {
     fn live_values(&mut self) -> Result<Vec<(Slice, BlobRef)>, Interrupted> {
         let view = Arc::clone(&self.view);
         let newest_place =
-            |key: &[u8]| match view.find(key, 0..view.version.runs.len(), Wait::Yes)? {
+            |key: &[u8]| match view.find(key, 0..view.version.runs.len(), SeqNo::MAX, Wait::Yes)? {
                 Some(entry) => BlobRef::of(&entry),
                 None => Ok(None),
             };

@@ -87,6 +87,7 @@ impl Survey {
                 let found = view.find(
                     &entry.key,
                     unchecked_runs(run, sample.checked_below),
+                    SeqNo::MAX,
                     Wait::Yes,
                 );
                 entry.hidden_at = found.ok().flatten().map(|newer| newer.key.seqno);

@@ -59,7 +59,7 @@ fn lookups_agree_with_fjall_whatever_is_pinned() {
 fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path()).unwrap();
-    let pairs = [("a", 100), ("c", SEPARATED_BYTES_MIN)];
+    let pairs = [("a", 3_000), ("c", SEPARATED_BYTES_MIN)];
     let item = |(key, length)| (Bytes::from(key), Some(Bytes::from(vec![0xa5; length])));
     engine.ingest(&mut pairs.into_iter().map(item)).unwrap();
     assert!(engine.get(b"c").unwrap().is_some());
@@ -81,6 +81,8 @@ fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
                 fs::write(&path, bytes).unwrap();
             }
         }
+        // This replaces the block of "a" as the one that is kept in memory.
+        assert!(engine.get(b"c").is_err());
         assert!(engine.get(key).unwrap_err().is_damage());
         assert_eq!(engine.get_without_waiting(key), None);
     }

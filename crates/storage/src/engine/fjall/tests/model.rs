@@ -57,6 +57,9 @@ fn content_of(snapshot: &dyn Snapshot) -> Content {
     let mut content = Content::new();
     let mut add = |key: &[u8], value| content.insert(Bytes::copy_from_slice(key), value).is_none();
     assert!(!snapshot.visit(b"a", b"z", &mut add).unwrap());
+    for key in (0..KEYS as usize).map(key) {
+        assert!(snapshot.get(&key).unwrap().as_ref() == content.get(&key));
+    }
     content
 }
 
