@@ -47,6 +47,8 @@ pub struct OpCounts {
     pub dir_syncs: u64,
     /// Whole-file and positioned reads.
     pub reads: u64,
+    /// Bytes that positioned reads have returned.
+    pub read_bytes: u64,
 }
 
 /// A deterministic disk that fails on demand. Clones are the same disk.
@@ -451,11 +453,13 @@ impl DiskFile for FaultyFile {
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.state()?.check_readable()?;
+        let mut state = self.state()?;
+        state.check_readable()?;
         let inode = self.inode.lock();
         let rest = inode.live.get(offset as usize..).unwrap_or(&[]);
         let count = rest.len().min(buf.len());
         buf[..count].copy_from_slice(&rest[..count]);
+        state.counts.read_bytes += count as u64;
         Ok(count)
     }
 }

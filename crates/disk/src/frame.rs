@@ -379,7 +379,7 @@ fn is_sector_missing(bytes: &[u8], from: usize) -> bool {
 }
 
 /// The payload length in the frame header that `frame` begins with, if that header is valid.
-fn declared_length(frame: &[u8], salt: u64) -> Option<usize> {
+pub fn declared_length(frame: &[u8], salt: u64) -> Option<usize> {
     let header = frame.get(..FRAME_HEADER_BYTES)?;
     let (length, kind) = (u32_at(header, 0), header[KIND_AT]);
     let guard_found = u16::from_le_bytes([header[8], header[9]]);

@@ -169,7 +169,10 @@ fn roots() -> Outcome<()> {
         })?;
         let each = us / f64::from(partition_count);
         println!("a root of an epoch with {writes} writes, read: {each:.2} us");
-        let theirs = SyncQuery::Compare(known);
+        let theirs = SyncQuery::Compare {
+            roots: known,
+            filling: Vec::new(),
+        };
         let us = best_us(|| {
             black_box(sync_io::answer(&reader, &theirs, &Unpaced)?);
             Ok(())

@@ -36,7 +36,9 @@ mod tests;
 mod upgrade;
 mod worker;
 
-pub use mds_dynamo::anti_entropy::{Copying, RingReport, ScrubStats, SyncReport, SyncStats};
+pub use mds_dynamo::anti_entropy::{
+    Copying, RingReport, STEP_TIMEOUT_NS, ScrubStats, SyncReport, SyncStats,
+};
 pub use mds_dynamo::coordinator::hints::HINT_BACKLOG_BYTES_MAX;
 pub use mds_dynamo::coordinator::large_writes::{LARGE_VALUE_BYTES, LARGE_WRITE_WAIT_MS_MAX};
 pub use mds_dynamo::net::handshake;

@@ -23,7 +23,7 @@ use mds_raft::{LogStore, Machine, OpenMode};
 use mds_storage::engine::{EngineKind, EngineOptions, EnginesOnDisk};
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::salvage::Engines;
-use mds_storage::{IndexRow, RowRange, Store, StoreError, StoreOptions};
+use mds_storage::{IndexRow, Store, StoreError, StoreOptions};
 use mds_testkit::faulty_disk::{FaultyDisk, home, on_a_faulty_disk};
 use mds_testkit::released;
 use mds_types::format::NEWER;
@@ -123,7 +123,7 @@ fn start(data: &Path, sound: Option<&Found>) -> Result<Found, Refusal> {
         None => reader.runs().iter().map(|run| run.epoch).collect(),
     };
     let rows = epochs.into_iter().map(|epoch| {
-        let rows = reader.index_rows(epoch, RowRange::All);
+        let rows = reader.index_rows(epoch, None);
         let rows =
             rows.inspect_err(|error| assert!(error.to_string().contains("runs/"), "{error}"));
         (epoch, rows.ok())

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use mds_node::STEP_TIMEOUT_NS;
 use mds_node::store_io::{GarbageQuery, ReadAnswer, ReadQuery, Ticket, read};
 use mds_storage::pace::{Pace, Unpaced};
 use mds_storage::store::{StoreError, StoreReader};
@@ -31,6 +32,12 @@ const WALK_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A question and who asked it.
 pub(super) type Question = (Ticket, ReadQuery);
+
+/// The questions of one turn for one thread.
+struct Asked {
+    at: Instant,
+    questions: Vec<Question>,
+}
 
 /// Answers on their way back to the data loop. `None`: the read failed.
 pub(super) struct AnswerQueue {
@@ -98,7 +105,7 @@ pub(super) struct ReadThreads {
 }
 
 struct Lane {
-    questions: Sender<Vec<Question>>,
+    questions: Sender<Asked>,
     /// Filled during a turn.
     next: Vec<Question>,
     thread: JoinHandle<()>,
@@ -173,7 +180,11 @@ impl ReadThreads {
         let mut is_running = true;
         for lane in &mut self.lanes {
             if !lane.next.is_empty() {
-                is_running &= lane.questions.send(std::mem::take(&mut lane.next)).is_ok();
+                let asked = Asked {
+                    at: Instant::now(),
+                    questions: std::mem::take(&mut lane.next),
+                };
+                is_running &= lane.questions.send(asked).is_ok();
             }
         }
         is_running
@@ -199,17 +210,27 @@ impl ReadThreads {
     }
 }
 
+/// Whether the requester has given up. Its retries would otherwise queue behind this question.
+fn is_abandoned(query: &ReadQuery, asked_at: Instant) -> bool {
+    matches!(query, ReadQuery::Sync(_))
+        && asked_at.elapsed() >= Duration::from_nanos(STEP_TIMEOUT_NS)
+}
+
 fn read_loop(
     reader: &StoreReader,
-    asked: &Receiver<Vec<Question>>,
+    asked: &Receiver<Asked>,
     answers: &AnswerQueue,
     is_stopping: &AtomicBool,
     pace: &dyn Pace,
 ) {
-    while let Ok(questions) = asked.recv() {
+    while let Ok(Asked { at, questions }) = asked.recv() {
         for question in questions {
             if is_stopping.load(Ordering::Relaxed) {
                 return;
+            }
+            if is_abandoned(&question.1, at) {
+                answers.push(question, None);
+                continue;
             }
             pace.begin();
             let answer = read(reader, &question.1, pace)
@@ -262,6 +283,33 @@ mod tests {
         )
         .unwrap();
         (threads, store)
+    }
+
+    #[test]
+    fn a_question_of_anti_entropy_is_dropped_after_its_timeout() {
+        let (threads, store) = threads();
+        let (sender, asked) = std::sync::mpsc::channel();
+        let timeout = Duration::from_nanos(STEP_TIMEOUT_NS);
+        for at in [Instant::now() - timeout, Instant::now() + timeout] {
+            let roots = mds_node::sync_io::SyncQuery::Roots(Vec::new());
+            let questions = vec![question(1, ReadQuery::Sync(roots)), get(2)];
+            sender.send(Asked { at, questions }).unwrap();
+        }
+        drop(sender);
+        let answers = AnswerQueue::new(usize::MAX);
+        read_loop(
+            &store.reader(),
+            &asked,
+            &answers,
+            &AtomicBool::new(false),
+            &Unpaced,
+        );
+        let answered = answers
+            .take()
+            .into_iter()
+            .map(|(_, answer)| answer.is_some());
+        assert!(answered.eq([false, true, true, true]));
+        threads.stop();
     }
 
     #[test]

@@ -25,7 +25,7 @@ mod sort;
 mod table;
 
 pub use engine::{Engine, EngineError, EnginePage};
-pub use runs::{IndexRow, RowRange, RunInfo};
+pub use runs::{IndexRow, RowPosition, RowScope, RunInfo};
 pub use sort::sort_by_key_bytes;
 pub use store::{
     Flusher, FsyncPolicy, Lookup, Merged, Store, StoreError, StoreOptions, StoreReader, StoreStats,

@@ -20,6 +20,8 @@
 //! the seed: sums of hashes can be forged by whoever can choose many rows (Bellare and Micciancio,
 //! *A New Paradigm for Collision-Free Hashing*, 1997, on why).
 
+use std::cmp::Ordering;
+
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
@@ -72,12 +74,23 @@ impl IndexRow {
     }
 
     /// What decides which of two rows of a key is the greater.
-    pub(crate) fn rank(&self) -> Rank {
+    pub fn rank(&self) -> Rank {
         (self.version, self.kind, self.digest)
     }
 
     pub(crate) fn place(&self) -> Place {
         (self.partition, self.bucket)
+    }
+
+    /// What the index is sorted by.
+    pub fn order(&self) -> ((PartitionId, u16), &[u8]) {
+        (self.place(), &self.key)
+    }
+
+    /// The order of the index, in which the greatest version of a key comes first.
+    pub(crate) fn order_greatest_first(&self, other: &IndexRow) -> Ordering {
+        let by_position = self.order().cmp(&other.order());
+        by_position.then_with(|| other.rank().cmp(&self.rank()))
     }
 }
 
@@ -125,61 +138,94 @@ pub(crate) fn row_hash(
 
 /// Sorts rows by (partition, bucket, key) and keeps the greatest of each key, by the merge law.
 pub(crate) fn sort_rows(rows: &mut Vec<IndexRow>) {
-    rows.sort_unstable_by(|a, b| {
-        (a.place(), &a.key)
-            .cmp(&(b.place(), &b.key))
-            .then_with(|| b.rank().cmp(&a.rank()))
-    });
+    rows.sort_unstable_by(IndexRow::order_greatest_first);
     rows.dedup_by(|later, kept| later.key == kept.key);
 }
 
 /// Which rows to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum RowRange {
-    /// All.
-    All,
-    /// Those of one partition.
-    Partition(PartitionId),
-    /// Those of one bucket of a partition.
-    Bucket(PartitionId, u16),
-    /// Those of some buckets of a partition, from the first to the last, both included.
-    Buckets(PartitionId, u16, u16),
+pub struct RowScope<'a> {
+    /// The epoch.
+    pub epoch: Epoch,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The buckets in ascending order, or `None` for all.
+    pub buckets: Option<&'a [u16]>,
+    /// The reader needs only the rows of current tombstones. It gets others too, where they lie in
+    /// the same files.
+    pub only_tombstones: bool,
 }
 
-impl RowRange {
-    /// First and last place.
-    pub(crate) fn bounds(self) -> (Place, Place) {
-        match self {
-            RowRange::All => ((PartitionId(0), 0), (PartitionId(u16::MAX), u16::MAX)),
-            RowRange::Partition(partition) => ((partition, 0), (partition, u16::MAX)),
-            RowRange::Bucket(partition, bucket) => ((partition, bucket), (partition, bucket)),
-            RowRange::Buckets(partition, first, last) => ((partition, first), (partition, last)),
+impl RowScope<'_> {
+    /// All rows of a partition in an epoch.
+    pub fn of(epoch: Epoch, partition: PartitionId) -> Self {
+        RowScope {
+            epoch,
+            partition,
+            buckets: None,
+            only_tombstones: false,
         }
     }
 
-    pub(crate) fn partition(self) -> Option<PartitionId> {
-        match self {
-            RowRange::All => None,
-            RowRange::Partition(partition)
-            | RowRange::Bucket(partition, _)
-            | RowRange::Buckets(partition, ..) => Some(partition),
+    /// The position before its first row.
+    pub fn start(&self) -> RowPosition {
+        RowPosition::start_of(self.partition, self.bucket_from(0).unwrap_or_default())
+    }
+
+    /// Its first bucket from this one on.
+    pub(crate) fn bucket_from(&self, bucket: u16) -> Option<u16> {
+        let Some(buckets) = self.buckets else {
+            return Some(bucket);
+        };
+        let index = buckets.partition_point(|other| *other < bucket);
+        buckets.get(index).copied()
+    }
+
+    pub(crate) fn has_bucket(&self, bucket: u16) -> bool {
+        self.bucket_from(bucket) == Some(bucket)
+    }
+}
+
+/// A position in the order of the index. Reading from it gives the rows that are not less.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct RowPosition {
+    place: Place,
+    key: Vec<u8>,
+}
+
+impl RowPosition {
+    /// Before the first row of a bucket.
+    pub fn start_of(partition: PartitionId, bucket: u16) -> RowPosition {
+        RowPosition {
+            place: (partition, bucket),
+            key: Vec::new(),
         }
     }
 
-    /// Whether all buckets of its partitions are in it.
-    pub(crate) fn has_all_buckets(self) -> bool {
-        matches!(self, RowRange::All | RowRange::Partition(_))
+    /// Directly before a row.
+    pub fn at(row: &IndexRow) -> RowPosition {
+        RowPosition {
+            place: row.place(),
+            key: row.key.to_vec(),
+        }
     }
 
-    /// Whether a bucket is in it, of the partition that it is about.
-    pub(crate) fn has_bucket(self, bucket: u16) -> bool {
-        let ((_, first), (_, last)) = self.bounds();
-        self.has_all_buckets() || (first..=last).contains(&bucket)
+    /// Directly behind a row.
+    pub fn behind(row: &IndexRow) -> RowPosition {
+        RowPosition::behind_key(row.partition, row.bucket, &row.key)
     }
 
-    pub(crate) fn contains(self, row: &IndexRow) -> bool {
-        let (first, last) = self.bounds();
-        (first..=last).contains(&row.place())
+    /// Directly behind the row of a key in this bucket.
+    pub fn behind_key(partition: PartitionId, bucket: u16, key: &[u8]) -> RowPosition {
+        RowPosition {
+            place: (partition, bucket),
+            key: [key, &[0]].concat(),
+        }
+    }
+
+    /// It compares with [`IndexRow::order`].
+    pub(crate) fn order(&self) -> (Place, &[u8]) {
+        (self.place, &self.key)
     }
 }
 

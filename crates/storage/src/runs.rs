@@ -15,7 +15,7 @@
 //!
 //! # Format
 //!
-//! Framed (see [`mds_disk::frame`]): a META frame, ROWS frames of about 64 KiB, a FOOTER frame that
+//! Framed (see [`mds_disk::frame`]): a META frame, ROWS frames of about 4 KiB, a FOOTER frame that
 //! says where each ROWS frame begins and with which place, and a TRAILER frame of fixed length that
 //! says where the footer is, so that one partition or bucket is read without the rest.
 //!
@@ -26,29 +26,34 @@
 //! TRAILER  footer offset 8
 //! ```
 
+mod cursor;
 mod format;
+mod merge;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use mds_disk::Disk;
+use mds_disk::{Disk, DiskFile};
 use mds_types::{Epoch, Kind, PartitionId};
 use parking_lot::Mutex;
 
-use self::format::{Meta, RunReader};
+use self::format::{Frames, Meta, RunReader};
+pub(crate) use self::merge::Merge;
+use self::merge::Parked;
 use crate::error::StoreError;
-use crate::ledger::Ledger;
 use crate::log::write_whole;
-use crate::row::{Place, Rank, sort_rows};
 
-pub use crate::row::{IndexRow, RowRange};
+pub use crate::row::{IndexRow, RowPosition, RowScope};
 
 /// The directory of the run files.
 pub(crate) const RUNS_DIR: &str = "runs";
 
 /// The cell that says which rows are kept for backups.
 pub(crate) const TRACKING: &str = "runs/tracking";
+
+/// The cells with the positions of the scrub begin with this.
+pub(crate) const SCRUB_BOOKMARKS: &str = "runs/scrub-";
 
 const SUFFIX: &str = ".run";
 
@@ -65,6 +70,16 @@ pub struct RunInfo {
     pub(crate) commits: bool,
     /// The partitions that may have tombstones in it: all, if it was written before a restart.
     tombstones: PartitionFilter,
+}
+
+impl RunInfo {
+    pub(crate) fn may_have_tombstones(&self, partition: PartitionId) -> bool {
+        self.tombstones.may_contain(partition)
+    }
+
+    fn damaged(&self, what: &str) -> StoreError {
+        StoreError::corrupt(run_path(self.epoch, self.segment), 0, what)
+    }
 }
 
 /// A set of partitions. Beyond 256 partitions, it may also contain some that were not added.
@@ -104,6 +119,9 @@ pub(crate) struct Runs {
     list: Mutex<BTreeMap<(Epoch, u64), RunInfo>>,
     /// Those in the list that were found damaged or missing.
     damaged: Mutex<BTreeSet<(Epoch, u64)>>,
+    parked: Mutex<Parked>,
+    /// The size of the blocks of new files.
+    block_bytes: usize,
 }
 
 fn run_path(epoch: Epoch, segment: u64) -> String {
@@ -135,11 +153,14 @@ impl Runs {
             bucket_count,
             list: Mutex::default(),
             damaged: Mutex::default(),
+            parked: Mutex::default(),
+            block_bytes: format::BLOCK_BYTES,
         };
-        for name in names
-            .into_iter()
-            .filter(|it| format!("{RUNS_DIR}/{it}") != TRACKING)
-        {
+        for name in names {
+            let path = format!("{RUNS_DIR}/{name}");
+            if path == TRACKING || path.starts_with(SCRUB_BOOKMARKS) {
+                continue;
+            }
             let Some((epoch, segment)) = parse_name(&name) else {
                 tracing::warn!(name, "ignoring an unknown file in the epoch index");
                 continue;
@@ -183,11 +204,30 @@ impl Runs {
 
     fn open_file(&self, epoch: Epoch, segment: u64) -> Result<RunReader, StoreError> {
         let path = run_path(epoch, segment);
-        let file = self
-            .disk
-            .open(&path)
-            .map_err(|error| StoreError::read(&path, 0, error))?;
+        let file = self.open_path(&path)?;
         RunReader::open(path, file)
+    }
+
+    fn open_path(&self, path: &str) -> Result<Box<dyn DiskFile>, StoreError> {
+        self.disk
+            .open(path)
+            .map_err(|error| StoreError::read(path, 0, error))
+    }
+
+    fn open_checked(&self, file: &RunInfo) -> Result<RunReader, StoreError> {
+        let reader = self.open_file(file.epoch, file.segment)?;
+        self.check_identity(reader, file.epoch, file.segment)
+    }
+
+    /// Opens a file again, without reading its header.
+    fn frames_of(&self, file: &RunInfo, salt: u64) -> Result<Frames, StoreError> {
+        let path = run_path(file.epoch, file.segment);
+        Ok(Frames {
+            file: self.open_path(&path)?,
+            path,
+            len: file.bytes,
+            salt,
+        })
     }
 
     /// Refuses an intact file that belongs elsewhere.
@@ -241,11 +281,10 @@ impl Runs {
         self.list.lock().values().copied().collect()
     }
 
-    /// Bytes of an epoch's run files.
-    pub(crate) fn epoch_bytes(&self, epoch: Epoch) -> u64 {
+    fn files_of(&self, epoch: Epoch) -> Vec<RunInfo> {
         let list = self.list.lock();
-        let infos = list.range((epoch, 0)..=(epoch, u64::MAX));
-        infos.map(|(_, info)| info.bytes).sum()
+        let files = list.range((epoch, 0)..=(epoch, u64::MAX));
+        files.map(|(_, file)| *file).collect()
     }
 
     /// Writes a flushed segment's rows, durably: when this returns, the segment is committed. Run
@@ -280,7 +319,15 @@ impl Runs {
         let mut bytes = 0;
         let disk = &*self.disk;
         write_whole(disk, &path, |file| {
-            bytes = format::write(file, segment, self.seed, &meta, rows, step)?;
+            bytes = format::write(
+                file,
+                segment,
+                self.seed,
+                &meta,
+                rows,
+                self.block_bytes,
+                step,
+            )?;
             Ok(())
         })?;
         let tombstones = rows.iter().filter(|row| row.kind == Kind::Tombstone);
@@ -295,89 +342,20 @@ impl Runs {
         Ok(())
     }
 
-    /// Reads rows of an epoch from all its run files, sorted, the greatest version of each key.
-    /// Those that a wipe has voided are left out.
-    pub(crate) fn rows(
+    /// The result of a read, or nothing if it has failed because the file has left the index.
+    fn unless_dropped<T: Default>(
         &self,
-        ledger: &Ledger,
-        epoch: Epoch,
-        range: RowRange,
-    ) -> Result<Vec<IndexRow>, StoreError> {
-        self.rows_in(ledger, epoch, range, |_| true)
-    }
-
-    /// Reads rows of an epoch as [`Runs::rows`] does, but only from the files that may have
-    /// tombstones in the partition. Garbage collection asks this for each partition and epoch.
-    pub(crate) fn rows_with_tombstones(
-        &self,
-        ledger: &Ledger,
-        epoch: Epoch,
-        range: RowRange,
-    ) -> Result<Vec<IndexRow>, StoreError> {
-        let partition = range.partition();
-        let is_wanted = |info: &RunInfo| partition.is_none_or(|it| info.tombstones.may_contain(it));
-        self.rows_in(ledger, epoch, range, is_wanted)
-    }
-
-    /// Reads the rows of a partition in one file.
-    pub(crate) fn rows_of_file(
-        &self,
-        ledger: &Ledger,
         file: &RunInfo,
-        partition: PartitionId,
-    ) -> Result<Vec<IndexRow>, StoreError> {
-        let range = RowRange::Partition(partition);
-        self.rows_in(ledger, file.epoch, range, |it| it.segment == file.segment)
-    }
-
-    fn rows_in(
-        &self,
-        ledger: &Ledger,
-        epoch: Epoch,
-        range: RowRange,
-        is_wanted: impl Fn(&RunInfo) -> bool,
-    ) -> Result<Vec<IndexRow>, StoreError> {
-        let segments: Vec<u64> = {
+        read: Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        read.or_else(|error| {
             let list = self.list.lock();
-            let infos = list.range((epoch, 0)..=(epoch, u64::MAX));
-            let infos = infos.filter(|(_, info)| is_wanted(info));
-            infos.map(|((_, segment), _)| *segment).collect()
-        };
-        let mut rows = Vec::new();
-        for segment in segments {
-            if let Some(partition) = range.partition()
-                && ledger.is_void(partition, segment)
-            {
-                continue;
+            if !list.contains_key(&(file.epoch, file.segment)) {
+                return Ok(T::default());
             }
-            let valid = |row: &IndexRow| !ledger.is_void(row.partition, segment);
-            let read = self
-                .open_file(epoch, segment)
-                .and_then(|reader| self.check_identity(reader, epoch, segment))
-                .and_then(|reader| reader.read(range, valid, &mut rows));
-            // Dropped meanwhile: then it is not part of the index any more.
-            let list = self.list.lock();
-            if let Err(error) = read
-                && list.contains_key(&(epoch, segment))
-            {
-                self.note_if_damaged(epoch, segment, &error);
-                return Err(error);
-            }
-        }
-        sort_rows(&mut rows);
-        Ok(rows)
-    }
-
-    /// The row of a key in an epoch, as [`Runs::rows`] would give it.
-    pub(crate) fn row(
-        &self,
-        ledger: &Ledger,
-        epoch: Epoch,
-        (partition, bucket): Place,
-        key: &[u8],
-    ) -> Result<Option<Rank>, StoreError> {
-        let rows = self.rows(ledger, epoch, RowRange::Bucket(partition, bucket))?;
-        Ok(rows.iter().find(|row| row.key == key).map(IndexRow::rank))
+            self.note_if_damaged(file.epoch, file.segment, &error);
+            Err(error)
+        })
     }
 
     /// Removes the run files that `pick` chooses, durably. Their segments must be gone, durably.
@@ -388,6 +366,7 @@ impl Runs {
             // Forgotten first: whatever happens, nobody is sent to a file that is gone.
             self.list.lock().remove(&(info.epoch, info.segment));
             self.damaged.lock().remove(&(info.epoch, info.segment));
+            self.parked.lock().drop_epoch(info.epoch);
             if let Err(error) = self.disk.remove(&path)
                 && error.kind() != ErrorKind::NotFound
             {

@@ -52,6 +52,7 @@ mod reader;
 mod recover;
 mod replaced;
 mod rollback;
+mod rows;
 pub mod salvage;
 mod scan;
 mod scrub;
@@ -108,6 +109,7 @@ pub use self::order::DatabaseState;
 pub use self::pin::{PageLimit, Pin, PinnedPage, Since};
 pub use self::reader::{Lookup, StoreReader};
 pub use self::replaced::Previous;
+pub use self::rows::RowPage;
 pub use self::scrub::{RangeOf, Scrub, ScrubFinding, ScrubOptions, ScrubStep, SettledRange};
 pub use self::sequence::{Acceptors, Applied, SequenceRefusal};
 pub use self::shared::StoreStats;
@@ -181,9 +183,7 @@ impl Merged {
 /// What became of a row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RowMerged {
-    /// It is in the index now.
-    Logged,
-    /// The row, or a greater one of its key, was there.
+    /// The row, or a greater one of its key, is in the index now.
     Present,
     /// Refused: neither its version nor a newer one is here. Fetch the record first.
     RecordMissing,

@@ -18,6 +18,7 @@
 
 mod journal;
 mod order;
+mod rows;
 mod slots;
 
 use std::collections::HashMap;
@@ -33,6 +34,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use self::journal::Journal;
 pub(crate) use self::journal::View;
 pub(crate) use self::order::PartitionKeys;
+pub(crate) use self::rows::FirstRows;
 use self::slots::Slots;
 use crate::epoch_index::Leaves;
 use crate::ledger::{NeededRows, PartitionLedger};
@@ -530,10 +532,7 @@ impl Table {
         };
         let current = all.into_iter().flatten().chain(one.into_iter().flatten());
         // A quiet epoch is not searched for among the rows of others.
-        let may_be_here = match (epoch, self.epochs) {
-            (Some(epoch), Some((first, last))) => (first..=last).contains(&epoch),
-            _ => true,
-        };
+        let may_be_here = epoch.is_none_or(|epoch| self.may_have(epoch));
         let is_of = move |of: Epoch| epoch.is_none_or(|epoch| epoch == of);
         let current = current.filter(move |entry| !entry.gone && is_of(entry.epoch));
         let (all, one) = match partition {

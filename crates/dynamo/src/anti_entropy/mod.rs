@@ -66,7 +66,7 @@ use tasks::RingTasks;
 
 /// A question to a member, or to this node's own store, has to be answered within this time,
 /// nanoseconds.
-const STEP_TIMEOUT_NS: u64 = 10_000_000_000;
+pub const STEP_TIMEOUT_NS: u64 = 10_000_000_000;
 
 /// What anti-entropy has cost and brought since the start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -134,6 +134,9 @@ pub struct AntiEntropy {
     /// store would refuse the records that a repair fetches.
     pub catching_up: BTreeSet<PartitionId>,
     repairs: usize,
+    /// The repairs that have brought many records, and their partitions. Those are not compared
+    /// meanwhile, because each comparison would have to hash all their rows again.
+    filling: BTreeMap<u64, PartitionId>,
     /// Repairs that rest, and go on in this order.
     resting: VecDeque<u64>,
     pacing: Pacing,
@@ -312,7 +315,7 @@ impl AntiEntropy {
                 Some(answer) => (Status::Ok, answer),
                 None => (Status::StorageFailed, failed_answer(question)),
             };
-            if let (SyncQuery::Compare(roots), SyncAnswer::Compared(answers)) =
+            if let (SyncQuery::Compare { roots, .. }, SyncAnswer::Compared(answers)) =
                 (question, &mut answer)
             {
                 self.withhold_confirmations(cx.now.mono_ns, roots, answers);

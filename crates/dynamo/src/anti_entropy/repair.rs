@@ -9,6 +9,11 @@
 //!    counts as present. The store takes it only if it holds something newer, so no row ever stands
 //!    for a record that is nowhere.
 //!
+//! **After a long absence** most rows are missing. Buckets scatter the keys, so the lookups would
+//! read each block of the other's engine once for every record in it. The keys of the first bucket
+//! are a sample of all, in key order. So they are fetched with their *neighbours*, the records of
+//! the epoch that lie between them, and the other buckets then find few rows missing.
+//!
 //! Then the roots are compared again. If anything goes wrong on the way, nothing is lost: the next
 //! round finds the same difference. A record that either side cannot read is passed over, so that
 //! it holds up no other; so are all values while this disk has no room for them.
@@ -50,6 +55,11 @@ pub(super) const FETCH_KEYS_MAX: usize = 256;
 /// more is wrong than single records.
 const PASSED_OVER_MAX: usize = 256;
 
+/// After a repair that has read many rows in vain, the member is not compared for so many times
+/// that duration. The difference is its to repair.
+const FUTILE_PAUSE_TIMES: u64 = 10;
+const FUTILE_PAUSE_NS_MAX: u64 = 30_000_000_000;
+
 /// A repair in flight.
 pub(super) struct RepairOp {
     member: NodeId,
@@ -65,6 +75,14 @@ pub(super) struct RepairOp {
     /// Those whose records were fetched; which of them need the row alone is known when they are
     /// merged.
     fetched: Vec<IndexRow>,
+    /// The first bucket that differs.
+    sample_bucket: Option<u16>,
+    /// Whether the missing keys are fetched with their neighbours.
+    wants_neighbours: bool,
+    /// Whether its rows have taken more than one page.
+    is_large: bool,
+    began_ns: u64,
+    records_merged: usize,
     merges_left: usize,
     merging_since_ns: u64,
     has_failed: bool,
@@ -77,8 +95,12 @@ enum Step {
     OwnTree,
     Walking(Box<Walk>),
     TheirRows,
-    /// The other's rows of a page, whether more follow in the bucket.
-    OwnRows(Vec<IndexRow>, bool),
+    /// The store compares a page of the other's rows with its own.
+    OwnRows {
+        page_rows: usize,
+        /// The page has keys of the first bucket, and is not the last.
+        is_sample: bool,
+    },
     Records,
     Merging,
     Resting,
@@ -122,6 +144,11 @@ impl AntiEntropy {
                 after: None,
                 missing: BTreeMap::new(),
                 fetched: Vec::new(),
+                sample_bucket: None,
+                wants_neighbours: false,
+                is_large: false,
+                began_ns: cx.now.mono_ns,
+                records_merged: 0,
                 merges_left: 0,
                 merging_since_ns: 0,
                 has_failed: false,
@@ -142,6 +169,15 @@ impl AntiEntropy {
         self.repairs -= 1;
         let key = (op.partition, op.epoch);
         self.queued.remove(&key);
+        self.filling.remove(&id);
+        if op.is_large
+            && op.records_merged == 0
+            && let Some(member) = self.members.get_mut(&op.member)
+        {
+            let took_ns = cx.now.mono_ns - op.began_ns;
+            let pause_ns = (took_ns * FUTILE_PAUSE_TIMES).min(FUTILE_PAUSE_NS_MAX);
+            member.not_before_ns = cx.now.mono_ns + pause_ns;
+        }
         // Whether it helped is for the next round to find out.
         if !op.has_failed && op.passed_over == 0 {
             self.next_round_ns = self.next_round_ns.min(cx.now.mono_ns);
@@ -205,9 +241,20 @@ impl AntiEntropy {
         let Some(op) = self.repair(id) else { return };
         match (&mut op.step, answer) {
             (Step::OwnTree, Some(SyncAnswer::Tree(Some(tree)))) => self.begin_walk(cx, id, tree),
-            (Step::OwnRows(theirs, more), Some(SyncAnswer::Rows { rows: mine, .. })) => {
-                let (theirs, more) = (std::mem::take(theirs), *more);
-                op.take_rows(theirs, &mine, more);
+            (
+                &mut Step::OwnRows {
+                    page_rows,
+                    is_sample,
+                },
+                Some(SyncAnswer::MissingRows { missing, unchecked }),
+            ) => {
+                let by_key = missing.into_iter().map(|row| (row.key.clone(), row));
+                op.missing.extend(by_key);
+                if !unchecked.is_empty() {
+                    cx.ask(id, SyncQuery::MissingRows(op.epoch, unchecked));
+                    return self.set_repair_deadline(cx, id);
+                }
+                op.wants_neighbours = is_sample && 2 * op.missing.len() >= page_rows;
                 if !cx.takes_values {
                     let count = op.missing.len();
                     op.missing.retain(|_, row| row.kind == Kind::Tombstone);
@@ -244,6 +291,7 @@ impl AntiEntropy {
             }
             None => {
                 op.buckets = walk.differing().to_vec();
+                op.sample_bucket = op.buckets.first().copied();
                 self.go_on(cx, id);
             }
         }
@@ -271,14 +319,21 @@ impl AntiEntropy {
     /// Fetching is what costs: a question, and a sync when they are merged.
     fn go_on(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.repair(id) else { return };
-        let has_room = op.missing.len() < FETCH_KEYS_MAX;
+        // The next page is compared after all neighbours have come, or they would come twice.
+        op.wants_neighbours &= cx.takes_values && !op.missing.is_empty();
+        let has_room = op.missing.len() < FETCH_KEYS_MAX && !op.wants_neighbours;
         if op.buckets.is_empty() || !has_room {
             if op.missing.is_empty() {
                 return self.end_repair(cx, id);
             }
             op.step = Step::Records;
             let keys = op.missing.keys().take(FETCH_KEYS_MAX).cloned().collect();
-            let message = Message::Fetch(Fetch { id, keys });
+            let neighbours_of = op.wants_neighbours.then_some(op.epoch.0);
+            let message = Message::Fetch(Fetch {
+                id,
+                keys,
+                neighbours_of,
+            });
             return self.ask_member(cx, id, &message);
         }
         op.step = Step::TheirRows;
@@ -309,13 +364,13 @@ impl AntiEntropy {
         if reply.status != Status::Ok as i32 || !is_sound {
             return self.on_repair_failed(cx, id);
         }
-        op.step = Step::OwnRows(rows, reply.more);
-        let query = SyncQuery::Rows {
-            partition,
-            epoch: op.epoch,
-            buckets: op.buckets.clone(),
-            after: op.after.clone(),
+        op.step = Step::OwnRows {
+            page_rows: count,
+            is_sample: reply.more && op.buckets.first() == op.sample_bucket.as_ref(),
         };
+        op.is_large |= reply.more;
+        op.go_behind(rows.last().filter(|_| reply.more));
+        let query = SyncQuery::MissingRows(op.epoch, rows);
         self.stats.rows += count as u64;
         self.set_repair_deadline(cx, id);
         cx.ask(id, query);
@@ -350,6 +405,8 @@ impl AntiEntropy {
             {
                 op.fetched.push(row.clone());
                 merges.push(record);
+            } else if op.wants_neighbours && record.epoch == op.epoch {
+                merges.push(record);
             }
         }
         // What the other has no record of any more was settled and collected there meanwhile.
@@ -376,6 +433,7 @@ impl AntiEntropy {
         let Some(op) = self.repair(id) else { return };
         op.merges_left = op.merges_left.saturating_sub(1);
         op.passed_over += usize::from(status != Status::Ok);
+        op.records_merged += usize::from(status == Status::Ok);
         op.has_failed |= op.passed_over >= PASSED_OVER_MAX;
         if op.merges_left == 0 {
             self.on_merges_done(cx, id);
@@ -390,6 +448,10 @@ impl AntiEntropy {
             return self.end_repair(cx, id);
         }
         let is_over = op.is_over();
+        if op.is_large && op.records_merged >= FETCH_KEYS_MAX {
+            let partition = op.partition;
+            self.filling.insert(id, partition);
+        }
         if !rows.is_empty() {
             let rows = rows.into_iter().map(|row| (epoch, row));
             cx.order(LedgerOrder::Rows(rows.collect()));
@@ -421,21 +483,12 @@ impl RepairOp {
         self.buckets.is_empty() && self.missing.is_empty()
     }
 
-    /// Holds a page of the other's rows against one's own.
-    fn take_rows(&mut self, theirs: Vec<IndexRow>, mine: &[IndexRow], more: bool) {
-        let last = theirs.last().map(|row| (row.bucket, row.key.clone()));
-        for row in theirs {
-            let place = |mine: &IndexRow| (mine.bucket, &mine.key).cmp(&(row.bucket, &row.key));
-            let known = mine.binary_search_by(place);
-            let is_here = known.is_ok_and(|at| rank(&mine[at]) >= rank(&row));
-            if !is_here {
-                self.missing.insert(row.key.clone(), row);
-            }
-        }
-        match last.filter(|_| more) {
-            Some((bucket, key)) => {
-                self.buckets.retain(|left| *left >= bucket);
-                self.after = Some(key);
+    /// The next page begins behind this row. Without one, there is no further page.
+    fn go_behind(&mut self, last: Option<&IndexRow>) {
+        match last {
+            Some(row) => {
+                self.buckets.retain(|left| *left >= row.bucket);
+                self.after = Some(row.key.clone());
             }
             None => {
                 self.buckets.clear();

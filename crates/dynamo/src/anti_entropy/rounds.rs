@@ -92,7 +92,8 @@ impl AntiEntropy {
             if entry.state != PartitionState::Held || ledger.lacks_rows(partition) {
                 continue;
             }
-            if self.catching_up.contains(&partition) {
+            let is_filling = self.filling.values().any(|other| *other == partition);
+            if is_filling || self.catching_up.contains(&partition) {
                 continue;
             }
             let pending = progress.pending(entry.settled, ledger.closed).into_iter();
@@ -225,7 +226,7 @@ impl AntiEntropy {
             true => 0,
             false => (state.pause_ns * 2).clamp(PAUSE_NS_MIN, PAUSE_NS_MAX),
         };
-        state.not_before_ns = cx.now.mono_ns + state.pause_ns;
+        state.not_before_ns = state.not_before_ns.max(cx.now.mono_ns + state.pause_ns);
         if has_news {
             self.next_round_ns = self.next_round_ns.min(cx.now.mono_ns + ROUND_NS_MIN);
         }

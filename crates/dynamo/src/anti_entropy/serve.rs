@@ -38,7 +38,10 @@ impl AntiEntropy {
             }
             Message::Roots(roots) => {
                 self.note_asked_by(cx, link, roots);
-                (roots.id, compare_query(roots))
+                (
+                    roots.id,
+                    compare_query(roots, self.filling.values().copied().collect()),
+                )
             }
             Message::Hashes(hashes) => {
                 let query = SyncQuery::Hashes {
@@ -64,7 +67,14 @@ impl AntiEntropy {
                 });
                 (rows.id, query)
             }
-            Message::Fetch(fetch) => (fetch.id, Some(SyncQuery::Records(fetch.keys.clone()))),
+            Message::Fetch(fetch) => {
+                let keys = fetch.keys.clone();
+                let query = match fetch.neighbours_of {
+                    Some(epoch) => SyncQuery::RecordsWithNeighbours(keys, Epoch(epoch)),
+                    None => SyncQuery::Records(keys),
+                };
+                (fetch.id, Some(query))
+            }
             // A group is a group under one version of the rings.
             Message::Range(range) if range.topology != cx.rings.version().0 => {
                 self.stats.note_received(message);
@@ -185,7 +195,7 @@ pub(super) fn version(hlc: u64, node: u64) -> Version {
     }
 }
 
-fn compare_query(roots: &Roots) -> Option<SyncQuery> {
+fn compare_query(roots: &Roots, filling: Vec<PartitionId>) -> Option<SyncQuery> {
     let items = roots.items.iter().map(|item| {
         Some(RootOf {
             partition: partition(item.partition),
@@ -194,7 +204,7 @@ fn compare_query(roots: &Roots) -> Option<SyncQuery> {
         })
     });
     let items: Option<Vec<RootOf>> = items.collect();
-    items.map(SyncQuery::Compare)
+    items.map(|roots| SyncQuery::Compare { roots, filling })
 }
 
 fn range_query(range: &Range) -> Option<SyncQuery> {
@@ -266,14 +276,14 @@ fn refusal_of(question: &Message) -> SyncAnswer {
 pub(super) fn failed_answer(query: &SyncQuery) -> SyncAnswer {
     match query {
         SyncQuery::Roots(_) => SyncAnswer::Roots(Vec::new()),
-        SyncQuery::Compare(_) => SyncAnswer::Compared(Vec::new()),
+        SyncQuery::Compare { .. } => SyncAnswer::Compared(Vec::new()),
         SyncQuery::Tree(..) => SyncAnswer::Tree(None),
         SyncQuery::Hashes { .. } => SyncAnswer::Hashes(None),
         SyncQuery::Rows { .. } => SyncAnswer::Rows {
             rows: Vec::new(),
             more: false,
         },
-        SyncQuery::Records(_) => SyncAnswer::Records {
+        SyncQuery::Records(_) | SyncQuery::RecordsWithNeighbours(..) => SyncAnswer::Records {
             records: Vec::new(),
             taken: 0,
         },
@@ -284,6 +294,10 @@ pub(super) fn failed_answer(query: &SyncQuery) -> SyncAnswer {
         }
         SyncQuery::Range(_) => SyncAnswer::Range(RangeAnswer::OtherPast),
         SyncQuery::Versions(_) => SyncAnswer::Versions(None),
+        SyncQuery::MissingRows(_, rows) => SyncAnswer::MissingRows {
+            missing: Vec::new(),
+            unchecked: rows.clone(),
+        },
         SyncQuery::Missing(rows) => SyncAnswer::Missing(rows.clone()),
     }
 }
@@ -350,6 +364,7 @@ fn to_wire(id: u64, status: Status, answer: SyncAnswer) -> Option<Message> {
         SyncAnswer::Roots(_)
         | SyncAnswer::Tree(_)
         | SyncAnswer::Scrub(_)
+        | SyncAnswer::MissingRows { .. }
         | SyncAnswer::Missing(_) => return None,
     })
 }

@@ -5,17 +5,18 @@
 //! holds at most [`ROWS_MAX`] rows and [`BYTES_MAX`] bytes of records or keys besides one of them;
 //! the last page of a partition has both, with less room for the rows.
 
+mod repair;
 mod stream;
 mod versions;
 
 use bytes::Bytes;
 use mds_protocol::merkle::Tree;
 use mds_protocol::verification;
+use mds_storage::IndexRow;
 use mds_storage::pace::Pace;
 use mds_storage::store::{
     Leaves, PartitionState, RangeOf, Scrub, ScrubStep, StoreError, StoreReader,
 };
-use mds_storage::{IndexRow, RowRange};
 use mds_types::{Epoch, Hlc, PartitionId, Record, planted};
 
 pub use self::stream::{StreamPage, StreamQuery};
@@ -66,7 +67,12 @@ pub enum SyncQuery {
     /// The roots of these closed epochs.
     Roots(Vec<(PartitionId, Epoch)>),
     /// How do these roots of another replica compare?
-    Compare(Vec<RootOf>),
+    Compare {
+        /// The roots.
+        roots: Vec<RootOf>,
+        /// Partitions that a large repair is filling. Their roots are not computed.
+        filling: Vec<PartitionId>,
+    },
     /// The tree of one closed epoch.
     Tree(PartitionId, Epoch),
     /// Hashes of nodes of that tree.
@@ -93,6 +99,10 @@ pub enum SyncQuery {
     },
     /// The current records of these keys.
     Records(Vec<Bytes>),
+    /// The same for ascending keys, and the records of this epoch between them if that is cheap.
+    RecordsWithNeighbours(Vec<Bytes>, Epoch),
+    /// Which of these sorted rows does the index of this epoch lack?
+    MissingRows(Epoch, Vec<IndexRow>),
     /// The next records of a partition, for a replica that is to hold it.
     Stream(Box<StreamQuery>),
     /// The next step of a scrub of what is here.
@@ -156,7 +166,14 @@ pub enum SyncAnswer {
         /// Whether some may follow.
         more: bool,
     },
-    /// To `Records`.
+    /// To `MissingRows`.
+    MissingRows {
+        /// The index has no row of these keys, or a lower one.
+        missing: Vec<IndexRow>,
+        /// The last rows, which have to be asked for again.
+        unchecked: Vec<IndexRow>,
+    },
+    /// To `Records` and `RecordsWithNeighbours`.
     Records {
         /// In the order of the keys; what is absent is left out.
         records: Vec<Record>,
@@ -212,10 +229,10 @@ pub fn answer(
             }
             SyncAnswer::Roots(roots)
         }
-        SyncQuery::Compare(theirs) => {
-            let compared = theirs.iter().map(|theirs| {
+        SyncQuery::Compare { roots, filling } => {
+            let compared = roots.iter().map(|theirs| {
                 pace.step();
-                compare(reader, theirs)
+                compare(reader, theirs, filling)
             });
             SyncAnswer::Compared(compared.collect::<Result<_, _>>()?)
         }
@@ -236,34 +253,19 @@ pub fn answer(
             epoch,
             buckets,
             after,
-        } => {
-            let (Some(first), Some(last)) = (buckets.first(), buckets.last()) else {
-                return Ok(SyncAnswer::Rows {
-                    rows: Vec::new(),
-                    more: false,
-                });
-            };
-            let range = RowRange::Buckets(*partition, *first, *last);
-            let mut rows = reader.index_rows(*epoch, range)?;
-            let is_asked_for = |row: &IndexRow| {
-                let at = buckets.binary_search(&row.bucket);
-                let is_told = |after: &Bytes| at == Ok(0) && row.key <= *after;
-                at.is_ok() && !after.as_ref().is_some_and(is_told)
-            };
-            rows.retain(is_asked_for);
-            let mut bytes = 0;
-            let fits = |row: &&IndexRow| {
-                let is_first = bytes == 0;
-                bytes += row.key.len();
-                is_first || bytes <= BYTES_MAX
-            };
-            let count = rows.iter().take(ROWS_MAX).take_while(fits).count();
-            let more = rows.len() > count;
-            rows.truncate(count);
-            SyncAnswer::Rows { rows, more }
-        }
+        } => repair::rows(reader, *partition, *epoch, buckets, after.as_deref())?,
+        SyncQuery::MissingRows(epoch, rows) => repair::missing_rows(reader, *epoch, rows)?,
         SyncQuery::Records(keys) => {
-            let records = records(reader, keys)?;
+            let mut found = Vec::new();
+            let taken = records(reader, keys, &mut found)?;
+            reader.check_trusted()?;
+            SyncAnswer::Records {
+                records: found,
+                taken,
+            }
+        }
+        SyncQuery::RecordsWithNeighbours(keys, epoch) => {
+            let records = repair::records_with_neighbours(reader, keys, *epoch)?;
             reader.check_trusted()?;
             records
         }
@@ -324,7 +326,11 @@ fn closed_tree(
     Ok(leaves.map(|leaves| Tree::new(&leaves.hashes, &leaves.rows)))
 }
 
-fn compare(reader: &StoreReader, theirs: &RootOf) -> Result<Compared, StoreError> {
+fn compare(
+    reader: &StoreReader,
+    theirs: &RootOf,
+    filling: &[PartitionId],
+) -> Result<Compared, StoreError> {
     let ledger = reader.ledger();
     let mine = ledger.partition(theirs.partition);
     // What is being streamed is compared when it is whole: the stream brings most of what would be
@@ -334,6 +340,9 @@ fn compare(reader: &StoreReader, theirs: &RootOf) -> Result<Compared, StoreError
     }
     if theirs.epoch <= mine.settled {
         return Ok(Compared::Ahead(mine.settled, mine.chain));
+    }
+    if filling.contains(&theirs.partition) {
+        return Ok(Compared::NotHere);
     }
     // No replica may settle further before the full repair ends: its target would keep moving.
     if ledger.lacks_rows(theirs.partition) {
@@ -360,9 +369,14 @@ fn check_decided(reader: &StoreReader, records: &[Record]) -> Result<(), StoreEr
     }
 }
 
-fn records(reader: &StoreReader, keys: &[Bytes]) -> Result<SyncAnswer, StoreError> {
-    let mut records = Vec::new();
-    let (mut bytes, mut taken) = (0, 0);
+/// Adds the records of the first keys to an answer, and returns how many keys it has looked up.
+fn records(
+    reader: &StoreReader,
+    keys: &[Bytes],
+    records: &mut Vec<Record>,
+) -> Result<usize, StoreError> {
+    let mut bytes: usize = records.iter().map(Record::encoded_len).sum();
+    let mut taken = 0;
     for key in keys {
         if bytes >= BYTES_MAX {
             break;
@@ -382,7 +396,7 @@ fn records(reader: &StoreReader, keys: &[Bytes]) -> Result<SyncAnswer, StoreErro
             records.push(record);
         }
     }
-    Ok(SyncAnswer::Records { records, taken })
+    Ok(taken)
 }
 
 /// This replica's own chain if it settled up to `epoch`: from its roots. None if it has not closed
@@ -462,7 +476,10 @@ mod tests {
                 epoch: Epoch(3),
                 root: 1,
             };
-            let query = SyncQuery::Compare(vec![theirs]);
+            let query = SyncQuery::Compare {
+                roots: vec![theirs],
+                filling: Vec::new(),
+            };
             answer(&store.reader(), &query, &Unpaced).unwrap()
         };
         assert_eq!(

@@ -192,6 +192,21 @@ pub struct Fetch {
     /// The keys, all of one partition.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub keys: Vec<Bytes>,
+    /// The answer may also have the records of this epoch that lie between the keys, which ascend.
+    /// Releases before 0.6.0 ignore this.
+    #[prost(uint64, optional, tag = "3")]
+    pub neighbours_of: Option<u64>,
+}
+
+impl Fetch {
+    /// Asks for exactly these keys.
+    pub fn of(id: u64, keys: Vec<Bytes>) -> Fetch {
+        Fetch {
+            id,
+            keys,
+            neighbours_of: None,
+        }
+    }
 }
 
 /// Answer to [`Fetch`]: records in the order of the keys, up to a bound of bytes. Who has none of a
@@ -439,7 +454,7 @@ pub(super) mod tests {
                     more
                 })),
             (any::<u64>(), prop::collection::vec(bytes(), 0..4))
-                .prop_map(|(id, keys)| Message::Fetch(Fetch { id, keys })),
+                .prop_map(|(id, keys)| Message::Fetch(Fetch::of(id, keys))),
             (
                 any::<u64>(),
                 prop::collection::vec(bytes(), 0..4),

@@ -322,10 +322,7 @@ fn one_of_each() -> Vec<Message> {
             rows: vec![row()],
             more: true,
         }),
-        Message::Fetch(Fetch {
-            id: 1,
-            keys: vec![bytes("k"), bytes("l")],
-        }),
+        Message::Fetch(Fetch::of(1, vec![bytes("k"), bytes("l")])),
         Message::FetchReply(FetchReply {
             id: 1,
             status: Status::EpochClosed as i32,

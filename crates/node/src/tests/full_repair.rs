@@ -23,9 +23,7 @@ impl Trio {
             assert!(node.disk.rot(&format!("runs/{name}"), 0, 1));
         }
         for run in store.reader().runs() {
-            let read = store
-                .reader()
-                .index_rows(run.epoch, mds_storage::RowRange::All);
+            let read = store.reader().index_rows(run.epoch, None);
             assert!(read.is_err());
         }
         while store.flusher().work().unwrap() {}

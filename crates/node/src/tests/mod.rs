@@ -33,6 +33,7 @@ mod provisional;
 mod pubsub;
 mod refill;
 mod renewals;
+mod repair_growth;
 mod retries;
 mod run_ahead;
 mod scripts;

@@ -5,7 +5,8 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_disk::DiskFile;
 use mds_disk::frame::{
-    FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder, frame_at,
+    FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, FileKind, Frame, FrameEncoder,
+    declared_length, frame_at,
 };
 use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::prefetch::prefetch;
@@ -13,10 +14,11 @@ use mds_types::{Digest, Epoch, Hlc, Kind, NodeId, PartitionId, Version};
 
 use crate::error::StoreError;
 use crate::prefetch::GROUP_KEYS;
-use crate::row::{IndexRow, Place, RowRange};
+use crate::row::{IndexRow, Place, RowPosition};
 
 /// A ROWS frame is closed when it reaches this many bytes. It then exceeds them by less than a row.
-const BLOCK_BYTES: usize = 64 * 1024;
+/// A merge holds one block of each file in memory.
+pub(super) const BLOCK_BYTES: usize = 4000;
 
 /// Frames are handed to the disk in pieces of about this many bytes.
 const WRITE_BYTES: usize = 1024 * 1024;
@@ -41,12 +43,44 @@ pub(super) struct Meta {
     pub(super) commits: bool,
 }
 
-/// Where a ROWS frame begins, and with which place.
+/// Where a frame lies in its file.
 #[derive(Clone, Copy, Debug)]
-struct Block {
-    first: Place,
+pub(super) struct Extent {
     offset: u64,
-    frame_len: u32,
+    len: usize,
+}
+
+/// Where a ROWS frame lies, and with which place it begins.
+#[derive(Clone, Copy, Debug)]
+struct BlockEntry {
+    first: Place,
+    extent: Extent,
+}
+
+/// The list of a file's blocks.
+pub(super) struct Footer {
+    /// It follows the last block.
+    pub(super) offset: u64,
+    blocks: Vec<BlockEntry>,
+}
+
+/// A ROWS frame that has been read.
+pub(super) struct Block {
+    pub(super) extent: Extent,
+    pub(super) rows: Bytes,
+    pub(super) next: Option<Extent>,
+}
+
+impl Block {
+    /// The bytes of its rows before a position.
+    pub(super) fn bytes_before(&self, position: &RowPosition) -> usize {
+        let mut rest = self.rows.clone();
+        let mut before = 0;
+        while take_row(&mut rest).is_some_and(|row| row.order() < position.order()) {
+            before = self.rows.len() - rest.len();
+        }
+        before
+    }
 }
 
 /// Writes a run file's content, rows sorted, and returns its length in bytes. Calls `step` after
@@ -57,6 +91,7 @@ pub(super) fn write(
     seed: u64,
     meta: &Meta,
     rows: &[IndexRow],
+    block_bytes: usize,
     step: &dyn Fn(),
 ) -> io::Result<u64> {
     // The same segment gives runs for several epochs: the seed keeps their salts apart.
@@ -79,7 +114,7 @@ pub(super) fn write(
         push(&mut encoder, ROWS, |out| {
             let begin = out.len();
             for row in rest {
-                if out.len() - begin >= BLOCK_BYTES {
+                if out.len() - begin >= block_bytes {
                     break;
                 }
                 if let Some(later) = rest.get(count + GROUP_KEYS) {
@@ -90,10 +125,12 @@ pub(super) fn write(
             }
         })?;
         rest = &rest[count..];
-        blocks.push(Block {
+        blocks.push(BlockEntry {
             first: first.place(),
-            offset: offset + start as u64,
-            frame_len: (encoder.bytes().len() - start) as u32,
+            extent: Extent {
+                offset: offset + start as u64,
+                len: encoder.bytes().len() - start,
+            },
         });
         if encoder.bytes().len() >= WRITE_BYTES {
             offset += hand_over(file, &mut encoder)?;
@@ -108,8 +145,8 @@ pub(super) fn write(
         for block in &blocks {
             out.put_u16_le(block.first.0.0);
             out.put_u16_le(block.first.1);
-            out.put_u64_le(block.offset);
-            out.put_u32_le(block.frame_len);
+            out.put_u64_le(block.extent.offset);
+            out.put_u32_le(block.extent.len as u32);
         }
     })?;
     push(&mut encoder, TRAILER, |out| out.put_u64_le(footer))?;
@@ -140,8 +177,15 @@ fn put_row(row: &IndexRow, out: &mut BytesMut) {
     out.put_slice(&row.key);
 }
 
+/// The length of the row at the front, if it is whole.
+pub(super) fn row_len(bytes: &[u8]) -> Option<usize> {
+    let mut key_len = bytes.get(ROW_HEADER_BYTES - 2..ROW_HEADER_BYTES)?;
+    let len = ROW_HEADER_BYTES + usize::from(key_len.get_u16_le());
+    (len <= bytes.len()).then_some(len)
+}
+
 /// Takes a row off the front, or `None` for bytes that no [`put_row`] wrote.
-fn take_row(bytes: &mut Bytes) -> Option<IndexRow> {
+pub(super) fn take_row(bytes: &mut Bytes) -> Option<IndexRow> {
     if bytes.len() < ROW_HEADER_BYTES {
         return None;
     }
@@ -167,12 +211,54 @@ fn take_row(bytes: &mut Bytes) -> Option<IndexRow> {
     })
 }
 
+/// An open run file whose header has been read before.
+pub(super) struct Frames {
+    pub(super) path: String,
+    pub(super) file: Box<dyn DiskFile>,
+    pub(super) len: u64,
+    pub(super) salt: u64,
+}
+
+impl Frames {
+    /// Reads a block, and the header of the frame behind it. So a cursor needs no footer.
+    pub(super) fn block(&self, extent: Extent, rows_end: u64) -> Result<Block, StoreError> {
+        let (rows, next_header) = self.read(extent, ROWS)?;
+        let offset = extent.offset + extent.len as u64;
+        let mut next = None;
+        if offset < rows_end {
+            let payload_len = declared_length(&next_header, self.salt)
+                .ok_or_else(|| self.damaged(offset, "a frame is damaged"))?;
+            let len = FRAME_HEADER_BYTES + payload_len;
+            next = Some(Extent { offset, len });
+        }
+        Ok(Block { extent, rows, next })
+    }
+
+    /// The payload of the frame that fills exactly this extent, and the header of the next one.
+    fn read(&self, Extent { offset, len }: Extent, kind: u8) -> Result<(Bytes, Bytes), StoreError> {
+        if offset
+            .checked_add(len as u64)
+            .is_none_or(|end| end > self.len)
+        {
+            return Err(self.damaged(offset, "a frame extends past the end of the file"));
+        }
+        let bytes = read_at(&*self.file, &self.path, offset, len + FRAME_HEADER_BYTES)?;
+        let frame = frame_at(&bytes, 0, self.salt);
+        if frame.is_none_or(|frame| frame.kind != kind || frame.end() != len) {
+            return Err(self.damaged(offset, "a frame is damaged"));
+        }
+        let bytes = Bytes::from(bytes);
+        Ok((bytes.slice(FRAME_HEADER_BYTES..len), bytes.slice(len..)))
+    }
+
+    fn damaged(&self, offset: u64, what: &str) -> StoreError {
+        StoreError::corrupt(&self.path, offset as usize, what)
+    }
+}
+
 /// An open run file.
 pub(super) struct RunReader {
-    path: String,
-    file: Box<dyn DiskFile>,
-    len: u64,
-    salt: u64,
+    frames: Frames,
     segment: u64,
     meta: Meta,
 }
@@ -189,10 +275,12 @@ impl RunReader {
         let meta = frame_at(&head, FILE_HEADER_BYTES, header.salt).and_then(decode_meta);
         match meta {
             Some(meta) => Ok(RunReader {
-                path,
-                file,
-                len,
-                salt: header.salt,
+                frames: Frames {
+                    path,
+                    file,
+                    len,
+                    salt: header.salt,
+                },
                 segment: header.id,
                 meta,
             }),
@@ -212,86 +300,65 @@ impl RunReader {
     }
 
     pub(super) fn len(&self) -> u64 {
-        self.len
+        self.frames.len
     }
 
-    /// Appends the rows of a range that are `valid` to `rows`, in order.
-    pub(super) fn read(
+    pub(super) fn salt(&self) -> u64 {
+        self.frames.salt
+    }
+
+    /// The last block that begins before a position, or else the first block, if there is one.
+    pub(super) fn block_before(
         &self,
-        range: RowRange,
-        valid: impl Fn(&IndexRow) -> bool,
-        rows: &mut Vec<IndexRow>,
-    ) -> Result<(), StoreError> {
-        let (total, blocks) = self.footer()?;
-        let (first, last) = range.bounds();
-        // A block may begin before the range and reach into it.
-        let from = blocks.partition_point(|block| block.first < first);
-        let to = blocks.partition_point(|block| block.first <= last);
-        let mut count = 0;
-        for block in &blocks[from.saturating_sub(1)..to] {
-            let bytes = self.frame(block.offset, block.frame_len as usize, ROWS)?;
-            let mut bytes = Bytes::from(bytes).slice(FRAME_HEADER_BYTES..);
-            while !bytes.is_empty() {
-                let row = take_row(&mut bytes)
-                    .ok_or_else(|| self.damaged(block.offset, "a row is malformed"))?;
-                count += 1;
-                if range.contains(&row) && valid(&row) {
-                    rows.push(row);
-                }
+        footer: &Footer,
+        position: &RowPosition,
+    ) -> Result<Option<Block>, StoreError> {
+        let (place, key) = position.order();
+        let blocks = &footer.blocks;
+        let read = |entry: &BlockEntry| self.frames.block(entry.extent, footer.offset);
+        // The footer has no keys. Within a bucket, the binary search reads the blocks.
+        let mut low = blocks.partition_point(|block| block.first < place);
+        let mut high = blocks.partition_point(|block| block.first <= place);
+        while low < high && !key.is_empty() {
+            let middle = low.midpoint(high);
+            match read(&blocks[middle])?.bytes_before(position) {
+                0 => high = middle,
+                _ => low = middle + 1,
             }
         }
-        if range == RowRange::All && count != total {
-            let what = format!("the file has {count} rows, but its footer says {total}");
-            return Err(self.damaged(self.len, &what));
-        }
-        Ok(())
+        blocks.get(low.saturating_sub(1)).map(read).transpose()
     }
 
-    fn footer(&self) -> Result<(u64, Vec<Block>), StoreError> {
-        let trailer_at = self
+    pub(super) fn footer(&self) -> Result<Footer, StoreError> {
+        let frames = &self.frames;
+        let trailer_at = frames
             .len
             .checked_sub(TRAILER_FRAME_BYTES as u64)
-            .ok_or_else(|| self.damaged(self.len, "the file is truncated"))?;
-        let trailer = self.frame(trailer_at, TRAILER_FRAME_BYTES, TRAILER)?;
-        let footer_at = (&trailer[FRAME_HEADER_BYTES..]).get_u64_le();
-        let footer_len = trailer_at.checked_sub(footer_at).ok_or_else(|| {
-            self.damaged(trailer_at, "the footer offset is past the end of the file")
-        })?;
-        let footer = self.frame(footer_at, footer_len as usize, FOOTER)?;
-        let mut footer = &footer[FRAME_HEADER_BYTES..];
-        if footer.len() < 8 || (footer.len() - 8) % BLOCK_ENTRY_BYTES != 0 {
-            return Err(self.damaged(footer_at, "the footer is malformed"));
-        }
-        let rows = footer.get_u64_le();
-        let mut blocks = Vec::with_capacity(footer.len() / BLOCK_ENTRY_BYTES);
-        while footer.has_remaining() {
-            let partition = PartitionId(footer.get_u16_le());
-            blocks.push(Block {
-                first: (partition, footer.get_u16_le()),
-                offset: footer.get_u64_le(),
-                frame_len: footer.get_u32_le(),
-            });
-        }
-        Ok((rows, blocks))
-    }
-
-    /// Reads one frame that fills exactly these bytes.
-    fn frame(&self, offset: u64, len: usize, kind: u8) -> Result<Vec<u8>, StoreError> {
-        if offset
-            .checked_add(len as u64)
-            .is_none_or(|end| end > self.len)
-        {
-            return Err(self.damaged(offset, "a frame extends past the end of the file"));
-        }
-        let bytes = read_at(&*self.file, &self.path, offset, len)?;
-        match frame_at(&bytes, 0, self.salt) {
-            Some(frame) if frame.kind == kind && frame.end() == len => Ok(bytes),
-            _ => Err(self.damaged(offset, "a frame is damaged")),
-        }
-    }
-
-    fn damaged(&self, offset: u64, what: &str) -> StoreError {
-        StoreError::corrupt(&self.path, offset as usize, what)
+            .ok_or_else(|| frames.damaged(frames.len, "the file is truncated"))?;
+        let trailer = Extent {
+            offset: trailer_at,
+            len: TRAILER_FRAME_BYTES,
+        };
+        let (mut trailer, _) = frames.read(trailer, TRAILER)?;
+        let offset = trailer.get_u64_le();
+        let len = trailer_at.checked_sub(offset).ok_or_else(|| {
+            frames.damaged(trailer_at, "the footer offset is past the end of the file")
+        })? as usize;
+        let (footer, _) = frames.read(Extent { offset, len }, FOOTER)?;
+        // The number of rows comes first.
+        let entries = footer
+            .get(8..)
+            .filter(|entries| entries.len() % BLOCK_ENTRY_BYTES == 0)
+            .ok_or_else(|| frames.damaged(offset, "the footer is malformed"))?;
+        let decode = |mut entry: &[u8]| BlockEntry {
+            first: (PartitionId(entry.get_u16_le()), entry.get_u16_le()),
+            extent: Extent {
+                offset: entry.get_u64_le(),
+                len: entry.get_u32_le() as usize,
+            },
+        };
+        let blocks = entries.chunks(BLOCK_ENTRY_BYTES).map(decode).collect();
+        Ok(Footer { offset, blocks })
     }
 }
 

@@ -1,5 +1,6 @@
 use super::*;
 use crate::keys::bucket_of;
+use crate::row::sort_rows;
 use bytes::Bytes;
 use mds_disk::FaultyDisk;
 use mds_types::{Digest, Hlc, Kind, NodeId, Version};
@@ -13,9 +14,20 @@ fn runs_on(disk: &FaultyDisk) -> Runs {
     Runs::open(Arc::new(disk.clone()), SEED, 8, 64).unwrap()
 }
 
-/// Nothing is void.
-fn ledger() -> Ledger {
-    Ledger::new(8)
+/// Up to `count` rows from a position on. The merge is parked.
+fn page(runs: &Runs, from: &RowPosition, count: usize) -> Result<Vec<IndexRow>, StoreError> {
+    let mut merge = runs.merge(Epoch(7), from, |_| true)?;
+    let mut rows = Vec::new();
+    while let Some(row) = merge.peek().filter(|_| rows.len() < count) {
+        rows.push(row.clone());
+        merge.advance()?;
+    }
+    merge.park();
+    Ok(rows)
+}
+
+fn all_rows(runs: &Runs) -> Result<Vec<IndexRow>, StoreError> {
+    page(runs, &RowPosition::start_of(PartitionId(0), 0), usize::MAX)
 }
 
 fn row(partition: u16, key: &[u8], hlc: u64) -> IndexRow {
@@ -55,54 +67,70 @@ fn many_rows() -> Vec<IndexRow> {
 }
 
 #[test]
-fn rows_come_back_sorted_by_range() {
-    let disk = FaultyDisk::new(1);
-    let runs = runs_on(&disk);
-    write(&runs, 1, &[(7, many_rows())]);
+fn rows_come_back_sorted_from_any_position_with_any_size_of_blocks() {
     let mut expected = many_rows();
     sort_rows(&mut expected);
-    assert_eq!(
-        runs.rows(&ledger(), Epoch(7), RowRange::All).unwrap(),
-        expected
-    );
-    assert_eq!(runs.rows(&ledger(), Epoch(8), RowRange::All).unwrap(), []);
-    for range in [
-        RowRange::Partition(PartitionId(0)),
-        RowRange::Partition(PartitionId(7)),
-        RowRange::Partition(PartitionId(9)),
-        RowRange::Bucket(PartitionId(3), 17),
-        RowRange::Bucket(PartitionId(0), 0),
-    ] {
-        let part: Vec<_> = expected
-            .iter()
-            .filter(|row| range.contains(row))
-            .cloned()
-            .collect();
-        assert_eq!(
-            runs.rows(&ledger(), Epoch(7), range).unwrap(),
-            part,
-            "{range:?}"
-        );
+    for block_bytes in [1, 100, format::BLOCK_BYTES, 64 * 1024] {
+        let mut runs = runs_on(&FaultyDisk::new(1));
+        runs.block_bytes = block_bytes;
+        write(&runs, 1, &[(7, many_rows())]);
+        assert_eq!(all_rows(&runs).unwrap(), expected);
+        for first in (0..200).map(|step| step * step * 7 % 4_900) {
+            let row = &expected[first];
+            let in_bucket = expected.partition_point(|other| other.place() < row.place());
+            for (from, index) in [
+                (RowPosition::at(row), first),
+                (RowPosition::behind(row), first + 1),
+                (RowPosition::start_of(row.partition, row.bucket), in_bucket),
+            ] {
+                assert_eq!(page(&runs, &from, 20).unwrap(), expected[index..][..20]);
+            }
+        }
+        let beyond = RowPosition::start_of(PartitionId(9), 0);
+        assert_eq!(page(&runs, &beyond, 1).unwrap(), []);
     }
 }
 
 #[test]
-fn collection_opens_a_file_only_for_partitions_with_tombstones() {
+fn the_large_blocks_of_older_releases_do_not_raise_the_memory_of_a_merge() {
+    let mut runs = runs_on(&FaultyDisk::new(1));
+    runs.block_bytes = 64 * 1024;
+    let mut expected = Vec::new();
+    for segment in 0..200 {
+        let key = |number| format!("{segment:03}{number:01000}");
+        let rows: Vec<_> = (0..80).map(|it| row(0, key(it).as_bytes(), 2)).collect();
+        expected.extend(rows.clone());
+        write(&runs, segment, &[(7, rows)]);
+    }
+    sort_rows(&mut expected);
+    let parked_mib = || runs.parked.lock().memory_bytes() as f64 / 1024.0 / 1024.0;
+    for rows in expected.chunks(1_000) {
+        assert!(page(&runs, &RowPosition::at(&rows[0]), 1_000).unwrap() == rows);
+        assert!(parked_mib() < 4.1);
+    }
+    // No merge can go backwards, so each of these leaves another one.
+    for row in expected[..10].iter().rev() {
+        page(&runs, &RowPosition::at(row), 1).unwrap();
+    }
+    assert!((4.1..=12.0).contains(&parked_mib()));
+    runs.remove(|_| true).unwrap();
+    assert_eq!(runs.parked.lock().memory_bytes(), 0);
+}
+
+#[test]
+fn a_file_names_the_partitions_that_may_have_tombstones() {
     let disk = FaultyDisk::new(1);
     let runs = runs_on(&disk);
-    let (value, tombstone) = (row(2, b"kept", 2), row(5, b"deleted", 3));
-    write(&runs, 1, &[(7, vec![value, tombstone.clone()])]);
-    let read = |runs: &Runs, partition| {
-        let range = RowRange::Partition(PartitionId(partition));
-        runs.rows_with_tombstones(&ledger(), Epoch(7), range)
-    };
+    write(
+        &runs,
+        1,
+        &[(7, vec![row(2, b"kept", 2), row(5, b"deleted", 3)])],
+    );
     let restarted = Runs::open(Arc::new(disk.clone()), SEED, 8, 64).unwrap();
     for runs in [&runs, &restarted] {
-        assert_eq!(read(runs, 5).unwrap(), std::slice::from_ref(&tombstone));
+        assert!(runs.list()[0].may_have_tombstones(PartitionId(5)));
     }
-    disk.remove(&run_path(Epoch(7), 1)).unwrap();
-    assert_eq!(read(&runs, 2).unwrap(), []);
-    assert!(read(&runs, 5).is_err());
+    assert!(!runs.list()[0].may_have_tombstones(PartitionId(2)));
 }
 
 #[test]
@@ -122,7 +150,7 @@ fn the_greatest_version_of_each_key_is_kept_over_all_runs_of_an_epoch() {
             (8, vec![row(1, b"c", 9)]),
         ],
     );
-    let rows = runs.rows(&ledger(), Epoch(7), RowRange::All).unwrap();
+    let rows = all_rows(&runs).unwrap();
     let mut found: Vec<_> = rows
         .iter()
         .map(|row| (&row.key[..], row.version.hlc.0))
@@ -231,7 +259,7 @@ proptest! {
         write(&runs, 1, &[(7, rows.clone())]);
         let mut expected = rows;
         sort_rows(&mut expected);
-        prop_assert_eq!(runs.rows(&ledger(), Epoch(7), RowRange::All).unwrap(), expected);
+        prop_assert_eq!(all_rows(&runs).unwrap(), expected);
     }
 
     /// One flipped bit anywhere, or a cut, is an error that names the file: at opening or reading.
@@ -248,7 +276,7 @@ proptest! {
             disk.rot(&path, at, 1 << bit);
         }
         let read = Runs::open(Arc::new(disk.clone()), SEED, 8, 64)
-            .and_then(|runs| runs.rows(&ledger(), Epoch(7), RowRange::All));
+            .and_then(|runs| all_rows(&runs));
         let named = matches!(read, Err(StoreError::Corrupt { file, .. }) if file == path);
         prop_assert!(named);
     }

@@ -20,13 +20,10 @@
 //! it.
 //!
 //! **What is collected is found by the index**: the rows of the epochs between the partition's
-//! `collected` and `settled`, some buckets after others, in bounded steps. The flusher searches,
+//! `collected` and `settled`, one page after another, in bounded steps. The flusher searches,
 //! and the writer looks at what it found once more before it removes it. Nothing that the search
 //! has passed can change behind it: no row is added to a settled epoch, and a version that is no
-//! longer current never is again. To read even one bucket means to open the epoch's run files and
-//! to decode a block of each, so as many buckets are read at once as [`READ_BYTES_MAX`] allows: of
-//! an epoch with few writes all of a partition's, or the collection of an epoch would cost
-//! thousands of reads for a handful of rows. `collected` rises, durably and after the removals,
+//! longer current never is again. `collected` rises, durably and after the removals,
 //! over epochs of which nothing dead is left. A tombstone above the floor holds it back: the epoch
 //! is walked again when the watermark, and with it the floor, has risen. After a crash the walk
 //! starts again. If the index rows are lost, the records are scanned instead ([`unindexed`]).
@@ -37,7 +34,6 @@
 mod unindexed;
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -50,19 +46,21 @@ use super::shared::{Counter, Shared};
 use super::{Flusher, Ledger, PartitionState, Store, StoreError, StoreReader, bytes_of};
 use crate::epoch_index::IndexChange;
 use crate::ledger::has_passed;
+use crate::row::{IndexRow, RowPosition, RowScope};
 
-/// Of an epoch's rows, so many bytes at most are read at once; one bucket of a partition always.
-const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// The bytes of the keys, or of the records, in one page of the search, at most.
+const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Dead records that one step of the search finds, about, at most: its findings wait in memory.
 const SEARCH_DEAD_MAX: usize = 4 * 1024;
 
-/// How far the search has come in a partition: an epoch and the next bucket in it, and whether a
+/// How far the search has come in a partition: an epoch and the next row in it, and whether a
 /// tombstone was left behind.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 struct Cursor {
     epoch: Epoch,
-    bucket: u16,
+    /// `None` at the end of the epoch.
+    next: Option<RowPosition>,
     held_back: bool,
     has_failed_read: bool,
     wipes: u64,
@@ -316,7 +314,7 @@ struct SearchStep<'s> {
     wipes: &'s BTreeMap<PartitionId, u64>,
     ledger: &'s Ledger,
     rows_left: usize,
-    /// A read of the buckets that were searched last has failed, and may succeed later.
+    /// A read of the rows that were searched last has failed, and may succeed later.
     has_failed_read: bool,
     found: Found,
 }
@@ -362,23 +360,25 @@ impl SearchStep<'_> {
         floor: Hlc,
         reached: &mut Epoch,
     ) -> Result<bool, StoreError> {
-        let bucket_count = self.shared.options.bucket_count;
+        let reader = StoreReader::new(self.shared.clone());
         while let Some(mut cursor) = self.next_cursor(search, partition, reached) {
-            while cursor.bucket < bucket_count {
+            let scope = RowScope {
+                only_tombstones: true,
+                ..RowScope::of(cursor.epoch, partition)
+            };
+            while let Some(from) = cursor.next.clone() {
                 // In case of an error, too.
-                search.cursors.insert(partition, cursor);
+                search.cursors.insert(partition, cursor.clone());
                 if self.rows_left == 0 || self.found.dead.len() >= SEARCH_DEAD_MAX {
                     return Ok(false);
                 }
-                let count = self.buckets_at_once(cursor.epoch);
-                let left = bucket_count - cursor.bucket;
-                let last = cursor.bucket + count.min(left) - 1;
-                let buckets = cursor.bucket..=last;
-                let held_back = self.search_buckets(partition, cursor.epoch, buckets, floor)?;
+                let page = reader.row_page(&scope, from, self.rows_left, PAGE_BYTES_MAX);
+                let page = self.or_nothing(page)?;
+                let held_back = self.search_rows(&reader, cursor.epoch, &page.rows, floor)?;
                 self.found.held_back += held_back;
                 cursor.held_back |= held_back > 0;
                 cursor.has_failed_read |= std::mem::take(&mut self.has_failed_read);
-                cursor.bucket = last + 1;
+                cursor.next = page.next();
             }
             search.cursors.remove(&partition);
             if cursor.has_failed_read {
@@ -412,49 +412,36 @@ impl SearchStep<'_> {
             return None;
         };
         let wipes = self.wipes_of(partition);
-        let left = search.cursors.get(&partition).copied();
+        let left = search.cursors.get(&partition).cloned();
         let left = left.filter(|cursor| (cursor.epoch, cursor.wipes) == (epoch, wipes));
         Some(left.unwrap_or(Cursor {
             epoch,
-            bucket: 0,
+            next: Some(RowPosition::start_of(partition, 0)),
             held_back: false,
             has_failed_read: false,
             wipes,
         }))
     }
 
-    /// How many buckets of a partition are read at once: keys are spread over the buckets evenly,
-    /// so these have their part of the epoch's rows at most, should all of them be of one
-    /// partition.
-    fn buckets_at_once(&self, epoch: Epoch) -> u16 {
-        let bucket_count = self.shared.options.bucket_count;
-        let bytes = self.shared.runs.epoch_bytes(epoch).max(1);
-        let count = u64::from(bucket_count) * READ_BYTES_MAX / bytes;
-        count.clamp(1, u64::from(bucket_count)) as u16
-    }
-
-    /// Finds the tombstones of some buckets of an epoch that may go; how many may not yet.
-    fn search_buckets(
+    /// Finds the tombstones among these rows that may go, and returns how many may not yet.
+    fn search_rows(
         &mut self,
-        partition: PartitionId,
+        reader: &StoreReader,
         epoch: Epoch,
-        buckets: RangeInclusive<u16>,
+        rows: &[IndexRow],
         floor: Hlc,
     ) -> Result<u64, StoreError> {
-        let reader = StoreReader::new(self.shared.clone());
         let mut held_back = 0;
-        let rows = reader.tombstones(epoch, partition, buckets);
-        let (tombstones, looked_at) = self.or_nothing(rows)?;
-        self.rows_left = self.rows_left.saturating_sub(looked_at.max(1));
-        for key in tombstones {
-            let current = self.or_nothing(reader.get(&key))?;
+        self.rows_left = self.rows_left.saturating_sub(rows.len().max(1));
+        for row in rows.iter().filter(|row| row.kind == Kind::Tombstone) {
+            let current = self.or_nothing(reader.get(&row.key))?;
             // Something newer may have taken its place.
             let is_it = |record: &Record| record.epoch == epoch && record.kind() == Kind::Tombstone;
             let Some(current) = current.filter(is_it) else {
                 continue;
             };
             match is_below_floor(&current, floor) {
-                true => self.found.dead.push((partition, header_of(current))),
+                true => self.found.dead.push((row.partition, header_of(current))),
                 false => held_back += 1,
             }
         }

@@ -19,7 +19,7 @@
 //!    Nor does a single record that is copied to a complete replica. It may be a plain write that
 //!    the vote has not seen, and readers would get that write without the vote's earlier result.
 //! 4. **Does it win**, by the merge law? A winner is written with its row. A loser leaves its row
-//!    alone if it is the greatest of its key in its epoch, which a look-up in the rows tells.
+//!    alone, unless a memtable has that row or a greater one.
 //!
 //! A copied record of a database wins only in the [order](super::order) of its batches.
 //!
@@ -31,10 +31,9 @@
 //! has ever reached the engine. Batches come in their order, so a record of one has only to be
 //! newer than what has come in other ways. Any other is refused ([`Merged::Unreadable`]).
 //!
-//! The look-up is not on the way of a usual write: a winner never needs one (see
-//! [`crate::epoch_index`], invariant 3), nor does a loser of the current record's epoch. Nor is
-//! anything hashed there: that is left to the flush, but for a record that replaces one of the same
-//! epoch in an older table.
+//! Judging reads no run file. A winner needs none (see [`crate::epoch_index`], invariant 3), and a
+//! row that is written twice counts once. Hashing is left to the flush, except for a record that
+//! replaces one of the same epoch in an older table.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -110,15 +109,6 @@ impl Beneath {
             kind,
             collectable: is_collectable(&record).then(|| Box::new(record)),
             bytes,
-        }
-    }
-}
-
-impl Accepted<'_> {
-    fn rank(&self) -> Rank {
-        match self.what {
-            What::RowAlone(rank) => rank,
-            What::Record | What::Removal => self.record.rank(),
         }
     }
 }
@@ -358,9 +348,7 @@ pub(super) fn judge<'a>(
                 && !has_committed_batch(shared, &record.key);
         let is_barred = is_barred && purpose != Purpose::Batch;
         let verdict = match current {
-            Some(current) => {
-                shared.readable(arriving.judge(current, is_barred, &judged.accepted))?
-            }
+            Some(current) => shared.readable(arriving.judge(current, is_barred))?,
             None => None,
         };
         let (outcome, written) = verdict.unwrap_or((Merged::Unreadable, None));
@@ -512,7 +500,7 @@ pub(super) fn judge_rows<'a>(
         };
         let in_tables = shared.tables.read().find(&header.key);
         let verdict = current_of(shared, ticket, partition, header, in_tables)
-            .and_then(|current| arriving.judge_row(*rank, current.as_ref(), &accepted));
+            .and_then(|current| arriving.judge_row(*rank, current.as_ref()));
         let (outcome, row) = shared
             .readable(verdict)?
             .unwrap_or((RowMerged::Unreadable, None));
@@ -582,7 +570,6 @@ impl<'a> Arriving<'a, '_> {
         &self,
         current: Option<Current<'_>>,
         is_barred: bool,
-        earlier: &[Accepted<'a>],
     ) -> Result<(Merged, Option<Accepted<'a>>), StoreError> {
         let order = self.order(current.as_ref())?;
         if let Some(refusal) = self.refusal(order, current.as_ref()) {
@@ -623,7 +610,7 @@ impl<'a> Arriving<'a, '_> {
             }
             (Ordering::Less, Some(current)) => {
                 let rank = || self.record.rank();
-                Ok((Merged::Superseded, self.row_alone(rank, &current, earlier)?))
+                Ok((Merged::Superseded, self.row_alone(rank, &current)?))
             }
             (Ordering::Less | Ordering::Equal, _) => Ok((Merged::Same, None)),
         }
@@ -634,7 +621,6 @@ impl<'a> Arriving<'a, '_> {
         &self,
         rank: Rank,
         current: Option<&Current<'_>>,
-        earlier: &[Accepted<'a>],
     ) -> Result<(RowMerged, Option<Accepted<'a>>), StoreError> {
         if !self.ledger.partition(self.partition).is_indexed() {
             return Ok((RowMerged::NotHere, None));
@@ -652,12 +638,8 @@ impl<'a> Arriving<'a, '_> {
         if !is_there {
             return Ok((RowMerged::RecordMissing, None));
         }
-        let row = self.row_alone(|| rank, current, earlier)?;
-        let outcome = match row {
-            Some(_) => RowMerged::Logged,
-            None => RowMerged::Present,
-        };
-        Ok((outcome, row))
+        let row = self.row_alone(|| rank, current)?;
+        Ok((RowMerged::Present, row))
     }
 
     /// The merge law, against what is there.
@@ -778,43 +760,22 @@ impl<'a> Arriving<'a, '_> {
         }
     }
 
-    /// The row of a record that has lost to one of another epoch, unless the index has it, or a
-    /// greater one.
+    /// The row of a record that has lost to one of another epoch. A run file may have a row of its
+    /// key too, so the hashes of the epoch have to be computed from the rows.
     fn row_alone(
         &self,
         rank: impl FnOnce() -> Rank,
         current: &Current<'_>,
-        earlier: &[Accepted<'a>],
     ) -> Result<Option<Accepted<'a>>, StoreError> {
         let record = self.record;
         if current.epoch() == record.epoch || !self.leaves_rows() || planted!(SupersededNotLogged) {
             return Ok(None);
         }
         let rank = rank();
-        let in_batch = earlier
-            .iter()
-            .filter(|other| other.record.epoch == record.epoch && other.record.key == record.key)
-            .map(Accepted::rank)
-            .max();
-        let place = (self.partition, self.bucket());
-        let present = self
-            .shared
-            .row(self.ledger, record.epoch, place, &record.key)?;
-        let in_active = present.in_active.max(in_batch);
-        if in_active.max(present.elsewhere) >= Some(rank) {
+        if self.shared.row_in_tables(record.epoch, &record.key)? >= Some(rank) {
             return Ok(None);
         }
-        let index = if record.epoch > current.epoch() || record.epoch < self.ledger.free_from {
-            IndexChange::Forget { to: record.epoch }
-        } else {
-            match (in_active, present.elsewhere) {
-                (None, Some(replaced)) => IndexChange::Replaces {
-                    bucket: place.1,
-                    hash: self.hash(replaced),
-                },
-                _ => IndexChange::Nothing,
-            }
-        };
+        let index = IndexChange::Forget { to: record.epoch };
         Ok(Some(self.accept(What::RowAlone(rank), index)))
     }
 

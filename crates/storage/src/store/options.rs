@@ -31,8 +31,7 @@ pub const INDEX_BYTES_MAX: usize = crate::epoch_index::INDEX_BYTES_MAX;
 /// Default bound on the keys that one step of a wipe drops from the engine.
 pub const WIPE_KEYS_MAX: usize = 32 * 1024;
 
-/// Default bound on the rows that one step of the search for dead records looks at, beyond which it
-/// stops at the next bucket.
+/// Default bound on the rows that one step of the search for dead records looks at.
 pub const SEARCH_ROWS_MAX: usize = 4 * 1024;
 
 /// Default bound on the records of the engine that are kept in memory, bytes.

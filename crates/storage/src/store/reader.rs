@@ -1,21 +1,16 @@
-//! Reading single keys, the epoch index and the ledger: tables first, then the disk.
+//! Reading single keys, Merkle leaves and the ledger: tables first, then the disk.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use mds_types::planted;
-use mds_types::{Epoch, Kind, PartitionId, Record, Version};
+use mds_types::{Epoch, PartitionId, Record, Version};
 
 use super::shared::Shared;
 use super::{Ledger, Prepare, StoreError, StoreStats, Tables, Undecided};
 use crate::epoch_index::{Known, Leaves};
-use crate::keys::bucket_of;
 use crate::ledger::has_passed;
-use crate::row::{IndexRow, RowRange, sort_rows};
 use crate::runs::RunInfo;
-use crate::table::{Entry, Table, Written, leaves_of};
+use crate::table::{Written, leaves_of};
 
 /// Reads a store from any thread. What it sees is durable by the policy.
 #[derive(Clone)]
@@ -126,119 +121,13 @@ impl StoreReader {
         record.map_or(Lookup::Ask, Lookup::Found)
     }
 
-    /// Rows of the epoch index, sorted by (partition, bucket, key): every key written in the epoch,
-    /// with its greatest version, from the run files and the tables. Of an epoch that is settled,
-    /// or whose rows were dropped for want of room, there may be some, all or none.
-    ///
-    /// # Errors
-    /// If a run file cannot be read, and if the store is poisoned.
-    pub fn index_rows(&self, epoch: Epoch, range: RowRange) -> Result<Vec<IndexRow>, StoreError> {
-        self.shared.check_sound()?;
-        let ledger = self.shared.ledger.get();
-        let bucket_count = self.shared.options.bucket_count;
-        // To make a row is to digest its value: only of those that are asked for.
-        let is_wanted = |written: &Written| {
-            let is_here = ledger.partition(written.partition).is_indexed();
-            is_here
-                && (range.has_all_buckets()
-                    || range.has_bucket(bucket_of(written.key(), bucket_count)))
-        };
-        // Tables before run files, so that what is flushed in between is seen twice, not never.
-        let (active, frozen) = self.tables_of(epoch, range.partition());
-        let mut rows = Vec::new();
-        let frozen = frozen
-            .iter()
-            .flat_map(|table| table.written(Some(epoch), range.partition()));
-        for written in active.into_iter().chain(frozen).filter(is_wanted) {
-            rows.push(self.row_of(&written)?);
-        }
-        rows.extend(self.shared.runs.rows(&ledger, epoch, range)?);
-        sort_rows(&mut rows);
-        planted!(RowGoesWithRecord => {
-            let current = |row: &IndexRow| self.get(&row.key).ok().flatten();
-            rows.retain(|row| current(row).is_some_and(|record| record.version == row.version));
-        });
-        Ok(rows)
-    }
-
-    /// The keys of which a tombstone was written in an epoch, in some buckets of a partition; and
-    /// how many rows were looked at for that. Digests nothing.
-    pub(super) fn tombstones(
-        &self,
-        epoch: Epoch,
-        partition: PartitionId,
-        buckets: RangeInclusive<u16>,
-    ) -> Result<(BTreeSet<Bytes>, usize), StoreError> {
-        self.shared.check_sound()?;
-        let ledger = self.shared.ledger.get();
-        let bucket_count = self.shared.options.bucket_count;
-        let mut found = BTreeSet::new();
-        let mut take_from = |table: &Table| {
-            let all = table.tombstones(epoch, partition);
-            let asked = all.filter(|entry| buckets.contains(&bucket_of(entry.key(), bucket_count)));
-            found.extend(asked.map(Entry::key_bytes));
-        };
-        // Tables before run files, so that what is flushed in between is seen twice, not never.
-        let frozen = {
-            let tables = self.shared.tables.read();
-            take_from(&tables.active);
-            tables.frozen.clone()
-        };
-        frozen.iter().for_each(|table| take_from(table));
-        let range = RowRange::Buckets(partition, *buckets.start(), *buckets.end());
-        let runs = &self.shared.runs;
-        let rows = runs.rows_with_tombstones(&ledger, epoch, range)?;
-        let looked_at = found.len() + rows.len();
-        let rows = rows.into_iter().filter(|row| row.kind == Kind::Tombstone);
-        found.extend(rows.map(|row| row.key));
-        Ok((found, looked_at))
-    }
-
-    /// Rows of a partition's epochs that are not settled here, of versions that a newer record has
-    /// superseded; the oldest epochs first, and `rows_max` with keys of `bytes_max` at most. For
-    /// whoever copies the partition: what is current leaves its rows by itself.
-    ///
-    /// # Errors
-    /// As [`StoreReader::index_rows`].
-    pub fn superseded_rows(
-        &self,
-        partition: PartitionId,
-        rows_max: usize,
-        mut bytes_max: usize,
-    ) -> Result<Vec<(Epoch, IndexRow)>, StoreError> {
-        let mut reached = self.ledger().partition(partition).settled;
-        let mut found = Vec::new();
-        let next_behind = |epoch| self.shared.tables.read().index.next_behind(epoch);
-        while found.len() < rows_max
-            && let Some(epoch) = next_behind(reached)
-        {
-            let mut rows = self.index_rows(epoch, RowRange::Partition(partition))?;
-            // What is not in memory may be superseded: one row too many does no harm.
-            rows.retain(|row| match self.get_in_memory(&row.key) {
-                Lookup::Found(record) => record.version != row.version,
-                Lookup::Ask => true,
-            });
-            found.extend(rows.into_iter().map(|row| (epoch, row)));
-            reached = epoch;
-        }
-        found.truncate(rows_max);
-        let fits = |(_, row): &&(Epoch, IndexRow)| {
-            let left = bytes_max.checked_sub(row.key.len());
-            bytes_max = left.unwrap_or(0);
-            left.is_some()
-        };
-        let count = found.iter().take_while(fits).count();
-        found.truncate(count);
-        Ok(found)
-    }
-
     /// The leaves of a partition's Merkle tree for an epoch, exact: from memory, or rebuilt from
     /// the rows, which reads run files. `None` if there is no set to compare: the partition is not
     /// here, its watermark (or the one of the replica that it is streamed from) has passed the
     /// epoch, or its rows may be missing ([`Ledger::rows_lost`]).
     ///
     /// # Errors
-    /// As [`StoreReader::index_rows`].
+    /// As [`StoreReader::visit_rows`].
     pub fn leaves(
         &self,
         epoch: Epoch,
@@ -333,52 +222,13 @@ impl StoreReader {
                 _ => return Ok(None),
             }
         };
-        let range = RowRange::Partition(partition);
-        // Of now: a wipe after this is a change.
-        let ledger = self.shared.ledger.get();
-        let rows = self.shared.runs.rows(&ledger, epoch, range)?;
-        let options = &self.shared.options;
-        let leaves = Leaves::of(&rows, options.bucket_count, options.row_seed);
+        let leaves = self.rebuilt_leaves(epoch, partition)?;
         let mut tables = self.shared.tables.write();
         let is_kept = !has_rows(&tables)
             && tables
                 .index
                 .install(epoch, partition, changes, leaves.clone());
         Ok(is_kept.then_some(leaves))
-    }
-
-    /// What the active table has of an epoch and perhaps partition, and the other tables whose rows
-    /// are not in run files yet.
-    fn tables_of(
-        &self,
-        epoch: Epoch,
-        partition: Option<PartitionId>,
-    ) -> (Vec<Written>, VecDeque<Arc<Table>>) {
-        let tables = self.shared.tables.read();
-        let active = tables.active.written(Some(epoch), partition);
-        (active.collect(), tables.frozen.clone())
-    }
-
-    fn row_of(&self, written: &Written) -> Result<IndexRow, StoreError> {
-        // It was valid when it went in, so a failure is broken memory.
-        let row = written.row(self.shared.options.bucket_count);
-        row.map_err(|error| StoreError::record("table", 0, error))
-    }
-
-    /// The leaves of a partition's Merkle tree for an epoch, summed up from the rows, whatever
-    /// memory says: for checking that it says the same. Not `None` for epochs of which it says
-    /// nothing.
-    ///
-    /// # Errors
-    /// As [`StoreReader::index_rows`].
-    pub fn rebuilt_leaves(
-        &self,
-        epoch: Epoch,
-        partition: PartitionId,
-    ) -> Result<Leaves, StoreError> {
-        let rows = self.index_rows(epoch, RowRange::Partition(partition))?;
-        let options = &self.shared.options;
-        Ok(Leaves::of(&rows, options.bucket_count, options.row_seed))
     }
 
     /// The partition of a key.

@@ -15,9 +15,9 @@
 //! 5. looks for the record of every row of an unsettled epoch: the current record of its key must
 //!    be that version or a newer one. One that is not was lost under the hood.
 //!
-//! It changes nothing and repairs nothing: it says what it found. A [`Scrub`] is a place in the
+//! It changes no data and repairs nothing: it says what it found. A [`Scrub`] is a place in the
 //! walk, a plain value; it may be taken up on any thread, beside writes, and what they change
-//! meanwhile is not mistaken for damage. Whoever loses it begins anew.
+//! meanwhile is not mistaken for damage. A long walk leaves a [`bookmark`] for a restart.
 //!
 //! # What a replica may take back below its watermark
 //!
@@ -63,6 +63,8 @@
 //! ([`Purpose::Rebuild`](super::Purpose::Rebuild)); that Y is alone or not is for the node to find
 //! out.
 
+mod bookmark;
+
 use bytes::Bytes;
 use mds_types::{Epoch, Kind, PartitionId, Record};
 
@@ -70,13 +72,20 @@ use super::{Dead, PartitionState, Store, StoreError, StoreReader};
 use crate::engine::FileId;
 use crate::epoch_index::{IndexChange, Leaves};
 use crate::ledger::has_passed;
-use crate::row::{IndexRow, RowRange};
+use crate::row::{IndexRow, RowPosition, RowScope};
 
 /// Bytes of records that are read at a time.
 const STEP_BYTES: usize = 4 * 1024 * 1024;
 
-/// For the rate of the scrub, so many bytes of a whole file count as one row.
-const FILE_BYTES_PER_ROW: u64 = 16 * 1024;
+/// For the rate of the scrub, so many bytes of a whole file or of records count as one more row.
+const BYTES_PER_ROW: u64 = 16 * 1024;
+
+/// A walk saves its position after so many pages of records.
+const PAGES_PER_BOOKMARK: u32 = 256;
+
+/// Another replica's range is read in pages of this size, because the last one passes its end.
+const RANGE_PAGE_RECORDS: usize = 256;
+const RANGE_PAGE_BYTES: usize = STEP_BYTES / 8;
 
 /// What a scrub goes by.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -151,6 +160,8 @@ pub struct ScrubStep {
     pub looked_at: u64,
     /// Bytes of whole files that were checked.
     pub file_bytes: u64,
+    /// Bytes of the records that were looked at.
+    pub record_bytes: u64,
     /// The settled records that were looked at; a step is over with a page of them. None below the
     /// first watermark.
     pub range: Option<SettledRange>,
@@ -161,7 +172,7 @@ pub struct ScrubStep {
 impl ScrubStep {
     /// Its work in rows, for the rate of the scrub.
     pub fn cost(&self) -> u64 {
-        self.looked_at + self.file_bytes.div_ceil(FILE_BYTES_PER_ROW)
+        self.looked_at + self.file_bytes.div_ceil(BYTES_PER_ROW) + self.record_bytes / BYTES_PER_ROW
     }
 
     fn note_damage(&mut self, error: &StoreError) {
@@ -177,6 +188,8 @@ pub struct Scrub {
     partition: PartitionId,
     options: ScrubOptions,
     stage: Stage,
+    pages_since_bookmark: u32,
+    has_bookmark: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -188,22 +201,32 @@ enum Stage {
     Records {
         after: Option<Bytes>,
     },
-    Rows {
-        epoch: Epoch,
-        /// The next bucket, and how many are read together; before the first the hashes are
-        /// compared.
-        next: Option<(u16, u16)>,
-    },
+    /// Before the first row of an epoch.
+    Epoch(Epoch),
+    Rows(Box<RowWalk>),
     Done,
 }
 
+/// A walk over the rows of one epoch.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct RowWalk {
+    epoch: Epoch,
+    next: RowPosition,
+    /// The leaves in memory when the walk began, if they were known.
+    known: Option<Leaves>,
+    /// The leaves of the rows so far.
+    computed: Leaves,
+}
+
 impl Scrub {
-    /// A walk over a partition, from its beginning.
+    /// A walk over a partition, from its beginning or from where an unfinished walk has come to.
     pub fn new(partition: PartitionId, options: ScrubOptions) -> Scrub {
         Scrub {
             partition,
             options,
             stage: Stage::Start,
+            pages_since_bookmark: 0,
+            has_bookmark: false,
         }
     }
 
@@ -212,8 +235,7 @@ impl Scrub {
         self.partition
     }
 
-    /// Looks at about `looks_max` records or rows, from where the last step ended; of an epoch
-    /// whose hashes are compared at all rows.
+    /// Looks at about `looks_max` records or rows, from where the last step ended.
     ///
     /// # Errors
     /// If the engine or the disk fails, and if the store is poisoned; the step may be tried again.
@@ -246,6 +268,10 @@ impl Scrub {
                 Err(error) => return Err(error),
             }
         }
+        if self.has_bookmark && !matches!(self.stage, Stage::Records { .. }) {
+            bookmark::remove(&*reader.shared.disk, self.partition);
+            self.has_bookmark = false;
+        }
         step.is_done = self.is_done();
         Ok(step)
     }
@@ -271,13 +297,16 @@ impl Scrub {
                 let after = after.clone();
                 self.look_at_records(reader, after, looks_max, step)
             }
-            Stage::Rows { epoch, next: None } => {
-                self.compare_hashes(reader, *epoch, looks_max, step)
+            Stage::Epoch(epoch) => {
+                self.stage = Stage::Rows(Box::new(RowWalk {
+                    epoch: *epoch,
+                    next: RowPosition::start_of(self.partition, 0),
+                    known: reader.known_leaves(*epoch, self.partition)?,
+                    computed: Leaves::empty(reader.shared.options.bucket_count),
+                }));
+                Ok(())
             }
-            Stage::Rows {
-                epoch,
-                next: Some((bucket, count)),
-            } => self.look_for_records(reader, *epoch, (*bucket, *count), step),
+            Stage::Rows(walk) => self.look_at_rows(reader, walk.clone(), looks_max, step),
             Stage::Done => Ok(()),
         }
     }
@@ -306,7 +335,9 @@ impl Scrub {
         step: &mut ScrubStep,
     ) -> Result<(), StoreError> {
         let Some(file) = left.pop() else {
-            self.stage = Stage::Records { after: None };
+            let after = bookmark::read(&*reader.shared.disk, self.partition);
+            self.has_bookmark = after.is_some();
+            self.stage = Stage::Records { after };
             return Ok(());
         };
         match reader.check_file(file) {
@@ -325,6 +356,15 @@ impl Scrub {
         looks_max: usize,
         step: &mut ScrubStep,
     ) -> Result<(), StoreError> {
+        // The pages before this one have been compared with the other replicas.
+        if let Some(checked) = &after
+            && self.pages_since_bookmark >= PAGES_PER_BOOKMARK
+        {
+            bookmark::write(&*reader.shared.disk, self.partition, checked);
+            self.has_bookmark = true;
+            self.pages_since_bookmark = 0;
+        }
+        self.pages_since_bookmark += 1;
         // Before the records: what they lack has not been settled then.
         let entry = reader.ledger().partition(self.partition).clone();
         let (records, more) =
@@ -341,6 +381,7 @@ impl Scrub {
         };
         let mut leaves = Leaves::empty(reader.shared.options.bucket_count);
         for record in &records {
+            step.record_bytes += record.encoded_len() as u64;
             if !has_passed(of.settled, record.epoch) {
                 continue;
             }
@@ -370,66 +411,56 @@ impl Scrub {
     }
 
     fn compare_hashes(
-        &mut self,
+        &self,
         reader: &StoreReader,
-        epoch: Epoch,
-        looks_max: usize,
+        walk: &RowWalk,
         step: &mut ScrubStep,
     ) -> Result<(), StoreError> {
-        let from_first = |together| Stage::Rows {
-            epoch,
-            next: Some((0, together)),
-        };
-        step.looked_at += 1;
-        let known = || reader.known_leaves(epoch, self.partition);
-        let Some(before) = known()? else {
-            self.stage = from_first(1);
-            return Ok(());
-        };
-        let rebuilt = reader.rebuilt_leaves(epoch, self.partition)?;
-        step.looked_at += rebuilt.row_count();
+        let epoch = walk.epoch;
+        let computed = &walk.computed;
         // What was merged meanwhile explains a difference.
-        if rebuilt != before
-            && known()?.as_ref() == Some(&before)
+        if let Some(known) = &walk.known
+            && known != computed
+            && reader.known_leaves(epoch, self.partition)? == walk.known
             && !is_settled(reader, self.partition, epoch)
         {
             let differs = |bucket: &usize| {
-                before.hashes[*bucket] != rebuilt.hashes[*bucket]
-                    || before.rows[*bucket] != rebuilt.rows[*bucket]
+                known.hashes[*bucket] != computed.hashes[*bucket]
+                    || known.rows[*bucket] != computed.rows[*bucket]
             };
-            let buckets = (0..before.hashes.len()).filter(differs);
+            let buckets = (0..known.hashes.len()).filter(differs);
             step.findings.push(ScrubFinding::HashesDiffer {
                 epoch,
                 buckets: buckets.map(|bucket| bucket as u16).collect(),
             });
         }
-        // To read a few buckets takes as long as to read one: what is not flushed is looked through
-        // for each.
-        let buckets = u64::from(reader.shared.options.bucket_count);
-        let together = looks_max as u64 * buckets / rebuilt.row_count().max(1);
-        self.stage = from_first(together.clamp(1, buckets) as u16);
         Ok(())
     }
 
-    fn look_for_records(
+    /// Hashes a page of rows, and looks for the record of each.
+    fn look_at_rows(
         &mut self,
         reader: &StoreReader,
-        epoch: Epoch,
-        (bucket, together): (u16, u16),
+        mut walk: Box<RowWalk>,
+        looks_max: usize,
         step: &mut ScrubStep,
     ) -> Result<(), StoreError> {
-        let behind = bucket
-            .saturating_add(together)
-            .min(reader.shared.options.bucket_count);
-        let range = RowRange::Buckets(self.partition, bucket, behind - 1);
-        let rows = reader.index_rows(epoch, range)?;
-        step.looked_at += rows.len().max(1) as u64;
-        for row in rows {
+        let epoch = walk.epoch;
+        let scope = RowScope::of(epoch, self.partition);
+        let page = reader.row_page(&scope, walk.next.clone(), looks_max, STEP_BYTES)?;
+        let next = page.next();
+        step.looked_at += page.rows.len().max(1) as u64;
+        walk.computed.add_all(&reader.leaves_of(&page.rows));
+        if next.is_none() {
+            self.compare_hashes(reader, &walk, step)?;
+        }
+        for row in page.rows {
             let current = match reader.get_uncached(&row.key) {
                 // The walk over the records has reported it.
                 Err(error) if error.is_damage() => continue,
                 current => current?,
             };
+            step.record_bytes += current.as_ref().map_or(0, Record::encoded_len) as u64;
             let is_there = current.is_some_and(|current| current.version >= row.version);
             if !is_there && !is_settled(reader, self.partition, epoch) {
                 // Else what comes back would be taken for what is there.
@@ -437,12 +468,12 @@ impl Scrub {
                 step.findings.push(ScrubFinding::Lost { epoch, row });
             }
         }
-        self.stage = match behind < reader.shared.options.bucket_count {
-            true => Stage::Rows {
-                epoch,
-                next: Some((behind, together)),
-            },
-            false => rows_behind(reader, self.partition, epoch),
+        self.stage = match next {
+            Some(next) if !is_settled(reader, self.partition, epoch) => {
+                walk.next = next;
+                Stage::Rows(walk)
+            }
+            _ => rows_behind(reader, self.partition, epoch),
         };
         Ok(())
     }
@@ -454,7 +485,7 @@ fn rows_behind(reader: &StoreReader, partition: PartitionId, epoch: Epoch) -> St
     let settled = ledger.partition(partition).settled;
     let behind = settled.max(ledger.rows_lost(partition)).max(epoch);
     let next = reader.shared.tables.read().index.next_behind(behind);
-    next.map_or(Stage::Done, |epoch| Stage::Rows { epoch, next: None })
+    next.map_or(Stage::Done, Stage::Epoch)
 }
 
 /// Whether an epoch has been settled or has lost its index meanwhile: then its rows, and its dead
@@ -508,8 +539,9 @@ impl StoreReader {
         let mut after = of.after.clone();
         let mut looks_left = looks_max.max(1);
         loop {
+            let limit = looks_left.min(RANGE_PAGE_RECORDS);
             let (records, more) =
-                self.scan_page(partition, after.as_deref(), looks_left, STEP_BYTES)?;
+                self.scan_page(partition, after.as_deref(), limit, RANGE_PAGE_BYTES)?;
             looks_left = looks_left.saturating_sub(records.len());
             for record in records.iter().filter(|record| of.counts(record)) {
                 if !of.is_within(&record.key) {

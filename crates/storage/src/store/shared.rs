@@ -21,7 +21,7 @@ use crate::keys::{Keyspace, with_engine_key};
 use crate::ledger::{ChangeError, Ledger, LedgerFile};
 use crate::log::segment_path;
 use crate::prefetch::Hashes;
-use crate::row::{Place, Rank};
+use crate::row::Rank;
 use crate::runs::Runs;
 use crate::stored;
 use crate::table::{Entry, KeyHashing, Table};
@@ -58,15 +58,6 @@ pub(super) struct Shared {
     poison: OnceLock<Arc<str>>,
     epoch: AtomicU64,
     counters: [AtomicU64; Counter::COUNT],
-}
-
-/// Where the row of a key in an epoch is.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RowPresent {
-    /// In the table that is being written.
-    pub(super) in_active: Option<Rank>,
-    /// In older tables and on disk.
-    pub(super) elsewhere: Option<Rank>,
 }
 
 /// What is counted.
@@ -264,33 +255,20 @@ impl Shared {
         }
     }
 
-    /// The row of a key in an epoch: the rank of the greatest version that was written. Reads run
-    /// files.
-    pub(super) fn row(
+    /// The rank of a key's row in an epoch, as far as the memtables have one.
+    pub(super) fn row_in_tables(
         &self,
-        ledger: &Ledger,
         epoch: Epoch,
-        place: Place,
         key: &[u8],
-    ) -> Result<RowPresent, StoreError> {
-        let row = |table: &Table| {
+    ) -> Result<Option<Rank>, StoreError> {
+        let tables = self.tables.read();
+        let frozen = tables.frozen.iter().map(|table| &**table);
+        let mut greatest = None;
+        for table in frozen.chain([&tables.active]) {
             let row = table.row(epoch, key);
-            row.map_err(|error| StoreError::record("table", 0, error))
-        };
-        // Tables before run files, so that what is flushed in between is seen twice, not never.
-        let (in_active, frozen) = {
-            let tables = self.tables.read();
-            (row(&tables.active)?, tables.frozen.clone())
-        };
-        let mut elsewhere = None;
-        for table in &frozen {
-            elsewhere = row(table)?.max(elsewhere);
+            greatest = greatest.max(row.map_err(|error| StoreError::record("table", 0, error))?);
         }
-        let elsewhere = self.runs.row(ledger, epoch, place, key)?.max(elsewhere);
-        Ok(RowPresent {
-            in_active,
-            elsewhere,
-        })
+        Ok(greatest)
     }
 
     /// The record of a key that is in no table: from the cache, else from the engine, and then it

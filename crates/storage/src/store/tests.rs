@@ -1,7 +1,6 @@
 use super::*;
 use crate::engine::memory::MemoryEngine;
 use crate::log::segment_path;
-use crate::runs::RowRange;
 use bytes::Bytes;
 use mds_disk::FaultyDisk;
 use mds_types::slot::partition_of;
@@ -23,6 +22,7 @@ mod order;
 mod pin;
 mod replaced;
 mod rollback;
+mod rows;
 mod salvage;
 mod scan;
 mod scrub;
@@ -423,7 +423,7 @@ fn a_segment_leaves_one_run_for_each_epoch() {
     assert_eq!(epochs, [(0, 1), (1, 1)]);
     let reader = store.reader();
     let rows = |epoch| {
-        let rows = reader.index_rows(Epoch(epoch), RowRange::All).unwrap();
+        let rows = reader.index_rows(Epoch(epoch), None).unwrap();
         let mut rows: Vec<_> = rows
             .iter()
             .map(|row| (row.key.clone(), row.version.hlc.0))

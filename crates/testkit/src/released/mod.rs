@@ -21,7 +21,7 @@ use mds_disk::datadir::DataDir;
 use mds_disk::{Disk, RealDisk, datadir};
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::PartitionState;
-use mds_storage::{RowRange, Store, StoreOptions, engine};
+use mds_storage::{Store, StoreOptions, engine};
 use mds_types::{Epoch, IncarnationId, Kind, PartitionId, Record};
 
 use pack::pack;
@@ -105,7 +105,7 @@ pub fn tell(data: &Path) -> String {
         )
         .unwrap();
         for epoch in settled + 1..=newest.0 {
-            let range = RowRange::Partition(partition);
+            let range = Some(partition);
             for row in reader.index_rows(Epoch(epoch), range).unwrap() {
                 let (bucket, key, version) = (row.bucket, row.key.escape_ascii(), row.version);
                 let (digest, kind) = (row.digest.0, row.kind as u8);

@@ -192,7 +192,7 @@ impl AntiEntropy {
         }
         let keys = op.missing.iter().take(FETCH_KEYS_MAX);
         let keys = keys.map(|row| row.key.clone()).collect();
-        self.ask_source(cx, id, Step::Fetching, &Message::Fetch(Fetch { id, keys }));
+        self.ask_source(cx, id, Step::Fetching, &Message::Fetch(Fetch::of(id, keys)));
     }
 
     pub(in crate::anti_entropy) fn on_page_fetched(

@@ -234,10 +234,7 @@ impl AntiEntropy {
                 difference.to_fetch.push_front((asked, rest));
             }
             if !keys.is_empty() {
-                let message = Message::Fetch(Fetch {
-                    id,
-                    keys: keys.clone(),
-                });
+                let message = Message::Fetch(Fetch::of(id, keys.clone()));
                 return self.scrub_ask(cx, id, asked, &message, Phase::Records { asked, keys });
             }
         }

@@ -26,7 +26,7 @@ impl AntiEntropy {
             return self.give_up_lost(cx, id, partition, count);
         };
         let keys = op.lost.keys().take(FETCH_KEYS_MAX).cloned().collect();
-        let message = Message::Fetch(Fetch { id, keys });
+        let message = Message::Fetch(Fetch::of(id, keys));
         self.scrub_ask(cx, id, asked, &message, Phase::Lost { asked, left });
     }
 

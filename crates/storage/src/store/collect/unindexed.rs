@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use mds_types::{Epoch, Hlc, Kind, PartitionId, Record};
 
-use super::{READ_BYTES_MAX, SEARCH_DEAD_MAX, Search, SearchStep, header_of, is_below_floor};
+use super::{PAGE_BYTES_MAX, SEARCH_DEAD_MAX, Search, SearchStep, header_of, is_below_floor};
 use crate::store::{PartitionState, StoreError, StoreReader};
 
 /// How far the scan of a partition has come.
@@ -49,7 +49,7 @@ impl SearchStep<'_> {
             wipes,
         });
         let reader = StoreReader::new(self.shared.clone());
-        let (after, bytes_max) = (scan.after.as_deref(), READ_BYTES_MAX as usize);
+        let (after, bytes_max) = (scan.after.as_deref(), PAGE_BYTES_MAX);
         let (records, more) = reader.scan_page(partition, after, self.rows_left, bytes_max)?;
         self.rows_left = self.rows_left.saturating_sub(records.len().max(1));
         // Copies, here and below: a key would keep the engine's whole block in memory.

@@ -18,6 +18,7 @@ use mds_types::prefetch::prefetch;
 use mds_types::{Epoch, PartitionId, planted};
 
 use super::{PageLimit, Pin, PinnedPage};
+use crate::runs::{RowPosition, RunInfo};
 use crate::store::StoreError;
 use crate::store::tracking::Life;
 use crate::table::Entry;
@@ -245,19 +246,25 @@ impl Pin {
             (is_here && kept_after.max(ledger.rows_lost(partition)) <= settled).then_some(())
         };
         has_all_rows()?;
-        let runs = shared.runs.list().into_iter();
-        for run in runs.filter(|it| it.epoch > settled && segments.contains(&it.segment)) {
-            for row in shared
-                .runs
-                .rows_of_file(&self.ledger, &run, partition)
-                .ok()?
-            {
+        let is_wanted = |file: &RunInfo| {
+            file.epoch > settled
+                && segments.contains(&file.segment)
+                && !self.ledger.is_void(partition, file.segment)
+        };
+        let files = shared.runs.list().into_iter().filter(is_wanted);
+        let epochs: BTreeSet<Epoch> = files.map(|file| file.epoch).collect();
+        let start = RowPosition::start_of(partition, 0);
+        for epoch in epochs {
+            let mut rows = shared.runs.merge(epoch, &start, is_wanted).ok()?;
+            while let Some(row) = rows.peek().filter(|row| row.partition == partition) {
                 window.add(&row.key, window_bytes);
                 listed_bytes += row.key.len() + KEY_OVERHEAD_BYTES;
+                if window.last.is_some() && listed_bytes > WINDOWS_MAX * window_bytes {
+                    return None;
+                }
+                rows.advance().ok()?;
             }
-            if window.last.is_some() && listed_bytes > WINDOWS_MAX * window_bytes {
-                return None;
-            }
+            rows.park();
         }
         // A file may have been dropped meanwhile.
         has_all_rows().map(|()| window)

@@ -110,9 +110,7 @@ fn a_transaction_that_has_read_it_is_refused_whole_and_alone() {
 #[test]
 fn the_rows_of_other_keys_are_taken() {
     let (_bench, mut store) = damaged();
-    let rows = store
-        .reader()
-        .index_rows(Epoch(1), RowRange::Partition(PARTITION));
+    let rows = store.reader().index_rows(Epoch(1), Some(PARTITION));
     let mut rows: Vec<_> = rows
         .unwrap()
         .into_iter()

@@ -345,9 +345,9 @@ fn a_wiped_partition_leaves_nothing_and_begins_anew() {
             (Epoch(1), Epoch(1), 9)
         );
         // Old rows are void, and what the stream brought left none.
-        let range = RowRange::Partition(pa);
+        let range = Some(pa);
         assert_eq!(store.reader().index_rows(Epoch(1), range).unwrap(), []);
-        let range = RowRange::Partition(pb);
+        let range = Some(pb);
         assert_eq!(store.reader().index_rows(Epoch(1), range).unwrap().len(), 1);
         assert_eq!(hlc_of(&store.reader(), a), Some(250));
     }
@@ -383,7 +383,7 @@ fn a_tombstone_that_a_stream_brought_is_collected_like_any_other() {
             store = bench.open();
         }
         let rows = |store: &Store, epoch| {
-            let range = RowRange::Partition(P);
+            let range = Some(P);
             store.reader().index_rows(Epoch(epoch), range).unwrap()
         };
         assert_eq!(rows(&store, 1).len(), 1, "what is alive needs none");

@@ -145,7 +145,7 @@ fn a_failed_sync_or_append_poisons_everything() {
         assert!(is_poisoned(reader.scan(PartitionId(0), None, 1)));
         assert!(is_poisoned(reader.scan_page(PartitionId(0), None, 1, 1)));
         assert!(is_poisoned(reader.count_live(PartitionId(0), 0)));
-        assert!(is_poisoned(reader.index_rows(Epoch(0), RowRange::All)));
+        assert!(is_poisoned(reader.index_rows(Epoch(0), None)));
         assert!(reader.stats().poisoned);
         let error = reader.get(b"a").unwrap_err().to_string();
         assert!(

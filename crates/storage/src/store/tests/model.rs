@@ -221,7 +221,7 @@ impl Life {
         for record in &offers {
             let outcome = after.judge_row(&self.promised, record);
             expected.push(outcome);
-            if outcome == RowMerged::Logged {
+            if outcome == RowMerged::Present {
                 after.apply(record);
                 changes.push(record.clone());
             }
@@ -581,7 +581,7 @@ fn live(seeds: std::ops::Range<u64>, fsync: FsyncPolicy) {
 
 #[test]
 fn random_lives_when_every_batch_is_synced() {
-    live(0..150, FsyncPolicy::Always);
+    live(0..300, FsyncPolicy::Always);
 }
 
 #[test]
@@ -591,5 +591,5 @@ fn random_lives_when_synced_now_and_then() {
 
 #[test]
 fn random_lives_when_the_system_syncs() {
-    live(2000..2150, FsyncPolicy::Os);
+    live(2000..2300, FsyncPolicy::Os);
 }

@@ -314,3 +314,33 @@ fn a_record_that_is_merged_again_counts_once_when_its_hashes_are_forgotten() {
     assert_eq!(reader.leaves(Epoch(1), P).unwrap(), Some(rebuilt));
     assert_eq!(findings(&store), []);
 }
+
+#[test]
+fn a_long_walk_resumes_after_a_restart_and_the_next_one_begins_anew() {
+    let bench = bench();
+    let mut store = bench.open();
+    for key in 0..600 {
+        merge(&mut store, &format!("{key:03}"), 100);
+    }
+    settle_and_collect(&mut store, 1);
+    // The key before each page.
+    let walk = |store: &Store, pages_max: usize| {
+        let mut scrub = Scrub::new(P, options());
+        let mut starts = Vec::new();
+        while starts.len() < pages_max {
+            let step = scrub.step(&store.reader(), 1).unwrap();
+            starts.extend(step.range.map(|range| range.of.after));
+            if step.is_done {
+                break;
+            }
+        }
+        starts
+    };
+    let whole = walk(&store, usize::MAX);
+    assert_eq!(walk(&store, 550), whole[..550]);
+    drop(store);
+    bench.disk.crash();
+    let store = bench.open();
+    assert_eq!(walk(&store, usize::MAX), whole[512..]);
+    assert_eq!(walk(&store, usize::MAX), whole);
+}

@@ -41,9 +41,9 @@ impl Life {
         let keys: Vec<String> = (0..KEYS).map(|n| format!("key-{n}")).collect();
         assert_many_as_each(reader, &keys);
         for epoch in (1..=EPOCH_MAX).map(Epoch) {
-            let all = reader.index_rows(epoch, RowRange::All).unwrap();
+            let all = reader.index_rows(epoch, None).unwrap();
             let parts = (0..PARTITIONS).flat_map(|partition| {
-                let range = RowRange::Partition(PartitionId(partition));
+                let range = Some(PartitionId(partition));
                 reader.index_rows(epoch, range).unwrap()
             });
             assert_eq!(parts.collect::<Vec<_>>(), all, "seed {}", self.seed);

@@ -131,13 +131,7 @@ impl Content {
             return RowMerged::Settled;
         }
         match self.records.get(&record.key) {
-            Some(current) if !record.supersedes(current) => {
-                let row = self.rows.get(&(record.epoch, record.key.clone()));
-                match row >= Some(&rank(record)) {
-                    true => RowMerged::Present,
-                    false => RowMerged::Logged,
-                }
-            }
+            Some(current) if !record.supersedes(current) => RowMerged::Present,
             _ => RowMerged::RecordMissing,
         }
     }
