@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `location.rs`, `directory.rs`, `s3/` | where backups are stored |
 //! | `api.rs`, `snapshots.rs` | reading a cluster through its HTTP API |
+//! | `pipeline.rs` | reading, compressing and storing at the same time |
 //! | `follower/` | the continuous backup: its schedule, its threads and its lease |
 
 mod api;
 mod directory;
 pub mod follower;
 mod location;
+mod pipeline;
 #[cfg(feature = "s3")]
 mod s3;
 mod snapshots;
@@ -21,6 +23,7 @@ use mds_transfer::backup::Host;
 
 pub use self::api::{Api, Request, Response, attempt};
 pub use self::location::{Access, Location, Reads};
+pub use self::pipeline::pipelined;
 pub use self::snapshots::{COMMAND, Manner, Snapshots};
 
 /// A random number.

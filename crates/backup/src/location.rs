@@ -85,6 +85,10 @@ impl Location {
         self.is_directory && !Path::new(&self.name()).exists()
     }
 
+    pub(crate) fn store(&self) -> &(dyn Store + Send + Sync) {
+        &*self.store
+    }
+
     /// Its backups.
     pub fn repository(&self) -> Repository<'_> {
         Repository {

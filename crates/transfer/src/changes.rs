@@ -3,6 +3,9 @@
 //! With a [`Mark`], the replicas list the keys that have changed since. Without one, or if a
 //! replica does not know its changes, the partition is read in full.
 //!
+//! A full read can pause with a mark for the keys so far. A later snapshot first gives the changes
+//! of those keys, and then the rest.
+//!
 //! **Invariant**: a key that is not handed to the visitor as changed is as it was at the mark.
 
 use std::collections::VecDeque;
@@ -11,7 +14,7 @@ use bytes::Bytes;
 use mds_types::changes::{ChangePage, PARTITIONS_MAX};
 use mds_types::{Record, planted};
 
-use crate::backup::Cuts;
+use crate::backup::{Cuts, Pending};
 use crate::cut::{Cut, Query};
 use crate::mark::{Mark, OpenKey};
 use crate::value::Text;
@@ -34,12 +37,20 @@ pub(crate) trait Visitor {
 
     /// A page of records has ended.
     fn end_page(&mut self) -> Result<()>;
+
+    /// Whether a full read should pause behind the next page.
+    fn wants_pause(&self) -> bool {
+        false
+    }
 }
 
 /// How the read of a partition has ended.
 pub(crate) enum PartitionRead {
     /// With the mark for the next read, unless that has to be a full one.
     Complete(Option<Mark>),
+    /// The keys up to a [`Mark::last_key`] have been read. Without the mark, the next read has to
+    /// begin at the first key.
+    Partial(Option<Mark>),
     SnapshotLost,
 }
 
@@ -89,23 +100,68 @@ impl<'a> ChangeReader<'a> {
         index: usize,
         visitor: &mut dyn Visitor,
     ) -> Result<PartitionRead> {
+        let after = planted!(CutsMixed => self.lost_at.take(), else None);
+        self.read(index, after, Vec::new(), visitor)
+    }
+
+    /// Reads all keys behind a partial mark that this reader has returned.
+    ///
+    /// The new mark has only the positions of this snapshot's members. The earlier position of another
+    /// replica would hide what that had stored behind the partial mark.
+    pub(crate) fn rest(
+        &mut self,
+        index: usize,
+        mark: Mark,
+        visitor: &mut dyn Visitor,
+    ) -> Result<PartitionRead> {
+        self.marks[index] = None;
+        self.read(index, mark.last_key.map(|key| key.0), mark.open, visitor)
+    }
+
+    fn read(
+        &mut self,
+        index: usize,
+        mut after: Option<Bytes>,
+        mut open: Vec<OpenKey>,
+        visitor: &mut dyn Visitor,
+    ) -> Result<PartitionRead> {
         let part = &self.cut.partitions[index];
-        let mut after = planted!(CutsMixed => self.lost_at.take(), else None);
         let mut read = self.page(index, after.as_ref())?;
         if read == Some(None) && self.marks[index].take().is_some() {
             read = self.page(index, None)?;
         }
         let mut last_key = after.clone().unwrap_or_default();
-        if self.marks[index].is_none() {
+        let is_full_read = self.marks[index].is_none();
+        if is_full_read {
             visitor.begin_full_read(&last_key)?;
         }
         let mut tracking = part.tracking.as_ref().filter(|_| part.has_quorum);
-        let mut open = Vec::new();
+        let mut end = self.marks[index]
+            .as_ref()
+            .and_then(|mark| mark.last_key.clone());
         let frontier = loop {
-            let Some(Some(page)) = read else {
+            let Some(Some(mut page)) = read else {
                 self.lost_at = after;
                 return Ok(PartitionRead::SnapshotLost);
             };
+            if page.next.is_some() && page.next <= after {
+                return Err(out_of_order());
+            }
+            if is_full_read && tracking.is_some() && visitor.wants_pause() {
+                end = page
+                    .next
+                    .as_deref()
+                    .map(|key| Text(Bytes::copy_from_slice(key)));
+            }
+            if let Some(Text(end)) = &end {
+                page.changes.retain(|change| change.record.key <= end);
+                page.next.take_if(|next| *next >= end);
+            }
+            // The node reads the next page while the visitor takes this one.
+            let request = page
+                .next
+                .as_ref()
+                .map(|next| self.request(index, Some(next)));
             for change in &page.changes {
                 let record = &change.record;
                 if record.key <= std::mem::replace(&mut last_key, record.key.clone()) {
@@ -125,12 +181,11 @@ impl<'a> ChangeReader<'a> {
                 }
             }
             visitor.end_page()?;
-            match page.next {
-                None => break page.frontier,
-                next if next <= after => return Err(out_of_order()),
-                next => after = next,
-            }
-            read = self.page(index, after.as_ref())?;
+            let Some(request) = request else {
+                break page.frontier;
+            };
+            after = page.next;
+            read = self.receive(index, request)?;
         };
         let frontier = match &self.marks[index] {
             Some(mark) => mark.advanced_to(frontier),
@@ -140,22 +195,32 @@ impl<'a> ChangeReader<'a> {
             tracking,
             frontier,
             open,
+            last_key: end.clone(),
         });
-        Ok(PartitionRead::Complete(mark))
+        Ok(match end {
+            Some(_) => PartitionRead::Partial(mark),
+            None => PartitionRead::Complete(mark),
+        })
     }
 
-    /// `None` if the cut is lost, and `Some(None)` if the changes are unknown. The same request
-    /// fetches the first pages of the next partitions, if they fit.
+    /// `None` if the cut is lost, and `Some(None)` if the changes are unknown.
     fn page(&mut self, index: usize, after: Option<&Bytes>) -> Result<Option<Option<ChangePage>>> {
         if let Some((_, page)) = self.ahead.pop_front_if(|(ahead, _)| *ahead == index) {
             return Ok(Some(page));
         }
+        self.receive(index, self.request(index, after))
+    }
+
+    /// Asks for a page, and for the first pages of the next partitions if they fit.
+    fn request(&self, index: usize, after: Option<&Bytes>) -> Pending<'a, Vec<Option<ChangePage>>> {
+        let cuts = self.cuts;
         let part = &self.cut.partitions[index];
         if part.tracking.is_none() {
-            return Ok(self
-                .cuts
-                .page(&part.token, after.cloned())?
-                .map(|page| Some(page.into())));
+            let after = after.cloned();
+            return Box::new(move || {
+                let page = cuts.page(&part.token, after)?;
+                Ok(Vec::from_iter(page.map(|page| Some(page.into()))))
+            });
         }
         let mut queries = Vec::new();
         let mut room = QUERY_BYTES;
@@ -168,7 +233,7 @@ impl<'a> ChangeReader<'a> {
                 keys.push(open.key.clone());
                 room = room.saturating_sub(size_of_open(open));
                 if room == 0 {
-                    bound = Some(&open.key.0);
+                    bound = Some(open.key.0.clone());
                     break;
                 }
             }
@@ -182,13 +247,31 @@ impl<'a> ChangeReader<'a> {
                 break;
             }
         }
-        let mut pages = self.cuts.changes(&queries)?;
-        pages.truncate(queries.len());
-        // Beyond the last open key that was asked for, a page may lack others.
-        if let (Some(bound), Some(Some(page))) = (bound, pages.get_mut(queries.len() - 1)) {
-            page.changes.retain(|change| change.record.key <= bound);
-            page.next = page.next.iter().chain([bound]).min().cloned();
-        }
+        let count = queries.len();
+        let request = match after {
+            Some(_) => cuts.start_changes(queries),
+            // The caller has nothing to do before its first page.
+            None => Box::new(move || cuts.changes(&queries)),
+        };
+        Box::new(move || {
+            let mut pages = request()?;
+            pages.truncate(count);
+            // Beyond the last open key that was asked for, a page may lack others.
+            if let (Some(bound), Some(Some(page))) = (bound, pages.get_mut(count - 1)) {
+                page.changes.retain(|change| change.record.key <= bound);
+                page.next = page.next.iter().chain([&bound]).min().cloned();
+            }
+            Ok(pages)
+        })
+    }
+
+    /// Waits for a request. Its result is that of [`ChangeReader::page`].
+    fn receive(
+        &mut self,
+        index: usize,
+        request: Pending<'_, Vec<Option<ChangePage>>>,
+    ) -> Result<Option<Option<ChangePage>>> {
+        let pages = request()?;
         self.width = (4 * pages.len()).clamp(1, PARTITIONS_MAX);
         self.ahead = (index..).zip(pages).collect();
         Ok(self.ahead.pop_front().map(|(_, page)| page))

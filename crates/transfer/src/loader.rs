@@ -37,6 +37,10 @@ use crate::{Error, Keyspace, Live, Result, index, indexes_of};
 const BATCH_COMMANDS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 512 * 1024;
 
+/// The bytes of a [large batch](Loader::allow_large_batches). It has no more words than another.
+const LARGE_BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
+const BATCH_WORDS_MAX: usize = BATCH_BYTES_MAX / WORD_BYTES;
+
 /// Failures do not make batches smaller than this: a small one does not fail because of its size.
 const RETRIED_COMMANDS_MIN: usize = 128;
 
@@ -66,6 +70,12 @@ struct Step {
 }
 
 impl Step {
+    fn word_count(&self) -> usize {
+        self.command
+            .as_ref()
+            .map_or(0, |command| command.words().len())
+    }
+
     fn belongs_to(&self, transaction: Option<u64>) -> bool {
         transaction.is_some() && self.transaction == transaction
     }
@@ -79,8 +89,8 @@ struct Lane {
 }
 
 impl Lane {
-    fn is_full(&self) -> bool {
-        self.steps.len() >= BATCH_COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
+    fn is_full(&self, bytes_max: usize) -> bool {
+        self.steps.len() >= BATCH_COMMANDS_MAX || self.bytes >= bytes_max
     }
 
     fn has_passed(&self, step: &Step) -> bool {
@@ -115,6 +125,7 @@ pub struct Loader<'a> {
     transaction: Option<u64>,
     /// It shrinks when a batch is too large or fails, and grows back slowly.
     commands_max: usize,
+    has_large_batches: bool,
 }
 
 impl<'a> Loader<'a> {
@@ -136,6 +147,20 @@ impl<'a> Loader<'a> {
             position: 0,
             transaction: None,
             commands_max: BATCH_COMMANDS_MAX,
+            has_large_batches: false,
+        }
+    }
+
+    /// Sends fewer and larger batches to databases, until one fails. It is for databases without
+    /// clients, which would wait behind those batches.
+    pub(crate) fn allow_large_batches(&mut self) {
+        self.has_large_batches = true;
+    }
+
+    fn batch_bytes_max(&self, (keyspace, ..): LaneId) -> usize {
+        match keyspace {
+            Some(_) if self.has_large_batches => LARGE_BATCH_BYTES_MAX,
+            _ => BATCH_BYTES_MAX,
         }
     }
 
@@ -183,6 +208,7 @@ impl<'a> Loader<'a> {
             is_repeatable,
             transaction: self.transaction,
         };
+        let bytes_max = self.batch_bytes_max(id);
         let lane = self.lanes.entry(id).or_default();
         if lane.has_passed(&step) {
             return Ok(());
@@ -193,7 +219,7 @@ impl<'a> Loader<'a> {
         lane.bytes += step.bytes;
         self.bytes += step.bytes;
         lane.steps.push_back(step);
-        if lane.is_full() {
+        if lane.is_full(bytes_max) {
             return self.drain(Some(id), self.transaction);
         }
         match self.bytes >= self.buffer_bytes_max {
@@ -215,8 +241,8 @@ impl<'a> Loader<'a> {
         self.drain(None, self.transaction)
     }
 
-    /// Sends the commands of one lane, or of all. Those of the `open` transaction wait for its
-    /// end, unless they fill a batch.
+    /// Sends the full batches of one lane, or the commands of all. Those of the `open` transaction
+    /// wait for its end, unless they fill a batch.
     fn drain(&mut self, only: Option<LaneId>, open: Option<u64>) -> Result<()> {
         let mut attempts = 0;
         loop {
@@ -226,8 +252,12 @@ impl<'a> Loader<'a> {
                 Some(id) => self.waiting.range(id..=id),
                 None => self.waiting.range(..),
             };
-            let is_due = |lane: &Lane| lane.is_full() || !lane.steps[0].belongs_to(open);
-            for id in ids.filter(|id| is_due(&self.lanes[*id])).take(ITEMS_MAX) {
+            let is_due = |id: &&LaneId| {
+                let lane = &self.lanes[*id];
+                lane.is_full(self.batch_bytes_max(**id))
+                    || only.is_none() && !lane.steps[0].belongs_to(open)
+            };
+            for id in ids.filter(is_due).take(ITEMS_MAX) {
                 let (batch, count, its_bytes) = self.batch(*id, open);
                 (bytes, commands) = (bytes + its_bytes, commands + count);
                 if !sent.is_empty() && (bytes > REQUEST_BYTES || commands > REQUEST_COMMANDS) {
@@ -278,8 +308,11 @@ impl<'a> Loader<'a> {
     fn batch(&self, id: LaneId, open: Option<u64>) -> (LoadBatch, usize, usize) {
         let (lane, mut count, mut bytes) = (&self.lanes[&id], 0, 0);
         let mut batch = self.empty_batch(id, None);
+        let bytes_max = self.batch_bytes_max(id);
+        let mut words = 0;
         for step in lane.steps.iter().take(self.commands_max) {
-            if count > 0 && bytes + step.bytes > BATCH_BYTES_MAX {
+            words += step.word_count();
+            if count > 0 && (bytes + step.bytes > bytes_max || words > BATCH_WORDS_MAX) {
                 break;
             }
             (count, bytes) = (count + 1, bytes + step.bytes);
@@ -327,6 +360,7 @@ impl<'a> Loader<'a> {
             Outcome::Retry(why) => {
                 // An overloaded node may be unable to complete a long round in time.
                 self.commands_max = self.commands_max.min(RETRIED_COMMANDS_MIN.max(count / 2));
+                self.has_large_batches = false;
                 return Ok(Some(why));
             }
         };

@@ -23,6 +23,9 @@ pub(crate) struct Mark {
     pub(crate) frontier: Frontier,
     /// In key order.
     pub(crate) open: Vec<OpenKey>,
+    /// If a full read was paused, the mark holds only for the keys up to this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_key: Option<Text>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

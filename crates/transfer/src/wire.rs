@@ -17,6 +17,8 @@ pub const BODY_BYTES_MAX: usize = mds_types::limits::FRAME_BYTES_MAX;
 /// The most batches in one request, and the most keys that one request reads.
 pub const ITEMS_MAX: usize = 256;
 
+const LENGTH_BYTES: usize = 4;
+
 /// Keyspaces that are closed to clients.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -110,11 +112,24 @@ impl From<Loaded> for Outcome {
 /// Encodes a list of byte strings.
 pub fn join<T: AsRef<[u8]>>(parts: impl IntoIterator<Item = T>) -> Vec<u8> {
     let mut out = Vec::new();
-    for part in parts {
-        out.put_u32(part.as_ref().len() as u32);
-        out.put_slice(part.as_ref());
-    }
+    parts
+        .into_iter()
+        .for_each(|part| put_part(&mut out, part.as_ref()));
     out
+}
+
+fn put_part(out: &mut Vec<u8>, part: &[u8]) {
+    out.extend_from_slice(&(part.len() as u32).to_be_bytes());
+    out.extend_from_slice(part);
+}
+
+/// Adds a part that `write` appends in place, which saves a copy of it.
+fn put_part_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    out.put_u32(0);
+    let start = out.len();
+    write(out);
+    let length = (out.len() - start) as u32;
+    out[start - LENGTH_BYTES..start].copy_from_slice(&length.to_be_bytes());
 }
 
 /// Decodes a list of at most `count_max` byte strings, which share the memory of `bytes`.
@@ -130,11 +145,16 @@ pub fn split(mut bytes: Bytes, count_max: usize) -> Option<Vec<Bytes>> {
 
 /// A list with one list for each batch: its database or nothing, then its words.
 pub fn encode_batches(batches: &[(Keyspace, LoadBatch)]) -> Vec<u8> {
-    join(batches.iter().map(|(keyspace, batch)| {
+    let mut out = Vec::new();
+    for (keyspace, batch) in batches {
         let words = batch.words();
-        let words = words.iter().map(|word| &word[..]);
-        join(std::iter::once(keyspace.as_slice()).chain(words))
-    }))
+        put_part_with(&mut out, |out| {
+            put_part(out, keyspace.as_slice());
+            out.reserve(words.iter().map(|word| LENGTH_BYTES + word.len()).sum());
+            words.iter().for_each(|word| put_part(out, word));
+        });
+    }
+    out
 }
 
 /// Reads what [`encode_batches`] wrote.
@@ -184,27 +204,29 @@ pub fn decode_page(body: Bytes) -> Option<Page> {
 /// the frontier as JSON, the key after which the read continues or nothing, and the records. Each
 /// has the number of its copies before it, in one byte.
 pub fn encode_changes(pages: &[Option<ChangePage>]) -> Vec<u8> {
-    let encode = |page: &ChangePage| {
-        let frontier = serde_json::to_vec(&page.frontier).unwrap_or_default();
-        let mut out = join([&frontier[..], page.next.as_deref().unwrap_or_default()]);
-        out.reserve(
-            page.changes
-                .iter()
-                .map(|it| 5 + it.record.encoded_len())
-                .sum(),
-        );
-        for change in &page.changes {
-            out.put_u32(1 + change.record.encoded_len() as u32);
-            out.put_u8(change.copies);
-            change.record.encode(&mut out);
-        }
-        out
-    };
-    join(
-        pages
-            .iter()
-            .map(|it| it.as_ref().map(encode).unwrap_or_default()),
-    )
+    let mut out = Vec::new();
+    for page in pages {
+        put_part_with(&mut out, |out| {
+            page.iter().for_each(|page| put_changes(out, page))
+        });
+    }
+    out
+}
+
+fn put_changes(out: &mut Vec<u8>, page: &ChangePage) {
+    put_part(out, &serde_json::to_vec(&page.frontier).unwrap_or_default());
+    put_part(out, page.next.as_deref().unwrap_or_default());
+    let lengths = page
+        .changes
+        .iter()
+        .map(|change| change.record.encoded_len());
+    out.reserve(lengths.map(|length| LENGTH_BYTES + 1 + length).sum());
+    for change in &page.changes {
+        put_part_with(out, |out| {
+            out.push(change.copies);
+            change.record.encode(out);
+        });
+    }
 }
 
 /// Reads what [`encode_changes`] wrote.

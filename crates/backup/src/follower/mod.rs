@@ -26,7 +26,7 @@ use self::clock::SteadyClock;
 pub use self::lease::Lease;
 use self::schedule::{Moment, Schedule, Upkeep};
 use crate::snapshots::{BASE, DELTA};
-use crate::{Api, Location, Snapshots, Unwatched, lower_priority, random, wall_ms};
+use crate::{Api, Location, Snapshots, Unwatched, lower_priority, pipelined, random, wall_ms};
 
 /// A new chain takes over after a quick delta, or after this many.
 const CATCH_UP_DELTAS_MAX: usize = 5;
@@ -182,7 +182,9 @@ impl Follower<'_> {
 
     fn step(&self, chain: &mut Chain, host: &dyn Host) -> Result<()> {
         let cuts = Snapshots(self.api, DELTA);
-        chain.step(&cuts, &self.location.repository(), host)
+        pipelined(&cuts, self.location, |cuts, repository| {
+            chain.step(cuts, repository, host)
+        })
     }
 
     fn start_upkeep<'s>(
@@ -281,9 +283,10 @@ impl Follower<'_> {
             ..Create::default()
         };
         let cuts = Snapshots(self.api, BASE);
-        let base = options
-            .run(&cuts, &self.location.repository(), self)?
-            .manifest;
+        let created = pipelined(&cuts, self.location, |cuts, repository| {
+            options.run(cuts, repository, self)
+        });
+        let base = created?.manifest;
         let added = mds_units::size_text(base.added_bytes());
         let text = format!(
             "stored backup {}, of which {added} are new; deltas follow",

@@ -14,11 +14,12 @@ use crate::wire::{PartReply, PartRequest, SnapshotReply, SnapshotRequest};
 /// A page is small, because the data threads copy and merge it between two requests.
 const PAGE_LIMIT: PageLimit = PageLimit {
     records: 1_024,
-    bytes: 256 * 1024,
+    bytes: 512 * 1024,
 };
 
 /// The pages that one read returns at most. A distant reader asks for several.
 const PAGES_MAX: usize = 8;
+const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// A [`Pin`] that the core and the reading threads share.
 #[derive(Clone)]
@@ -107,7 +108,7 @@ pub(super) fn answer(query: &PinQuery) -> Result<SnapshotReply, StoreError> {
     let (mut reply, pages) = (SnapshotReply::default(), request.pages as usize);
     let mut limit = PageLimit {
         records: PAGE_LIMIT.records * pages.clamp(1, PAGES_MAX),
-        bytes: PAGE_LIMIT.bytes * pages.clamp(1, PAGES_MAX),
+        bytes: READ_BYTES_MAX.min(PAGE_LIMIT.bytes * pages.clamp(1, PAGES_MAX)),
     };
     if let Some(partition) = request.partitions.first().map(|it| PartitionId(*it as u16)) {
         let place = (partition, &slots_of(request.pending)[..]);

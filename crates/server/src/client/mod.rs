@@ -12,6 +12,7 @@ mod url;
 mod voters;
 
 use std::borrow::Cow;
+use std::io::Read;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
@@ -318,12 +319,15 @@ impl Client {
             reason: error.to_string(),
         })?;
         let mut answered = answered.map_err(|error| classify(addr, error))?;
-        let body = answered
+        let length = answered.body().content_length().unwrap_or(0);
+        let mut body = Vec::with_capacity(length.min(ANSWER_BYTES_MAX) as usize);
+        answered
             .body_mut()
             .with_config()
             .limit(ANSWER_BYTES_MAX)
-            .read_to_vec()
-            .map_err(|error| classify(addr, error))?;
+            .reader()
+            .read_to_end(&mut body)
+            .map_err(|error| classify(addr, error.into()))?;
         Ok(Reply {
             addr: addr.to_owned(),
             status: answered.status(),

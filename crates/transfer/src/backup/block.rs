@@ -12,31 +12,44 @@
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes};
+use mds_types::FeatureLevel;
 use mds_types::format::{NEWER, is_rotten};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::codec::{Codec, expand};
 use crate::error::{bad_input, refuse};
 use crate::{Error, Result};
 
 const MARK: &[u8] = b"MDSBAKUP";
 
-/// Data files have the first format. Documents have the second if their cluster has deltas, and the
-/// third if it has lineages. A release refuses a location whose rules it does not know.
+/// A release refuses a location whose rules it does not know. Formats 2 and 3 have changed only the
+/// documents, so data files have format 1 or 4.
 pub(super) const FORMAT_1: u16 = 1;
-pub(super) const FORMAT_2: u16 = 2;
-pub(super) const FORMAT: u16 = 3;
+const FORMAT_2: u16 = 2;
+const FORMAT_3: u16 = 3;
+pub(super) const FORMAT_4: u16 = 4;
+const FORMAT: u16 = FORMAT_4;
 
 const PLAIN: u8 = 0;
 const AES_GCM: u8 = 1;
 const SALT_BYTES: usize = 32;
 const KEY_BYTES: usize = 32;
 
-const STORED: u8 = 0;
-const DEFLATE: u8 = 1;
-const DEFLATE_LEVEL: u8 = 1;
+const LENGTH_BYTES: usize = 4;
+const CHECKSUM_BYTES: usize = 8;
+
+/// The newest format that all releases with this feature level read.
+pub(super) fn format_at(level: u32) -> u16 {
+    match FeatureLevel(level) {
+        level if level < FeatureLevel::DELTAS => FORMAT_1,
+        level if level < FeatureLevel::LINEAGES => FORMAT_2,
+        level if level < FeatureLevel::ZSTD_BACKUPS => FORMAT_3,
+        _ => FORMAT_4,
+    }
+}
 
 /// The key that encrypts the backups of a location.
 #[derive(Clone)]
@@ -92,15 +105,18 @@ fn nonce(number: u64) -> Nonce {
 /// Writes or reads the blocks of one file.
 pub(super) struct Blocks {
     pub(super) header: Bytes,
+    pub(super) format: u16,
     seed: u64,
     key: Option<LessSafeKey>,
 }
 
 impl Blocks {
-    fn without_key(name: &str, header: Bytes) -> Blocks {
+    fn without_key(name: &str, format: u16, cipher: u8, salt: &[u8]) -> Blocks {
+        let header = header(format, cipher, salt);
         Blocks {
             seed: xxh3_64(&[&header, name.as_bytes()].concat()),
             header,
+            format,
             key: None,
         }
     }
@@ -108,13 +124,13 @@ impl Blocks {
     /// For a new file. Each of its blocks must get another number.
     pub(super) fn new(name: &str, format: u16, key: Option<&SecretKey>) -> Result<Blocks> {
         let Some(key) = key else {
-            return Ok(Blocks::without_key(name, header(format, PLAIN, &[])));
+            return Ok(Blocks::without_key(name, format, PLAIN, &[]));
         };
         let mut salt = [0; SALT_BYTES];
         SystemRandom::new().fill(&mut salt).map_err(failed)?;
         Ok(Blocks {
             key: Some(key.of_file(name, &salt)?),
-            ..Blocks::without_key(name, header(format, AES_GCM, &salt))
+            ..Blocks::without_key(name, format, AES_GCM, &salt)
         })
     }
 
@@ -131,7 +147,7 @@ impl Blocks {
             return truncated();
         };
         let salt = take(file, if cipher == PLAIN { 0 } else { SALT_BYTES }).unwrap_or_default();
-        let as_format = |format| Blocks::without_key(name, header(format, cipher, &salt));
+        let as_format = |format| Blocks::without_key(name, format, cipher, &salt);
         let check = |blocks: &Blocks| blocks.checked(0, &mut file.clone());
         let was = |known| is_rotten(format, known, || check(&as_format(known)).is_ok());
         if format > FORMAT && !(FORMAT_1..=FORMAT).any(was) {
@@ -158,19 +174,23 @@ impl Blocks {
 
     /// The block with this number and content.
     pub(super) fn write(&self, number: u64, content: &[u8]) -> Result<Bytes> {
-        let deflated = miniz_oxide::deflate::compress_to_vec(content, DEFLATE_LEVEL);
-        let mut body = match deflated.len() < content.len() {
-            true => [&[DEFLATE], &deflated[..]].concat(),
-            false => [&[STORED], content].concat(),
+        let codec = match self.format {
+            ..FORMAT_4 => Codec::Deflate,
+            _ => Codec::Zstd,
         };
+        let (codec_name, compressed) = codec.compress(content)?;
+        let tag_bytes = self.key.as_ref().map_or(0, |key| key.algorithm().tag_len());
+        let body_bytes = 1 + compressed.len() + tag_bytes;
+        let mut block = Vec::with_capacity(LENGTH_BYTES + body_bytes + CHECKSUM_BYTES);
+        block.put_u32(body_bytes as u32);
+        block.put_u8(codec_name);
+        block.put_slice(&compressed);
         if let Some(key) = &self.key {
-            key.seal_in_place_append_tag(nonce(number), Aad::from(&self.header), &mut body)
-                .map_err(failed)?;
+            let body = &mut block[LENGTH_BYTES..];
+            let tag = key.seal_in_place_separate_tag(nonce(number), Aad::from(&self.header), body);
+            block.put_slice(tag.map_err(failed)?.as_ref());
         }
-        let mut block = Vec::with_capacity(4 + body.len() + 8);
-        block.put_u32(body.len() as u32);
-        block.put_slice(&body);
-        block.put_u64(self.checksum(number, &body));
+        block.put_u64(self.checksum(number, &block[LENGTH_BYTES..]));
         Ok(block.into())
     }
 
@@ -198,13 +218,7 @@ impl Blocks {
             };
             body = Bytes::from(sealed).slice(..length);
         }
-        let content = match body.try_get_u8() {
-            Ok(STORED) => Some(body),
-            Ok(DEFLATE) => miniz_oxide::inflate::decompress_to_vec_with_limit(&body, bytes_max)
-                .ok()
-                .map(Bytes::from),
-            _ => None,
-        };
+        let content = expand(body, bytes_max);
         content.map_or_else(|| bad_input(format!("block {number} is malformed")), Ok)
     }
 }

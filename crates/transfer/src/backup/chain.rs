@@ -16,7 +16,7 @@ use mds_types::planted;
 use super::catalog::slack_ms;
 use super::create::lost_file;
 use super::delta::{DELTAS, Delta, DeltaWriter, Hole, name_of};
-use super::diff::{Differ, Target};
+use super::diff::{Differ, Found, Target};
 use super::events::Watch;
 use super::layers::Layers;
 use super::manifest::{Partition, gap_of, outline_of};
@@ -286,15 +286,17 @@ impl Chain {
         }
         self.attempted_ms = cut.at_ms.max(self.attempted_ms + 1);
         let name = name_of(&self.base.id, (self.last_ms(), self.attempted_ms));
-        let mut writer = DeltaWriter::new(repository, host, name, self.sizes);
+        let mut writer = DeltaWriter::new(repository, host, name, source.level, self.sizes);
         let mut differ = Differ::new(cuts, cut, &self.states);
         let (mut layers, mut states) = (Layers::of_deltas(repository, &self.path), Vec::new());
         for (index, state) in self.states.iter().enumerate() {
             layers.enter(index as u16, &self.base.partitions[index].layers);
-            let state = differ.partition(index, state, &mut layers, &mut writer)?;
-            let lost =
-                || Error::Unavailable("a replica has lost the snapshot of a delta".to_owned());
-            states.push(state.ok_or_else(lost)?);
+            let found = differ.partition(index, state, None, &mut layers, &mut writer)?;
+            let Found::All(state) = found else {
+                let why = "a replica has lost the snapshot of a delta";
+                return Err(Error::Unavailable(why.to_owned()));
+            };
+            states.push(state);
         }
         Ok((source, states, writer))
     }
@@ -343,6 +345,7 @@ impl Merge {
             repository,
             host,
             name_of(&self.base, delta.edge()),
+            delta.feature_level,
             self.sizes,
         );
         let mut layers = Layers::of_deltas(repository, &self.deltas);

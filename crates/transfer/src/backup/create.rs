@@ -3,33 +3,46 @@
 //! Any layers will do as a base, because the result is what the cut has. So the files of an
 //! interrupted run, or of a cut that was lost halfway, are simply the base of the next attempt.
 //! Nothing is stored twice, and a resumed backup is as recent as any other.
+//!
+//! A cut serves for a limited number of bytes. The full read of a larger partition pauses, and goes
+//! on in the next cut or the next run, after the keys so far have caught up with that cut.
+
+mod increments;
+mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_types::{FeatureLevel, planted};
 
+use self::progress::Estimate;
 use super::ancestry::Survey;
 use super::data_file::{Summary, Writer};
-use super::diff::{Differ, Target};
+use super::diff::{Differ, Found, Target};
 use super::layers::Layers;
 use super::lock::Lock;
-use super::manifest::{Partition, check_partitions, gap_of, new_id, writer_of};
+use super::manifest::{DataFile, Partition, bytes_of, check_partitions, gap_of, new_id, writer_of};
 use super::outbox::Outbox;
 use super::repository::{DATA, UNFINISHED, Unfinished, discard, manifest_name};
 use super::scrub::scrub;
 use super::{Cuts, Host, Manifest, Repository, Sizes};
-use crate::cut::{Cut, Wanted};
+use crate::cut::{Cut, Source, Wanted};
+use crate::mark::Mark;
 use crate::{Error, Result};
 
-/// A partition with this many increments is written whole again.
-const INCREMENTS_MAX: usize = 24;
+/// A paused read begins again if the changes since are unknown. After this many beginnings it no
+/// longer pauses, so that it ends.
+const BEGINNINGS_MAX: u32 = 3;
 
 /// The cuts in a row that may be lost before the command gives up.
 const LOST_CUTS_MAX: u32 = 5;
 
 /// How often a run records which files it has stored.
 const SAVE_EVERY_MS: u64 = 5_000;
+
+/// It also waits until one file in this many is new. So all its lists together are about this many
+/// times as long as the last, however long it runs.
+const SAVED_PART: u64 = 64;
 
 /// The choices of `backup create`.
 #[derive(Clone, Copy, Default, Debug)]
@@ -91,8 +104,7 @@ impl Create {
         if repository.ids()? != survey.ids {
             survey = look()?;
         }
-        let count = usize::from(source.partition_count);
-        let (mut base, is_resumed) = self.base(repository, host, survey.newest, count)?;
+        let (mut base, is_resumed) = self.base(repository, host, survey.newest, &source)?;
         check_partitions(&base.partitions)?;
         let scrubbed = scrub(repository, &mut base.partitions, host.now_ms(), |done| {
             lock.keep()?;
@@ -117,7 +129,7 @@ impl Create {
         let newest = runs.chain(survey.ids.last().map(String::as_str)).max();
         let id = new_id(host.now_ms(), newest, self.seed);
         if base.cluster != source.cluster {
-            base.partitions.iter_mut().for_each(|it| it.mark = None);
+            base.partitions.iter_mut().for_each(Partition::forget_marks);
         }
         let mut run = Run {
             options: self,
@@ -125,6 +137,7 @@ impl Create {
             repository,
             host,
             lock,
+            estimate: Estimate::of(&source),
             manifest: Manifest {
                 id,
                 cluster: source.cluster,
@@ -148,14 +161,18 @@ impl Create {
             layer: Layer::default(),
             outbox: Outbox::new(repository.store, self.sizes),
             file_count: 0,
-            saved: (0, host.now_ms()),
+            saved_files: 0,
+            flushed: (0, host.now_ms()),
             read_bytes: 0,
-            bytes_estimate: source.bytes_estimate,
+            cut_bytes_left: 0,
+            beginnings: BTreeMap::new(),
             lost_at: None,
         };
         if let Err(error) = run.copy_all().and_then(|()| run.commit()) {
             // If this fails too, the next run stores a few files again.
-            let _ = run.save();
+            if run.file_count > run.saved_files {
+                let _ = run.save();
+            }
             return Err(error);
         }
         // If it stays, it is still a valid base.
@@ -172,7 +189,7 @@ impl Create {
         repository: &Repository<'_>,
         host: &dyn Host,
         newest: Option<Result<Manifest, String>>,
-        count: usize,
+        source: &Source,
     ) -> Result<(Unfinished, bool)> {
         let previous = newest.transpose().unwrap_or_else(|why| {
             host.note(&format!("{why}; this backup does not build on it"));
@@ -183,7 +200,13 @@ impl Create {
             cluster: it.cluster,
             partitions: it.partitions,
         });
-        let fits = |it: &Unfinished| it.partitions.len() == count && (it.is_full || !self.is_full);
+        let count = usize::from(source.partition_count);
+        let fits = |base: &Unfinished| {
+            // The release to which this cluster can roll back has to read all files.
+            let is_too_new = source.level < FeatureLevel::ZSTD_BACKUPS.0
+                && base.partitions.iter().any(Partition::needs_format_4);
+            base.partitions.len() == count && (base.is_full || !self.is_full) && !is_too_new
+        };
         let unfinished = repository.unfinished()?.filter(fits);
         let is_resumed = unfinished.is_some();
         let mut base = unfinished.or(previous.filter(fits)).unwrap_or(Unfinished {
@@ -218,11 +241,11 @@ pub(super) fn lost_file(
     Some(format!("{place} is missing, or has a wrong length"))
 }
 
-/// Whether a partition's layers have become too many, or a third of them is superseded.
-fn is_worn(partition: &Partition) -> bool {
-    let live = partition.record_bytes;
-    partition.layers.len() > INCREMENTS_MAX
-        || partition.layered_bytes() > live.saturating_add(live / 2)
+/// Why a cut is no longer read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CutEnd {
+    Spent,
+    Lost,
 }
 
 struct Run<'a> {
@@ -238,10 +261,16 @@ struct Run<'a> {
     layer: Layer,
     outbox: Outbox<'a>,
     file_count: u64,
-    /// The number of files and the time at the last save.
-    saved: (u64, u64),
+    /// The number of files and the time at the last flush of the outbox.
+    flushed: (u64, u64),
+    /// The number of files at the last save.
+    saved_files: u64,
     read_bytes: u64,
-    bytes_estimate: u64,
+    estimate: Estimate,
+    /// What may still be read from the present cut.
+    cut_bytes_left: u64,
+    /// For each partition, the full reads that have begun at its first key and have paused.
+    beginnings: BTreeMap<usize, u32>,
     /// The last key that was read from a lost cut. Only a planted bug uses it.
     lost_at: Option<Bytes>,
 }
@@ -252,27 +281,52 @@ struct Layer {
     partition: usize,
     /// Its index among the partition's layers.
     index: usize,
+    purpose: Purpose,
+    /// The length of its finished files.
+    bytes: u64,
+    /// Those of a merge, which join the partition only together.
+    merged: Vec<DataFile>,
     writer: Option<Writer>,
+}
+
+#[derive(Default)]
+enum Purpose {
+    #[default]
+    Difference,
+    /// Only keys behind the partition's partial mark, which therefore stays valid.
+    Rest,
+    Merge,
 }
 
 impl Run<'_> {
     fn copy_all(&mut self) -> Result<()> {
         let (all, mut lost_cuts) = (self.todo.clone(), 0);
         while !self.todo.is_empty() {
+            for number in self.todo.clone() {
+                self.make_room(number.into())?;
+            }
             let left = self.todo.len();
             let cut = self.cuts.take(&Wanted {
                 partitions: Some(self.todo.iter().copied().collect()),
                 whatever_is_left: self.options.takes_whatever_is_left,
                 tracks_changes: self.manifest.feature_level >= FeatureLevel::DELTAS.0,
             })?;
-            let has_lasted = self.copy_cut(&cut);
+            let end = self.copy_cut(&cut);
             self.cuts.release(&cut.id);
-            if !has_lasted? && self.options.is_one_instant {
+            let is_lost = end? == CutEnd::Lost;
+            // Merges and comparisons read these files.
+            self.outbox.flush()?;
+            if is_lost && self.options.is_one_instant {
                 self.todo.clone_from(&all);
                 self.manifest.gaps.clear();
                 self.manifest.closed_prefixes.clear();
             }
-            lost_cuts = (lost_cuts + 1) * u32::from(self.todo.len() == left);
+            let mut partitions = self.manifest.partitions.iter();
+            let has_paused = !is_lost && partitions.any(|state| state.partial_mark.is_some());
+            if has_paused {
+                self.save()?;
+            }
+            lost_cuts = (lost_cuts + 1) * u32::from(!has_paused && self.todo.len() == left);
             if lost_cuts >= LOST_CUTS_MAX {
                 return Err(Error::Unavailable(format!(
                     "{LOST_CUTS_MAX} cuts in a row were lost while they were read: replicas are \
@@ -283,33 +337,26 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Copies the partitions of a cut until it has served long enough. False if it was lost.
-    fn copy_cut(&mut self, cut: &Cut) -> Result<bool> {
+    /// Copies the partitions of a cut until it has served long enough.
+    fn copy_cut(&mut self, cut: &Cut) -> Result<CutEnd> {
         self.note_closed(cut);
-        let read_before = self.read_bytes;
-        for number in &self.todo {
-            let partition = &mut self.manifest.partitions[usize::from(*number)];
-            if is_worn(partition) {
-                *partition = Partition::default();
-            }
-        }
+        self.cut_bytes_left = self.options.sizes.cut_bytes;
         let mut differ = Differ::new(self.cuts, cut, &self.manifest.partitions);
         differ.reader.lost_at = self.lost_at.take();
         for (index, part) in cut.partitions.iter().enumerate() {
             if !self.todo.contains(&part.partition) {
                 continue;
             }
-            if !self.copy_partition(&mut differ, index, part.partition.into())? {
+            if let Some(end) = self.copy_partition(&mut differ, index, part.partition.into())? {
                 self.lost_at = differ.reader.lost_at;
-                return Ok(false);
+                return Ok(end);
             }
             self.todo.remove(&part.partition);
             if !part.has_quorum {
                 let number = part.partition;
                 self.add_gap(format!("partition {number} was read without a quorum"));
             }
-            let is_spent = self.read_bytes - read_before >= self.options.sizes.cut_bytes;
-            if is_spent && !self.options.is_one_instant {
+            if self.is_cut_spent() {
                 break;
             }
         }
@@ -319,7 +366,11 @@ impl Run<'_> {
                 self.add_gap(format!("partition {number} is missing"));
             }
         }
-        Ok(true)
+        Ok(CutEnd::Spent)
+    }
+
+    fn is_cut_spent(&self) -> bool {
+        self.cut_bytes_left == 0 && !self.options.is_one_instant
     }
 
     fn note_closed(&mut self, cut: &Cut) {
@@ -344,48 +395,95 @@ impl Run<'_> {
         }
     }
 
-    /// False if the cut was lost.
+    /// `None` if the partition is complete.
     fn copy_partition(
         &mut self,
         differ: &mut Differ<'_>,
         index: usize,
         number: usize,
-    ) -> Result<bool> {
-        match self.add_layer(differ, index, number) {
+    ) -> Result<Option<CutEnd>> {
+        match self.add_layer(differ, index, number, None) {
             // Only the files of the base are input, and only a full read opens them.
             Err(Error::Input(why) | Error::Archived(why)) => {
                 start_over(self.host, &mut self.manifest.partitions, number, &why);
-                self.add_layer(differ, index, number)
+                self.add_layer(differ, index, number, None)
             }
             other => other,
         }
     }
 
+    /// With `caught_up`, it adds the keys behind that mark.
     fn add_layer(
         &mut self,
         differ: &mut Differ<'_>,
         index: usize,
-        partition: usize,
-    ) -> Result<bool> {
-        let before = self.manifest.partitions[partition].clone();
+        number: usize,
+        caught_up: Option<Mark>,
+    ) -> Result<Option<CutEnd>> {
+        let before = self.manifest.partitions[number].clone();
+        let is_beginning = caught_up.is_none();
+        let (purpose, layer) = match caught_up.as_ref().and_then(|mark| mark.last_key.as_ref()) {
+            Some(key) => (Purpose::Rest, before.layer_for_keys_after(key)),
+            None => (Purpose::Difference, before.layers.len()),
+        };
         self.layer = Layer {
-            partition,
-            index: before.layers.len(),
-            writer: None,
+            partition: number,
+            index: layer,
+            purpose,
+            bytes: before.layers.get(layer).map_or(0, |files| bytes_of(files)),
+            ..Layer::default()
         };
         let mut base = Layers::new(self.repository, &before.layers);
-        let state = differ.partition(index, &before, &mut base, self)?;
+        let found = differ.partition(index, &before, caught_up, &mut base, self)?;
         self.end_file()?;
-        let done = &mut self.manifest.partitions[partition];
-        let Some(state) = state else {
-            // The next attempt reads these files.
-            return self.outbox.flush().map(|()| false);
+        let partition = &mut self.manifest.partitions[number];
+        match found {
+            Found::All(state) => {
+                *partition = Partition {
+                    layers: std::mem::take(&mut partition.layers),
+                    ..state
+                };
+                Ok(None)
+            }
+            Found::UntilPause(state) => {
+                partition.pause_at(state);
+                *self.beginnings.entry(number).or_default() += u32::from(is_beginning);
+                Ok(Some(CutEnd::Spent))
+            }
+            Found::CaughtUp(state) => {
+                let mark = state.partial_mark.clone();
+                partition.pause_at(state);
+                // Otherwise heavy writes would leave nothing of each cut for the rest.
+                self.cut_bytes_left = self.options.sizes.cut_bytes;
+                self.add_layer(differ, index, number, mark)
+            }
+            Found::SnapshotLost => Ok(Some(CutEnd::Lost)),
+        }
+    }
+
+    fn write(&mut self, key: &[u8], value: Option<(Summary, &[u8])>) -> Result<()> {
+        let writer = match &mut self.layer.writer {
+            Some(writer) => writer,
+            none => {
+                let partition = self.layer.partition;
+                let name = format!(
+                    "{DATA}/{}/{partition}-{}",
+                    self.manifest.id, self.file_count
+                );
+                let level = self.manifest.feature_level;
+                none.insert(Writer::new(
+                    self.repository,
+                    name,
+                    level,
+                    self.options.sizes,
+                )?)
+            }
         };
-        *done = Partition {
-            layers: std::mem::take(&mut done.layers),
-            ..state
-        };
-        Ok(true)
+        writer.add(key, value)?;
+        if writer.is_full(self.layer.bytes) {
+            self.end_file()?;
+        }
+        Ok(())
     }
 
     fn end_file(&mut self) -> Result<()> {
@@ -397,20 +495,44 @@ impl Run<'_> {
         planted!(ManifestFirst => self.put_manifest()?);
         self.outbox.push(&file, parts)?;
         self.file_count += 1;
+        self.layer.bytes += file.bytes;
         let partition = &mut self.manifest.partitions[self.layer.partition];
+        match self.layer.purpose {
+            Purpose::Difference => partition.forget_marks(),
+            Purpose::Rest => {}
+            Purpose::Merge => {
+                self.layer.merged.push(file);
+                return Ok(());
+            }
+        }
         // Until the partition is complete, the file counts as live, so that the next attempt
         // compares with it.
         partition.record_bytes = partition.record_bytes.saturating_add(file.record_bytes);
-        partition.mark = None;
-        partition.layers.resize(self.layer.index + 1, Vec::new());
+        if self.layer.index == partition.layers.len() {
+            partition.layers.push(Vec::new());
+        }
         partition.layers[self.layer.index].push(file);
         Ok(())
     }
 
-    fn save(&mut self) -> Result<()> {
-        if self.saved.0 == self.file_count {
+    /// Keeps the lock, and saves the list of files when that is due.
+    fn keep_alive(&mut self) -> Result<()> {
+        self.lock.keep()?;
+        let (files, at_ms) = self.flushed;
+        if files == self.file_count || self.host.now_ms().abs_diff(at_ms) < SAVE_EVERY_MS {
             return Ok(());
         }
+        self.outbox.flush()?;
+        if SAVED_PART * (self.file_count - self.saved_files) >= self.manifest.files().count() as u64
+        {
+            self.save()?;
+        }
+        self.flushed = (self.file_count, self.host.now_ms());
+        self.host.note_stored_files();
+        Ok(())
+    }
+
+    fn save(&mut self) -> Result<()> {
         self.outbox.flush()?;
         self.lock.renew()?;
         let unfinished = Unfinished {
@@ -420,8 +542,7 @@ impl Run<'_> {
         };
         self.repository
             .put_document(UNFINISHED, self.manifest.feature_level, &unfinished)?;
-        self.saved = (self.file_count, self.host.now_ms());
-        self.host.note_stored_files();
+        self.saved_files = self.file_count;
         Ok(())
     }
 
@@ -432,9 +553,9 @@ impl Run<'_> {
     }
 
     fn commit(&mut self) -> Result<()> {
-        self.outbox.flush()?;
         // An upgrade may have ended meanwhile, and let clients store newer kinds of values.
-        self.manifest.feature_level = self.cuts.source()?.level;
+        let level = self.cuts.source()?.level;
+        self.manifest.feature_level = self.manifest.feature_level.max(level);
         let stored = self.repository.store.list(DATA)?;
         let mut partitions = self.manifest.partitions.iter();
         if let Some(why) = partitions.find_map(|it| lost_file(self.repository, &stored, it)) {
@@ -450,31 +571,27 @@ impl Run<'_> {
 }
 
 impl Target for Run<'_> {
-    fn add(&mut self, partition: u16, key: &[u8], value: Option<(Summary, &[u8])>) -> Result<()> {
-        let writer = match &mut self.layer.writer {
-            Some(writer) => writer,
-            none => {
-                let name = format!(
-                    "{DATA}/{}/{partition}-{}",
-                    self.manifest.id, self.file_count
-                );
-                none.insert(Writer::new(self.repository, name, self.options.sizes)?)
-            }
-        };
-        writer.add(key, value)?;
-        match writer.is_full() {
-            true => self.end_file().and_then(|()| self.tick(0)),
-            false => Ok(()),
+    fn add(&mut self, _: u16, key: &[u8], value: Option<(Summary, &[u8])>) -> Result<()> {
+        if let Some((_, value)) = value {
+            self.estimate.add(key, value);
+        }
+        self.write(key, value)?;
+        match self.layer.writer {
+            Some(_) => Ok(()),
+            // Deletions can fill many files between two pages.
+            None => self.tick(0),
         }
     }
 
     fn tick(&mut self, bytes: u64) -> Result<()> {
         self.read_bytes += bytes;
-        self.lock.keep()?;
-        if self.host.now_ms().abs_diff(self.saved.1) >= SAVE_EVERY_MS {
-            self.save()?;
-        }
-        let bytes = (self.read_bytes, self.bytes_estimate);
+        self.cut_bytes_left = self.cut_bytes_left.saturating_sub(bytes);
+        self.keep_alive()?;
+        let bytes = (self.read_bytes, self.estimate.total_bytes());
         self.host.progress("backing up", bytes, "bytes")
+    }
+
+    fn wants_pause(&self) -> bool {
+        self.is_cut_spent() && self.beginnings.get(&self.layer.partition) < Some(&BEGINNINGS_MAX)
     }
 }

@@ -16,10 +16,10 @@ use std::ops::Range;
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::limits::RECORD_BYTES_MAX;
 use mds_types::{Body, Collection, Epoch, Record, Version};
-use ring::digest::{Context, SHA256};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::block::{Blocks, FORMAT_1, take};
+use super::block::{Blocks, FORMAT_1, FORMAT_4, format_at, take};
+use super::file_hash::FileHash;
 use super::manifest::DataFile;
 use super::{Repository, Sizes};
 use crate::Result;
@@ -32,6 +32,11 @@ const BLOCK_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;
 /// Files are checked in groups of at most this many, which end when they reach this length.
 const CHECKED_FILES_MAX: usize = 64;
 const CHECKED_BYTES: u64 = 8 * 1024 * 1024;
+
+/// A file may grow to this part of its layer, and to this multiple of the usual size. That shortens
+/// the manifest of a large backup.
+const LAYER_PART: u64 = 16;
+const GROWTH_MAX: usize = 4;
 
 const DELETED: u8 = 0;
 const STRING: u8 = 1;
@@ -103,13 +108,6 @@ fn take_entry(bytes: &mut Bytes, offset: usize) -> Option<Entry> {
     })
 }
 
-fn sha256(parts: &[Bytes]) -> String {
-    let mut hash = Context::new(&SHA256);
-    parts.iter().for_each(|part| hash.update(part));
-    let hash = hash.finish();
-    hash.as_ref().iter().map(|it| format!("{it:02x}")).collect()
-}
-
 /// Assembles a file in memory.
 pub(super) struct Writer {
     name: String,
@@ -118,8 +116,9 @@ pub(super) struct Writer {
     index: Vec<u8>,
     key_blocks: Vec<Bytes>,
     value_blocks: Vec<Bytes>,
-    /// The length of the finished blocks.
+    /// The length of the finished blocks, and of the key blocks among them.
     bytes: usize,
+    key_bytes: usize,
     /// The content of the open pair.
     keys: Vec<u8>,
     values: Vec<u8>,
@@ -128,15 +127,26 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(repository: &Repository<'_>, name: String, sizes: Sizes) -> Result<Writer> {
+    /// For a cluster with this feature level.
+    pub(super) fn new(
+        repository: &Repository<'_>,
+        name: String,
+        level: u32,
+        sizes: Sizes,
+    ) -> Result<Writer> {
+        let format = match format_at(level) {
+            ..FORMAT_4 => FORMAT_1,
+            format => format,
+        };
         Ok(Writer {
-            blocks: Blocks::new(&name, FORMAT_1, repository.key.as_ref())?,
+            blocks: Blocks::new(&name, format, repository.key.as_ref())?,
             name,
             sizes,
             index: Vec::new(),
             key_blocks: Vec::new(),
             value_blocks: Vec::new(),
             bytes: 0,
+            key_bytes: 0,
             keys: Vec::new(),
             values: Vec::new(),
             last_key: Vec::new(),
@@ -176,13 +186,18 @@ impl Writer {
         self.index.put_u32(values.len() as u32);
         put_key(&mut self.index, &self.last_key);
         self.bytes += keys.len() + values.len();
+        self.key_bytes += keys.len();
         self.key_blocks.push(keys);
         self.value_blocks.push(values);
         Ok(())
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.bytes + self.index.len() >= self.sizes.file_bytes
+    /// Whether the file should end, behind so many bytes of its layer. Its keys do not grow with the
+    /// layer, because a reader holds them in memory.
+    pub(super) fn is_full(&self, layer_bytes: u64) -> bool {
+        let usual = self.sizes.file_bytes;
+        let grown = ((layer_bytes / LAYER_PART) as usize).clamp(usual, GROWTH_MAX * usual);
+        self.bytes + self.index.len() >= grown || self.key_bytes + self.index.len() >= usual
     }
 
     /// The file's entry in a manifest, and its parts.
@@ -198,7 +213,10 @@ impl Writer {
         let file = DataFile {
             name: self.name,
             bytes: length(&parts),
-            sha256: sha256(&parts),
+            hash: match self.blocks.format {
+                ..FORMAT_4 => FileHash::sha256(&parts),
+                _ => FileHash::xxh128(&parts),
+            },
             values_at,
             last_key: Text(self.last_key.into()),
             record_bytes: self.record_bytes,
@@ -223,8 +241,11 @@ pub(super) struct Reader<'a> {
     /// The key that all of the file's keys are above.
     floor: Bytes,
     pairs: Vec<Pair>,
-    /// The bytes that were fetched when it was opened.
+    /// The bytes that were fetched last, and their offset.
     fetched: Bytes,
+    fetched_at: u64,
+    /// Each request fetches this much of the following value blocks too.
+    read_ahead_bytes: u64,
 }
 
 impl<'a> Reader<'a> {
@@ -232,13 +253,9 @@ impl<'a> Reader<'a> {
         repository: &'a Repository<'a>,
         file: &'a DataFile,
         floor: Bytes,
-        fetches_values: bool,
+        read_ahead_bytes: u64,
     ) -> Result<Reader<'a>> {
-        let length = if fetches_values {
-            file.bytes
-        } else {
-            file.values_at
-        };
+        let length = file.bytes.min(file.values_at + read_ahead_bytes);
         let fetched = repository.read(&file.name, file.offset..file.offset + length)?;
         let mut start = fetched.slice(..fetched.len().min(file.values_at as usize));
         let opened = Blocks::open(&file.name, &mut start, repository.key.as_ref());
@@ -254,6 +271,8 @@ impl<'a> Reader<'a> {
                 floor,
                 pairs,
                 fetched,
+                fetched_at: 0,
+                read_ahead_bytes,
             })
         });
         repository.in_file(&file.name, opened)
@@ -306,14 +325,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Fetches the content of a pair's value block.
-    pub(super) fn values(&self, pair: usize) -> Result<Bytes> {
+    pub(super) fn values(&mut self, pair: usize) -> Result<Bytes> {
         let (Range { start, end }, file) = (self.pairs[pair].values.clone(), self.file);
-        let block = match end <= self.fetched.len() as u64 {
-            true => self.fetched.slice(start as usize..end as usize),
-            false => self
+        if start < self.fetched_at || end > self.fetched_at + self.fetched.len() as u64 {
+            let until = file.bytes.min(end + self.read_ahead_bytes);
+            self.fetched = self
                 .repository
-                .read(&file.name, file.offset + start..file.offset + end)?,
-        };
+                .read(&file.name, file.offset + start..file.offset + until)?;
+            self.fetched_at = start;
+        }
+        // A truncated file gives a short block, which fails its check.
+        let within = |offset: u64| self.fetched.len().min((offset - self.fetched_at) as usize);
+        let block = self.fetched.slice(within(start)..within(end));
         self.content(2 * pair + 2, block)
     }
 
@@ -397,9 +420,9 @@ fn fault_of(file: &DataFile, content: Option<Bytes>) -> Option<String> {
         return Some("the file is missing".to_owned());
     };
     let (length, expected) = (content.len() as u64, file.bytes);
-    (sha256(&[content]) != file.sha256).then(|| match length < expected {
+    (!file.hash.matches(content)).then(|| match length < expected {
         true => format!("the file is truncated: it has {length} of {expected} bytes"),
-        false => "the file is damaged: its SHA-256 differs from that in the manifest".to_owned(),
+        false => "the file is damaged: its hash differs from that in the manifest".to_owned(),
     })
 }
 
@@ -430,7 +453,8 @@ mod tests {
         for seed in 0..1_500 {
             let (mut random, store) = (SplitMix64::new(seed), Memory::default());
             let (repository, sizes) = (store.repository(None), Sizes::default());
-            let mut writer = Writer::new(&repository, "f".to_owned(), sizes).unwrap();
+            let level = mds_types::FeatureLevel::KNOWN.0;
+            let mut writer = Writer::new(&repository, "f".to_owned(), level, sizes).unwrap();
             let garbled = random.below(9);
             for pair in 0..3 {
                 for number in 0..4 {
@@ -473,14 +497,5 @@ mod tests {
             }
         }
         assert!(refused > 1_000, "{refused}");
-    }
-
-    #[test]
-    fn a_block_does_not_inflate_beyond_its_limit() {
-        let blocks = Blocks::new("f", FORMAT_1, None).unwrap();
-        let block = blocks.write(0, &[0; 100_000]).unwrap();
-        assert!(block.len() < 1_000);
-        assert!(blocks.read(0, &mut block.clone(), 100_000).is_ok());
-        assert!(blocks.read(0, &mut block.clone(), 50_000).is_err());
     }
 }

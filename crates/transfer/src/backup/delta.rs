@@ -119,6 +119,8 @@ pub(super) struct DeltaWriter<'a> {
     repository: &'a Repository<'a>,
     host: &'a dyn Host,
     name: String,
+    /// The feature level of the cluster.
+    level: u32,
     sizes: Sizes,
     writer: Option<Writer>,
     files: Vec<DataFile>,
@@ -141,6 +143,7 @@ impl<'a> DeltaWriter<'a> {
         repository: &'a Repository<'a>,
         host: &'a dyn Host,
         name: String,
+        level: u32,
         mut sizes: Sizes,
     ) -> DeltaWriter<'a> {
         // A reader holds one file of each delta on its path.
@@ -149,6 +152,7 @@ impl<'a> DeltaWriter<'a> {
             repository,
             host,
             name,
+            level,
             sizes,
             writer: None,
             files: Vec::new(),
@@ -197,14 +201,15 @@ impl Target for DeltaWriter<'_> {
             Some(writer) => writer,
             none => {
                 let name = part_name(&self.name, self.files.len());
-                none.insert(Writer::new(self.repository, name, self.sizes)?)
+                none.insert(Writer::new(self.repository, name, self.level, self.sizes)?)
             }
         };
         self.key.clear();
         self.key.extend(partition.to_be_bytes());
         self.key.extend_from_slice(key);
         writer.add(&self.key, value)?;
-        match writer.is_full() {
+        // The files of a delta do not grow, because a reader fetches them whole.
+        match writer.is_full(0) {
             true => self.end_file().and_then(|()| self.tick(0)),
             false => Ok(()),
         }

@@ -7,7 +7,7 @@
 //! **Invariant**: the backup with the difference applied equals a full read of the snapshot.
 
 use mds_commands::{flush_marker_key, is_marker};
-use mds_types::changes::is_absent;
+use mds_types::changes::{absent, is_absent};
 use mds_types::database::client_key;
 use mds_types::{Record, planted};
 
@@ -20,6 +20,7 @@ use super::tally::Tally;
 use crate::Result;
 use crate::changes::{ChangeReader, PartitionRead, Visitor};
 use crate::cut::Cut;
+use crate::mark::Mark;
 
 /// What takes a difference.
 pub(super) trait Target {
@@ -28,6 +29,21 @@ pub(super) trait Target {
 
     /// A page with this many bytes has been read.
     fn tick(&mut self, bytes: u64) -> Result<()>;
+
+    /// Whether a full read should pause, and go on in another snapshot.
+    fn wants_pause(&self) -> bool {
+        false
+    }
+}
+
+/// How much of a partition's difference was found. A state has no layers.
+pub(super) enum Found {
+    All(Partition),
+    /// A full read has paused at the partial mark of this state.
+    UntilPause(Partition),
+    /// The keys up to the partial mark equal this snapshot again. The rest can follow from it.
+    CaughtUp(Partition),
+    SnapshotLost,
 }
 
 /// Reads the partitions of one cut, in their order.
@@ -38,20 +54,24 @@ pub(super) struct Differ<'a> {
 
 impl<'a> Differ<'a> {
     pub(super) fn new(cuts: &'a dyn Cuts, cut: &'a Cut, states: &[Partition]) -> Differ<'a> {
-        let mark_of = |partition: u16| states.get(usize::from(partition))?.mark.as_ref();
+        let mark_of = |partition: u16| {
+            let state = states.get(usize::from(partition))?;
+            state.mark.as_ref().or(state.partial_mark.as_ref())
+        };
         let reader = ChangeReader::new(cuts, cut, mark_of);
         Differ { cut, reader }
     }
 
     /// Hands the difference of the cut's partition with this index to a target. `state` and `base`
-    /// are those of the backup. Returns the new state without layers, or `None` if the cut is lost.
+    /// are those of the backup. `caught_up` is the partial mark after [`Found::CaughtUp`].
     pub(super) fn partition(
         &mut self,
         index: usize,
         state: &Partition,
+        caught_up: Option<Mark>,
         base: &mut Layers<'_>,
         target: &mut dyn Target,
-    ) -> Result<Option<Partition>> {
+    ) -> Result<Found> {
         let part = &self.cut.partitions[index];
         let at_ms = self.cut.at_ms;
         let mut found = PartitionDifference {
@@ -64,27 +84,45 @@ impl<'a> Differ<'a> {
             cluster_port_flush: state.flushes.get(&CLUSTER_PORT).copied(),
             page_bytes: 0,
         };
-        let PartitionRead::Complete(mark) = self.reader.partition(index, &mut found)? else {
-            return Ok(None);
+        let is_rest = caught_up.is_some();
+        let read = match caught_up {
+            Some(mark) => self.reader.rest(index, mark, &mut found)?,
+            None => self.reader.partition(index, &mut found)?,
         };
         if found.is_full_read {
-            compare(part.partition, None, found.base, found.target)?;
+            found.delete_remaining_keys(&read)?;
         }
         let mut tally = found.tally;
         tally.expire(at_ms);
         let flushes = part.tracking.iter();
         let flushes = flushes.flat_map(|tracking| tracking.flushes.clone());
         let cluster_port_flush = found.cluster_port_flush.map(|stamp| (CLUSTER_PORT, stamp));
-        Ok(Some(Partition {
+        let is_counted = found.is_full_read && !is_rest;
+        let state = Partition {
             taken_at_ms: at_ms,
             keys: tally.keys(),
             record_bytes: tally.record_bytes(),
-            is_estimated: !found.is_full_read && !tally.is_whole(at_ms),
+            is_estimated: !is_counted && !tally.is_whole(at_ms),
             flushes: flushes.chain(cluster_port_flush).collect(),
-            mark,
             tally,
-            layers: Vec::new(),
-        }))
+            ..Partition::default()
+        };
+        Ok(match read {
+            PartitionRead::Complete(mark) => Found::All(Partition { mark, ..state }),
+            PartitionRead::Partial(partial_mark)
+                if found.is_full_read || partial_mark.is_none() =>
+            {
+                Found::UntilPause(Partition {
+                    partial_mark,
+                    ..state
+                })
+            }
+            PartitionRead::Partial(partial_mark) => Found::CaughtUp(Partition {
+                partial_mark,
+                ..state
+            }),
+            PartitionRead::SnapshotLost => Found::SnapshotLost,
+        })
     }
 }
 
@@ -100,10 +138,24 @@ struct PartitionDifference<'a, 'b> {
     page_bytes: usize,
 }
 
+impl PartitionDifference<'_, '_> {
+    /// Deletes the keys that the base has between the last record of a full read and its end.
+    fn delete_remaining_keys(&mut self, read: &PartitionRead) -> Result<()> {
+        let end = match read {
+            PartitionRead::Complete(_) => None,
+            PartitionRead::Partial(Some(mark)) => mark.last_key.clone().map(|key| absent(key.0)),
+            PartitionRead::Partial(None) | PartitionRead::SnapshotLost => return Ok(()),
+        };
+        compare(self.partition, end.as_ref(), self.base, self.target)
+    }
+}
+
 impl Visitor for PartitionDifference<'_, '_> {
     fn begin_full_read(&mut self, after: &[u8]) -> Result<()> {
         self.is_full_read = true;
-        self.tally = Tally::default();
+        if after.is_empty() {
+            self.tally = Tally::default();
+        }
         self.base.seek(&[after, &[0]].concat())
     }
 
@@ -129,6 +181,10 @@ impl Visitor for PartitionDifference<'_, '_> {
         let bytes = std::mem::take(&mut self.page_bytes);
         self.target.tick(bytes as u64)
     }
+
+    fn wants_pause(&self) -> bool {
+        self.target.wants_pause()
+    }
 }
 
 fn add(partition: u16, record: &Record, target: &mut dyn Target) -> Result<()> {
@@ -152,7 +208,7 @@ fn compare(
     {
         match record.is_some_and(|it| *key == it.key) {
             true => old = Some(summary),
-            false => add(partition, &mds_types::changes::absent(key.clone()), target)?,
+            false => add(partition, &absent(key.clone()), target)?,
         }
         base.advance()?;
     }

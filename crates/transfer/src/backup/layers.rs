@@ -8,11 +8,14 @@ use std::cmp::Ordering;
 use bytes::{Buf, Bytes};
 use mds_types::Record;
 
-use super::Repository;
 use super::data_file::{Entry, Reader, Summary};
 use super::delta::Delta;
 use super::manifest::DataFile;
+use super::{FILE_BYTES_MAX, Repository};
 use crate::Result;
+
+/// A merge reads all values, so it fetches those of each layer in pieces of this length.
+const MERGE_READ_AHEAD_BYTES: u64 = 512 * 1024;
 
 /// The pair of blocks at which a cursor stands.
 struct Position<'a> {
@@ -33,6 +36,7 @@ struct Cursor<'a> {
     partition: Option<u16>,
     /// The range of the keys that it is reading, or has failed to read.
     unread: Option<[Bytes; 2]>,
+    read_ahead_bytes: u64,
 }
 
 impl<'a> Cursor<'a> {
@@ -43,6 +47,7 @@ impl<'a> Cursor<'a> {
             position: None,
             partition,
             unread: None,
+            read_ahead_bytes: partition.map_or(0, |_| FILE_BYTES_MAX),
         }
     }
 
@@ -71,7 +76,7 @@ impl<'a> Cursor<'a> {
                     self.repository,
                     &self.files[file],
                     floor,
-                    self.partition.is_some(),
+                    self.read_ahead_bytes,
                 )?
             }
         };
@@ -148,6 +153,18 @@ impl<'a> Layers<'a> {
     pub(super) fn new(repository: &'a Repository<'a>, layers: &'a [Vec<DataFile>]) -> Layers<'a> {
         let mut all = Layers::of_deltas(repository, &[]);
         all.enter(0, layers);
+        all
+    }
+
+    /// As [`Layers::new`], for a reader of all values.
+    pub(super) fn for_merge(
+        repository: &'a Repository<'a>,
+        layers: &'a [Vec<DataFile>],
+    ) -> Layers<'a> {
+        let mut all = Layers::new(repository, layers);
+        for cursor in &mut all.cursors {
+            cursor.read_ahead_bytes = MERGE_READ_AHEAD_BYTES;
+        }
         all
     }
 

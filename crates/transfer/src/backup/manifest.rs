@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::delta::Delta;
 use super::events::Outline;
+use super::file_hash::FileHash;
 use super::tally::Tally;
 use super::{Ancestry, FILE_BYTES_MAX};
 use crate::error::{bad_input, shown};
@@ -86,13 +87,18 @@ pub(super) struct Partition {
     /// It belongs to exactly these layers.
     #[serde(default)]
     pub(super) mark: Option<Mark>,
+    /// In its place while a full read is paused. It is a field of its own, because an older release
+    /// would ignore its [`Mark::last_key`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) partial_mark: Option<Mark>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct DataFile {
     pub(super) name: String,
     pub(super) bytes: u64,
-    pub(super) sha256: String,
+    #[serde(flatten)]
+    pub(super) hash: FileHash,
     /// Where its value blocks begin.
     pub(super) values_at: u64,
     pub(super) last_key: Text,
@@ -149,9 +155,43 @@ fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
     numbers.fold(0, u64::saturating_add)
 }
 
+/// The length of these files.
+pub(super) fn bytes_of(files: &[DataFile]) -> u64 {
+    sum(files.iter().map(|file| file.bytes))
+}
+
 impl Partition {
+    /// The lowest layer to which keys after this one can be appended. It may be a new one.
+    pub(super) fn layer_for_keys_after(&self, key: &Text) -> usize {
+        let goes_beyond =
+            |files: &Vec<DataFile>| files.last().is_some_and(|file| file.last_key > *key);
+        self.layers
+            .iter()
+            .rposition(goes_beyond)
+            .map_or(0, |index| index + 1)
+    }
+
+    /// Takes what a paused read has found. Its size stays, because that of `state` is only a part.
+    pub(super) fn pause_at(&mut self, state: Partition) {
+        self.mark = None;
+        self.partial_mark = state.partial_mark;
+        self.tally = state.tally;
+        self.flushes = state.flushes;
+    }
+
+    pub(super) fn forget_marks(&mut self) {
+        self.mark = None;
+        self.partial_mark = None;
+    }
+
     pub(super) fn files(&self) -> impl Iterator<Item = &DataFile> {
         self.layers.iter().flatten()
+    }
+
+    /// Whether any of its files has format 4.
+    pub(super) fn needs_format_4(&self) -> bool {
+        self.files()
+            .any(|file| matches!(file.hash, FileHash::Xxh128(_)))
     }
 
     /// The length of the keys and values in all layers, superseded ones too.

@@ -4,8 +4,8 @@
 //!
 //! | Module | Content |
 //! |---|---|
-//! | `block.rs` | the header of a file, and its compressed, encrypted and checksummed blocks |
-//! | `data_file.rs` | a file of sorted records |
+//! | `block.rs`, `codec.rs` | the header of a file, and its compressed and encrypted blocks |
+//! | `data_file.rs`, `file_hash.rs` | a file of sorted records |
 //! | `manifest.rs` | the document that makes files a backup |
 //! | `layers.rs` | a partition's full layer and its increments, read as one |
 //! | `repository.rs`, `lock.rs` | the backups in one location, and who may change them |
@@ -24,9 +24,9 @@
 //! 1. A backup exists once its manifest does. The manifest is written after its files, and deleted
 //!    before them. No data file or manifest is ever overwritten.
 //! 2. A manifest names every file that its backup needs, so any other backup can be deleted.
-//! 3. All that a backup has of a partition comes from one cut, taken after the command began.
+//! 3. All that a backup has of a partition equals one cut, taken after the command began.
 //! 4. No byte of a file is used before its checksum has matched, except to find that checksum. A
-//!    declared length is compared with the bytes at hand, and never decides an allocation.
+//!    declared length is compared with the bytes at hand, or with a limit, before any allocation.
 
 mod ancestry;
 mod before_flush;
@@ -34,12 +34,14 @@ mod block;
 mod catalog;
 mod chain;
 mod choose;
+mod codec;
 mod contents;
 mod create;
 mod data_file;
 mod delta;
 mod diff;
 mod events;
+mod file_hash;
 mod flush_times;
 mod graph;
 mod history;
@@ -97,6 +99,9 @@ use crate::{Page, Result};
 /// No file of a backup is longer.
 pub const FILE_BYTES_MAX: u64 = 257 * 1024 * 1024;
 
+/// A request that may run while its caller goes on. Calling it waits for the result.
+pub type Pending<'a, T> = Box<dyn FnOnce() -> Result<T> + 'a>;
+
 /// A directory or a bucket. Names are relative, and have `/` between their parts.
 ///
 /// A request that is denied fails with [`crate::Error::Refused`], a read from an archive with
@@ -132,6 +137,11 @@ pub trait Store {
         files.try_for_each(|(name, parts)| self.put(&name, parts))
     }
 
+    /// Starts [`Store::put_all`]. By default the files are stored only when the result is awaited.
+    fn start_put_all(&self, files: Vec<(String, Vec<Bytes>)>) -> Pending<'_, ()> {
+        Box::new(move || self.put_all(files))
+    }
+
     /// [`Store::get`] for several ranges. The results are in the order of `parts`.
     fn get_all(&self, parts: &[(String, Range<u64>)]) -> Result<Vec<Option<Bytes>>> {
         let parts = parts.iter();
@@ -165,6 +175,11 @@ pub trait Cuts {
     /// changes are unknown. Empty if the cut can no longer be read.
     fn changes(&self, queries: &[Query]) -> Result<Vec<Option<ChangePage>>>;
 
+    /// Starts [`Cuts::changes`]. By default the pages are read only when the result is awaited.
+    fn start_changes(&self, queries: Vec<Query>) -> Pending<'_, Vec<Option<ChangePage>>> {
+        Box::new(move || self.changes(&queries))
+    }
+
     /// Ends a cut. If that fails, the cut ends by itself.
     fn release(&self, id: &str);
 }
@@ -193,14 +208,16 @@ pub trait Host {
 /// The sizes at which a writer ends its blocks and files. Readers do not depend on them.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
-    /// The keys and values of a pair of blocks. A restore inflates one block for each page that it
-    /// looks up, and deflate gains nothing from longer ones.
+    /// The keys and values of a pair of blocks. A restore expands one block for each page that it
+    /// looks up, and compression gains little from longer ones.
     pub block_bytes: usize,
-    /// A file, which is assembled in memory and stored by one request.
+    /// A file, which is assembled in memory and stored by one request. Those of a large layer
+    /// are up to four times as long.
     pub file_bytes: usize,
-    /// The data that is read from one cut, unless a partition is larger. Replicas keep the files
-    /// that compaction replaces meanwhile.
+    /// The data that is read from one cut. Replicas keep the values that change meanwhile.
     pub cut_bytes: u64,
+    /// A partition with this many increments has some of them merged. It is at least two.
+    pub increments_max: usize,
 }
 
 impl Default for Sizes {
@@ -209,6 +226,7 @@ impl Default for Sizes {
             block_bytes: 64 * 1024,
             file_bytes: 2 * 1024 * 1024,
             cut_bytes: 4 << 30,
+            increments_max: 24,
         }
     }
 }

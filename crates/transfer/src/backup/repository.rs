@@ -12,11 +12,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_types::FeatureLevel;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::block::{Blocks, FORMAT, FORMAT_1, FORMAT_2};
+use super::block::{Blocks, format_at};
 use super::delta::DELTAS;
 use super::graph::Graph;
 use super::manifest::{Partition, check_partitions, time_of};
@@ -117,14 +116,7 @@ impl Repository<'_> {
         if json.len() > DOCUMENT_BYTES_MAX {
             return refuse("the backup has more files than a manifest can name");
         }
-        let format = if level < FeatureLevel::DELTAS.0 {
-            FORMAT_1
-        } else if level < FeatureLevel::LINEAGES.0 {
-            FORMAT_2
-        } else {
-            FORMAT
-        };
-        let blocks = Blocks::new(name, format, self.key.as_ref())?;
+        let blocks = Blocks::new(name, format_at(level), self.key.as_ref())?;
         let block = blocks.write(0, &json)?;
         Ok(vec![blocks.header, block])
     }

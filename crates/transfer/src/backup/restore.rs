@@ -348,6 +348,9 @@ impl Prepared<'_, '_> {
             builder: None,
             unflushed: 0,
         };
+        if self.options.prefix.is_empty() {
+            feed.loader.allow_large_batches();
+        }
         let reader = self.contents.reader();
         let now_ms = session.records().cluster.now_ms();
         let total = self.key_count();

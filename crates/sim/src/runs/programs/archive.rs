@@ -34,7 +34,12 @@ const SIZES: Sizes = Sizes {
     block_bytes: 2_048,
     file_bytes: 4_096,
     cut_bytes: u64::MAX,
+    increments_max: 3,
 };
+
+/// One backup in this many renews its cut after so many bytes, also within a partition.
+const SHORT_CUTS_ONE_IN: u64 = 3;
+const SHORT_CUT_BYTES: u64 = 512;
 
 /// The location fails during one command in this many, within so many writes.
 const FAILURE_ONE_IN: u64 = 4;
@@ -99,6 +104,8 @@ pub(super) struct Archive<'a> {
     read: RefCell<BTreeSet<String>>,
     /// The waits for the locks of killed commands, which take no simulated time.
     waited_ms: Cell<u64>,
+    /// Whether the last page had only changes.
+    has_listed: Cell<bool>,
 }
 
 impl Archive<'_> {
@@ -112,6 +119,7 @@ impl Archive<'_> {
             cut: RefCell::default(),
             read: RefCell::default(),
             waited_ms: Cell::new(0),
+            has_listed: Cell::new(false),
         }
     }
 
@@ -140,8 +148,12 @@ impl Archive<'_> {
     fn create_and_prune(&self, expected: &mut BTreeMap<String, Shown>) -> Result<()> {
         let repository = self.repository();
         let created = self.command(|seed| {
+            let mut sizes = SIZES;
+            if seed.is_multiple_of(SHORT_CUTS_ONE_IN) {
+                sizes.cut_bytes = SHORT_CUT_BYTES;
+            }
             let options = Create {
-                sizes: SIZES,
+                sizes,
                 seed,
                 ..Create::default()
             };
@@ -306,6 +318,9 @@ impl Cuts for Archive<'_> {
             // As if a member had restarted. A backup is too short to meet that often.
             self.drop_pins(&cut.id);
         }
+        if queries[0].since.is_none() && queries[0].after.is_some() && self.has_listed.get() {
+            self.link.reached("full read resumed in another cut");
+        }
         let tokens = queries.iter().map(|query| query.token.clone());
         self.read.borrow_mut().extend(tokens);
         let op = changes_op(queries)?;
@@ -326,6 +341,11 @@ impl Cuts for Archive<'_> {
             page.next = page.changes.last().map(|it| it.record.key.clone());
             pages.truncate(1);
         }
+        self.has_listed.set(
+            queries[..pages.len()]
+                .iter()
+                .all(|query| query.since.is_some()),
+        );
         Ok(pages)
     }
 
@@ -358,7 +378,10 @@ impl Host for Archive<'_> {
         self.link.say(format!("backup command: {text}"));
     }
 
-    fn progress(&self, _: &str, _: (u64, u64), _: &str) -> Result<()> {
+    fn progress(&self, work: &str, _: (u64, u64), _: &str) -> Result<()> {
+        if work == "merging increments" {
+            self.link.reached("increments merged");
+        }
         Ok(())
     }
 }

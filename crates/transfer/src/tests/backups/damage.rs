@@ -151,7 +151,7 @@ fn a_newer_format_is_left_alone() {
     let (cluster, store) = (strings(5), Memory::default());
     let mut manifest = store.back_up(&cluster);
     edit(&store, &format!("backups/{}", manifest.id), |bytes| {
-        bytes[9] = 12
+        bytes[9] = 27
     });
     let before = store.files.borrow().clone();
     let named = Retention::AllBut(manifest.id.clone());

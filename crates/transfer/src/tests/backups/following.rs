@@ -341,7 +341,7 @@ fn a_damaged_delta_is_avoided_or_named_with_the_last_intact_instant() {
     assert!((20..100).contains(&refused), "{refused}");
 
     let newest = names.last().unwrap();
-    edit(&intact, newest, |bytes| bytes[9] = 12);
+    edit(&intact, newest, |bytes| bytes[9] = 27);
     let error = intact.at(u64::MAX, None).unwrap_err();
     assert!(matches!(&error, Error::Refused(why) if why.contains(newest) && why.contains("newer")));
 }

@@ -4,6 +4,7 @@ mod choosing;
 mod creating;
 mod damage;
 mod following;
+mod large;
 mod lives;
 mod open_keys;
 mod restoring;
@@ -32,6 +33,7 @@ const SIZES: Sizes = Sizes {
     block_bytes: 600,
     file_bytes: 1_500,
     cut_bytes: u64::MAX,
+    increments_max: 24,
 };
 
 /// A location, with a clock and the notes for its user.
@@ -50,6 +52,10 @@ pub(crate) struct Memory {
     full_at: Cell<Option<(u64, usize)>>,
     elapsed_ms: Cell<u64>,
     requests: Cell<usize>,
+    /// The bytes that were stored under each first part of a name.
+    uploaded: RefCell<BTreeMap<String, usize>>,
+    /// The last progress that was shown.
+    progress: Cell<(u64, u64)>,
     is_append_only: bool,
     notes: RefCell<String>,
 }
@@ -179,6 +185,8 @@ impl Store for Memory {
         {
             return Err(Error::Unavailable("no space is left".to_owned()));
         }
+        let folder = name.split('/').next().unwrap().to_owned();
+        *self.uploaded.borrow_mut().entry(folder).or_default() += parts.concat().len();
         let old = (self.files.borrow_mut()).insert(name.to_owned(), parts.concat().into());
         assert!(old.is_none() || !name.starts_with("data/"), "{name}");
         Ok(())
@@ -237,7 +245,8 @@ impl Host for Memory {
         self.notes.borrow_mut().push_str(text);
     }
 
-    fn progress(&self, _: &str, (done, _): (u64, u64), unit: &str) -> Result<()> {
+    fn progress(&self, _: &str, (done, total): (u64, u64), unit: &str) -> Result<()> {
+        self.progress.set((done, total));
         match unit == "keys" && self.interrupted_at.get() == Some(done) {
             true => Err(Error::Unavailable("interrupted".to_owned())),
             false => Ok(()),

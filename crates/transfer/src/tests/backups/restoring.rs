@@ -150,7 +150,7 @@ fn a_prefix_is_restored_and_aborted_without_touching_other_keys() {
 fn an_aborted_merge_leaves_only_whole_keys() {
     let (cluster, store, target) = (Fake::default(), Memory::default(), Fake::default());
     // The first batch ends within the second list.
-    let elements = format!(" {:01000}", 0).repeat(400);
+    let elements = format!(" {:04000}", 0).repeat(400);
     for n in 0..3 {
         ask(&cluster, Some(0), format!("RPUSH l{n}{elements}"));
     }

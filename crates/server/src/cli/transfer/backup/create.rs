@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use mds_backup::{COMMAND, Reads, Request, Snapshots, attempt, lower_priority, random};
+use mds_backup::{COMMAND, Reads, Request, Snapshots, attempt, lower_priority, pipelined, random};
 use mds_transfer::backup::{
     AHEAD_MS_MAX, Catalog, Create, Description, Keep, Manifest, Prune, Pruned, Retention,
 };
@@ -64,11 +64,9 @@ pub(super) fn create(args: &CreateArgs) -> Result<(), Failure> {
         seed: random(),
         ..Create::default()
     };
-    let created = options.run(
-        &Snapshots(&node, COMMAND),
-        &repository,
-        &Terminal::default(),
-    );
+    let created = pipelined(&Snapshots(&node, COMMAND), &location, |cuts, repository| {
+        options.run(cuts, repository, &Terminal::default())
+    });
     let created = created.map_err(|error| match error {
         Error::Unavailable(why) => Error::Unavailable(format!(
             "{why}\nThe backup was not completed. When the cause is gone, run the command again: \
