@@ -61,7 +61,7 @@ pub use import::{Importer, Mapping, Prefixes, Rules, Survey};
 pub use index::{Index, indexes_of};
 pub use loader::Loader;
 pub use obstacle::{Obstacle, Skip};
-pub use output::Storage;
+pub use output::{Destination, Storage};
 pub use pinned::{Pinned, Pins};
 pub use session::{Checkpoint, FollowOptions, Link, Note, Plan, Scope, Session, Slots, Stage};
 pub use transactions::Transaction;

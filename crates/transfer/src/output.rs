@@ -28,6 +28,27 @@ impl Storage for Cursor<Vec<u8>> {
     }
 }
 
+/// What takes the bytes of an output.
+#[expect(clippy::missing_errors_doc, reason = "errors are the implementer's")]
+pub trait Destination {
+    /// Appends bytes, or overwrites some that were appended together.
+    fn write_at(&mut self, position: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// Takes back all from this position on.
+    fn discard_from(&mut self, position: u64) -> io::Result<()>;
+}
+
+impl<F: Storage> Destination for F {
+    fn write_at(&mut self, position: u64, bytes: &[u8]) -> io::Result<()> {
+        self.seek(SeekFrom::Start(position))?;
+        self.write_all(bytes)
+    }
+
+    fn discard_from(&mut self, position: u64) -> io::Result<()> {
+        self.truncate(position)
+    }
+}
+
 pub(crate) struct Output<F> {
     file: F,
     /// The bytes in the file.
@@ -36,7 +57,7 @@ pub(crate) struct Output<F> {
     pub(crate) buffer: Vec<u8>,
 }
 
-impl<F: Storage> Output<F> {
+impl<F: Destination> Output<F> {
     /// `file` is empty.
     pub(crate) fn new(file: F) -> Output<F> {
         Output {
@@ -59,8 +80,7 @@ impl<F: Storage> Output<F> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.file.seek(SeekFrom::Start(self.written))?;
-        self.file.write_all(&self.buffer)?;
+        self.file.write_at(self.written, &self.buffer)?;
         self.written = self.position();
         self.buffer.clear();
         Ok(())
@@ -69,8 +89,7 @@ impl<F: Storage> Output<F> {
     /// Overwrites bytes that were added together.
     pub(crate) fn patch(&mut self, position: u64, bytes: &[u8]) -> io::Result<()> {
         let Some(at) = position.checked_sub(self.written) else {
-            self.file.seek(SeekFrom::Start(position))?;
-            return self.file.write_all(bytes);
+            return self.file.write_at(position, bytes);
         };
         self.buffer[at as usize..][..bytes.len()].copy_from_slice(bytes);
         Ok(())
@@ -79,7 +98,7 @@ impl<F: Storage> Output<F> {
     /// Takes back all from this position on.
     pub(crate) fn rewind(&mut self, position: u64) -> io::Result<()> {
         if position < self.written {
-            self.file.truncate(position)?;
+            self.file.discard_from(position)?;
             self.written = position;
         }
         self.buffer.truncate((position - self.written) as usize);

@@ -5,7 +5,7 @@
 //!
 //! 1. A transaction is sent only once it is complete. The next snapshot is taken only after the
 //!    socket has taken it, so a slow replica gets fewer and larger transactions.
-//! 2. The link holds at most two snapshots and one file, and each for a limited time.
+//! 2. The link holds at most two snapshots and one transaction, and each for a limited time.
 //! 3. An offset answers a client's question only if its snapshot was begun after that question.
 
 use std::io::{BufWriter, Write};
@@ -18,8 +18,8 @@ use mds_node::front::{LinkEvent, LinkReport, RdbOptions};
 use mds_node::wire::ReplicaLink;
 use mds_runtime::RdbCall;
 use mds_transfer::feed::{Abilities, Feed, PING, Progress, SILENCE_MS_MAX, Written};
-use mds_transfer::rdb::Writer;
-use mds_transfer::{Error, Result};
+use mds_transfer::rdb::{Layout, Streamed, Writer};
+use mds_transfer::{Destination, Error, Result};
 use mds_types::database::DATABASE_COUNT;
 use tempfile::SpooledTempFile;
 use tokio::sync::{Notify, mpsc, watch};
@@ -27,7 +27,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::snapshots::{NodeSnapshots, stopped};
-use super::{Pieces, make_file, send_content, send_error, send_file};
+use super::spool::{Spool, spare_disk_bytes};
+use super::{Pieces, file, send_content, send_error};
 use crate::App;
 
 /// The time between two snapshots, and the least one while clients ask for the offset.
@@ -54,8 +55,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The snapshot that a replica has is kept for so long. After that its changed keys are sent whole.
 const KEPT_MS_MAX: u64 = 30 * 60 * 1_000;
 
-/// A longer transaction waits in a file.
-const BYTES_IN_MEMORY_MAX: usize = 8 * 1024 * 1024;
+/// The second pass over the snapshot of a copy may take this many times as long as the first.
+const SECOND_PASS_FACTOR: u32 = 4;
 
 /// What the tasks of a link share.
 struct Link {
@@ -131,6 +132,13 @@ pub(super) async fn serve(app: Arc<App>, call: RdbCall, data_dir: PathBuf) {
         let _ = timeout(FAILED_COPY_PAUSE, link.pieces.closed()).await;
         send_error(&link.pieces, &ended).await;
     }
+}
+
+fn copy_writer<F: Destination>(destination: F, abilities: Abilities) -> Writer<F> {
+    let mut writer = Writer::new(destination, abilities.dialect());
+    // After a `SELECT` that fails, a replica would write into the wrong database.
+    writer.require_database(u64::from(DATABASE_COUNT) - 1);
+    writer
 }
 
 impl Link {
@@ -220,30 +228,33 @@ impl Link {
         let mut abilities = Abilities::of(options.valkey_version, options.is_redis_8);
         abilities.has_modules &= !self.state().may_lack_modules;
         let snapshots = snapshots.clone();
-        let data_dir = self.data_dir.clone();
-        let made = make_file(&self.pieces, move || {
-            let mut writer = Writer::new(snapshots.file_in(&data_dir)?, abilities.dialect());
-            // After a `SELECT` that fails, a replica would write into the wrong database.
-            writer.require_database(u64::from(DATABASE_COUNT) - 1);
+        let measured = file::measure(&self.pieces, move || {
+            let mut writer = copy_writer(Layout::default(), abilities);
             let feed = Feed::copy(
                 &*snapshots,
                 snapshots.partition_count,
                 abilities,
                 &mut writer,
             )?;
-            Ok((feed, writer.finish()?))
+            Ok((snapshots, feed, Layout::of(writer)?))
         });
-        let (feed, file) = made.await?;
-        let bytes = file.metadata()?.len();
+        let (snapshots, mut feed, layout) = measured.await?;
+        let bytes = layout.file_bytes();
         self.state().has_replied = true;
         let ReplicaLink { id, offset, .. } = &self.described;
         self.send(format!("+FULLRESYNC {id} {offset}\r\n").as_bytes())
             .await?;
         self.app.replica_link.on_copy();
         let patience = Duration::from_millis(SILENCE_MS_MAX)
+            + SECOND_PASS_FACTOR * self.began.elapsed()
             + Duration::from_nanos(bytes.saturating_mul(LOADING_NS_PER_BYTE));
+        let sent = file::send(&self.pieces, layout, move |file| {
+            let mut writer = copy_writer(file, abilities);
+            feed.write_copy(&*snapshots, &mut writer)?;
+            Streamed::finish(writer).map(|()| feed)
+        });
         let loaded = async {
-            send_file(&self.pieces, file).await?;
+            let feed = sent.await?;
             while self.state().progress.silence_ms(0).is_none() {
                 self.has_news.notified().await;
             }
@@ -310,7 +321,8 @@ impl Link {
         ping_due: &mut Instant,
     ) -> Result<(Feed, Result<(Written, SpooledTempFile)>)> {
         let snapshots = snapshots.clone();
-        let mut transaction = SpooledTempFile::new_in(BYTES_IN_MEMORY_MAX, &self.data_dir);
+        let app = self.app.clone();
+        let mut transaction = Spool::new(&self.data_dir, move || spare_disk_bytes(&app));
         let step = spawn_blocking(move || {
             let mut out = BufWriter::new(&mut transaction);
             let written = feed.step(&*snapshots, &mut out);
@@ -318,7 +330,7 @@ impl Link {
             let flushed = out.flush().map_err(|why| Error::Refused(why.to_string()));
             drop(out);
             let written = written.and_then(|written| flushed.map(|()| written));
-            (feed, written.map(|written| (written, transaction)))
+            (feed, written.map(|written| (written, transaction.file)))
         });
         let stepped = self.with_pings(ping_due, step).await?;
         stepped.map_err(|_| stopped())

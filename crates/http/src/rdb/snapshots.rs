@@ -5,8 +5,6 @@
 //! 1. Every request fails once the client has gone, or the node's disk is low.
 //! 2. All snapshots that were taken are released when this is dropped.
 
-use std::fs::File;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -60,12 +58,6 @@ impl NodeSnapshots {
         })
     }
 
-    /// A nameless file.
-    pub(super) fn file_in(&self, directory: &Path) -> Result<File> {
-        self.check_disk()?;
-        Ok(tempfile::tempfile_in(directory)?)
-    }
-
     /// Reads from the oldest snapshot, so that its members keep it.
     pub(super) fn keep_oldest(&self) {
         let Some((_, token)) = self.open().first().cloned() else {
@@ -82,7 +74,7 @@ impl NodeSnapshots {
     fn check_disk(&self) -> Result<()> {
         let troubles = self.app.database.condition().troubles;
         if (troubles.iter()).any(|trouble| matches!(trouble, Trouble::DiskLow { .. })) {
-            let why = "this node has no disk space for the file: use `mydatastore export`";
+            let why = "this node has no disk space for a snapshot: use `mydatastore export`";
             return Err(Error::Unavailable(why.to_owned()));
         }
         Ok(())

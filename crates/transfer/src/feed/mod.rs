@@ -85,34 +85,44 @@ impl Feed {
     pub fn copy(
         snapshots: &dyn Snapshots,
         partition_count: u16,
-        mut abilities: Abilities,
+        abilities: Abilities,
         sink: &mut dyn Sink,
     ) -> Result<Feed> {
-        let cut = take(snapshots, partition_count)?;
+        let mut feed = Feed {
+            partition_count,
+            abilities,
+            cut: take(snapshots, partition_count)?,
+            marks: Marks::new(),
+            libraries: None,
+            indexes: Vec::new(),
+            cache: PageCache::new(CACHE_BYTES),
+        };
+        let copied = feed.write_copy(snapshots, sink);
+        copied.inspect_err(|_| snapshots.release(&feed.cut.id))?;
+        Ok(feed)
+    }
+
+    /// Hands the first snapshot to a sink. Before the first step, that can be repeated.
+    ///
+    /// # Errors
+    /// As [`Feed::copy`].
+    pub fn write_copy(&mut self, snapshots: &dyn Snapshots, sink: &mut dyn Sink) -> Result<()> {
+        let cut = &self.cut;
         let records = Pinned {
             pins: snapshots,
-            cut: &cut,
-            partition_count,
+            cut,
+            partition_count: self.partition_count,
         };
         let mut copy = FullCopy {
             reader: Reader::new(&records),
             at_ms: cut.at_ms,
-            sink: Checked::for_copy(sink, &mut abilities),
+            sink: Checked::for_copy(sink, &mut self.abilities),
             libraries: None,
         };
-        let mut reader = ChangeReader::new(snapshots, &cut, |_| None);
-        let marks = read_partitions(&cut, |index| reader.partition(index, &mut copy));
-        let marks = marks.inspect_err(|_| snapshots.release(&cut.id))?;
-        let libraries = copy.libraries;
-        Ok(Feed {
-            partition_count,
-            abilities,
-            cut,
-            marks,
-            libraries,
-            indexes: Vec::new(),
-            cache: PageCache::new(CACHE_BYTES),
-        })
+        let mut reader = ChangeReader::new(snapshots, cut, |_| None);
+        self.marks = read_partitions(cut, |index| reader.partition(index, &mut copy))?;
+        self.libraries = copy.libraries;
+        Ok(())
     }
 
     /// The snapshot that the replica has, once it has applied all output.

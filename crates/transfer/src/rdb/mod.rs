@@ -12,11 +12,13 @@
 //! 2. It succeeds only if it has seen the end of the file, and the checksum is right.
 
 mod read;
+mod streamed;
 mod write;
 
 use mds_commands::rdb::VALKEY_VERSION;
 pub(crate) use mds_commands::rdb::{put_length, put_string};
 pub(crate) use read::{read, read_dump, version_of_dump};
+pub use streamed::{Layout, Streamed};
 pub(crate) use write::DumpWriter;
 pub use write::{Dialect, Writer};
 

@@ -14,12 +14,15 @@ use mds_commands::rdb::{
 use super::{code, header, put_length, put_string};
 use crate::builder::{Command, word};
 use crate::error::{refuse, shown};
-use crate::output::{Output, Storage};
+use crate::output::{Destination, Output, Storage};
 use crate::value::Id;
 use crate::{Key, Kind, Piece, Result, Sink};
 
 /// The bytes at which a node of a stream is full, as in Redis.
 const NODE_BYTES: usize = 4 * 1024;
+
+/// A shorter value stays in memory until it ends, so that its count needs no later correction.
+const BUFFERED_VALUE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Which server must read what the common version cannot hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +50,7 @@ struct Value {
 }
 
 impl Value {
-    fn begin<F: Storage>(
+    fn begin<F: Destination>(
         out: &mut Output<F>,
         kind: Kind,
         name: Option<&[u8]>,
@@ -91,7 +94,7 @@ impl Value {
         }
     }
 
-    fn piece<F: Storage>(&mut self, output: &mut Output<F>, piece: Piece) -> Result<()> {
+    fn piece<F: Destination>(&mut self, output: &mut Output<F>, piece: Piece) -> Result<()> {
         let (bytes, out) = (piece.bytes(), &mut output.buffer);
         match piece {
             Piece::Bytes(text) if self.kind == Kind::Json => json::put(out, &text),
@@ -146,7 +149,10 @@ impl Value {
                 }
             }
         }
-        Ok(output.spill()?)
+        if output.position() - self.type_at >= BUFFERED_VALUE_BYTES_MAX {
+            output.spill()?;
+        }
+        Ok(())
     }
 
     fn close_node(&mut self, out: &mut Vec<u8>) {
@@ -157,7 +163,7 @@ impl Value {
     }
 
     /// Returns the version that the value needs.
-    fn end<F: Storage>(self, out: &mut Output<F>) -> Result<u16> {
+    fn end<F: Destination>(self, out: &mut Output<F>) -> Result<u16> {
         let Ok(count) = u32::try_from(self.count) else {
             return refuse("the value has too many elements for an RDB file");
         };
@@ -179,7 +185,7 @@ pub struct Writer<F> {
     open: Option<(Bytes, u64, Value)>,
 }
 
-impl<F: Storage> Writer<F> {
+impl<F: Destination> Writer<F> {
     /// Writes into an empty file.
     pub fn new(file: F, dialect: Dialect) -> Writer<F> {
         let mut out = Output::new(file);
@@ -217,14 +223,20 @@ impl<F: Storage> Writer<F> {
         self.has_json
     }
 
+    pub(super) fn finish_without_checksum(mut self) -> Result<F> {
+        self.out.buffer.push(code::END);
+        self.out.patch(0, header(self.version).as_bytes())?;
+        Ok(self.out.finish()?)
+    }
+}
+
+impl<F: Storage> Writer<F> {
     /// Completes the file. It is read once more for the checksum.
     ///
     /// # Errors
     /// Those of the file.
-    pub fn finish(mut self) -> Result<F> {
-        self.out.buffer.push(code::END);
-        self.out.patch(0, header(self.version).as_bytes())?;
-        let mut file = self.out.finish()?;
+    pub fn finish(self) -> Result<F> {
+        let mut file = self.finish_without_checksum()?;
         file.seek(SeekFrom::Start(0))?;
         let (mut checksum, mut buffer) = (CHECKSUM.digest(), vec![0; 64 * 1024]);
         while let count @ 1.. = file.read(&mut buffer)? {
@@ -235,7 +247,7 @@ impl<F: Storage> Writer<F> {
     }
 }
 
-impl<F: Storage> Sink for Writer<F> {
+impl<F: Destination> Sink for Writer<F> {
     fn begin(&mut self, key: &Key) -> Result<()> {
         self.require_database(key.database);
         self.has_json |= key.kind == Kind::Json;
@@ -265,7 +277,7 @@ impl<F: Storage> Sink for Writer<F> {
         if let Some((.., value)) = self.open.take() {
             self.version = self.version.max(value.end(&mut self.out)?);
         }
-        Ok(())
+        Ok(self.out.spill()?)
     }
 
     fn discard(&mut self) -> Result<()> {
