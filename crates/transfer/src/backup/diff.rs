@@ -1,8 +1,8 @@
 //! The difference between a backup and a snapshot, partition by partition. Increments and deltas
 //! are both made of it.
 //!
-//! The backup is read only if [the changes](crate::changes) of a partition are unknown. It is then
-//! compared with a full read.
+//! If [the changes](crate::changes) of a partition are unknown, the backup is compared with a full
+//! read.
 //!
 //! **Invariant**: the backup with the difference applied equals a full read of the snapshot.
 
@@ -16,6 +16,7 @@ use super::data_file::Summary;
 use super::events::CLUSTER_PORT;
 use super::layers::Layers;
 use super::manifest::Partition;
+use super::repeats::Repeats;
 use super::tally::Tally;
 use crate::Result;
 use crate::changes::{ChangeReader, PartitionRead, Visitor};
@@ -80,6 +81,7 @@ impl<'a> Differ<'a> {
             base,
             target,
             is_full_read: false,
+            repeats: Repeats::of(state),
             tally: state.tally.clone(),
             cluster_port_flush: state.flushes.get(&CLUSTER_PORT).copied(),
             page_bytes: 0,
@@ -133,6 +135,7 @@ struct PartitionDifference<'a, 'b> {
     base: &'a mut Layers<'b>,
     target: &'a mut dyn Target,
     is_full_read: bool,
+    repeats: Repeats,
     tally: Tally,
     cluster_port_flush: Option<u64>,
     page_bytes: usize,
@@ -168,7 +171,7 @@ impl Visitor for PartitionDifference<'_, '_> {
         }
         if self.is_full_read {
             compare(self.partition, Some(record), self.base, self.target)?;
-        } else if is_changed {
+        } else if is_changed && !self.repeats.has(record, self.base) {
             add(self.partition, record, self.target)?;
         }
         self.tally.add(record, self.at_ms, self.is_full_read);

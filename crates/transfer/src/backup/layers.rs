@@ -245,11 +245,16 @@ impl<'a> Layers<'a> {
 
     /// The record at a key. The position is lost.
     pub(super) fn find(&mut self, key: &[u8]) -> Result<Option<Record>> {
-        self.least = Vec::from_iter(self.layer_of(key)?);
-        match self.peek() {
+        match self.find_summary(key)? {
             Some(_) => self.record(),
             None => Ok(None),
         }
+    }
+
+    /// As [`Layers::find`], without fetching the value.
+    pub(super) fn find_summary(&mut self, key: &[u8]) -> Result<Option<Summary>> {
+        self.least = Vec::from_iter(self.layer_of(key)?);
+        Ok(self.peek().map(|(_, summary)| summary))
     }
 
     /// The newest layer that has an entry for a key. The position is lost.

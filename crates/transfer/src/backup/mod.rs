@@ -9,7 +9,7 @@
 //! | `manifest.rs` | the document that makes files a backup |
 //! | `layers.rs` | a partition's full layer and its increments, read as one |
 //! | `repository.rs`, `lock.rs` | the backups in one location, and who may change them |
-//! | `diff.rs`, `tally.rs` | what has changed since the last cut |
+//! | `diff.rs`, `repeats.rs`, `tally.rs` | what has changed since the last cut |
 //! | `create.rs`, `ancestry.rs`, `scrub.rs`, `outbox.rs` | taking a backup |
 //! | `chain.rs`, `delta.rs`, `events.rs` | continuing one with deltas |
 //! | `catalog.rs`, `lineage.rs`, `graph.rs` | what a location has, and in which order |
@@ -52,6 +52,7 @@ mod manifest;
 mod outbox;
 mod plan;
 mod prune;
+mod repeats;
 mod repository;
 mod restore;
 mod retention;

@@ -220,6 +220,18 @@ fn a_month_of_hourly_backups_stores_the_data_once() {
 }
 
 #[test]
+fn keys_that_are_listed_again_without_a_change_are_not_stored_again() {
+    let mut replica = Replica::new(500, 1_000, 1);
+    replica.writes_per_cut = 20;
+    let store = Memory::default();
+    let full = store.create(&replica, Create::default()).unwrap().manifest;
+    replica.log.borrow_mut().extend_from_within(..);
+    let next = store.create(&replica, Create::default()).unwrap().manifest;
+    replica.assert_equals(&store, &next);
+    assert!(next.added_bytes() < full.bytes() / 10);
+}
+
+#[test]
 fn increments_and_their_merges_cost_the_same_at_ten_times_the_size() {
     let [small, large] = [300, 3_000].map(|key_count| {
         let replica = Replica::new(key_count, 200, 1);
