@@ -66,7 +66,7 @@ impl Outbox {
         });
     }
 
-    fn push(&self, message: Outgoing) {
+    pub(crate) fn push(&self, message: Outgoing) {
         let mut waiting = lock(&self.0);
         if waiting.messages.len() < MESSAGES_MAX {
             waiting.messages.push_back(message);

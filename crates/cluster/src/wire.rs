@@ -17,8 +17,8 @@ use crate::view::TransitionView;
 /// First byte of an encoded envelope.
 const ENVELOPE_FORMAT_2: u8 = 2;
 
-/// Bytes of one control message at most; longer ones are dropped. A snapshot of the largest
-/// cluster stays well below.
+/// Bytes of one control message at most; longer ones are dropped. Those that hold the
+/// cluster's state travel in pieces.
 pub(crate) const CONTROL_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A message, with what the receiver needs to check it.
@@ -94,6 +94,26 @@ pub(crate) enum Body {
     SupportsLevel { level: FeatureLevel },
     /// Asks the leader to reach this epoch ahead of its schedule. It needs feature level 10.
     WantEpoch { epoch: Epoch },
+    /// Stands for a long message, which the receiver fetches in pieces.
+    Offer(Offer),
+    /// Asks for the piece of an offered message that begins at `offset`.
+    FetchPiece { digest: u128, offset: u64 },
+    /// The reply to [`Body::FetchPiece`].
+    Piece {
+        digest: u128,
+        offset: u64,
+        bytes: Vec<u8>,
+    },
+}
+
+/// A long message.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Offer {
+    /// The ID of its request. In the encoded [`Body`] that is zero, so repetitions are equal.
+    pub(crate) id: u64,
+    /// The hash and the length of the encoded [`Body`].
+    pub(crate) digest: u128,
+    pub(crate) length: u64,
 }
 
 /// The reply to a candidate for founder.

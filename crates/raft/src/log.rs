@@ -51,6 +51,10 @@ const SYNCED_LENGTH: &str = "raft/synced";
 /// commits, as in a long partition, would otherwise grow it for ever.
 const REWRITE_BYTES: u64 = 8 * 1024 * 1024;
 
+/// An append ends with the entry that reaches this size, because it has to arrive within a
+/// heartbeat, also on a thin link.
+const APPEND_BYTES_MAX: usize = 64 * 1024;
+
 // Frame kinds. The number is the encoding.
 const ENTRY: u8 = 1;
 const VOTE: u8 = 2;
@@ -434,6 +438,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
             .range(range)
             .map(|(_, entry)| entry.clone())
             .collect())
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        let mut bytes = Vec::new();
+        for (_, entry) in lock(&self.0).entries.range(start..end) {
+            entries.push(entry.clone());
+            bytes = postcard::to_extend(entry, bytes).map_err(io::Error::other)?;
+            if bytes.len() >= APPEND_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(entries)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -406,7 +406,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let last = snapshot.meta.last_log_id;
-        // The whole state is a few hundred bytes for each member: one message.
+        // A long snapshot travels in pieces. After a timeout, the next attempt continues them.
         let rpc = RaftRpc::Snapshot {
             vote,
             meta: snapshot.meta,

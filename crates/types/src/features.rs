@@ -183,6 +183,12 @@ impl FeatureLevel {
     /// Backups have format 4, whose blocks are compressed with Zstandard.
     pub const ZSTD_BACKUPS: FeatureLevel = FeatureLevel(15);
 
+    /// Copies have a window of pages in their stored form, and the ledger has checkpoints.
+    pub const BULK_COPIES: FeatureLevel = FeatureLevel(15);
+
+    /// Control messages that hold the cluster's state travel in pieces.
+    pub const STATE_IN_PIECES: FeatureLevel = FeatureLevel(15);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(15);
 }

@@ -11,6 +11,7 @@ use mds_types::NodeId;
 
 use super::Control;
 use super::local::LocalNode;
+use super::pieces::Next;
 use super::relay::split_request_id;
 use super::requests::force_new_cluster;
 use super::send::forward;
@@ -95,7 +96,34 @@ impl Control {
         if is_ours && !local.start.remembers(envelope.to_nonce) {
             return local.refuse(start_number_used(local.start.boot));
         }
-        match envelope.body {
+        // A plan is sent to a former cluster, so its transfer may cross clusters.
+        let is_related =
+            || cluster == local.cluster() || force_new_cluster::comes_from(local, cluster);
+        let now_ns = local.now_ns;
+        let next = match envelope.body {
+            Body::Offer(offer) if is_related() => self.pieces.on_offer(from, offer, now_ns),
+            Body::Piece {
+                digest,
+                offset,
+                bytes,
+            } if is_related() => {
+                self.force_new_cluster.on_piece(now_ns);
+                self.pieces.on_piece(from, digest, offset, &bytes, now_ns)
+            }
+            body => Some(Next::Deliver(body)),
+        };
+        let body = match next {
+            Some(Next::Deliver(body)) => body,
+            Some(Next::Fetch(request)) => return local.outbox.send_to_start(from, addr, request),
+            None => return,
+        };
+        match body {
+            Body::Offer(_) | Body::Piece { .. } => local.counters.foreign_messages += 1,
+            Body::FetchPiece { digest, offset } => {
+                if let Some(piece) = self.pieces.piece(from, addr, digest, offset, now_ns) {
+                    local.outbox.push(piece);
+                }
+            }
             Body::SwitchCluster { plan } => {
                 self.force_new_cluster.on_plan(local, from, addr, *plan)
             }

@@ -28,6 +28,7 @@
 //! | `member/` | What every member does: announcing its start, reporting, entering the ring |
 //! | `leader/` | The tasks of the Raft leader |
 //! | `requests/` | Administrators' requests: ring changes, and forcing a new cluster |
+//! | `pieces` | The transfer of messages that hold the cluster's state |
 //! | `relay`, `send` | Outgoing messages, and their routes around broken links |
 //! | `publisher` | The [`ClusterView`] |
 //! | `dispatch` | Incoming messages: checks them, and calls the part that they are for |
@@ -41,6 +42,7 @@ mod dispatch;
 mod leader;
 mod local;
 mod member;
+mod pieces;
 mod publisher;
 mod relay;
 mod requests;
@@ -79,6 +81,7 @@ pub struct Control {
     leader: leader::Leader,
     ring_changes: ring::RingChanges,
     force_new_cluster: force_new_cluster::ForceNewCluster,
+    pieces: pieces::Pieces,
     relays: relay::Relays,
     rejoin: rejoin::Rejoin,
     ring_entry: ring_entry::RingEntry,
@@ -135,6 +138,7 @@ impl Control {
             leader: leader::Leader::new(local.config.epoch_interval_ms),
             ring_changes: ring::RingChanges::default(),
             force_new_cluster: force_new_cluster::ForceNewCluster::new(successor),
+            pieces: pieces::Pieces::default(),
             relays: relay::Relays::default(),
             rejoin: rejoin::Rejoin::default(),
             ring_entry: ring_entry::RingEntry::default(),
@@ -267,6 +271,7 @@ impl Control {
         self.announcer.keep_committed_start(local);
         self.relays.retain(|node| local.knows(node));
         local.forget_distances();
+        self.pieces.drop_idle(local.now_ns);
         self.bootstrap.advance(local);
         self.rejoin.probe(local);
         self.bootstrap.invite(local);
@@ -300,6 +305,7 @@ impl Control {
     pub fn outputs(&mut self) -> ControlOutputs {
         let mut encoder = send::Encoder {
             local: &mut self.local,
+            pieces: &mut self.pieces,
             relays: &mut self.relays,
             clock_us: self.clocks.own_us(),
             plan: self.bootstrap.plan(),

@@ -141,6 +141,11 @@ impl Relays {
         let asked = match &message.body {
             Body::Relay(_) => return None,
             Body::RaftRequest { .. } | Body::Invite { .. } => self.ask(message.to, now_ns),
+            // They take the route that the heartbeats have found.
+            Body::Offer(_) | Body::Piece { .. } => {
+                let route = self.routes.get(&message.to);
+                route.map(|route| route.hops).filter(|hops| *hops > 0)
+            }
             _ => None,
         };
         asked.max(self.tell(message.to, now_ns))

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use mds_types::{ClusterId, NodeId};
 
 use super::local::LocalNode;
+use super::pieces::Pieces;
 use super::relay::{Relays, draw_relays, mark_relayed};
 use crate::bootstrap_plan::BootstrapPlan;
 use crate::outbox::Outgoing;
@@ -12,6 +13,7 @@ use crate::wire::{Body, Envelope, Relay};
 /// Encodes the messages in the outbox.
 pub(super) struct Encoder<'a> {
     pub(super) local: &'a mut LocalNode,
+    pub(super) pieces: &'a mut Pieces,
     pub(super) relays: &'a mut Relays,
     /// This node's wall clock.
     pub(super) clock_us: u64,
@@ -27,7 +29,9 @@ impl Encoder<'_> {
             return Vec::new();
         }
         let mut messages = Vec::with_capacity(queued.len());
-        for message in queued {
+        for mut message in queued {
+            let level = || self.local.consensus.state(|state| state.level);
+            self.pieces.offer(&mut message, level, self.local.now_ns);
             (self.local.distances).sent(message.to, &message.body, self.local.now_ns);
             for (node, relay) in self.relays_of(&message).unwrap_or_default() {
                 if let Some(addr) = self.address(node)

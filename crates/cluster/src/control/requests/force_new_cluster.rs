@@ -145,6 +145,14 @@ impl ForceNewCluster {
         }
     }
 
+    /// The poll waits while a long answer is arriving.
+    pub(crate) fn on_piece(&mut self, now_ns: u64) {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.deadline_ns = now_ns.saturating_add(ANSWERS_NS);
+            attempt.unseen_until_ns = now_ns.saturating_add(UNSEEN_NS);
+        }
+    }
+
     /// Answers another node's poll.
     pub(crate) fn on_survivor_asked(
         &mut self,

@@ -27,7 +27,7 @@ fn gather(world: &mut World) {
 }
 
 /// Kills nodes and waits until those that are left know it.
-fn lose(world: &mut World, lost: &[usize]) -> BTreeSet<NodeId> {
+pub(super) fn lose(world: &mut World, lost: &[usize]) -> BTreeSet<NodeId> {
     let ids = lost.iter().map(|node| world.id(*node)).collect();
     for node in lost {
         world.crash(*node, true);
@@ -64,7 +64,7 @@ fn refusal(world: &mut World, node: usize, lost: Option<BTreeSet<NodeId>>) -> St
 
 /// Forms the cluster anew through a node, as an administrator does: looks, and agrees.
 #[track_caller]
-fn form_anew(world: &mut World, node: usize) -> ClusterId {
+pub(super) fn form_anew(world: &mut World, node: usize) -> ClusterId {
     let lost = look(world, node).lost_nodes();
     world.reform(node, Some(lost));
     match answer(world, node) {
@@ -79,7 +79,7 @@ fn ring(world: &World, node: usize) -> BTreeSet<NodeId> {
 }
 
 /// All these are active in one cluster, whose ring they are, and everybody has settled on that.
-fn are_the_cluster(world: &World, nodes: &[usize]) -> bool {
+pub(super) fn are_the_cluster(world: &World, nodes: &[usize]) -> bool {
     let ids: BTreeSet<NodeId> = nodes.iter().map(|node| world.id(*node)).collect();
     let clusters: BTreeSet<ClusterId> =
         nodes.iter().map(|node| world.view(*node).cluster).collect();

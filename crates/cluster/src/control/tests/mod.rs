@@ -9,6 +9,7 @@ mod fuzz;
 mod hosts;
 mod life;
 mod links;
+mod pieces;
 mod regions;
 mod rings;
 mod sim;
