@@ -29,6 +29,30 @@ const DISTANT_TIMEOUT_MS_MAX: u32 = 5_000;
 /// It does so in steps of this, so that the time does not change with each measurement.
 const DISTANT_TIMEOUT_STEP_MS: u32 = 500;
 
+/// The rate and the sizes of copies. Only tests change the sizes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CopyConfig {
+    /// The most bytes of records that copies and repairs bring to this node in a second.
+    pub bytes_per_s: u64,
+    /// The size of a page on a thin link. On a fast one, pages are up to four times as large.
+    pub page_bytes: usize,
+    /// A pass records its position after so many pages.
+    pub checkpoint_pages: u32,
+    /// A run for direct ingestion has at most so many pages.
+    pub run_pages: u32,
+}
+
+impl Default for CopyConfig {
+    fn default() -> Self {
+        CopyConfig {
+            bytes_per_s: 64 * 1024 * 1024,
+            page_bytes: 128 * 1024,
+            checkpoint_pages: 64,
+            run_pages: 256,
+        }
+    }
+}
+
 /// The settings of a [`Core`](crate::Core).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CoreConfig {
@@ -56,6 +80,8 @@ pub struct CoreConfig {
     pub scrub_interval_ms: u64,
     /// At this rate at most, records and index rows in a second.
     pub scrub_rows_per_s: u32,
+    /// The rate and the sizes of copies.
+    pub copies: CopyConfig,
     /// The memory limit.
     pub memory: Memory,
 }
@@ -121,6 +147,7 @@ impl Default for CoreConfig {
             clock_skew_us_max: CLOCK_SKEW_US_MAX,
             scrub_interval_ms: SCRUB_INTERVAL_MS,
             scrub_rows_per_s: SCRUB_ROWS_PER_S,
+            copies: CopyConfig::default(),
             memory: Memory::default(),
         }
     }

@@ -55,6 +55,6 @@ pub mod sync_io;
 pub mod ticker;
 pub mod wire;
 
-pub use self::config::CoreConfig;
+pub use self::config::{CopyConfig, CoreConfig};
 pub use self::core::{CLOSED_BEHIND, Core};
 pub use self::hooks::Hooks;

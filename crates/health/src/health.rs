@@ -89,6 +89,9 @@ pub struct NodeHealth {
     pub single: Option<String>,
     /// Hints that other nodes store for it.
     pub missed_writes: u64,
+    /// Its progress, while it has partitions to copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copying: Option<crate::CopyProgress>,
     /// Whether it may be restarted now.
     pub restart: Restart,
 }

@@ -45,7 +45,7 @@ pub use health::{
     RegionHealth, RegionLag, RegionLoss, Restart, RestartAnswer,
 };
 pub use layout::Layout;
-pub use report::{Answer, Disk, LinkState, RedisReplica, Report};
+pub use report::{Answer, CopyProgress, Disk, LinkState, RedisReplica, Report};
 pub use words::shell_word;
 
 use cluster::Cluster;
@@ -71,6 +71,10 @@ pub fn assess(
         down_since_ms: node.down_since_ms(),
         single: node.report().and_then(|report| report.single.clone()),
         missed_writes: node.missed_writes,
+        copying: node
+            .report()
+            .filter(|report| report.partitions_to_copy > 0)
+            .map(|report| report.copying),
         restart,
     });
     Health {

@@ -46,6 +46,34 @@ pub enum LinkState {
     Closed,
 }
 
+/// How far a node is with the partitions that it copies or refills.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct CopyProgress {
+    /// The bytes that have come since the ring change or the node started.
+    pub bytes: u64,
+    /// An estimate of the bytes that are left.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_left: Option<u64>,
+    /// The time for those at the rate so far.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seconds_left: Option<u64>,
+}
+
+impl std::fmt::Display for CopyProgress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} done", mds_units::size_text(self.bytes))?;
+        let size = self.bytes_left.map(mds_units::size_text);
+        let time = self
+            .seconds_left
+            .map(|seconds| mds_units::duration_text(seconds.saturating_mul(1_000)));
+        match (size, time) {
+            (Some(size), Some(time)) => write!(f, ", about {size} and {time} remaining"),
+            (Some(one), None) | (None, Some(one)) => write!(f, ", about {one} remaining"),
+            (None, None) => Ok(()),
+        }
+    }
+}
+
 /// What one node says about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
@@ -103,6 +131,9 @@ pub struct Report {
     pub partitions_held: u64,
     /// Partitions that it still has to copy from other replicas.
     pub partitions_to_copy: u64,
+    /// How far it is with them.
+    #[serde(default)]
+    pub copying: CopyProgress,
     /// Databases of which it has missed batches that are not verified yet.
     pub gaps: u64,
     /// Databases in which it is catching up in order.

@@ -158,6 +158,8 @@ pub(super) fn copying_body(copying: &Copying) -> CopyingBody {
         unverified: copying.unverified,
         records: copying.records,
         bytes: copying.bytes,
+        bytes_left: copying.bytes_left,
+        seconds_left: copying.seconds_left,
     }
 }
 

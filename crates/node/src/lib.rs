@@ -51,7 +51,7 @@ pub use mds_dynamo::observe::{digest, epoch_set};
 pub use mds_dynamo::replica::outbox::STORE_BACKLOG_MAX;
 pub use mds_dynamo::replica::self_repair::{RepairStep, salvage_order};
 pub use mds_dynamo::slab::Slab;
-pub use mds_dynamo::{CLOSED_BEHIND, CoreConfig, listing, memory, sync_io, wire};
+pub use mds_dynamo::{CLOSED_BEHIND, CopyConfig, CoreConfig, listing, memory, sync_io, wire};
 
 pub use self::codec::publish_of;
 pub use self::config::{GcConfig, LayerConfig};

@@ -66,6 +66,7 @@ const SETTINGS: &[(&str, Kind)] = &[
     ("raft_election_timeout_ms", Number(50..=600_000)),
     ("scrub_interval_ms", Number(0..=365 * DAY_MS)),
     ("scrub_rows_per_s", Number(1..=u32::MAX as u64)),
+    ("copy_bytes_per_s", Number(1 << 20..=1 << 40)),
     ("stop_notice_ms", Number(0..=600_000)),
     ("on_stop", Ruled(&["stay"])),
     ("leave_timeout_ms", Number(1_000..=DAY_MS)),

@@ -43,6 +43,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_types::{Epoch, NodeId, planted};
 
+use crate::pass::{Position, Positions};
 use crate::verification::chain;
 
 /// The chain of a partition whose watermark was raised to `target` by a full repair.
@@ -285,6 +286,35 @@ impl FullRepair {
                 member.is_pulled = true;
                 self.has_sufficient_pass |= pass.is_sufficient;
             }
+        }
+    }
+
+    /// Where the passes can resume after a restart. A pass that has met a contradiction has to
+    /// meet it again.
+    pub fn positions(&self) -> Positions {
+        let position = |member: &Member| match &member.pass {
+            _ if member.contradicts => Position::Start,
+            _ if member.is_pulled => Position::End,
+            Some(Pass {
+                after: Some(key), ..
+            }) => Position::After(key.clone()),
+            _ => Position::Start,
+        };
+        self.members
+            .iter()
+            .map(|(node, member)| (*node, position(member)))
+            .collect()
+    }
+
+    /// Continues from [`FullRepair::positions`] of the same target and version of the rings.
+    pub fn resume(&mut self, positions: &Positions) {
+        for (node, member) in &mut self.members {
+            let position = positions.get(node);
+            member.is_pulled = position == Some(&Position::End);
+            member.pass = position.and_then(Position::key).map(|key| Pass {
+                after: Some(key),
+                is_sufficient: false,
+            });
         }
     }
 

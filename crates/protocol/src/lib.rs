@@ -18,6 +18,7 @@ pub mod full_repair;
 #[cfg(test)]
 mod golden;
 pub mod merkle;
+pub mod pass;
 pub mod placement;
 pub mod quorum;
 pub mod round_trips;

@@ -34,17 +34,21 @@
 //! partition   settled 8 | chain 16 | collected 8 | wiped at segment 8 | state 1
 //!     (Streaming) source settled 8 | source chain 16 | after length 2 | after
 //!     (format 2)  repair target 8
+//!     (format 3)  repair target 8 | checkpoint
 //! ```
 //!
 //! Format 2 is written only while some partition has a repair target, so a ledger stays readable
-//! for versions without full repair until the cluster has used it.
+//! for versions without full repair until the cluster has used it. Likewise, format 3 is written
+//! only while some partition has a [`Checkpoint`].
 
+mod checkpoint;
 mod file;
 
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::limits::SLOT_COUNT;
 use mds_types::{Epoch, Kind, PartitionId, TopologyVersion};
 
+pub use checkpoint::{Checkpoint, CheckpointScope};
 pub(crate) use file::{ChangeError, LedgerFile};
 
 /// Bytes of the key up to which a stream has come that are kept. Of a longer key its beginning is
@@ -57,6 +61,7 @@ const LEDGER_BYTES_MAX: usize =
 
 const FORMAT_1: u8 = 1;
 const FORMAT_2: u8 = 2;
+const FORMAT_3: u8 = 3;
 const PARTITION_BYTES: usize = 8 + 16 + 8 + 8 + 1;
 const STREAM_BYTES: usize = 8 + 16 + 2;
 
@@ -124,6 +129,8 @@ pub struct PartitionLedger {
     pub wiped_at_segment: u64,
     /// Whether and how the partition is here.
     pub state: PartitionState,
+    /// Where its refill or full repair resumes.
+    pub checkpoint: Option<Checkpoint>,
 }
 
 impl PartitionLedger {
@@ -134,6 +141,7 @@ impl PartitionLedger {
             collected: Epoch(0),
             repair_target: Epoch(0),
             wiped_at_segment: 0,
+            checkpoint: None,
             state: PartitionState::Held,
         }
     }
@@ -212,6 +220,7 @@ impl Ledger {
             collected: Epoch(0),
             repair_target: Epoch(0),
             wiped_at_segment: 0,
+            checkpoint: None,
             state: PartitionState::Absent,
         };
         self.partitions
@@ -302,10 +311,13 @@ impl Ledger {
 
     /// The oldest format that can hold this ledger.
     fn format(&self) -> u8 {
-        let mut entries = self.partitions.iter();
-        match entries.any(|entry| entry.repair_target > Epoch(0)) {
-            true => FORMAT_2,
-            false => FORMAT_1,
+        let entries = || self.partitions.iter();
+        if entries().any(|entry| entry.checkpoint.is_some()) {
+            FORMAT_3
+        } else if entries().any(|entry| entry.repair_target > Epoch(0)) {
+            FORMAT_2
+        } else {
+            FORMAT_1
         }
     }
 
@@ -343,7 +355,7 @@ impl Ledger {
     /// Takes over what is not about partitions; the format, and how many of those follow.
     fn take_head(&mut self, bytes: &mut Bytes) -> Option<(u8, u16)> {
         let format = bytes.try_get_u8().ok()?;
-        if !matches!(format, FORMAT_1 | FORMAT_2) {
+        if !matches!(format, FORMAT_1..=FORMAT_3) {
             return None;
         }
         self.closed = Epoch(bytes.try_get_u64_le().ok()?);
@@ -374,8 +386,11 @@ fn put_partition(format: u8, entry: &PartitionLedger, out: &mut Vec<u8>) {
             out.put_slice(after);
         }
     }
-    if format == FORMAT_2 {
+    if format >= FORMAT_2 {
         out.put_u64_le(entry.repair_target.0);
+    }
+    if format >= FORMAT_3 {
+        checkpoint::put(entry.checkpoint.as_ref(), out);
     }
 }
 
@@ -404,8 +419,12 @@ fn take_partition(format: u8, bytes: &mut Bytes) -> Option<PartitionLedger> {
         _ => return None,
     };
     let repair_target = match format {
-        FORMAT_2 => Epoch(bytes.try_get_u64_le().ok()?),
+        FORMAT_2.. => Epoch(bytes.try_get_u64_le().ok()?),
         _ => Epoch(0),
+    };
+    let checkpoint = match format {
+        FORMAT_3.. => checkpoint::take(bytes)?,
+        _ => None,
     };
     Some(PartitionLedger {
         settled,
@@ -414,6 +433,7 @@ fn take_partition(format: u8, bytes: &mut Bytes) -> Option<PartitionLedger> {
         repair_target,
         wiped_at_segment,
         state,
+        checkpoint,
     })
 }
 

@@ -3,7 +3,8 @@
 //! All user data enters through [`Store::merge_joint`]: a record that wins over what is there,
 //! by the merge law, is appended to the log as one frame (so the record and its epoch row cannot
 //! part), becomes visible in the active table, and reaches the engine and the epoch index in the
-//! background. A record that does not win leaves no trace.
+//! background. A record that does not win leaves no trace. Only the settled records of a copy may
+//! bypass that (see the `ingestion` module).
 //!
 //! There is one writer, [`Store`], so comparing and writing need no lock per key; any number of
 //! [`StoreReader`]s; and one [`Flusher`] at a time.
@@ -41,6 +42,7 @@ mod damage;
 mod damage_record;
 mod flush;
 mod index_loss;
+mod ingestion;
 mod judge;
 mod listing;
 mod manifest;
@@ -59,6 +61,8 @@ mod scrub;
 mod sequence;
 mod shared;
 mod skips;
+mod stored_page;
+mod summary;
 mod tracking;
 mod trust;
 mod unchecked;
@@ -98,6 +102,7 @@ pub use self::acceptor::{Held, Prepare, PrepareReply, Undecided};
 pub use self::collect::{Collected, Dead};
 pub use self::compression::Compression;
 pub use self::flush::Flusher;
+pub use self::ingestion::SettledRecords;
 pub use self::listing::{KeyPage, KeySpan};
 pub use self::many::{KeyQuery, KeyState};
 pub use self::options::{
@@ -113,11 +118,13 @@ pub use self::rows::RowPage;
 pub use self::scrub::{RangeOf, Scrub, ScrubFinding, ScrubOptions, ScrubStep, SettledRange};
 pub use self::sequence::{Acceptors, Applied, SequenceRefusal};
 pub use self::shared::StoreStats;
+pub use self::stored_page::{StoredPage, StoredRecord};
+pub use self::summary::{Deadline, Describe, DuePage, Facts, NoTotals, PartitionTotals, Totals};
 pub use self::watermarks::{SettleOutcome, Settlement};
 pub use self::wipe::WipeProgress;
 pub use crate::epoch_index::Leaves;
 pub use crate::error::StoreError;
-pub use crate::ledger::{Ledger, PartitionLedger, PartitionState};
+pub use crate::ledger::{Checkpoint, CheckpointScope, Ledger, PartitionLedger, PartitionState};
 
 /// Why a record comes: it decides until when it may.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -362,6 +369,11 @@ impl Store {
                     self.unbatched_max = self.unbatched_max.map(|it| it.max(record.version));
                     self.note_unbatched(record);
                 }
+                if matches!(purpose, Purpose::Rebuild { .. }) && *outcome == Merged::Applied {
+                    let partition = self.reader().partition_of(&record.key);
+                    let summary = &mut self.shared.tables.write().summary;
+                    summary.note_loss(self.log.id(), partition, &record.key);
+                }
             }
             self.commit_joint(&judged.accepted, &judged.joints)?;
             let records = judged
@@ -569,7 +581,10 @@ impl Store {
     fn make_room(&mut self, bytes: usize) -> Result<bool, StoreError> {
         let segment = self.log.id();
         let length = self.segment_bytes() + bytes as u64;
-        let overhead = self.shared.tables.read().active.overhead_bytes();
+        let overhead = {
+            let tables = self.shared.tables.read();
+            tables.active.overhead_bytes() + tables.summary.bytes_of(segment)
+        };
         let is_table_full = length + overhead as u64 > self.shared.options.table_bytes_max as u64;
         if length > self.segment_bytes_max() || is_table_full {
             self.freeze()?;
@@ -703,6 +718,7 @@ impl Store {
         self.shared.check_sound()?;
         self.bookmark.take_if(|it| it.has_expired(mono_ns));
         self.cut_for_tombstones(mono_ns)?;
+        self.tick_summary(mono_ns)?;
         self.log.write_deferred_if_idle().map_err(|error| {
             self.shared
                 .poison(format!("cannot append to the WAL: {error}"))
@@ -744,7 +760,9 @@ impl Store {
     /// Whether there is work for the flusher: a table waits, or one of its chores.
     pub fn wants_flush(&self) -> bool {
         self.shared.wants_flush()
+            || self.shared.ingestion.lock().is_waiting()
             || self.shared.conversion.is_due()
+            || self.shared.wants_summary()
             || self.shared.chores.lock().is_any_due()
             || self.shared.runs.damaged_epoch().is_some()
     }
@@ -780,6 +798,7 @@ struct Tables {
     /// What this replica has promised and accepted of each database's sequence.
     acceptors: Acceptors,
     order: order::Order,
+    summary: summary::Summary,
 }
 
 impl Tables {
@@ -790,6 +809,7 @@ impl Tables {
         payloads: impl Iterator<Item = Bytes>,
         replaced: &mut Replaced,
     ) {
+        let segment = self.active.segment();
         let mut groups = accepted.chunks(GROUP_KEYS);
         for (at, (accepted, payload)) in accepted.iter().zip(payloads).enumerate() {
             if at.is_multiple_of(GROUP_KEYS)
@@ -801,10 +821,19 @@ impl Tables {
             let (partition, record) = (accepted.partition, accepted.record);
             match accepted.what {
                 What::Record => {
-                    let old = self.active.put(partition, record, payload);
+                    let old = self.active.put(partition, record, payload.clone());
+                    let new = (accepted, &payload);
+                    (self.summary).note(segment, new, old.as_ref(), &self.acceptors);
                     replaced.note(accepted, old, &mut self.active);
                 }
-                What::Removal => self.active.put_gone(partition, record, payload),
+                What::Removal => {
+                    let old = self.active.get(&record.key);
+                    // A search can find a tombstone twice.
+                    if old.is_none_or(|it| !it.gone) {
+                        (self.summary).note(segment, (accepted, &payload), old, &self.acceptors);
+                    }
+                    self.active.put_gone(partition, record, payload);
+                }
                 What::RowAlone(rank) => {
                     // The log's bytes, not the record's: those may belong to something larger.
                     let key = payload.slice(payload.len() - record.key.len()..);

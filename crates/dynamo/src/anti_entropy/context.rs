@@ -53,6 +53,11 @@ impl Context<'_> {
             && !self.links.round_trips().distance(node).is_zero()
     }
 
+    /// The round trip to a node, or zero if it is near.
+    pub(super) fn distance_ns(&self, node: NodeId) -> u64 {
+        self.links.round_trips().distance(node).as_nanos() as u64
+    }
+
     /// Whether another node can be asked now.
     pub(super) fn is_usable(&self, node: NodeId) -> bool {
         self.links.is_usable(node)

@@ -6,10 +6,10 @@
 //! **Invariants**
 //!
 //! 1. A report says only what the ledger in force says, or what passes under this version of the
-//!    rings have shown. Progress within a pass is in memory: a restart repeats the passes.
+//!    rings have shown. After a restart, the passes resume from their checkpoint in the ledger.
 //! 2. Nothing is sent or recorded below [`FeatureLevel::FULL_REPAIR`], or by an excluded replica.
 //! 3. A partition has one page in flight, and a node [`PAGES_MAX`]. Pages share the pace of copies
-//!    and repairs.
+//!    and repairs, also if they are equal.
 //! 4. Where no replica lacks rows, nothing is sent.
 
 mod page;
@@ -17,13 +17,15 @@ mod page;
 use std::collections::BTreeMap;
 
 use mds_protocol::full_repair::{Decision, FullRepair, Report, Situation};
-use mds_storage::store::{Ledger, PartitionState, Settlement};
+use mds_protocol::pass::Position;
+use mds_storage::store::{Checkpoint, CheckpointScope, Ledger, PartitionState, Settlement};
 use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingStage, TopologyVersion};
 
 use super::settling::may_settle;
 use super::{AntiEntropy, Context, is_moving, settled_of};
 use crate::rings::RingMap;
 use crate::store_io::LedgerOrder;
+use crate::sync_io::PartitionSize;
 use crate::wire::{Message, RepairReport, RepairReports, hash_bytes, hash_of};
 
 pub(super) use self::page::PageOp;
@@ -63,9 +65,48 @@ struct Running {
     page: Option<u64>,
     /// After a page has failed, the next one waits until then.
     not_before_ns: u64,
+    pages_since_checkpoint: u32,
+    size: PartitionSize,
+}
+
+impl Running {
+    fn scope(&self, ring: TopologyVersion) -> CheckpointScope {
+        let target = self.repair.report().target;
+        CheckpointScope::FullRepair { target, ring }
+    }
+
+    /// Counts a page that is done, and records the positions when that is due.
+    fn note_page(&mut self, cx: &mut Context<'_>, partition: PartitionId, ring: TopologyVersion) {
+        self.pages_since_checkpoint += 1;
+        if self.pages_since_checkpoint < cx.config.copies.checkpoint_pages {
+            return;
+        }
+        self.pages_since_checkpoint = 0;
+        if cx.view.level >= FeatureLevel::BULK_COPIES {
+            let checkpoint = Checkpoint {
+                scope: self.scope(ring),
+                positions: self.repair.positions(),
+            };
+            cx.order(LedgerOrder::Checkpoint(partition, checkpoint));
+        }
+    }
+
+    fn bytes_left(&self) -> u64 {
+        let left = |position| match position {
+            Position::Start => self.size.whole,
+            Position::After(_) => self.size.left,
+            Position::End => 0,
+        };
+        self.repair.positions().into_values().map(left).sum()
+    }
 }
 
 impl FullRepairs {
+    /// An estimate of the stored bytes that the repairs which have begun have still to compare.
+    pub(super) fn bytes_left(&self) -> u64 {
+        self.partitions.values().map(Running::bytes_left).sum()
+    }
+
     /// Whether no repair has a target.
     pub(super) fn is_at_rest(&self) -> bool {
         !self.partitions.values().any(|it| it.repair.is_running())
@@ -124,11 +165,17 @@ impl AntiEntropy {
         let full = &mut self.full;
         Some(full.partitions.entry(partition).or_insert_with(|| {
             full.next_report_ns = 0;
-            Running {
+            let mut running = Running {
                 repair: FullRepair::new(own_report(ledger, partition), members),
                 page: None,
                 not_before_ns: 0,
+                pages_since_checkpoint: 0,
+                size: PartitionSize::default(),
+            };
+            if let Some(positions) = ledger.positions(partition, running.scope(full.version)) {
+                running.repair.resume(positions);
             }
+            running
         }))
     }
 

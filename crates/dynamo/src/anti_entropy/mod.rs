@@ -141,6 +141,7 @@ pub struct AntiEntropy {
     resting: VecDeque<u64>,
     pacing: Pacing,
     streams: stream::Streams,
+    cursors: stream::Cursors,
     scrub: scrub::Scrubbing,
     full: FullRepairs,
     tasks: RingTasks,
@@ -191,7 +192,7 @@ impl AntiEntropy {
         if let Some(before) = &before {
             self.stats.note_ledger(before, &ledger);
         }
-        self.streams.fences.on_ledger(&ledger);
+        self.drop_outdated_copies(&ledger);
         let was_closed = before.map_or(Epoch(0), |before| before.closed);
         if ledger.closed > was_closed {
             // There is something to compare: at once.
@@ -257,6 +258,9 @@ impl AntiEntropy {
             self.on_ledger(ledger, cx.rings, cx.view.me);
             self.on_task_done();
         }
+        if let Some(is_durable) = done.ingested {
+            self.on_ingested(cx, is_durable);
+        }
         if !done.wrong.is_empty() {
             self.on_wrong(cx, &done.wrong);
         }
@@ -320,6 +324,12 @@ impl AntiEntropy {
             {
                 self.withhold_confirmations(cx.now.mono_ns, roots, answers);
             }
+            if let (SyncQuery::Stream(query), SyncAnswer::Stream(page)) = (question, &answer)
+                && let Some((id, next)) =
+                    self.cursors.advance(link, ticket.id, query, page.as_ref())
+            {
+                cx.ask_for(ticket.reply_to, id, SyncQuery::Stream(next));
+            }
             return self.answer(cx, link, ticket.id, status, answer);
         }
         let id = ticket.id;
@@ -381,6 +391,7 @@ impl AntiEntropy {
         if !cx.is_at_work || self.ledger.is_none() {
             return;
         }
+        self.pacing.set_rate(cx.config.copies.bytes_per_s);
         // Who holds no data, not yet or no more, owes the ring its word all the same.
         self.tick_tasks(cx, has_drained);
         self.tick_report(cx);

@@ -4,7 +4,7 @@
 //! as fast as can be, that is a second in which every write waits behind them; so they share a
 //! pace, and each of them asks it before its next step:
 //!
-//! - all together they bring no more than [`BYTES_PER_S`];
+//! - all together they bring no more than [`crate::CopyConfig::bytes_per_s`];
 //! - while this node serves requests, each page is followed by a rest of [`REST_TIMES`] the time
 //!   that merging it took: the busier the store, its disk and the processors are, the longer the
 //!   rests.
@@ -13,9 +13,6 @@
 //! gives way by itself.
 
 use crate::api::Now;
-
-/// Bytes of records brought here in a second, at most.
-pub(super) const BYTES_PER_S: u64 = 64 * 1024 * 1024;
 
 /// A rest takes so many times as long as the merging before it: a third of the store's time, at
 /// most, is for what is brought.
@@ -33,9 +30,15 @@ pub(super) struct Pacing {
     is_waited_for: bool,
     /// Requests that this node had served as a replica when the last page was merged.
     served: u64,
+    /// Zero until it is set.
+    bytes_per_s: u64,
 }
 
 impl Pacing {
+    pub(super) fn set_rate(&mut self, bytes_per_s: u64) {
+        self.bytes_per_s = bytes_per_s;
+    }
+
     /// Whether the next page may be asked for now. If not, [`Pacing::due_ns`] says when.
     pub(super) fn may_go_on(&mut self, now: Now) -> bool {
         let may_go_on = now.mono_ns >= self.until_ns;
@@ -50,7 +53,8 @@ impl Pacing {
 
     /// So many bytes have come.
     pub(super) fn note_bytes(&mut self, now: Now, bytes: usize) {
-        self.rest(now, bytes as u64 * 1_000_000_000 / BYTES_PER_S);
+        let rest_ns = (bytes as u64 * 1_000_000_000).checked_div(self.bytes_per_s);
+        self.rest(now, rest_ns.unwrap_or(0));
     }
 
     /// Merging a page took so long, and this node has served so many requests ever.
@@ -107,7 +111,8 @@ mod tests {
         pacing.note_merged(at(0), 10, 2);
         assert!(!pacing.may_go_on(at(39)));
         assert!(pacing.may_go_on(at(40)));
-        pacing.note_bytes(at(40), BYTES_PER_S as usize);
+        pacing.set_rate(5_000);
+        pacing.note_bytes(at(40), 5_000);
         assert!(!pacing.may_go_on(at(1_000_000_039)));
         assert!(pacing.may_go_on(at(1_000_000_040)));
     }

@@ -19,14 +19,16 @@
 //! 3. Every other replica is a source, unless a ring change excludes it or it is refilling too.
 //! 4. Nothing is copied while an acceptor of one of the partition's databases is forgotten.
 //!
-//! The progress is in memory: a restart chooses a new fence and begins again. A node serves only
-//! after Raft has recorded its start, so its epoch then covers all its earlier starts.
+//! A restart chooses a new fence. A node serves only after Raft has recorded its start, so its
+//! epoch then covers all its earlier starts. The pages that came under the old fence still count,
+//! because a further loss would have wiped the partition with its checkpoint.
 //!
 //! Below [`FeatureLevel::SELF_REPAIR`], sources do not know the fence. The refill then begins at
 //! once, and reads the replicas that it can reach.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use mds_protocol::pass::{Position, Positions};
 use mds_storage::store::{Ledger, PartitionState};
 use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingUse, planted};
 
@@ -81,21 +83,12 @@ pub(super) fn is_refill(cx: &Context<'_>, partition: PartitionId) -> bool {
     rings.holds_in(RingUse::CURRENT, partition, me)
 }
 
-/// How far the refill of a partition is.
-#[derive(Debug, Default)]
-pub(super) struct Refill {
-    /// The replica that is being read.
-    pub(super) source: Option<NodeId>,
-    /// The replicas that have nothing more to bring.
-    pub(super) done: BTreeSet<NodeId>,
-}
-
-impl Refill {
-    /// Whether it has read enough of the other replicas.
-    pub(super) fn is_complete(&self, cx: &Context<'_>, others: &[NodeId]) -> bool {
-        let is_strict = cx.view.level >= FeatureLevel::SELF_REPAIR;
-        let mut needed = others.iter().filter(|it| is_strict || cx.is_usable(**it));
-        !self.done.is_empty()
-            && (needed.all(|node| self.done.contains(node)) || planted!(RefillFromOneSource))
-    }
+/// Whether a refill has read enough of the other replicas.
+pub(super) fn is_complete(cx: &Context<'_>, positions: &Positions, others: &[NodeId]) -> bool {
+    let is_strict = cx.view.level >= FeatureLevel::SELF_REPAIR;
+    let is_read = |node: &NodeId| positions.get(node) == Some(&Position::End);
+    let mut needed = others
+        .iter()
+        .filter(|node| is_strict || cx.is_usable(**node));
+    positions.keys().any(is_read) && (needed.all(is_read) || planted!(RefillFromOneSource))
 }

@@ -25,6 +25,8 @@ pub struct SyncReport {
     pub blocked: BTreeMap<NodeId, u64>,
     /// How far this node is with partitions that it has to get.
     pub copying: Copying,
+    /// An estimate of the stored bytes that the running full repairs have still to compare.
+    pub full_repair_bytes_left: u64,
 }
 
 /// How far a node is with the partitions that it has to get: those that a change of the ring gives
@@ -42,6 +44,10 @@ pub struct Copying {
     pub records: u64,
     /// Bytes of these.
     pub bytes: u64,
+    /// An estimate of the bytes that are still to be read, once the sources have told.
+    pub bytes_left: Option<u64>,
+    /// The time for those at the rate so far.
+    pub seconds_left: Option<u64>,
 }
 
 /// The figures of copying, and from where they count.
@@ -99,6 +105,7 @@ impl AntiEntropy {
             stats: self.stats,
             blocked: self.blocked.clone(),
             copying: self.figures.copying,
+            full_repair_bytes_left: self.full.bytes_left(),
         }
     }
 
@@ -129,6 +136,7 @@ impl AntiEntropy {
         }
         let is_changing = cx.rings.stage() != RingStage::Stable;
         let copying = self.partitions_to_get(cx);
+        let estimate = self.streams.progress.estimate(cx.now.mono_ns, copying.left);
         let (stats, figures) = (&self.stats, &mut self.figures);
         figures.taken_again_ns = cx.now.mono_ns + REPORT_NS;
         if is_changing && !figures.was_changing {
@@ -139,6 +147,8 @@ impl AntiEntropy {
         figures.copying = Copying {
             records: stats.streamed - records,
             bytes: stats.streamed_bytes - bytes,
+            bytes_left: estimate.bytes,
+            seconds_left: estimate.seconds,
             ..copying
         };
     }

@@ -5,21 +5,22 @@
 //! rings on both sides besides, because a group is a group under one version only.
 
 use mds_storage::IndexRow;
-use mds_storage::store::{RangeOf, ScrubStep};
+use mds_storage::store::{RangeOf, ScrubStep, StoredRecord};
 use mds_types::{Epoch, Hlc, NodeId, PartitionId, Version};
 
+use super::stream::Turn;
 use super::{AntiEntropy, Context};
 use crate::net::exchange::encode;
 use crate::net::links::LinkId;
 use crate::store_io::ReplyTo;
 use crate::sync_io::{
-    Compared, RangeAnswer, RangeAsk, RangeQuery, RootOf, StreamQuery, SyncAnswer, SyncQuery,
-    VersionsPage, VersionsQuery,
+    BulkPage, Compared, RangeAnswer, RangeAsk, RangeQuery, RootOf, StreamQuery, SyncAnswer,
+    SyncQuery, VersionsPage, VersionsQuery,
 };
 use crate::wire::{
     EpochRow, FetchReply, HashesReply, Message, Range, RangeReply, RootReply, Roots, RootsReply,
-    Row, RowsReply, Status, StreamReply, Undecided, Verdict, Versions, VersionsReply, hash_bytes,
-    hash_of,
+    Row, RowsReply, Status, Stream, StreamReply, Undecided, Verdict, Versions, VersionsReply,
+    hash_bytes, hash_of,
 };
 
 impl AntiEntropy {
@@ -93,19 +94,9 @@ impl AntiEntropy {
             }
             Message::Versions(versions) => (versions.id, versions_query(versions)),
             Message::Stream(stream) => {
-                let query = StreamQuery {
-                    partition: partition(stream.partition),
-                    after: stream.after.clone(),
-                    is_probe: stream.is_probe,
-                    begun_at: Epoch(stream.begun_at),
-                    newer_than: Epoch(stream.newer_than),
-                    fence: Epoch(stream.fence),
-                    taken: stream.takes_undecided.then(|| {
-                        let taken = stream.taken.iter();
-                        taken.map(|round| version(round.hlc, round.node)).collect()
-                    }),
-                };
-                (stream.id, Some(SyncQuery::Stream(Box::new(query))))
+                self.stats.note_received(message);
+                self.serve_page(cx, link, stream);
+                return true;
             }
             _ => return false,
         };
@@ -121,6 +112,25 @@ impl AntiEntropy {
             }
         }
         true
+    }
+
+    fn serve_page(&mut self, cx: &mut Context<'_>, link: LinkId, request: &Stream) {
+        let id = request.id;
+        let query = Box::new(stream_query(request));
+        let turn = if !cx.is_replica {
+            Turn::Refused
+        } else if request.follows {
+            self.cursors.follow(link, id, query)
+        } else {
+            self.cursors.seek(link, id, query)
+        };
+        match turn {
+            Turn::Now(query) => cx.ask_for(ReplyTo::Link(link), id, SyncQuery::Stream(query)),
+            Turn::Later => {}
+            Turn::Refused => {
+                self.answer(cx, link, id, Status::NotServing, SyncAnswer::Stream(None))
+            }
+        }
     }
 
     fn note_asked_by(&mut self, cx: &mut Context<'_>, link: LinkId, roots: &Roots) {
@@ -195,6 +205,27 @@ pub(super) fn version(hlc: u64, node: u64) -> Version {
     }
 }
 
+fn stream_query(stream: &Stream) -> StreamQuery {
+    let taken = stream
+        .taken
+        .iter()
+        .map(|round| version(round.hlc, round.node));
+    StreamQuery {
+        partition: partition(stream.partition),
+        after: stream.after.clone(),
+        is_probe: stream.is_probe,
+        begun_at: Epoch(stream.begun_at),
+        newer_than: Epoch(stream.newer_than),
+        fence: Epoch(stream.fence),
+        taken: stream.takes_undecided.then(|| taken.collect()),
+        bulk: (stream.page_bytes > 0).then_some(BulkPage {
+            bytes: stream.page_bytes as usize,
+            reserved_bytes: stream.reserved_bytes as usize,
+        }),
+        wants_size: stream.wants_size,
+    }
+}
+
 fn compare_query(roots: &Roots, filling: Vec<PartitionId>) -> Option<SyncQuery> {
     let items = roots.items.iter().map(|item| {
         Some(RootOf {
@@ -238,6 +269,7 @@ fn versions_query(versions: &Versions) -> Option<SyncQuery> {
         after: versions.after.clone(),
         up_to: versions.up_to.clone(),
         root: Some(hash_of(&versions.root)?),
+        wants_size: false,
     })))
 }
 
@@ -262,7 +294,6 @@ fn refusal_of(question: &Message) -> SyncAnswer {
             rows: Vec::new(),
             more: false,
         },
-        Message::Stream(_) => SyncAnswer::Stream(None),
         Message::Versions(_) => SyncAnswer::Versions(None),
         Message::Range(_) => SyncAnswer::Range(RangeAnswer::OtherPast),
         _ => SyncAnswer::Records {
@@ -345,7 +376,11 @@ fn to_wire(id: u64, status: Status, answer: SyncAnswer) -> Option<Message> {
             Message::StreamReply(StreamReply {
                 id,
                 status: status as i32,
-                records: page.records.iter().map(encode).collect(),
+                records: page
+                    .records
+                    .into_iter()
+                    .map(StoredRecord::into_bytes)
+                    .collect(),
                 more: page.more,
                 settled: page.settled.0,
                 chain: hash_bytes(page.chain),
@@ -357,6 +392,9 @@ fn to_wire(id: u64, status: Status, answer: SyncAnswer) -> Option<Message> {
                     keys: round.keys,
                 }),
                 up_to: page.up_to,
+                continues: page.continues,
+                read_bytes: page.read_bytes,
+                bytes_left: page.bytes_left,
             })
         }
         SyncAnswer::Range(answer) => Message::RangeReply(range_reply(id, status, answer)),

@@ -11,11 +11,20 @@
 //! A copy that has begun is not wiped to begin anew from a source that has settled less: writes
 //! were acknowledged because they are in it, and it would lose them.
 //!
-//! Progress is kept in the ledger every [`PAGES_KEPT_EVERY`] pages; a crash costs that many pages
-//! at most.
+//! | Module | Job |
+//! |---|---|
+//! | `probe` | Choosing the watermark |
+//! | `copy` | How far each source was read, and which pass comes next |
+//! | `pass`, `page` | Requesting, checking and merging the pages of one source |
+//! | `window` | How many pages are in flight |
+//! | `cursors` | The source's side of that window |
+//! | `runs` | Collecting settled records for direct ingestion |
+//! | `progress` | The bytes and the time left |
 //!
-//! **It gives way.** At most [`STREAMS_MAX`] at a time, each with one page in flight, at the pace
-//! of all that is brought here ([`super::pacing`]).
+//! **It resumes.** A failed page costs the pages in flight, and a restart those since the last
+//! checkpoint. The ledger records a position only when all records before it are durable.
+//!
+//! **It gives way.** Pages are merged at the pace of all that is brought here ([`super::pacing`]).
 //!
 //! A source may still settle an epoch in the moment in which a change begins, after it was asked.
 //! Then what its rows said of that epoch is gone, the copy's root of it matches no other replica's,
@@ -44,37 +53,37 @@
 //! last page brings the rows of such versions along. That spares the comparison most of its work,
 //! and nothing depends on it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod copy;
+mod cursors;
+mod page;
+mod pass;
+mod probe;
+mod progress;
+mod runs;
+mod window;
 
-use bytes::Bytes;
-use mds_protocol::verification::chain;
-use mds_storage::IndexRow;
-use mds_storage::store::{
-    BUCKET_COUNT, Leaves, Ledger, PartitionState, Prepare, Purpose, Settlement,
-};
-use mds_types::{Epoch, NodeId, PartitionId, Record, RingStage, RingUse, Version};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::refill::{Fences, Refill, is_refill};
-use super::repair::row_of;
-use super::serve::version;
-use super::{AntiEntropy, Context, STEP_TIMEOUT_NS, SyncOp, decode_all};
-use crate::store_io::{LedgerOrder, ROWS_JOINED_MAX};
-use crate::sync_io::root_of;
-use crate::wire::{Message, Seen, Status, Stream, StreamReply, Undecided, hash_of};
+use mds_storage::store::{Ledger, PartitionState, Settlement};
+use mds_types::{Epoch, FeatureLevel, NodeId, PartitionId, RingStage, RingUse};
 
-/// Partitions that are copied at a time.
-const STREAMS_MAX: usize = 4;
+use self::copy::{Milestone, PartitionCopy, watermark_of};
+pub(super) use self::cursors::{Cursors, Turn};
+use self::pass::Pass;
+use self::progress::Progress;
+use self::runs::Runs;
+use self::window::Window;
+use super::refill::{Fences, is_refill};
+use super::{AntiEntropy, Context, SyncOp};
+use crate::store_io::LedgerOrder;
+use crate::wire::{Status, StreamReply, hash_of};
 
-/// Paxos rounds that were copied undecided and are remembered for each partition, at most. One that
-/// is forgotten comes once more for each of its keys.
-const TAKEN_MAX: usize = 256;
+/// The most partitions that are copied at a time.
+const PASSES_MAX: usize = 32;
 
 /// Partitions for which a source is looked for at a time: what is found together is written down
 /// together.
 const PROBES_MAX: usize = 64;
-
-/// Progress is made durable after so many pages.
-const PAGES_KEPT_EVERY: u32 = 64;
 
 /// Whole copies that are written down together, at most.
 const FINISHED_MAX: usize = 32;
@@ -89,21 +98,17 @@ const RETRY_NS: u64 = 300_000_000;
 /// What is known of streams between their pages.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
-    /// Partitions with an operation in flight.
-    busy: BTreeSet<PartitionId>,
-    /// Of these, the ones for which a source is looked for.
-    probing: usize,
+    /// The partitions whose watermark is being chosen.
+    probing: BTreeSet<PartitionId>,
+    copies: BTreeMap<PartitionId, PartitionCopy>,
+    /// The pass of each copy that is reading a source now.
+    passes: BTreeMap<PartitionId, Pass>,
+    windows: BTreeMap<NodeId, Window>,
+    runs: Runs,
+    pub(super) progress: Progress,
     /// When partitions may be looked at again: after a failure, or when the ledger should know.
     not_before_ns: BTreeMap<PartitionId, u64>,
-    /// What was given up here and is filled again.
-    refills: BTreeMap<PartitionId, Refill>,
     pub(super) fences: Fences,
-    /// Up to which key each has come, ahead of what the ledger knows, and pages since that was
-    /// told.
-    at: BTreeMap<PartitionId, (Bytes, u32)>,
-    /// Paxos rounds that have come with all of their keys although they are not known to be
-    /// decided.
-    taken: BTreeMap<PartitionId, VecDeque<Version>>,
     /// Whole copies that are to be written down as such, and until when they may wait for that.
     finished: Vec<PartitionId>,
     finished_until_ns: u64,
@@ -112,34 +117,12 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    /// Whose copy a partition takes next that is filled again, and whether it is the first. None if
-    /// no source can be asked now.
-    fn refill_from(
-        &mut self,
-        partition: PartitionId,
-        usable: &[NodeId],
-        turn: usize,
-    ) -> Option<(NodeId, bool)> {
-        let refill = self.refills.entry(partition).or_default();
-        let is_left = |node: &&NodeId| !refill.done.contains(node);
-        let left: Vec<NodeId> = usable.iter().filter(is_left).copied().collect();
-        let source = match refill.source.filter(|source| left.contains(source)) {
-            Some(source) => source,
-            None => {
-                let source = *left.get(turn % left.len().max(1))?;
-                // What another one has brought says nothing of what this one has.
-                self.at.remove(&partition);
-                self.taken.remove(&partition);
-                refill.source = Some(source);
-                source
-            }
-        };
-        Some((source, refill.done.is_empty()))
-    }
-
     /// Whether nothing is being copied, nor waits to be written down.
     pub(super) fn is_at_rest(&self) -> bool {
-        self.busy.is_empty() && self.finished.is_empty()
+        self.probing.is_empty()
+            && self.passes.is_empty()
+            && self.runs.is_empty()
+            && self.finished.is_empty()
     }
 }
 
@@ -157,18 +140,7 @@ pub(super) enum StreamOp {
         source: NodeId,
     },
     /// Its records are being merged.
-    Merging {
-        partition: PartitionId,
-        last: Option<Bytes>,
-        more: bool,
-        left: usize,
-        has_failed: bool,
-        since_ns: u64,
-        /// To be kept when they are there.
-        superseded: Vec<(Epoch, IndexRow)>,
-        /// The Paxos round that they belong to, if it is not known to be decided.
-        undecided: Option<Version>,
-    },
+    Merging { partition: PartitionId },
 }
 
 impl StreamOp {
@@ -191,216 +163,86 @@ impl StreamOp {
 }
 
 impl AntiEntropy {
-    /// Begins what has to be copied here, as far as there is room.
+    /// Goes on with all copies, as far as there is room and the pace allows.
     pub(super) fn tick_streams(&mut self, cx: &mut Context<'_>) {
         let Some(ledger) = self.ledger.clone() else {
             return;
         };
         self.streams.fences.update(cx, &ledger);
-        if self.pacing.may_go_on(cx.now) {
+        self.drop_copies(|partition, copy| copy.is_refill != is_refill(cx, partition));
+        let may_begin = self.pacing.may_go_on(cx.now);
+        self.merge_pages(cx);
+        for partition in Vec::from_iter(self.streams.passes.keys().copied()) {
+            self.request_pages(cx, partition);
+        }
+        if may_begin {
             self.begin_streams(cx, &ledger);
+        }
+        let streams = &mut self.streams;
+        let is_idle = may_begin && streams.passes.is_empty();
+        if let Some(run) = streams.runs.take_due(cx.config, cx.now.mono_ns, is_idle) {
+            cx.order(LedgerOrder::Ingest(run));
         }
         self.write_finished_down(cx);
     }
 
     fn begin_streams(&mut self, cx: &mut Context<'_>, ledger: &Ledger) {
-        for partition in (0..cx.rings.partition_count()).map(PartitionId) {
+        let mut has_room = true;
+        for (partition, entry) in ledger.partitions() {
             let streams = &self.streams;
-            let may_probe = streams.probing < PROBES_MAX;
-            let may_copy = streams.busy.len() - streams.probing < STREAMS_MAX;
-            if !may_probe && !may_copy {
-                return;
-            }
-            let not_before_ns = self.streams.not_before_ns.get(&partition);
-            if self.streams.busy.contains(&partition)
-                || not_before_ns.is_some_and(|&at_ns| at_ns > cx.now.mono_ns)
+            let is_resting = |at_ns: &u64| *at_ns > cx.now.mono_ns;
+            if entry.state == PartitionState::Held
+                || streams.probing.contains(&partition)
+                || streams.passes.contains_key(&partition)
+                || streams
+                    .not_before_ns
+                    .get(&partition)
+                    .is_some_and(is_resting)
             {
                 continue;
             }
-            match &ledger.partition(partition).state {
+            let may_probe = streams.probing.len() < PROBES_MAX;
+            let may_copy = has_room && streams.passes.len() < PASSES_MAX;
+            match entry.state {
                 PartitionState::Absent if may_probe && wants_stream(cx, partition) => {
                     self.probe(cx, partition);
                 }
                 PartitionState::Streaming { .. } if may_copy && may_stream(cx, partition) => {
-                    self.next_page(cx, partition);
+                    if let Some(source) = self.choose_source(cx, ledger, partition) {
+                        has_room = self.begin_pass(cx, partition, source);
+                    }
                 }
                 _ => {}
             }
         }
     }
 
-    /// Has the ledger say which copies are whole, those of a while together.
-    fn write_finished_down(&mut self, cx: &mut Context<'_>) {
-        let streams = &mut self.streams;
-        let is_last = streams.busy.len() == streams.probing;
-        let is_due = is_last
-            || streams.finished.len() >= FINISHED_MAX
-            || cx.now.mono_ns >= streams.finished_until_ns;
-        if is_due && !streams.finished.is_empty() {
-            let finished = std::mem::take(&mut streams.finished);
-            for partition in &finished {
-                // The ledger should know by then.
-                let at_ns = cx.now.mono_ns + RETRY_NS;
-                streams.not_before_ns.insert(*partition, at_ns);
-            }
-            cx.order(LedgerOrder::FinishStreams(finished));
-        }
-    }
-
-    /// Begins a partition that no replica has any more.
-    fn begin_with_nothing(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
-        let closed = self.ledger.as_ref().map(|ledger| ledger.closed);
-        let Some(closed) = closed else { return };
-        let (known, mut so_far) = self.streams.nothing;
-        if known < closed {
-            let nothing = root_of(&Leaves::empty(BUCKET_COUNT));
-            for epoch in known.0 + 1..=closed.0 {
-                so_far = chain(so_far, Epoch(epoch), nothing);
-            }
-            self.streams.nothing = (closed, so_far);
-        }
-        tracing::warn!(%partition,
-            "no replica of this partition is left: the partition starts empty");
-        self.rest_stream(cx, partition);
-        self.tasks.begun(partition);
-        let nothing = Settlement {
-            partition,
-            epoch: closed,
-            chain: so_far,
-        };
-        cx.order(LedgerOrder::BeginStreams(vec![nothing]));
-    }
-
-    fn probe(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
-        if is_left_by_all(cx, partition) {
-            return self.begin_with_nothing(cx, partition);
-        }
-        let sources = sources(cx, partition);
-        let op = StreamOp::Probe {
-            partition,
-            waiting: sources.iter().copied().collect(),
-            best: None,
-        };
-        let id = self.ops.insert(SyncOp::Stream(op));
-        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
-        self.streams.busy.insert(partition);
-        self.streams.probing += 1;
-        let message = Message::Stream(Stream {
-            id,
-            topology: cx.rings.version().0,
-            partition: u32::from(partition.0),
-            after: None,
-            is_probe: true,
-            begun_at: 0,
-            takes_undecided: false,
-            taken: Vec::new(),
-            newer_than: 0,
-            fence: 0,
-        });
-        for source in sources {
-            if !self.send(cx, source, &message) {
-                self.on_probed(cx, id, source, None);
-            }
-        }
-        // There is no source.
-        if let Some(SyncOp::Stream(StreamOp::Probe { waiting, .. })) = self.ops.get(id)
-            && waiting.is_empty()
+    /// The source of a partition's next pass. Without one, the copy is finished or rests.
+    fn choose_source(
+        &mut self,
+        cx: &mut Context<'_>,
+        ledger: &Ledger,
+        partition: PartitionId,
+    ) -> Option<NodeId> {
+        if ledger.closed < self.streams.fences.of(partition) || cx.has_forgotten_acceptor(partition)
         {
-            self.on_stream_failed(cx, id);
+            self.rest_stream(cx, partition);
+            return None;
         }
-    }
-
-    fn on_probed(&mut self, cx: &mut Context<'_>, id: u64, from: NodeId, said: Option<Settlement>) {
-        let Some(SyncOp::Stream(StreamOp::Probe { waiting, best, .. })) = self.ops.get_mut(id)
-        else {
-            return;
-        };
-        if !waiting.remove(&from) {
-            return;
-        }
-        if said.is_some_and(|said| best.is_none_or(|best| said.epoch > best.epoch)) {
-            *best = said;
-        }
-        if !waiting.is_empty() {
-            return;
-        }
-        let Some(best) = *best else {
-            return self.on_stream_failed(cx, id);
-        };
-        self.ops.remove(id);
-        self.streams.busy.remove(&best.partition);
-        self.streams.probing -= 1;
-        self.streams.at.remove(&best.partition);
-        self.streams.taken.remove(&best.partition);
-        self.streams.refills.remove(&best.partition);
-        self.rest_stream(cx, best.partition);
-        self.tasks.begun(best.partition);
-        cx.order(LedgerOrder::BeginStreams(vec![best]));
-    }
-
-    fn next_page(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
-        let Some(ledger) = &self.ledger else {
-            return;
-        };
-        let PartitionState::Streaming { after, settled, .. } = &ledger.partition(partition).state
-        else {
-            return;
-        };
-        let (begun_at, mut after) = (settled.0, after.clone());
-        let fence = self.streams.fences.of(partition);
-        if ledger.closed < fence || cx.has_forgotten_acceptor(partition) {
-            return self.rest_stream(cx, partition);
-        }
+        let watermark = watermark_of(ledger, partition)?;
+        let resume = || PartitionCopy::resume(ledger, watermark, is_refill(cx, partition));
+        let copy = self.streams.copies.entry(partition).or_insert_with(resume);
         let sources = sources(cx, partition);
-        // One after another gets its turn when the last one failed.
-        let turn = self.stats.messages as usize;
-        let is_refill = is_refill(cx, partition);
-        let source = match is_refill {
-            true => self.streams.refill_from(partition, &sources, turn),
-            false => sources
-                .get(turn % sources.len().max(1))
-                .map(|source| (*source, true)),
-        };
-        let Some((source, is_first)) = source else {
-            let refill = self.streams.refills.get(&partition);
-            let others = other_replicas(cx, partition);
-            let is_there = refill.is_some_and(|it| it.is_complete(cx, &others));
-            return match is_there || is_left_by_all(cx, partition) {
-                true => self.finish_stream(cx, partition),
-                false => self.rest_stream(cx, partition),
-            };
-        };
-        match self.streams.at.get(&partition) {
-            Some((at, _)) => after = at.clone(),
-            None if is_refill => after = Bytes::new(),
-            None => {}
+        if is_whole(cx, copy) || (sources.is_empty() && is_left_by_all(cx, partition)) {
+            self.finish_stream(cx, partition);
+            return None;
         }
-        let taken = self.streams.taken.get(&partition).into_iter().flatten();
-        let taken = taken.map(|round| Seen {
-            hlc: round.hlc.0,
-            node: round.node.0,
-        });
-        let taken = taken.collect();
-        let op = StreamOp::Page { partition, source };
-        let id = self.ops.insert(SyncOp::Stream(op));
-        let message = Message::Stream(Stream {
-            id,
-            topology: cx.rings.version().0,
-            partition: u32::from(partition.0),
-            after: (!after.is_empty()).then_some(after),
-            is_probe: false,
-            begun_at,
-            takes_undecided: true,
-            taken,
-            newer_than: if is_first { 0 } else { begun_at },
-            fence: fence.0,
-        });
-        if !self.send(cx, source, &message) {
-            self.ops.remove(id);
-            return self.rest_stream(cx, partition);
+        let spread = self.stats.messages as usize;
+        let source = copy.next_source(sources, spread, |node| cx.is_distant(node));
+        if source.is_none() {
+            self.rest_stream(cx, partition);
         }
-        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
-        self.streams.busy.insert(partition);
+        source
     }
 
     /// A source has answered.
@@ -415,190 +257,117 @@ impl AntiEntropy {
             return;
         };
         let partition = op.partition();
-        let is_ok = reply.status == Status::Ok as i32;
-        let said = hash_of(&reply.chain).filter(|_| is_ok);
-        let said = said.map(|chain| Settlement {
+        let chain = hash_of(&reply.chain).filter(|_| reply.status == Status::Ok as i32);
+        let said = chain.map(|chain| Settlement {
             partition,
             epoch: Epoch(reply.settled),
             chain,
         });
-        match *op {
-            StreamOp::Probe { .. } => self.on_probed(cx, id, from, said),
-            StreamOp::Page { .. } => match said {
-                Some(said) => self.take_page(cx, id, said, reply),
-                None => {
-                    let is_empty = reply.status == Status::NotReplica as i32;
-                    self.on_stream_failed(cx, id);
-                    if let Some(refill) = self.streams.refills.get_mut(&partition)
-                        && is_empty
-                        && !refill.done.is_empty()
-                    {
-                        refill.done.insert(from);
-                    }
+        match (op, said) {
+            (StreamOp::Probe { .. }, _) => {
+                self.streams.progress.note_size(partition, reply.bytes_left);
+                self.on_probed(cx, id, from, said);
+            }
+            (StreamOp::Page { .. }, Some(said)) => self.on_page(cx, said, reply),
+            (StreamOp::Page { .. }, None) => {
+                self.fail_pass(cx, partition);
+                if let Some(copy) = self.streams.copies.get_mut(&partition)
+                    && reply.status == Status::NotReplica as i32
+                {
+                    copy.note_empty(from);
                 }
-            },
-            StreamOp::Merging { .. } => {}
-        }
-    }
-
-    fn take_page(&mut self, cx: &mut Context<'_>, id: u64, said: Settlement, reply: &StreamReply) {
-        let partition = said.partition;
-        let begun = self.ledger.as_ref().map(|ledger| {
-            let state = &ledger.partition(partition).state;
-            matches!(state, PartitionState::Streaming { settled, chain, .. }
-                if *settled <= said.epoch && (*settled < said.epoch || *chain == said.chain))
-        });
-        let records = decode_all(&reply.records);
-        let superseded = reply.superseded.iter().map(|of_epoch| {
-            let row = row_of(partition, of_epoch.row.clone()?)?;
-            Some((Epoch(of_epoch.epoch), row))
-        });
-        let superseded: Option<Vec<_>> = superseded.collect();
-        let (Some(true), Some(records), Some(superseded)) = (begun, records, superseded) else {
-            return self.on_stream_failed(cx, id);
-        };
-        let is_its = |round: &Undecided| {
-            let is_key = |record: &Record| round.keys.binary_search(&record.key).is_ok();
-            round.keys.is_sorted() && !records.is_empty() && records.iter().all(is_key)
-        };
-        if !reply.undecided.as_ref().is_none_or(is_its) {
-            return self.on_stream_failed(cx, id);
-        }
-        let last = records.last().map(|record| record.key.clone());
-        let last = reply.up_to.clone().or(last);
-        let round = reply.undecided.as_ref().map(|round| Prepare {
-            keys: round.keys.clone(),
-            ballot: version(round.hlc, round.node),
-            epoch: Epoch(round.epoch),
-            wants_lineage: false,
-            is_cleanup: false,
-        });
-        let bytes: usize = records.iter().map(Record::encoded_len).sum();
-        self.stats.streamed += records.len() as u64;
-        self.stats.streamed_bytes += bytes as u64;
-        self.pacing.note_bytes(cx.now, bytes);
-        if let Some(SyncOp::Stream(op)) = self.ops.get_mut(id) {
-            *op = StreamOp::Merging {
-                partition,
-                last,
-                more: reply.more,
-                left: round.as_ref().map_or(records.len(), |_| 1),
-                has_failed: false,
-                since_ns: cx.now.mono_ns,
-                superseded,
-                undecided: round.as_ref().map(|round| round.ballot),
-            };
-        }
-        self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
-        if let Some(round) = round {
-            if !cx.merge_undecided(id, round, records) {
-                self.on_merged(id, Status::ClockSkew);
             }
-            return;
+            (StreamOp::Merging { .. }, _) => {}
         }
-        let is_empty = records.is_empty();
-        let records = records.into_iter().map(|record| (Purpose::Sync, record));
-        self.merge(cx, id, records);
-        if is_empty {
-            self.on_page_merged(cx, id);
-        }
-    }
-
-    /// The store has merged one record of a page.
-    pub(super) fn on_stream_merged(&mut self, cx: &mut Context<'_>, id: u64, status: Status) {
-        let Some(SyncOp::Stream(StreamOp::Merging {
-            left, has_failed, ..
-        })) = self.ops.get_mut(id)
-        else {
-            return;
-        };
-        *left = left.saturating_sub(1);
-        *has_failed |= status != Status::Ok;
-        if *left == 0 {
-            self.on_page_merged(cx, id);
-        }
-    }
-
-    fn on_page_merged(&mut self, cx: &mut Context<'_>, id: u64) {
-        let Some(SyncOp::Stream(StreamOp::Merging {
-            partition,
-            last,
-            more,
-            has_failed,
-            since_ns,
-            superseded,
-            undecided,
-            ..
-        })) = self.ops.remove(id)
-        else {
-            return;
-        };
-        self.streams.busy.remove(&partition);
-        self.note_merged_page(cx, since_ns);
-        if has_failed {
-            return self.rest_stream(cx, partition);
-        }
-        if let Some(ballot) = undecided {
-            let taken = self.streams.taken.entry(partition).or_default();
-            taken.push_back(ballot);
-            taken.drain(..taken.len().saturating_sub(TAKEN_MAX));
-        }
-        for rows in superseded.chunks(ROWS_JOINED_MAX) {
-            cx.order(LedgerOrder::Rows(rows.to_vec()));
-        }
-        if !more {
-            self.on_copied(cx, partition);
-            return self.tick_streams(cx);
-        }
-        let streams = &mut self.streams;
-        let Some(last) = last else {
-            return self.rest_stream(cx, partition);
-        };
-        let (at, pages) = streams.at.entry(partition).or_default();
-        *at = last.clone();
-        *pages += 1;
-        if *pages >= PAGES_KEPT_EVERY && !streams.refills.contains_key(&partition) {
-            *pages = 0;
-            let order = LedgerOrder::AdvanceStreams(vec![(partition, last)]);
-            cx.order(order);
-        }
-        self.tick_streams(cx);
-    }
-
-    /// All that a source has of a partition has come.
-    fn on_copied(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
-        if let Some(refill) = self.streams.refills.get_mut(&partition) {
-            refill.done.extend(refill.source.take());
-            if !refill.is_complete(cx, &other_replicas(cx, partition)) {
-                self.streams.at.remove(&partition);
-                return;
-            }
-        }
-        self.finish_stream(cx, partition);
-    }
-
-    /// All that there is of a partition has come.
-    fn finish_stream(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
-        let streams = &mut self.streams;
-        streams.at.remove(&partition);
-        streams.taken.remove(&partition);
-        streams.refills.remove(&partition);
-        if streams.finished.is_empty() {
-            streams.finished_until_ns = cx.now.mono_ns + FINISHED_WAIT_NS;
-        }
-        streams.finished.push(partition);
-        self.rest_stream(cx, partition);
     }
 
     /// A step came to nothing: its partition rests for a while.
     pub(super) fn on_stream_failed(&mut self, cx: &mut Context<'_>, id: u64) {
         if let Some(SyncOp::Stream(op)) = self.ops.remove(id) {
-            self.streams.busy.remove(&op.partition());
-            self.streams.probing -= usize::from(matches!(op, StreamOp::Probe { .. }));
-            if let Some(refill) = self.streams.refills.get_mut(&op.partition()) {
-                refill.source = None;
+            self.streams.probing.remove(&op.partition());
+            self.fail_pass(cx, op.partition());
+        }
+    }
+
+    /// The store has ingested a run. If it has not, the copies resume from the ledger.
+    pub(super) fn on_ingested(&mut self, cx: &mut Context<'_>, is_durable: bool) {
+        for (partition, milestone) in self.streams.runs.end_ingestion() {
+            if is_durable {
+                self.record(cx, partition, milestone);
+            } else {
+                self.drop_copies(|other, _| other == partition);
+                self.rest_stream(cx, partition);
             }
-            self.rest_stream(cx, op.partition());
+        }
+        self.tick_streams(cx);
+    }
+
+    /// Forgets the copies that are finished or wiped, or have got another watermark.
+    pub(super) fn drop_outdated_copies(&mut self, ledger: &Ledger) {
+        self.streams.fences.on_ledger(ledger);
+        self.streams.progress.on_ledger(ledger);
+        self.drop_copies(|partition, copy| watermark_of(ledger, partition) != Some(copy.watermark));
+        if self.streams.copies.is_empty() {
+            self.streams.windows.clear();
+        }
+    }
+
+    fn drop_copies(&mut self, is_dropped: impl Fn(PartitionId, &PartitionCopy) -> bool) {
+        let copies = &mut self.streams.copies;
+        let dropped = copies.extract_if(.., |partition, copy| is_dropped(*partition, copy));
+        for (partition, _) in Vec::from_iter(dropped) {
+            self.end_pass(partition);
+            self.streams.runs.forget(partition);
+            self.streams.finished.retain(|other| *other != partition);
+        }
+    }
+
+    /// All that there is of a partition has come.
+    fn finish_stream(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
+        self.rest_stream(cx, partition);
+        self.reach(cx, partition, Milestone::Whole);
+    }
+
+    /// Records a milestone as soon as all records before it are durable.
+    fn reach(&mut self, cx: &mut Context<'_>, partition: PartitionId, milestone: Milestone) {
+        match self.streams.runs.last_milestone(partition) {
+            Some(waiting) => *waiting = milestone,
+            None => self.record(cx, partition, milestone),
+        }
+    }
+
+    fn record(&mut self, cx: &mut Context<'_>, partition: PartitionId, milestone: Milestone) {
+        match milestone {
+            Milestone::Copied(key) => cx.order(LedgerOrder::AdvanceStreams(vec![(partition, key)])),
+            Milestone::Refilled(checkpoint) if is_bulk(cx) => {
+                cx.order(LedgerOrder::Checkpoint(partition, checkpoint))
+            }
+            Milestone::Refilled(_) => {}
+            Milestone::Whole => {
+                let streams = &mut self.streams;
+                if streams.finished.is_empty() {
+                    streams.finished_until_ns = cx.now.mono_ns + FINISHED_WAIT_NS;
+                }
+                streams.finished.push(partition);
+            }
+        }
+    }
+
+    /// Has the ledger say which copies are whole, those of a while together.
+    fn write_finished_down(&mut self, cx: &mut Context<'_>) {
+        let streams = &mut self.streams;
+        let is_last = streams.passes.is_empty();
+        let is_due = is_last
+            || streams.finished.len() >= FINISHED_MAX
+            || cx.now.mono_ns >= streams.finished_until_ns;
+        if is_due && !streams.finished.is_empty() {
+            let finished = std::mem::take(&mut streams.finished);
+            for partition in &finished {
+                // The ledger should know by then.
+                let at_ns = cx.now.mono_ns + RETRY_NS;
+                streams.not_before_ns.insert(*partition, at_ns);
+            }
+            cx.order(LedgerOrder::FinishStreams(finished));
         }
     }
 
@@ -606,6 +375,19 @@ impl AntiEntropy {
         let at_ns = cx.now.mono_ns + RETRY_NS;
         self.streams.not_before_ns.insert(partition, at_ns);
     }
+}
+
+fn is_bulk(cx: &Context<'_>) -> bool {
+    cx.view.level >= FeatureLevel::BULK_COPIES
+}
+
+/// Whether a copy needs no further pass.
+fn is_whole(cx: &Context<'_>, copy: &PartitionCopy) -> bool {
+    if !copy.is_refill {
+        return copy.has_all_settled();
+    }
+    let others = other_replicas(cx, copy.watermark.partition);
+    super::refill::is_complete(cx, copy.positions(), &others)
 }
 
 /// Whether a partition that is not here belongs here: this node gains it, or has wiped it as

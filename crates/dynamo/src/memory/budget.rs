@@ -73,6 +73,10 @@ pub struct Budget {
     pub hint_queue: usize,
     /// Records that a thread has read from disk for the data thread.
     pub disk_reads: usize,
+    /// The pages that copies have requested and not yet merged.
+    pub copy_window: usize,
+    /// Each of the two runs that copies collect for direct ingestion.
+    pub copy_run: usize,
     /// The records in one group of Paxos promises.
     pub promised: usize,
     /// The records that all Redis commands in progress have collected for their replies.
@@ -125,6 +129,8 @@ impl Budget {
             store_queue: share(8, 128 * MIB),
             hint_queue: share(32, HINT_BACKLOG_BYTES_MAX),
             disk_reads: share(32, usize::MAX),
+            copy_window: share(32, 32 * MIB),
+            copy_run: share(32, 48 * MIB),
             promised: share(8, usize::MAX),
             collected: share(4, usize::MAX),
             pipeline: share(32, usize::MAX),

@@ -249,6 +249,8 @@ pub struct StoreDone {
     pub cache_changes: Vec<CacheChange>,
     /// The id of the batch's [`CacheWatch`].
     pub cache_watch_id: Option<u64>,
+    /// With that id: the sizes of the watched databases after these changes, where they are known.
+    pub cache_sizes: Vec<super::CacheSize>,
     /// The mark is durable.
     pub mark: Option<Hlc>,
     /// The mark could not be made durable; it may be tried again.
@@ -276,6 +278,8 @@ pub struct StoreDone {
     /// An order to settle was carried out; these were refused because the store's own root is
     /// another.
     pub settled: Option<Vec<(PartitionId, Epoch)>>,
+    /// A [`LedgerOrder::Ingest`] has ended: whether its records are durable.
+    pub ingested: Option<bool>,
     /// Pairs that were settled.
     pub settled_count: u64,
     /// Partitions whose watermark a full repair has raised.
@@ -301,6 +305,7 @@ impl StoreDone {
             || self.damaged.is_some()
             || self.is_damage_refuted
             || self.ledger.is_some()
+            || self.ingested.is_some()
             || self.disk.is_some()
             || self.collected > 0
             || !self.kept_out.is_empty()

@@ -19,6 +19,7 @@
 
 mod batch;
 mod caches;
+mod counts;
 mod flush;
 mod flushes;
 mod garbage;
@@ -44,7 +45,7 @@ use mds_types::database::database_of;
 use mds_types::{ClusterId, Epoch, EpochFloors, Hlc, PartitionId, Record};
 
 pub use batch::{EndedRound, Merge, MergeResult, ReplyTo, StoreBatch, StoreDone, Ticket};
-pub use caches::{CacheChange, CachePage, CacheQuery, CacheWatch, KeyInfo};
+pub use caches::{CacheChange, CachePage, CacheQuery, CacheSize, CacheWatch, KeyInfo};
 pub use flush::{Flushed, flush};
 pub use flushes::Flushes;
 pub use garbage::{Candidate, Cost, GarbageAnswer, GarbageQuery, Orphans};
@@ -287,6 +288,9 @@ impl StoreIo {
         }
         self.sync_sequences(steps, &mut done);
         self.step_pins(std::mem::take(&mut group.pins), &mut done);
+        if done.cache_watch_id.is_some() {
+            done.cache_sizes = self.cache_watch.sizes(&self.store.reader());
+        }
         let removals_max = match merges.len() + batched {
             0 => REMOVALS_MAX,
             written => REMOVALS_BETWEEN_MERGES_MAX + written,
@@ -311,6 +315,7 @@ impl StoreIo {
         if let Some(floors) = batch.floors.take() {
             self.floors = floors;
         }
+        done.ingested = self.store.take_ingested();
         for order in std::mem::take(&mut batch.orders) {
             if let Err(error) = self.carry_out(order, &mut done) {
                 self.note_failure(error, &mut done);
@@ -388,7 +393,11 @@ impl StoreIo {
     /// How long the store may be left alone while nothing waits for it, milliseconds. After that
     /// an empty group does what has become due.
     pub fn rest_ms(&self) -> u64 {
-        if self.wants_wiping || self.store.is_searching() || !self.is_searched() {
+        if self.wants_wiping
+            || self.store.is_ingesting()
+            || self.store.is_searching()
+            || !self.is_searched()
+        {
             TIDY_EVERY_MS
         } else {
             HINT_SYNC_EVERY_MS

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use mds_protocol::verification;
 use mds_storage::IndexRow;
 use mds_storage::pace::Unpaced;
-use mds_storage::store::{Dead, PartitionState, SettleOutcome, Settlement, StoreError};
+use mds_storage::store::{
+    Checkpoint, Dead, PartitionState, SettleOutcome, SettledRecords, Settlement, StoreError,
+};
 use mds_types::{Epoch, PartitionId, TopologyVersion};
 
 use super::{StoreDone, StoreIo};
@@ -43,6 +45,10 @@ pub enum LedgerOrder {
     BeginStreams(Vec<Settlement>),
     /// These streams have come up to and including these keys.
     AdvanceStreams(Vec<(PartitionId, Bytes)>),
+    /// A refill or a full repair resumes from here.
+    Checkpoint(PartitionId, Checkpoint),
+    /// Ingest the settled records of copies. [`StoreDone::ingested`] has the outcome.
+    Ingest(Vec<SettledRecords>),
     /// Everything of these streams has come.
     FinishStreams(Vec<PartitionId>),
     /// Collect these dead records, which a scrub has found, as far as they may go.
@@ -109,6 +115,15 @@ impl StoreIo {
             }
             LedgerOrder::BeginStreams(streams) => self.store.begin_streams(&streams),
             LedgerOrder::AdvanceStreams(streams) => self.store.advance_streams(&streams),
+            LedgerOrder::Checkpoint(partition, checkpoint) => {
+                self.store.set_checkpoint(partition, checkpoint)
+            }
+            LedgerOrder::Ingest(run) => {
+                if !(self.has_room_for_copies() && self.store.begin_ingestion(run)) {
+                    done.ingested = Some(false);
+                }
+                Ok(())
+            }
             LedgerOrder::FinishStreams(partitions) => self.store.finish_streams(&partitions),
             LedgerOrder::CollectDead {
                 partition,

@@ -99,6 +99,11 @@ impl StoreIo {
         records.all(|record| admits(self.space.level, Purpose::Batch, record))
     }
 
+    /// Whether copied values are kept on this disk.
+    pub(super) fn has_room_for_copies(&self) -> bool {
+        self.space.level < DiskLevel::Scarce
+    }
+
     /// Whether a record that comes for this purpose is kept on this disk.
     pub fn has_room_for(&self, purpose: Purpose, record: &Record) -> bool {
         admits(self.space.level, purpose, record)

@@ -19,8 +19,8 @@ use mds_storage::store::{
 };
 use mds_types::{Epoch, Hlc, PartitionId, Record, planted};
 
-pub use self::stream::{StreamPage, StreamQuery};
-pub use self::versions::{KeyVersion, VersionsPage, VersionsQuery};
+pub use self::stream::{BulkPage, StreamPage, StreamQuery};
+pub use self::versions::{KeyVersion, PartitionSize, VersionsPage, VersionsQuery};
 
 /// Rows of one answer, at most.
 pub const ROWS_MAX: usize = 4_096;
@@ -195,12 +195,16 @@ pub enum SyncAnswer {
 impl SyncAnswer {
     /// The greatest stamp among the records that it holds, if it holds any.
     pub(crate) fn newest_stamp(&self) -> Option<Hlc> {
-        let records = match self {
-            SyncAnswer::Records { records, .. } => records,
-            SyncAnswer::Stream(Some(page)) => &page.records,
-            _ => return None,
-        };
-        records.iter().map(|record| record.version.hlc).max()
+        let stamp = |record: &Record| record.version.hlc;
+        match self {
+            SyncAnswer::Records { records, .. } => records.iter().map(stamp).max(),
+            SyncAnswer::Stream(Some(page)) => page
+                .records
+                .iter()
+                .map(|record| stamp(record.header()))
+                .max(),
+            _ => None,
+        }
     }
 }
 
@@ -446,6 +450,8 @@ mod tests {
             newer_than: Epoch(0),
             fence: Epoch(0),
             taken: None,
+            bulk: None,
+            wants_size: false,
         }));
         let queries = [stream, SyncQuery::Records(vec![Bytes::from("key")])];
         for trust in [Trust::Full, Trust::Doubtful] {

@@ -2,18 +2,20 @@
 
 use bytes::Bytes;
 use mds_storage::IndexRow;
-use mds_storage::store::{PartitionLedger, PartitionState, Prepare, StoreError, StoreReader};
+use mds_storage::store::{
+    PartitionLedger, PartitionState, Prepare, StoreError, StoreReader, StoredPage, StoredRecord,
+};
 use mds_types::limits::FRAME_BYTES_MAX;
 use mds_types::{Epoch, PartitionId, Record, Version, planted};
 
-use super::{ROWS_MAX, chain_up_to, check_decided};
+use super::{BYTES_MAX, ROWS_MAX, chain_up_to, check_decided};
 
-/// Records of a page of a stream, at most: its receiver decodes and merges them in one go, and
-/// requests wait for that.
-const STREAM_RECORDS_MAX: usize = 256;
+/// The limits of a page for an asker that names none. Any page may have so many records.
+const DEFAULT_RECORDS: usize = 256;
+const DEFAULT_BYTES: usize = 128 * 1024;
 
-/// Bytes of such a page, at most, but always one record.
-const STREAM_BYTES_MAX: usize = 128 * 1024;
+/// A decoded record takes about this much memory, however short it is.
+const RECORD_COST_BYTES: usize = 256;
 
 /// Bytes of keys among the rows of a partition's last page, at most. They come on top of a record
 /// of any length.
@@ -41,13 +43,26 @@ pub struct StreamQuery {
     /// The ballots of the Paxos rounds that the asker has taken although they are not known to
     /// be decided; none if it takes no such Paxos rounds.
     pub taken: Option<Vec<Version>>,
+    /// Set if the asker takes compressed records, and keeps several pages in flight.
+    pub bulk: Option<BulkPage>,
+    /// The asker wants [`StreamPage::bytes_left`].
+    pub wants_size: bool,
+}
+
+/// The limits of a page, in plain bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BulkPage {
+    /// Only a single record may exceed this.
+    pub bytes: usize,
+    /// After a page of more than twice this, the asker has no room for the pages that follow.
+    pub reserved_bytes: usize,
 }
 
 /// A page of a partition, and how far its source has settled.
 #[derive(Default, Clone, PartialEq, Eq, Debug)]
 pub struct StreamPage {
     /// In key order, tombstones included.
-    pub records: Vec<Record>,
+    pub records: Vec<StoredRecord>,
     /// Whether keys may follow.
     pub more: bool,
     /// The source's watermark, or the one that the copy was begun with (see [`past_for`]).
@@ -62,6 +77,20 @@ pub struct StreamPage {
     pub undecided: Option<Prepare>,
     /// The last key that was looked at, if it is not that of the last record.
     pub up_to: Option<Bytes>,
+    /// Whether the next page may be read before the asker has seen this one.
+    pub continues: bool,
+    /// The stored bytes that were read for a bulk page.
+    pub read_bytes: u64,
+    /// An estimate of the stored bytes behind the page.
+    pub bytes_left: Option<u64>,
+}
+
+impl StreamPage {
+    /// The key after which the next page begins.
+    pub(crate) fn last_key(&self) -> Option<&[u8]> {
+        let last = self.records.last().map(|record| &record.header().key[..]);
+        self.up_to.as_deref().or(last)
+    }
 }
 
 /// Reads a page. `None` if the partition is not held.
@@ -69,49 +98,59 @@ pub(super) fn page(
     reader: &StoreReader,
     query: &StreamQuery,
 ) -> Result<Option<StreamPage>, StoreError> {
-    let StreamQuery {
-        partition,
-        after,
-        is_probe,
-        begun_at,
-        newer_than,
-        fence,
-        taken,
-    } = query;
-    let closed = reader.closed_in(*partition);
-    if planted!(CopyIgnoresPending => reader.ledger().closed, else closed) < *fence {
+    let partition = query.partition;
+    let closed = reader.closed_in(partition);
+    if planted!(CopyIgnoresPending => reader.ledger().closed, else closed) < query.fence {
         return Err(StoreError::Undecided);
     }
-    let limit = if *is_probe { 0 } else { STREAM_RECORDS_MAX };
-    let place = (*partition, after.as_deref());
-    let known = taken.as_deref().map(|taken| (*newer_than, taken));
-    let page = stream_page(reader, place, limit, *begun_at, known)?;
-    reader.check_trusted()?;
-    Ok(page)
-}
-
-fn stream_page(
-    reader: &StoreReader,
-    (partition, after): (PartitionId, Option<&[u8]>),
-    limit: usize,
-    begun_at: Epoch,
-    known: Option<(Epoch, &[Version])>,
-) -> Result<Option<StreamPage>, StoreError> {
     // Before the records: what they lack has not been settled then.
     let ledger = reader.ledger();
     let source = ledger.partition(partition);
     if source.state != PartitionState::Held {
-        return Ok(None);
+        return reader.check_trusted().map(|()| None);
     }
-    let (settled, chain) = past_for(reader, partition, source, begun_at)?;
-    let (records, more) = match limit {
-        0 => (Vec::new(), true),
-        limit => reader.scan_page(partition, after, limit, STREAM_BYTES_MAX)?,
+    let (settled, chain) = past_for(reader, partition, source, query.begun_at)?;
+    let mut page = if query.is_probe {
+        StreamPage {
+            more: true,
+            ..StreamPage::default()
+        }
+    } else {
+        read_records(reader, query)?
     };
-    let page = match known {
-        Some(known) => with_undecided(reader, records, more, known)?,
+    if !page.more {
+        page.superseded = reader.superseded_rows(partition, ROWS_MAX, SUPERSEDED_BYTES_MAX)?;
+    } else if query.wants_size {
+        page.bytes_left = reader.stored_bytes(partition, page.last_key());
+    }
+    reader.check_trusted()?;
+    Ok(Some(StreamPage {
+        settled,
+        chain,
+        ..page
+    }))
+}
+
+fn read_records(reader: &StoreReader, query: &StreamQuery) -> Result<StreamPage, StoreError> {
+    let bytes_max = query
+        .bulk
+        .map_or(DEFAULT_BYTES, |bulk| bulk.bytes.min(BYTES_MAX));
+    let records_max = query
+        .bulk
+        .map_or(0, |_| bytes_max / RECORD_COST_BYTES)
+        .max(DEFAULT_RECORDS);
+    let StoredPage { records, more } =
+        reader.stored_page(query.partition, query.after.clone(), records_max, bytes_max)?;
+    let read_bytes = records
+        .iter()
+        .map(|record| record.bytes().len() as u64)
+        .sum();
+    let mut page = match &query.taken {
+        Some(taken) => with_undecided(reader, records, more, (query.newer_than, taken))?,
         None => {
-            check_decided(reader, &records)?;
+            for record in &records {
+                check_decided(reader, std::slice::from_ref(record.header()))?;
+            }
             StreamPage {
                 records,
                 more,
@@ -119,16 +158,16 @@ fn stream_page(
             }
         }
     };
-    let superseded = match page.more {
-        true => Vec::new(),
-        false => reader.superseded_rows(partition, ROWS_MAX, SUPERSEDED_BYTES_MAX)?,
-    };
-    Ok(Some(StreamPage {
-        settled,
-        chain,
-        superseded,
-        ..page
-    }))
+    if let Some(bulk) = query.bulk {
+        let bytes: usize = page.records.iter().map(StoredRecord::plain_len).sum();
+        // The request after an undecided round has to name that round.
+        page.continues = page.more && page.undecided.is_none() && bytes / 2 <= bulk.reserved_bytes;
+        page.read_bytes = read_bytes;
+    } else {
+        let plain = page.records.into_iter().map(|record| reader.expand(record));
+        page.records = plain.collect::<Result<_, _>>()?;
+    }
+    Ok(page)
 }
 
 /// What can be copied of these records, which were read in key order: those before the first Paxos
@@ -140,7 +179,7 @@ fn stream_page(
 /// being filled does not count among those that promise.
 fn with_undecided(
     reader: &StoreReader,
-    records: Vec<Record>,
+    records: Vec<StoredRecord>,
     more: bool,
     (newer_than, taken): (Epoch, &[Version]),
 ) -> Result<StreamPage, StoreError> {
@@ -149,16 +188,17 @@ fn with_undecided(
         ..StreamPage::default()
     };
     for record in records {
-        match reader.tied_by(&record.key) {
-            Some(ballot) if taken.contains(&ballot) => page.up_to = Some(record.key),
+        let Record { key, epoch, .. } = record.header();
+        match reader.tied_by(key) {
+            Some(ballot) if taken.contains(&ballot) => page.up_to = Some(key.clone()),
             Some(_) if page.records.is_empty() && page.up_to.is_none() => {
-                return undecided_at(reader, record.key);
+                return undecided_at(reader, key.clone());
             }
             Some(_) => {
                 page.more = true;
                 break;
             }
-            None if record.epoch <= newer_than => page.up_to = Some(record.key),
+            None if *epoch <= newer_than => page.up_to = Some(key.clone()),
             None => {
                 page.up_to = None;
                 page.records.push(record);
@@ -175,7 +215,7 @@ fn undecided_at(reader: &StoreReader, key: Bytes) -> Result<StreamPage, StoreErr
     match bytes > UNDECIDED_BYTES_MAX {
         true => Err(StoreError::Undecided),
         false => Ok(StreamPage {
-            records: found.records,
+            records: found.records.into_iter().map(StoredRecord::plain).collect(),
             more: true,
             undecided: Some(found.vote),
             up_to: Some(key),

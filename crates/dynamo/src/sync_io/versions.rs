@@ -7,12 +7,8 @@ use mds_types::{Epoch, PartitionId, Record};
 
 use super::{BYTES_MAX, root_of};
 
-/// Records in a replica's own page, at most.
-const OWN_RECORDS_MAX: usize = 1_024;
-
-/// Records that are read for another replica's page, at most: more than it has, so that one answer
-/// usually covers its range.
-const RECORDS_MAX: usize = 2 * OWN_RECORDS_MAX;
+/// The most records that are read at a time.
+const RECORDS_MAX: usize = 1_024;
 
 /// A range of keys of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,6 +21,17 @@ pub struct VersionsQuery {
     pub up_to: Option<Bytes>,
     /// The hash of the asking replica's versions in the range; none for this replica's own page.
     pub root: Option<u128>,
+    /// Whether [`VersionsPage::size`] is wanted.
+    pub wants_size: bool,
+}
+
+/// An estimate of a partition's stored bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct PartitionSize {
+    /// All of it.
+    pub whole: u64,
+    /// From a page's first key on.
+    pub left: u64,
 }
 
 /// The current version of a key.
@@ -51,6 +58,10 @@ pub struct VersionsPage {
     pub is_equal: bool,
     /// The watermark after the records were read: whatever was collected lies at or below it.
     pub settled: Epoch,
+    /// The size of the records that were read.
+    pub bytes: usize,
+    /// The size of the partition, if it was wanted and the engine knows it.
+    pub size: Option<PartitionSize>,
 }
 
 /// Reads a page. `None` if the partition is not held.
@@ -67,14 +78,21 @@ pub(super) fn page(
     if watermark().is_none() {
         return Ok(None);
     }
-    let (records_max, bytes_max) = match query.root {
-        None => (OWN_RECORDS_MAX, BYTES_MAX),
-        Some(_) => (RECORDS_MAX, 2 * BYTES_MAX),
-    };
     let after = query.after.as_deref();
-    let (records, more) = reader.scan_page(partition, after, records_max, bytes_max)?;
     let is_within = |key: &Bytes| query.up_to.as_ref().is_none_or(|up_to| key <= up_to);
     let is_before_end = |key: &Bytes| query.up_to.as_ref().is_none_or(|up_to| key < up_to);
+    let read = |after: Option<&[u8]>| reader.scan_page(partition, after, RECORDS_MAX, BYTES_MAX);
+    let (mut records, mut more) = read(after)?;
+    // An equal range is covered by now. A second read usually covers one that has more records.
+    if let Some(last) = records.last()
+        && more
+        && query.root.is_some()
+        && is_before_end(&last.key)
+    {
+        let (further, has_more) = read(Some(&last.key))?;
+        records.extend(further);
+        more = has_more;
+    }
     let more = more && records.last().is_some_and(|last| is_before_end(&last.key));
     let within = records.iter().take_while(|record| is_within(&record.key));
     let mut versions: Vec<KeyVersion> = within.map(|it| version_of(partition, it)).collect();
@@ -84,12 +102,20 @@ pub(super) fn page(
     if is_equal {
         versions.clear();
     }
+    let size = || {
+        Some(PartitionSize {
+            whole: reader.stored_bytes(partition, None)?,
+            left: reader.stored_bytes(partition, after)?,
+        })
+    };
     Ok(watermark().map(|settled| VersionsPage {
         versions,
         more,
         root,
         is_equal,
         settled,
+        bytes: records.iter().map(Record::encoded_len).sum(),
+        size: query.wants_size.then(size).flatten(),
     }))
 }
 

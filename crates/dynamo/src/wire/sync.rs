@@ -265,6 +265,19 @@ pub struct Stream {
     /// The replica answers only if this epoch is closed there and has no pending batch.
     #[prost(uint64, tag = "10")]
     pub fence: u64,
+    /// From feature level 15: the size of the page. The asker then takes compressed records.
+    #[prost(uint32, tag = "11")]
+    pub page_bytes: u32,
+    /// The memory that the asker has reserved for the page, which has one record of any length.
+    #[prost(uint32, tag = "12")]
+    pub reserved_bytes: u32,
+    /// In place of `after`: the page begins where that of the partition's previous request on this
+    /// link ends. It is sent only after a reply that `continues`.
+    #[prost(bool, tag = "13")]
+    pub follows: bool,
+    /// The asker wants `bytes_left`.
+    #[prost(bool, tag = "14")]
+    pub wants_size: bool,
 }
 
 /// A Paxos round on several keys that is not known to be decided.
@@ -317,6 +330,15 @@ pub struct StreamReply {
     /// The last key that was looked at, if it is not that of the last record.
     #[prost(bytes = "bytes", optional, tag = "9")]
     pub up_to: Option<Bytes>,
+    /// The source serves the request that `follows` this one.
+    #[prost(bool, tag = "10")]
+    pub continues: bool,
+    /// The stored bytes that the source has read for the page, if `page_bytes` was set.
+    #[prost(uint64, tag = "11")]
+    pub read_bytes: u64,
+    /// An estimate of the stored bytes behind the page.
+    #[prost(uint64, optional, tag = "12")]
+    pub bytes_left: Option<u64>,
 }
 
 /// A row and its epoch.
@@ -474,8 +496,7 @@ pub(super) mod tests {
                         settled: id,
                         chain,
                         superseded: rows.into_iter().map(with_epoch).collect(),
-                        undecided: None,
-                        up_to: None,
+                        ..StreamReply::default()
                     })
                 }),
         ]

@@ -339,7 +339,7 @@ fn one_of_each() -> Vec<Message> {
             takes_undecided: true,
             taken: vec![Seen { hlc: 5, node: 6 }],
             newer_than: 7,
-            fence: 0,
+            ..Stream::default()
         }),
         Message::StreamReply(StreamReply {
             id: 1,
@@ -359,6 +359,7 @@ fn one_of_each() -> Vec<Message> {
                 keys: vec![bytes("k")],
             }),
             up_to: Some(bytes("u")),
+            ..StreamReply::default()
         }),
         Message::Range(Range {
             id: 1,

@@ -140,4 +140,10 @@ pub struct CopyingBody {
     pub records: u64,
     /// Bytes of these.
     pub bytes: u64,
+    /// An estimate of the bytes that are left.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_left: Option<u64>,
+    /// The time for those at the rate so far.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seconds_left: Option<u64>,
 }

@@ -217,6 +217,7 @@ mod tests {
             collected: Epoch(collected),
             repair_target: Epoch(0),
             wiped_at_segment: 0,
+            checkpoint: None,
             state,
         }
     }

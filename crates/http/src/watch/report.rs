@@ -52,6 +52,8 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         hints_oldest_ms: (hints_oldest_s.unwrap_or(0.0) * 1e3).round() as u64,
         partitions_held: whole(&epochs["partitions"]["held"]),
         partitions_to_copy: whole(&portrait["transition"]["copying"]["left"]),
+        copying: serde_json::from_value(portrait["transition"]["copying"].clone())
+            .unwrap_or_default(),
         gaps: whole(&numbers["sequencer_gaps"]),
         lagging: whole(&numbers["sequencer_lagging"]),
         database_lag_ms: (lag_s * 1e3).round() as u64,

@@ -13,7 +13,7 @@ const VALUE: Option<&str> = Some("v");
 
 impl Trio {
     /// Flushes a node's log, and damages every run file that this leaves.
-    fn lose_index(&mut self, number: u64) {
+    pub(super) fn lose_index(&mut self, number: u64) {
         let node = self.node(number);
         let store = node.io.store();
         store.freeze().unwrap();

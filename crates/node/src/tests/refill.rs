@@ -22,11 +22,11 @@ use crate::store_io::{LedgerOrder, StoreIo};
 use crate::tests::trio::{Trio, id, put};
 
 impl Trio {
-    fn wipe(&mut self, number: u64) {
+    pub(super) fn wipe(&mut self, number: u64) {
         self.order(number, LedgerOrder::Wipe((0..8).map(PartitionId).collect()));
     }
 
-    fn is_whole(&mut self, number: u64) -> bool {
+    pub(super) fn is_whole(&mut self, number: u64) -> bool {
         let ledger = self.node(number).io.ledger();
         let mut entries = ledger.partitions();
         entries.all(|(_, entry)| entry.state == PartitionState::Held)

@@ -74,6 +74,11 @@ pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<(),
         output::line(format!("backup   {}", continuous(backup)))?;
     }
     let health = health.ok();
+    for node in health.iter().flat_map(|health| &health.nodes) {
+        if let Some(progress) = node.copying {
+            output::line(format!("copy     to {}: {progress}", node.label))?;
+        }
+    }
     // What stands further right in this order is left out first.
     let mut heads = vec![
         "node", "alive", "stage", "raft", "restart", "single", "http", "redis", "zone", "id",

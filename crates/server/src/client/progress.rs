@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use mds_units::{duration_text, size_text};
+use mds_units::size_text;
 
 use super::ring::fate_in;
 use super::{Call, Client};
@@ -266,17 +266,14 @@ pub(crate) fn missing(blocker: &BlockerBody, left_s: Option<u64>) -> String {
         return because(blocker).to_owned();
     };
     if copying.left > 0 {
-        let soon = left_s.map_or(String::new(), |left_s| {
-            format!(
-                ", about {} remaining",
-                duration_text(left_s.saturating_mul(1_000))
-            )
-        });
+        let progress = mds_health::CopyProgress {
+            bytes: copying.bytes,
+            bytes_left: copying.bytes_left,
+            seconds_left: copying.seconds_left.or(left_s),
+        };
         return format!(
-            "copying: {} of {} partitions left, {} done{soon}",
-            copying.left,
-            copying.partitions,
-            size_text(copying.bytes)
+            "copying: {} of {} partitions left, {progress}",
+            copying.left, copying.partitions
         );
     }
     match (copying.unverified, copying.bytes) {
@@ -383,6 +380,7 @@ mod tests {
                     unverified: 12,
                     records: 5,
                     bytes: 3 << 20,
+                    ..CopyingBody::default()
                 }),
                 ..BlockerBody::default()
             }],

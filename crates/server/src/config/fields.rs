@@ -377,6 +377,11 @@ config_fields! {
          half of the interval.",
         "Too high: requests wait for the disk. Too low: a scrub takes longer than \
          scrub_interval_ms.";
+    copy_bytes_per_s: u64 = 64 * 1024 * 1024, in 1 << 20..=1 << 40, "bytes",
+        "The most uncompressed data per second that copies, refills and repairs bring to this \
+         node, or that its full repairs compare.",
+        "Too high: a joining node takes disk and network bandwidth from requests. Too low: data \
+         stays longer with fewer replicas.";
     ring_mode: RingModeKind = RingModeKind::Operator, "operator|auto",
         "`operator`: only administrators change the ring. `auto`: the Raft leader also adds \
          waiting nodes automatically. Use the same value on all nodes.",

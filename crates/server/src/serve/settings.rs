@@ -5,7 +5,7 @@ use std::time::Duration;
 use mds_cluster::ControlConfig;
 use mds_cluster::membership::Introduction;
 use mds_cluster::{GossipTiming, RaftTiming, RingMode};
-use mds_node::{CoreConfig, GcConfig, LayerConfig};
+use mds_node::{CopyConfig, CoreConfig, GcConfig, LayerConfig};
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{
     Compression as StoreCompression, FsyncPolicy as StoreFsync, StoreOptions,
@@ -38,6 +38,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
                 Compression::Lz4 => StoreCompression::Lz4,
                 Compression::None => StoreCompression::None,
             },
+            describe: Some(mds_node::store_io::describe),
             cache_bytes_max: size(config.cache_bytes_max),
             table_bytes_max: budget.memtable,
             promised_bytes_max: budget.promised,
@@ -62,6 +63,10 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
             clock_skew_us_max: config.max_clock_skew_ms * 1_000,
             scrub_interval_ms: config.scrub_interval_ms,
             scrub_rows_per_s: config.scrub_rows_per_s,
+            copies: CopyConfig {
+                bytes_per_s: config.copy_bytes_per_s,
+                ..CopyConfig::default()
+            },
         },
         layers: LayerConfig {
             gc: GcConfig {
@@ -171,6 +176,7 @@ mod tests {
         assert_eq!(settings.core.clock_skew_us_max, core.clock_skew_us_max);
         assert_eq!(settings.core.scrub_interval_ms, core.scrub_interval_ms);
         assert_eq!(settings.core.scrub_rows_per_s, core.scrub_rows_per_s);
+        assert_eq!(settings.core.copies, core.copies);
         assert_eq!(settings.layers.events, LayerConfig::default().events);
         let clients = of_clients(&NodeConfig::default());
         let expected = ClientSettings {

@@ -398,6 +398,12 @@ fn live(seed: u64, settings: &Settings) -> Report {
     world.env.features = features;
     world.env.scrubs = random.part("scrubs", 0).below(UNSCRUBBED_ONE_IN) != 0;
     world.env.has_small_backlogs = random.part("backlogs", 0).below(2) == 0;
+    let mut sizes = random.part("copies", 0);
+    if sizes.below(2) == 0 {
+        world.env.copies.page_bytes = 128 << sizes.below(4);
+        world.env.copies.checkpoint_pages = 1 << sizes.below(3);
+        world.env.copies.run_pages = 1 << sizes.below(4);
+    }
     let is_short = matches!(settings.long_fault, None | Some(LongFault::None));
     let may_damage = is_drawn && is_short && votes && !rings.is_auto() && !settings.checks_health;
     let is_damaged = may_damage && random.part("damage", 0).below(DAMAGE_ONE_IN) == 0;

@@ -114,10 +114,14 @@ pub(crate) struct Env {
     pub(crate) compared: BTreeMap<(ConnId, u64), (NodeId, TopologyVersion, Vec<RootOf>)>,
     /// Nodes scrub what they hold. In runs without that, nothing else can rely on it.
     pub(crate) scrubs: bool,
+    /// How stores describe records for their totals. The plays of the course keep none.
+    pub(crate) describe: Option<mds_storage::store::Describe>,
     /// Run files that a node keeps, if that is few. It then has little room for hints too.
     pub(crate) run_files_max: Option<usize>,
     /// Replicas keep only a few batches for each other, so a lagging one usually gets a gap.
     pub(crate) has_small_backlogs: bool,
+    /// The sizes of the pages and runs of copies.
+    pub(crate) copies: mds_node::CopyConfig,
     /// When each machine last acknowledged a client's write, nanoseconds.
     pub(crate) acknowledged_at_ns: BTreeMap<usize, u64>,
     /// Nodes know votes, and clients count.
@@ -202,6 +206,7 @@ impl Env {
             is_time_agreed: true,
             members_min: usize::MAX,
             scrubs: true,
+            describe: Some(mds_node::store_io::describe),
             client_ns: (20_000, 200_000),
             ignored_round_trip: std::time::Duration::ZERO,
             ..Env::default()

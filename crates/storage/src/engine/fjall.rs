@@ -327,6 +327,12 @@ impl Engine for FjallEngine {
         })
     }
 
+    fn range_bytes(&self, from: &[u8], to: &[u8]) -> Option<u64> {
+        let version = self.call(|open| Ok(open.tree.version())).ok()?;
+        let tables = version.runs.iter().flat_map(|run| run.iter());
+        Some(tables.map(|table| table.range_bytes(from, to)).sum())
+    }
+
     fn disk_bytes(&self) -> u64 {
         // Without fjall's journal, which is an empty sparse file.
         self.call(|open| Ok(open.tree.view().disk_bytes))

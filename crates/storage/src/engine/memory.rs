@@ -33,6 +33,7 @@ struct Content {
     map: RwLock<Arc<BTreeMap<Bytes, Bytes>>>,
     /// Sum of key and value lengths, in bytes.
     bytes: AtomicU64,
+    bytes_read: AtomicU64,
     mark: Mutex<Mark>,
     faults: Mutex<Faults>,
     behind: AtomicBool,
@@ -93,6 +94,17 @@ impl MemoryEngine {
         fs::File::create_new(&marker)?.sync_all()?;
         sync_directory(directory)?;
         Ok(MemoryEngine::new())
+    }
+
+    /// The bytes of the pairs that gets and visits have returned so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.content.bytes_read.load(Ordering::Relaxed)
+    }
+
+    fn read(&self, key: &[u8], value: &Bytes) -> Bytes {
+        let bytes = (key.len() + value.len()) as u64;
+        self.content.bytes_read.fetch_add(bytes, Ordering::Relaxed);
+        value.clone()
     }
 
     /// Fault: the next ingestion fails after `items` of its items, which stay visible.
@@ -160,7 +172,7 @@ impl MemoryEngine {
         let mut pairs = map.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
         for (key, value) in &mut pairs {
             self.check_undamaged(key)?;
-            if !visitor(key, value.clone()) {
+            if !visitor(key, self.read(key, value)) {
                 return Ok(pairs.next().is_some());
             }
         }
@@ -286,7 +298,8 @@ impl Engine for MemoryEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.check_read()?;
         self.check_undamaged(key)?;
-        Ok(self.content.map.read().get(key).cloned())
+        let map = self.content.map.read();
+        Ok(map.get(key).map(|value| self.read(key, value)))
     }
 
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {
@@ -339,6 +352,18 @@ impl Engine for MemoryEngine {
 
     fn trust(&self) -> Trust {
         self.content.faults.lock().trust
+    }
+
+    fn range_bytes(&self, from: &[u8], to: &[u8]) -> Option<u64> {
+        let map = self.content.map.read();
+        let pairs = map
+            .range(Bytes::copy_from_slice(from)..)
+            .take_while(|(key, _)| key[..] < *to);
+        Some(
+            pairs
+                .map(|(key, value)| (key.len() + value.len()) as u64)
+                .sum(),
+        )
     }
 
     fn disk_bytes(&self) -> u64 {

@@ -340,6 +340,12 @@ pub trait Engine: Send + Sync + 'static {
         Ok(0)
     }
 
+    /// An estimate of the size of the pairs with `from <= key < to`, if the engine has one. It
+    /// reads no file.
+    fn range_bytes(&self, _from: &[u8], _to: &[u8]) -> Option<u64> {
+        None
+    }
+
     /// Bytes on disk, roughly.
     fn disk_bytes(&self) -> u64;
 

@@ -328,6 +328,10 @@ impl Engine for ReopeningEngine {
         self.call(|engine| engine.set_mark(mark))
     }
 
+    fn range_bytes(&self, from: &[u8], to: &[u8]) -> Option<u64> {
+        self.glance(|engine| engine.range_bytes(from, to))?
+    }
+
     fn disk_bytes(&self) -> u64 {
         if let Some(bytes) = self.glance(|engine| engine.disk_bytes()) {
             self.disk_bytes.store(bytes, Ordering::Relaxed);

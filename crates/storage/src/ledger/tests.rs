@@ -3,6 +3,8 @@ use super::*;
 use crate::error::StoreError;
 use mds_disk::cell::DurableCell;
 use mds_disk::{Disk, FaultyDisk};
+use mds_protocol::pass::Position;
+use mds_types::NodeId;
 use proptest::prelude::*;
 
 const PARTITIONS: u16 = 4;
@@ -32,8 +34,18 @@ fn change(ledger: &mut Ledger, number: u64) {
         settled: Epoch(number + 2),
         chain: u128::from(number) << 100,
         collected: Epoch(number + 1),
-        // Both formats, in turns.
+        // All formats, in turns.
         repair_target: Epoch(number % 2),
+        checkpoint: (number % 4 == 3).then(|| Checkpoint {
+            scope: CheckpointScope::FullRepair {
+                target: Epoch(number),
+                ring: TopologyVersion(2),
+            },
+            positions: (1..)
+                .map(NodeId)
+                .zip([Position::Start, Position::After("k".into()), Position::End])
+                .collect(),
+        }),
         wiped_at_segment: number,
         state: PartitionState::Held,
     };

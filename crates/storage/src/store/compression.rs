@@ -79,12 +79,17 @@ impl Flusher {
         Ok(())
     }
 
+    /// How the engine's new records are stored now.
+    pub(super) fn compression(&self) -> Compression {
+        if self.shared.conversion.has_begun.load(Relaxed) {
+            self.shared.options.compression
+        } else {
+            Compression::None
+        }
+    }
+
     /// What gives the records of a flush their stored form.
     pub(super) fn recode(&self) -> Recode {
-        if self.shared.conversion.has_begun.load(Relaxed) {
-            self.shared.options.compression.recode()
-        } else {
-            Compression::None.recode()
-        }
+        self.compression().recode()
     }
 }

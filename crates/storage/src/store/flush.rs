@@ -3,7 +3,8 @@
 //! **The order is law**, because the engine keeps what arrives last, not what is newest: replaying
 //! segment n over n+1 would bring old values back. So, for segment n:
 //!
-//! 1. the engine ingests its records and gets its [mark](super::rollback), durably;
+//! 1. the [summary](super::summary) includes it, and then the engine ingests its records and gets
+//!    its [mark](super::rollback), durably;
 //! 2. its run files are written, durably; the last one is the *commit point*;
 //! 3. the manifest is replaced, and the segment's file is deleted, durably;
 //! 4. only then is n+1 handed over.
@@ -29,6 +30,7 @@ use mds_types::{DecodeError, Epoch, Kind, PartitionId, Record, planted};
 use super::StoreError;
 use super::collect::Search;
 use super::shared::{Counter, Shared};
+use super::summary::{Counted, IndexRun};
 use crate::engine::EngineError;
 use crate::epoch_index::Leaves;
 use crate::keys::{Keyspace, engine_key};
@@ -64,6 +66,7 @@ pub(super) struct Flushing {
     was_short: Option<Shortage>,
     /// Where the search for dead records stands.
     pub(super) search: Search,
+    pub(super) counted: Option<Counted>,
 }
 
 /// What the run files of a table will hold, made one partition after the other.
@@ -112,7 +115,7 @@ impl Rows {
 #[derive(Clone)]
 pub struct Flusher {
     pub(super) shared: Arc<Shared>,
-    pace: Arc<dyn Pace>,
+    pub(super) pace: Arc<dyn Pace>,
 }
 
 impl Flusher {
@@ -153,12 +156,17 @@ impl Flusher {
         if self.drop_damaged_index()? {
             return Ok(true);
         }
-        let wants_engine =
-            self.shared.wants_flush() || !self.shared.chores.lock().to_empty().is_empty();
+        let wants_engine = self.shared.wants_flush()
+            || self.shared.ingestion.lock().is_waiting()
+            || !self.shared.chores.lock().to_empty().is_empty();
         if wants_engine && self.shared.engine.is_behind() {
             return Ok(self.search_some());
         }
-        Ok(self.flush_oldest()? || self.empty_some()? || self.search_some())
+        Ok(self.flush_oldest()?
+            || self.ingest_settled()?
+            || self.empty_some()?
+            || self.search_some()
+            || self.summarize_some()?)
     }
 
     /// Whether so many bytes, and a few more, can be written now. Says no when that cannot be found
@@ -215,7 +223,7 @@ impl Flusher {
     }
 
     /// Does work that writes about so many bytes. After a shortage it first looks for room.
-    fn attempt(
+    pub(super) fn attempt(
         &self,
         flushing: &mut Flushing,
         bytes: usize,
@@ -237,7 +245,8 @@ impl Flusher {
         planted!(SegmentDroppedFirst => self.remove_segment(table)?);
         let mut rows = Rows::new();
         if flushing.ingested != Some(table.segment()) {
-            self.ingest(table, &mut rows)?;
+            let index = self.summarize(table, &mut flushing.counted)?;
+            self.ingest(table, &index, &mut rows)?;
             flushing.ingested = Some(table.segment());
         }
         shared.mark_flush(table.segment())?;
@@ -257,6 +266,9 @@ impl Flusher {
             }
             let frozen = &mut tables.frozen;
             planted!(FlushNewestFirst => frozen.pop_back(), else frozen.pop_front());
+            let changes = tables.summary.take_flushed(table.segment());
+            drop(tables);
+            drop(changes);
         }
 
         shared.write_manifest(|_| true)?;
@@ -278,7 +290,7 @@ impl Flusher {
     }
 
     /// Also makes the rows of each partition, while its records are in the CPU's cache.
-    fn ingest(&self, table: &Table, rows: &mut Rows) -> Result<(), StoreError> {
+    fn ingest(&self, table: &Table, index: &IndexRun, rows: &mut Rows) -> Result<(), StoreError> {
         let entries = table.partitions().flat_map(|partition| {
             let sorted = table.sorted(partition);
             rows.add_next(self, table);
@@ -286,7 +298,7 @@ impl Flusher {
         });
         let recode = self.recode();
         let mut bytes_since_step = 0;
-        let mut run = entries.enumerate().map(|(at, entry)| {
+        let run = entries.enumerate().map(|(at, entry)| {
             let key = engine_key(entry.partition, Keyspace::Eventual, entry.key());
             self.step_at(at);
             bytes_since_step += entry.encoded.len();
@@ -300,7 +312,7 @@ impl Flusher {
             let stored = || recode(&entry.encoded).unwrap_or_else(|| entry.encoded.clone());
             (key, (!is_gone).then(stored))
         });
-        match self.shared.engine.ingest(&mut run) {
+        match self.shared.engine.ingest(&mut index.merged_with(run)) {
             // A failed write says nothing about the stored data.
             Err(error @ EngineError::Io(_)) => return Err(error.into()),
             ingested => self.shared.noting_damage(None, ingested)?,
@@ -312,7 +324,7 @@ impl Flusher {
     }
 
     /// [`Flusher::step`] for every so many rows.
-    fn step_at(&self, row: usize) {
+    pub(super) fn step_at(&self, row: usize) {
         if row.is_multiple_of(ROWS_A_STEP) {
             self.step();
         }

@@ -112,7 +112,8 @@ impl Shared {
         self.set_mark(present.max(Mark { segment, step: 0 }))
     }
 
-    /// Marks the engine after a step of a wipe. The caller holds the flusher's lock.
+    /// Marks the engine after a step of a wipe or a direct ingestion. The caller holds the
+    /// flusher's lock.
     pub(super) fn mark_step(&self) -> Result<(), StoreError> {
         let next = self.mark.lock().next_step();
         self.mark_if_room(next)

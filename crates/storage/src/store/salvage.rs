@@ -22,11 +22,13 @@
 //! 5. Values are copied in their stored form. A copy with a compressed one is
 //!    [converted](Engine::convert) before the swap, as the original was.
 
+mod walk;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut};
 use mds_disk::cell::DurableCell;
 use mds_disk::datadir::{DAMAGE_RECORD, EPOCHS, LOG_DIR, RUNS_DIR};
 use mds_disk::synced_length::SyncedLength;
@@ -34,21 +36,21 @@ use mds_disk::{Disk, remove_durably};
 use mds_types::format::NEWER;
 use mds_types::{Epoch, PartitionId, TopologyVersion, planted};
 
+use self::walk::{Walk, unfinished};
 use super::rollback::WAL_WITNESS;
 use super::{Store, StoreError, StoreOptions};
-use crate::engine::{Engine, EngineError, RunItem, Trust};
-use crate::keys::{Keyspace, engine_range, user_key};
+use crate::engine::{Engine, EngineError, Trust};
 use crate::ledger::LedgerFile;
-use crate::log::{FramedWriter, TEMPORARY_SUFFIX, segment_of};
+use crate::log::{FramedWriter, TEMPORARY_SUFFIX, TOTALS, segment_of};
 use crate::space::Reserve;
 use crate::stored;
 
 const CELL: &str = "salvage";
 const FORMAT_1: u8 = 1;
-/// The records and bytes that are read from the old engine at a time. These are stored bytes,
-/// because a page is never expanded as a whole.
-const PAGE_RECORDS: usize = 4_096;
-const PAGE_BYTES: usize = 4 * 1024 * 1024;
+
+/// The copy is made durable in about so many runs. Each holds some WAL segments' worth at least.
+const RUNS: u64 = 64;
+const RUN_SEGMENTS_MIN: u64 = 4;
 
 /// The directories of a store's engine and of its copy.
 pub trait Engines {
@@ -119,7 +121,7 @@ pub struct Salvage<'a> {
     pub reserve: Reserve,
     /// The slots of all databases.
     pub sequences: Vec<u16>,
-    /// Whether the node is stopping. The next start then repeats the copy.
+    /// Whether the node is stopping. The next start then resumes the copy.
     pub is_cancelled: &'a dyn Fn() -> bool,
 }
 
@@ -146,16 +148,22 @@ impl Salvage<'_> {
 
     fn copy(&self, order: Order) -> Result<Stage, StoreError> {
         let remove_copy = || self.engines.remove_copy().map_err(failed("delete a copy"));
-        remove_copy()?;
+        let begun = Walk::load(&*self.disk).filter(|_| self.has_unfinished_copy(order));
+        if begun.is_none() {
+            Walk::forget(&*self.disk)?;
+            remove_copy()?;
+        }
         let mut store = match self.open() {
             Err(error) if error.is_damage() => {
                 tracing::warn!(%error, "salvage: the store does not open, so it starts empty");
+                Walk::forget(&*self.disk)?;
+                remove_copy()?;
                 self.engines.open_copy()?.close()?;
                 return Ok(Stage::Clearing);
             }
             store => store?,
         };
-        let next = match self.copy_readable(&store) {
+        let next = match self.copy_readable(&store, order, begun) {
             Ok(lost) => {
                 let numbers: Vec<u16> = lost.iter().map(|it| it.0).collect();
                 tracing::warn!(lost = ?numbers, "salvage: copied all partitions except these");
@@ -175,6 +183,7 @@ impl Salvage<'_> {
         };
         // It reports the damage again, if compaction has met it.
         let _ = store.shared.engine.close();
+        Walk::forget(&*self.disk)?;
         Ok(next)
     }
 
@@ -183,14 +192,60 @@ impl Salvage<'_> {
         Store::open(self.disk.clone(), engine, self.options.clone())
     }
 
+    fn has_unfinished_copy(&self, order: Order) -> bool {
+        self.engines.open_copy().is_ok_and(|copy| {
+            let is_marked = copy
+                .mark()
+                .is_ok_and(|mark| mark == Some(unfinished(order)));
+            copy.close().is_ok() && is_marked
+        })
+    }
+
     /// Returns the partitions of which the copy has only a part. Their wipe removes that.
-    fn copy_readable(&self, store: &Store) -> Result<BTreeSet<PartitionId>, StoreError> {
-        let (engine, ledger) = (&*store.shared.engine, store.shared.ledger.get());
-        let needed = engine.disk_bytes().saturating_add(self.reserve.bytes());
+    fn copy_readable(
+        &self,
+        store: &Store,
+        order: Order,
+        begun: Option<Walk>,
+    ) -> Result<BTreeSet<PartitionId>, StoreError> {
+        let engine = &*store.shared.engine;
+        let ledger = store.shared.ledger.get();
+        let here = ledger.partitions().filter(|(_, entry)| entry.is_indexed());
+        let here = here.map(|(partition, _)| partition).collect();
+        let mut walk = if engine.trust() == Trust::Full {
+            let damaged = store.reader().damaged_partitions().unwrap_or_default();
+            begun.unwrap_or_else(|| Walk::new(&here, &damaged))
+        } else {
+            tracing::warn!("salvage: readable records may be wrong, so none is kept");
+            Walk::new(&here, &here)
+        };
+        let copy = self.engines.open_copy()?;
+        let mut copy_all = || -> Result<(), StoreError> {
+            self.check_room(engine.disk_bytes().saturating_sub(copy.disk_bytes()))?;
+            loop {
+                tracing::warn!(
+                    bytes = engine.disk_bytes(),
+                    copied_bytes = copy.disk_bytes(),
+                    "salvage: copying the readable partitions into a new engine"
+                );
+                self.copy_run(engine, &*copy, &mut walk)?;
+                if walk.left.is_empty() {
+                    return Ok(copy.set_mark(*store.shared.mark.lock())?);
+                }
+                copy.set_mark(unfinished(order))?;
+                walk.save(&*self.disk)?;
+            }
+        };
+        copy_all().and(copy.close().map_err(StoreError::from))?;
+        Ok(walk.lost)
+    }
+
+    fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
+        let needed = bytes.saturating_add(self.reserve.bytes());
         if self
             .disk
             .capacity()
-            .is_some_and(|it| it.free_bytes < needed)
+            .is_some_and(|disk| disk.free_bytes < needed)
         {
             let why = format!(
                 "it needs {} MiB of free disk space",
@@ -198,43 +253,48 @@ impl Salvage<'_> {
             );
             return Err(failed("copy the engine")(io::Error::other(why)));
         }
-        tracing::warn!(
-            bytes = engine.disk_bytes(),
-            "salvage: copying the readable partitions into a new engine"
-        );
-        let here = ledger.partitions().filter(|(_, entry)| entry.is_indexed());
-        let mut walk = Walk {
-            engine,
-            left: here.map(|(partition, _)| partition).collect(),
-            after: None,
-            lost: BTreeSet::new(),
-        };
-        if engine.trust() != Trust::Full {
-            tracing::warn!("salvage: readable records may be wrong, so none is kept");
-            walk.lost = std::mem::take(&mut walk.left);
-        }
+        Ok(())
+    }
+
+    /// Copies the next part of the walk, durably.
+    fn copy_run(
+        &self,
+        engine: &dyn Engine,
+        copy: &dyn Engine,
+        walk: &mut Walk,
+    ) -> Result<(), StoreError> {
+        let bytes_min = RUN_SEGMENTS_MIN.saturating_mul(self.options.segment_bytes_max as u64);
+        let bytes_max = bytes_min.max(engine.disk_bytes() / RUNS);
+        let mut bytes = 0;
+        let mut has_compressed = false;
         let mut failure = None;
         let pages = std::iter::from_fn(|| {
-            let page = match (self.is_cancelled)() {
-                true => Err(failed("copy the engine")(io::ErrorKind::Interrupted.into())),
-                false => walk.next_page(),
+            let page = if bytes > bytes_max {
+                Ok(None)
+            } else if (self.is_cancelled)() {
+                Err(failed("copy the engine")(io::ErrorKind::Interrupted.into()))
+            } else {
+                walk.next_page(engine)
             };
-            page.map_err(|error| failure = Some(error)).ok()?
+            let page = page.map_err(|error| failure = Some(error)).ok()??;
+            for value in page.iter().flat_map(|(_, value)| value) {
+                bytes += value.len() as u64;
+                has_compressed |= stored::is_compressed(value);
+            }
+            Some(page)
         });
-        let copy = self.engines.open_copy()?;
-        let mut has_compressed = false;
-        let mut ingested = copy.ingest(&mut pages.fuse().flatten().inspect(|(_, value)| {
-            has_compressed |= value.as_deref().is_some_and(stored::is_compressed);
-        }));
+        copy.ingest(&mut pages.fuse().flatten())?;
         if has_compressed {
-            ingested = ingested.and_then(|()| copy.convert(self.options.compression.recode()));
+            copy.convert(self.options.compression.recode())?;
         }
-        let marked = ingested.and_then(|()| copy.set_mark(*store.shared.mark.lock()));
-        marked.and(copy.close())?;
-        failure.map_or(Ok(walk.lost), Err)
+        failure.map_or(Ok(()), Err)
     }
 
     fn swap(&self, aside: &str) -> Result<(), StoreError> {
+        // The copy has no index of deadlines, so its partitions have to be counted.
+        if self.options.describe.is_some() {
+            remove_durably(&*self.disk, TOTALS).map_err(failed("delete the totals"))?;
+        }
         let swapped = self.engines.swap(aside);
         swapped.map_err(failed("replace the damaged engine"))?;
         remove_durably(&*self.disk, DAMAGE_RECORD).map_err(failed("delete the record of damage"))
@@ -287,52 +347,6 @@ impl Salvage<'_> {
         let all: Vec<PartitionId> = (0..options.partition_count).map(PartitionId).collect();
         store.begin_wipe(&all)?;
         Ok(store.shared.engine.close()?)
-    }
-}
-
-/// A walk over the partitions of a damaged engine.
-struct Walk<'a> {
-    engine: &'a dyn Engine,
-    left: BTreeSet<PartitionId>,
-    after: Option<Bytes>,
-    lost: BTreeSet<PartitionId>,
-}
-
-impl Walk<'_> {
-    fn next_page(&mut self) -> Result<Option<Vec<RunItem>>, StoreError> {
-        let Some(&partition) = self.left.first() else {
-            return Ok(None);
-        };
-        let page = match self.read_page(partition) {
-            Err(error) if error.is_damage() => {
-                tracing::warn!(%partition, %error, "salvage: a partition is damaged");
-                self.lost.insert(partition);
-                Vec::new()
-            }
-            page => page?,
-        };
-        if self.after.is_none() {
-            self.left.pop_first();
-        }
-        Ok(Some(page))
-    }
-
-    fn read_page(&mut self, partition: PartitionId) -> Result<Vec<RunItem>, StoreError> {
-        let (from, to) = engine_range(partition, Keyspace::Eventual, self.after.take().as_deref());
-        let page = self.engine.scan(&from, &to, PAGE_RECORDS, PAGE_BYTES)?;
-        for (key, value) in &page.pairs {
-            if !stored::decode(value.clone()).is_ok_and(|record| record.key == user_key(key)) {
-                return Err(StoreError::corrupt(
-                    "engine",
-                    0,
-                    "a value is not its record",
-                ));
-            }
-        }
-        let last = page.pairs.last().filter(|_| page.more);
-        self.after = last.map(|(key, _)| user_key(key));
-        let pairs = page.pairs.into_iter();
-        Ok(pairs.map(|(key, value)| (key, Some(value))).collect())
     }
 }
 

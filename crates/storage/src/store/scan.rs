@@ -37,10 +37,10 @@ const COUNT_STEP_RECORDS: usize = 4096;
 const COUNT_STEP_BYTES: usize = 64 * 1024 * 1024;
 
 /// The first entries behind some key in the tables: of each key the newest.
-struct TablePart {
-    newest: BTreeMap<Bytes, Entry>,
+pub(super) struct TablePart {
+    pub(super) newest: BTreeMap<Bytes, Entry>,
     /// Beyond this key a table has entries that are not here.
-    horizon: Option<Bytes>,
+    pub(super) horizon: Option<Bytes>,
 }
 
 /// A record that was not decoded yet.
@@ -96,6 +96,31 @@ impl StoreReader {
                 end => return Ok((records, end.is_some())),
             }
         }
+    }
+
+    /// As [`StoreReader::scan_page`], and the cache keeps the records that `is_wanted` chooses. A
+    /// lookup of each would read its block of the engine again.
+    ///
+    /// # Errors
+    /// As [`StoreReader::get`].
+    pub fn scan_into_cache(
+        &self,
+        partition: PartitionId,
+        after: Option<&[u8]>,
+        (limit, bytes_max): (usize, usize),
+        is_wanted: impl Fn(&Record) -> bool,
+    ) -> Result<(Vec<Record>, bool), StoreError> {
+        let ticket = self.shared.cache.ticket();
+        let (records, has_more) = self.scan_page(partition, after, limit, bytes_max)?;
+        let mut encoded = Vec::new();
+        for record in records.iter().filter(|it| is_wanted(it)) {
+            if self.shared.tables.read().get(&record.key).is_none() {
+                encoded.clear();
+                record.encode(&mut encoded);
+                (self.shared.cache).fill(ticket, partition, &record.key, &encoded);
+            }
+        }
+        Ok((records, has_more))
     }
 
     /// All pages of a partition behind the key `after`, each as [`StoreReader::scan_page`] reads
@@ -308,7 +333,7 @@ impl StoreReader {
 
     /// Of the tables the first entries behind `after`: up to `limit`, and no further than the one
     /// with which they come to `bytes_max` bytes.
-    fn table_part(
+    pub(super) fn table_part(
         &self,
         partition: PartitionId,
         after: Option<&[u8]>,
@@ -348,7 +373,7 @@ impl StoreReader {
 }
 
 /// The engine's range behind `after`, up to and including `last` if there is one.
-fn range_up_to(
+pub(super) fn range_up_to(
     partition: PartitionId,
     after: Option<&[u8]>,
     last: Option<&[u8]>,

@@ -14,6 +14,7 @@ use super::chores::Chores;
 use super::compression::Conversion;
 use super::flush::Flushing;
 use super::skips::SkipCache;
+use super::summary::{Schedule, StaleEntries};
 use super::{Merged, StoreError, StoreOptions, Tables};
 use crate::cache::{RecordCache, Ticket};
 use crate::engine::{Backlog, Engine, Mark};
@@ -47,6 +48,10 @@ pub(super) struct Shared {
     /// Held by the one that flushes.
     pub(super) flushing: Mutex<Flushing>,
     pub(super) conversion: Conversion,
+    pub(super) ingestion: Mutex<super::ingestion::Ingestion>,
+    /// It is locked before the tables.
+    pub(super) count_schedule: Mutex<Schedule>,
+    pub(super) stale_deadlines: Mutex<StaleEntries>,
     /// Held for moments only.
     pub(super) chores: Mutex<Chores>,
     /// See [`StoreReader::damaged_partitions`](super::StoreReader::damaged_partitions).
@@ -166,6 +171,9 @@ impl Shared {
             mark: Mutex::default(),
             flushing: Mutex::default(),
             conversion: Conversion::default(),
+            count_schedule: Mutex::default(),
+            stale_deadlines: Mutex::default(),
+            ingestion: Mutex::default(),
             chores: Mutex::default(),
             damaged: Mutex::default(),
             read_permission: Default::default(),

@@ -7,6 +7,7 @@ use mds_types::slot::partition_of;
 use mds_types::{Body, Collection, Hlc, NodeId, PartitionId, Version};
 
 mod compression;
+mod copies;
 mod damage;
 mod directory;
 mod epochs;
@@ -28,6 +29,7 @@ mod scan;
 mod scrub;
 mod sequence;
 mod strays;
+mod summary;
 mod ties;
 mod unchecked;
 mod votes;

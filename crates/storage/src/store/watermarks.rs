@@ -11,7 +11,7 @@ use mds_types::planted;
 use mds_types::{Epoch, PartitionId, TopologyVersion};
 
 use super::{Store, StoreError};
-use crate::ledger::{Ledger, PartitionLedger, PartitionState, has_passed, kept_of};
+use crate::ledger::{Checkpoint, Ledger, PartitionLedger, PartitionState, has_passed, kept_of};
 
 /// A partition's new watermark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -145,6 +145,7 @@ impl Store {
                 {
                     entry.settled = epoch;
                     entry.chain = settlement.chain;
+                    entry.checkpoint = None;
                 }
             }
         })?;
@@ -199,6 +200,9 @@ impl Store {
     /// # Errors
     /// As [`Store::close_epochs`].
     pub fn lower_streams(&mut self, streams: &[Settlement]) -> Result<(), StoreError> {
+        // A direct ingestion relies on the watermark that it has seen.
+        let shared = self.shared.clone();
+        let _no_ingestion = shared.flushing.lock();
         self.change_ledger(|ledger| {
             for stream in streams {
                 if let Some(entry) = ledger.partition_mut(stream.partition)
@@ -229,6 +233,19 @@ impl Store {
         })
     }
 
+    /// Records durably where a refill or a full repair resumes. The cluster has to have reached
+    /// [`mds_types::FeatureLevel::BULK_COPIES`].
+    ///
+    /// # Errors
+    /// As [`Store::close_epochs`].
+    pub fn set_checkpoint(
+        &mut self,
+        partition: PartitionId,
+        checkpoint: Checkpoint,
+    ) -> Result<(), StoreError> {
+        self.change_ledger(|ledger| ledger.set_checkpoint(partition, checkpoint))
+    }
+
     /// All records of these streams have come: their partitions take over the watermark and the
     /// chain of their sources, and are held, durably. Tombstones that came along, because their
     /// sources had not collected them yet, are collected here like any others.
@@ -240,6 +257,7 @@ impl Store {
             if let PartitionState::Streaming { settled, chain, .. } = entry.state {
                 entry.settled = settled;
                 entry.chain = chain;
+                entry.checkpoint = None;
                 planted!(CopiedTombstoneStays => entry.collected = settled);
                 entry.state = PartitionState::Held;
             }

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use mds_types::{Epoch, PartitionId};
 
 use super::{Flusher, PartitionState, Store, StoreError};
-use crate::keys::{Keyspace, engine_range};
+use crate::keys::partition_range;
 use crate::ledger::PartitionLedger;
 
 /// Bytes of keys that one step drops from the engine, at most; one key always.
@@ -104,6 +104,7 @@ impl Store {
                         collected: Epoch(0),
                         repair_target: Epoch(0),
                         wiped_at_segment,
+                        checkpoint: None,
                         state: PartitionState::Absent,
                     };
                 }
@@ -147,7 +148,7 @@ impl Flusher {
     pub(super) fn empty_some(&self) -> Result<bool, StoreError> {
         let shared = &*self.shared;
         // A run of records and a drop must not cross.
-        let _flushing = shared.flushing.lock();
+        let mut flushing = shared.flushing.lock();
         shared.check_sound()?;
         let wanted = shared.chores.lock().to_empty().to_vec();
         if wanted.is_empty() {
@@ -160,7 +161,7 @@ impl Flusher {
         let (mut keys_left, mut bytes_left) = (shared.options.wipe_keys_max, STEP_BYTES_MAX);
         let (mut ranges, mut emptied) = (Vec::new(), Vec::new());
         for &partition in &wanted {
-            let (from, to) = engine_range(partition, Keyspace::Eventual, None);
+            let (from, to) = partition_range(partition);
             let (mut is_any, mut end) = (false, None);
             let visited = shared.engine.visit(&from, &to, &mut |key, _| {
                 if keys_left == 0 || bytes_left == 0 {
@@ -191,6 +192,7 @@ impl Flusher {
             let recorded = marked.and_then(|()| shared.write_manifest(|_| true));
             recorded.map_err(|error| shared.poison(error.to_string()))?;
         }
+        self.summarize_wipe(&emptied, &mut flushing.counted)?;
         shared.chores.lock().are_empty(emptied);
         Ok(true)
     }

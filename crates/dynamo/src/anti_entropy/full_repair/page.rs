@@ -83,6 +83,7 @@ impl AntiEntropy {
             after: after.clone(),
             up_to: None,
             root: None,
+            wants_size: after.is_none() || running.pages_since_checkpoint == 0,
         };
         let id = self.ops.insert(SyncOp::Page(Box::new(PageOp {
             partition,
@@ -122,6 +123,13 @@ impl AntiEntropy {
                     up_to: op.up_to.clone(),
                     root: hash_bytes(own.root),
                 });
+                let partition = op.partition;
+                if let Some((running, size)) =
+                    self.full.partitions.get_mut(&partition).zip(own.size)
+                {
+                    running.size = size;
+                }
+                self.pacing.note_bytes(cx.now, own.bytes);
                 self.ask_source(cx, id, Step::TheirVersions(versions), &message);
             }
             (Step::Checking, Some(SyncAnswer::Missing(missing))) => {
@@ -304,6 +312,7 @@ impl AntiEntropy {
             return;
         }
         running.repair.page_done(op.source, op.up_to);
+        running.note_page(cx, op.partition, self.full.version);
         if running.repair.report().is_complete {
             self.full.next_report_ns = 0;
         }

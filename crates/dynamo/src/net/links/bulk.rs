@@ -20,17 +20,19 @@ pub(crate) const LONG_BYTES: usize = 256 * 1024;
 /// The link gets further messages while it has fewer unwritten bytes than this.
 pub(super) const STEP_BYTES: usize = 256 * 1024;
 
-/// The messages that a message must not pass: those of its database's sequencer, or all others
-/// that have an order. Plain reads and writes have none, and neither have pings.
+/// The messages that a message must not pass: those of its database's sequencer, the pages of
+/// copies, or all others that have an order. Plain reads and writes have none, nor have pings.
 type Order = Option<usize>;
 
 const OTHERS: usize = DATABASE_COUNT as usize;
+const COPIES: usize = OTHERS + 1;
 
 fn order_of(message: &Message) -> Order {
     use Message::{Get, GetReply, LargeTransfer, Ping, Pong, Put, PutReply, Relay};
     match message {
         Get(_) | GetReply(_) | Put(_) | Relay(_) | PutReply(_) | Ping(_) | Pong(_)
         | LargeTransfer(_) => None,
+        Message::StreamReply(_) => Some(COPIES),
         _ => Some(
             message
                 .database()
@@ -45,7 +47,7 @@ pub(super) struct BulkQueue {
     /// What is left of a message that leaves in parts.
     parts: Option<(Order, Bytes)>,
     /// The messages of each order in both, and their bytes.
-    counts: [usize; OTHERS + 1],
+    counts: [usize; COPIES + 1],
     bytes: usize,
 }
 

@@ -63,6 +63,8 @@ pub(super) fn sync_samples(report: &SyncReport) -> Vec<Sample> {
              again.";
         counter "sync_full_repairs" = stats.full_repairs,
             "Partitions verified by a full repair, because a replica had lost its epoch index.";
+        gauge "full_repair_left_bytes" = report.full_repair_bytes_left,
+            "An estimate of the stored bytes that running full repairs have still to compare.";
         counter "copied_partitions" = stats.partitions_streamed,
             "Partitions completely copied to this node.";
         counter "copied_bytes" = stats.streamed_bytes,

@@ -296,6 +296,7 @@ impl Machine {
         if let Some(deployment) = &env.deployment {
             config = deployment.node_config(self.node, config);
         }
+        config.0.copies = env.copies;
         config.0.ignored_round_trip = env.ignored_round_trip;
         if let Some(tuning) = env.tuning {
             config = (tuning.core(), LayerConfig::default());

@@ -55,6 +55,11 @@ pub(super) fn report(
         hints_oldest_ms: stats.hints_oldest_ms,
         partitions_held: settled.len() as u64,
         partitions_to_copy: sync.copying.left,
+        copying: mds_health::CopyProgress {
+            bytes: sync.copying.bytes,
+            bytes_left: sync.copying.bytes_left,
+            seconds_left: sync.copying.seconds_left,
+        },
         gaps: stats.sequencer_gaps,
         lagging: stats.sequencer_lagging,
         database_lag_ms: stats.sequencer_lag_ms,

@@ -78,6 +78,8 @@ pub(super) struct StoreLane {
     /// What the disk is at.
     work: Option<Work>,
     is_begin_due: bool,
+    /// The keys of the run that a copy is ingesting.
+    ingested_keys: Vec<Bytes>,
     is_flush_due: bool,
     idle_seq: u64,
     /// The ledger as the oracle last saw it.
@@ -114,6 +116,7 @@ pub(super) fn options(
         run_files_max: env.run_files_max.unwrap_or(RUN_FILES_MAX),
         secret: (incarnation.0 >> 64) as u64,
         row_seed: row_seed(cluster),
+        describe: env.describe,
         ..StoreOptions::default()
     };
     match env.tuning {
@@ -166,6 +169,7 @@ impl StoreLane {
             queue: StoreQueue::default(),
             work: None,
             is_begin_due: false,
+            ingested_keys: Vec::new(),
             is_flush_due: false,
             idle_seq: 0,
         };
@@ -337,6 +341,17 @@ impl Process {
         };
         let mut arrivals = arrivals::before(&group, &lane.seen, lane.partitions, held);
         let roots = roots_to_settle(&group);
+        for order in &group.orders {
+            match order {
+                LedgerOrder::Ingest(run) => {
+                    let records = run.iter().flat_map(|part| &part.records);
+                    lane.ingested_keys =
+                        records.map(|record| record.header().key.clone()).collect();
+                }
+                LedgerOrder::Checkpoint(..) => env.reached.count("checkpoint of a pass"),
+                _ => {}
+            }
+        }
         let mut recorded = env.tape.as_ref().map(|tape| tape.group(&group));
         let mut merged = records_of_batches(&group, reader);
         let batched: BTreeSet<Bytes> = merged.iter().map(|it| it.key.clone()).collect();
@@ -428,10 +443,31 @@ impl Process {
         if let Some(done) = done {
             self.look_at_settled(&done, roots, env);
             self.look_at_promises(&done, env);
+            if done.ingested == Some(true) {
+                self.look_at_ingested(env);
+            }
             let hop_ns = env.hop_ns();
             env.node_after(hop_ns, self.name(), NodeEvent::StoreDone(Box::new(done)));
         }
         self.after_store_work(env);
+    }
+
+    /// Has the oracle look at the records that have bypassed the WAL.
+    fn look_at_ingested(&mut self, env: &mut Env) {
+        let Some(lane) = &mut self.store else { return };
+        env.reached.count("run of a copy ingested");
+        for key in std::mem::take(&mut lane.ingested_keys) {
+            let state = &lane
+                .seen
+                .partition(partition_of(&key, lane.partitions))
+                .state;
+            if *state != PartitionState::Wiping
+                && let Ok(Some(record)) = lane.reader.get(&key)
+                && let Some(broken) = env.watch.visible_by(self.node, &record, &lane.seen)
+            {
+                env.violated(broken.0, broken.1);
+            }
+        }
     }
 
     /// Has the oracle look at the comparisons by which a watermark has risen.
@@ -695,6 +731,21 @@ impl Process {
             .ok_or("its store is not open")?
             .all_records()
             .map_err(|error| error.to_string())
+    }
+
+    /// Compares the totals and the index of deadlines with the records.
+    pub(crate) fn check_summary(&self, env: &mut Env) {
+        let Some(lane) = &self.store else { return };
+        for partition in (0..lane.partitions).map(PartitionId) {
+            // Other checks report a store that cannot be read.
+            if let Ok(Some(difference)) = lane.reader.check_summary(partition) {
+                let detail = format!("node {}, {partition}: {difference}", self.node + 1);
+                env.violated("kept totals are true", detail);
+            }
+            if lane.reader.totals(partition).is_ok() {
+                env.reached.count("kept totals checked");
+            }
+        }
     }
 
     /// Hints that wait on this node's disk for one of these.

@@ -53,6 +53,28 @@ impl TableFile {
         self.table.metadata.key_range.min()
     }
 
+    /// An estimate of the size of its visible entries with `from <= key < to`.
+    pub(super) fn range_bytes(&self, from: &[u8], to: &[u8]) -> u64 {
+        if self.last_key()[..] < *from || *to <= self.first_key()[..] {
+            return 0;
+        }
+        let is_within = |key: &[u8]| from <= key && key < to;
+        match &*self.sample.lock() {
+            Some(sample) => {
+                let visible = sample
+                    .entries
+                    .iter()
+                    .filter(|entry| entry.hidden_at.is_none());
+                visible
+                    .filter(|entry| is_within(&entry.key))
+                    .map(|entry| entry.bytes)
+                    .sum()
+            }
+            None if is_within(self.last_key()) => self.bytes,
+            None => 0,
+        }
+    }
+
     pub(super) fn last_key(&self) -> &Slice {
         self.table.metadata.key_range.max()
     }

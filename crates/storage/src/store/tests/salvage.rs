@@ -318,3 +318,32 @@ fn a_copy_keeps_the_stored_forms_and_is_converted_if_one_is_compressed() {
         assert_eq!(held(&bench.open()).len(), 4);
     }
 }
+
+#[test]
+fn a_salvage_ends_although_it_is_stopped_after_each_page() {
+    for loses_copy in [false, true] {
+        let mut bench = filled(1);
+        bench.engine.damage(b"key-0003");
+        bench.options.segment_bytes_max = 1;
+        salvage::order(&bench.disk, ORDER).unwrap();
+        let attempt = |number| {
+            if loses_copy && number == 1 {
+                bench.engine.remove_copy().unwrap();
+            }
+            let before = bench.engine.copy().disk_bytes();
+            let salvage = Salvage {
+                disk: Arc::new(bench.disk.clone()),
+                engines: &bench.engine,
+                options: bench.options.clone(),
+                reserve: Reserve::default(),
+                sequences: vec![SLOT],
+                is_cancelled: &|| bench.engine.copy().disk_bytes() > before,
+            };
+            salvage.finish().is_ok()
+        };
+        assert!((0..6).position(attempt) > Some(1));
+        let store = bench.open();
+        assert_eq!(held(&store).len(), 3);
+        assert!(!lacks_a_held_key(&store, 40));
+    }
+}

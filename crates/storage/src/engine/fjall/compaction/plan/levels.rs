@@ -2,11 +2,12 @@
 //!
 //! The last level has no limit, and each level above it may have a sixth of the next. Level 0 is
 //! merged into the level whose limit suits its size, so the tree is only as deep as it has to be.
-//! Any other level sheds one table at a time.
+//! Any other level sheds one table at a time. The runs of a copy or a salvage follow each other in
+//! key order, and move to the last level without a rewrite.
 
 use std::cmp::Reverse;
 
-use super::{Action, Shape, Step, TableShape, Work, bytes_of, ratio};
+use super::{Action, Shape, Step, TABLE_BYTES_MIN, TableShape, Work, bytes_of, ratio};
 use crate::engine::fjall::version::LEVEL_0;
 
 /// The runs at which level 0 is merged down: as a rule, and while it is a small part of the tree.
@@ -40,6 +41,9 @@ impl Shape {
     }
 
     pub(super) fn level_0_work(&self) -> Work {
+        if let Some(work) = self.move_disjoint_run() {
+            return work;
+        }
         let (levels, level_0) = self.runs.split_at(LEVEL_0);
         let due_bytes = bytes_of(level_0.iter().flatten());
         let is_small = due_bytes < bytes_of(levels.iter().flatten()) / SMALL_PART;
@@ -59,6 +63,31 @@ impl Shape {
             self.shed_table(LEVEL_0, suited.max(top_level.unwrap_or(0)))
         });
         Work { due_bytes, step }
+    }
+
+    /// Moves a run of level 0 that overlaps nothing older, unless it would leave a small table.
+    fn move_disjoint_run(&self) -> Option<Work> {
+        let bytes_min = (TABLE_BYTES_MIN / 4).max(self.table_bytes() / 8);
+        let (_, run) = self
+            .runs
+            .iter()
+            .enumerate()
+            .skip(LEVEL_0)
+            .find(|(index, run)| {
+                let is_disjoint = |table: &TableShape| {
+                    (0..*index).all(|older| {
+                        self.overlap(older, &table.first_key, &table.last_key)
+                            .is_empty()
+                    })
+                };
+                bytes_of(*run) >= bytes_min && run.iter().all(is_disjoint)
+            })?;
+        let step = Step::moving(run, 0);
+        let is_possible = !self.runs[0].is_empty() && self.allows(&step);
+        is_possible.then(|| Work {
+            due_bytes: bytes_of(run),
+            step: Some(step),
+        })
     }
 
     /// The index of the level that suits so many bytes from level 0.

@@ -146,3 +146,14 @@ fn endless_flushes_leave_the_conversion_its_share() {
     }
     assert_eq!(bytes[Job::Upkeep as usize], bytes[Job::Level0 as usize]);
 }
+
+#[test]
+fn a_run_moves_to_the_last_level_only_if_it_overlaps_nothing_older() {
+    for (keys, is_moved) in [(400..500, true), (399..500, false), (400..501, false)] {
+        let mut shape = settled(4);
+        shape.runs.push(vec![table(8, 500..600, 1_000)]);
+        shape.runs.push(vec![table(9, keys, TABLE_BYTES)]);
+        let moving = Step::moving(&shape.runs[LEVEL_0 + 1], 0);
+        assert_eq!(shape.level_0_work().step, is_moved.then_some(moving));
+    }
+}
