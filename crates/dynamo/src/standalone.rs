@@ -293,7 +293,9 @@ impl Inspector for OpaqueValues {
                 next: None,
                 records: 0,
                 bytes: 0,
+                is_indexed: false,
             },
+            GarbageQuery::Due { .. } => GarbageAnswer::Unindexed,
             GarbageQuery::Orphans { .. } => GarbageAnswer::Orphans(None),
         })
     }

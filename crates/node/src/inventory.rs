@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use mds_commands::{bytes_in_pages, type_name};
 use mds_storage::pace::Pace;
-use mds_storage::store::{StoreError, StoreReader};
+use mds_storage::store::{self, NoTotals, StoreError, StoreReader};
 use mds_types::database::{LIBRARIES, database_of};
 use mds_types::{PartitionId, Record};
 
@@ -59,6 +59,34 @@ pub struct Inventory {
 }
 
 impl Inventory {
+    /// The totals that the store keeps, in which an expired key counts until it is deleted. It
+    /// reads no record, and has no big keys.
+    ///
+    /// # Errors
+    /// If a partition has no totals.
+    pub fn kept(reader: &StoreReader, partitions: &[PartitionId]) -> Result<Inventory, NoTotals> {
+        let totals_of = |kept: store::Totals| Totals {
+            keys: kept.keys,
+            bytes: kept.live_bytes + kept.page_bytes,
+            tombstones: kept.tombstones + kept.flushed_records,
+            tombstone_bytes: kept.tombstone_bytes + kept.flushed_bytes,
+        };
+        let mut inventory = Inventory::default();
+        for partition in partitions {
+            let kept = reader.totals(*partition)?.into_iter();
+            let used = kept.filter(|(_, kept)| kept.bytes() > 0);
+            let totals = used.map(|(database, kept)| (database, totals_of(kept)));
+            inventory.partitions.insert(*partition, totals.collect());
+        }
+        Ok(inventory)
+    }
+
+    /// The size of all records, including tombstones.
+    pub fn bytes(&self) -> u64 {
+        let totals = self.partitions.values().flat_map(BTreeMap::values);
+        totals.map(|it| it.bytes + it.tombstone_bytes).sum()
+    }
+
     /// Reads a partition and adds it. `on_page` gets the number of records of each page.
     ///
     /// # Errors

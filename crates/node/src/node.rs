@@ -130,6 +130,9 @@ impl Node {
         core.on_store_status(now, &mut done);
         if let Some(ledger) = &done.ledger {
             layers.sequencers.on_ledger(ledger.clone());
+            if let Some(before) = core.sync.ledger() {
+                layers.keyspace.gc.on_ledger(before, ledger, now.mono_ns);
+            }
         }
         layers.on_sequenced(core, now, std::mem::take(&mut done.sequenced));
         layers
@@ -151,7 +154,8 @@ impl Node {
         if layers.keyspace.eviction.is_active() {
             let (changes, watch_id) = (&done.cache_changes, done.cache_watch_id);
             layers.with_keyspace(core, now, |it, cx| {
-                it.eviction.on_store_done(cx, changes, watch_id)
+                it.eviction
+                    .on_store_done(cx, changes, watch_id, &done.cache_sizes)
             });
         }
         core.on_hints_done(now, &mut done);

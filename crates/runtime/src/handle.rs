@@ -27,7 +27,7 @@ use super::data_loop::{ActivityCall, Call, Health, LeaveCall};
 use super::introductions::Introductions;
 use super::pipelines::{Pipeline, PipelineCall, PipelineOutput};
 use super::rdb::RdbCalls;
-use super::usage::{Count, Recount, UsageMeter};
+use super::usage::{Count, CountScope, Recount, UsageMeter};
 use super::{clock, control_loop};
 
 /// The data thread judges its condition several times a second: silent for so long, it is stuck.
@@ -313,14 +313,16 @@ impl NodeHandle {
     }
 
     /// The latest count of the partitions that this node holds in the current ring.
-    pub async fn count(&self, recount: Recount) -> Count {
+    pub async fn count(&self, scope: CountScope, recount: Recount) -> Count {
         let view = self.view();
         let (Some(reader), Some(ring)) = (self.reader.get(), self.ring(&view)) else {
             return Count::default();
         };
         let partitions = (0..ring.partition_count()).map(PartitionId);
         let held = partitions.filter(|partition| ring.replicas(*partition).contains(&view.me));
-        self.usage.count(recount, reader, held.collect()).await
+        self.usage
+            .count(scope, recount, reader, held.collect())
+            .await
     }
 
     /// How it goes with anti-entropy, at most a moment old.

@@ -75,7 +75,7 @@ pub use pipelines::{Pipeline, PipelineOutput};
 pub use protection::{PROTECTED, Protection};
 pub use rdb::{RdbCall, RdbCalls};
 pub use transport::{introduce, is_other_cluster};
-pub use usage::{Count, Progress, Recount};
+pub use usage::{Count, CountScope, Progress, Recount};
 pub use users::users_of;
 
 use crate::listener::{ClientPort, Service};

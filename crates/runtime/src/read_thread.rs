@@ -165,7 +165,7 @@ impl ReadThreads {
             ReadQuery::Page { .. }
             | ReadQuery::Cache(_)
             | ReadQuery::Keys(_)
-            | ReadQuery::Garbage(GarbageQuery::Orphans { .. }) => scans,
+            | ReadQuery::Garbage(GarbageQuery::Due { .. } | GarbageQuery::Orphans { .. }) => scans,
             ReadQuery::Sync(_) => walks,
             ReadQuery::Pin(query) if query.is_full_read() => pins,
             // Changes come at the rate of the writes, so a reader that gives way only falls behind.

@@ -5,6 +5,8 @@
 //! 1. Records are read only on request, by one thread at a time, which yields to client requests.
 //! 2. With [`Recount::IfDue`], counting takes at most 1 / [`REST_TIMES`] of the time.
 //! 3. A caller waits for [`WAIT_MAX`] at most. It then gets the previous count, and the progress.
+//! 4. Beyond [`SMALL_BYTES`], totals come from the store, and [`Recount::IfDue`] looks for big keys
+//!    again only when the data has doubled or halved.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -15,7 +17,7 @@ use std::time::Duration;
 
 use mds_node::inventory::Inventory;
 use mds_storage::pace::Pace as _;
-use mds_storage::store::StoreReader;
+use mds_storage::store::{NoTotals, StoreReader};
 use mds_types::PartitionId;
 use tokio::sync::watch;
 
@@ -30,6 +32,9 @@ const WAIT_MAX: Duration = Duration::from_millis(800);
 /// A count pauses generously for this long in total, because a person waits for it.
 const PATIENCE: Duration = Duration::from_millis(200);
 
+/// Data of up to this size is read for its totals too, which then leave out expired keys.
+const SMALL_BYTES: u64 = 4 * 1024 * 1024;
+
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
@@ -42,6 +47,15 @@ pub enum Recount {
     IfDue,
     /// Only report.
     No,
+}
+
+/// What a caller needs of a count.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CountScope {
+    /// Only the totals.
+    Totals,
+    /// The biggest keys, which only reading all records finds.
+    BigKeys,
 }
 
 /// The latest count of a node's records.
@@ -94,8 +108,48 @@ impl UsageMeter {
         sizes.collect()
     }
 
-    /// Counts these partitions if `recount` says so, and returns the latest count.
+    /// The latest count of these partitions. It reads them only if the store's totals will not do.
     pub(super) async fn count(
+        &self,
+        scope: CountScope,
+        mut recount: Recount,
+        reader: &StoreReader,
+        partitions: Vec<PartitionId>,
+    ) -> Count {
+        match (Inventory::kept(reader, &partitions), scope) {
+            (Ok(kept), _) if kept.bytes() <= SMALL_BYTES => {}
+            (Ok(kept), CountScope::Totals) => {
+                return Count {
+                    latest: Some((clock::now().wall_ms(), Arc::new(kept))),
+                    running: None,
+                };
+            }
+            (Ok(kept), CountScope::BigKeys) => {
+                let read = (self.count.borrow().latest.as_ref()).map_or(0, |(_, it)| it.bytes());
+                if recount == Recount::IfDue && (read / 2..read * 2).contains(&kept.bytes()) {
+                    recount = Recount::No;
+                }
+            }
+            (Err(NoTotals::Replaying), CountScope::Totals) => {
+                // A caller asks again at once while a count is running.
+                tokio::time::sleep(WAIT_MAX).await;
+                let kept = Inventory::kept(reader, &partitions).ok();
+                let progress = Progress {
+                    partitions: partitions.len(),
+                    ..Progress::default()
+                };
+                return Count {
+                    running: kept.is_none().then_some(progress),
+                    latest: kept.map(|it| (clock::now().wall_ms(), Arc::new(it))),
+                };
+            }
+            (Err(_), _) => {}
+        }
+        self.read_if_wanted(recount, reader, partitions).await
+    }
+
+    /// Reads these partitions if `recount` says so, and returns the latest count.
+    async fn read_if_wanted(
         &self,
         recount: Recount,
         reader: &StoreReader,

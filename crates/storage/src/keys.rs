@@ -19,13 +19,14 @@ pub const ENGINE_KEY_PREFIX_BYTES: usize = 3;
 /// Engine keys up to this long are built on the stack.
 const STACK_BYTES: usize = 128;
 
-/// How the keys of a keyspace are agreed on; its number is part of every engine key. One key lives
-/// in one keyspace only, ever.
+/// What an engine key stands for. Its number is part of the key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Keyspace {
-    /// Leaderless, merged by version: everything today. (1 is kept for linearizable keys.)
+    /// Records, which are merged by version.
     Eventual = 0,
+    /// The index of their deadlines, from feature level 15. Its values are empty.
+    Deadlines = 1,
 }
 
 /// The engine key of a user's key.
@@ -71,6 +72,13 @@ pub fn engine_range(
     to.put_u16(partition.0);
     to.put_u8(keyspace as u8 + 1);
     (from.freeze(), to.freeze())
+}
+
+/// The range of all keyspaces of a partition.
+pub(crate) fn partition_range(partition: PartitionId) -> (Bytes, Bytes) {
+    let (from, _) = engine_range(partition, Keyspace::Eventual, None);
+    let (_, to) = engine_range(partition, Keyspace::Deadlines, None);
+    (from, to)
 }
 
 /// The bucket of a key within its partition: a leaf of the Merkle tree. All replicas have to agree

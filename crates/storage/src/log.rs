@@ -34,6 +34,9 @@ pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 /// releases, which would leave it outdated, delete it at startup.
 pub(crate) const SYNCED_LENGTH: &str = "log/synced.tmp";
 
+/// The checkpoint of the store's totals. Older releases delete it too.
+pub(crate) const TOTALS: &str = "log/totals.tmp";
+
 /// A second synced length of the ledger, in another directory than the ledger. Older releases
 /// delete it too.
 pub(crate) const LEDGER_WITNESS: &str = "log/epochs.tmp";
@@ -106,6 +109,7 @@ pub(crate) fn remove_temporaries(disk: &dyn Disk, dir: &str) -> Result<(), Store
         LEDGER_WITNESS,
         DAMAGE_RECORD,
         UNCHECKED_COPIES,
+        TOTALS,
     ];
     for name in disk.list(dir).map_err(|e| StoreError::io(doing(), e))? {
         let path = format!("{dir}/{name}");

@@ -175,6 +175,14 @@ pub fn is_page(key: &[u8]) -> bool {
 pub struct TreeName(Bytes);
 
 impl TreeName {
+    /// The names of all pages begin with this.
+    pub const PREFIX: &[u8] = PAGES_FROM;
+
+    /// The number of trees that the collection in this record has.
+    pub fn count_in(body: &Body) -> usize {
+        paged_record(body).map_or(0, |record| locations_in(record).count())
+    }
+
     /// The tree of a page, and whether the page is its owner page. `key` has no database prefix.
     pub fn of_page(key: &Bytes) -> Option<(TreeName, bool)> {
         let length = PAGE_NAME_BYTES - NUMBER_BYTES;

@@ -1,6 +1,8 @@
 //! What the store reports to eviction. The [`Inspector`](super::Inspector) computes the sizes.
 
 use bytes::Bytes;
+use mds_storage::store::StoreReader;
+use mds_types::database::{DATABASE_COUNT, prefix, slot_of_database};
 use mds_types::{Hlc, Version};
 
 /// What eviction needs to know of a key that exists.
@@ -39,6 +41,37 @@ pub struct CacheWatch {
     pub id: u64,
     /// One bit for each database.
     pub databases: u16,
+}
+
+impl CacheWatch {
+    /// Only the store's writer may ask, so that no merge comes in between.
+    pub(super) fn sizes(self, reader: &StoreReader) -> Vec<CacheSize> {
+        let size_of = |database| {
+            let totals = reader.totals(reader.partition_of(&prefix(database))).ok()?;
+            let totals = totals.get(&Some(database))?;
+            Some(CacheSize {
+                database,
+                flushed: reader.flushed(slot_of_database(database)),
+                bytes: totals.cache_bytes,
+                volatile_bytes: totals.volatile_bytes,
+            })
+        };
+        let watched = (0..DATABASE_COUNT).filter(|it| self.databases & (1 << it) != 0);
+        watched.filter_map(size_of).collect()
+    }
+}
+
+/// The size of a database, from the totals of the store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CacheSize {
+    /// The database.
+    pub database: u8,
+    /// Its last flush. Older keys are not included.
+    pub flushed: Hlc,
+    /// The sum of [`KeyInfo::bytes`] over its keys.
+    pub bytes: u64,
+    /// The sum over its keys with a TTL.
+    pub volatile_bytes: u64,
 }
 
 /// Asks for the first keys in a range of a database.

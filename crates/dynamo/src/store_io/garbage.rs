@@ -1,6 +1,7 @@
 //! What the store reports to garbage collection. The [`Inspector`](super::Inspector) finds it.
 
 use bytes::Bytes;
+use mds_storage::store::Deadline;
 use mds_types::PartitionId;
 
 /// Something that is, or will become, garbage. Keys are as the cluster knows them.
@@ -52,12 +53,23 @@ pub struct Cost {
 /// A question of garbage collection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum GarbageQuery {
-    /// One step of a scan for candidates.
+    /// One step of a scan for candidates. It skips what the totals or `Due` make unnecessary.
     Scan {
         /// The partition.
         partition: PartitionId,
         /// Where the last step ended.
         after: Option<Bytes>,
+        /// Whether to check the trees even if the totals show no orphan.
+        checks_all_trees: bool,
+    },
+    /// The candidates of one page of the store's index of deadlines.
+    Due {
+        /// The partition.
+        partition: PartitionId,
+        /// Where the page begins.
+        from: Deadline,
+        /// Its last deadline, at most.
+        until_ms: u64,
     },
     /// The next pages of a tree, if it is orphaned.
     Orphans {
@@ -79,7 +91,20 @@ pub enum GarbageAnswer {
         records: usize,
         /// Their bytes.
         bytes: usize,
+        /// Whether the step has left deadlines to `Due`.
+        is_indexed: bool,
     },
+    /// To `Scan`: the partition has an index, and will soon have totals.
+    Replaying,
+    /// To `Due`.
+    Due {
+        /// What the page has.
+        candidates: Vec<Candidate>,
+        /// Where the next page begins, unless there are no deadlines.
+        next: Option<Deadline>,
+    },
+    /// To `Due`: the partition has no index yet, and needs a scan.
+    Unindexed,
     /// To `Orphans`; none if the tree is alive, or has no pages left.
     Orphans(Option<Box<Orphans>>),
 }

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use mds_protocol::sequence::{Commits, is_key};
 use mds_storage::pace::Pace;
 use mds_storage::store::{KeyQuery, KeyState, StoreError, StoreReader};
-use mds_types::database::{LIBRARIES, before_keys, database_of, prefix, slot_of_database};
+use mds_types::database::{before_keys, database_of, prefix, slot_of_database};
 use mds_types::{Census, Epoch, Hlc, PartitionId, Record, planted};
 
 use super::caches::{CachePage, CacheQuery};
 use super::garbage::{GarbageAnswer, GarbageQuery};
 use super::keys::{KeysAnswer, KeysQuery};
 use super::pins::PinQuery;
-use super::{Flushes, Inspector, Ticket, keys, pins};
+use super::{Flushes, Inspector, Ticket, counts, keys, pins};
 use crate::sync_io::{self, SyncAnswer, SyncQuery};
 
 /// Bytes of records in one page of a scan, at most (but always one record).
@@ -230,12 +230,7 @@ pub fn answer(
             prefix,
             wall_ms,
         } => {
-            let flushes = Flushes::in_partition(reader, *partition);
-            let is_hidden = |it: &Record| match prefix.is_empty() {
-                true => database_of(&it.key).is_some() || it.key == LIBRARIES,
-                false => flushes.hide(it),
-            };
-            let census = reader.census(*partition, prefix, *wall_ms, &is_hidden)?;
+            let census = counts::answer(reader, *partition, prefix, *wall_ms)?;
             Ok(ReadAnswer::Count(census))
         }
     }

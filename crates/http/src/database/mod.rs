@@ -24,7 +24,7 @@ use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::{Condition, Copying};
 use mds_protocol::Placement;
-use mds_runtime::{Count, Inquiries, Pipeline, PipelineOutput, Recount};
+use mds_runtime::{Count, CountScope, Inquiries, Pipeline, PipelineOutput, Recount};
 use mds_types::{ClusterConfig, ClusterId, Epoch, NodeId, PartitionId, RequestId};
 use serde::{Deserialize, Serialize};
 
@@ -146,7 +146,7 @@ pub trait Database: Send + Sync + 'static {
     fn activity(&self, topic: Topic) -> Answer<'_, Option<Activity>>;
 
     /// The latest count of this node's records.
-    fn count(&self, recount: Recount) -> Answer<'_, Count>;
+    fn count(&self, scope: CountScope, recount: Recount) -> Answer<'_, Count>;
 
     /// The allocated bytes of each entry of the data directory, by name.
     fn files(&self) -> Answer<'_, BTreeMap<String, u64>>;

@@ -13,7 +13,7 @@ use mds_node::epoch_set::EpochSet;
 use mds_node::front::{Errand, ErrandDone, ErrandError};
 use mds_node::{Condition, Copying};
 use mds_protocol::Placement;
-use mds_runtime::{Count, Inquiries, NodeHandle, Pipeline, PipelineOutput, Recount};
+use mds_runtime::{Count, CountScope, Inquiries, NodeHandle, Pipeline, PipelineOutput, Recount};
 use mds_tls::Keyring;
 use mds_types::{Epoch, NodeId, PartitionId, RequestId};
 use tokio::sync::Notify;
@@ -268,8 +268,8 @@ impl Database for RunningNode {
         Box::pin(self.handle.activity(topic))
     }
 
-    fn count(&self, recount: Recount) -> Answer<'_, Count> {
-        Box::pin(self.handle.count(recount))
+    fn count(&self, scope: CountScope, recount: Recount) -> Answer<'_, Count> {
+        Box::pin(self.handle.count(scope, recount))
     }
 
     fn files(&self) -> Answer<'_, BTreeMap<String, u64>> {

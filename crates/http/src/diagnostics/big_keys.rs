@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use axum::extract::State;
 use axum::http::Uri;
 use mds_node::inventory::BIG_KEYS_MAX;
+use mds_runtime::CountScope;
 use serde::{Deserialize, Serialize};
 
 use super::count::{CountBody, CountMode, Coverage, Sources};
@@ -46,7 +47,10 @@ pub(super) struct Report {
 }
 
 pub(super) async fn report(app: &App, mode: CountMode) -> Report {
-    let count = app.database.count(mode.recount()).await;
+    let count = app
+        .database
+        .count(CountScope::BigKeys, mode.recount())
+        .await;
     let by_database = count.latest.iter().flat_map(|(_, it)| it.big_keys.values());
     let keys = by_database.flatten().map(|key| BigKeyBody {
         name: KeyBody::of(&key.name),

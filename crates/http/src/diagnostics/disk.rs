@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::http::Uri;
+use mds_runtime::CountScope;
 use mds_types::database::{DATABASE_COUNT, prefix};
 use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
@@ -113,7 +114,8 @@ pub(super) struct Report {
 }
 
 pub(super) async fn report(app: &App, mode: CountMode) -> Report {
-    let (count, entries) = tokio::join!(app.database.count(mode.recount()), app.database.files());
+    let count = app.database.count(CountScope::Totals, mode.recount());
+    let (count, entries) = tokio::join!(count, app.database.files());
     let mut files = FilesBody::default();
     for (name, bytes) in &entries {
         *match name.as_str() {

@@ -17,7 +17,9 @@ use mds_node::front::{Caller, Errand, ErrandDone, ErrandError};
 use mds_node::wire::TracedRequest;
 use mds_node::{Condition, Copying, CoreStats, SyncReport};
 use mds_protocol::Placement;
-use mds_runtime::{Count, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount, users_of};
+use mds_runtime::{
+    Count, CountScope, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount, users_of,
+};
 use mds_storage::store::StoreStats;
 use mds_testdb::MemoryDatabase;
 use mds_types::{
@@ -514,7 +516,7 @@ impl Database for FakeDatabase {
         Box::pin(std::future::ready(Some(activity)))
     }
 
-    fn count(&self, _: Recount) -> Answer<'_, Count> {
+    fn count(&self, _: CountScope, _: Recount) -> Answer<'_, Count> {
         Box::pin(std::future::ready(self.state.lock().unwrap().count.clone()))
     }
 

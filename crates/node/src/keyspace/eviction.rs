@@ -44,7 +44,7 @@ use crate::api::Now;
 use crate::loading::closed_in;
 use crate::paxos::{Caller, Completion};
 use crate::sequencer::EVICTION_AGE_NS_MAX;
-use crate::store_io::{CacheChange, CacheWatch, ReadAnswer, ReadQuery, ReplyTo, Ticket};
+use crate::store_io::{CacheChange, CacheSize, CacheWatch, ReadAnswer, ReadQuery, ReplyTo, Ticket};
 use crate::wire::{KeysRead, Message};
 
 use cache::Cache;
@@ -317,12 +317,13 @@ impl Evictor {
         id
     }
 
-    /// The store has done something: these changes, and then perhaps a watch.
+    /// The store has done something: these changes, and then perhaps a watch, with its sizes.
     pub(crate) fn on_store_done(
         &mut self,
         cx: &mut Context<'_>,
         changes: &[CacheChange],
         watch_id: Option<u64>,
+        sizes: &[CacheSize],
     ) {
         self.follow_store(cx);
         for change in changes {
@@ -342,6 +343,9 @@ impl Evictor {
             let may_read = it.watch_id.take_if(|id| Some(*id) <= watch_id).is_some();
             if may_read {
                 it.cache.take_page(cx.now, &self.reads);
+                if let Some(size) = sizes.iter().find(|size| size.database == number) {
+                    it.cache.end_count(size);
+                }
             }
             let bytes_max = cx.view.bounds.get(&number).copied().unwrap_or(0);
             self.evict(cx, number, URGENT_BYTES.min(bytes_max / URGENT_PARTS));

@@ -8,8 +8,9 @@
 //!
 //! The collector learns of [`Candidate`]s from the merges of its own store, and keeps them in a
 //! bounded [`index`]. What it does not have there, after a restart, a failover, an overflow or a
-//! failed round, it finds by [`scans`]. The steady-state cost therefore follows the amount of
-//! garbage, not the amount of data.
+//! failed round, it reads from the store's index of deadlines, with its [`cursors`]. [`scans`] find
+//! flushed keys and orphaned trees if the store's totals show any. So the cost follows the amount
+//! of garbage, not the amount of data. Only a partition without totals is scanned as a whole.
 //!
 //! **Invariants**
 //!
@@ -19,12 +20,14 @@
 //!    A Paxos round also requires that all replicas hold its record (`paxos/evaluate/expiry.rs`).
 //! 3. A page is deleted only if its tree's owner does not name the tree
 //!    ([`Sweep`](mds_commands::Sweep)), or if it is on an [`OrphanList`].
-//! 4. No candidate is lost: it is in the index, in a deletion, or its partition will be scanned.
+//! 4. No candidate is lost: it is in the index, in a deletion, ahead of a cursor, or its partition
+//!    will be scanned. The end of a scan rewinds the cursor.
 //! 5. The deletions in flight are bounded in number, keys and bytes, and nothing else limits their
 //!    rate: when one ends, the next one begins in the same turn. If that is too slow, clients are
 //!    slowed down ([`backpressure`]).
 
 mod backpressure;
+mod cursors;
 mod index;
 mod scans;
 mod uncollected;
@@ -34,7 +37,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mds_commands::{Expiry, OrphanList, Reply};
 use mds_exec::Maintenance;
-use mds_storage::store::Dead;
+use mds_storage::store::{Dead, Ledger, PartitionState};
 use mds_types::database::{client_key, database_of, prefix};
 use mds_types::slot::slot_of;
 use mds_types::{FeatureLevel, PartitionId};
@@ -48,6 +51,7 @@ use crate::store_io::{
 
 use backpressure::Controller;
 pub(super) use backpressure::{DelayedReplies, Flow};
+use cursors::Cursors;
 use index::{ExpiryIndex, PageQueue};
 use scans::Scans;
 
@@ -85,8 +89,9 @@ const BATCHES_PER_TURN: usize = 16;
 /// The least time that a round is given.
 const ROUND_TIMEOUT_MS_MIN: u32 = 5_000;
 
-/// The id under which scans ask the store. Deletions have greater ones.
+/// The ids under which scans and cursors ask the store. Deletions have those in between.
 const SCAN_ID: u64 = 0;
+const CURSOR_ID: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
@@ -117,6 +122,8 @@ pub(crate) struct Collector {
     expiring: ExpiryIndex,
     orphans: PageQueue,
     scans: Scans,
+    /// `None` until a scan has shown that the store has an index of deadlines.
+    cursors: Option<Cursors>,
     uncollected: Vec<Dead>,
     deletions: BTreeMap<u64, Deletion>,
     last_id: u64,
@@ -238,11 +245,11 @@ impl Collector {
 
     fn expire_at(&mut self, cx: &Context<'_>, key: &Bytes, at_ms: u64, cost: Cost) {
         if !is_collector_of(cx, cx.partition_of(key)) {
-            return self.leave_to_scan(cx, key, at_ms);
+            return self.leave_to_store(cx, key, at_ms);
         }
         self.expiring.insert(at_ms, key, cost);
         while let Some((at_ms, key)) = self.expiring.pop_excess(cx.gc.index_bytes_max) {
-            self.leave_to_scan(cx, &key, at_ms);
+            self.leave_to_store(cx, &key, at_ms);
         }
     }
 
@@ -253,7 +260,14 @@ impl Collector {
     }
 
     /// A key that expires at `at_ms` is not in the index.
-    fn leave_to_scan(&mut self, cx: &Context<'_>, key: &[u8], at_ms: u64) {
+    fn leave_to_store(&mut self, cx: &Context<'_>, key: &[u8], at_ms: u64) {
+        if let Some(cursors) = &mut self.cursors {
+            cursors.missed(cx.partition_of(key), at_ms, key);
+            // A key that is due already may be a flushed one, which only a scan finds.
+            if at_ms > cx.now.wall_ms() {
+                return;
+            }
+        }
         let left_ms = at_ms.saturating_sub(cx.now.wall_ms());
         let due_ns = left_ms
             .saturating_mul(NS_PER_MS)
@@ -261,9 +275,23 @@ impl Collector {
         self.scans.missed(cx.partition_of(key), due_ns);
     }
 
-    /// Garbage of a partition could not be deleted: a later scan finds it again.
+    /// A copy ingests records without naming candidates, so its end is followed by a scan.
+    pub(crate) fn on_ledger(&mut self, before: &Ledger, ledger: &Ledger, now_ns: u64) {
+        for (partition, entry) in before.partitions() {
+            if matches!(entry.state, PartitionState::Streaming { .. })
+                && ledger.partition(partition).state == PartitionState::Held
+            {
+                self.scans.missed(partition, now_ns);
+            }
+        }
+    }
+
+    /// Garbage of a partition could not be deleted, and has to be found again.
     pub(crate) fn retry(&mut self, cx: &Context<'_>, partition: PartitionId) {
         self.scans.failed(partition, cx.now.mono_ns, cx.gc);
+        if let Some(cursors) = &mut self.cursors {
+            cursors.rewind(partition, cx.now.mono_ns + cx.gc.retry_ms * NS_PER_MS);
+        }
     }
 
     /// Begins the work that is due, as far as the limits allow.
@@ -407,6 +435,8 @@ impl Collector {
         {
             return;
         }
+        // The keys in memory get a head start, or a cursor would have them deleted a second time.
+        self.read_deadlines(cx, by_ms.saturating_sub(config.delay_ms / 2));
         let step = self.scans.begin_step(
             cx.now.mono_ns,
             &config,
@@ -415,12 +445,60 @@ impl Collector {
             |partition| reaches_all_replicas(cx, partition),
         );
         if let Some((partition, after)) = step {
-            ask_store(cx, SCAN_ID, GarbageQuery::Scan { partition, after });
+            let query = GarbageQuery::Scan {
+                partition,
+                after,
+                checks_all_trees: self.scans.checks_all_trees(partition),
+            };
+            ask_store(cx, SCAN_ID, query);
+        }
+    }
+
+    fn read_deadlines(&mut self, cx: &mut Context<'_>, until_ms: u64) {
+        let read = self.cursors.as_mut().and_then(|cursors| {
+            let is_mine = |partition| is_collector_of(cx, partition);
+            cursors.begin_read(
+                cx.now.mono_ns,
+                until_ms,
+                cx.rings.partition_count(),
+                is_mine,
+            )
+        });
+        if let Some((partition, from)) = read {
+            let query = GarbageQuery::Due {
+                partition,
+                from,
+                until_ms,
+            };
+            ask_store(cx, CURSOR_ID, query);
+        }
+    }
+
+    fn on_deadlines(&mut self, cx: &Context<'_>, answer: Option<ReadAnswer>) {
+        let cursors = self.cursors.get_or_insert_default();
+        let Some(partition) = cursors.end_read() else {
+            return;
+        };
+        self.can_continue = true;
+        match answer {
+            Some(ReadAnswer::Garbage(GarbageAnswer::Due { candidates, next })) => {
+                if let Some(next) = next {
+                    cursors.missed(partition, next.at_ms, &next.key);
+                }
+                self.note_candidates(cx, candidates);
+            }
+            Some(ReadAnswer::Garbage(GarbageAnswer::Unindexed)) => {
+                self.scans.missed(partition, cx.now.mono_ns);
+            }
+            _ => self.retry(cx, partition),
         }
     }
 
     /// The store has answered a [`GarbageQuery`]; `None` means that the read failed.
     pub(crate) fn on_read(&mut self, cx: &mut Context<'_>, id: u64, answer: Option<ReadAnswer>) {
+        if id == CURSOR_ID {
+            return self.on_deadlines(cx, answer);
+        }
         let (config, now_ns) = (*cx.gc, cx.now.mono_ns);
         match (self.end(id), answer) {
             (
@@ -430,12 +508,23 @@ impl Collector {
                     next,
                     records,
                     bytes,
+                    is_indexed,
                 })),
             ) => {
+                if is_indexed {
+                    let cursors = self.cursors.get_or_insert_default();
+                    if let Some(partition) = self.scans.partition().filter(|_| next.is_none()) {
+                        cursors.rewind(partition, now_ns);
+                    }
+                }
                 cx.stats.gc_scanned_records += records as u64;
                 self.note_candidates(cx, candidates);
                 self.scans.end_step(now_ns, &config, (records, bytes), next);
                 self.can_continue = true;
+            }
+            (None, Some(ReadAnswer::Garbage(GarbageAnswer::Replaying))) => {
+                self.cursors.get_or_insert_default();
+                self.scans.fail_step(now_ns, &config);
             }
             (None, _) => self.scans.fail_step(now_ns, &config),
             (Some(_), Some(ReadAnswer::Garbage(GarbageAnswer::Orphans(orphans)))) => {

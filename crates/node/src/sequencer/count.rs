@@ -2,7 +2,8 @@
 //!
 //! Each batch carries the number, and each write adjusts it. A sequencer without a gap also counts
 //! its store, in steps between runs. That provides the number after an upgrade, and corrects it
-//! after a majority has lost writes.
+//! after a majority has lost writes. A number that agrees with the totals of the store needs no
+//! count.
 //!
 //! **Invariant**: while it counts, its partial sum is that of the current keys up to its cursor.
 
@@ -93,6 +94,15 @@ impl KeyCount {
             .partial
             .get_or_insert_with(|| (before_keys(database), 0));
         Some(partial.0.clone())
+    }
+
+    /// Ends a check of a known number without reading. False if the number is unknown.
+    pub(super) fn skip_check(&mut self) -> bool {
+        let Some(keys) = self.keys else {
+            return false;
+        };
+        self.set(keys);
+        true
     }
 
     /// Takes the result of that step, or `None` if the store could not be read. Returns whether the

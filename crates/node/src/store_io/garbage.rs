@@ -1,10 +1,10 @@
-//! Finding garbage in the local replica: in the records that are merged, and by scanning.
+//! Finding garbage in the local replica: in merged records, by their deadlines, and by scanning.
 //!
 //! All results are candidates. The replica may be stale, so only a round decides what is deleted.
 
 use bytes::Bytes;
 use mds_commands::{FieldTimes, OrphanList, Sweep, TreeName, is_in_pages};
-use mds_storage::store::{Purpose, StoreError, StoreReader};
+use mds_storage::store::{Deadline, NoTotals, PartitionTotals, Purpose, StoreError, StoreReader};
 use mds_types::database::{client_key, database_of, key_in};
 use mds_types::{Collection, PartitionId, Record};
 
@@ -12,6 +12,12 @@ use super::{Candidate, Cost, Flushes, GarbageAnswer, GarbageQuery, Orphans};
 
 /// Records and bytes that one step of a scan reads, at most.
 const SCAN_STEP: (usize, usize) = (1_024, 1024 * 1024);
+
+/// Records and bytes of a step that only checks trees. It skips the rest of its last tree.
+const TREE_STEP: (usize, usize) = (256, 32 * 1024);
+
+/// Each scan checks the trees of a keyspace whose pages have up to this size.
+const FEW_PAGES_BYTES: u64 = 16 * 1024;
 
 /// Pages and bytes of a round that includes the owner's key, at most. Clients of that key wait for
 /// the round, so it is small.
@@ -92,9 +98,70 @@ pub(super) fn answer(
     query: &GarbageQuery,
 ) -> Result<GarbageAnswer, StoreError> {
     match query {
-        GarbageQuery::Scan { partition, after } => scan(reader, *partition, after.as_deref()),
+        GarbageQuery::Scan {
+            partition,
+            after,
+            checks_all_trees,
+        } => {
+            let after = after.clone().unwrap_or_default();
+            let (step, is_indexed) = match reader.totals(*partition) {
+                Ok(totals) => (next_step(&totals, after, *checks_all_trees), true),
+                Err(NoTotals::Replaying) => return Ok(GarbageAnswer::Replaying),
+                Err(NoTotals::Uncounted) => (Some((after, SCAN_STEP)), false),
+            };
+            scan(reader, *partition, step, is_indexed)
+        }
+        GarbageQuery::Due {
+            partition,
+            from,
+            until_ms,
+        } => due(reader, *partition, from, *until_ms),
         GarbageQuery::Orphans { after } => Ok(GarbageAnswer::Orphans(orphans(reader, after)?)),
     }
+}
+
+fn due(
+    reader: &StoreReader,
+    partition: PartitionId,
+    from: &Deadline,
+    until_ms: u64,
+) -> Result<GarbageAnswer, StoreError> {
+    let Some(page) = reader.due_page(partition, (from, until_ms), SCAN_STEP)? else {
+        return Ok(GarbageAnswer::Unindexed);
+    };
+    let mut candidates = Vec::new();
+    for record in &page.records {
+        match record.value() {
+            Some(_) => of_record(record, &mut candidates),
+            // The only tombstones with a deadline are those of owner pages.
+            None => candidates.push(Candidate::Orphans(record.key.clone())),
+        }
+    }
+    let next = page.next;
+    Ok(GarbageAnswer::Due { candidates, next })
+}
+
+/// The key after which a step of a scan reads, and its limits.
+type Step = (Bytes, (usize, usize));
+
+/// The next step in the ranges that may have flushed keys or orphaned trees, if any is left.
+fn next_step(totals: &PartitionTotals, after: Bytes, checks_all_trees: bool) -> Option<Step> {
+    let steps = totals.iter().filter_map(|(database, totals)| {
+        let may_have_orphans =
+            checks_all_trees || totals.unowned_trees != 0 || totals.page_bytes <= FEW_PAGES_BYTES;
+        let (prefix, limits) = if totals.flushed_records > 0 {
+            (&[][..], SCAN_STEP)
+        } else if totals.page_bytes > 0 && may_have_orphans {
+            (TreeName::PREFIX, TREE_STEP)
+        } else {
+            return None;
+        };
+        let prefix = database.map_or(prefix.into(), |it| key_in(it, prefix));
+        let before = prefix.slice(..prefix.len().saturating_sub(1));
+        let is_ahead = after < prefix || after.starts_with(&prefix);
+        is_ahead.then(|| (before.max(after.clone()), limits))
+    });
+    steps.min()
 }
 
 enum Ownership {
@@ -119,10 +186,16 @@ fn ownership(reader: &StoreReader, tree: &TreeName, page: &[u8]) -> Result<Owner
 fn scan(
     reader: &StoreReader,
     partition: PartitionId,
-    after: Option<&[u8]>,
+    step: Option<Step>,
+    is_indexed: bool,
 ) -> Result<GarbageAnswer, StoreError> {
-    let (records, more) = reader.scan_page(partition, after, SCAN_STEP.0, SCAN_STEP.1)?;
-    let (flushes, mut candidates) = (Flushes::in_partition(reader, partition), Vec::new());
+    let flushes = Flushes::in_partition(reader, partition);
+    // The deletion of a flushed record looks it up again.
+    let read = |(after, limits): Step| {
+        reader.scan_into_cache(partition, Some(&after), limits, |it| flushes.hide(it))
+    };
+    let (records, more) = step.map(read).transpose()?.unwrap_or_default();
+    let mut candidates = Vec::new();
     // The rest of a tree that was judged is skipped, up to this key.
     let mut skipped_to = Bytes::new();
     for record in &records {
@@ -156,6 +229,7 @@ fn scan(
         next: last.map(|last| last.key.clone().max(skipped_to)),
         records: records.len(),
         bytes: records.iter().map(Record::encoded_len).sum(),
+        is_indexed,
     })
 }
 

@@ -1,8 +1,10 @@
 //! The store's I/O, together with the part of it that knows the format of Redis values.
 
 mod caches;
+mod facts;
 pub(crate) mod garbage;
 
+pub use facts::describe;
 pub use mds_dynamo::store_io::*;
 use mds_storage::pace::Pace;
 use mds_storage::store::{Previous, Purpose, StoreError, StoreReader};

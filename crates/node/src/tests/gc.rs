@@ -169,10 +169,7 @@ fn assert_only_garbage_is_gone(trio: &mut Trio) {
     }
 }
 
-#[test]
-fn what_was_left_before_a_restart_is_found_by_a_scan() {
-    let mut trio = with_small_pages();
-    make_garbage(&mut trio);
+fn restart_all(trio: &mut Trio) {
     (1..=3).for_each(|node| trio.kill(node));
     for node in 1..=3 {
         trio.restart(node);
@@ -181,6 +178,13 @@ fn what_was_left_before_a_restart_is_found_by_a_scan() {
     trio.revive(1);
     trio.kill(2);
     trio.revive(2);
+}
+
+#[test]
+fn what_was_left_before_a_restart_is_found_by_a_scan() {
+    let mut trio = with_small_pages();
+    make_garbage(&mut trio);
+    restart_all(&mut trio);
     trio.pass_ms(9_000 + 2 * PROMPT_MS);
     assert_only_garbage_is_gone(&mut trio);
 }
@@ -420,4 +424,24 @@ fn expired_fields_are_found_by_a_scan_and_wait_for_all_replicas() {
     trio.revive(last);
     trio.pass_ms(10_000);
     assert_eq!(total(&mut trio, |stats| stats.gc_expired_fields), 3);
+}
+
+#[test]
+fn many_trees_are_checked_after_a_restart_only_if_one_is_orphaned() {
+    for database in PORTS {
+        let mut trio = with_small_pages();
+        for number in 0..40 {
+            push(&mut trio, 1, database, &format!("{{t}}{number}"));
+        }
+        let alive = pages(&mut trio);
+        push(&mut trio, 1, database, "{t}orphan");
+        run(&mut trio, 1, database, "DEL {t}orphan");
+        for has_orphan in [true, false] {
+            restart_all(&mut trio);
+            trio.pass_ms(2 * PROMPT_MS);
+            assert_eq!(pages(&mut trio), alive);
+            let scanned = total(&mut trio, |stats| stats.gc_scanned_records);
+            assert_eq!(scanned > 0, has_orphan);
+        }
+    }
 }

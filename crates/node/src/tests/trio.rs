@@ -276,6 +276,7 @@ impl Trio {
                 partition_count: 8,
                 // What an engine shows is seen at once, also by tests that tamper with it.
                 cache_bytes_max: 0,
+                describe: Some(crate::store_io::describe),
                 ..StoreOptions::default()
             };
             let engine = MemoryEngine::new();

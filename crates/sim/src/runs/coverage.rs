@@ -73,7 +73,7 @@ const FAULTS: [&str; 59] = [
 ];
 
 /// States of the nodes that every such batch reaches.
-const STATES: [&str; 37] = [
+const STATES: [&str; 38] = [
     "all closed epochs verified",
     "leader elected",
     "epoch closed",
@@ -89,6 +89,7 @@ const STATES: [&str; 37] = [
     "record superseded",
     "segment flushed",
     "value compressed",
+    "kept totals checked",
     "write refused for lack of disk space",
     "token refused by a wrong clock",
     "more nodes than replicas",

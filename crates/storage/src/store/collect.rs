@@ -247,7 +247,7 @@ impl Store {
             .iter()
             .map(|(partition, record)| Accepted {
                 replaced: None,
-                beneath: None,
+                beneath: self.reader().removed_by(record),
                 record,
                 what: What::Removal,
                 partition: *partition,

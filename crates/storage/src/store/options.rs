@@ -2,7 +2,7 @@
 
 use mds_types::limits::{SLOT_COUNT, VALUE_BYTES_MAX};
 
-use super::Compression;
+use super::{Compression, Describe};
 
 /// Default bound on a log segment, bytes: beyond it the next batch starts a new one. Memory is
 /// about (frozen tables + 1) times this; the replay of a full one takes about a tenth of a second.
@@ -66,6 +66,8 @@ pub struct StoreOptions {
     pub fsync: FsyncPolicy,
     /// How values are stored, once [that is allowed](super::Store::allow_compression).
     pub compression: Compression,
+    /// Without it, the store keeps no totals and no index of deadlines.
+    pub describe: Option<Describe>,
     /// See [`SEGMENT_BYTES_MAX`].
     pub segment_bytes_max: usize,
     /// Bound on the memory of a table: its segment, and its index of the keys.
@@ -106,6 +108,7 @@ impl Default for StoreOptions {
             bucket_count: BUCKET_COUNT,
             fsync: FsyncPolicy::Always,
             compression: Compression::default(),
+            describe: None,
             segment_bytes_max: SEGMENT_BYTES_MAX,
             table_bytes_max: usize::MAX,
             promised_bytes_max: usize::MAX,

@@ -43,6 +43,7 @@ use super::replaced::Replaced;
 use super::rollback::{Marks, WAL_WITNESS};
 use super::sequence::Replay;
 use super::shared::Shared;
+use super::summary::Summary;
 use super::unchecked::UncheckedCell;
 use super::{Store, StoreError, StoreOptions, Tables, replaced};
 use crate::engine::Engine;
@@ -115,7 +116,11 @@ pub(super) fn open(
     for (slot, top) in unchecked_cell.tops() {
         votes.sequences.order.note_unchecked(*slot, *top);
     }
+    let replayed: Vec<&Table> = frozen.iter().map(|it| &**it).chain([&active]).collect();
+    let acceptors = &votes.sequences.acceptors;
+    let summary = Summary::recover((&*disk, &*engine), &options, &replayed, acceptors);
     let tables = Tables {
+        summary,
         active,
         frozen,
         index,

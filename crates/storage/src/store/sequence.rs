@@ -304,9 +304,10 @@ impl Store {
                 self.sync()?;
             }
         }
-        let mut tables = self.shared.tables.write();
+        let tables = &mut *self.shared.tables.write();
         tables.order.note_merged(slot, batch);
         tables.acceptors.insert(slot, next);
+        tables.summary.note_batch(slot, &tables.acceptors);
         Ok((batch.clone(), outcomes))
     }
 

@@ -29,7 +29,7 @@ use super::ranges::Ranges;
 use super::reads::{ReadTimes, hash_of};
 use super::size::Size;
 use crate::api::Now;
-use crate::store_io::{CacheChange, CachePage, CacheQuery, KeyInfo};
+use crate::store_io::{CacheChange, CachePage, CacheQuery, CacheSize, KeyInfo};
 
 /// Records that are read for each evicted key, unless it is known to be the oldest.
 const SAMPLES: u64 = 8;
@@ -79,6 +79,10 @@ pub(super) struct Cache {
     counted_ns: u64,
     /// The last choice found no key at all.
     is_exhausted: bool,
+    /// That was so when the last page of a count was asked for.
+    was_exhausted: bool,
+    /// The size is the store's, so `newest` may not cover all keys.
+    has_unseen_keys: bool,
 }
 
 impl Cache {
@@ -95,6 +99,8 @@ impl Cache {
             newest: Hlc(0),
             counted_ns: 0,
             is_exhausted: false,
+            was_exhausted: false,
+            has_unseen_keys: false,
         }
     }
 
@@ -139,8 +145,8 @@ impl Cache {
         }
         let old = std::mem::replace(self, Cache::new(self.database, self.policy));
         // A replica with a gap can get later records before it hears of the flush.
-        if old.bytes().is_some() && old.newest < flushed {
-            (self.size, self.counted_ns) = (Size::empty(), old.counted_ns);
+        if old.bytes().is_some() && old.newest < flushed && !old.has_unseen_keys {
+            (self.size, self.counted_ns) = (Size::of(0), old.counted_ns);
         }
         (self.flushed, self.newest) = (flushed, old.newest);
         self.pool.memory_max = old.pool.memory_max;
@@ -187,7 +193,8 @@ impl Cache {
             _ => RECOUNT_NS,
         };
         let (purpose, (after, until)) = if now.mono_ns >= self.counted_ns + pause_ns {
-            (self.counted_ns, self.is_exhausted) = (now.mono_ns, false);
+            self.counted_ns = now.mono_ns;
+            self.was_exhausted = std::mem::take(&mut self.is_exhausted);
             let after = self.size.count_from(before_keys(self.database));
             (Purpose::Count, (after, None))
         } else if wants_samples && self.needs_samples() {
@@ -251,6 +258,22 @@ impl Cache {
             let used = written(now, info).max(reads.last(now, hash_of(&key)));
             self.pool.offer(&key, info, used, &mut self.ranges);
         }
+    }
+
+    /// Ends a count after its first page with the size that the store keeps. The keys that it has
+    /// not reached are left to sampling.
+    pub(super) fn end_count(&mut self, kept: &CacheSize) {
+        let Some(cursor) = self.size.cursor().filter(|_| kept.flushed == self.flushed) else {
+            return;
+        };
+        if self.size.bytes().is_none() || self.was_exhausted {
+            self.ranges.add_unknown_after(cursor);
+        }
+        self.size = Size::of(match self.policy {
+            EvictionPolicy::AllKeys => kept.bytes,
+            _ => kept.volatile_bytes,
+        });
+        self.has_unseen_keys = true;
     }
 
     /// Chooses the keys of one round: none if the database is within its limit, or if more samples

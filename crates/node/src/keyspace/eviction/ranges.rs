@@ -56,6 +56,16 @@ impl Ranges {
         self.oldest = self.oldest.min(used);
     }
 
+    /// The keys after this one may have any age. No read is under way.
+    pub(super) fn add_unknown_after(&mut self, key: &Bytes) {
+        self.ranges.retain(|it| it.after < key);
+        self.oldest = Hlc(0);
+        self.ranges.push(Range {
+            after: key.clone(),
+            oldest: self.oldest,
+        });
+    }
+
     /// Returns the range with the oldest key: the key before it, and its last one.
     pub(super) fn begin_read(&mut self) -> (Bytes, Option<Bytes>) {
         self.join_excess();

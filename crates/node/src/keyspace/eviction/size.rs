@@ -1,4 +1,5 @@
-//! The size of a database on this replica. A scan counts it, and each merge adjusts it.
+//! The size of a database on this replica. It comes from the totals of the store or from a scan,
+//! and each merge adjusts it.
 //!
 //! **Invariant**: during a count, its partial sum is that of the current keys up to its cursor.
 
@@ -28,9 +29,9 @@ pub(super) struct Size {
 }
 
 impl Size {
-    pub(super) fn empty() -> Size {
+    pub(super) fn of(bytes: u64) -> Size {
         Size {
-            total: Some(Sum::default()),
+            total: Some(Sum { bytes }),
             partial: None,
         }
     }

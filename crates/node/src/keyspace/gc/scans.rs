@@ -20,6 +20,9 @@ const ROUTINE_PARTS: u64 = 100;
 /// Scans that follow failed deletions take at most one part in this many of the time.
 const RETRY_PARTS: u64 = 10;
 
+/// One scan in so many routine intervals checks all trees: one a day by default.
+const INTERVALS_PER_CHECK: u64 = 144;
+
 /// A step counts as this many rows at least.
 const STEP_ROWS_MIN: usize = 64;
 
@@ -36,6 +39,10 @@ struct Schedule {
     backoff_ns: u64,
     /// Expired keys were passed over because a replica was away.
     awaits_replicas: bool,
+    /// When a scan has to check all trees next. `None` before the first scan.
+    check_ns: Option<u64>,
+    /// The last scan that began is such a one.
+    checks_all_trees: bool,
 }
 
 #[derive(Debug)]
@@ -89,6 +96,16 @@ impl Scans {
         self.of(partition).backoff_ns = 0;
     }
 
+    /// Whether the current scan of a partition checks its trees whatever its totals say.
+    pub(super) fn checks_all_trees(&mut self, partition: PartitionId) -> bool {
+        self.of(partition).checks_all_trees
+    }
+
+    /// The partition of the scan that is under way.
+    pub(super) fn partition(&self) -> Option<PartitionId> {
+        self.current.as_ref().map(|scan| scan.partition)
+    }
+
     /// Begins the next step, if one is due: its partition, and the key that it starts after.
     pub(super) fn begin_step(
         &mut self,
@@ -119,6 +136,9 @@ impl Scans {
             };
             let schedule = self.of(partition);
             (schedule.due_ns, schedule.cost_ns, schedule.awaits_replicas) = (u64::MAX, 0, false);
+            let pause_ns = INTERVALS_PER_CHECK * config.scan_interval_ms * NS_PER_MS;
+            schedule.checks_all_trees = schedule.check_ns.take_if(|it| *it <= now_ns).is_some();
+            schedule.check_ns.get_or_insert(now_ns + pause_ns);
             self.next = usize::from(partition.0) + 1;
             self.current = Some(Scan {
                 partition,

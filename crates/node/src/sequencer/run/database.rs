@@ -106,9 +106,11 @@ impl Run {
         if source.is_brief {
             return Err(Obstacle::NeedsWorker);
         }
-        let step = source.count_step(after, self.now_ms());
-        self.is_batch_due |= source.count().end_step(step);
         self.count_after = None;
+        if source.needs_count() || !source.count().skip_check() {
+            let step = source.count_step(after, self.now_ms());
+            self.is_batch_due |= source.count().end_step(step);
+        }
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mds_commands::search::{Catalog, KeyPage};
 use mds_commands::{Found, TreeName, is_page};
 use mds_protocol::sequence::{Header, is_flushed, is_key};
-use mds_storage::store::StoreReader;
+use mds_storage::store::{NoTotals, StoreReader};
 use mds_types::database::{PREFIX_BYTES, client_key, key_in, prefix, put_key_in};
 use mds_types::{Body, Hlc, Record, Version};
 
@@ -194,6 +194,13 @@ impl Source {
             Some(Some(version)) if version.hlc > known.legacy_stamp => version.hlc >= known.flushed,
             _ => self.read(key)?.as_ref().is_some_and(counts),
         })
+    }
+
+    /// Whether the totals of the store contradict the number of keys, or cannot check it. Totals
+    /// that are being replayed are left to the next check.
+    pub(super) fn needs_count(&self) -> bool {
+        let agrees = (self.store.as_ref()).map(|it| it.agrees_with_batch(self.database));
+        !matches!(agrees, Some(Ok(true) | Err(NoTotals::Replaying)))
     }
 
     /// Counts the next keys after this one. `None` if the store cannot be read.

@@ -134,6 +134,9 @@ pub(crate) fn heal(world: &mut World) {
     bounded(world, RING_NS_MAX, RING_ENDS, World::is_ring_at_rest);
     give_up(world);
     if world.env.violations.is_empty() {
+        for process in world.machines.iter().filter_map(|it| it.process.as_ref()) {
+            process.check_summary(&mut world.env);
+        }
         under_hood::lose_and_find(world);
     }
     judge_lists(world);

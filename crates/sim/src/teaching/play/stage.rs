@@ -124,6 +124,7 @@ impl Stage {
         );
         world.config = world.config.with_quorums(play.quorums.clone());
         world.env.scrubs = false;
+        world.env.describe = None;
         world.env.client_ns = CLIENT_NS;
         // Messages are slow so that they can be watched, not because the nodes are far apart.
         world.env.ignored_round_trip = std::time::Duration::from_micros(2 * DELAY_US.1);

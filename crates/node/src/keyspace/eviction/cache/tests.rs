@@ -307,3 +307,30 @@ fn volatile_lru_neither_counts_nor_evicts_keys_without_a_ttl() {
         assert_eq!(model.left(naming, 2_100..6_000), 1_000);
     }
 }
+
+#[test]
+fn with_the_size_from_the_store_a_restart_reads_the_same_at_ten_times_the_keys() {
+    let records_read = |keys| {
+        let mut model = Model::new(SMALL_POOL);
+        for number in 0..keys {
+            model.merge(scattered(number), Some(KEY_BYTES));
+        }
+        let query = model.cache.next_query(model.now, false).unwrap();
+        let page = model.page(&query);
+        model.cache.on_page(page);
+        model.cache.take_page(model.now, &model.reads);
+        model.cache.end_count(&CacheSize {
+            database: 0,
+            flushed: Hlc(0),
+            bytes: keys * KEY_BYTES,
+            volatile_bytes: 0,
+        });
+        model.settle(keys + 1);
+        let read = model.records_read;
+        // Sampling finds the keys that were never read.
+        model.settle(10);
+        assert_eq!(model.stored_bytes(), 10 * KEY_BYTES);
+        read
+    };
+    assert_eq!(records_read(300), records_read(3_000));
+}
