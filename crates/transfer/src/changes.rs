@@ -106,8 +106,8 @@ impl<'a> ChangeReader<'a> {
 
     /// Reads all keys behind a partial mark that this reader has returned.
     ///
-    /// The new mark has only the positions of this snapshot's members. The earlier position of another
-    /// replica would hide what that had stored behind the partial mark.
+    /// The new mark has only the positions of this snapshot's members. The earlier position of
+    /// another replica would hide what that had stored behind the partial mark.
     pub(crate) fn rest(
         &mut self,
         index: usize,

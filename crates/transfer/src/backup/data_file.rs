@@ -192,8 +192,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether the file should end, behind so many bytes of its layer. Its keys do not grow with the
-    /// layer, because a reader holds them in memory.
+    /// Whether the file should end, behind so many bytes of its layer. Its keys do not grow with
+    /// the layer, because a reader holds them in memory.
     pub(super) fn is_full(&self, layer_bytes: u64) -> bool {
         let usual = self.sizes.file_bytes;
         let grown = ((layer_bytes / LAYER_PART) as usize).clamp(usual, GROWTH_MAX * usual);

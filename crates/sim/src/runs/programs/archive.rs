@@ -34,12 +34,11 @@ const SIZES: Sizes = Sizes {
     block_bytes: 2_048,
     file_bytes: 4_096,
     cut_bytes: u64::MAX,
-    increments_max: 3,
+    increments_max: 2,
 };
 
-/// One backup in this many renews its cut after so many bytes, also within a partition.
-const SHORT_CUTS_ONE_IN: u64 = 3;
-const SHORT_CUT_BYTES: u64 = 512;
+/// One backup in this many renews its cut after each partition, and each page of a full read.
+const SHORT_CUTS_ONE_IN: u64 = 4;
 
 /// The location fails during one command in this many, within so many writes.
 const FAILURE_ONE_IN: u64 = 4;
@@ -150,7 +149,7 @@ impl Archive<'_> {
         let created = self.command(|seed| {
             let mut sizes = SIZES;
             if seed.is_multiple_of(SHORT_CUTS_ONE_IN) {
-                sizes.cut_bytes = SHORT_CUT_BYTES;
+                sizes.cut_bytes = 0;
             }
             let options = Create {
                 sizes,
