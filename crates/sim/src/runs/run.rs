@@ -717,6 +717,7 @@ fn suffer(world: &mut World, random: &Random, settings: &Settings, rings: &RingC
 }
 
 fn report(seed: u64, mut world: World) -> Report {
+    check_summaries(&mut world);
     let names: Vec<String> = world
         .processes()
         .map(|process| process.node_id().to_string())
@@ -766,4 +767,15 @@ fn told(seed: u64, world: &mut World) -> Vec<tape::event::Event> {
         told.push(tape.end(hash));
     });
     told
+}
+
+/// After the silent loss of a record, totals may be wrong until their routine count.
+fn check_summaries(world: &mut World) {
+    let has_lost_record = world.env.counts.0.contains_key("record silently lost");
+    if has_lost_record || !world.env.violations.is_empty() {
+        return;
+    }
+    for process in world.machines.iter().filter_map(|it| it.process.as_ref()) {
+        process.check_summary(&mut world.env);
+    }
 }

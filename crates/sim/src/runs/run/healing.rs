@@ -134,9 +134,7 @@ pub(crate) fn heal(world: &mut World) {
     bounded(world, RING_NS_MAX, RING_ENDS, World::is_ring_at_rest);
     give_up(world);
     if world.env.violations.is_empty() {
-        for process in world.machines.iter().filter_map(|it| it.process.as_ref()) {
-            process.check_summary(&mut world.env);
-        }
+        super::check_summaries(world);
         under_hood::lose_and_find(world);
     }
     judge_lists(world);
