@@ -99,9 +99,9 @@ pub enum SyncQuery {
     },
     /// The current records of these keys.
     Records(Vec<Bytes>),
-    /// The same for ascending keys, and the records of this epoch between them if that is cheap.
+    /// The records of ascending keys, and those of this epoch between them if that is cheap.
     RecordsWithNeighbours(Vec<Bytes>, Epoch),
-    /// Which of these sorted rows does the index of this epoch lack?
+    /// Those of these sorted rows that the index of this epoch lacks.
     MissingRows(Epoch, Vec<IndexRow>),
     /// The next records of a partition, for a replica that is to hold it.
     Stream(Box<StreamQuery>),
