@@ -45,7 +45,7 @@ mod tests {
         assert_eq!(size_of(&"key"), 3 + 1);
         assert_eq!(size_of(&vec![1_u64, 2, 3]), 4 + 3 * 8);
         assert_eq!(size_of(&Value::plain(1, 500)), 500);
-        let cart = Value::cart(1, 16, &[]);
-        assert_eq!(size_of(&Value::cart(2, 16, &[cart])), 16 + 2 * 4);
+        let cart = Value::plain(1, 16).added_to(&[]);
+        assert_eq!(size_of(&Value::plain(2, 16).added_to(&[cart])), 16 + 2 * 4);
     }
 }

@@ -13,7 +13,9 @@ use std::rc::Rc;
 pub struct Value {
     /// The number of the step that writes it.
     number: u32,
-    /// The items of a shopping cart, including `number`. Other values have none.
+    /// The number under which it is shown. It has no effect on the order of values.
+    label: u32,
+    /// The items of a shopping cart, including `label`. Other values have none.
     items: Rc<BTreeSet<u32>>,
     /// The size without the items.
     bytes: usize,
@@ -23,24 +25,26 @@ impl Value {
     pub(crate) fn plain(number: u32, bytes: usize) -> Value {
         Value {
             number,
+            label: number,
             items: Rc::default(),
             bytes,
         }
     }
 
-    /// A shopping cart with all items of `carts`, and the new item `number`.
-    pub(crate) fn cart(number: u32, bytes: usize, carts: &[Value]) -> Value {
+    pub(crate) fn labelled(self, label: u32) -> Value {
+        Value { label, ..self }
+    }
+
+    /// A shopping cart with all items of `carts`, and this value's label as a new item.
+    pub(crate) fn added_to(self, carts: &[Value]) -> Value {
         let earlier = carts.iter().flat_map(|cart| cart.items.iter().copied());
-        Value {
-            number,
-            items: Rc::new(earlier.chain([number]).collect()),
-            bytes,
-        }
+        let items = Rc::new(earlier.chain([self.label]).collect());
+        Value { items, ..self }
     }
 
     /// The item that was added to make this cart. None: it is no cart.
     pub(crate) fn added_item(&self) -> Option<u32> {
-        (!self.items.is_empty()).then_some(self.number)
+        (!self.items.is_empty()).then_some(self.label)
     }
 
     pub(crate) fn has_item(&self, item: u32) -> bool {
@@ -68,7 +72,7 @@ impl Hash for Value {
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.items.is_empty() {
-            write!(f, "v{}", self.number)
+            write!(f, "v{}", self.label)
         } else {
             write!(f, "{:?}", self.items)
         }

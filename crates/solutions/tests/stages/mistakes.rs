@@ -109,6 +109,17 @@ pub(crate) const MISTAKES: &[Mistake] = &[
         verdict: "Not linearizable:",
     },
     Mistake {
+        stage: 2,
+        name: "keeps one copy, on the last node",
+        file: "leader.rs",
+        edits: &[
+            ("ctx.members()[0]", "ctx.members().pop().unwrap()"),
+            ("for follower in ctx.peers()", "for follower in []"),
+            ("BTreeSet::from_iter(ctx.peers())", "BTreeSet::new()"),
+        ],
+        verdict: "FAILED  a lost follower",
+    },
+    Mistake {
         stage: 3,
         name: "has one token per node",
         file: "ring.rs",
@@ -313,6 +324,23 @@ pub(crate) const MISTAKES: &[Mistake] = &[
         verdict: "Lost write:",
     },
     Mistake {
+        stage: 6,
+        name: "acknowledges a cart with one copy",
+        file: "dynamo/coordinator.rs",
+        edits: &[("\"w\", 2", "\"w\", 1")],
+        verdict: "FAILED  carts on a lost node",
+    },
+    Mistake {
+        stage: 7,
+        name: "compares 64 buckets without a root",
+        file: "dynamo/anti_entropy.rs",
+        edits: &[(
+            "vec![(ROOT, root)]",
+            "(21..85).map(|at| (at, self.trees[&peer].hash_at(at))).collect()",
+        )],
+        verdict: "FAILED  nothing is missing",
+    },
+    Mistake {
         stage: 7,
         name: "has too few leaves",
         file: "dynamo/merkle.rs",
@@ -352,6 +380,16 @@ pub(crate) const MISTAKES: &[Mistake] = &[
             ),
         ],
         verdict: "FAILED  a damaged disk",
+    },
+    Mistake {
+        stage: 8,
+        name: "counts a promise twice",
+        file: "paxos.rs",
+        edits: &[(
+            "promises.insert(from, accepted);",
+            "promises.insert(promises.len() as u32, accepted);",
+        )],
+        verdict: "FAILED  a stale acceptor",
     },
     Mistake {
         stage: 8,

@@ -6,6 +6,7 @@
 //!    events, and not by time.
 //! 2. A reported run is one that has really happened and violates a rule.
 
+mod draft;
 mod plans;
 mod shrink;
 pub(crate) mod stages;

@@ -3,13 +3,10 @@
 //! Every plan ends with final reads, which begin when all faults have been over for [`SETTLING`].
 //! Only a node that is lost for good stays down.
 
-use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
+use super::draft::{Draft, fast_or_slow_link, key, lagging_link, ms};
 use crate::node::NodeId;
-use crate::random::Random;
-use crate::request::Key;
 use crate::sim::delay::Delay;
 use crate::sim::plan::{Act, Action, Fault, Plan, SETTLING};
 
@@ -35,10 +32,18 @@ pub(super) fn lag(seed: u64) -> Plan {
 }
 
 pub(super) fn failover(seed: u64) -> Plan {
+    lost_member(seed, 1)
+}
+
+pub(super) fn lost_follower(seed: u64) -> Plan {
+    lost_member(seed, 2 + (seed % 2) as NodeId)
+}
+
+fn lost_member(seed: u64, node: NodeId) -> Plan {
     let mut draft = lagging_cluster(seed);
     let at = draft.random.millis(100..600);
-    let removal = (at + ms(20), Act::Remove(1));
-    draft.plan.faults.push(vec![(at, Act::Kill(1)), removal]);
+    let removal = (at + ms(20), Act::Remove(node));
+    draft.plan.faults.push(vec![(at, Act::Kill(node)), removal]);
     draft.finish()
 }
 
@@ -95,11 +100,7 @@ pub(super) fn power_failures(seed: u64) -> Plan {
     // A slow disk leaves more time between a hasty acknowledgement and the end of its sync.
     draft.plan.disk = Delay::Uniform(2.0, 20.0);
     for period in [100..250, 300..450, 500..650, 700..850] {
-        let at = draft.random.millis(period);
-        let nodes = 1..=draft.plan.nodes;
-        let kills = nodes.clone().map(|node| (at, Act::Kill(node)));
-        let starts = nodes.map(|node| (at + ms(5), Act::Start(node)));
-        draft.plan.faults.push(kills.chain(starts).collect());
+        draft.power_failure(period);
     }
     draft.finish()
 }
@@ -145,11 +146,7 @@ pub(super) fn lost_node(seed: u64) -> Plan {
     let mut draft = writing_cluster(seed);
     let node = draft.any_node();
     let at = draft.random.millis(200..1_000);
-    let cut = (at, Act::Partition(vec![node]));
-    draft
-        .plan
-        .faults
-        .push(vec![cut, (at + ms(800), Act::Kill(node))]);
+    draft.lose(node, at);
     draft.finish()
 }
 
@@ -179,6 +176,30 @@ fn writing_cluster(seed: u64) -> Draft {
 pub(super) fn carts(seed: u64) -> Plan {
     let mut draft = Draft::new(seed, 5);
     draft.requests(30, 0..400, 3, &[Action::AddToCart]);
+    draft.finish()
+}
+
+/// The writes of one coordinator overtake each other, so a read can see a dot without the one
+/// before it.
+pub(super) fn overtaking_carts(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 5);
+    draft.plan.link = fast_or_slow_link();
+    draft.requests(10, 0..200, 1, &[Action::AddToCart]);
+    draft.targets = vec![draft.any_node()];
+    draft.requests(10, 0..150, 1, &[Action::AddToCart]);
+    draft.finish()
+}
+
+pub(super) fn carts_with_lost_node(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 5);
+    let node = draft.any_node();
+    let at = draft.random.millis(200..300);
+    // A write follows a read, which a node cannot answer alone. So the cut has to fall in between.
+    draft.lose(node, at);
+    draft.requests(20, 0..1_000, 4, &[Action::AddToCart]);
+    draft.targets = vec![node];
+    let cut_ms = at.as_millis() as u64;
+    draft.requests(10, cut_ms - 30..cut_ms, 4, &[Action::AddToCart]);
     draft.finish()
 }
 
@@ -213,6 +234,15 @@ pub(super) fn damaged_disk(seed: u64) -> Plan {
         vec![
             (RETURN_AT - ms(20), Act::Kill(node)),
             (RETURN_AT - ms(10), Act::Damage(node, ms(2_000)..ms(3_000))),
+            (RETURN_AT, Act::Start(node)),
+        ]
+    })
+}
+
+pub(super) fn nothing_missing(seed: u64) -> Plan {
+    stale_replica(seed, 0, |node| {
+        vec![
+            (RETURN_AT - ms(20), Act::Kill(node)),
             (RETURN_AT, Act::Start(node)),
         ]
     })
@@ -316,6 +346,24 @@ pub(super) fn late_answers(seed: u64) -> Plan {
     draft.finish()
 }
 
+/// A node misses some writes, and then all its answers arrive twice. Some syncs are slow, so both
+/// copies can reach a proposer before its own answer does.
+pub(super) fn stale_acceptor(seed: u64) -> Plan {
+    const KEYS: u64 = 3;
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = Delay::Uniform(0.5, 2.0);
+    draft.plan.disk = Delay::Uniform(1.0, 25.0);
+    draft.plan.duplication = 1.0;
+    let stale = draft.any_node();
+    draft.crash(stale, Duration::ZERO..ms(900));
+    draft.targets.retain(|&node| node != stale);
+    draft.load(0..KEYS, ms(1), ms(300));
+    for number in 0..KEYS {
+        draft.step(ms(1_000 + 300 * number), key(number), Action::Get);
+    }
+    draft.finish()
+}
+
 pub(super) fn rivals_in_chaos(seed: u64) -> Plan {
     let mut draft = Draft::new(seed, 3);
     draft.plan.link = lagging_link();
@@ -325,135 +373,4 @@ pub(super) fn rivals_in_chaos(seed: u64) -> Plan {
     draft.requests(6, 0..1_200, 1, READS_AND_WRITES);
     draft.crashes(0..1_400, 10..90, 1..5);
     draft.finish()
-}
-
-/// Mostly fast, but one message in five is overtaken by many others.
-fn lagging_link() -> Delay {
-    Delay::Mixture(vec![
-        (0.8, Delay::Uniform(1.0, 6.0)),
-        (0.2, Delay::Uniform(10.0, 100.0)),
-    ])
-}
-
-fn fast_or_slow_link() -> Delay {
-    Delay::Mixture(vec![
-        (0.5, Delay::Uniform(0.5, 2.0)),
-        (0.5, Delay::Uniform(30.0, 100.0)),
-    ])
-}
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
-
-fn key(number: u64) -> Key {
-    format!("key-{number}")
-}
-
-/// A plan in the making. Ranges of integers are milliseconds.
-struct Draft {
-    plan: Plan,
-    random: Random,
-    /// The nodes among which requests and faults choose.
-    targets: Vec<NodeId>,
-}
-
-impl Draft {
-    fn new(seed: u64, nodes: u32) -> Draft {
-        Draft {
-            plan: Plan::new(seed, nodes),
-            random: Random::new(seed).fork("plan"),
-            targets: (1..=nodes).collect(),
-        }
-    }
-
-    fn any_node(&mut self) -> NodeId {
-        self.random.pick(&self.targets)
-    }
-
-    fn step(&mut self, at: Duration, key: Key, action: Action) {
-        let via = self.any_node();
-        self.plan.add_step(at, via, key, action);
-    }
-
-    /// Writes each key once.
-    fn load(&mut self, keys: Range<u64>, start: Duration, interval: Duration) {
-        for (place, number) in (0..).zip(keys) {
-            self.step(start + interval * place, key(number), Action::Put);
-        }
-    }
-
-    fn requests(&mut self, count: usize, period: Range<u64>, keys: u64, actions: &[Action]) {
-        for _ in 0..count {
-            let at = self.random.millis(period.clone());
-            let key = key(self.random.below(keys));
-            let action = self.random.pick(actions);
-            self.step(at, key, action);
-        }
-    }
-
-    /// In each race, three clients try to swap the value of one key at almost the same time.
-    fn races(&mut self, count: u32, interval: Duration) {
-        for race in 0..count {
-            for _ in 0..3 {
-                let at = interval * race + self.random.millis(0..20);
-                self.step(at, key(0), Action::Swap);
-            }
-        }
-    }
-
-    fn crash(&mut self, node: NodeId, down: Range<Duration>) {
-        let fault = vec![(down.start, Act::Kill(node)), (down.end, Act::Start(node))];
-        self.plan.faults.push(fault);
-    }
-
-    /// Crashes one node after another, so that at most one is down.
-    fn crashes(&mut self, period: Range<u64>, pause: Range<u64>, downtime: Range<u64>) {
-        let mut at = ms(period.start) + self.random.millis(pause.clone());
-        while at < ms(period.end) {
-            let node = self.any_node();
-            let restart = at + self.random.millis(downtime.clone());
-            self.crash(node, at..restart);
-            at = restart + self.random.millis(pause.clone());
-        }
-    }
-
-    /// The node's disk stalls until it crashes, and again soon after each restart.
-    fn stalls(&mut self, node: NodeId, period: Range<Duration>) {
-        let mut at = period.start;
-        while at < period.end {
-            let crash_at = at + self.random.millis(100..300);
-            let restart_at = crash_at + ms(1);
-            self.plan.faults.push(vec![
-                (at, Act::Stall(node)),
-                (crash_at, Act::Kill(node)),
-                (restart_at, Act::Start(node)),
-            ]);
-            // Enough for a sync in `start`, which would otherwise keep the node from all messages.
-            at = restart_at + ms(5);
-        }
-    }
-
-    /// Cuts two nodes off from the others, and returns them.
-    fn partition(&mut self, period: Range<Duration>) -> Vec<NodeId> {
-        let mut side = self.targets.clone();
-        self.random.shuffle(&mut side);
-        side.truncate(2);
-        side.sort_unstable();
-        let cut = (period.start, Act::Partition(side.clone()));
-        self.plan.faults.push(vec![cut, (period.end, Act::Heal)]);
-        side
-    }
-
-    /// Adds a final read of every key.
-    fn finish(mut self) -> Plan {
-        let mut at = self.plan.last_start() + SETTLING;
-        let steps = self.plan.steps.iter();
-        let keys: BTreeSet<Key> = steps.map(|step| step.key.clone()).collect();
-        for key in keys {
-            self.step(at, key, Action::FinalGet);
-            at += ms(1);
-        }
-        self.plan
-    }
 }

@@ -32,6 +32,7 @@ pub(super) fn shrink(system: System, rules: &[Rule], example: Counterexample) ->
         shrinker.remove_chunks(|plan| &mut plan.steps);
         shrinker.remove_chunks(|plan| &mut plan.faults);
         if shrinker.size() == size_before {
+            shrinker.renumber_values();
             return shrinker.best;
         }
     }
@@ -62,6 +63,15 @@ impl Shrinker<'_> {
         let key = self.best.run.history[culprit].request.key();
         let mut plan = self.best.plan.clone();
         plan.steps.retain(|step| step.key == *key);
+        self.adopt_if_failing(plan);
+    }
+
+    /// Shows the values as v1, v2 and so on, in the order in which their writes began.
+    fn renumber_values(&mut self) {
+        let history = self.best.run.history.iter();
+        let writes = history.filter(|operation| operation.written().is_some());
+        let mut plan = self.best.plan.clone();
+        plan.labels = writes.map(|write| write.step).zip(1..).collect();
         self.adopt_if_failing(plan);
     }
 

@@ -2,8 +2,8 @@
 
 use super::plans::{self, JOIN_AT, RETURN_AT};
 use crate::rules::Rule::{
-    self, Available, BytesBetween, DiskRatio, Linearizable, MessagesPerRequest, NoLostWrites,
-    NoObsoleteSiblings,
+    self, Available, BytesBetween, DiskRatio, LargestMessage, Linearizable, MessagesPerRequest,
+    NoLostWrites, NoObsoleteSiblings,
 };
 use crate::sim::plan::{Plan, SETTLING};
 
@@ -72,6 +72,21 @@ const MERKLE_RULES: &[Rule] = &[
     MessagesPerRequest(12),
 ];
 
+const EQUAL_TREES_RULES: &[Rule] = &[
+    Available { reachable: 1 },
+    NoLostWrites,
+    LargestMessage {
+        from: RETURN_AT,
+        until: RETURN_AT.saturating_add(SETTLING),
+        bytes: 200,
+    },
+    BytesBetween {
+        from: RETURN_AT,
+        until: RETURN_AT.saturating_add(SETTLING),
+        bytes: 2_000,
+    },
+];
+
 const PAXOS_RULES: &[Rule] = &[
     Linearizable,
     Available { reachable: 2 },
@@ -101,6 +116,12 @@ pub(crate) const STAGES: [Stage; 8] = [
                 name: "failover",
                 seeds: 150,
                 generate: plans::failover,
+                rules: LEADER_RULES,
+            },
+            Trial {
+                name: "a lost follower",
+                seeds: 20,
+                generate: plans::lost_follower,
                 rules: LEADER_RULES,
             },
         ],
@@ -210,6 +231,18 @@ pub(crate) const STAGES: [Stage; 8] = [
                 generate: plans::carts_with_faults,
                 rules: CART_RULES,
             },
+            Trial {
+                name: "overtaking writes",
+                seeds: 100,
+                generate: plans::overtaking_carts,
+                rules: &[NoLostWrites, NoObsoleteSiblings],
+            },
+            Trial {
+                name: "carts on a lost node",
+                seeds: 20,
+                generate: plans::carts_with_lost_node,
+                rules: CART_RULES,
+            },
         ],
     },
     Stage {
@@ -232,6 +265,12 @@ pub(crate) const STAGES: [Stage; 8] = [
                 seeds: 1,
                 generate: plans::damaged_disk,
                 rules: MERKLE_RULES,
+            },
+            Trial {
+                name: "nothing is missing",
+                seeds: 1,
+                generate: plans::nothing_missing,
+                rules: EQUAL_TREES_RULES,
             },
         ],
     },
@@ -269,6 +308,12 @@ pub(crate) const STAGES: [Stage; 8] = [
                 rules: &[Linearizable],
             },
             Trial {
+                name: "a stale acceptor",
+                seeds: 30,
+                generate: plans::stale_acceptor,
+                rules: &[Linearizable],
+            },
+            Trial {
                 name: "rivals in chaos",
                 seeds: 600,
                 generate: plans::rivals_in_chaos,
@@ -297,6 +342,7 @@ mod tests {
                     let budget = match rule {
                         MessagesPerRequest(count) => format!(" {count} messages"),
                         BytesBetween { bytes, .. } => format!(" {} kB", bytes / 1_000),
+                        LargestMessage { bytes, .. } => format!(" {bytes} bytes"),
                         _ => continue,
                     };
                     assert!(row.contains(&budget), "{row} lacks{budget}");

@@ -18,7 +18,7 @@ pub(super) fn check_messages(run: &Run, budget: usize) -> Result<(), Violation> 
     let sentence = format!(
         "the nodes sent {:.1} messages per request, and the budget is {budget} \
          ({requests} requests; {}).",
-        messages as f64 / requests as f64,
+        round_up(messages as f64 / requests as f64),
         breakdown(run.trace.messages(), |_| 1)
     );
     Err(Violation::new(Kind::OverBudget, sentence))
@@ -47,6 +47,27 @@ pub(super) fn check_bytes(
     Err(Violation::new(Kind::OverBudget, sentence))
 }
 
+pub(super) fn check_sizes(
+    run: &Run,
+    period: Range<Duration>,
+    budget: usize,
+) -> Result<(), Violation> {
+    let is_too_large = |sent: &&Sent| period.contains(&sent.at) && sent.bytes > budget;
+    let Some(sent) = run.trace.messages().find(is_too_large) else {
+        return Ok(());
+    };
+    let sentence = format!(
+        "node {} sent the message {} with {} bytes, and between {:?} and {:?} the budget is \
+         {budget} for each message.",
+        sent.from,
+        kind_of(&*sent.message),
+        sent.bytes,
+        period.start,
+        period.end
+    );
+    Err(Violation::new(Kind::OverBudget, sentence))
+}
+
 pub(super) fn check_disks(run: &Run, ratio: usize) -> Result<(), Violation> {
     let disks = &run.disk_bytes;
     let fullest = disks.iter().copied().max().unwrap_or_default();
@@ -59,6 +80,11 @@ pub(super) fn check_disks(run: &Run, ratio: usize) -> Result<(), Violation> {
          times as much as another."
     );
     Err(Violation::new(Kind::Unbalanced, sentence))
+}
+
+/// Rounds up to a tenth, so that a cost above its budget is never shown as equal to it.
+fn round_up(cost: f64) -> f64 {
+    (cost * 10.0).ceil() / 10.0
 }
 
 /// The cost of each kind of message, the highest first.

@@ -33,9 +33,11 @@ struct Interval {
     end: Duration,
 }
 
-/// The two operations that determine where a chain can be.
+/// The operations that determine where a chain can be.
 #[derive(Clone, Copy)]
 struct Chain {
+    /// The put with which it begins, unless it is the chain of the empty key.
+    head: Interval,
     first_to_end: Interval,
     last_to_start: Interval,
 }
@@ -155,6 +157,7 @@ impl<'a> Effects<'a> {
         }
         for &interval in group {
             let chain = chain.get_or_insert(Chain {
+                head: interval,
                 first_to_end: interval,
                 last_to_start: interval,
             });
@@ -203,9 +206,9 @@ fn check_pairs(history: &[Operation], chains: &[Chain]) -> Result<(), Violation>
             && chain.first_to_end.end < other.last_to_start.start
         {
             return Err(if start > other.last_to_start.start {
-                stale(history, chain.last_to_start, other.first_to_end)
+                conflict(history, chain, *other)
             } else {
-                stale(history, other.last_to_start, chain.first_to_end)
+                conflict(history, *other, chain)
             });
         }
         latest.push(match latest.last() {
@@ -264,18 +267,51 @@ fn out_of_order(history: &[Operation], late: Interval, early: Interval) -> Viola
     violation(early, sentence).against(late.place)
 }
 
-/// Explains that `late` has found an older state than the one which `early` had shown.
-fn stale(history: &[Operation], late: Interval, early: Interval) -> Violation {
-    let witness = &history[early.place];
-    let evidence = match witness.returned() {
-        Some(values) => format!("{witness} had already returned {}", list(values)),
-        None => format!("{witness} had been acknowledged"),
+/// Explains that each of two chains must precede the other. `blamed` has the later start.
+fn conflict(history: &[Operation], blamed: Chain, other: Chain) -> Violation {
+    if blamed.head.end < other.first_to_end.start {
+        return stale(history, blamed.last_to_start, other.first_to_end);
+    }
+    // The times of the writes do not show which is the older one, so no read is wrong by itself.
+    let value = |chain: Chain| list(history[chain.head.place].written().cloned().as_slice());
+    let argument = |older: Chain, newer: Chain| {
+        let operation = &history[newer.last_to_start.place];
+        let subject = match operation.returned() {
+            Some(values) => format!("{operation}, which returned {},", list(values)),
+            None => operation.to_string(),
+        };
+        let evidence = evidence(&history[older.first_to_end.place]);
+        format!(
+            "{subject} began when {evidence}, so {} is the newer one",
+            value(newer)
+        )
     };
     let sentence = format!(
-        "{}, which was out of date: before it began, {evidence}.",
-        finding(&history[late.place])
+        "the writes of {} and {} fit in neither order: {}. But {}.",
+        value(blamed),
+        value(other),
+        argument(blamed, other),
+        argument(other, blamed)
+    );
+    violation(blamed.last_to_start, sentence).against(other.last_to_start.place)
+}
+
+/// Explains that `late` has found an older state than the one which `early` had shown.
+fn stale(history: &[Operation], late: Interval, early: Interval) -> Violation {
+    let sentence = format!(
+        "{}, which was out of date: before it began, {}.",
+        finding(&history[late.place]),
+        evidence(&history[early.place])
     );
     violation(late, sentence).against(early.place)
+}
+
+/// Says what an operation had shown by its end.
+fn evidence(witness: &Operation) -> String {
+    match witness.returned() {
+        Some(values) => format!("{witness} had already returned {}", list(values)),
+        None => format!("{witness} had been acknowledged"),
+    }
 }
 
 /// Says which state an operation has found.

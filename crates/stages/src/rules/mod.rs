@@ -33,6 +33,12 @@ pub(crate) enum Rule {
         until: Duration,
         bytes: usize,
     },
+    /// The bytes of each message in a period of the run, at most.
+    LargestMessage {
+        from: Duration,
+        until: Duration,
+        bytes: usize,
+    },
     /// The fullest disk has at most so many times the bytes of the emptiest.
     DiskRatio(usize),
 }
@@ -117,6 +123,7 @@ pub(crate) fn check(rules: &[Rule], plan: &Plan, run: &Run) -> Result<(), Violat
         Rule::NoObsoleteSiblings => freshness::check_no_obsolete_siblings(history),
         Rule::MessagesPerRequest(budget) => budget::check_messages(run, budget),
         Rule::BytesBetween { from, until, bytes } => budget::check_bytes(run, from..until, bytes),
+        Rule::LargestMessage { from, until, bytes } => budget::check_sizes(run, from..until, bytes),
         Rule::DiskRatio(ratio) => budget::check_disks(run, ratio),
     })
 }

@@ -147,6 +147,25 @@ fn a_read_that_goes_back_in_time_is_blamed_and_explained() {
 }
 
 #[test]
+fn reads_that_disagree_about_overlapping_writes_are_both_named() {
+    let history = [
+        written((0, 3), value(1)),
+        written((1, 4), value(2)),
+        get((5, 6), &[value(2)]),
+        get((7, 8), &[value(1)]),
+    ];
+    let violation = linearizability::check(&history, &[0, 1, 2, 3]).unwrap_err();
+    assert_eq!((violation.culprit, violation.witness), (Some(3), Some(2)));
+    assert_eq!(
+        violation.sentence,
+        "the writes of v1 and v2 fit in neither order: get(x) via node 1, which returned v2, \
+         began when put(x, v1) via node 1 had been acknowledged, so v2 is the newer one. But \
+         get(x) via node 1, which returned v1, began when put(x, v2) via node 1 had been \
+         acknowledged, so v1 is the newer one."
+    );
+}
+
+#[test]
 fn a_read_of_a_refused_write_names_that_write() {
     let swap = Request::CompareAndSet {
         key: "x".to_owned(),
@@ -192,7 +211,10 @@ fn a_read_misses_only_writes_that_are_certainly_newer() {
 
 #[test]
 fn a_cart_misses_the_item_of_a_concurrent_write() {
-    let carts = [Value::cart(1, 4, &[]), Value::cart(2, 4, &[])];
+    let carts = [
+        Value::plain(1, 4).added_to(&[]),
+        Value::plain(2, 4).added_to(&[]),
+    ];
     let verdict = |returned: &[Value]| {
         freshness::check_no_lost_writes(&[
             written((0, 2), carts[0].clone()),
@@ -205,7 +227,7 @@ fn a_cart_misses_the_item_of_a_concurrent_write() {
     assert!(sentence(&carts[1..]).ends_with("returned {2} without item 1."));
     assert!(sentence(&[]).ends_with("returned nothing instead."));
     assert!(verdict(&carts).is_ok());
-    assert!(verdict(&[Value::cart(3, 4, &carts)]).is_ok());
+    assert!(verdict(&[Value::plain(3, 4).added_to(&carts)]).is_ok());
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::history::Operation;
-use super::plan::{Action, Step, TIMEOUT};
+use super::plan::{Action, Plan, Step, TIMEOUT};
 use crate::node::NodeId;
 use crate::request::{Request, RequestId, Response, VersionVector};
 use crate::value::Value;
@@ -14,6 +14,7 @@ pub(super) struct Clients {
     /// The place in the history of each request that has not ended.
     waiting: BTreeMap<RequestId, usize>,
     value_bytes: usize,
+    labels: BTreeMap<u32, u32>,
 }
 
 /// A request that a client is about to send.
@@ -26,12 +27,19 @@ pub(super) struct Intent {
 }
 
 impl Clients {
-    pub(super) fn new(value_bytes: usize) -> Clients {
+    pub(super) fn new(plan: &Plan) -> Clients {
         Clients {
             history: Vec::new(),
             waiting: BTreeMap::new(),
-            value_bytes,
+            value_bytes: plan.value_bytes,
+            labels: plan.labels.clone(),
         }
+    }
+
+    /// The value that a step writes.
+    fn value(&self, step: u32) -> Value {
+        let label = self.labels.get(&step).copied().unwrap_or(step);
+        Value::plain(step, self.value_bytes).labelled(label)
     }
 
     pub(super) fn are_waiting(&self) -> bool {
@@ -43,7 +51,7 @@ impl Clients {
         let request = match step.action {
             Action::Put => Request::Put {
                 key,
-                value: Value::plain(step.number, self.value_bytes),
+                value: self.value(step.number),
                 context: VersionVector::new(),
             },
             Action::FinalGetLocal => Request::GetLocal { key },
@@ -70,7 +78,7 @@ impl Clients {
         let request = match read.action {
             Action::AddToCart => Request::Put {
                 key: key.clone(),
-                value: Value::cart(read.step, self.value_bytes, values),
+                value: self.value(read.step).added_to(values),
                 context: match &read.response {
                     Some(Response::Siblings { context, .. }) => context.clone(),
                     _ => VersionVector::new(),
@@ -79,7 +87,7 @@ impl Clients {
             Action::Swap => Request::CompareAndSet {
                 key: key.clone(),
                 expected: values.first().cloned(),
-                value: Value::plain(read.step, self.value_bytes),
+                value: self.value(read.step),
             },
             _ => return None,
         };

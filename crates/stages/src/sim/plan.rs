@@ -40,6 +40,8 @@ pub(crate) struct Plan {
     pub(crate) parameters: BTreeMap<String, String>,
     pub(crate) steps: Vec<Step>,
     pub(crate) faults: Vec<Fault>,
+    /// The number under which the value of a step is shown, if not under that of the step.
+    pub(crate) labels: BTreeMap<u32, u32>,
 }
 
 /// Something that a client does. Steps begin on schedule, whether or not earlier ones have ended.
@@ -120,6 +122,7 @@ impl Plan {
             parameters: BTreeMap::new(),
             steps: Vec::new(),
             faults: Vec::new(),
+            labels: BTreeMap::new(),
         }
     }
 

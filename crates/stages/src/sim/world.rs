@@ -86,7 +86,7 @@ pub(crate) fn run(system: System, plan: &Plan) -> Run {
         queue: Queue::new(),
         topology: Topology::new(plan.nodes),
         machines: (0..plan.nodes).map(|_| Machine::default()).collect(),
-        clients: Clients::new(plan.value_bytes),
+        clients: Clients::new(plan),
         trace: Trace::default(),
         calls: 0,
         calls_max: calls_max(plan),

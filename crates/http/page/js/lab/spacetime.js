@@ -163,7 +163,7 @@ function scaleOf({ folds, marks, total }, start, end, x, height) {
     parts.push(
       s('rect', { class: 'fold', x: a + 3, y: TOP - 4, width: Math.max(0, b - a - 6), height: height - TOP }),
     )
-    const text = span(fold.to - fold.from),
+    const text = `+${span(fold.to - fold.from)}`,
       half = text.length * 3.6
     const shown = b - a > half * 2 && fit((a + b) / 2 - half, (a + b) / 2 + half)
     if (shown) parts.push(s('text', { class: 'foldname', x: (a + b) / 2, y: TOP - 22 }, text))
