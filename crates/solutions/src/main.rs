@@ -3,7 +3,7 @@
 //! This program is a student's crate like any other, with a system for each stage:
 //!
 //! ```sh
-//! cargo run -p mds-solutions -- check 4 --system quorums
+//! cargo run -p mds-solutions -- check all
 //! ```
 //!
 //! Each solution survives the faults of its own stage, and says what it assumes beyond that.
@@ -22,14 +22,14 @@ use mds_stages::System;
 
 /// In the order of the stages.
 const SYSTEMS: [System; 8] = [
-    System::of::<one_copy::OneCopy>("one-copy"),
-    System::of::<leader::Replica>("leader"),
-    System::of::<consistent_hashing::Shard>("consistent-hashing"),
-    System::of::<quorums::Replica>("quorums"),
-    System::of::<dynamo::WithTimestamps>("lww"),
-    System::of::<dynamo::WithVersionVectors>("version-vectors"),
-    System::of::<dynamo::WithMerkleTrees>("merkle"),
-    System::of::<paxos::Replica>("paxos"),
+    System::of::<one_copy::OneCopy>("one-copy").for_stages(&[1]),
+    System::of::<leader::Replica>("leader").for_stages(&[2]),
+    System::of::<consistent_hashing::Shard>("consistent-hashing").for_stages(&[3]),
+    System::of::<quorums::Replica>("quorums").for_stages(&[4]),
+    System::of::<dynamo::WithTimestamps>("lww").for_stages(&[5]),
+    System::of::<dynamo::WithVersionVectors>("version-vectors").for_stages(&[6]),
+    System::of::<dynamo::WithMerkleTrees>("merkle").for_stages(&[7]),
+    System::of::<paxos::Replica>("paxos").for_stages(&[8]),
 ];
 
 fn main() -> ExitCode {

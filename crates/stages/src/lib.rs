@@ -18,10 +18,12 @@
 //! | `rules` | Finds a violation in a run |
 //! | `judge` | Defines the stages, runs their seeds, and shrinks a failure |
 //! | `report` | Shows a failure as text, or in the lab |
+//! | `host` | What `mds-judge` needs to judge other languages |
 //! | `sweep` | Measures runs |
 
 mod cli;
 mod hash;
+pub mod host;
 mod judge;
 mod node;
 mod random;

@@ -43,7 +43,7 @@ pub trait Node: Sized + 'static {
 
 /// A node's network, disk and clock. What the node asks for happens in the order of its calls.
 pub struct Context<'a, N> {
-    call: &'a mut Call,
+    pub(crate) call: &'a mut Call,
     node: PhantomData<N>,
 }
 

@@ -27,13 +27,23 @@ type Start = fn(&mut Call, &[Rc<dyn Payload>]) -> Box<dyn Process>;
 pub struct System {
     pub(crate) name: &'static str,
     pub(crate) start: Start,
+    pub(crate) stages: &'static [usize],
 }
 
 impl System {
     /// The system whose nodes have the type `N`.
     pub const fn of<N: Node>(name: &'static str) -> System {
         let start = start::<N>;
-        System { name, start }
+        System {
+            name,
+            start,
+            stages: &[],
+        }
+    }
+
+    /// Makes `check` judge this system in these stages, and not the program's first system.
+    pub const fn for_stages(self, stages: &'static [usize]) -> System {
+        System { stages, ..self }
     }
 
     /// The system of this name, or the first if there is no name.

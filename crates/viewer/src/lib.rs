@@ -21,6 +21,8 @@ const REQUEST_BYTES_MAX: u64 = 16 * 1024;
 
 const BROWSER: &str = if cfg!(target_os = "macos") {
     "open"
+} else if cfg!(windows) {
+    "explorer"
 } else {
     "xdg-open"
 };
@@ -30,6 +32,15 @@ const LAB_STYLES: [&str; 3] = [
     "/http/page/css/dashboard.css",
     "/http/page/css/lab.css",
 ];
+
+/// Returns the content of a file, given its path below `crates`.
+pub type PageFiles = fn(&str) -> Option<Vec<u8>>;
+
+/// The files of the source tree in which this crate was built.
+pub fn source_tree(path: &str) -> Option<Vec<u8>> {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent()?;
+    fs::read(crates.join(path)).ok()
+}
 
 /// A page that shows one failing run.
 pub struct Viewer<'a> {
@@ -52,6 +63,14 @@ impl Viewer<'_> {
     /// # Errors
     /// No port could be opened.
     pub fn serve(&self) -> io::Result<()> {
+        self.serve_with(source_tree)
+    }
+
+    /// Serves like [`Viewer::serve`], for a program that brings the page's files with it.
+    ///
+    /// # Errors
+    /// No port could be opened.
+    pub fn serve_with(&self, files: PageFiles) -> io::Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let url = format!("http://{}/", listener.local_addr()?);
         println!("\nThe run is at {url} until Ctrl-C.");
@@ -60,7 +79,7 @@ impl Viewer<'_> {
                 scope.spawn(|| {
                     for connection in listener.incoming().map_while(Result::ok) {
                         // A browser that has gone needs no answer.
-                        let _ = self.answer(&connection);
+                        let _ = self.answer(&connection, files);
                     }
                 });
             }
@@ -93,13 +112,13 @@ impl Viewer<'_> {
         )
     }
 
-    fn answer(&self, mut connection: &TcpStream) -> io::Result<()> {
+    fn answer(&self, mut connection: &TcpStream, files: PageFiles) -> io::Result<()> {
         connection.set_read_timeout(Some(REQUEST_TIME_MAX))?;
         let lines = BufReader::new(connection.take(REQUEST_BYTES_MAX)).lines();
         let head = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
         let head = head.collect::<io::Result<Vec<String>>>()?;
         let path = head.first().and_then(|line| line.split(' ').nth(1));
-        let (status, (kind, body)) = match path.and_then(|path| self.file(path)) {
+        let (status, (kind, body)) = match path.and_then(|path| self.file(path, files)) {
             Some(file) => ("200 OK", file),
             None => ("404 Not Found", ("text/plain", Vec::new())),
         };
@@ -113,7 +132,7 @@ impl Viewer<'_> {
     }
 
     /// The media type and the content at a path.
-    fn file(&self, path: &str) -> Option<(&'static str, Vec<u8>)> {
+    fn file(&self, path: &str, files: PageFiles) -> Option<(&'static str, Vec<u8>)> {
         match path {
             "/" => return Some(("text/html", self.index().into_bytes())),
             "/run.ndjson" => return Some(("text/plain", self.recording.into())),
@@ -130,8 +149,7 @@ impl Viewer<'_> {
             "svg" => "image/svg+xml",
             _ => return None,
         };
-        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent()?;
-        Some((kind, fs::read(crates.join(file)).ok()?))
+        Some((kind, files(file.to_str()?)?))
     }
 }
 
@@ -151,7 +169,12 @@ mod tests {
         let index = viewer.index();
         assert!(index.contains(r#"data-detail="&quot;><script>">"#));
         let links = index.split('"').filter(|text| text.starts_with("/http/"));
-        assert_eq!(links.filter_map(|link| viewer.file(link)).count(), 5);
+        assert_eq!(
+            links
+                .filter_map(|link| viewer.file(link, source_tree))
+                .count(),
+            5
+        );
         let absolute = format!("/{}/../http/page/icon.svg", env!("CARGO_MANIFEST_DIR"));
         for outside in [
             "/http/page/../page/icon.svg",
@@ -159,7 +182,7 @@ mod tests {
             "/http/Cargo.toml",
             &absolute,
         ] {
-            assert_eq!(viewer.file(outside), None, "{outside}");
+            assert_eq!(viewer.file(outside, source_tree), None, "{outside}");
         }
     }
 }

@@ -63,6 +63,12 @@ impl Arguments {
         }
     }
 
+    /// A count that fits 32 bits, so that sums of such numbers are exact in JSON.
+    pub(super) fn number(&mut self, name: &str) -> Result<Option<u32>, String> {
+        let number = self.count(name)?.map(u32::try_from).transpose();
+        number.map_err(|_| format!("{name} is at most {}", u32::MAX))
+    }
+
     /// The one word that is left, if any.
     pub(super) fn operand(mut self) -> Result<Option<String>, String> {
         let option = self.words.iter().find(|word| word.starts_with("--"));

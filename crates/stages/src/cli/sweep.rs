@@ -3,13 +3,14 @@
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, process, thread};
 
 use mds_sweep::Axis;
 use mds_sweep::metrics::{self, OF_STAGES};
 
-use super::Outcome;
 use super::arguments::Arguments;
+use super::{Outcome, print};
+use crate::sim::watchdog::{self, DEFAULT_LIMIT, TICK};
 use crate::sweep::{Stop, Sweep};
 use crate::system::System;
 
@@ -46,6 +47,7 @@ pub(super) fn run(systems: &[System], mut arguments: Arguments) -> Result<Outcom
         return Err(format!("{file} exists: add --force to replace it"));
     }
 
+    thread::spawn(exit_on_hang);
     let results = match sweep.run(systems, jobs) {
         Ok(results) => results,
         Err(Stop::Refused(reason)) => return Err(reason),
@@ -54,18 +56,35 @@ pub(super) fn run(systems: &[System], mut arguments: Arguments) -> Result<Outcom
             violation,
         }) => {
             let title = violation.kind.title();
-            println!("FAILED  {scenario}\n\n{title}: {}", violation.sentence);
+            print(&format!(
+                "FAILED  {scenario}\n\n{title}: {}\n",
+                violation.sentence
+            ))?;
             return Ok(Outcome::Failure);
         }
     };
-    print!("{}", results.table(&shown));
+    print(&results.table(&shown))?;
     if let Some([csv, svg]) = files {
         let title = title.as_deref().unwrap_or("Sweep");
         write(&csv, &results.csv())?;
         write(&svg, &results.svg(title, &shown, &sweep.base))?;
-        println!("\nWrote {csv} and {svg}.");
+        print(&format!("\nWrote {csv} and {svg}.\n"))?;
     }
     Ok(Outcome::Success)
+}
+
+fn exit_on_hang() {
+    loop {
+        thread::sleep(TICK);
+        if let Some(hang) = watchdog::tick(DEFAULT_LIMIT) {
+            // The exit code reports the failure even if this cannot be written.
+            let _ = print(&format!(
+                "FAILED  seed {}\n\nEndless loop: {hang}\n",
+                hang.seed()
+            ));
+            process::exit(1);
+        }
+    }
 }
 
 fn parse_axis(text: &str) -> Result<Axis, String> {

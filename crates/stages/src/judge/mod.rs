@@ -1,10 +1,11 @@
-//! Judges a system: runs the seeds of a trial, and shrinks the first failure.
+//! Judges a system: runs the trials of a stage, and shrinks the first failure.
 //!
 //! **Invariants**
 //!
 //! 1. The same code gets the same verdict on every machine. Shrinking is limited by a count of
 //!    events, and not by time.
 //! 2. A reported run is one that has really happened and violates a rule.
+//! 3. The first seed of each trial and a failing seed run twice, and both runs have to be equal.
 
 mod draft;
 mod plans;
@@ -13,11 +14,44 @@ pub(crate) mod stages;
 
 use std::time::Duration;
 
-use crate::rules::{self, Rule, Violation};
+use crate::rules::{self, Kind, Rule, Violation};
 use crate::sim::plan::Plan;
 use crate::sim::{self, Run};
 use crate::system::System;
-use stages::Trial;
+use stages::{Stage, Trial};
+
+/// Each trial runs so many seeds before any runs the rest, so that most failures come early.
+const SEEDS_OF_FIRST_ROUND: u64 = 30;
+
+/// The seeds with which each trial runs.
+#[derive(Clone, Copy)]
+pub struct Seeds {
+    /// The others count up from this one.
+    pub first: u32,
+    /// None: each trial has its own number.
+    pub count: Option<u32>,
+}
+
+impl Seeds {
+    pub(crate) fn count_for(self, trial: &Trial) -> u64 {
+        self.count.map_or(trial.seeds, u64::from)
+    }
+}
+
+/// What the judge is about to do.
+#[derive(Clone)]
+pub struct Progress {
+    /// The name of the trial.
+    pub trial: &'static str,
+    /// The seed that it runs or shrinks.
+    pub seed: u64,
+    /// Whether that seed has failed.
+    pub is_shrinking: bool,
+    /// How many seeds each trial has passed so far.
+    pub passed: Vec<u64>,
+    /// How many seeds the stage has in all.
+    pub total: u64,
+}
 
 /// A run that violates a rule.
 pub(crate) struct Counterexample {
@@ -51,26 +85,78 @@ pub(crate) struct Failure {
     pub(crate) example: Counterexample,
     /// How many requests the run had before it was shrunk.
     pub(crate) original_requests: usize,
-    /// Whether a second run of the same plan has had the same history and traffic.
-    pub(crate) is_repeatable: bool,
 }
 
-/// Returns the first failure among the seeds from 1 on.
-pub(crate) fn judge(system: System, trial: &Trial, seeds: u64) -> Option<Failure> {
-    let attempt = |seed| {
-        let plan = trial.plan(seed);
-        let run = sim::run(system, &plan);
-        Counterexample::find(trial.rules, plan, run)
-    };
-    let mut example = (1..=seeds).find_map(attempt)?;
-    let original_requests = example.run.history.len();
-    let is_repeatable = sim::run(system, &example.plan).digest() == example.run.digest();
-    if !example.violation.kind.is_about_totals() {
-        example = shrink::shrink(system, trial.rules, example);
+impl Progress {
+    pub(crate) fn at_start(stage: &Stage, seeds: Seeds) -> Progress {
+        Progress {
+            trial: stage.trials[0].name,
+            seed: seeds.first.into(),
+            is_shrinking: false,
+            passed: vec![0; stage.trials.len()],
+            total: stage
+                .trials
+                .iter()
+                .map(|trial| seeds.count_for(trial))
+                .sum(),
+        }
     }
-    Some(Failure {
-        example,
-        original_requests,
-        is_repeatable,
+}
+
+/// Runs a stage up to its first failure, and returns how far it has come.
+pub(crate) fn judge(
+    system: System,
+    stage: &Stage,
+    seeds: Seeds,
+    observe: &mut dyn FnMut(&Progress),
+) -> (Progress, Option<Failure>) {
+    let mut progress = Progress::at_start(stage, seeds);
+    for limit in [SEEDS_OF_FIRST_ROUND, u64::MAX] {
+        for (place, trial) in stage.trials.iter().enumerate() {
+            for offset in progress.passed[place]..seeds.count_for(trial).min(limit) {
+                progress.trial = trial.name;
+                progress.seed = u64::from(seeds.first) + offset;
+                observe(&progress);
+                let is_first = offset == 0;
+                if let Some(example) = attempt(system, trial, progress.seed, is_first) {
+                    progress.is_shrinking = true;
+                    observe(&progress);
+                    let failure = Failure {
+                        original_requests: example.run.history.len(),
+                        example: shrink::shrink(system, trial.rules, example),
+                    };
+                    return (progress, Some(failure));
+                }
+                progress.passed[place] += 1;
+            }
+        }
+    }
+    (progress, None)
+}
+
+fn attempt(system: System, trial: &Trial, seed: u64, is_first: bool) -> Option<Counterexample> {
+    let plan = trial.plan(seed);
+    let run = sim::run(system, &plan);
+    let mut result = rules::check(trial.rules, &plan, &run);
+    let is_broken = |violation: &Violation| violation.kind == Kind::Broken;
+    let needs_second_run = match &result {
+        Ok(()) => is_first,
+        Err(violation) => !is_broken(violation),
+    };
+    if needs_second_run {
+        let second = sim::run(system, &plan);
+        if rules::check_termination(&second)
+            .as_ref()
+            .is_err_and(is_broken)
+        {
+            return Counterexample::find(trial.rules, plan, second);
+        }
+        result = rules::determinism::check(&run, &second).and(result);
+    }
+    let violation = result.err()?;
+    Some(Counterexample {
+        plan,
+        run,
+        violation,
     })
 }

@@ -7,8 +7,8 @@ use crate::sim;
 use crate::sim::plan::Plan;
 use crate::system::System;
 
-/// Shrinking stops after so many simulated events, which take about a second.
-const EVENTS_MAX: usize = 1_000_000;
+/// Shrinking stops after so many simulated events, which take about a second in a browser.
+const EVENTS_MAX: usize = 250_000;
 
 struct Shrinker<'a> {
     system: System,
@@ -19,6 +19,9 @@ struct Shrinker<'a> {
 }
 
 pub(super) fn shrink(system: System, rules: &[Rule], example: Counterexample) -> Counterexample {
+    if !example.violation.kind.is_shrinkable() {
+        return example;
+    }
     let mut shrinker = Shrinker {
         system,
         rules,

@@ -1,4 +1,4 @@
-//! Writes flat JSON objects, which is all that a recording needs.
+//! Writes JSON objects, for recordings and verdicts.
 
 use std::fmt::Display;
 
@@ -24,6 +24,11 @@ impl Object {
             }
         }
         self.raw(name, format_args!("\"{escaped}\""))
+    }
+
+    pub(super) fn list(self, name: &str, items: impl Iterator<Item = Object>) -> Object {
+        let items: Vec<String> = items.map(Object::finish).collect();
+        self.raw(name, format_args!("[{}]", items.join(",")))
     }
 
     pub(super) fn finish(self) -> String {

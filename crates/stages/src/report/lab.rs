@@ -4,10 +4,7 @@
 //! node whose design is unknown. Two additions are for `page/failure.js`: an event may bring its
 //! own sentence in `text`, and a request has its `end`, its `outcome` and its `role`.
 
-use std::io;
 use std::time::Duration;
-
-use mds_viewer::Viewer;
 
 use super::json::Object;
 use super::story::sentence;
@@ -22,19 +19,7 @@ use crate::sim::trace::{Event, Sent, kind_of};
 /// The lab's number for all clients.
 const CLIENT: u32 = 0;
 
-/// Serves the page until the process is interrupted.
-pub(crate) fn serve(example: &Counterexample, heading: &str) -> io::Result<()> {
-    let viewer = Viewer {
-        script: "/stages/page/failure.js",
-        styles: &["/stages/page/failure.css"],
-        invariant: example.violation.kind.title(),
-        detail: &example.violation.sentence,
-        recording: &recording(example, heading),
-    };
-    viewer.serve()
-}
-
-fn recording(example: &Counterexample, heading: &str) -> String {
+pub(super) fn recording(example: &Counterexample, heading: &str) -> String {
     let mut recorder = Recorder {
         example,
         topology: Topology::new(example.plan.nodes),

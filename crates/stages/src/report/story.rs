@@ -5,10 +5,18 @@ use crate::sim::history::Operation;
 use crate::sim::trace::Event;
 use crate::system::Payload;
 
-/// A longer payload is cut off.
-const PAYLOAD_CHARS_MAX: usize = 160;
+/// A longer sentence is cut off.
+const SENTENCE_CHARS_MAX: usize = 300;
 
 pub(super) fn sentence(event: &Event, history: &[Operation]) -> String {
+    let mut text = full_sentence(event, history);
+    if let Some((end, _)) = text.char_indices().nth(SENTENCE_CHARS_MAX) {
+        text.replace_range(end.., "…");
+    }
+    text
+}
+
+pub(crate) fn full_sentence(event: &Event, history: &[Operation]) -> String {
     match event {
         Event::Act(act) => act.to_string(),
         Event::Began(place) => format!("a client sends {}", history[*place]),
@@ -46,9 +54,5 @@ pub(super) fn sentence(event: &Event, history: &[Operation]) -> String {
 }
 
 fn show(payload: &dyn Payload) -> String {
-    let mut text = format!("{payload:?}");
-    if let Some((end, _)) = text.char_indices().nth(PAYLOAD_CHARS_MAX) {
-        text.replace_range(end.., "…");
-    }
-    text
+    format!("{payload:?}")
 }

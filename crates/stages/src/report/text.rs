@@ -14,11 +14,7 @@ const LINES_MAX: usize = 40;
 pub(crate) fn summary(failure: &Failure) -> String {
     let Counterexample { run, violation, .. } = &failure.example;
     let mut text = format!("{}: {}\n", violation.kind.title(), violation.sentence);
-    if !failure.is_repeatable {
-        text += "\nA second run of this seed went differently, so your code is not deterministic. \
-                 Look for a HashMap, a HashSet, a static variable or the system's clock.\n";
-    }
-    if violation.kind.is_about_totals() || run.history.is_empty() {
+    if !violation.kind.is_shrinkable() || run.history.is_empty() {
         return text;
     }
     let before = failure.original_requests;

@@ -2,6 +2,7 @@
 
 mod availability;
 mod budget;
+pub(crate) mod determinism;
 pub(crate) mod freshness;
 pub(crate) mod linearizability;
 mod termination;
@@ -47,6 +48,10 @@ pub(crate) enum Rule {
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Kind {
     Panic,
+    Exception,
+    InvalidEffect,
+    Broken,
+    NotDeterministic,
     Endless,
     WrongResponse,
     NotLinearizable,
@@ -61,6 +66,10 @@ impl Kind {
     pub(crate) fn title(self) -> &'static str {
         match self {
             Kind::Panic => "Panic",
+            Kind::Exception => "Exception",
+            Kind::InvalidEffect => "Invalid effect",
+            Kind::Broken => "Protocol error",
+            Kind::NotDeterministic => "Not deterministic",
             Kind::Endless => "Endless loop",
             Kind::WrongResponse => "Wrong kind of response",
             Kind::NotLinearizable => "Not linearizable",
@@ -72,9 +81,13 @@ impl Kind {
         }
     }
 
-    /// Whether it is about the totals of a run, which a shorter run would not explain.
-    pub(crate) fn is_about_totals(self) -> bool {
-        matches!(self, Kind::OverBudget | Kind::Unbalanced)
+    /// Whether a shorter run explains it. Totals need the whole run, and a program that is broken
+    /// or not deterministic cannot repeat one.
+    pub(crate) fn is_shrinkable(self) -> bool {
+        !matches!(
+            self,
+            Kind::OverBudget | Kind::Unbalanced | Kind::Broken | Kind::NotDeterministic
+        )
     }
 }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{Kind, Violation};
+use crate::node::NodeId;
+use crate::sim::call::Trouble;
 use crate::sim::trace::{Event, kind_of};
 use crate::sim::{Halt, Run};
 
@@ -22,17 +24,25 @@ pub(crate) fn check(run: &Run) -> Result<(), Violation> {
             Err(Violation::new(Kind::Endless, sentence))
         }
         Some((
-            Halt::Panic {
+            Halt::Failed {
                 node,
                 method,
-                message,
+                trouble,
             },
             _,
-        )) => {
-            let sentence = format!("`{method}` of node {node} panicked: {message}.");
-            Err(Violation::new(Kind::Panic, sentence))
-        }
+        )) => Err(explain(*node, method, trouble)),
     }
+}
+
+fn explain(node: NodeId, method: &str, trouble: &Trouble) -> Violation {
+    let call = format!("`{method}` of node {node}");
+    let (kind, sentence) = match trouble {
+        Trouble::Panic(message) => (Kind::Panic, format!("{call} panicked: {message}.")),
+        Trouble::Exception(message) => (Kind::Exception, format!("{call} threw {message}.")),
+        Trouble::InvalidEffect(why) => (Kind::InvalidEffect, format!("in {call}, {why}.")),
+        Trouble::Broken(how) => (Kind::Broken, format!("in {call}, {how}.")),
+    };
+    Violation::new(kind, sentence)
 }
 
 fn most_frequent_input(run: &Run) -> String {

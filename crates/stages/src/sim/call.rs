@@ -10,7 +10,20 @@ use crate::request::{Request, RequestId, Response};
 use crate::system::Payload;
 
 /// Effects of one call, at most. An endless loop that sends must not fill the memory.
-const EFFECTS_MAX: usize = 50_000;
+pub const EFFECTS_MAX: usize = 50_000;
+
+/// Why a call has not ended normally.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Trouble {
+    /// The message and the place of a panic in Rust.
+    Panic(String),
+    /// The message and the place of an exception in another language.
+    Exception(String),
+    /// What is wrong with an effect that the node has asked for.
+    InvalidEffect(String),
+    /// How the student's program has ended or broken the protocol. It takes no further call.
+    Broken(String),
+}
 
 pub(crate) enum Input {
     Request {
@@ -62,6 +75,9 @@ pub(crate) struct Call {
     pub(crate) members: Rc<[NodeId]>,
     pub(crate) clock: Duration,
     pub(crate) random: Random,
+    /// Whether the run begins with this call.
+    pub(crate) is_first: bool,
+    pub(crate) trouble: Option<Trouble>,
     /// The highest ID that any node has had.
     pub(super) last_node: NodeId,
     pub(super) parameters: Rc<BTreeMap<String, String>>,

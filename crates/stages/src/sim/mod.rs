@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use crate::hash::hash;
 use crate::node::NodeId;
+use call::Trouble;
 use history::Operation;
 use trace::Trace;
 
@@ -52,10 +53,10 @@ pub(crate) struct Run {
 /// Why a run cannot go on.
 #[derive(PartialEq, Debug)]
 pub(crate) enum Halt {
-    Panic {
+    Failed {
         node: NodeId,
         method: &'static str,
-        message: String,
+        trouble: Trouble,
     },
     /// The nodes have used up their calls.
     Endless,

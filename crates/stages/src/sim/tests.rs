@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use super::call::Trouble;
 use super::history::Operation;
 use super::plan::{Act, Action, Plan, STALLED_SYNC};
 use super::trace::Event;
@@ -172,7 +173,14 @@ fn an_endless_exchange_of_messages_is_stopped() {
 #[test]
 fn a_panic_names_the_students_line_and_keeps_the_notes() {
     let run = probe(&plan("wrong node", &[]));
-    let Some((Halt::Panic { message, .. }, _)) = &run.halt else {
+    let Some((
+        Halt::Failed {
+            trouble: Trouble::Panic(message),
+            ..
+        },
+        _,
+    )) = &run.halt
+    else {
         panic!("{:?}", run.halt);
     };
     assert!(message.starts_with("there is no node 9"), "{message}");

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::call::{Call, Effect, Input};
+use super::call::{Call, Effect, Input, Trouble};
 use super::clients::{Clients, Intent};
 use super::disk::Disk;
 use super::plan::{Act, CLIENT_DELAY, Plan, STALLED_SYNC, TIMEOUT};
@@ -275,6 +275,8 @@ impl World<'_> {
             members: Rc::clone(&self.topology.members),
             clock: self.clock(node),
             random: cause.fork("node"),
+            is_first: self.calls == 1,
+            trouble: None,
             last_node: self.topology.last_node,
             parameters: Rc::clone(&self.parameters),
             parameters_read: Vec::new(),
@@ -283,17 +285,18 @@ impl World<'_> {
         let seed = self.plan.seed;
         let machine = self.machine(node);
         let guarded = || panics::catch(|| invoke(machine, &mut call));
-        if let Err(message) = watchdog::watch(seed, node, method, guarded) {
-            // The notes lead up to the panic, so they are what the student wants to see.
+        let panic = watchdog::watch(seed, node, method, guarded).err();
+        if let Some(trouble) = panic.map(Trouble::Panic).or(call.trouble) {
+            // The notes lead up to the failure, so they are what the student wants to see.
             for effect in call.effects {
                 if let Effect::Note(text) = effect {
                     self.record(Event::Note(node, text));
                 }
             }
-            return Err(Halt::Panic {
+            return Err(Halt::Failed {
                 node,
                 method,
-                message,
+                trouble,
             });
         }
         let mut position = 0_u32;

@@ -1,0 +1,3 @@
+module database
+
+go 1.19
