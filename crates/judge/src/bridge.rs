@@ -237,6 +237,11 @@ impl Run {
             Effect::Append(record) => ctx.append(payload(record)?),
             Effect::Sync => ctx.sync(),
             Effect::Note(text) => ctx.note(readable(text)),
+            Effect::ReportAlive(nodes) => ctx.report_alive(nodes),
+            Effect::ReportLeader { term, leader } => ctx.report_leader(term, leader),
+            Effect::ReportApplied { index, id } => {
+                ctx.report_applied(index, id.map(|id| self.request(id)).transpose()?);
+            }
             Effect::Error(text) => return Err(Trouble::Exception(readable(text))),
         }
         Ok(())

@@ -56,6 +56,9 @@ pub(crate) enum Effect {
     Append(Json),
     Sync,
     Note(String),
+    ReportAlive(Vec<NodeId>),
+    ReportLeader { term: u64, leader: NodeId },
+    ReportApplied { index: u64, id: Option<u32> },
     Error(String),
 }
 

@@ -162,7 +162,7 @@ fn a_teacher_gets_a_verdict_for_each_stage_of_a_program_that_crashes() {
     student.insert("str] = {}", "; exit(3)");
     let words = ["all", "--json", "--first-seed=700", PATIENCE];
     let printed = student.expect(&words, 1, "without an answer");
-    assert_eq!(printed.lines().count(), 8);
+    assert_eq!(printed.lines().count(), 11);
     for (stage, line) in (1..).zip(printed.lines()) {
         let verdict: Json = serde_json::from_str(line).unwrap();
         assert_eq!(verdict["stage"], stage);

@@ -10,10 +10,12 @@
 
 mod consistent_hashing;
 mod dynamo;
+mod gossip;
 mod leader;
 mod one_copy;
 mod paxos;
 mod quorums;
+mod raft;
 mod ring;
 
 use std::process::ExitCode;
@@ -21,7 +23,7 @@ use std::process::ExitCode;
 use mds_stages::System;
 
 /// In the order of the stages.
-const SYSTEMS: [System; 8] = [
+const SYSTEMS: [System; 10] = [
     System::of::<one_copy::OneCopy>("one-copy").for_stages(&[1]),
     System::of::<leader::Replica>("leader").for_stages(&[2]),
     System::of::<consistent_hashing::Shard>("consistent-hashing").for_stages(&[3]),
@@ -30,6 +32,8 @@ const SYSTEMS: [System; 8] = [
     System::of::<dynamo::WithVersionVectors>("version-vectors").for_stages(&[6]),
     System::of::<dynamo::WithMerkleTrees>("merkle").for_stages(&[7]),
     System::of::<paxos::Replica>("paxos").for_stages(&[8]),
+    System::of::<gossip::Member>("gossip").for_stages(&[9]),
+    System::of::<raft::Server>("raft").for_stages(&[10, 11]),
 ];
 
 fn main() -> ExitCode {

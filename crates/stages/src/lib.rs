@@ -1,4 +1,4 @@
-//! Build a distributed database in eight stages. `docs/learn/build-your-own.md` states their goals.
+//! Build a distributed database in stages. `docs/learn/build-your-own.md` states their goals.
 //!
 //! A student implements [`Node`], and calls [`main`] with it. That program runs clusters of such
 //! nodes in a deterministic simulator: `check` judges a stage, and `sweep` measures and compares.
@@ -6,8 +6,9 @@
 //! **Invariants**
 //!
 //! 1. A run depends only on its plan and on the node's code.
-//! 2. A verdict depends only on what clients saw, and on counts of messages and bytes. No rule
-//!    looks into a node, a message or a record, so any design that reaches the goal passes.
+//! 2. A verdict depends only on what clients saw, on what nodes have reported, and on counts of
+//!    messages and bytes. No rule looks into a node, a message or a record, so any design that
+//!    reaches the goal passes.
 //! 3. A panic, an endless loop or an endless exchange of messages ends in a verdict.
 //! 4. This crate shares only [`mds_sweep`] with the database, which uses nothing of this crate.
 //!

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::request::{Request, RequestId, Response};
 use crate::sim::call::{Call, Effect};
+use crate::sim::claim::{Claim, Reign};
 use crate::size::size_of;
 
 /// Nodes are numbered from 1.
@@ -60,6 +61,7 @@ impl<'a, N: Node> Context<'a, N> {
 
     /// All nodes of the cluster in ascending order, including this one and those that are down.
     /// When an operator changes the list, all nodes see the change at the same instant.
+    /// In stage 9 it has only the nodes that this one knew at its first start.
     pub fn members(&self) -> Vec<NodeId> {
         self.call.members.to_vec()
     }
@@ -125,6 +127,29 @@ impl<'a, N: Node> Context<'a, N> {
     #[track_caller]
     pub fn note(&mut self, text: impl Into<String>) {
         self.call.push(Effect::Note(text.into()));
+    }
+
+    /// Stage 9: tells the judge which nodes this one believes to be alive. The report holds until
+    /// the next one, or a crash.
+    #[track_caller]
+    pub fn report_alive(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        let claim = Claim::Alive(nodes.into_iter().collect());
+        self.call.push(Effect::Report(claim));
+    }
+
+    /// Stages 10 and 11: tells the judge that this node has won a term, or has learned who has.
+    #[track_caller]
+    pub fn report_leader(&mut self, term: u64, leader: NodeId) {
+        let claim = Claim::Leader(Reign { term, leader });
+        self.call.push(Effect::Report(claim));
+    }
+
+    /// Stage 11: tells the judge that this node applies the committed entry at an index, from 1 on.
+    /// `request` is the one in the entry, if it has one.
+    #[track_caller]
+    pub fn report_applied(&mut self, index: u64, request: Option<RequestId>) {
+        let claim = Claim::Applied { index, request };
+        self.call.push(Effect::Report(claim));
     }
 
     /// A parameter of your own from a sweep's scenario, such as `w` in `ops=500&w=3`. The stages

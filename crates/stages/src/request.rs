@@ -44,7 +44,7 @@ pub enum Request {
         /// The key to read.
         key: Key,
     },
-    /// Stage 8: answer with [`Response::Written`] or [`Response::Mismatch`].
+    /// Stages 8 and 11: answer with [`Response::Written`] or [`Response::Mismatch`].
     CompareAndSet {
         /// The key to write.
         key: Key,

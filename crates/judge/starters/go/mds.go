@@ -109,6 +109,25 @@ func (ctx *Context) Note(format string, arguments ...any) {
 	ctx.add(object{"note": fmt.Sprintf(format, arguments...)})
 }
 
+// ReportAlive tells the judge in stage 9 which nodes this one believes to be alive.
+func (ctx *Context) ReportAlive(nodes []NodeID) {
+	ctx.add(object{"report_alive": append([]NodeID{}, nodes...)})
+}
+
+// ReportLeader tells the judge in stages 10 and 11 that this node has won a term, or has learned who has.
+func (ctx *Context) ReportLeader(term int, leader NodeID) {
+	ctx.add(object{"report_leader": object{"term": term, "leader": leader}})
+}
+
+// ReportApplied tells the judge in stage 11 that this node applies an entry. The ID is that of its request, or 0.
+func (ctx *Context) ReportApplied(index int, id RequestID) {
+	report := object{"index": index}
+	if id != 0 {
+		report["id"] = id
+	}
+	ctx.add(object{"report_applied": report})
+}
+
 // Random returns a number below the bound, which follows from the run's seed.
 func (ctx *Context) Random(bound int) int {
 	ctx.seed += 0x9e3779b9

@@ -69,6 +69,21 @@ export class Context {
     this.#add({ note: parts.map(show).join(' ') })
   }
 
+  /** Stage 9: tells the judge which nodes this one believes to be alive. @param {Iterable<number>} nodes */
+  reportAlive(nodes) {
+    this.#add({ report_alive: [...nodes].map((node) => number(node, 'a node')) })
+  }
+
+  /** Stages 10 and 11: tells the judge that this node has won a term, or has learned who has. @param {number} term @param {number} leader */
+  reportLeader(term, leader) {
+    this.#add({ report_leader: { term: number(term, 'the term'), leader: number(leader, 'the leader') } })
+  }
+
+  /** Stage 11: tells the judge that this node applies an entry, with the ID of its request if it has one. @param {number} index @param {number | null} [id] */
+  reportApplied(index, id) {
+    this.#add({ report_applied: { index: number(index, 'the index'), id } })
+  }
+
   /** A whole number below `bound`, which follows from the run's seed. @param {number} bound */
   random(bound) {
     this.#call.seed = (this.#call.seed + 0x9e3779b9) >>> 0
@@ -179,7 +194,8 @@ export class Cluster {
 
   /** An exception, with its innermost line in the module. @param {unknown} error */
   describe(error) {
-    const place = error instanceof Error ? error.stack?.split(`${this.url}:`)[1] : undefined
+    const stack = (error instanceof Error && error.stack) || ''
+const place = stack.replaceAll(this.url, this.file).split(`${this.file}:`)[1]
     return place ? `${show(error)} (at ${this.file}:${parseInt(place, 10)})` : show(error)
   }
 }

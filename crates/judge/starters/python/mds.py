@@ -4,6 +4,7 @@ import io
 import json
 import sys
 import traceback
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Literal, TypeAlias, TypedDict
 
@@ -111,6 +112,18 @@ class Context:
     def note(self, text: str) -> None:
         """Adds a line to the trace of a failing run, as `print` does."""
         self._add({"note": str(text)})
+
+    def report_alive(self, nodes: Iterable[int]) -> None:
+        """Stage 9: tells the judge which nodes this one believes to be alive."""
+        self._add({"report_alive": list(nodes)})
+
+    def report_leader(self, term: int, leader: int) -> None:
+        """Stages 10 and 11: tells the judge that this node has won a term, or has learned who has."""
+        self._add({"report_leader": {"term": term, "leader": leader}})
+
+    def report_applied(self, index: int, id: int | None) -> None:
+        """Stage 11: tells the judge that this node applies an entry, with the ID of its request if it has one."""
+        self._add({"report_applied": {"index": index, "id": id}})
 
     def random(self, bound: int) -> int:
         """A whole number below `bound`, which follows from the run's seed."""

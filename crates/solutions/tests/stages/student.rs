@@ -111,7 +111,9 @@ fn solution_of(stage: u32) -> (&'static str, &'static str) {
         5 => ("dynamo", "WithTimestamps"),
         6 => ("dynamo", "WithVersionVectors"),
         7 => ("dynamo", "WithMerkleTrees"),
-        _ => ("paxos", "Replica"),
+        8 => ("paxos", "Replica"),
+        9 => ("gossip", "Member"),
+        _ => ("raft", "Server"),
     }
 }
 

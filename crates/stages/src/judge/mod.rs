@@ -8,14 +8,18 @@
 //! 3. The first seed of each trial and a failing seed run twice, and both runs have to be equal.
 
 mod draft;
+mod gossip_plans;
 mod plans;
+mod raft_plans;
 mod shrink;
 pub(crate) mod stages;
 
 use std::time::Duration;
 
 use crate::rules::{self, Kind, Rule, Violation};
+use crate::sim::claim::Claim;
 use crate::sim::plan::Plan;
+use crate::sim::trace::Event;
 use crate::sim::{self, Run};
 use crate::system::System;
 use stages::{Stage, Trial};
@@ -71,13 +75,32 @@ impl Counterexample {
         })
     }
 
-    /// When the last request that matters has ended.
+    /// When all that matters has happened.
     pub(crate) fn end(&self) -> Duration {
         if let Some((_, at)) = self.run.halt {
             return at;
         }
+        if let Some(at) = self.violation.at {
+            return at;
+        }
         let ends = self.run.history.iter().map(|operation| operation.end);
-        ends.max().unwrap_or_default()
+        ends.max().unwrap_or(self.run.end)
+    }
+
+    /// The events of the run, without those after a report has broken a rule.
+    pub(crate) fn events(&self) -> &[(Duration, Event)] {
+        let events = &self.run.trace.events;
+        let end = self.violation.at.unwrap_or(Duration::MAX);
+        &events[..events.partition_point(|(at, _)| *at <= end)]
+    }
+
+    /// Whether the event at this place is a report that a summary shows: one that the verdict is
+    /// about, or the result of an election.
+    pub(crate) fn is_key_report(&self, place: usize) -> bool {
+        match self.run.trace.events[place].1 {
+            Event::Reported(node, Claim::Leader(reign)) if reign.leader == node => true,
+            _ => self.violation.reports.contains(&place),
+        }
     }
 }
 

@@ -34,6 +34,7 @@ pub(super) fn shrink(system: System, rules: &[Rule], example: Counterexample) ->
         let size_before = shrinker.size();
         shrinker.remove_chunks(|plan| &mut plan.steps);
         shrinker.remove_chunks(|plan| &mut plan.faults);
+        shrinker.remove_chunks(|plan| &mut plan.ambushes);
         if shrinker.size() == size_before {
             shrinker.renumber_values();
             return shrinker.best;
@@ -43,18 +44,20 @@ pub(super) fn shrink(system: System, rules: &[Rule], example: Counterexample) ->
 
 impl Shrinker<'_> {
     fn size(&self) -> usize {
-        self.best.plan.steps.len() + self.best.plan.faults.len()
+        let plan = &self.best.plan;
+        plan.steps.len() + plan.faults.len() + plan.ambushes.len()
     }
 
-    /// Each run with an endless loop is expensive, so remove at once all that it has never reached.
+    /// Removes at once all that follows the violation, which makes each later run cheaper.
     fn remove_unreached(&mut self) {
-        let Some((_, halted_at)) = self.best.run.halt else {
-            return;
-        };
+        let Counterexample { run, violation, .. } = &self.best;
+        let culprit_end = violation.culprit.map(|place| run.history[place].end);
+        let end = violation.at.or(culprit_end).unwrap_or(self.best.end());
         let mut plan = self.best.plan.clone();
-        plan.steps.retain(|step| step.at <= halted_at);
+        plan.until = plan.until.min(end);
+        plan.steps.retain(|step| step.at <= end);
         plan.faults
-            .retain(|acts| acts.iter().any(|(at, _)| *at <= halted_at));
+            .retain(|acts| acts.iter().any(|(at, _)| *at <= end));
         self.adopt_if_failing(plan);
     }
 

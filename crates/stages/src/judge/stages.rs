@@ -1,9 +1,13 @@
-//! The eight stages. `docs/learn/build-your-own.md` states each trial and each budget in words.
+//! The stages. `docs/learn/build-your-own.md` states each trial and each budget in words.
+
+use std::time::Duration;
 
 use super::plans::{self, JOIN_AT, RETURN_AT};
+use super::{gossip_plans, raft_plans};
 use crate::rules::Rule::{
-    self, Available, BytesBetween, DiskRatio, LargestMessage, Linearizable, MessagesPerRequest,
-    NoLostWrites, NoObsoleteSiblings,
+    self, Available, AvailableAfterElection, BytesBetween, DiskRatio, LargestMessage, Linearizable,
+    Membership, MessagesPerRequest, MessagesPerSecond, NoLostWrites, NoObsoleteSiblings,
+    OneLeaderPerTerm, OneLog, Replicated, StableLeader,
 };
 use crate::sim::plan::{Plan, SETTLING};
 
@@ -93,7 +97,34 @@ const PAXOS_RULES: &[Rule] = &[
     MessagesPerRequest(40),
 ];
 
-pub(crate) const STAGES: [Stage; 8] = [
+const GOSSIP_RULES: &[Rule] = &[Membership, MessagesPerSecond(12)];
+
+const ELECTION_RULES: &[Rule] = &[OneLeaderPerTerm, StableLeader, MessagesPerSecond(100)];
+
+const LOG_SAFETY_RULES: &[Rule] = &[OneLeaderPerTerm, OneLog, Linearizable];
+const LOG_RULES: &[Rule] = &[
+    OneLeaderPerTerm,
+    OneLog,
+    Linearizable,
+    StableLeader,
+    AvailableAfterElection,
+    Replicated,
+];
+const CALM_LOG_RULES: &[Rule] = &[
+    OneLeaderPerTerm,
+    OneLog,
+    Linearizable,
+    StableLeader,
+    AvailableAfterElection,
+    Replicated,
+    BytesBetween {
+        from: Duration::ZERO,
+        until: Duration::from_secs(5),
+        bytes: 1_000_000,
+    },
+];
+
+pub(crate) const STAGES: [Stage; 11] = [
     Stage {
         title: "One copy",
         trials: &[Trial {
@@ -321,6 +352,135 @@ pub(crate) const STAGES: [Stage; 8] = [
             },
         ],
     },
+    Stage {
+        title: "Gossip",
+        trials: &[
+            Trial {
+                name: "a join",
+                seeds: 3,
+                generate: gossip_plans::join,
+                rules: GOSSIP_RULES,
+            },
+            Trial {
+                name: "a death",
+                seeds: 5,
+                generate: gossip_plans::death,
+                rules: GOSSIP_RULES,
+            },
+            Trial {
+                name: "a broken link",
+                seeds: 6,
+                generate: gossip_plans::broken_link,
+                rules: GOSSIP_RULES,
+            },
+            Trial {
+                name: "a return",
+                seeds: 3,
+                generate: gossip_plans::comeback,
+                rules: GOSSIP_RULES,
+            },
+            Trial {
+                name: "lost messages",
+                seeds: 6,
+                generate: gossip_plans::lost_messages,
+                rules: &[Membership, MessagesPerSecond(20)],
+            },
+        ],
+    },
+    Stage {
+        title: "Raft, the election",
+        trials: &[
+            Trial {
+                name: "no faults",
+                seeds: 3,
+                generate: raft_plans::calm_election,
+                rules: ELECTION_RULES,
+            },
+            Trial {
+                name: "a shared voter",
+                seeds: 60,
+                generate: raft_plans::shared_voter,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "power failures",
+                seeds: 10,
+                generate: raft_plans::forgotten_terms,
+                rules: ELECTION_RULES,
+            },
+            Trial {
+                name: "late votes",
+                seeds: 60,
+                generate: raft_plans::late_votes,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "dead leaders",
+                seeds: 10,
+                generate: raft_plans::dead_leaders,
+                rules: ELECTION_RULES,
+            },
+            Trial {
+                name: "partitions",
+                seeds: 10,
+                generate: raft_plans::partitions,
+                rules: ELECTION_RULES,
+            },
+        ],
+    },
+    Stage {
+        title: "Raft, the log",
+        trials: &[
+            Trial {
+                name: "no faults",
+                seeds: 2,
+                generate: raft_plans::calm_log,
+                rules: CALM_LOG_RULES,
+            },
+            Trial {
+                name: "a shared voter",
+                seeds: 30,
+                generate: raft_plans::shared_voter,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "an entry of an earlier term",
+                seeds: 12,
+                generate: raft_plans::old_entry,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "hunted leaders",
+                seeds: 60,
+                generate: raft_plans::hunted_leaders,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "dead leaders",
+                seeds: 5,
+                generate: raft_plans::log_with_dead_leaders,
+                rules: LOG_RULES,
+            },
+            Trial {
+                name: "partitions",
+                seeds: 5,
+                generate: raft_plans::log_with_partitions,
+                rules: LOG_RULES,
+            },
+            Trial {
+                name: "power failures",
+                seeds: 40,
+                generate: raft_plans::log_with_power_failures,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "chaos",
+                seeds: 100,
+                generate: raft_plans::log_in_chaos,
+                rules: LOG_SAFETY_RULES,
+            },
+        ],
+    },
 ];
 
 #[cfg(test)]
@@ -340,7 +500,9 @@ mod tests {
                 let row = row.expect(&start);
                 for rule in trial.rules {
                     let budget = match rule {
-                        MessagesPerRequest(count) => format!(" {count} messages"),
+                        MessagesPerRequest(count) | MessagesPerSecond(count) => {
+                            format!(" {count} messages")
+                        }
                         BytesBetween { bytes, .. } => format!(" {} kB", bytes / 1_000),
                         LargestMessage { bytes, .. } => format!(" {bytes} bytes"),
                         _ => continue,

@@ -1,8 +1,9 @@
 //! A failure in the lab's player.
 //!
 //! The recording has the events of `docs/internals/testing.md`, as far as they can be known of a
-//! node whose design is unknown. Two additions are for `page/failure.js`: an event may bring its
-//! own sentence in `text`, and a request has its `end`, its `outcome` and its `role`.
+//! node whose design is unknown. Some additions are for `page/drawing.js`: an event may bring its
+//! own sentence in `text`, a request has its `end`, its `outcome` and its `role`, and so that a
+//! node's report is shown among the requests, it is an event `report` with a `role`.
 
 use std::time::Duration;
 
@@ -30,9 +31,9 @@ pub(super) fn recording(example: &Counterexample, heading: &str) -> String {
         .text("heading", heading)
         .raw("nodes", format_args!("{nodes:?}"));
     recorder.push(cluster);
-    let events = &example.run.trace.events;
-    for (at, happening) in events.iter().take(EVENTS_MAX) {
-        recorder.record(*at, happening);
+    let events = example.events();
+    for (index, (at, happening)) in events.iter().enumerate().take(EVENTS_MAX) {
+        recorder.record(index, *at, happening);
     }
     let last = match events.get(EVENTS_MAX) {
         Some((at, _)) => {
@@ -55,7 +56,7 @@ impl Recorder<'_> {
         self.lines.push(object.finish());
     }
 
-    fn record(&mut self, at: Duration, happening: &Event) {
+    fn record(&mut self, index: usize, at: Duration, happening: &Event) {
         let object = match happening {
             Event::Act(act) => self.act(at, act),
             Event::Began(place) => self.request(*place),
@@ -65,6 +66,14 @@ impl Recorder<'_> {
             Event::SyncBegan(node, duration) => event(at, "sync")
                 .raw("node", node)
                 .raw("takes", millis(*duration)),
+            Event::Reported(..) if self.example.is_key_report(index) => {
+                let role = match &self.example.violation.reports[..] {
+                    [.., last] if *last == index => "culprit",
+                    reports if reports.contains(&index) => "witness",
+                    _ => "other",
+                };
+                event(at, "report").text("role", role)
+            }
             _ => event(at, "note"),
         };
         self.push(object.text("text", &sentence(happening, &self.example.run.history)));

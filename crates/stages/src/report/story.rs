@@ -1,7 +1,8 @@
 //! Each event of a run as a sentence.
 
 use super::millis;
-use crate::sim::history::Operation;
+use crate::sim::claim::Claim;
+use crate::sim::history::{Operation, entry};
 use crate::sim::trace::Event;
 use crate::system::Payload;
 
@@ -49,6 +50,17 @@ pub(crate) fn full_sentence(event: &Event, history: &[Operation]) -> String {
         Event::RecordsLost(node, count) => {
             format!("node {node} loses {count} records that were not synced")
         }
+        Event::Reported(node, Claim::Alive(nodes)) => {
+            format!("node {node} reports as alive: {nodes:?}")
+        }
+        Event::Reported(node, Claim::Leader(reign)) if reign.leader == *node => {
+            format!("node {node} leads term {}", reign.term)
+        }
+        Event::Reported(node, Claim::Leader(reign)) => format!("node {node} reports {reign}"),
+        Event::Reported(node, Claim::Applied { index, request }) => format!(
+            "node {node} applies {} at index {index}",
+            entry(history, *request)
+        ),
         Event::Note(node, text) => format!("node {node} notes: {text}"),
     }
 }

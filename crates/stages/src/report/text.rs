@@ -14,7 +14,8 @@ const LINES_MAX: usize = 40;
 pub(crate) fn summary(failure: &Failure) -> String {
     let Counterexample { run, violation, .. } = &failure.example;
     let mut text = format!("{}: {}\n", violation.kind.title(), violation.sentence);
-    if !violation.kind.is_shrinkable() || run.history.is_empty() {
+    let history = history(&failure.example);
+    if !violation.kind.is_shrinkable() || history.trim().is_empty() {
         return text;
     }
     let before = failure.original_requests;
@@ -24,14 +25,14 @@ pub(crate) fn summary(failure: &Failure) -> String {
     } else {
         text += "\nThe run (times in ms):\n\n";
     }
-    text + &history(&failure.example)
+    text + &history
 }
 
 fn history(example: &Counterexample) -> String {
     let Counterexample { run, violation, .. } = example;
     let mut lines = Vec::new();
     let mut lines_to_culprit = None;
-    for (at, event) in &run.trace.events {
+    for (index, (at, event)) in example.events().iter().enumerate() {
         let start = millis(*at);
         match event {
             Event::Began(place) => {
@@ -49,7 +50,8 @@ fn history(example: &Counterexample) -> String {
                 }
                 lines.push(line);
             }
-            Event::Act(_) | Event::RecordsLost(..) => {
+            Event::Reported(..) if !example.is_key_report(index) => {}
+            Event::Act(_) | Event::RecordsLost(..) | Event::Reported(..) => {
                 let text = sentence(event, &run.history);
                 lines.push(format!("{start:8.1} {:10} {text}", ""));
             }
@@ -66,7 +68,7 @@ fn history(example: &Counterexample) -> String {
 
 /// Every message, timer and record of the run.
 pub(crate) fn trace(example: &Counterexample) -> String {
-    let events = &example.run.trace.events;
+    let events = example.events();
     let line = |(at, event): &(Duration, Event)| {
         let text = sentence(event, &example.run.history);
         format!("{:8.1}  {text}\n", millis(*at))

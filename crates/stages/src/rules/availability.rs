@@ -4,23 +4,28 @@ use std::time::Duration;
 
 use super::{Kind, Violation};
 use crate::sim::history::Operation;
-use crate::sim::plan::{Plan, TIMEOUT};
+use crate::sim::plan::{Act, TIMEOUT};
 use crate::sim::topology::Topology;
 
 /// A request may fail if a fault begins or ends while it runs, or up to this long before.
-const GRACE: Duration = Duration::from_millis(100);
+pub(super) const GRACE: Duration = Duration::from_millis(100);
 
-pub(super) fn check(plan: &Plan, history: &[Operation], needed: usize) -> Result<(), Violation> {
-    let acts = plan.acts();
+pub(super) fn check(
+    nodes: u32,
+    acts: &[(Duration, Act)],
+    history: &[Operation],
+    needed: usize,
+    grace: Duration,
+) -> Result<(), Violation> {
     for (place, operation) in history.iter().enumerate() {
         if operation.has_succeeded() {
             continue;
         }
-        let sensitive = operation.start.saturating_sub(GRACE)..=operation.end;
+        let sensitive = operation.start.saturating_sub(grace)..=operation.end;
         if acts.iter().any(|(at, _)| sensitive.contains(at)) {
             continue;
         }
-        let mut topology = Topology::new(plan.nodes);
+        let mut topology = Topology::new(nodes);
         for (_, act) in acts.iter().filter(|(at, _)| *at < operation.start) {
             topology.apply(act);
         }

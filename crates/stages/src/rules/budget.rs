@@ -24,6 +24,22 @@ pub(super) fn check_messages(run: &Run, budget: usize) -> Result<(), Violation> 
     Err(Violation::new(Kind::OverBudget, sentence))
 }
 
+pub(super) fn check_rate(run: &Run, budget: usize) -> Result<(), Violation> {
+    let nodes = run.disk_bytes.len();
+    let rate = run.trace.messages().count() as f64 / nodes as f64 / run.end.as_secs_f64();
+    if rate <= budget as f64 {
+        return Ok(());
+    }
+    let sentence = format!(
+        "the average node sent {:.1} messages per second, and the budget is {budget} \
+         ({nodes} nodes, {:.1?}; {}).",
+        round_up(rate),
+        run.end,
+        breakdown(run.trace.messages(), |_| 1)
+    );
+    Err(Violation::new(Kind::OverBudget, sentence))
+}
+
 pub(super) fn check_bytes(
     run: &Run,
     period: Range<Duration>,

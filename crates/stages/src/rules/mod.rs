@@ -4,7 +4,10 @@ mod availability;
 mod budget;
 pub(crate) mod determinism;
 pub(crate) mod freshness;
+mod leadership;
 pub(crate) mod linearizability;
+mod log;
+mod membership;
 mod termination;
 
 use std::time::Duration;
@@ -42,6 +45,20 @@ pub(crate) enum Rule {
     },
     /// The fullest disk has at most so many times the bytes of the emptiest.
     DiskRatio(usize),
+    /// The average over a run and its nodes, at most.
+    MessagesPerSecond(usize),
+    /// Each node learns in time who is alive, and gives up on no running node.
+    Membership,
+    /// No term has two leaders.
+    OneLeaderPerTerm,
+    /// A minority elects nobody, and a majority soon agrees on a leader and keeps it.
+    StableLeader,
+    /// A request succeeds if its node reaches a majority, which has had time for an election.
+    AvailableAfterElection,
+    /// All nodes apply the same entries in the same order.
+    OneLog,
+    /// In a calm period, each node of the majority applies each acknowledged write.
+    Replicated,
 }
 
 /// The kind of a violation. Shrinking keeps it.
@@ -60,6 +77,14 @@ pub(crate) enum Kind {
     ObsoleteSibling,
     OverBudget,
     Unbalanced,
+    OutdatedView,
+    FalseReport,
+    TwoLeaders,
+    MinorityLeader,
+    NoStableLeader,
+    DivergentLogs,
+    SkippedEntry,
+    NotReplicated,
 }
 
 impl Kind {
@@ -78,6 +103,14 @@ impl Kind {
             Kind::ObsoleteSibling => "Obsolete sibling",
             Kind::OverBudget => "Over budget",
             Kind::Unbalanced => "Unbalanced",
+            Kind::OutdatedView => "Outdated view",
+            Kind::FalseReport => "False report",
+            Kind::TwoLeaders => "Two leaders",
+            Kind::MinorityLeader => "Leader without a majority",
+            Kind::NoStableLeader => "No stable leader",
+            Kind::DivergentLogs => "Divergent logs",
+            Kind::SkippedEntry => "Skipped entry",
+            Kind::NotReplicated => "Not replicated",
         }
     }
 
@@ -99,6 +132,10 @@ pub(crate) struct Violation {
     pub(crate) culprit: Option<usize>,
     /// The place of the operation that the culprit contradicts.
     pub(crate) witness: Option<usize>,
+    /// When a rule about reports was broken. What follows does not matter.
+    pub(crate) at: Option<Duration>,
+    /// The places in the trace of the reports that the sentence is about.
+    pub(crate) reports: Vec<usize>,
 }
 
 impl Violation {
@@ -108,7 +145,15 @@ impl Violation {
             sentence,
             culprit: None,
             witness: None,
+            at: None,
+            reports: Vec::new(),
         }
+    }
+
+    fn shown_by(mut self, reports: impl IntoIterator<Item = usize>, at: Duration) -> Violation {
+        self.reports.extend(reports);
+        self.at = Some(at);
+        self
     }
 
     fn by(mut self, culprit: usize) -> Violation {
@@ -127,11 +172,23 @@ pub(crate) fn check(rules: &[Rule], plan: &Plan, run: &Run) -> Result<(), Violat
     termination::check(run)?;
     check_responses(&run.history)?;
     let history = &run.history;
+    let available = |reachable, grace| {
+        availability::check(plan.nodes, &run.trace.acts(), history, reachable, grace)
+    };
     rules.iter().try_for_each(|rule| match *rule {
         Rule::Linearizable => by_key(history)
             .values()
             .try_for_each(|places| linearizability::check(history, places)),
-        Rule::Available { reachable } => availability::check(plan, history, reachable),
+        Rule::Available { reachable } => available(reachable, availability::GRACE),
+        Rule::AvailableAfterElection => {
+            available(plan.nodes as usize / 2 + 1, leadership::ELECTION_TIME)
+        }
+        Rule::Membership => membership::check(plan.nodes, run),
+        Rule::OneLeaderPerTerm => leadership::check_one_per_term(run),
+        Rule::StableLeader => leadership::check_stable(plan.nodes, run),
+        Rule::OneLog => log::check_agreement(run),
+        Rule::Replicated => log::check_replicated(plan.nodes, run),
+        Rule::MessagesPerSecond(budget) => budget::check_rate(run, budget),
         Rule::NoLostWrites => freshness::check_no_lost_writes(history),
         Rule::NoObsoleteSiblings => freshness::check_no_obsolete_siblings(history),
         Rule::MessagesPerRequest(budget) => budget::check_messages(run, budget),

@@ -6,7 +6,7 @@ use super::{Kind, availability, check_responses, freshness, linearizability};
 use crate::random::Random;
 use crate::sim::history::Operation;
 use crate::sim::plan::{Act, Action, Plan};
-use crate::{Request, Response, Value, VersionVector};
+use crate::{Request, RequestId, Response, Value, VersionVector};
 
 fn value(number: u32) -> Value {
     Value::plain(number, 4)
@@ -14,6 +14,7 @@ fn value(number: u32) -> Value {
 
 fn operation(millis: (u64, u64), request: Request, response: Option<Response>) -> Operation {
     Operation {
+        id: RequestId(0),
         step: 0,
         action: Action::FinalGet,
         via: 1,
@@ -237,7 +238,14 @@ fn a_failure_is_excused_only_near_a_fault_or_without_enough_nodes() {
         .push(vec![(Duration::from_millis(100), Act::Kill(3))]);
     let is_excused = |start: u64, needed: usize| {
         let history = [put((start, start + 10), value(1), Some(Response::Failed))];
-        availability::check(&plan, &history, needed).is_ok()
+        availability::check(
+            plan.nodes,
+            &plan.acts(),
+            &history,
+            needed,
+            availability::GRACE,
+        )
+        .is_ok()
     };
     assert!(!is_excused(50, 2));
     assert!(is_excused(95, 2));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::claim::Claim;
 use crate::node::NodeId;
 use crate::random::Random;
 use crate::request::{Request, RequestId, Response};
@@ -68,6 +69,7 @@ pub(crate) enum Effect {
     },
     Sync,
     Note(String),
+    Report(Claim),
 }
 
 pub(crate) struct Call {

@@ -105,6 +105,7 @@ impl Clients {
         let place = self.history.len();
         self.waiting.insert(intent.id, place);
         self.history.push(Operation {
+            id: intent.id,
             step: intent.step,
             action: intent.action,
             via: intent.via,

@@ -6,11 +6,12 @@ use std::{fmt, slice};
 
 use super::plan::Action;
 use crate::node::NodeId;
-use crate::request::{Key, Request, Response};
+use crate::request::{Key, Request, RequestId, Response};
 use crate::value::Value;
 
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Operation {
+    pub(crate) id: RequestId,
     /// The number of the step that it is a part of.
     pub(crate) step: u32,
     pub(crate) action: Action,
@@ -82,6 +83,18 @@ impl Operation {
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} via node {}", self.call(), self.via)
+    }
+}
+
+/// Names the content of a log entry in a sentence.
+pub(crate) fn entry(history: &[Operation], request: Option<RequestId>) -> String {
+    let Some(id) = request else {
+        return "an empty entry".to_owned();
+    };
+    match history.iter().find(|operation| operation.id == id) {
+        Some(write) if write.written().is_some() => write.call(),
+        Some(read) => format!("{} {id:?}", read.call()),
+        None => format!("{id:?}"),
     }
 }
 

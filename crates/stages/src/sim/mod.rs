@@ -11,7 +11,9 @@
 //!    were, which is why a failure survives shrinking.
 //! 4. Every run ends: the number of calls is limited, and [`watchdog`] limits each call's time.
 
+pub(crate) mod adversary;
 pub(crate) mod call;
+pub(crate) mod claim;
 mod clients;
 pub(crate) mod delay;
 mod disk;
@@ -40,6 +42,8 @@ pub(crate) struct Run {
     /// The clients' requests, in the order in which they began.
     pub(crate) history: Vec<Operation>,
     pub(crate) trace: Trace,
+    /// When the simulation has stopped.
+    pub(crate) end: Duration,
     /// The bytes on each node's disk at the end, from node 1 on.
     pub(crate) disk_bytes: Vec<usize>,
     /// How often a method of a node was called.

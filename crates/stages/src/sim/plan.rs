@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
+use super::adversary::{Aim, Ambush};
 use super::delay::Delay;
 use crate::node::NodeId;
 use crate::random::Random;
@@ -40,6 +41,10 @@ pub(crate) struct Plan {
     pub(crate) parameters: BTreeMap<String, String>,
     pub(crate) steps: Vec<Step>,
     pub(crate) faults: Vec<Fault>,
+    /// In the order in which they strike.
+    pub(crate) ambushes: Vec<Ambush>,
+    /// The run lasts at least so long, even without steps and faults.
+    pub(crate) until: Duration,
     /// The number under which the value of a step is shown, if not under that of the step.
     pub(crate) labels: BTreeMap<u32, u32>,
 }
@@ -87,12 +92,16 @@ pub(crate) enum Act {
     Start(NodeId),
     /// A new node with an empty disk starts, and becomes a member.
     Join,
+    /// A new node starts that knows only this one. No other node is told.
+    JoinThrough(NodeId),
     /// A dead node stops being a member.
     Remove(NodeId),
     Cut(NodeId, NodeId),
     Mend(NodeId, NodeId),
     /// Cuts all links between these nodes and the others.
     Partition(Vec<NodeId>),
+    /// A partition that replaces all earlier cuts.
+    Isolate(Vec<NodeId>),
     /// Mends all links.
     Heal,
     Clock {
@@ -106,6 +115,7 @@ pub(crate) enum Act {
     Damage(NodeId, Range<Duration>),
     /// Until the node crashes, each sync that it begins takes [`STALLED_SYNC`].
     Stall(NodeId),
+    Aimed(Aim),
 }
 
 impl Plan {
@@ -122,6 +132,8 @@ impl Plan {
             parameters: BTreeMap::new(),
             steps: Vec::new(),
             faults: Vec::new(),
+            ambushes: Vec::new(),
+            until: Duration::ZERO,
             labels: BTreeMap::new(),
         }
     }
@@ -152,11 +164,11 @@ impl Plan {
         acts
     }
 
-    /// When the last step or act begins.
+    /// When the last step or act begins, and at least [`Plan::until`].
     pub(crate) fn last_start(&self) -> Duration {
         let steps = self.steps.iter().map(|step| step.at);
         let acts = self.faults.iter().flatten().map(|(at, _)| *at);
-        steps.chain(acts).max().unwrap_or_default()
+        steps.chain(acts).fold(self.until, Duration::max)
     }
 }
 
@@ -170,6 +182,12 @@ impl fmt::Display for Act {
             Act::Cut(one, other) => write!(f, "the link between nodes {one} and {other} fails"),
             Act::Mend(one, other) => write!(f, "the link between nodes {one} and {other} recovers"),
             Act::Partition(side) => write!(f, "a partition cuts off the nodes {side:?}"),
+            Act::JoinThrough(contact) => write!(f, "a new node starts, and knows node {contact}"),
+            Act::Isolate(side) => match side[..] {
+                [node] => write!(f, "now only node {node} is cut off"),
+                _ => write!(f, "now only the nodes {side:?} are cut off"),
+            },
+            Act::Aimed(aim) => write!(f, "{aim:?}"),
             Act::Heal => write!(f, "the network heals"),
             Act::Clock { node, ahead_ms } => {
                 write!(f, "the clock of node {node} is off by {ahead_ms:+} ms")

@@ -40,6 +40,10 @@ impl Topology {
                 self.members = members.chain([self.last_node]).collect();
                 self.running.insert(self.last_node);
             }
+            Act::JoinThrough(_) => {
+                self.last_node += 1;
+                self.running.insert(self.last_node);
+            }
             Act::Remove(node) => self.members = members.filter(|member| member != node).collect(),
             Act::Cut(one, other) => {
                 self.cuts.insert(link(*one, *other));
@@ -53,8 +57,12 @@ impl Topology {
                     self.cuts.extend(links);
                 }
             }
+            Act::Isolate(side) => {
+                self.cuts.clear();
+                self.apply(&Act::Partition(side.clone()));
+            }
             Act::Heal => self.cuts.clear(),
-            Act::Clock { .. } => {}
+            Act::Clock { .. } | Act::Aimed(_) => {}
             Act::Backup(_) | Act::Restore(_) | Act::Damage(..) | Act::Stall(_) => {}
         }
     }
@@ -67,6 +75,11 @@ impl Topology {
     pub(crate) fn reachable_from(&self, node: NodeId) -> Vec<NodeId> {
         let running = self.running.iter().copied();
         running.filter(|&peer| !self.is_cut(node, peer)).collect()
+    }
+
+    /// Whether this node runs, and has links to enough running nodes for a majority.
+    pub(crate) fn reaches_majority(&self, node: NodeId) -> bool {
+        self.running.contains(&node) && self.reachable_from(node).len() > self.members.len() / 2
     }
 
     /// This node if it runs, or else the next one that does, in a circle.

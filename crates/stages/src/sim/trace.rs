@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::claim::Claim;
 use super::plan::Act;
 use crate::node::NodeId;
 use crate::system::Payload;
@@ -37,6 +38,7 @@ pub(crate) enum Event {
     /// A crash has lost so many records.
     RecordsLost(NodeId, usize),
     Note(NodeId, String),
+    Reported(NodeId, Claim),
 }
 
 #[derive(Default)]
@@ -45,6 +47,15 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
+    /// The acts that have happened, including those that were aimed at a leader.
+    pub(crate) fn acts(&self) -> Vec<(Duration, Act)> {
+        let acts = self.events.iter().filter_map(|(at, event)| match event {
+            Event::Act(act) => Some((*at, act.clone())),
+            _ => None,
+        });
+        acts.collect()
+    }
+
     /// The messages that nodes have sent to other nodes.
     pub(crate) fn messages(&self) -> impl Iterator<Item = &Sent> {
         self.events.iter().filter_map(|(_, event)| match event {

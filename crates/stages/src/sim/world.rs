@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::adversary::Adversary;
 use super::call::{Call, Effect, Input, Trouble};
+use super::claim::Claim;
 use super::clients::{Clients, Intent};
 use super::disk::Disk;
 use super::plan::{Act, CLIENT_DELAY, Plan, STALLED_SYNC, TIMEOUT};
@@ -25,6 +27,8 @@ enum Due {
     Act(Act),
     /// The step at this place of the plan begins.
     Step(usize),
+    /// A step of an ambush begins.
+    Ask(Box<Intent>),
     /// A response or a timeout reaches a client.
     End(RequestId, Option<Response>),
     Arrival {
@@ -50,6 +54,10 @@ struct Machine {
     /// None: the node is down.
     process: Option<Box<dyn Process>>,
     disk: Disk,
+    /// The nodes that it was told of, if they are not the cluster's members.
+    contacts: Option<Rc<[NodeId]>>,
+    /// Its last report of a leader or of the living since its start.
+    belief: Option<Claim>,
     crashes: u32,
     clock_ahead_ms: i64,
     is_syncing: bool,
@@ -70,6 +78,7 @@ struct World<'a> {
     /// From node 1 on.
     machines: Vec<Machine>,
     clients: Clients,
+    adversary: Adversary<'a>,
     trace: Trace,
     calls: usize,
     calls_max: usize,
@@ -87,6 +96,7 @@ pub(crate) fn run(system: System, plan: &Plan) -> Run {
         topology: Topology::new(plan.nodes),
         machines: (0..plan.nodes).map(|_| Machine::default()).collect(),
         clients: Clients::new(plan),
+        adversary: Adversary::new(&plan.ambushes),
         trace: Trace::default(),
         calls: 0,
         calls_max: calls_max(plan),
@@ -98,6 +108,7 @@ pub(crate) fn run(system: System, plan: &Plan) -> Run {
         disk_bytes: disks.map(Disk::bytes).collect(),
         history: world.clients.history,
         trace: world.trace,
+        end: world.now.max(plan.until),
         calls: world.calls,
         parameters_read: world.parameters_read,
         halt: halt.map(|halt| (halt, world.now)),
@@ -134,6 +145,12 @@ impl World<'_> {
 
     fn handle(&mut self, due: Due) -> Result<(), Halt> {
         match due {
+            Due::Act(Act::Aimed(aim)) => {
+                for act in self.adversary.resolve(aim, &self.topology) {
+                    self.act(act)?;
+                }
+            }
+            Due::Ask(intent) => self.ask(*intent),
             Due::Act(act) => self.act(act)?,
             Due::Step(place) => self.ask(self.clients.first_request(&self.plan.steps[place])),
             Due::End(id, response) => self.end_request(id, response),
@@ -175,14 +192,21 @@ impl World<'_> {
                 self.machines.push(Machine::default());
                 self.start(self.topology.last_node)?;
             }
+            Act::JoinThrough(contact) => {
+                let node = self.topology.last_node;
+                self.machines.push(Machine::default());
+                self.machine(node).contacts = Some([contact, node].into());
+                self.start(node)?;
+            }
             Act::Clock { node, ahead_ms } => self.machine(node).clock_ahead_ms = ahead_ms,
             Act::Backup(node) => self.machine(node).disk.back_up(),
             Act::Restore(node) => self.machine(node).disk.restore(),
             Act::Damage(node, period) => self.machine(node).disk.damage(period),
             Act::Stall(node) => self.machine(node).is_stalled = true,
             // These change only the topology.
-            Act::Start(_) | Act::Remove(_) => {}
+            Act::Start(_) | Act::Remove(_) | Act::Isolate(_) => {}
             Act::Cut(..) | Act::Mend(..) | Act::Partition(_) | Act::Heal => {}
+            Act::Aimed(_) => unreachable!("the adversary resolves it"),
         }
         Ok(())
     }
@@ -192,6 +216,7 @@ impl World<'_> {
         let unsynced = machine.disk.unsynced();
         machine.disk.crash();
         machine.process = None;
+        machine.belief = None;
         machine.crashes += 1;
         machine.is_syncing = false;
         machine.is_stalled = false;
@@ -270,9 +295,10 @@ impl World<'_> {
         if self.calls > self.calls_max || self.trace.events.len() > 4 * self.calls_max {
             return Err(Halt::Endless);
         }
+        let contacts = self.machine(node).contacts.clone();
         let mut call = Call {
             node,
-            members: Rc::clone(&self.topology.members),
+            members: contacts.unwrap_or_else(|| Rc::clone(&self.topology.members)),
             clock: self.clock(node),
             random: cause.fork("node"),
             is_first: self.calls == 1,
@@ -351,6 +377,32 @@ impl World<'_> {
                 self.schedule(duration, Due::SyncEnd { node, crashes });
             }
             Effect::Note(text) => self.record(Event::Note(node, text)),
+            Effect::Report(claim) => self.report(node, claim),
+        }
+    }
+
+    /// Records a report unless it repeats the node's belief, and lets the adversary react.
+    fn report(&mut self, node: NodeId, claim: Claim) {
+        if !matches!(claim, Claim::Applied { .. }) {
+            let earlier = self.machine(node).belief.replace(claim.clone());
+            if earlier.as_ref() == Some(&claim) {
+                return;
+            }
+        }
+        let ambush = self.adversary.observe(node, &claim, self.now);
+        self.record(Event::Reported(node, claim));
+        let Some(ambush) = ambush else {
+            return;
+        };
+        self.schedule(Duration::ZERO, Due::Act(Act::Isolate(vec![node])));
+        for step in &ambush.steps {
+            let mut intent = self.clients.first_request(step);
+            intent.via = node;
+            self.schedule(step.at, Due::Ask(Box::new(intent)));
+        }
+        if let Some(delay) = ambush.crash_after {
+            self.schedule(delay, Due::Act(Act::Kill(node)));
+            self.schedule(delay, Due::Act(Act::Start(node)));
         }
     }
 

@@ -1,0 +1,196 @@
+//! The trials of the two stages about Raft. Those of the election have no clients.
+
+use std::time::Duration;
+
+use super::draft::{Draft, key, lagging_link, ms};
+use crate::sim::adversary::{Aim, Ambush, Trigger};
+use crate::sim::delay::Delay;
+use crate::sim::plan::{Act, Action, Plan, Step};
+
+/// The time between two faults: that for an election, and a little more.
+const PHASE_MS: u64 = 2_200;
+
+/// With clients, a phase also has time for some requests to succeed or to time out.
+const BUSY_PHASE_MS: u64 = 3_300;
+
+/// The steps of ambushes have numbers from here on, above those of a plan's own steps.
+const FIRST_AMBUSH_STEP: u32 = 500;
+
+const MIXED: &[Action] = &[Action::Get, Action::Get, Action::Put, Action::Swap];
+
+const DEAD_LEADERS: &[Act] = &[
+    Act::Aimed(Aim::KillLeader),
+    Act::Aimed(Aim::KillLeader),
+    Act::Aimed(Aim::StartAll),
+];
+
+const PARTITIONS: &[Act] = &[
+    Act::Aimed(Aim::IsolateLeader { followers: 1 }),
+    Act::Aimed(Aim::IsolateLeader { followers: 0 }),
+    Act::Heal,
+];
+
+pub(super) fn calm_election(seed: u64) -> Plan {
+    last_until(Draft::new(seed, 5), 5_000)
+}
+
+pub(super) fn dead_leaders(seed: u64) -> Plan {
+    phases(seed, DEAD_LEADERS, PHASE_MS).plan
+}
+
+/// The first partition is there from the start, so its minority has no leader and campaigns.
+pub(super) fn partitions(seed: u64) -> Plan {
+    let mut draft = phases(seed, PARTITIONS, PHASE_MS);
+    draft.partition(Duration::ZERO..ms(PHASE_MS - 100));
+    draft.plan.duplication = 0.3;
+    draft.plan
+}
+
+pub(super) fn forgotten_terms(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.power_failure(900..1_100);
+    draft.power_failure(1_900..2_100);
+    last_until(draft, 2_100 + PHASE_MS)
+}
+
+/// Both majorities need node 3, so safety rests on what that node remembers.
+pub(super) fn shared_voter(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.disk = Delay::Uniform(2.0, 20.0);
+    draft
+        .plan
+        .faults
+        .push(vec![(Duration::ZERO, Act::Cut(1, 2))]);
+    draft.targets = vec![3];
+    draft.crashes(0..1_200, 1..50, 1..3);
+    last_until(draft, 1_200)
+}
+
+/// A vote often arrives when its candidate has gone on to a later term.
+pub(super) fn late_votes(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = Delay::Uniform(1.0, 700.0);
+    draft.plan.duplication = 0.3;
+    last_until(draft, 4_000)
+}
+
+pub(super) fn calm_log(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 5);
+    draft.plan.value_bytes = 500;
+    draft.requests(80, 2_000..4_000, 20, MIXED);
+    last_until(draft, 5_200)
+}
+
+pub(super) fn log_with_dead_leaders(seed: u64) -> Plan {
+    busy_phases(seed, DEAD_LEADERS)
+}
+
+pub(super) fn log_with_partitions(seed: u64) -> Plan {
+    busy_phases(seed, PARTITIONS)
+}
+
+pub(super) fn log_with_power_failures(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = Delay::Uniform(0.5, 2.0);
+    draft.plan.disk = Delay::Uniform(2.0, 30.0);
+    for at in [1_000, 2_000] {
+        draft.requests(4, at - 60..at, 2, &[Action::Put]);
+        draft.power_failure(at - 10..at);
+    }
+    draft.requests(4, 2_900..3_000, 2, MIXED);
+    draft.plan
+}
+
+/// Figure 8 of the Raft paper, on three nodes. Two leaders in turn take a write that reaches
+/// nobody. The first is elected again, and is cut off as soon as it believes its write to be
+/// committed. The second may then win, with a later term in its log.
+pub(super) fn old_entry(seed: u64) -> Plan {
+    const END_MS: u64 = 5_000;
+    let mut draft = Draft::new(seed, 3);
+    ambush(&mut draft, Trigger::Election, &[Action::Put], END_MS);
+    ambush(&mut draft, Trigger::Election, &[Action::Put], END_MS);
+    ambush(&mut draft, Trigger::Commit, &[], END_MS);
+    draft.requests(3, END_MS - 500..END_MS, 1, &[Action::Put]);
+    draft.plan
+}
+
+pub(super) fn hunted_leaders(seed: u64) -> Plan {
+    const END_MS: u64 = 3_500;
+    let mut draft = Draft::new(seed, 3);
+    for _ in 0..6 {
+        let trigger = draft
+            .random
+            .pick(&[Trigger::Election, Trigger::Commit, Trigger::Commit]);
+        let writes = vec![Action::Put; draft.random.below(4) as usize];
+        ambush(&mut draft, trigger, &writes, END_MS);
+    }
+    draft.requests(30, 300..END_MS, 1, MIXED);
+    draft.plan
+}
+
+pub(super) fn log_in_chaos(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = lagging_link();
+    draft.plan.loss = 0.05;
+    draft.plan.duplication = 0.2;
+    for at in [800, 1_600, 2_400] {
+        draft.requests(12, at - 120..at, 2, MIXED);
+        let kill = (ms(at), Act::Aimed(Aim::KillLeader));
+        let start = (
+            ms(at) + draft.random.millis(1..600),
+            Act::Aimed(Aim::StartAll),
+        );
+        draft.plan.faults.push(vec![kill, start]);
+    }
+    draft.crashes(500..3_000, 100..700, 1..30);
+    draft.requests(4, 3_100..3_300, 2, MIXED);
+    draft.plan
+}
+
+/// Five nodes, with an act at the end of each phase but the last.
+fn phases(seed: u64, acts: &[Act], phase_ms: u64) -> Draft {
+    let mut draft = Draft::new(seed, 5);
+    let mut at = ms(PHASE_MS);
+    for act in acts {
+        draft.plan.faults.push(vec![(at, act.clone())]);
+        at += ms(phase_ms);
+    }
+    draft.plan.until = at;
+    draft
+}
+
+/// Phases with requests at each act, during its election, and afterwards.
+fn busy_phases(seed: u64, acts: &[Act]) -> Plan {
+    let mut draft = phases(seed, acts, BUSY_PHASE_MS);
+    for (at, _) in draft.plan.acts() {
+        let at = at.as_millis() as u64;
+        draft.requests(5, at - 50..at + 20, 1, MIXED);
+        draft.requests(6, at + 100..at + 900, 1, MIXED);
+        draft.requests(6, at + 2_010..at + 2_150, 1, MIXED);
+    }
+    draft.plan
+}
+
+fn ambush(draft: &mut Draft, trigger: Trigger, actions: &[Action], until_ms: u64) {
+    let earlier = draft.plan.ambushes.iter().flat_map(|ambush| &ambush.steps);
+    let numbers = FIRST_AMBUSH_STEP + earlier.count() as u32..;
+    let step = |(number, &action)| Step {
+        number,
+        at: ms(1),
+        via: 1,
+        key: key(0),
+        action,
+    };
+    draft.plan.ambushes.push(Ambush {
+        trigger,
+        until: ms(until_ms),
+        steps: numbers.zip(actions).map(step).collect(),
+        // A crash makes the node forget its clients, whose requests it might propose again.
+        crash_after: draft.random.chance(0.5).then_some(ms(60)),
+    });
+}
+
+fn last_until(mut draft: Draft, millis: u64) -> Plan {
+    draft.plan.until = ms(millis);
+    draft.plan
+}
