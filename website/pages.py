@@ -24,6 +24,11 @@ COURSE = ROOT / "docs/learn/README.md"
 REPOSITORY = os.environ.get("MDS_REPOSITORY", "").rstrip("/")
 #: The course's experiments on the page of a lab. The site has recordings of them.
 LAB = "http://127.0.0.1:8101/#/lab"
+#: These screens run the simulator or a real cluster, so they have no recording.
+NEEDS_LAB = re.compile(rf"{LAB}/(free|living)\b")
+#: Only the site has the page of the stages, so the Markdown files cannot link to it.
+PLACE_FOR_STAGES = "<!-- the site links to its page of the stages here -->"
+STAGE_HEADING = re.compile(r"^## Stage (\d+): .*", re.MULTILINE)
 LINK = r"(?P<image>!?)\[(?P<text>(?:[^\[\]]|\[[^\[\]]*\])*)\]\((?P<target>[^\s)]+)\)"
 #: Code comes first, so that what looks like a link in it is left alone.
 CODE_OR_LINK = re.compile(
@@ -96,6 +101,8 @@ def with_links_of_site(page: Path, text: str, pages: set[Path], out: Path, error
         if link["lab"]:
             return f"`{link['lab']}` ([recorded on this site]({recorded(link['lab'])}))"
         target = link["target"]
+        if target and NEEDS_LAB.match(target):
+            return f"{link['text']} (needs a [lab]({relative(place(COURSE))}#set-up))"
         if target and target.startswith(LAB):
             return f"[{link['text']}]({recorded(target)})"
         if not target or re.match(r"#|[a-z]+:", target):
@@ -127,12 +134,22 @@ def with_links_of_site(page: Path, text: str, pages: set[Path], out: Path, error
     return CODE_OR_LINK.sub(rewrite, text)
 
 
+def with_links_to_stages(text: str, root: str) -> str:
+    """`root` leads from the page to the top of the site."""
+    if PLACE_FOR_STAGES not in text:
+        return text
+    address = f"{root}/stages/index.html"
+    text = text.replace(PLACE_FOR_STAGES, f"[**Do the stages in your browser**]({address}), with nothing to install.")
+    return STAGE_HEADING.sub(rf"\g<0>\n\n[Do this stage in your browser]({address}?stage=\1).", text)
+
+
 def link_to_manual(course: Path) -> None:
-    """Adds a link to the course's header. `mydatastore course` writes none, because its output has no manual."""
+    """Adds links to the course's header. `mydatastore course` writes none, because its output has no manual."""
     before, controls, after = course.read_text().partition('<div class="via">')
     if not controls:
         sys.exit(f"the header of {course} has no place for the link to the manual")
-    course.write_text(f'{before}{controls}<a href="../index.html">Manual</a>{after}')
+    links = '<a href="../stages/index.html">Stages</a><a href="../index.html">Manual</a>'
+    course.write_text(before + controls + links + after)
 
 
 def main(out: Path) -> None:
@@ -142,9 +159,11 @@ def main(out: Path) -> None:
         text = page.read_text()
         if page.parent == COURSE.parent:
             text = with_code(page, errors)
-            (out / "course/ui/learn" / f"{page.name}.txt").write_text(text)
+            # The course takes a link that begins with "../" for a path in the repository.
+            (out / "course/ui/learn" / f"{page.name}.txt").write_text(with_links_to_stages(text, "./../../.."))
         (out / place(page)).parent.mkdir(parents=True, exist_ok=True)
-        (out / place(page)).write_text(with_links_of_site(page, text, pages, out, errors))
+        text = with_links_of_site(page, text, pages, out, errors)
+        (out / place(page)).write_text(with_links_to_stages(text, os.path.relpath(ROOT, page.parent)))
     if errors:
         sys.exit("\n".join(errors))
     (out / "SUMMARY.md").write_text(summary(pages))

@@ -14,7 +14,7 @@ const FORBIDDEN = [
 export default [
   js.configs.recommended,
   {
-    files: ['crates/http/page/js/**/*.js', 'crates/stages/page/*.js'],
+    files: ['crates/http/page/js/**/*.js', 'crates/stages/page/*.js', 'website/stages/src/*.js'],
     languageOptions: { globals: globals.browser },
     rules: {
       'no-restricted-properties': ['error', ...FORBIDDEN.map((property) => ({ property }))],
@@ -25,6 +25,11 @@ export default [
       'no-script-url': 'error',
     },
   },
+  { files: ['website/stages/**/*.js'], languageOptions: { globals: { ASSETS: 'readonly' } } },
+  {
+    files: ['website/stages/*.js', 'crates/judge/starters/**/*.js'],
+    languageOptions: { globals: globals.node },
+  },
   { files: ['e2e/page/**/*.js'], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
   {
     rules: {
@@ -34,5 +39,10 @@ export default [
       'prefer-const': 'error',
       'no-shadow-restricted-names': 'error',
     },
+  },
+  // The student will use the parameters.
+  {
+    files: ['crates/judge/starters/javascript/database.js'],
+    rules: { 'no-unused-vars': ['error', { args: 'none' }] },
   },
 ]

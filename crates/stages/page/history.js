@@ -1,4 +1,4 @@
-// The clients' history: a bar for each request from its start to its end, and a mark per fault.
+// The clients' history: a bar for each request from its start to its end, and a mark per fault or report.
 
 import { h } from '../../http/page/js/dom.js'
 import { Timeline } from '../../http/page/js/lab/bars.js'
@@ -15,15 +15,15 @@ const REMARKS = { culprit: '← breaks the rule', witness: '← the evidence' }
 
 /** @param {Happening[]} events @param {(at: number) => void} seek moves the player */
 export function historyBars(events, seek) {
-  const all = events.filter((event) => event.kind === 'request' || event.kind === 'fault')
+  const all = events.filter((event) => ['request', 'fault', 'report'].includes(event.kind))
   const rows = aroundCulprit(all)
   const moments = rows.flatMap((event) => [event.at, event.end ?? event.at])
   const timeline = new Timeline(moments, PAUSE_MS)
 
   const root = h(
     'section',
-    { class: 'bars' },
-    h('h2', null, 'What the clients saw'),
+    { class: 'bars', hidden: rows.length === 0 },
+    h('h2', null, 'What happened'),
     rows.length < all.length &&
       h('p', { class: 'dim' }, `${rows.length} of ${all.length} requests and faults`),
     rows.map((event) => row(event, timeline, seek)),
@@ -46,7 +46,7 @@ function aroundCulprit(rows) {
 
 /** @param {Happening} event @param {Timeline} timeline @param {(at: number) => void} seek */
 function row(event, timeline, seek) {
-  const isFault = event.kind === 'fault'
+  const isInstant = event.kind !== 'request'
   const end = event.end ?? event.at
   const bar = h('span', { class: 'bar' })
   timeline.stretch(bar, event.at, end)
@@ -55,12 +55,12 @@ function row(event, timeline, seek) {
     'button',
     {
       type: 'button',
-      class: isFault ? 'fault' : `${event.role} ${event.outcome}`,
-      title: isFault ? `${event.at} ms` : `${event.at} to ${end} ms`,
+      class: [event.kind, event.role, event.outcome].join(' '),
+      title: isInstant ? `${event.at} ms` : `${event.at} to ${end} ms`,
       onclick: () => seek(event.at),
     },
-    h('span', null, isFault ? event.text : event.call),
+    h('span', null, isInstant ? event.text : event.call),
     h('span', { class: 'track' }, bar),
-    h('span', null, event.result, remark && h('small', null, ` ${remark}`)),
+    h('span', null, event.result, remark && [' ', h('small', null, remark)]),
   )
 }

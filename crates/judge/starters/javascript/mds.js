@@ -195,7 +195,7 @@ export class Cluster {
   /** An exception, with its innermost line in the module. @param {unknown} error */
   describe(error) {
     const stack = (error instanceof Error && error.stack) || ''
-const place = stack.replaceAll(this.url, this.file).split(`${this.file}:`)[1]
+    const place = stack.replaceAll(this.url, this.file).split(`${this.file}:`)[1]
     return place ? `${show(error)} (at ${this.file}:${parseInt(place, 10)})` : show(error)
   }
 }

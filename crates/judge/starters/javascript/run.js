@@ -20,7 +20,9 @@ function saved(file, stage) {
 }
 
 const [file = 'database.js', stage] = process.argv.slice(2)
-const cluster = stage ? saved(file, stage) : new Cluster(pathToFileURL(realpathSync(file)).href, basename(file))
+const cluster = stage
+  ? saved(file, stage)
+  : new Cluster(pathToFileURL(realpathSync(file)).href, basename(file))
 await cluster.load()
 createInterface({ input: process.stdin }).on('line', (line) => {
   process.stdout.write(`${cluster.answer(line)}\n`)

@@ -8,7 +8,7 @@ import { finished } from './guide.js'
 
 /** What the course has besides its chapters: screen, title, description. */
 const OTHERS = [
-  ['learn/build-your-own', 'Build your own', 'Write a whole database in eight stages, judged under faults.'],
+  ['learn/build-your-own', 'Build your own', 'Write a whole database in eleven stages, judged under faults.'],
   ['learn/exercises', 'Exercises', 'Write a piece of the database yourself. Its own tests judge it.'],
   ['puzzles', 'Puzzles', 'One line of the code is wrong. Find the faults that expose it.'],
   ['learn/book', 'Index of the book', 'From a topic of DDIA to its chapter and its experiments.'],

@@ -112,12 +112,15 @@ export function spacetime(seek) {
       run = next
       if (width > 0) paint()
     },
-    /** @param {number} at @param {number} seen the latest moment that was looked at @param {string} text what happens there */
-    draw(at, seen, text) {
+    /**
+     * @param {number} at @param {number} seen the latest moment that was looked at @param {string} text what happens there
+     * @param {number} [behind] the share of the width that shows the past, if the view has to move
+     */
+    draw(at, seen, text, behind = 0.35) {
       const wide = root.clientWidth || 900
       const place = run.folds.place(at)
       const out = !holds && (place > from + reach() * 0.9 || place < from)
-      if (out) from = Math.max(0, place - reach() * 0.35)
+      if (out) from = Math.max(0, place - reach() * behind)
       if (out || wide !== width) {
         width = wide
         paint()

@@ -1,0 +1,152 @@
+// The page of one stage, which the address names: `?stage=4`. It connects the editor, the stored work and the judge.
+
+import { h, list } from '../../../crates/http/page/js/dom.js'
+import { themes } from '../../../crates/http/page/js/theme.js'
+import { Editor } from './editor.js'
+import { check } from './judge.js'
+import { reference, render, stages } from './manual.js'
+import { tabs } from './tabs.js'
+import { VerdictPanel } from './verdict.js'
+import { Work } from './work.js'
+
+const FILE_BYTES_MAX = 2_000_000
+const WELCOME =
+  'You write one node of a database, and a simulator runs it under crashes and partitions. Press Check to see how the starter fails. The Reference lists all that a node can do.'
+
+const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id))
+const warn = (/** @type {string} */ text) => element('notice').replaceChildren(text)
+const announce = (/** @type {string} */ text) => element('status').replaceChildren(text)
+
+const work = new Work(
+  stages.map(({ number }) => number),
+  () => warn('This browser does not store your work. Save it to a file before you leave this stage.'),
+)
+const isPassed = (/** @type {number} */ number) => work.get(number)?.passed ?? false
+const named = Number(new URLSearchParams(location.search).get('stage'))
+const stage = stages[named - 1] ?? stages.find(({ number }) => !isPassed(number)) ?? stages[0]
+
+const sources = /** @type {HTMLSelectElement} */ (element('source'))
+const picker = /** @type {HTMLInputElement} */ (element('file'))
+const showTab = tabs(element('tabs'))
+const editor = new Editor(element('editor'), work.get(stage.number)?.code ?? ASSETS.starter, () => {
+  // What has come from another tab is not written back, where it could replace a later change.
+  if (editor.code === work.get(stage.number)?.code) return
+  work.set(stage.number, { code: editor.code, passed: isPassed(stage.number) })
+  announce(work.unstored.size > 0 ? 'Not saved' : 'Saved in this browser')
+})
+const panel = new VerdictPanel(element('verdict'), {
+  next: stages[stage.number],
+  goToLine: (line) => editor.goTo(line),
+  checkFrom(seed) {
+    firstSeed = seed
+    runCheck()
+  },
+})
+
+/** It stays after a failure, so that the next check meets the same run again. */
+let firstSeed = 1
+/** @type {AbortController | null} */
+let running = null
+
+async function runCheck() {
+  running?.abort()
+  const mine = (running = new AbortController())
+  element('check').textContent = 'Stop'
+  announce('Checking…')
+  showTab('verdict')
+  element('tabs').scrollIntoView({ block: 'nearest' })
+  const job = { code: editor.code, stage: stage.number, firstSeed }
+  /** @type {import('./judge.js').Outcome} */
+  const outcome = await check(job, mine.signal, panel.begin()).catch((error) => ({
+    problem: { kind: 'The check could not run', explanation: String(error) },
+  }))
+  if (running !== mine) return
+  running = null
+  element('check').textContent = 'Check'
+  const { verdict, problem } = outcome
+  if (verdict?.passed) work.set(stage.number, { code: editor.code, passed: true })
+  announce(verdict?.passed ? 'Passed' : ((problem ?? verdict?.failure)?.kind ?? 'Stopped'))
+  showWork()
+  showTab('verdict')
+  panel.show(outcome)
+}
+
+/** Shows what is stored, which a file or another tab may have changed. */
+function showWork() {
+  const links = stages.map(({ number, title }) => {
+    const label = `Stage ${number}: ${title}${isPassed(number) ? ' (passed)' : ''}`
+    const state = { class: isPassed(number) && 'passed', 'aria-current': number === stage.number && 'page' }
+    return h('a', { href: `?stage=${number}`, title: label, 'aria-label': label, ...state }, number)
+  })
+  element('stages').replaceChildren(...links)
+  const others = stages.filter(({ number }) => number !== stage.number && work.get(number))
+  sources.replaceChildren(
+    h('option', { hidden: true }, 'Start from…'),
+    h('option', { value: 0 }, 'The starter'),
+    ...others.map(({ number, title }) => h('option', { value: number }, `My stage ${number}: ${title}`)),
+  )
+  editor.replace(work.get(stage.number)?.code ?? editor.code)
+}
+
+/** @param {string} code */
+function replaceCode(code) {
+  editor.replace(code)
+  editor.view.focus()
+  announce('Undo brings your code back')
+}
+
+function saveFile() {
+  const href = URL.createObjectURL(new Blob([work.toFile()], { type: 'application/json' }))
+  h('a', { href, download: 'my-database.json' }).click()
+}
+
+/** @param {File} file */
+async function openFile(file) {
+  if (file.size > FILE_BYTES_MAX) throw new Error(`it has more than ${FILE_BYTES_MAX / 1e6} MB`)
+  const text = await file.text()
+  if (file.name.endsWith('.js')) return replaceCode(text)
+  const attempts = work.parseFile(text)
+  const replaced = attempts.filter(([number, { code }]) => (work.get(number)?.code ?? code) !== code)
+  const names = list(replaced.map(([number]) => `stage ${number}`))
+  if (names && !confirm(`Replace your code of ${names} with that of the file?`)) return
+  for (const [number, attempt] of attempts) work.set(number, attempt)
+  showWork()
+  announce(`Opened ${file.name}`)
+}
+
+history.replaceState(null, '', `?stage=${stage.number}`)
+document.title = `Stage ${stage.number}: ${stage.title} · MyDataStore`
+element('title').append(`${stage.number}. ${stage.title}`)
+if (stage.number === 1) element('goal').append(h('div', { class: 'welcome' }, WELCOME))
+element('goal').append(...stage.text.map(render))
+element('reference').append(...reference.map(render))
+themes(element('theme'))
+showWork()
+
+element('check').onclick = () => (running ? running.abort() : runCheck())
+element('save').onclick = saveFile
+element('open').onclick = () => picker.click()
+picker.onchange = async () => {
+  const [file] = picker.files ?? []
+  warn('')
+  if (file) await openFile(file).catch((error) => warn(`Cannot open ${file.name}: ${error.message}.`))
+  picker.value = ''
+}
+sources.onchange = () => {
+  replaceCode(work.get(Number(sources.value))?.code ?? ASSETS.starter)
+  sources.selectedIndex = 0
+}
+addEventListener('storage', showWork)
+addEventListener('pageshow', showWork)
+addEventListener('beforeunload', (event) => work.unstored.size > 0 && event.preventDefault())
+addEventListener(
+  'keydown',
+  (event) => {
+    if (event.key !== 'Enter' || !(event.ctrlKey || event.metaKey)) return
+    // The editor would insert a line.
+    event.stopPropagation()
+    event.preventDefault()
+    runCheck()
+  },
+  { capture: true },
+)
