@@ -77,7 +77,7 @@ fn a_wrong_command_says_what_to_do() {
 fn each_exercise_solution_passes_many_more_seeds() {
     // A run of stage 3 or 7 has hundreds of keys, and so takes long.
     let seeds = [
-        "2000", "1000", "50", "500", "300", "300", "10", "1500", "30", "100", "120",
+        "2000", "1000", "50", "500", "300", "300", "10", "1500", "12", "100", "60",
     ];
     for ((stage, system), seeds) in (1..).zip(SOLUTIONS).zip(seeds) {
         let verdict = Program::solutions().check(stage, system, &["--seeds", seeds]);

@@ -445,7 +445,7 @@ pub(crate) const MISTAKES: &[Mistake] = &[
             "acceptor.promised = Some(ballot);",
             "if proposal.is_none() { acceptor.promised = Some(ballot); }",
         )],
-        verdict: "FAILED  rivals in chaos",
+        verdict: "FAILED  a missed prepare",
     },
     Mistake {
         stage: 8,
@@ -526,6 +526,20 @@ pub(crate) const MISTAKES: &[Mistake] = &[
             "if !matches!(record, Record::Vote { vote: Some(_), .. }) { ctx.sync(); }",
         )],
         verdict: "Two leaders:",
+    },
+    Mistake {
+        stage: 10,
+        name: "forgets its vote for itself",
+        file: "raft/election.rs",
+        edits: &[
+            (
+                "self.storage.save_vote(ctx, term, Some(ctx.id()));",
+                "self.storage.save_vote(ctx, term, None); self.storage.vote = Some(ctx.id());",
+            ),
+            // In this stage a node has no log that could keep it from voting.
+            ("last >= self.storage.last()", "true"),
+        ],
+        verdict: "FAILED  a late candidate",
     },
     Mistake {
         stage: 10,
@@ -692,6 +706,13 @@ pub(crate) const MISTAKES: &[Mistake] = &[
              if let Some(found) = self.store.apply(id, &request) { ctx.reply(id, found) },",
         )],
         verdict: "Not linearizable:",
+    },
+    Mistake {
+        stage: 11,
+        name: "skips an index",
+        file: "raft/replication.rs",
+        edits: &[("self.committed as u64", "2 * self.committed as u64")],
+        verdict: "Skipped entry:",
     },
     Mistake {
         stage: 11,

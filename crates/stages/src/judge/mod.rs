@@ -94,6 +94,13 @@ impl Counterexample {
         &events[..events.partition_point(|(at, _)| *at <= end)]
     }
 
+    /// The deadline, if the violation is that no report has come in time.
+    pub(crate) fn missed_deadline(&self) -> Option<Duration> {
+        let last_report = self.violation.reports.last();
+        let reported_at = last_report.map(|&place| self.run.trace.events[place].0);
+        self.violation.at.filter(|&at| reported_at != Some(at))
+    }
+
     /// Whether the event at this place is a report that a summary shows: one that the verdict is
     /// about, or the result of an election.
     pub(crate) fn is_key_report(&self, place: usize) -> bool {
@@ -164,7 +171,8 @@ fn attempt(system: System, trial: &Trial, seed: u64, is_first: bool) -> Option<C
     let is_broken = |violation: &Violation| violation.kind == Kind::Broken;
     let needs_second_run = match &result {
         Ok(()) => is_first,
-        Err(violation) => !is_broken(violation),
+        // An endless run takes long, and has to be mended in any case.
+        Err(violation) => !is_broken(violation) && violation.kind != Kind::Endless,
     };
     if needs_second_run {
         let second = sim::run(system, &plan);

@@ -1,6 +1,6 @@
 //! The workload and the faults of each trial, as a function of the seed.
 //!
-//! Every plan ends with final reads, which begin when all faults have been over for [`SETTLING`].
+//! Most plans end with final reads, which begin when all faults have been over for [`SETTLING`].
 //! Only a node that is lost for good stays down.
 
 use std::time::Duration;
@@ -311,6 +311,8 @@ pub(super) fn rivals_with_shared_acceptor(seed: u64) -> Plan {
     draft.targets = vec![1, 2];
     draft.races(6, ms(200));
     draft.requests(6, 0..1_400, 1, READS_AND_WRITES);
+    // This ends the retries, which could go on until the final read and take most of the time.
+    draft.power_failure(1_450..1_460);
     draft.finish()
 }
 
@@ -361,6 +363,71 @@ pub(super) fn stale_acceptor(seed: u64) -> Plan {
     for number in 0..KEYS {
         draft.step(ms(1_000 + 300 * number), key(number), Action::Get);
     }
+    draft.finish()
+}
+
+/// An acceptor misses a writer's prepare, gets its accept, and then an older accept of a reader.
+/// The writer is gone by then, so only that acceptor has the write. The cuts fit two round trips
+/// of 4 ms each.
+pub(super) fn missed_prepare(seed: u64) -> Plan {
+    const KEYS: u64 = 6;
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = Delay::Mixture(vec![
+        (0.8, Delay::Constant(2.0)),
+        (0.2, Delay::Constant(40.0)),
+    ]);
+    draft.plan.disk = Delay::Constant(0.01);
+    draft.random.shuffle(&mut draft.targets);
+    let [reader, writer, acceptor] = [0, 1, 2].map(|place| draft.targets[place]);
+    for number in 0..KEYS {
+        draft.plan.add_step(ms(0), reader, key(number), Action::Get);
+        draft
+            .plan
+            .add_step(ms(10), writer, key(number), Action::Put);
+        draft
+            .plan
+            .add_step(ms(300), reader, key(number), Action::Get);
+    }
+    draft.plan.faults.extend([
+        vec![
+            (ms(10), Act::Cut(writer, acceptor)),
+            (ms(13), Act::Mend(writer, acceptor)),
+        ],
+        vec![(ms(16), Act::Cut(writer, reader))],
+        vec![(ms(25), Act::Kill(writer))],
+    ]);
+    draft.plan
+}
+
+/// Only its own node accepts a write. That node then reads, and is cut off for good. Each cut
+/// follows one round trip of 4 ms.
+pub(super) fn unfinished_write(seed: u64) -> Plan {
+    const KEYS: u64 = 4;
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = Delay::Constant(2.0);
+    draft.plan.disk = Delay::Constant(0.01);
+    let writer = draft.any_node();
+    draft.targets.retain(|&node| node != writer);
+    for number in 0..KEYS {
+        draft.plan.add_step(ms(0), writer, key(number), Action::Put);
+        draft
+            .plan
+            .add_step(ms(20), writer, key(number), Action::Get);
+        draft.step(ms(300), key(number), Action::Get);
+    }
+    let cut = |at| (ms(at), Act::Partition(vec![writer]));
+    draft.plan.faults.push(vec![cut(6), (ms(15), Act::Heal)]);
+    draft.crash(writer, ms(10)..ms(11));
+    draft.plan.faults.push(vec![cut(26)]);
+    draft.plan
+}
+
+pub(super) fn rivals_with_duplicates(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = lagging_link();
+    draft.plan.duplication = 1.0;
+    draft.plan.loss = 0.2;
+    draft.races(3, ms(100));
     draft.finish()
 }
 

@@ -1,8 +1,10 @@
 //! The trials of the two stages about Raft. Those of the election have no clients.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use super::draft::{Draft, key, lagging_link, ms};
+use super::draft::{Draft, fast_or_slow_link, key, lagging_link, ms};
+use crate::node::NodeId;
 use crate::sim::adversary::{Aim, Ambush, Trigger};
 use crate::sim::delay::Delay;
 use crate::sim::plan::{Act, Action, Plan, Step};
@@ -66,6 +68,15 @@ pub(super) fn shared_voter(seed: u64) -> Plan {
     last_until(draft, 1_200)
 }
 
+/// Node 3 misses an election, and then asks for votes in the same term. The winner has to remember
+/// its vote for itself.
+pub(super) fn late_candidate(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.crash(3, Duration::ZERO..ms(1_000));
+    favour(&mut draft, 3, 1_000..2_000);
+    draft.plan
+}
+
 /// A vote often arrives when its candidate has gone on to a later term.
 pub(super) fn late_votes(seed: u64) -> Plan {
     let mut draft = Draft::new(seed, 3);
@@ -111,6 +122,41 @@ pub(super) fn old_entry(seed: u64) -> Plan {
     ambush(&mut draft, Trigger::Election, &[Action::Put], END_MS);
     ambush(&mut draft, Trigger::Commit, &[], END_MS);
     draft.requests(3, END_MS - 500..END_MS, 1, &[Action::Put]);
+    draft.plan
+}
+
+/// Late copies of appends and of forwarded requests arrive, also after their leader has crashed.
+pub(super) fn duplicates(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = fast_or_slow_link();
+    draft.plan.disk = Delay::Uniform(0.1, 0.3);
+    draft.plan.duplication = 1.0;
+    draft.requests(20, 1_000..1_200, 1, &[Action::Get, Action::Put]);
+    draft
+        .plan
+        .faults
+        .push(vec![(ms(1_200), Act::Aimed(Aim::KillLeader))]);
+    draft.requests(3, 2_000..2_100, 1, MIXED);
+    draft.plan
+}
+
+/// Node 1 leads twice. In between, the entries that it has copied only to node 2 are replaced, so
+/// what it knew of that node's log is false.
+pub(super) fn second_reign(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 5);
+    for (start, follower, writes) in [(0, 2, 6), (2_500, 3, 1)] {
+        favour(&mut draft, 1, start..start + 700);
+        let cut = (ms(start + 800), Act::Isolate(vec![1, follower]));
+        draft
+            .plan
+            .faults
+            .push(vec![cut, (ms(start + 2_000), Act::Heal)]);
+        draft.targets = vec![1];
+        draft.requests(writes, start + 810..start + 850, 1, &[Action::Put]);
+        draft
+            .plan
+            .add_step(ms(start + 1_800), 5, key(0), Action::Get);
+    }
     draft.plan
 }
 
@@ -169,6 +215,16 @@ fn busy_phases(seed: u64, acts: &[Act]) -> Plan {
         draft.requests(6, at + 2_010..at + 2_150, 1, MIXED);
     }
     draft.plan
+}
+
+/// Makes one node the only candidate, by restarting the others before their timeouts end.
+fn favour(draft: &mut Draft, favourite: NodeId, period: Range<u64>) {
+    const RESTART_INTERVAL_MS: usize = 120;
+    for at in period.step_by(RESTART_INTERVAL_MS) {
+        for node in (1..=draft.plan.nodes).filter(|&node| node != favourite) {
+            draft.crash(node, ms(at)..ms(at));
+        }
+    }
 }
 
 fn ambush(draft: &mut Draft, trigger: Trigger, actions: &[Action], until_ms: u64) {

@@ -345,8 +345,26 @@ pub(crate) const STAGES: [Stage; 11] = [
                 rules: &[Linearizable],
             },
             Trial {
+                name: "a missed prepare",
+                seeds: 30,
+                generate: plans::missed_prepare,
+                rules: &[Linearizable],
+            },
+            Trial {
+                name: "an unfinished write",
+                seeds: 5,
+                generate: plans::unfinished_write,
+                rules: &[Linearizable],
+            },
+            Trial {
+                name: "rivals and duplicates",
+                seeds: 30,
+                generate: plans::rivals_with_duplicates,
+                rules: &[Linearizable],
+            },
+            Trial {
                 name: "rivals in chaos",
-                seeds: 600,
+                seeds: 200,
                 generate: plans::rivals_in_chaos,
                 rules: &[Linearizable],
             },
@@ -397,8 +415,14 @@ pub(crate) const STAGES: [Stage; 11] = [
                 rules: ELECTION_RULES,
             },
             Trial {
+                name: "a late candidate",
+                seeds: 6,
+                generate: raft_plans::late_candidate,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
                 name: "a shared voter",
-                seeds: 60,
+                seeds: 120,
                 generate: raft_plans::shared_voter,
                 rules: &[OneLeaderPerTerm],
             },
@@ -410,7 +434,7 @@ pub(crate) const STAGES: [Stage; 11] = [
             },
             Trial {
                 name: "late votes",
-                seeds: 60,
+                seeds: 150,
                 generate: raft_plans::late_votes,
                 rules: &[OneLeaderPerTerm],
             },
@@ -438,8 +462,14 @@ pub(crate) const STAGES: [Stage; 11] = [
                 rules: CALM_LOG_RULES,
             },
             Trial {
+                name: "a late candidate",
+                seeds: 6,
+                generate: raft_plans::late_candidate,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
                 name: "a shared voter",
-                seeds: 30,
+                seeds: 90,
                 generate: raft_plans::shared_voter,
                 rules: &[OneLeaderPerTerm],
             },
@@ -447,6 +477,12 @@ pub(crate) const STAGES: [Stage; 11] = [
                 name: "an entry of an earlier term",
                 seeds: 12,
                 generate: raft_plans::old_entry,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "duplicates",
+                seeds: 12,
+                generate: raft_plans::duplicates,
                 rules: LOG_SAFETY_RULES,
             },
             Trial {
@@ -474,8 +510,14 @@ pub(crate) const STAGES: [Stage; 11] = [
                 rules: LOG_SAFETY_RULES,
             },
             Trial {
+                name: "a second term",
+                seeds: 4,
+                generate: raft_plans::second_reign,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
                 name: "chaos",
-                seeds: 100,
+                seeds: 60,
                 generate: raft_plans::log_in_chaos,
                 rules: LOG_SAFETY_RULES,
             },

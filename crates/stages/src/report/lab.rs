@@ -2,14 +2,14 @@
 //!
 //! The recording has the events of `docs/internals/testing.md`, as far as they can be known of a
 //! node whose design is unknown. Some additions are for `page/drawing.js`: an event may bring its
-//! own sentence in `text`, a request has its `end`, its `outcome` and its `role`, and so that a
-//! node's report is shown among the requests, it is an event `report` with a `role`.
+//! own sentence in `text`, a request has its `end`, its `outcome` and its `role`, and an event
+//! `report` with a `role` is shown among the requests.
 
 use std::time::Duration;
 
 use super::json::Object;
-use super::story::sentence;
-use super::{EVENTS_MAX, millis};
+use super::story::{DEADLINE, sentence};
+use super::{events_max, millis};
 use crate::judge::Counterexample;
 use crate::request::{Request, Response};
 use crate::sim::history::{Operation, list};
@@ -32,10 +32,18 @@ pub(super) fn recording(example: &Counterexample, heading: &str) -> String {
         .raw("nodes", format_args!("{nodes:?}"));
     recorder.push(cluster);
     let events = example.events();
-    for (index, (at, happening)) in events.iter().enumerate().take(EVENTS_MAX) {
+    let limit = events_max(example);
+    for (index, (at, happening)) in events.iter().enumerate().take(limit) {
         recorder.record(index, *at, happening);
     }
-    let last = match events.get(EVENTS_MAX) {
+    if let Some(at) = example.missed_deadline() {
+        recorder.push(
+            event(at, "report")
+                .text("role", "culprit")
+                .text("text", DEADLINE),
+        );
+    }
+    let last = match events.get(limit) {
         Some((at, _)) => {
             event(*at, "note").text("text", "the recording ends here, the run does not")
         }
@@ -67,8 +75,9 @@ impl Recorder<'_> {
                 .raw("node", node)
                 .raw("takes", millis(*duration)),
             Event::Reported(..) if self.example.is_key_report(index) => {
+                let is_late = self.example.missed_deadline().is_some();
                 let role = match &self.example.violation.reports[..] {
-                    [.., last] if *last == index => "culprit",
+                    [.., last] if *last == index && !is_late => "culprit",
                     reports if reports.contains(&index) => "witness",
                     _ => "other",
                 };

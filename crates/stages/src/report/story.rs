@@ -6,6 +6,8 @@ use crate::sim::history::{Operation, entry};
 use crate::sim::trace::Event;
 use crate::system::Payload;
 
+pub(super) const DEADLINE: &str = "the time is up";
+
 /// A longer sentence is cut off.
 const SENTENCE_CHARS_MAX: usize = 300;
 

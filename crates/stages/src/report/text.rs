@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::story::sentence;
-use super::{EVENTS_MAX, millis};
+use super::story::{DEADLINE, sentence};
+use super::{events_max, millis};
 use crate::judge::{Counterexample, Failure};
 use crate::sim::trace::Event;
 
@@ -58,6 +58,9 @@ fn history(example: &Counterexample) -> String {
             _ => {}
         }
     }
+    if let Some(at) = example.missed_deadline() {
+        lines.push(format!("{:8.1} {:10} {DEADLINE}", millis(at), ""));
+    }
     if lines.len() > LINES_MAX {
         lines.truncate(lines_to_culprit.unwrap_or(lines.len()));
         let omitted = lines.len().saturating_sub(LINES_MAX);
@@ -69,13 +72,14 @@ fn history(example: &Counterexample) -> String {
 /// Every message, timer and record of the run.
 pub(crate) fn trace(example: &Counterexample) -> String {
     let events = example.events();
+    let limit = events_max(example);
     let line = |(at, event): &(Duration, Event)| {
         let text = sentence(event, &example.run.history);
         format!("{:8.1}  {text}\n", millis(*at))
     };
-    let mut text: String = events.iter().take(EVENTS_MAX).map(line).collect();
-    if events.len() > EVENTS_MAX {
-        text += &format!("({} more events)\n", events.len() - EVENTS_MAX);
+    let mut text: String = events.iter().take(limit).map(line).collect();
+    if events.len() > limit {
+        text += &format!("({} more events)\n", events.len() - limit);
     }
     text
 }

@@ -93,14 +93,15 @@ impl Cluster {
                 }
                 let Some((place, reported_at)) = observer.report else {
                     let sentence = format!(
-                        "node {node} has not reported who is alive, {LEARNING_TIME:?} after its start."
+                        "node {node} has not reported who is alive, {LEARNING_TIME:?} after its \
+                         start."
                     );
                     return Err(Violation::new(Kind::OutdatedView, sentence).shown_by([], due));
                 };
                 let at = due.max(reported_at);
                 let age = at - subject.since;
                 let sentence = if subject.is_down {
-                    format!("node {node} reported node {other} as alive {age:.1?} after its crash.")
+                    format!("node {node} believed node {other} alive {age:.1?} after its crash.")
                 } else {
                     format!(
                         "node {node} did not report node {other} as alive, which had been running \

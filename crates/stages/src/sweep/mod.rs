@@ -44,7 +44,7 @@ pub(crate) enum Stop {
     /// The student's code has broken down in this run.
     Broken {
         scenario: String,
-        violation: Violation,
+        violation: Box<Violation>,
     },
 }
 
@@ -138,7 +138,7 @@ impl Sweep {
             .and_then(|()| rules::check_responses(&run.history))
             .map_err(|violation| Stop::Broken {
                 scenario: scenario.to_string(),
-                violation,
+                violation: Box::new(violation),
             })?;
         let periods = (0..windows as u32).map(|index| window * index..window * (index + 1));
         Ok(Measurement {
