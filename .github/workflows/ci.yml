@@ -29,3 +29,43 @@ jobs:
         with:
           packages: chromium libleveldb-dev redis-tools
       - run: .ci/run
+
+  # .ci/run covers Linux. A release packages these binaries.
+  judge:
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { platform: aarch64-macos, runner: macos-15, file: mydatastore-judge }
+          - { platform: x86_64-windows, runner: windows-2025, file: mydatastore-judge.exe }
+    defaults:
+      run:
+        shell: bash
+    env:
+      # Students then need no Visual C++ runtime.
+      CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS: -C target-feature=+crt-static
+    steps:
+      - run: git config --global core.autocrlf false
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 22
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: cargo test --locked --release -p mds-stages -p mds-judge -- --include-ignored
+      - run: cargo run --locked --release -p mds-solutions -- check all
+      - uses: actions/upload-artifact@v7
+        with:
+          name: judge-${{ matrix.platform }}
+          path: target/release/${{ matrix.file }}
+          if-no-files-found: error

@@ -22,8 +22,8 @@ jobs:
     strategy:
       matrix:
         include:
-          - { machine: x86_64, runner: ubuntu-24.04, parts: packages images charts site }
-          - { machine: aarch64, runner: ubuntu-24.04-arm, parts: packages images }
+          - { machine: x86_64, runner: ubuntu-24.04, parts: packages images charts site judge }
+          - { machine: aarch64, runner: ubuntu-24.04-arm, parts: packages images judge }
     steps:
       - uses: actions/checkout@v6
         with:
@@ -35,9 +35,28 @@ jobs:
           name: release-${{ matrix.machine }}
           path: target/dist
 
+  judges:
+    needs: ci
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: judge-*
+          path: target/judges
+      - run: MDS_JUDGES=$PWD/target/judges deploy/release target/dist judge
+      - uses: actions/upload-artifact@v7
+        with:
+          name: release-judges
+          path: target/dist
+
   publish:
     if: github.event_name == 'push'
-    needs: [ci, build]
+    needs: [ci, build, judges]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
