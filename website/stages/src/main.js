@@ -124,6 +124,7 @@ themes(element('theme'))
 showWork()
 
 element('check').onclick = () => (running ? running.abort() : runCheck())
+element('check').removeAttribute('disabled')
 element('save').onclick = saveFile
 element('open').onclick = () => picker.click()
 picker.onchange = async () => {
