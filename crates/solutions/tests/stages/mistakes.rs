@@ -709,6 +709,38 @@ pub(crate) const MISTAKES: &[Mistake] = &[
     },
     Mistake {
         stage: 11,
+        name: "counts an acknowledgement of an earlier term",
+        file: "raft/mod.rs",
+        edits: &[(
+            "if their_term < self.storage.term",
+            "if their_term < self.storage.term && !matches!(message, Message::Appended { .. })",
+        )],
+        verdict: "FAILED  late acknowledgements",
+    },
+    Mistake {
+        stage: 11,
+        name: "recovers the entries behind a truncation",
+        file: "raft/storage.rs",
+        edits: &[(
+            "storage.apply(record);",
+            "let old = storage.log.clone(); storage.apply(record); \
+             storage.log.extend(old.into_iter().skip(storage.log.len()));",
+        )],
+        verdict: "Divergent logs:",
+    },
+    Mistake {
+        stage: 11,
+        name: "recovers all entries that it has ever stored",
+        file: "raft/storage.rs",
+        edits: &[(
+            "storage.apply(record);",
+            "match record { Record::Entries { entries, .. } => storage.log.extend(entries), \
+             vote => storage.apply(vote) }",
+        )],
+        verdict: "Divergent logs:",
+    },
+    Mistake {
+        stage: 11,
         name: "skips an index",
         file: "raft/replication.rs",
         edits: &[("self.committed as u64", "2 * self.committed as u64")],

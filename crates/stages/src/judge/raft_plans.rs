@@ -160,6 +160,40 @@ pub(super) fn second_reign(seed: u64) -> Plan {
     draft.plan
 }
 
+/// As [`second_reign`], but node 2's acknowledgements of the replaced entries arrive once more, when
+/// node 1 leads again.
+pub(super) fn late_acknowledgements(seed: u64) -> Plan {
+    Plan {
+        duplication: 1.0,
+        duplicate_delay: ms(2_400),
+        ..second_reign(seed)
+    }
+}
+
+/// Node 2 replaces the end of node 1's log with fewer entries, the last of which node 3 lacks. Then
+/// node 1 restarts, and it or node 3 campaigns. Its replaced entries must not have come back.
+pub(super) fn truncated_log(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    for (at, isolated, leader, writes) in [(800, 1, 1, 8), (1_800, 1, 2, 1), (2_000, 3, 2, 1)] {
+        let cut = (ms(at), Act::Isolate(vec![isolated]));
+        draft.plan.faults.push(vec![cut]);
+        draft.targets = vec![leader];
+        draft.requests(writes, at + 10..at + 50, 1, &[Action::Put]);
+    }
+    favour(&mut draft, 1, 0..700);
+    favour(&mut draft, 2, 1_000..1_700);
+    draft
+        .plan
+        .faults
+        .push(vec![(ms(2_500), Act::Isolate(vec![2]))]);
+    draft.crash(1, ms(2_500)..ms(2_500));
+    let candidate = if seed.is_multiple_of(2) { 1 } else { 3 };
+    favour(&mut draft, candidate, 2_510..3_300);
+    draft.targets = vec![candidate];
+    draft.requests(2, 3_400..3_450, 1, &[Action::Put]);
+    draft.plan
+}
+
 pub(super) fn hunted_leaders(seed: u64) -> Plan {
     const END_MS: u64 = 3_500;
     let mut draft = Draft::new(seed, 3);

@@ -516,6 +516,18 @@ pub(crate) const STAGES: [Stage; 11] = [
                 rules: LOG_SAFETY_RULES,
             },
             Trial {
+                name: "late acknowledgements",
+                seeds: 4,
+                generate: raft_plans::late_acknowledgements,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "a truncated log",
+                seeds: 6,
+                generate: raft_plans::truncated_log,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
                 name: "chaos",
                 seeds: 60,
                 generate: raft_plans::log_in_chaos,

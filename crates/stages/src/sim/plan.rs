@@ -36,6 +36,8 @@ pub(crate) struct Plan {
     pub(crate) loss: f64,
     /// The probability that a message arrives twice.
     pub(crate) duplication: f64,
+    /// The second copy takes so much longer than a message does.
+    pub(crate) duplicate_delay: Duration,
     pub(crate) value_bytes: usize,
     /// For [`crate::Context::parameter`].
     pub(crate) parameters: BTreeMap<String, String>,
@@ -128,6 +130,7 @@ impl Plan {
             disk: Delay::Uniform(1.0, 4.0),
             loss: 0.0,
             duplication: 0.0,
+            duplicate_delay: Duration::ZERO,
             value_bytes: 16,
             parameters: BTreeMap::new(),
             steps: Vec::new(),

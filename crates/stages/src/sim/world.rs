@@ -346,10 +346,11 @@ impl World<'_> {
             }
             Effect::Send { to, message, bytes } => {
                 let is_duplicated = cause.chance(self.plan.duplication);
-                let sent = self.transmit(node, to, &message, bytes, cause);
+                let sent = self.transmit(node, to, &message, bytes, Duration::ZERO, cause);
                 self.record(Event::Sent(sent));
                 if is_duplicated {
-                    let copy = self.transmit(node, to, &message, bytes, cause.fork("copy"));
+                    let delay = self.plan.duplicate_delay;
+                    let copy = self.transmit(node, to, &message, bytes, delay, cause.fork("copy"));
                     self.record(Event::Duplicated(copy));
                 }
             }
@@ -413,12 +414,13 @@ impl World<'_> {
         to: NodeId,
         message: &Rc<dyn Payload>,
         bytes: usize,
+        extra_delay: Duration,
         mut cause: Random,
     ) -> Rc<Sent> {
         let sent = Rc::new(Sent {
             id: self.trace.events.len(),
             at: self.now,
-            delay: self.plan.link.sample(&mut cause),
+            delay: self.plan.link.sample(&mut cause) + extra_delay,
             from,
             to,
             message: Rc::clone(message),
