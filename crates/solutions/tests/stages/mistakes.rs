@@ -109,6 +109,17 @@ pub(crate) const MISTAKES: &[Mistake] = &[
         verdict: "Not linearizable:",
     },
     Mistake {
+        stage: 2,
+        name: "keeps one copy, on the last node",
+        file: "leader.rs",
+        edits: &[
+            ("ctx.members()[0]", "ctx.members().pop().unwrap()"),
+            ("for follower in ctx.peers()", "for follower in []"),
+            ("BTreeSet::from_iter(ctx.peers())", "BTreeSet::new()"),
+        ],
+        verdict: "FAILED  a lost follower",
+    },
+    Mistake {
         stage: 3,
         name: "has one token per node",
         file: "ring.rs",
@@ -313,6 +324,23 @@ pub(crate) const MISTAKES: &[Mistake] = &[
         verdict: "Lost write:",
     },
     Mistake {
+        stage: 6,
+        name: "acknowledges a cart with one copy",
+        file: "dynamo/coordinator.rs",
+        edits: &[("\"w\", 2", "\"w\", 1")],
+        verdict: "FAILED  carts on a lost node",
+    },
+    Mistake {
+        stage: 7,
+        name: "compares 64 buckets without a root",
+        file: "dynamo/anti_entropy.rs",
+        edits: &[(
+            "vec![(ROOT, root)]",
+            "(21..85).map(|at| (at, self.trees[&peer].hash_at(at))).collect()",
+        )],
+        verdict: "FAILED  nothing is missing",
+    },
+    Mistake {
         stage: 7,
         name: "has too few leaves",
         file: "dynamo/merkle.rs",
@@ -352,6 +380,16 @@ pub(crate) const MISTAKES: &[Mistake] = &[
             ),
         ],
         verdict: "FAILED  a damaged disk",
+    },
+    Mistake {
+        stage: 8,
+        name: "counts a promise twice",
+        file: "paxos.rs",
+        edits: &[(
+            "promises.insert(from, accepted);",
+            "promises.insert(promises.len() as u32, accepted);",
+        )],
+        verdict: "FAILED  a stale acceptor",
     },
     Mistake {
         stage: 8,
@@ -407,7 +445,7 @@ pub(crate) const MISTAKES: &[Mistake] = &[
             "acceptor.promised = Some(ballot);",
             "if proposal.is_none() { acceptor.promised = Some(ballot); }",
         )],
-        verdict: "FAILED  rivals in chaos",
+        verdict: "FAILED  a missed prepare",
     },
     Mistake {
         stage: 8,
@@ -440,5 +478,279 @@ pub(crate) const MISTAKES: &[Mistake] = &[
         file: "paxos.rs",
         edits: &[("BACKOFF_MIN_MS + ctx.random(BACKOFF_SPREAD_MS)", "0")],
         verdict: "FAILED  rival proposers",
+    },
+    Mistake {
+        stage: 9,
+        name: "condemns a node after one lost ping",
+        file: "gossip.rs",
+        edits: &[
+            ("HELPERS: usize = 3", "HELPERS: usize = 0"),
+            ("from_millis(2_500)", "from_millis(0)"),
+        ],
+        verdict: "FAILED  a broken link",
+    },
+    Mistake {
+        stage: 9,
+        name: "condemns nobody",
+        file: "gossip.rs",
+        edits: &[("rumour.health = Health::Dead;", "")],
+        verdict: "after its crash",
+    },
+    Mistake {
+        stage: 9,
+        name: "never refutes its death",
+        file: "gossip.rs",
+        edits: &[("rumour.incarnation += 1;", "")],
+        verdict: "FAILED  a return",
+    },
+    Mistake {
+        stage: 9,
+        name: "passes no rumour on",
+        file: "gossip.rs",
+        edits: &[("in theirs {", "in theirs.get_key_value(&from) {")],
+        verdict: "FAILED  a join",
+    },
+    Mistake {
+        stage: 9,
+        name: "probes too often",
+        file: "gossip.rs",
+        edits: &[("from_millis(250)", "from_millis(100)")],
+        verdict: "Over budget:",
+    },
+    Mistake {
+        stage: 10,
+        name: "does not sync a vote",
+        file: "raft/storage.rs",
+        edits: &[(
+            "ctx.sync();",
+            "if !matches!(record, Record::Vote { vote: Some(_), .. }) { ctx.sync(); }",
+        )],
+        verdict: "Two leaders:",
+    },
+    Mistake {
+        stage: 10,
+        name: "forgets its vote for itself",
+        file: "raft/election.rs",
+        edits: &[
+            (
+                "self.storage.save_vote(ctx, term, Some(ctx.id()));",
+                "self.storage.save_vote(ctx, term, None); self.storage.vote = Some(ctx.id());",
+            ),
+            // In this stage a node has no log that could keep it from voting.
+            ("last >= self.storage.last()", "true"),
+        ],
+        verdict: "FAILED  a late candidate",
+    },
+    Mistake {
+        stage: 10,
+        name: "votes before the sync",
+        file: "raft/election.rs",
+        edits: &[
+            ("ctx.send(from, Message::Vote { term });", ""),
+            (
+                "let term = self.storage.term;",
+                "let term = self.storage.term; ctx.send(from, Message::Vote { term });",
+            ),
+        ],
+        verdict: "Two leaders:",
+    },
+    Mistake {
+        stage: 10,
+        name: "votes twice in a term",
+        file: "raft/election.rs",
+        edits: &[("is_free &&", "")],
+        verdict: "Two leaders:",
+    },
+    Mistake {
+        stage: 10,
+        name: "counts a vote twice",
+        file: "raft/election.rs",
+        edits: &[(
+            "voters.insert(from);",
+            "voters.insert(100 + voters.len() as u32);",
+        )],
+        verdict: "FAILED  partitions",
+    },
+    Mistake {
+        stage: 10,
+        name: "counts a vote of an earlier term",
+        file: "raft/mod.rs",
+        edits: &[(
+            "if their_term < self.storage.term",
+            "if their_term < self.storage.term && !matches!(message, Message::Vote { .. })",
+        )],
+        verdict: "Two leaders:",
+    },
+    Mistake {
+        stage: 10,
+        name: "has no random timeout",
+        file: "raft/election.rs",
+        edits: &[("ctx.random(TIMEOUT_SPREAD_MS)", "0")],
+        verdict: "No stable leader:",
+    },
+    Mistake {
+        stage: 10,
+        name: "campaigns despite heartbeats",
+        file: "raft/replication.rs",
+        edits: &[("self.reset_election_timer(ctx);", "")],
+        verdict: "No stable leader:",
+    },
+    Mistake {
+        stage: 11,
+        name: "forgets its vote",
+        file: "raft/election.rs",
+        edits: &[(
+            "self.storage.save_vote(ctx, term, Some(from));",
+            "self.storage.vote = Some(from);",
+        )],
+        verdict: "Two leaders:",
+    },
+    Mistake {
+        stage: 11,
+        name: "votes for a stale log",
+        file: "raft/election.rs",
+        edits: &[("last >= self.storage.last()", "true")],
+        verdict: "Divergent logs:",
+    },
+    Mistake {
+        stage: 11,
+        name: "votes for the longer log",
+        file: "raft/election.rs",
+        edits: &[(
+            "last >= self.storage.last()",
+            "last.index >= self.storage.last().index",
+        )],
+        verdict: "Divergent logs:",
+    },
+    Mistake {
+        stage: 11,
+        name: "compares only the last terms",
+        file: "raft/election.rs",
+        edits: &[(
+            "last >= self.storage.last()",
+            "last.term >= self.storage.last().term",
+        )],
+        verdict: "Divergent logs:",
+    },
+    Mistake {
+        stage: 11,
+        name: "commits an entry of an earlier term by counting",
+        file: "raft/replication.rs",
+        edits: &[
+            ("on_majority.term == self.storage.term", "true"),
+            ("self.propose(ctx, None);", ""),
+        ],
+        verdict: "FAILED  an entry of an earlier term",
+    },
+    Mistake {
+        stage: 11,
+        name: "commits by counting before its empty entry has arrived",
+        file: "raft/replication.rs",
+        edits: &[
+            ("on_majority.term == self.storage.term", "true"),
+            ("usize = 64", "usize = 2"),
+        ],
+        verdict: "FAILED  an entry of an earlier term",
+    },
+    Mistake {
+        stage: 11,
+        name: "acknowledges entries before the sync",
+        file: "raft/replication.rs",
+        edits: &[
+            ("ctx.send(from, Message::Appended { term, matched });", ""),
+            (
+                "let pairs =",
+                "ctx.send(from, Message::Appended { term, matched }); let pairs =",
+            ),
+        ],
+        verdict: "Divergent logs:",
+    },
+    Mistake {
+        stage: 11,
+        name: "truncates its log at each append",
+        file: "raft/replication.rs",
+        edits: &[("known < entries.len()", "true")],
+        verdict: "Unavailable:",
+    },
+    Mistake {
+        stage: 11,
+        name: "ignores the term of the previous entry",
+        file: "raft/replication.rs",
+        edits: &[("self.storage.position(previous.index) != previous", "false")],
+        verdict: "Divergent logs:",
+    },
+    Mistake {
+        stage: 11,
+        name: "sends its whole log each time",
+        file: "raft/replication.rs",
+        edits: &[
+            ("followers[&peer].guess", "0"),
+            ("usize = 64", "usize = 1_000"),
+        ],
+        verdict: "Over budget:",
+    },
+    Mistake {
+        stage: 11,
+        name: "applies entries only as the leader",
+        file: "raft/replication.rs",
+        edits: &[("self.commit(ctx, committed.min(matched));", "")],
+        verdict: "Not replicated:",
+    },
+    Mistake {
+        stage: 11,
+        name: "reads on the leader without the log",
+        file: "raft/mod.rs",
+        edits: &[(
+            "match self.role {",
+            "match self.role { Role::Leader { .. } if matches!(request, Request::Get { .. }) => \
+             if let Some(found) = self.store.apply(id, &request) { ctx.reply(id, found) },",
+        )],
+        verdict: "Not linearizable:",
+    },
+    Mistake {
+        stage: 11,
+        name: "counts an acknowledgement of an earlier term",
+        file: "raft/mod.rs",
+        edits: &[(
+            "if their_term < self.storage.term",
+            "if their_term < self.storage.term && !matches!(message, Message::Appended { .. })",
+        )],
+        verdict: "FAILED  late acknowledgements",
+    },
+    Mistake {
+        stage: 11,
+        name: "recovers the entries behind a truncation",
+        file: "raft/storage.rs",
+        edits: &[(
+            "storage.apply(record);",
+            "let old = storage.log.clone(); storage.apply(record); \
+             storage.log.extend(old.into_iter().skip(storage.log.len()));",
+        )],
+        verdict: "Divergent logs:",
+    },
+    Mistake {
+        stage: 11,
+        name: "recovers all entries that it has ever stored",
+        file: "raft/storage.rs",
+        edits: &[(
+            "storage.apply(record);",
+            "match record { Record::Entries { entries, .. } => storage.log.extend(entries), \
+             vote => storage.apply(vote) }",
+        )],
+        verdict: "Divergent logs:",
+    },
+    Mistake {
+        stage: 11,
+        name: "skips an index",
+        file: "raft/replication.rs",
+        edits: &[("self.committed as u64", "2 * self.committed as u64")],
+        verdict: "Skipped entry:",
+    },
+    Mistake {
+        stage: 11,
+        name: "applies a request twice",
+        file: "raft/store.rs",
+        edits: &[("!self.applied.insert(id)", "false")],
+        verdict: "Not linearizable:",
     },
 ];

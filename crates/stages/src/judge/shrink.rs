@@ -7,8 +7,8 @@ use crate::sim;
 use crate::sim::plan::Plan;
 use crate::system::System;
 
-/// Shrinking stops after so many simulated events, which take about a second.
-const EVENTS_MAX: usize = 1_000_000;
+/// Shrinking stops after so many simulated events, which take about a second in a browser.
+const EVENTS_MAX: usize = 250_000;
 
 struct Shrinker<'a> {
     system: System,
@@ -19,6 +19,9 @@ struct Shrinker<'a> {
 }
 
 pub(super) fn shrink(system: System, rules: &[Rule], example: Counterexample) -> Counterexample {
+    if !example.violation.kind.is_shrinkable() {
+        return example;
+    }
     let mut shrinker = Shrinker {
         system,
         rules,
@@ -31,7 +34,9 @@ pub(super) fn shrink(system: System, rules: &[Rule], example: Counterexample) ->
         let size_before = shrinker.size();
         shrinker.remove_chunks(|plan| &mut plan.steps);
         shrinker.remove_chunks(|plan| &mut plan.faults);
+        shrinker.remove_chunks(|plan| &mut plan.ambushes);
         if shrinker.size() == size_before {
+            shrinker.renumber_values();
             return shrinker.best;
         }
     }
@@ -39,18 +44,20 @@ pub(super) fn shrink(system: System, rules: &[Rule], example: Counterexample) ->
 
 impl Shrinker<'_> {
     fn size(&self) -> usize {
-        self.best.plan.steps.len() + self.best.plan.faults.len()
+        let plan = &self.best.plan;
+        plan.steps.len() + plan.faults.len() + plan.ambushes.len()
     }
 
-    /// Each run with an endless loop is expensive, so remove at once all that it has never reached.
+    /// Removes at once all that follows the violation, which makes each later run cheaper.
     fn remove_unreached(&mut self) {
-        let Some((_, halted_at)) = self.best.run.halt else {
-            return;
-        };
+        let Counterexample { run, violation, .. } = &self.best;
+        let culprit_end = violation.culprit.map(|place| run.history[place].end);
+        let end = violation.at.or(culprit_end).unwrap_or(self.best.end());
         let mut plan = self.best.plan.clone();
-        plan.steps.retain(|step| step.at <= halted_at);
+        plan.until = plan.until.min(end);
+        plan.steps.retain(|step| step.at <= end);
         plan.faults
-            .retain(|acts| acts.iter().any(|(at, _)| *at <= halted_at));
+            .retain(|acts| acts.iter().any(|(at, _)| *at <= end));
         self.adopt_if_failing(plan);
     }
 
@@ -62,6 +69,15 @@ impl Shrinker<'_> {
         let key = self.best.run.history[culprit].request.key();
         let mut plan = self.best.plan.clone();
         plan.steps.retain(|step| step.key == *key);
+        self.adopt_if_failing(plan);
+    }
+
+    /// Shows the values as v1, v2 and so on, in the order in which their writes began.
+    fn renumber_values(&mut self) {
+        let history = self.best.run.history.iter();
+        let writes = history.filter(|operation| operation.written().is_some());
+        let mut plan = self.best.plan.clone();
+        plan.labels = writes.map(|write| write.step).zip(1..).collect();
         self.adopt_if_failing(plan);
     }
 

@@ -1,9 +1,13 @@
-//! The eight stages. `docs/learn/build-your-own.md` states each trial and each budget in words.
+//! The stages. `docs/learn/build-your-own.md` states each trial and each budget in words.
+
+use std::time::Duration;
 
 use super::plans::{self, JOIN_AT, RETURN_AT};
+use super::{gossip_plans, raft_plans};
 use crate::rules::Rule::{
-    self, Available, BytesBetween, DiskRatio, Linearizable, MessagesPerRequest, NoLostWrites,
-    NoObsoleteSiblings,
+    self, Available, AvailableAfterElection, BytesBetween, DiskRatio, LargestMessage, Linearizable,
+    Membership, MessagesPerRequest, MessagesPerSecond, NoLostWrites, NoObsoleteSiblings,
+    OneLeaderPerTerm, OneLog, Replicated, StableLeader,
 };
 use crate::sim::plan::{Plan, SETTLING};
 
@@ -72,13 +76,55 @@ const MERKLE_RULES: &[Rule] = &[
     MessagesPerRequest(12),
 ];
 
+const EQUAL_TREES_RULES: &[Rule] = &[
+    Available { reachable: 1 },
+    NoLostWrites,
+    LargestMessage {
+        from: RETURN_AT,
+        until: RETURN_AT.saturating_add(SETTLING),
+        bytes: 200,
+    },
+    BytesBetween {
+        from: RETURN_AT,
+        until: RETURN_AT.saturating_add(SETTLING),
+        bytes: 2_000,
+    },
+];
+
 const PAXOS_RULES: &[Rule] = &[
     Linearizable,
     Available { reachable: 2 },
     MessagesPerRequest(40),
 ];
 
-pub(crate) const STAGES: [Stage; 8] = [
+const GOSSIP_RULES: &[Rule] = &[Membership, MessagesPerSecond(12)];
+
+const ELECTION_RULES: &[Rule] = &[OneLeaderPerTerm, StableLeader, MessagesPerSecond(100)];
+
+const LOG_SAFETY_RULES: &[Rule] = &[OneLeaderPerTerm, OneLog, Linearizable];
+const LOG_RULES: &[Rule] = &[
+    OneLeaderPerTerm,
+    OneLog,
+    Linearizable,
+    StableLeader,
+    AvailableAfterElection,
+    Replicated,
+];
+const CALM_LOG_RULES: &[Rule] = &[
+    OneLeaderPerTerm,
+    OneLog,
+    Linearizable,
+    StableLeader,
+    AvailableAfterElection,
+    Replicated,
+    BytesBetween {
+        from: Duration::ZERO,
+        until: Duration::from_secs(5),
+        bytes: 1_000_000,
+    },
+];
+
+pub(crate) const STAGES: [Stage; 11] = [
     Stage {
         title: "One copy",
         trials: &[Trial {
@@ -101,6 +147,12 @@ pub(crate) const STAGES: [Stage; 8] = [
                 name: "failover",
                 seeds: 150,
                 generate: plans::failover,
+                rules: LEADER_RULES,
+            },
+            Trial {
+                name: "a lost follower",
+                seeds: 20,
+                generate: plans::lost_follower,
                 rules: LEADER_RULES,
             },
         ],
@@ -210,6 +262,18 @@ pub(crate) const STAGES: [Stage; 8] = [
                 generate: plans::carts_with_faults,
                 rules: CART_RULES,
             },
+            Trial {
+                name: "overtaking writes",
+                seeds: 100,
+                generate: plans::overtaking_carts,
+                rules: &[NoLostWrites, NoObsoleteSiblings],
+            },
+            Trial {
+                name: "carts on a lost node",
+                seeds: 20,
+                generate: plans::carts_with_lost_node,
+                rules: CART_RULES,
+            },
         ],
     },
     Stage {
@@ -232,6 +296,12 @@ pub(crate) const STAGES: [Stage; 8] = [
                 seeds: 1,
                 generate: plans::damaged_disk,
                 rules: MERKLE_RULES,
+            },
+            Trial {
+                name: "nothing is missing",
+                seeds: 1,
+                generate: plans::nothing_missing,
+                rules: EQUAL_TREES_RULES,
             },
         ],
     },
@@ -269,10 +339,199 @@ pub(crate) const STAGES: [Stage; 8] = [
                 rules: &[Linearizable],
             },
             Trial {
+                name: "a stale acceptor",
+                seeds: 30,
+                generate: plans::stale_acceptor,
+                rules: &[Linearizable],
+            },
+            Trial {
+                name: "a missed prepare",
+                seeds: 30,
+                generate: plans::missed_prepare,
+                rules: &[Linearizable],
+            },
+            Trial {
+                name: "an unfinished write",
+                seeds: 5,
+                generate: plans::unfinished_write,
+                rules: &[Linearizable],
+            },
+            Trial {
+                name: "rivals and duplicates",
+                seeds: 30,
+                generate: plans::rivals_with_duplicates,
+                rules: &[Linearizable],
+            },
+            Trial {
                 name: "rivals in chaos",
-                seeds: 600,
+                seeds: 200,
                 generate: plans::rivals_in_chaos,
                 rules: &[Linearizable],
+            },
+        ],
+    },
+    Stage {
+        title: "Gossip",
+        trials: &[
+            Trial {
+                name: "a join",
+                seeds: 3,
+                generate: gossip_plans::join,
+                rules: GOSSIP_RULES,
+            },
+            Trial {
+                name: "a death",
+                seeds: 5,
+                generate: gossip_plans::death,
+                rules: GOSSIP_RULES,
+            },
+            Trial {
+                name: "a broken link",
+                seeds: 6,
+                generate: gossip_plans::broken_link,
+                rules: GOSSIP_RULES,
+            },
+            Trial {
+                name: "a return",
+                seeds: 3,
+                generate: gossip_plans::comeback,
+                rules: GOSSIP_RULES,
+            },
+            Trial {
+                name: "lost messages",
+                seeds: 6,
+                generate: gossip_plans::lost_messages,
+                rules: &[Membership, MessagesPerSecond(20)],
+            },
+        ],
+    },
+    Stage {
+        title: "Raft, the election",
+        trials: &[
+            Trial {
+                name: "no faults",
+                seeds: 3,
+                generate: raft_plans::calm_election,
+                rules: ELECTION_RULES,
+            },
+            Trial {
+                name: "a late candidate",
+                seeds: 6,
+                generate: raft_plans::late_candidate,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "a shared voter",
+                seeds: 120,
+                generate: raft_plans::shared_voter,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "power failures",
+                seeds: 10,
+                generate: raft_plans::forgotten_terms,
+                rules: ELECTION_RULES,
+            },
+            Trial {
+                name: "late votes",
+                seeds: 150,
+                generate: raft_plans::late_votes,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "dead leaders",
+                seeds: 10,
+                generate: raft_plans::dead_leaders,
+                rules: ELECTION_RULES,
+            },
+            Trial {
+                name: "partitions",
+                seeds: 10,
+                generate: raft_plans::partitions,
+                rules: ELECTION_RULES,
+            },
+        ],
+    },
+    Stage {
+        title: "Raft, the log",
+        trials: &[
+            Trial {
+                name: "no faults",
+                seeds: 2,
+                generate: raft_plans::calm_log,
+                rules: CALM_LOG_RULES,
+            },
+            Trial {
+                name: "a late candidate",
+                seeds: 6,
+                generate: raft_plans::late_candidate,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "a shared voter",
+                seeds: 90,
+                generate: raft_plans::shared_voter,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "an entry of an earlier term",
+                seeds: 12,
+                generate: raft_plans::old_entry,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "duplicates",
+                seeds: 12,
+                generate: raft_plans::duplicates,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "hunted leaders",
+                seeds: 60,
+                generate: raft_plans::hunted_leaders,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "dead leaders",
+                seeds: 5,
+                generate: raft_plans::log_with_dead_leaders,
+                rules: LOG_RULES,
+            },
+            Trial {
+                name: "partitions",
+                seeds: 5,
+                generate: raft_plans::log_with_partitions,
+                rules: LOG_RULES,
+            },
+            Trial {
+                name: "power failures",
+                seeds: 40,
+                generate: raft_plans::log_with_power_failures,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "a second term",
+                seeds: 4,
+                generate: raft_plans::second_reign,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "late acknowledgements",
+                seeds: 4,
+                generate: raft_plans::late_acknowledgements,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "a truncated log",
+                seeds: 6,
+                generate: raft_plans::truncated_log,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "chaos",
+                seeds: 60,
+                generate: raft_plans::log_in_chaos,
+                rules: LOG_SAFETY_RULES,
             },
         ],
     },
@@ -295,8 +554,11 @@ mod tests {
                 let row = row.expect(&start);
                 for rule in trial.rules {
                     let budget = match rule {
-                        MessagesPerRequest(count) => format!(" {count} messages"),
+                        MessagesPerRequest(count) | MessagesPerSecond(count) => {
+                            format!(" {count} messages")
+                        }
                         BytesBetween { bytes, .. } => format!(" {} kB", bytes / 1_000),
+                        LargestMessage { bytes, .. } => format!(" {bytes} bytes"),
                         _ => continue,
                     };
                     assert!(row.contains(&budget), "{row} lacks{budget}");

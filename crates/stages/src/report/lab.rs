@@ -1,17 +1,15 @@
 //! A failure in the lab's player.
 //!
 //! The recording has the events of `docs/internals/testing.md`, as far as they can be known of a
-//! node whose design is unknown. Two additions are for `page/failure.js`: an event may bring its
-//! own sentence in `text`, and a request has its `end`, its `outcome` and its `role`.
+//! node whose design is unknown. Some additions are for `page/drawing.js`: an event may bring its
+//! own sentence in `text`, a request has its `end`, its `outcome` and its `role`, and an event
+//! `report` with a `role` is shown among the requests.
 
-use std::io;
 use std::time::Duration;
 
-use mds_viewer::Viewer;
-
 use super::json::Object;
-use super::story::sentence;
-use super::{EVENTS_MAX, millis};
+use super::story::{DEADLINE, sentence};
+use super::{events_max, millis};
 use crate::judge::Counterexample;
 use crate::request::{Request, Response};
 use crate::sim::history::{Operation, list};
@@ -22,19 +20,7 @@ use crate::sim::trace::{Event, Sent, kind_of};
 /// The lab's number for all clients.
 const CLIENT: u32 = 0;
 
-/// Serves the page until the process is interrupted.
-pub(crate) fn serve(example: &Counterexample, heading: &str) -> io::Result<()> {
-    let viewer = Viewer {
-        script: "/stages/page/failure.js",
-        styles: &["/stages/page/failure.css"],
-        invariant: example.violation.kind.title(),
-        detail: &example.violation.sentence,
-        recording: &recording(example, heading),
-    };
-    viewer.serve()
-}
-
-fn recording(example: &Counterexample, heading: &str) -> String {
+pub(super) fn recording(example: &Counterexample, heading: &str) -> String {
     let mut recorder = Recorder {
         example,
         topology: Topology::new(example.plan.nodes),
@@ -45,11 +31,19 @@ fn recording(example: &Counterexample, heading: &str) -> String {
         .text("heading", heading)
         .raw("nodes", format_args!("{nodes:?}"));
     recorder.push(cluster);
-    let events = &example.run.trace.events;
-    for (at, happening) in events.iter().take(EVENTS_MAX) {
-        recorder.record(*at, happening);
+    let events = example.events();
+    let limit = events_max(example);
+    for (index, (at, happening)) in events.iter().enumerate().take(limit) {
+        recorder.record(index, *at, happening);
     }
-    let last = match events.get(EVENTS_MAX) {
+    if let Some(at) = example.missed_deadline() {
+        recorder.push(
+            event(at, "report")
+                .text("role", "culprit")
+                .text("text", DEADLINE),
+        );
+    }
+    let last = match events.get(limit) {
         Some((at, _)) => {
             event(*at, "note").text("text", "the recording ends here, the run does not")
         }
@@ -70,7 +64,7 @@ impl Recorder<'_> {
         self.lines.push(object.finish());
     }
 
-    fn record(&mut self, at: Duration, happening: &Event) {
+    fn record(&mut self, index: usize, at: Duration, happening: &Event) {
         let object = match happening {
             Event::Act(act) => self.act(at, act),
             Event::Began(place) => self.request(*place),
@@ -80,6 +74,15 @@ impl Recorder<'_> {
             Event::SyncBegan(node, duration) => event(at, "sync")
                 .raw("node", node)
                 .raw("takes", millis(*duration)),
+            Event::Reported(..) if self.example.is_key_report(index) => {
+                let is_late = self.example.missed_deadline().is_some();
+                let role = match &self.example.violation.reports[..] {
+                    [.., last] if *last == index && !is_late => "culprit",
+                    reports if reports.contains(&index) => "witness",
+                    _ => "other",
+                };
+                event(at, "report").text("role", role)
+            }
             _ => event(at, "note"),
         };
         self.push(object.text("text", &sentence(happening, &self.example.run.history)));

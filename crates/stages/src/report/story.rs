@@ -1,14 +1,25 @@
 //! Each event of a run as a sentence.
 
 use super::millis;
-use crate::sim::history::Operation;
+use crate::sim::claim::Claim;
+use crate::sim::history::{Operation, entry};
 use crate::sim::trace::Event;
 use crate::system::Payload;
 
-/// A longer payload is cut off.
-const PAYLOAD_CHARS_MAX: usize = 160;
+pub(super) const DEADLINE: &str = "the time is up";
+
+/// A longer sentence is cut off.
+const SENTENCE_CHARS_MAX: usize = 300;
 
 pub(super) fn sentence(event: &Event, history: &[Operation]) -> String {
+    let mut text = full_sentence(event, history);
+    if let Some((end, _)) = text.char_indices().nth(SENTENCE_CHARS_MAX) {
+        text.replace_range(end.., "…");
+    }
+    text
+}
+
+pub(crate) fn full_sentence(event: &Event, history: &[Operation]) -> String {
     match event {
         Event::Act(act) => act.to_string(),
         Event::Began(place) => format!("a client sends {}", history[*place]),
@@ -41,14 +52,21 @@ pub(super) fn sentence(event: &Event, history: &[Operation]) -> String {
         Event::RecordsLost(node, count) => {
             format!("node {node} loses {count} records that were not synced")
         }
+        Event::Reported(node, Claim::Alive(nodes)) => {
+            format!("node {node} reports as alive: {nodes:?}")
+        }
+        Event::Reported(node, Claim::Leader(reign)) if reign.leader == *node => {
+            format!("node {node} leads term {}", reign.term)
+        }
+        Event::Reported(node, Claim::Leader(reign)) => format!("node {node} reports {reign}"),
+        Event::Reported(node, Claim::Applied { index, request }) => format!(
+            "node {node} applies {} at index {index}",
+            entry(history, *request)
+        ),
         Event::Note(node, text) => format!("node {node} notes: {text}"),
     }
 }
 
 fn show(payload: &dyn Payload) -> String {
-    let mut text = format!("{payload:?}");
-    if let Some((end, _)) = text.char_indices().nth(PAYLOAD_CHARS_MAX) {
-        text.replace_range(end.., "…");
-    }
-    text
+    format!("{payload:?}")
 }

@@ -2,8 +2,12 @@
 
 mod availability;
 mod budget;
+pub(crate) mod determinism;
 pub(crate) mod freshness;
+mod leadership;
 pub(crate) mod linearizability;
+mod log;
+mod membership;
 mod termination;
 
 use std::time::Duration;
@@ -33,14 +37,38 @@ pub(crate) enum Rule {
         until: Duration,
         bytes: usize,
     },
+    /// The bytes of each message in a period of the run, at most.
+    LargestMessage {
+        from: Duration,
+        until: Duration,
+        bytes: usize,
+    },
     /// The fullest disk has at most so many times the bytes of the emptiest.
     DiskRatio(usize),
+    /// The average over a run and its nodes, at most.
+    MessagesPerSecond(usize),
+    /// Each node learns in time who is alive, and gives up on no running node.
+    Membership,
+    /// No term has two leaders.
+    OneLeaderPerTerm,
+    /// A minority elects nobody, and a majority soon agrees on a leader and keeps it.
+    StableLeader,
+    /// A request succeeds if its node reaches a majority, which has had time for an election.
+    AvailableAfterElection,
+    /// All nodes apply the same entries in the same order.
+    OneLog,
+    /// In a calm period, each node of the majority applies each acknowledged write.
+    Replicated,
 }
 
 /// The kind of a violation. Shrinking keeps it.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Kind {
     Panic,
+    Exception,
+    InvalidEffect,
+    Broken,
+    NotDeterministic,
     Endless,
     WrongResponse,
     NotLinearizable,
@@ -49,12 +77,24 @@ pub(crate) enum Kind {
     ObsoleteSibling,
     OverBudget,
     Unbalanced,
+    OutdatedView,
+    FalseReport,
+    TwoLeaders,
+    MinorityLeader,
+    NoStableLeader,
+    DivergentLogs,
+    SkippedEntry,
+    NotReplicated,
 }
 
 impl Kind {
     pub(crate) fn title(self) -> &'static str {
         match self {
             Kind::Panic => "Panic",
+            Kind::Exception => "Exception",
+            Kind::InvalidEffect => "Invalid effect",
+            Kind::Broken => "Protocol error",
+            Kind::NotDeterministic => "Not deterministic",
             Kind::Endless => "Endless loop",
             Kind::WrongResponse => "Wrong kind of response",
             Kind::NotLinearizable => "Not linearizable",
@@ -63,12 +103,24 @@ impl Kind {
             Kind::ObsoleteSibling => "Obsolete sibling",
             Kind::OverBudget => "Over budget",
             Kind::Unbalanced => "Unbalanced",
+            Kind::OutdatedView => "Outdated view",
+            Kind::FalseReport => "False report",
+            Kind::TwoLeaders => "Two leaders",
+            Kind::MinorityLeader => "Leader without a majority",
+            Kind::NoStableLeader => "No stable leader",
+            Kind::DivergentLogs => "Divergent logs",
+            Kind::SkippedEntry => "Skipped entry",
+            Kind::NotReplicated => "Not replicated",
         }
     }
 
-    /// Whether it is about the totals of a run, which a shorter run would not explain.
-    pub(crate) fn is_about_totals(self) -> bool {
-        matches!(self, Kind::OverBudget | Kind::Unbalanced)
+    /// Whether a shorter run explains it. Totals need the whole run, and a program that is broken
+    /// or not deterministic cannot repeat one.
+    pub(crate) fn is_shrinkable(self) -> bool {
+        !matches!(
+            self,
+            Kind::OverBudget | Kind::Unbalanced | Kind::Broken | Kind::NotDeterministic
+        )
     }
 }
 
@@ -80,6 +132,10 @@ pub(crate) struct Violation {
     pub(crate) culprit: Option<usize>,
     /// The place of the operation that the culprit contradicts.
     pub(crate) witness: Option<usize>,
+    /// When a rule about reports was broken. What follows does not matter.
+    pub(crate) at: Option<Duration>,
+    /// The places in the trace of the reports that the sentence is about.
+    pub(crate) reports: Vec<usize>,
 }
 
 impl Violation {
@@ -89,7 +145,15 @@ impl Violation {
             sentence,
             culprit: None,
             witness: None,
+            at: None,
+            reports: Vec::new(),
         }
+    }
+
+    fn shown_by(mut self, reports: impl IntoIterator<Item = usize>, at: Duration) -> Violation {
+        self.reports.extend(reports);
+        self.at = Some(at);
+        self
     }
 
     fn by(mut self, culprit: usize) -> Violation {
@@ -108,15 +172,28 @@ pub(crate) fn check(rules: &[Rule], plan: &Plan, run: &Run) -> Result<(), Violat
     termination::check(run)?;
     check_responses(&run.history)?;
     let history = &run.history;
+    let available = |reachable, grace| {
+        availability::check(plan.nodes, &run.trace.acts(), history, reachable, grace)
+    };
     rules.iter().try_for_each(|rule| match *rule {
         Rule::Linearizable => by_key(history)
             .values()
             .try_for_each(|places| linearizability::check(history, places)),
-        Rule::Available { reachable } => availability::check(plan, history, reachable),
+        Rule::Available { reachable } => available(reachable, availability::GRACE),
+        Rule::AvailableAfterElection => {
+            available(plan.nodes as usize / 2 + 1, leadership::ELECTION_TIME)
+        }
+        Rule::Membership => membership::check(plan.nodes, run),
+        Rule::OneLeaderPerTerm => leadership::check_one_per_term(run),
+        Rule::StableLeader => leadership::check_stable(plan.nodes, run),
+        Rule::OneLog => log::check_agreement(run),
+        Rule::Replicated => log::check_replicated(plan.nodes, run),
+        Rule::MessagesPerSecond(budget) => budget::check_rate(run, budget),
         Rule::NoLostWrites => freshness::check_no_lost_writes(history),
         Rule::NoObsoleteSiblings => freshness::check_no_obsolete_siblings(history),
         Rule::MessagesPerRequest(budget) => budget::check_messages(run, budget),
         Rule::BytesBetween { from, until, bytes } => budget::check_bytes(run, from..until, bytes),
+        Rule::LargestMessage { from, until, bytes } => budget::check_sizes(run, from..until, bytes),
         Rule::DiskRatio(ratio) => budget::check_disks(run, ratio),
     })
 }

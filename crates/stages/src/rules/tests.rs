@@ -6,7 +6,7 @@ use super::{Kind, availability, check_responses, freshness, linearizability};
 use crate::random::Random;
 use crate::sim::history::Operation;
 use crate::sim::plan::{Act, Action, Plan};
-use crate::{Request, Response, Value, VersionVector};
+use crate::{Request, RequestId, Response, Value, VersionVector};
 
 fn value(number: u32) -> Value {
     Value::plain(number, 4)
@@ -14,6 +14,7 @@ fn value(number: u32) -> Value {
 
 fn operation(millis: (u64, u64), request: Request, response: Option<Response>) -> Operation {
     Operation {
+        id: RequestId(0),
         step: 0,
         action: Action::FinalGet,
         via: 1,
@@ -147,6 +148,25 @@ fn a_read_that_goes_back_in_time_is_blamed_and_explained() {
 }
 
 #[test]
+fn reads_that_disagree_about_overlapping_writes_are_both_named() {
+    let history = [
+        written((0, 3), value(1)),
+        written((1, 4), value(2)),
+        get((5, 6), &[value(2)]),
+        get((7, 8), &[value(1)]),
+    ];
+    let violation = linearizability::check(&history, &[0, 1, 2, 3]).unwrap_err();
+    assert_eq!((violation.culprit, violation.witness), (Some(3), Some(2)));
+    assert_eq!(
+        violation.sentence,
+        "the writes of v1 and v2 fit in neither order: get(x) via node 1, which returned v2, \
+         began when put(x, v1) via node 1 had been acknowledged, so v2 is the newer one. But \
+         get(x) via node 1, which returned v1, began when put(x, v2) via node 1 had been \
+         acknowledged, so v1 is the newer one."
+    );
+}
+
+#[test]
 fn a_read_of_a_refused_write_names_that_write() {
     let swap = Request::CompareAndSet {
         key: "x".to_owned(),
@@ -192,7 +212,10 @@ fn a_read_misses_only_writes_that_are_certainly_newer() {
 
 #[test]
 fn a_cart_misses_the_item_of_a_concurrent_write() {
-    let carts = [Value::cart(1, 4, &[]), Value::cart(2, 4, &[])];
+    let carts = [
+        Value::plain(1, 4).added_to(&[]),
+        Value::plain(2, 4).added_to(&[]),
+    ];
     let verdict = |returned: &[Value]| {
         freshness::check_no_lost_writes(&[
             written((0, 2), carts[0].clone()),
@@ -205,7 +228,7 @@ fn a_cart_misses_the_item_of_a_concurrent_write() {
     assert!(sentence(&carts[1..]).ends_with("returned {2} without item 1."));
     assert!(sentence(&[]).ends_with("returned nothing instead."));
     assert!(verdict(&carts).is_ok());
-    assert!(verdict(&[Value::cart(3, 4, &carts)]).is_ok());
+    assert!(verdict(&[Value::plain(3, 4).added_to(&carts)]).is_ok());
 }
 
 #[test]
@@ -215,7 +238,14 @@ fn a_failure_is_excused_only_near_a_fault_or_without_enough_nodes() {
         .push(vec![(Duration::from_millis(100), Act::Kill(3))]);
     let is_excused = |start: u64, needed: usize| {
         let history = [put((start, start + 10), value(1), Some(Response::Failed))];
-        availability::check(&plan, &history, needed).is_ok()
+        availability::check(
+            plan.nodes,
+            &plan.acts(),
+            &history,
+            needed,
+            availability::GRACE,
+        )
+        .is_ok()
     };
     assert!(!is_excused(50, 2));
     assert!(is_excused(95, 2));

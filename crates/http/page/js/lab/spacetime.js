@@ -112,12 +112,15 @@ export function spacetime(seek) {
       run = next
       if (width > 0) paint()
     },
-    /** @param {number} at @param {number} seen the latest moment that was looked at @param {string} text what happens there */
-    draw(at, seen, text) {
+    /**
+     * @param {number} at @param {number} seen the latest moment that was looked at @param {string} text what happens there
+     * @param {number} [behind] the share of the width that shows the past, if the view has to move
+     */
+    draw(at, seen, text, behind = 0.35) {
       const wide = root.clientWidth || 900
       const place = run.folds.place(at)
       const out = !holds && (place > from + reach() * 0.9 || place < from)
-      if (out) from = Math.max(0, place - reach() * 0.35)
+      if (out) from = Math.max(0, place - reach() * behind)
       if (out || wide !== width) {
         width = wide
         paint()
@@ -163,7 +166,7 @@ function scaleOf({ folds, marks, total }, start, end, x, height) {
     parts.push(
       s('rect', { class: 'fold', x: a + 3, y: TOP - 4, width: Math.max(0, b - a - 6), height: height - TOP }),
     )
-    const text = span(fold.to - fold.from),
+    const text = `+${span(fold.to - fold.from)}`,
       half = text.length * 3.6
     const shown = b - a > half * 2 && fit((a + b) / 2 - half, (a + b) / 2 + half)
     if (shown) parts.push(s('text', { class: 'foldname', x: (a + b) / 2, y: TOP - 22 }, text))
