@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::story::sentence;
-use super::{EVENTS_MAX, millis};
+use super::story::{DEADLINE, sentence};
+use super::{events_max, millis};
 use crate::judge::{Counterexample, Failure};
 use crate::sim::trace::Event;
 
@@ -14,11 +14,8 @@ const LINES_MAX: usize = 40;
 pub(crate) fn summary(failure: &Failure) -> String {
     let Counterexample { run, violation, .. } = &failure.example;
     let mut text = format!("{}: {}\n", violation.kind.title(), violation.sentence);
-    if !failure.is_repeatable {
-        text += "\nA second run of this seed went differently, so your code is not deterministic. \
-                 Look for a HashMap, a HashSet, a static variable or the system's clock.\n";
-    }
-    if violation.kind.is_about_totals() || run.history.is_empty() {
+    let history = history(&failure.example);
+    if !violation.kind.is_shrinkable() || history.trim().is_empty() {
         return text;
     }
     let before = failure.original_requests;
@@ -28,14 +25,14 @@ pub(crate) fn summary(failure: &Failure) -> String {
     } else {
         text += "\nThe run (times in ms):\n\n";
     }
-    text + &history(&failure.example)
+    text + &history
 }
 
 fn history(example: &Counterexample) -> String {
     let Counterexample { run, violation, .. } = example;
     let mut lines = Vec::new();
     let mut lines_to_culprit = None;
-    for (at, event) in &run.trace.events {
+    for (index, (at, event)) in example.events().iter().enumerate() {
         let start = millis(*at);
         match event {
             Event::Began(place) => {
@@ -53,12 +50,16 @@ fn history(example: &Counterexample) -> String {
                 }
                 lines.push(line);
             }
-            Event::Act(_) | Event::RecordsLost(..) => {
+            Event::Reported(..) if !example.is_key_report(index) => {}
+            Event::Act(_) | Event::RecordsLost(..) | Event::Reported(..) => {
                 let text = sentence(event, &run.history);
                 lines.push(format!("{start:8.1} {:10} {text}", ""));
             }
             _ => {}
         }
+    }
+    if let Some(at) = example.missed_deadline() {
+        lines.push(format!("{:8.1} {:10} {DEADLINE}", millis(at), ""));
     }
     if lines.len() > LINES_MAX {
         lines.truncate(lines_to_culprit.unwrap_or(lines.len()));
@@ -70,14 +71,15 @@ fn history(example: &Counterexample) -> String {
 
 /// Every message, timer and record of the run.
 pub(crate) fn trace(example: &Counterexample) -> String {
-    let events = &example.run.trace.events;
+    let events = example.events();
+    let limit = events_max(example);
     let line = |(at, event): &(Duration, Event)| {
         let text = sentence(event, &example.run.history);
         format!("{:8.1}  {text}\n", millis(*at))
     };
-    let mut text: String = events.iter().take(EVENTS_MAX).map(line).collect();
-    if events.len() > EVENTS_MAX {
-        text += &format!("({} more events)\n", events.len() - EVENTS_MAX);
+    let mut text: String = events.iter().take(limit).map(line).collect();
+    if events.len() > limit {
+        text += &format!("({} more events)\n", events.len() - limit);
     }
     text
 }
