@@ -109,6 +109,7 @@ impl Student {
 fn stage_1_in_python() {
     Student::new("python", "python").solve_stage_1(
         &[
+            ("Request, serve", "; print('outside of a node')"),
             ("str] = {}", " | {put['key']: put['value'] for put in log}"),
             ("= request[\"value\"]", "; ctx.append(request); ctx.sync()"),
         ],

@@ -124,7 +124,7 @@ themes(element('theme'))
 showWork()
 
 element('check').onclick = () => (running ? running.abort() : runCheck())
-element('check').removeAttribute('disabled')
+for (const button of ['check', 'save', 'open']) element(button).removeAttribute('disabled')
 element('save').onclick = saveFile
 element('open').onclick = () => picker.click()
 picker.onchange = async () => {

@@ -9,9 +9,16 @@ import { createInterface } from 'node:readline'
 import { pathToFileURL } from 'node:url'
 import { Cluster } from './mds.js'
 
+/** An editor may have added a BOM, or saved the file as UTF-16. @param {string} file */
+function readText(file) {
+  const bytes = readFileSync(file)
+  const encoding = { 0xff: 'utf-16le', 0xfe: 'utf-16be' }[bytes[0]] ?? 'utf-8'
+  return new TextDecoder(encoding).decode(bytes)
+}
+
 /** @param {string} file @param {string} stage */
 function saved(file, stage) {
-  const code = JSON.parse(readFileSync(file, 'utf8')).stages?.[stage]?.code
+  const code = JSON.parse(readText(file)).stages?.[stage]?.code
   if (typeof code !== 'string') {
     console.error(`${file} has no code for stage ${stage}`)
     process.exit(1)

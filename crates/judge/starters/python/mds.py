@@ -2,7 +2,10 @@
 
 import io
 import json
+import os
 import sys
+import threading
+import time
 import traceback
 from collections.abc import Iterable
 from pathlib import Path
@@ -178,25 +181,53 @@ class _Notes(io.StringIO):
         return len(text)
 
 
-def _describe(error: Exception) -> str:
-    """The exception, with the innermost line of the student's own files."""
-    text = f"{type(error).__name__}: {error}"
-    for frame in reversed(traceback.extract_tb(error.__traceback__)):
+def _with_line(text: str, stack: traceback.StackSummary) -> str:
+    """Adds the innermost line of the student's own files."""
+    for frame in reversed(stack):
         file = Path(frame.filename)
         if file != Path(__file__) and file.is_relative_to(Path(__file__).parent):
             return f"{text} (at {file.name}:{frame.lineno})"
     return text
 
 
+def _describe(error: Exception) -> str:
+    return _with_line(f"{type(error).__name__}: {error}", traceback.extract_tb(error.__traceback__))
+
+
+class _Watchdog(threading.Thread):
+    """Prints the line of a call that does not return, before the judge ends the program."""
+
+    def __init__(self) -> None:
+        super().__init__(daemon=True)
+        self.watched = threading.get_ident()
+        #: The event of the call in progress.
+        self.event: Json = None
+
+    def run(self) -> None:
+        while True:
+            event = self.event
+            time.sleep(1)
+            if event is not None and event is self.event:
+                stack = traceback.extract_stack(sys._current_frames()[self.watched])
+                print(_with_line("A call has not returned for a second", stack), file=sys.stderr)
+                self.event = None
+
+
 def serve(node_type: type[Node]) -> None:
     """Runs all nodes of the cluster, until the judge ends."""
     nodes: dict[int, Node] = {}
     ctx = Context()
-    answers = sys.stdout
+    watchdog = _Watchdog()
+    watchdog.start()
+    # What was printed outside of a node is still in the buffer, and goes to standard error.
+    answers = os.fdopen(os.dup(sys.stdout.fileno()), "w")
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+    sys.stdout.flush()
     sys.stdout = _Notes(ctx)
     for line in sys.stdin.buffer:
         event = json.loads(line.decode())
         ctx._begin(event)
+        watchdog.event = event
         try:
             match event["event"]:
                 case "start":
@@ -209,5 +240,6 @@ def serve(node_type: type[Node]) -> None:
                     nodes[ctx.id].on_timer(ctx, event["timer"])
         except Exception as error:
             ctx._effects.append(_encode({"error": _describe(error)}))
+        watchdog.event = None
         answers.write(f"[{','.join(ctx._effects)}]\n")
         answers.flush()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mds_stages::{Key, Request, RequestId, Response, Value};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Store {
     values: BTreeMap<Key, Value>,
     applied: BTreeSet<RequestId>,

@@ -741,6 +741,41 @@ pub(crate) const MISTAKES: &[Mistake] = &[
     },
     Mistake {
         stage: 11,
+        name: "saves a term only with a vote",
+        file: "raft/mod.rs",
+        edits: &[(
+            "self.storage.save_vote(ctx, their_term, None);",
+            "self.storage.term = their_term; self.storage.vote = None;",
+        )],
+        verdict: "FAILED  a deposed leader",
+    },
+    Mistake {
+        stage: 11,
+        name: "clears its vote at each append",
+        file: "raft/replication.rs",
+        edits: &[(
+            "self.reset_election_timer(ctx);",
+            "self.reset_election_timer(ctx); self.storage.vote = None;",
+        )],
+        verdict: "Two leaders:",
+    },
+    Mistake {
+        stage: 11,
+        name: "refuses a compare-and-set without the log",
+        file: "raft/mod.rs",
+        edits: &[(
+            "match self.role {",
+            "if let (Role::Leader { .. }, Request::CompareAndSet { key, expected, .. }) = \
+             (&self.role, &request) && self.committed == self.storage.log.len() \
+             && let Some(mds_stages::Response::Value(found)) = \
+             self.store.clone().apply(id, &Request::Get { key: key.clone() }) \
+             && found != *expected { return ctx.reply(id, mds_stages::Response::Mismatch(found)); }
+             match self.role {",
+        )],
+        verdict: "Not linearizable:",
+    },
+    Mistake {
+        stage: 11,
         name: "skips an index",
         file: "raft/replication.rs",
         edits: &[("self.committed as u64", "2 * self.committed as u64")],

@@ -23,6 +23,17 @@ pub(super) fn death(seed: u64) -> Plan {
     finish(draft)
 }
 
+/// Three neighbours crash, in case only a few nodes relay what the others say.
+pub(super) fn several_deaths(seed: u64) -> Plan {
+    const DEATHS: u32 = 3;
+    let mut draft = Draft::new(seed, NODES);
+    let last = victim(&mut draft).max(DEATHS);
+    for node in last + 1 - DEATHS..=last {
+        happen(&mut draft, Act::Kill(node));
+    }
+    finish(draft)
+}
+
 /// In half of the seeds the link joins neighbours, in case only those watch each other.
 pub(super) fn broken_link(seed: u64) -> Plan {
     let mut draft = Draft::new(seed, NODES);

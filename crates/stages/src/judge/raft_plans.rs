@@ -77,6 +77,19 @@ pub(super) fn late_candidate(seed: u64) -> Plan {
     draft.plan
 }
 
+/// As [`shared_voter`], but node 3 has missed a term. It refuses the winner's first append, and may
+/// just then be asked by the other candidate.
+pub(super) fn lagging_voter(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 3);
+    draft.plan.link = Delay::Uniform(10.0, 50.0);
+    draft.crash(3, Duration::ZERO..ms(1_000));
+    draft.plan.faults.push(vec![(ms(1_000), Act::Cut(1, 2))]);
+    for candidate in [1, 2] {
+        draft.crash(candidate, ms(950)..ms(1_000));
+    }
+    last_until(draft, 1_800)
+}
+
 /// A vote often arrives when its candidate has gone on to a later term.
 pub(super) fn late_votes(seed: u64) -> Plan {
     let mut draft = Draft::new(seed, 3);
@@ -160,8 +173,8 @@ pub(super) fn second_reign(seed: u64) -> Plan {
     draft.plan
 }
 
-/// As [`second_reign`], but node 2's acknowledgements of the replaced entries arrive once more, when
-/// node 1 leads again.
+/// As [`second_reign`], but node 2's acknowledgements of the replaced entries arrive once more,
+/// when node 1 leads again.
 pub(super) fn late_acknowledgements(seed: u64) -> Plan {
     Plan {
         duplication: 1.0,
@@ -191,6 +204,37 @@ pub(super) fn truncated_log(seed: u64) -> Plan {
     favour(&mut draft, candidate, 2_510..3_300);
     draft.targets = vec![candidate];
     draft.requests(2, 3_400..3_450, 1, &[Action::Put]);
+    draft.plan
+}
+
+/// Node 1 does not learn that node 3 has succeeded it. Node 2 stores a write of node 3 without a
+/// vote, restarts, and hears from node 1 again. In the next majority, only node 2 has that write.
+pub(super) fn deposed_leader(seed: u64) -> Plan {
+    let mut draft = Draft::new(seed, 5);
+    favour(&mut draft, 1, 0..700);
+    keep_restarting(&mut draft, &[4, 5], 810..1_600);
+    draft.crash(2, ms(2_200)..ms(2_200));
+    let acts = [
+        (800, Act::Isolate(vec![1, 2])),
+        (1_700, Act::Isolate(vec![2, 3, 4])),
+        (1_700, Act::Cut(1, 5)),
+        (2_200, Act::Isolate(vec![1, 2])),
+        (2_200, Act::Partition(vec![5])),
+        (2_500, Act::Isolate(vec![1, 2, 5])),
+    ];
+    for (at, act) in acts {
+        draft.plan.faults.push(vec![(ms(at), act)]);
+    }
+    let steps = [
+        (720, 1, Action::Put),
+        (1_750, 3, Action::Put),
+        (1_950, 3, Action::SwapAt(1)),
+        (2_100, 1, Action::Put),
+        (3_600, 5, Action::Get),
+    ];
+    for (at, via, action) in steps {
+        draft.plan.add_step(ms(at), via, key(0), action);
+    }
     draft.plan
 }
 
@@ -253,9 +297,16 @@ fn busy_phases(seed: u64, acts: &[Act]) -> Plan {
 
 /// Makes one node the only candidate, by restarting the others before their timeouts end.
 fn favour(draft: &mut Draft, favourite: NodeId, period: Range<u64>) {
+    let others: Vec<NodeId> = (1..=draft.plan.nodes)
+        .filter(|&node| node != favourite)
+        .collect();
+    keep_restarting(draft, &others, period);
+}
+
+fn keep_restarting(draft: &mut Draft, nodes: &[NodeId], period: Range<u64>) {
     const RESTART_INTERVAL_MS: usize = 120;
     for at in period.step_by(RESTART_INTERVAL_MS) {
-        for node in (1..=draft.plan.nodes).filter(|&node| node != favourite) {
+        for &node in nodes {
             draft.crash(node, ms(at)..ms(at));
         }
     }

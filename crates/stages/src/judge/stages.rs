@@ -398,6 +398,12 @@ pub(crate) const STAGES: [Stage; 11] = [
                 rules: GOSSIP_RULES,
             },
             Trial {
+                name: "three deaths",
+                seeds: 5,
+                generate: gossip_plans::several_deaths,
+                rules: &[Membership, MessagesPerSecond(20)],
+            },
+            Trial {
                 name: "lost messages",
                 seeds: 6,
                 generate: gossip_plans::lost_messages,
@@ -424,6 +430,12 @@ pub(crate) const STAGES: [Stage; 11] = [
                 name: "a shared voter",
                 seeds: 120,
                 generate: raft_plans::shared_voter,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "a lagging voter",
+                seeds: 40,
+                generate: raft_plans::lagging_voter,
                 rules: &[OneLeaderPerTerm],
             },
             Trial {
@@ -471,6 +483,12 @@ pub(crate) const STAGES: [Stage; 11] = [
                 name: "a shared voter",
                 seeds: 90,
                 generate: raft_plans::shared_voter,
+                rules: &[OneLeaderPerTerm],
+            },
+            Trial {
+                name: "a lagging voter",
+                seeds: 40,
+                generate: raft_plans::lagging_voter,
                 rules: &[OneLeaderPerTerm],
             },
             Trial {
@@ -525,6 +543,12 @@ pub(crate) const STAGES: [Stage; 11] = [
                 name: "a truncated log",
                 seeds: 6,
                 generate: raft_plans::truncated_log,
+                rules: LOG_SAFETY_RULES,
+            },
+            Trial {
+                name: "a deposed leader",
+                seeds: 4,
+                generate: raft_plans::deposed_leader,
                 rules: LOG_SAFETY_RULES,
             },
             Trial {

@@ -55,9 +55,11 @@ impl Clients {
                 context: VersionVector::new(),
             },
             Action::FinalGetLocal => Request::GetLocal { key },
-            Action::Get | Action::FinalGet | Action::AddToCart | Action::Swap => {
-                Request::Get { key }
-            }
+            Action::Get
+            | Action::FinalGet
+            | Action::AddToCart
+            | Action::Swap
+            | Action::SwapAt(_) => Request::Get { key },
         };
         Intent {
             id: RequestId(2 * step.number),
@@ -84,7 +86,7 @@ impl Clients {
                     _ => VersionVector::new(),
                 },
             },
-            Action::Swap => Request::CompareAndSet {
+            Action::Swap | Action::SwapAt(_) => Request::CompareAndSet {
                 key: key.clone(),
                 expected: values.first().cloned(),
                 value: self.value(read.step),
@@ -93,7 +95,10 @@ impl Clients {
         };
         Some(Intent {
             id: RequestId(2 * read.step + 1),
-            via: read.via,
+            via: match read.action {
+                Action::SwapAt(node) => node,
+                _ => read.via,
+            },
             step: read.step,
             action: read.action,
             request,

@@ -71,6 +71,8 @@ pub(crate) enum Action {
     AddToCart,
     /// A read, and then a compare-and-set that expects what was read.
     Swap,
+    /// A swap whose compare-and-set goes to this node.
+    SwapAt(NodeId),
     /// A read after the database has settled. It has to see all acknowledged writes.
     FinalGet,
     /// A final read of one node's own copy.

@@ -45,6 +45,8 @@ impl Subject for Program<'_> {
             .args(self.arguments.iter().map(|word| fill(word)))
             // Otherwise the order of a Python set differs from process to process.
             .env("PYTHONHASHSEED", "0")
+            // The Python starter relies on the buffer for what is printed before it serves.
+            .env_remove("PYTHONUNBUFFERED")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn();
