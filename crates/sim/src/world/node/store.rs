@@ -737,6 +737,10 @@ impl Process {
     pub(crate) fn check_summary(&self, env: &mut Env) {
         let Some(lane) = &self.store else { return };
         for partition in (0..lane.partitions).map(PartitionId) {
+            // A partition serves nothing during its wipe, whose end resets the totals.
+            if lane.reader.ledger().partition(partition).state == PartitionState::Wiping {
+                continue;
+            }
             // Other checks report a store that cannot be read.
             if let Ok(Some(difference)) = lane.reader.check_summary(partition) {
                 let detail = format!("node {}, {partition}: {difference}", self.node + 1);
