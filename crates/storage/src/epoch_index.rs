@@ -25,7 +25,7 @@
 //!
 //! The third holds as long as versions and epochs of a key grow together, which is the rule: a
 //! later epoch has later stamps. Coordinators whose clocks differ break it around an epoch's end.
-//! Whoever sees that (a record that wins with `e < c`, or a superseded version with `e != c`)
+//! A merge that sees that (a record that wins with `e < c`, or a superseded version with `e != c`)
 //! *forgets* the hashes of that partition in the epochs concerned, and they are rebuilt when asked
 //! for. That is cheaper, and a good deal simpler, than remembering which keys are irregular: no
 //! set, no filter, no look-up.

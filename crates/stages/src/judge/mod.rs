@@ -171,7 +171,7 @@ fn attempt(system: System, trial: &Trial, seed: u64, is_first: bool) -> Option<C
     let is_broken = |violation: &Violation| violation.kind == Kind::Broken;
     let needs_second_run = match &result {
         Ok(()) => is_first,
-        // An endless run takes long, and has to be mended in any case.
+        // An endless run takes long, and has to be fixed in any case.
         Err(violation) => !is_broken(violation) && violation.kind != Kind::Endless,
     };
     if needs_second_run {

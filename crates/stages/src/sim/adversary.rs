@@ -17,14 +17,14 @@ use crate::node::NodeId;
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Aim {
     KillLeader,
-    /// Cuts off the leader with so many other nodes, and mends all other links.
+    /// Cuts off the leader with so many other nodes, and restores all other links.
     IsolateLeader {
         followers: usize,
     },
     StartAll,
 }
 
-/// Waits for a report, and at that instant cuts off its node and mends all other links.
+/// Waits for a report, and at that instant cuts off its node and restores all other links.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Ambush {
     pub(crate) trigger: Trigger,

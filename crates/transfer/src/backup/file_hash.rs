@@ -1,7 +1,7 @@
 //! The hash of a whole data file, by which a manifest recognises damage.
 //!
 //! It does not have to resist an attacker: the cipher authenticates each block of an encrypted
-//! backup, and whoever can alter a plain file can alter its manifest too.
+//! backup, and write access to a plain file includes its manifest.
 
 use bytes::Bytes;
 use ring::digest::{Context, SHA256};
