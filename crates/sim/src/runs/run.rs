@@ -775,7 +775,11 @@ fn check_summaries(world: &mut World) {
     if has_lost_record || !world.env.violations.is_empty() {
         return;
     }
-    for process in world.machines.iter().filter_map(|it| it.process.as_ref()) {
+    for process in world
+        .machines
+        .iter()
+        .filter_map(|machine| machine.process.as_ref())
+    {
         process.check_summary(&mut world.env);
     }
 }
