@@ -833,7 +833,7 @@ impl Tables {
                 What::Removal => {
                     let old = self.active.get(&record.key);
                     // A search can find a tombstone twice.
-                    if old.is_none_or(|it| !it.gone) {
+                    if old.is_none_or(|entry| !entry.gone) {
                         (self.summary).note(segment, (accepted, &payload), old, &self.acceptors);
                     }
                     self.active.put_gone(partition, record, payload);

@@ -28,7 +28,7 @@ fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
                 DAY_MS
             };
             let op = Op::Put {
-                key: database.map_or(name.clone(), |it| key_in(it, &name)),
+                key: database.map_or(name.clone(), |number| key_in(number, &name)),
                 value: vec![0; VALUE_BYTES].into(),
                 expires_at_ms: Some(now_ms + ttl_ms),
             };
@@ -62,12 +62,17 @@ fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
 }
 
 fn bytes_read(trio: &Trio) -> u64 {
-    trio.nodes.values().map(|it| it.engine.bytes_read()).sum()
+    trio.nodes
+        .values()
+        .map(|node| node.engine.bytes_read())
+        .sum()
 }
 
 fn count(trio: &mut Trio, database: Option<u8>) -> u64 {
     let count_in = |partition| {
-        let prefix = database.map_or(Bytes::new(), |it| Bytes::copy_from_slice(&prefix(it)));
+        let prefix = database.map_or(Bytes::new(), |number| {
+            Bytes::copy_from_slice(&prefix(number))
+        });
         if database.is_some() && trio.node(1).core.partition_of(&prefix) != partition {
             return 0;
         }

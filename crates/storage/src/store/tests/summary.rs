@@ -64,10 +64,14 @@ fn index_entries(bench: &Bench) -> usize {
 fn due(store: &Store, until_ms: u64) -> Vec<u64> {
     let mut next = Some(Deadline::default());
     let mut found = Vec::new();
-    while let Some(from) = next.filter(|it| it.at_ms <= until_ms) {
+    while let Some(from) = next.filter(|next| next.at_ms <= until_ms) {
         let page = store.reader().due_page(ONLY, (&from, until_ms), (3, 100));
         let page = page.unwrap().unwrap();
-        found.extend(page.records.iter().filter_map(|it| it.expires_at_ms));
+        found.extend(
+            page.records
+                .iter()
+                .filter_map(|record| record.expires_at_ms),
+        );
         next = page.next;
     }
     found
