@@ -520,6 +520,9 @@ impl Scrub {
             if !is_there && !is_settled(reader, self.partition, epoch) {
                 // Else what comes back would be taken for what is there.
                 reader.shared.cache.forget(&row.key);
+                let tables = &mut *reader.shared.tables.write();
+                let segment = tables.active.segment();
+                tables.summary.note_loss(segment, self.partition, &row.key);
                 step.findings.push(ScrubFinding::Lost { epoch, row });
             }
         }

@@ -18,7 +18,7 @@ fn options() -> ScrubOptions {
     }
 }
 
-fn findings(store: &Store) -> Vec<ScrubFinding> {
+pub(super) fn findings(store: &Store) -> Vec<ScrubFinding> {
     let mut scrub = Scrub::new(P, options());
     let mut all = Vec::new();
     loop {

@@ -271,3 +271,22 @@ fn a_count_reads_only_the_expired_records_that_have_changed() {
         assert!(store.shared.expired.lock()[&ONLY].memory_bytes() <= 64 * 1024);
     }
 }
+
+#[test]
+fn a_lost_record_that_the_scrub_has_found_counts_once_after_its_return() {
+    let bench = bench(1);
+    let mut store = open(&bench);
+    write(&mut store, 0..3, 100);
+    flush(&mut store);
+    let lost = engine_key(ONLY, Keyspace::Eventual, b"00001");
+    bench
+        .engine
+        .ingest(&mut [(lost, None)].into_iter())
+        .unwrap();
+    assert_eq!(super::scrub::findings(&store).len(), 1);
+    write(&mut store, 1..2, 100);
+    flush(&mut store);
+    store.tick(SECOND_NS).unwrap();
+    work(&store);
+    assert_eq!(keys(&store), Ok(3));
+}
