@@ -3,6 +3,8 @@
 
     python3 e2e/readme.py BINARY
 
+It also runs the two recipes of docs/start.md that three hosts need, and the commands in the table "How it works".
+
 A comment that begins with a quotation states a part of its command's output. `cargo` stands for the binary and runs no
 tests, and `scp` copies between the hosts' directories. A block that this script does not know fails it. It needs
 HAProxy, redis-cli, openssl, and what hosts.py needs.
@@ -26,8 +28,9 @@ from harness import PATIENCE_S, Client, wait
 from hosts import Host, network
 
 README = Path(__file__).resolve().parents[1] / "README.md"
+GUIDE = README.parent / "docs/start.md"
 #: How each block begins, in the order of the README.
-BEGINNINGS = ("cargo run", "cargo install", "mkdir ~/db", "cd ~/db", "scp -p db1:", "mydatastore lab", "redis-cli -p")
+BEGINNINGS = ("cargo run", "cargo install", "cd ~/db", "mydatastore lab", "redis-cli -p")
 #: A stated result with these words may take several attempts.
 DELAYED = "after a moment"
 
@@ -46,9 +49,26 @@ cp "$1" "$(path "$2")" "$(path "$3")"
 """
 
 
-def blocks_of_the_readme() -> list[list[str]]:
+def blocks_of(page: Path) -> list[list[str]]:
     """The lines of each block."""
-    blocks = [text.splitlines() for text in re.findall(r"^ *```.*\n((?s:.*?))^ *```", README.read_text(), re.MULTILINE)]
+    return [text.splitlines() for text in re.findall(r"^ *```.*\n((?s:.*?))^ *```", page.read_text(), re.MULTILINE)]
+
+
+def block_of_the_guide(beginning: str) -> list[str]:
+    found = [block for block in blocks_of(GUIDE) if block[0].startswith(beginning)]
+    if len(found) != 1:
+        sys.exit(f"FAILED: {GUIDE.name} has {len(found)} blocks that begin with: {beginning}")
+    return found[0]
+
+
+def commands_of_the_table() -> list[str]:
+    table = README.read_text().partition(stated("| `mydatastore ...` | Chapter |\n"))[2].partition("\n\n")[0]
+    _rule, *rows = table.splitlines()
+    return [f"mydatastore {row.split('|')[3].strip(' `')}" for row in rows]
+
+
+def blocks_of_the_readme() -> list[list[str]]:
+    blocks = blocks_of(README)
     if len(blocks) != len(BEGINNINGS):
         sys.exit(f"FAILED: the README has {len(blocks)} blocks, and this script knows {len(BEGINNINGS)}")
     for block, beginning in zip(blocks, BEGINNINGS, strict=True):
@@ -156,6 +176,10 @@ def try_the_lab(user: User, start: list[str], experiment: list[str]) -> None:
     user.await_output(stated("ready: 3 of 3 nodes"))
     await_web_ui()
     user.run_and_check(experiment)
+    user.run([stated("mydatastore lab start-node 3")])
+    for command in commands_of_the_table():
+        # Some of them fail until node 3 has rejoined.
+        wait(command, functools.partial(user.run, [command]), pause_s=0.5)
     press_ctrl_c(lab)
 
 
@@ -163,7 +187,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path)
     args = parser.parse_args()
-    first_node, install, secrets, start, proxy, lab, experiment = blocks_of_the_readme()
+    first_node, install, start, lab, experiment = blocks_of_the_readme()
+    secrets = block_of_the_guide("mkdir ~/db")
+    proxy = block_of_the_guide("scp -p db1:")
     path = os.environ["PATH"]
     with network(args.binary) as (app, hosts):
         # The README has to pass the password itself.

@@ -78,6 +78,45 @@ test('the starter fails with the run of the native judge, which is drawn', async
   await close()
 })
 
+/** Runs in the page. Returns the pairs of visible texts in the drawing that cover each other. */
+function overlappingLabels() {
+  const labels = [...document.querySelectorAll('.failure svg text')]
+    .filter((text) => text.checkVisibility({ opacityProperty: true }))
+    .map((text) => ({ words: text.textContent, box: text.getBoundingClientRect() }))
+    .filter(({ box }) => box.width > 0)
+  /** @param {DOMRect} a @param {DOMRect} b */
+  const overlap = (a, b) => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom
+  return labels.flatMap((label, place) =>
+    labels
+      .slice(0, place)
+      .filter((other) => overlap(label.box, other.box))
+      .map((other) => [label.words, other.words]),
+  )
+}
+
+test('a crowded run fills the timeline, and no label covers another', async () => {
+  const chatter = `export default class {
+    heard = 0
+    onRequest() {}
+    constructor(ctx) { for (const peer of ctx.peers) ctx.send(peer, { type: 'greeting' }) }
+    onMessage(ctx) { if (++this.heard === ctx.peers.length) throw 'enough' }
+  }`
+  const { page, close } = await visit()
+  for (const stage of [4, 9, 10]) {
+    await page.goto(new URL(`?stage=${stage}`, page.url()).href)
+    assert.match(await check(page, chatter), /enough/)
+    const timeline = await page.locator('.spacetime').boundingBox()
+    const hand = await page.locator('.spacetime .hand').boundingBox()
+    assert.ok(timeline && hand && hand.x - timeline.x > 0.8 * timeline.width)
+    assert.ok((await page.locator('.token text').count()) > 0)
+    for (let step = 0; step < 5; step++) {
+      assert.deepEqual(await page.evaluate(overlappingLabels), [])
+      await page.getByRole('button', { name: 'Previous event' }).click()
+    }
+  }
+  await close()
+})
+
 test('a pass survives a reload, and a file takes it to another browser and to a teacher', async () => {
   const home = await visit()
   assert.match(await check(home.page, SOLUTION), /^Passed/)

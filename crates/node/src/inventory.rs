@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use mds_commands::{bytes_in_pages, type_name};
 use mds_storage::pace::Pace;
-use mds_storage::store::{self, NoTotals, StoreError, StoreReader};
+use mds_storage::store::{NoTotals, StoreError, StoreReader, Usage};
 use mds_types::database::{LIBRARIES, database_of};
 use mds_types::{PartitionId, Record};
 
@@ -59,32 +59,34 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// The totals that the store keeps, in which an expired key counts until it is deleted. It
-    /// reads no record, and has no big keys.
+    /// Adds a partition from the totals that the store keeps, without its big keys.
     ///
     /// # Errors
-    /// If a partition has no totals.
-    pub fn kept(reader: &StoreReader, partitions: &[PartitionId]) -> Result<Inventory, NoTotals> {
-        let totals_of = |kept: store::Totals| Totals {
-            keys: kept.keys,
-            bytes: kept.live_bytes + kept.page_bytes,
-            tombstones: kept.tombstones + kept.flushed_records,
-            tombstone_bytes: kept.tombstone_bytes + kept.flushed_bytes,
+    /// If the partition has no totals.
+    pub fn add_totals(
+        &mut self,
+        reader: &StoreReader,
+        partition: PartitionId,
+        wall_ms: u64,
+        pace: &dyn Pace,
+    ) -> Result<(), NoTotals> {
+        let totals_of = |usage: Usage| Totals {
+            keys: usage.census.keys,
+            bytes: usage.live_bytes,
+            tombstones: usage.dead_records,
+            tombstone_bytes: usage.dead_bytes,
         };
-        let mut inventory = Inventory::default();
-        for partition in partitions {
-            let kept = reader.totals(*partition)?.into_iter();
-            let used = kept.filter(|(_, kept)| kept.bytes() > 0);
-            let totals = used.map(|(database, kept)| (database, totals_of(kept)));
-            inventory.partitions.insert(*partition, totals.collect());
-        }
-        Ok(inventory)
+        let all = reader.usage(partition, wall_ms, pace)?.into_iter();
+        let totals = all.map(|(database, usage)| (database, totals_of(usage)));
+        let used = totals.filter(|(_, totals)| *totals != Totals::default());
+        self.partitions.insert(partition, used.collect());
+        Ok(())
     }
 
     /// The size of all records, including tombstones.
     pub fn bytes(&self) -> u64 {
         let totals = self.partitions.values().flat_map(BTreeMap::values);
-        totals.map(|it| it.bytes + it.tombstone_bytes).sum()
+        totals.map(|part| part.bytes + part.tombstone_bytes).sum()
     }
 
     /// Reads a partition and adds it. `on_page` gets the number of records of each page.

@@ -2,11 +2,11 @@
 //!
 //! **Invariants**
 //!
-//! 1. Records are read only on request, by one thread at a time, which yields to client requests.
+//! 1. A count runs only on request, on one thread for each scope, which yields to client requests.
 //! 2. With [`Recount::IfDue`], counting takes at most 1 / [`REST_TIMES`] of the time.
 //! 3. A caller waits for [`WAIT_MAX`] at most. It then gets the previous count, and the progress.
-//! 4. Beyond [`SMALL_BYTES`], totals come from the store, and [`Recount::IfDue`] looks for big keys
-//!    again only when the data has doubled or halved.
+//! 4. Totals come from the store if it has them. Beyond [`SMALL_BYTES`], [`Recount::IfDue`] then
+//!    looks for big keys again only when the data has doubled or halved.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use mds_node::inventory::Inventory;
 use mds_storage::pace::Pace as _;
-use mds_storage::store::{NoTotals, StoreReader};
+use mds_storage::store::{NoTotals, StoreReader, Totals};
 use mds_types::PartitionId;
 use tokio::sync::watch;
 
@@ -32,7 +32,7 @@ const WAIT_MAX: Duration = Duration::from_millis(800);
 /// A count pauses generously for this long in total, because a person waits for it.
 const PATIENCE: Duration = Duration::from_millis(200);
 
-/// Data of up to this size is read for its totals too, which then leave out expired keys.
+/// In data of up to this size, the web UI keeps the big keys current.
 const SMALL_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The unit of `st_blocks`.
@@ -82,6 +82,14 @@ pub struct Progress {
 #[derive(Clone)]
 pub(super) struct UsageMeter {
     data_dir: PathBuf,
+    totals: Counter,
+    big_keys: Counter,
+}
+
+/// Runs the counts of one scope.
+#[derive(Clone)]
+struct Counter {
+    scope: CountScope,
     requests: Arc<RequestThreads>,
     count: watch::Sender<Count>,
     /// When the next count is due, in monotonic nanoseconds.
@@ -90,11 +98,16 @@ pub(super) struct UsageMeter {
 
 impl UsageMeter {
     pub(super) fn new(data_dir: PathBuf, requests: Arc<RequestThreads>) -> UsageMeter {
-        UsageMeter {
-            data_dir,
+        let counter = |scope, requests| Counter {
+            scope,
             requests,
             count: watch::Sender::default(),
             due_ns: Arc::default(),
+        };
+        UsageMeter {
+            data_dir,
+            totals: counter(CountScope::Totals, requests.clone()),
+            big_keys: counter(CountScope::BigKeys, requests),
         }
     }
 
@@ -116,39 +129,42 @@ impl UsageMeter {
         reader: &StoreReader,
         partitions: Vec<PartitionId>,
     ) -> Count {
-        match (Inventory::kept(reader, &partitions), scope) {
-            (Ok(kept), _) if kept.bytes() <= SMALL_BYTES => {}
-            (Ok(kept), CountScope::Totals) => {
-                return Count {
-                    latest: Some((clock::now().wall_ms(), Arc::new(kept))),
-                    running: None,
-                };
+        let counter = match (scope, stored_bytes(reader, &partitions)) {
+            (CountScope::Totals, Ok(_) | Err(NoTotals::Replaying)) => {
+                // The caller may be waiting for a count that began before the store had totals.
+                if self.totals.count.borrow().latest.is_none() {
+                    recount = Recount::Now;
+                }
+                &self.totals
             }
-            (Ok(kept), CountScope::BigKeys) => {
-                let read = (self.count.borrow().latest.as_ref()).map_or(0, |(_, it)| it.bytes());
-                if recount == Recount::IfDue && (read / 2..read * 2).contains(&kept.bytes()) {
+            (CountScope::BigKeys, Ok(bytes)) => {
+                if recount == Recount::IfDue
+                    && bytes > SMALL_BYTES
+                    && self.big_keys.has_counted_about(bytes)
+                {
                     recount = Recount::No;
                 }
+                &self.big_keys
             }
-            (Err(NoTotals::Replaying), CountScope::Totals) => {
-                // A caller asks again at once while a count is running.
-                tokio::time::sleep(WAIT_MAX).await;
-                let kept = Inventory::kept(reader, &partitions).ok();
-                let progress = Progress {
-                    partitions: partitions.len(),
-                    ..Progress::default()
-                };
-                return Count {
-                    running: kept.is_none().then_some(progress),
-                    latest: kept.map(|it| (clock::now().wall_ms(), Arc::new(it))),
-                };
-            }
-            (Err(_), _) => {}
-        }
-        self.read_if_wanted(recount, reader, partitions).await
+            // One read of all records serves both scopes.
+            (_, Err(_)) => &self.big_keys,
+        };
+        counter.read_if_wanted(recount, reader, partitions).await
+    }
+}
+
+impl Counter {
+    /// Whether the latest count has found this size, within a factor of two.
+    fn has_counted_about(&self, bytes: u64) -> bool {
+        let count = self.count.borrow();
+        let counted = count
+            .latest
+            .as_ref()
+            .map_or(0, |(_, latest)| latest.bytes());
+        (counted / 2..counted * 2).contains(&bytes)
     }
 
-    /// Reads these partitions if `recount` says so, and returns the latest count.
+    /// Counts these partitions if `recount` says so, and returns the latest count.
     async fn read_if_wanted(
         &self,
         recount: Recount,
@@ -192,9 +208,15 @@ impl UsageMeter {
         let mut inventory = Inventory::default();
         let mut failure = None;
         for partition in partitions {
-            let on_page = |records| self.advance(|it| it.records += records as u64);
-            let read = inventory.read(reader, *partition, began.wall_ms(), &pace, on_page);
-            failure = failure.or(read.err());
+            let has_totals = self.scope == CountScope::Totals
+                && inventory
+                    .add_totals(reader, *partition, began.wall_ms(), &pace)
+                    .is_ok();
+            if !has_totals {
+                let on_page = |records| self.advance(|progress| progress.records += records as u64);
+                let read = inventory.read(reader, *partition, began.wall_ms(), &pace, on_page);
+                failure = failure.or(read.err());
+            }
             self.advance(|it| it.partitions_done += 1);
         }
         if let Some(error) = failure {
@@ -216,6 +238,16 @@ impl UsageMeter {
             false
         });
     }
+}
+
+/// The size of all records of these partitions. It reads no file.
+fn stored_bytes(reader: &StoreReader, partitions: &[PartitionId]) -> Result<u64, NoTotals> {
+    let mut bytes = 0;
+    for partition in partitions {
+        let totals = reader.totals(*partition)?;
+        bytes += totals.values().map(Totals::bytes).sum::<u64>();
+    }
+    Ok(bytes)
 }
 
 /// What `du` says of a file or directory. A file that vanishes meanwhile counts as empty.

@@ -7,13 +7,16 @@ import { Folds } from '../../http/page/js/lab/folds.js'
 import { Run } from '../../http/page/js/lab/run.js'
 import { Scene } from '../../http/page/js/lab/scene.js'
 import { historyBars } from './history.js'
+import { thinOutLabels } from './labels.js'
 
 /** @typedef {import('../../http/page/js/lab/types.js').Happening} Happening */
 
 /** The story goes back by so many sentences. */
 const STORY_MAX = 60
-/** At first, this share of the diagram shows what has led to the violation. */
-const PAST_SHARE = 0.88
+/** At first, the diagram shows at most so many messages before the violation. */
+const MESSAGES_IN_VIEW = 48
+/** The lab's ring without its band of partitions, which is hidden here. */
+const RING_VIEW_BOX = '-220 -222 440 444'
 
 /** A run in which the player stops at every event that has a sentence. */
 class ToldRun extends Run {
@@ -37,6 +40,13 @@ class FailureScene extends Scene {
     this.onMove = onMove
     this.shownSentences = -1
     this.layers.hidden = true
+    this.picture.root.setAttribute('viewBox', RING_VIEW_BOX)
+  }
+
+  /** @param {number} [at] */
+  draw(at) {
+    super.draw(at)
+    thinOutLabels(this.picture.root)
   }
 
   /** Leaves the keys to an editor or to tabs beside the drawing. @param {KeyboardEvent} event */
@@ -85,7 +95,8 @@ export function draw(root, recording) {
   scene.show(run, { key: culprit?.key })
   scene.seen = run.until
   const moment = Math.min(culprit?.end ?? Infinity, run.until)
-  scene.time.draw(moment, run.until, '', PAST_SHARE)
+  const sent = events.filter((event) => event.kind === 'message' && event.at < moment)
+  scene.time.frame(sent.slice(-MESSAGES_IN_VIEW)[0]?.at ?? 0, moment)
   scene.go(moment)
   return { events, close: () => scene.close() }
 }

@@ -9,7 +9,8 @@ pub use crate::cli::{Setup, Subject, check_subject, help_of_check, print};
 pub use crate::judge::{Progress, Seeds};
 pub use crate::report::verdict::Verdict;
 pub use crate::sim::call::{EFFECTS_MAX, Trouble};
-use crate::{Context, Node, NodeId, RequestId, Value};
+pub use crate::size::size_of as bytes_of;
+use crate::{Context, Node, NodeId, RequestId};
 
 /// What a host needs of a [`Context`] beyond a student's calls.
 pub trait Hosted {
@@ -38,9 +39,4 @@ impl<N: Node> Hosted for Context<'_, N> {
 /// The number that identifies a request in its run.
 pub fn number_of(id: RequestId) -> u32 {
     id.0
-}
-
-/// The bytes that a value counts in a budget.
-pub fn bytes_of(value: &Value) -> usize {
-    crate::size::size_of(value)
 }

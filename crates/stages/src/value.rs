@@ -56,7 +56,9 @@ impl Value {
 impl Hash for Value {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         const ZEROS: [u8; 64] = [0; 64];
-        hasher.write_u32(self.number);
+        // Blocks count in full. The empty one keeps the next from being taken for a list's items.
+        hasher.write(&[]);
+        hasher.write(&self.number.to_ne_bytes());
         let mut padding = self.bytes.saturating_sub(size_of::<u32>());
         while padding > 0 {
             let length = padding.min(ZEROS.len());
@@ -64,7 +66,7 @@ impl Hash for Value {
             padding -= length;
         }
         for &item in self.items.iter() {
-            hasher.write_u32(item);
+            hasher.write(&item.to_ne_bytes());
         }
     }
 }

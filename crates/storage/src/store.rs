@@ -115,11 +115,15 @@ pub use self::pin::{PageLimit, Pin, PinnedPage, Since};
 pub use self::reader::{Lookup, StoreReader};
 pub use self::replaced::Previous;
 pub use self::rows::RowPage;
-pub use self::scrub::{RangeOf, Scrub, ScrubFinding, ScrubOptions, ScrubStep, SettledRange};
+pub use self::scrub::{
+    RangeOf, Scrub, ScrubFinding, ScrubOptions, ScrubStep, SettledRange, SettledRows,
+};
 pub use self::sequence::{Acceptors, Applied, SequenceRefusal};
 pub use self::shared::StoreStats;
 pub use self::stored_page::{StoredPage, StoredRecord};
-pub use self::summary::{Deadline, Describe, DuePage, Facts, NoTotals, PartitionTotals, Totals};
+pub use self::summary::{
+    Deadline, Describe, DuePage, Facts, NoTotals, PartitionTotals, Totals, Usage,
+};
 pub use self::watermarks::{SettleOutcome, Settlement};
 pub use self::wipe::WipeProgress;
 pub use crate::epoch_index::Leaves;
@@ -829,7 +833,7 @@ impl Tables {
                 What::Removal => {
                     let old = self.active.get(&record.key);
                     // A search can find a tombstone twice.
-                    if old.is_none_or(|it| !it.gone) {
+                    if old.is_none_or(|entry| !entry.gone) {
                         (self.summary).note(segment, (accepted, &payload), old, &self.acceptors);
                     }
                     self.active.put_gone(partition, record, payload);

@@ -330,6 +330,11 @@ impl AntiEntropy {
             {
                 cx.ask_for(ticket.reply_to, id, SyncQuery::Stream(next));
             }
+            if let (SyncQuery::Range(query), SyncAnswer::Range(page)) = (question, &answer)
+                && let Some(peer) = cx.peer(link)
+            {
+                self.on_range_served(cx, peer, query, page);
+            }
             return self.answer(cx, link, ticket.id, status, answer);
         }
         let id = ticket.id;

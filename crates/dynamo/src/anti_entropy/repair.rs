@@ -498,11 +498,6 @@ impl RepairOp {
     }
 }
 
-/// The merge law's order of two rows of one key.
-pub(super) fn rank(row: &IndexRow) -> (Version, Kind, Digest) {
-    (row.version, row.kind, row.digest)
-}
-
 pub(super) fn row_of(partition: PartitionId, row: Row) -> Option<IndexRow> {
     let kind = u8::try_from(row.kind).ok()?;
     Some(IndexRow {

@@ -20,7 +20,7 @@
 //! the partition's replicas holds and this one lacks was lost here, and is merged as
 //! `Purpose::Rebuild`; the proof stands with the store's `Scrub`. What only this replica holds is
 //! *reported and kept*. Each replica repairs only itself: what another one lacks is for its own
-//! pass to find.
+//! scrub to find. The pages of the first replica also count for the others ([`coverage`]).
 //!
 //! **The same past** is a matter of moments, because watermarks rise several times an hour and not
 //! everywhere at once. If the replicas' watermarks differ, the scrub reads the page again a little
@@ -30,8 +30,10 @@
 //! [`SCRUB_LOOKS_MAX`]: crate::sync_io::SCRUB_LOOKS_MAX
 
 mod compare;
+mod coverage;
 mod fetch;
 mod schedule;
+mod sharing;
 mod standstill;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +52,7 @@ use crate::ticker::{QUIET_TICK_NS, TICK_NS};
 use crate::wire::{Message, encoded_len};
 
 use compare::Difference;
+use coverage::Coverage;
 use schedule::Schedule;
 use standstill::Standstill;
 
@@ -110,25 +113,67 @@ pub(super) struct Scrubbing {
     /// When the next pass is due.
     pub(super) due_ns: Option<u64>,
     pass: Option<Pass>,
+    coverage: BTreeMap<PartitionId, Coverage>,
+    /// The walk over a gap in the coverage. The pass waits for it.
+    gap: Option<Walk>,
+    is_step_in_flight: bool,
+    /// Since the last pass, some settled records were not compared with all other replicas.
+    is_incomplete: bool,
     /// Up to when what was read so far uses up the rate.
     paced_until_ns: u64,
     standstill: Option<Standstill>,
     pub(super) stats: ScrubStats,
 }
 
+impl Scrubbing {
+    /// The walk to which the current step belongs.
+    fn walk(&mut self) -> Option<&mut Walk> {
+        let of_pass = self.pass.as_mut().map(|pass| &mut pass.walk);
+        self.gap.as_mut().or(of_pass)
+    }
+
+    fn has_work_at(&self, now_ns: u64) -> bool {
+        self.gap.is_some() || self.pass.as_ref().is_some_and(|pass| pass.is_due(now_ns))
+    }
+
+    /// A tick's worth may be read ahead of time: the scrub runs only in ticks.
+    fn is_paced_at(&self, now_ns: u64) -> bool {
+        self.paced_until_ns > now_ns + TICK_NS
+    }
+}
+
 #[derive(Debug)]
 struct Pass {
     schedule: Schedule,
+    walk: Walk,
+    /// When the walk may begin.
+    due_ns: u64,
+    before: ScrubStats,
+}
+
+impl Pass {
+    fn is_due(&self, now_ns: u64) -> bool {
+        self.due_ns <= now_ns + TICK_NS
+    }
+}
+
+/// A walk within one partition.
+#[derive(Debug)]
+struct Walk {
     at: Scrub,
-    options: ScrubOptions,
-    /// The step under way.
-    step: Option<u64>,
     tries: u32,
     /// The rest of the partition is not compared: the others have another past.
     is_apart: bool,
-    /// Some settled records were not compared with all other replicas.
-    is_incomplete: bool,
-    before: ScrubStats,
+}
+
+impl Walk {
+    fn new(at: Scrub) -> Walk {
+        Walk {
+            at,
+            tries: 0,
+            is_apart: false,
+        }
+    }
 }
 
 /// A step of a pass in flight.
@@ -186,16 +231,13 @@ impl ScrubOp {
 impl AntiEntropy {
     /// Time for the scrub: begins a pass when one is due, and goes on with it.
     pub(super) fn tick_scrub(&mut self, cx: &mut Context<'_>) {
-        let interval_ns = cx.config.scrub_interval_ms.saturating_mul(1_000_000);
+        let interval_ns = interval_ns(cx);
         if interval_ns == 0 {
             return;
         }
         let first_ns = cx.now.mono_ns + interval_ns.min(FIRST_PASS_NS);
         let due_ns = *self.scrub.due_ns.get_or_insert(first_ns);
-        if self.scrub.pass.is_none() {
-            if cx.now.mono_ns < due_ns {
-                return;
-            }
+        if self.scrub.pass.is_none() && cx.now.mono_ns >= due_ns {
             self.scrub.due_ns = Some(cx.now.mono_ns + interval_ns);
             let options = scrub_options(cx);
             let interval_ms = cx.config.scrub_interval_ms;
@@ -206,12 +248,8 @@ impl AntiEntropy {
             };
             self.scrub.pass = Some(Pass {
                 schedule,
-                at: Scrub::new(first, options),
-                options,
-                step: None,
-                tries: 0,
-                is_apart: false,
-                is_incomplete: false,
+                walk: Walk::new(Scrub::new(first, options)),
+                due_ns: cx.now.mono_ns,
                 before: self.scrub.stats,
             });
         }
@@ -235,21 +273,25 @@ impl AntiEntropy {
     /// Whether nothing of the scrub is to be done in the next ticks.
     pub(super) fn is_scrub_resting(&self, now_ns: u64) -> bool {
         let scrub = &self.scrub;
-        scrub.pass.is_none() || scrub.paced_until_ns > now_ns + QUIET_TICK_NS + TICK_NS
+        let next_ns = now_ns + QUIET_TICK_NS;
+        !scrub.has_work_at(next_ns) || scrub.is_paced_at(next_ns)
     }
 
-    /// Begins the next step, if there is a pass and the rate allows it.
+    /// Begins the next step, if one is due and the rate allows it.
     fn scrub_on(&mut self, cx: &mut Context<'_>) {
-        let scrub = &mut self.scrub;
-        // A tick's worth may be read ahead of time: the scrub runs only in ticks.
-        let is_paced = scrub.paced_until_ns > cx.now.mono_ns + TICK_NS;
-        let Some(pass) = scrub.pass.as_mut().filter(|pass| pass.step.is_none()) else {
-            return;
-        };
-        if is_paced {
+        if self.scrub.is_step_in_flight || self.scrub.is_paced_at(cx.now.mono_ns) {
             return;
         }
-        let at = pass.at.clone();
+        // The tries of a page share a standstill, so no gap comes between them.
+        if self.scrub.gap.is_none() && self.scrub.standstill.is_none() {
+            self.apply_coverage(cx);
+        }
+        let scrub = &mut self.scrub;
+        let has_work = scrub.has_work_at(cx.now.mono_ns);
+        let Some(walk) = scrub.walk().filter(|_| has_work) else {
+            return;
+        };
+        let at = walk.at.clone();
         let op = ScrubOp {
             phase: Phase::Own,
             due_ns: cx.now.mono_ns + STEP_TIMEOUT_NS,
@@ -261,7 +303,7 @@ impl AntiEntropy {
             before: scrub.stats,
         };
         let id = self.ops.insert(SyncOp::Scrub(Box::new(op)));
-        pass.step = Some(id);
+        scrub.is_step_in_flight = true;
         self.deadlines.insert(cx.now.mono_ns + STEP_TIMEOUT_NS, id);
         cx.ask(id, SyncQuery::Scrub(Box::new(at)));
     }
@@ -287,20 +329,24 @@ impl AntiEntropy {
         let next = schedule.and_then(|schedule| self.next_scrubbed(schedule, Some(partition)));
         let scrub = &mut self.scrub;
         scrub.standstill = None;
+        scrub.is_step_in_flight = false;
+        if let (Some((at, false)), Some(walk)) = (behind, scrub.walk()) {
+            walk.at = at;
+            walk.tries = 0;
+            return;
+        }
+        if scrub.gap.take().is_some() {
+            return;
+        }
         let Some(pass) = &mut scrub.pass else { return };
-        pass.step = None;
-        pass.tries = 0;
-        match (behind, next) {
-            (Some((at, false)), _) => pass.at = at,
-            (_, Some((next, due_ns))) => {
-                scrub.paced_until_ns = scrub.paced_until_ns.max(due_ns);
-                pass.is_apart = false;
-                pass.options = options;
-                pass.at = Scrub::new(next, options);
+        match next {
+            Some((next, due_ns)) => {
+                pass.due_ns = due_ns;
+                pass.walk = Walk::new(Scrub::new(next, options));
             }
-            (_, None) => {
+            None => {
                 scrub.stats.passes += 1;
-                if pass.is_incomplete {
+                if std::mem::take(&mut scrub.is_incomplete) {
                     scrub.stats.incomplete_passes += 1;
                     tracing::warn!(
                         "the scrub is incomplete: some records were not compared with all other \
@@ -331,15 +377,16 @@ impl AntiEntropy {
             self.begin_standstill(cx.now.mono_ns, op.partition);
         }
         let scrub = &mut self.scrub;
-        let Some(pass) = &mut scrub.pass else { return };
-        pass.step = None;
-        pass.tries += 1;
-        let rest_ns = RETRY_NS * u64::from(pass.tries);
+        scrub.is_step_in_flight = false;
+        let Some(walk) = scrub.walk() else { return };
+        walk.tries += 1;
+        let gives_up = walk.tries >= TRIES_MAX;
+        walk.is_apart |= gives_up;
+        let rest_ns = RETRY_NS * u64::from(walk.tries);
         scrub.paced_until_ns = scrub.paced_until_ns.max(cx.now.mono_ns + rest_ns + TICK_NS);
-        if pass.tries >= TRIES_MAX {
+        if gives_up {
             scrub.stats.skipped += 1;
-            pass.is_apart = true;
-            pass.is_incomplete = true;
+            scrub.is_incomplete = true;
             tracing::info!(
                 partition = %op.partition,
                 "the scrub skipped the verified records of a partition, because other replicas are \
@@ -414,22 +461,23 @@ impl AntiEntropy {
     fn take_step(&mut self, cx: &mut Context<'_>, id: u64, next: Scrub, step: ScrubStep) {
         let partition = next.partition();
         self.pace_scrub(cx, &step);
-        let lost = self.take_findings(cx, partition, step.findings);
-        let is_apart = self.scrub.pass.as_ref().is_none_or(|pass| pass.is_apart);
+        let lost = self.take_findings(cx, partition, step.findings, next.options().dead_by_ms);
+        let is_apart = self.scrub.walk().is_none_or(|walk| walk.is_apart);
         let is_stable = cx.rings.stage() == RingStage::Stable;
-        let replicas = self.progress.get(&partition).into_iter();
-        let can_ask_all = replicas
-            .flat_map(Progress::members)
-            .all(|node| cx.is_usable(node));
-        if let Some(pass) = &mut self.scrub.pass {
-            pass.is_incomplete |= step.range.is_some() && !(is_stable && can_ask_all);
-        }
+        self.scrub.is_incomplete |=
+            step.range.is_some() && !self.can_compare_with_all(cx, partition);
         let Some(op) = self.scrub_op(id) else { return };
         op.next = Some((next, step.is_done));
         op.range = step.range.filter(|_| is_stable && !is_apart);
         op.lost = lost;
         let others = self.others(cx, partition);
         self.ask_for_lost(cx, id, others);
+    }
+
+    fn can_compare_with_all(&self, cx: &Context<'_>, partition: PartitionId) -> bool {
+        let progress = self.progress.get(&partition);
+        let mut members = progress.into_iter().flat_map(Progress::members);
+        cx.rings.stage() == RingStage::Stable && members.all(|node| cx.is_usable(node))
     }
 
     fn pace_scrub(&mut self, cx: &mut Context<'_>, step: &ScrubStep) {
@@ -446,6 +494,7 @@ impl AntiEntropy {
         cx: &mut Context<'_>,
         partition: PartitionId,
         findings: Vec<ScrubFinding>,
+        dead_by_ms: u64,
     ) -> BTreeMap<Bytes, (Epoch, IndexRow)> {
         let mut lost: BTreeMap<Bytes, (Epoch, IndexRow)> = BTreeMap::new();
         let mut dead = Vec::new();
@@ -487,9 +536,7 @@ impl AntiEntropy {
         if !dead.is_empty() {
             // A pass may take a day. If it began while most clocks were ahead, and they are right
             // by now, what it took for expired is alive.
-            let now_ms = scrub_options(cx).dead_by_ms;
-            let pass = self.scrub.pass.as_ref();
-            let dead_by_ms = pass.map_or(0, |pass| pass.options.dead_by_ms.min(now_ms));
+            let dead_by_ms = dead_by_ms.min(scrub_options(cx).dead_by_ms);
             cx.order(LedgerOrder::CollectDead {
                 partition,
                 dead,
@@ -505,6 +552,10 @@ impl AntiEntropy {
         let members = progress.into_iter().flat_map(Progress::members);
         members.filter(|node| cx.is_usable(*node)).collect()
     }
+}
+
+fn interval_ns(cx: &Context<'_>) -> u64 {
+    cx.config.scrub_interval_ms.saturating_mul(1_000_000)
 }
 
 /// What is dead by now on all clocks, and what may not be so for long. The floor follows the

@@ -450,7 +450,7 @@ fn range_reply(id: u64, status: Status, answer: RangeAnswer) -> RangeReply {
     };
     let verdict = match answer {
         RangeAnswer::OtherPast => Verdict::NotHere,
-        RangeAnswer::Equal => Verdict::Equal,
+        RangeAnswer::Equal { .. } => Verdict::Equal,
         RangeAnswer::Differs(hashes) => {
             let bytes: Vec<u8> = hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect();
             reply.hashes = bytes.into();

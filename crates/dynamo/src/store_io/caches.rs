@@ -56,7 +56,7 @@ impl CacheWatch {
                 volatile_bytes: totals.volatile_bytes,
             })
         };
-        let watched = (0..DATABASE_COUNT).filter(|it| self.databases & (1 << it) != 0);
+        let watched = (0..DATABASE_COUNT).filter(|database| self.databases & (1 << database) != 0);
         watched.filter_map(size_of).collect()
     }
 }

@@ -15,7 +15,7 @@ use mds_protocol::verification;
 use mds_storage::IndexRow;
 use mds_storage::pace::Pace;
 use mds_storage::store::{
-    Leaves, PartitionState, RangeOf, Scrub, ScrubStep, StoreError, StoreReader,
+    Dead, Leaves, PartitionState, RangeOf, Scrub, ScrubStep, StoreError, StoreReader,
 };
 use mds_types::{Epoch, Hlc, PartitionId, Record, planted};
 
@@ -141,7 +141,12 @@ pub enum RangeAnswer {
     /// This replica has another past, or not the partition.
     OtherPast,
     /// That is its root.
-    Equal,
+    Equal {
+        /// The number of records that were read. It is not sent.
+        records: u64,
+        /// The settled records that the root leaves out. They are not sent.
+        left_out: Vec<Dead>,
+    },
     /// It is not: the hashes of all buckets; empty if there is too much to sum up.
     Differs(Vec<u128>),
     /// Rows in key order, and the key to go on after, unless these were all.
@@ -298,13 +303,19 @@ fn range(reader: &StoreReader, query: &RangeQuery) -> Result<RangeAnswer, StoreE
     let found = reader.settled_rows(query.partition, &query.of, buckets, RANGE_LOOKS_MAX)?;
     Ok(match (&query.ask, found) {
         (_, None) => RangeAnswer::OtherPast,
-        (RangeAsk::Rows(_), Some((rows, next))) => RangeAnswer::Rows(rows, next),
-        (RangeAsk::Root(_), Some((_, Some(_)))) => RangeAnswer::Differs(Vec::new()),
-        (RangeAsk::Root(theirs), Some((rows, None))) => {
-            let leaves = reader.leaves_of(&rows);
-            match root_of(&leaves) == *theirs {
-                true => RangeAnswer::Equal,
-                false => RangeAnswer::Differs(leaves.hashes.into_vec()),
+        (RangeAsk::Rows(_), Some(found)) => RangeAnswer::Rows(found.rows, found.next),
+        (RangeAsk::Root(_), Some(found)) if found.next.is_some() => {
+            RangeAnswer::Differs(Vec::new())
+        }
+        (RangeAsk::Root(theirs), Some(found)) => {
+            let leaves = reader.leaves_of(&found.rows);
+            if root_of(&leaves) == *theirs {
+                RangeAnswer::Equal {
+                    records: found.records,
+                    left_out: found.left_out,
+                }
+            } else {
+                RangeAnswer::Differs(leaves.hashes.into_vec())
             }
         }
     })

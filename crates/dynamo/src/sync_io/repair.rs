@@ -69,9 +69,10 @@ pub(super) fn missing_rows(
                 }
             }
             own_rows += 1;
-            match rest.peek().is_some() && own_rows < OWN_ROWS_MAX {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if rest.peek().is_some() && own_rows < OWN_ROWS_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })?;
         if flow.is_continue() {

@@ -212,16 +212,16 @@ fn with_undecided(
 fn undecided_at(reader: &StoreReader, key: Bytes) -> Result<StreamPage, StoreError> {
     let found = reader.undecided(&key)?.ok_or(StoreError::Undecided)?;
     let bytes: usize = found.records.iter().map(Record::encoded_len).sum();
-    match bytes > UNDECIDED_BYTES_MAX {
-        true => Err(StoreError::Undecided),
-        false => Ok(StreamPage {
-            records: found.records.into_iter().map(StoredRecord::plain).collect(),
-            more: true,
-            undecided: Some(found.vote),
-            up_to: Some(key),
-            ..StreamPage::default()
-        }),
+    if bytes > UNDECIDED_BYTES_MAX {
+        return Err(StoreError::Undecided);
     }
+    Ok(StreamPage {
+        records: found.records.into_iter().map(StoredRecord::plain).collect(),
+        more: true,
+        undecided: Some(found.vote),
+        up_to: Some(key),
+        ..StreamPage::default()
+    })
 }
 
 /// The watermark and the chain that a source vouches for towards a copy that was begun at

@@ -112,7 +112,7 @@ export class Context {
 /** JSON would silently turn a Map or a Set into `{}`, and NaN into `null`. @param {Json} data */
 function checkEncodable(data) {
   if (data instanceof Map || data instanceof Set)
-    throw new TypeError(`JSON has no ${data.constructor.name}: turn it into an array with [...it]`)
+    throw new TypeError(`JSON has no ${data.constructor.name}: turn it into an array with Array.from`)
   if (typeof data === 'number' && !Number.isFinite(data)) throw new TypeError(`JSON has no ${data}`)
   if (typeof data === 'object' && !data?.toJSON) for (const key in data) checkEncodable(data[key])
 }

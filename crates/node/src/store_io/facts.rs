@@ -38,9 +38,10 @@ fn of_page(key: &[u8], body: &Body) -> Option<Facts> {
     let name = is_page(name).then(|| Bytes::copy_from_slice(name))?;
     let (_, is_owner) = TreeName::of_page(&name)?;
     let is_deleted = *body == Body::Tombstone;
-    let is_due = match is_deleted {
-        true => is_owner,
-        false => OrphanList::of_page(&name).is_some(),
+    let is_due = if is_deleted {
+        is_owner
+    } else {
+        OrphanList::of_page(&name).is_some()
     };
     Some(Facts {
         deadline_ms: is_due.then_some(0),

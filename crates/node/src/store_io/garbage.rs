@@ -156,7 +156,7 @@ fn next_step(totals: &PartitionTotals, after: Bytes, checks_all_trees: bool) -> 
         } else {
             return None;
         };
-        let prefix = database.map_or(prefix.into(), |it| key_in(it, prefix));
+        let prefix = database.map_or(prefix.into(), |database| key_in(database, prefix));
         let before = prefix.slice(..prefix.len().saturating_sub(1));
         let is_ahead = after < prefix || after.starts_with(&prefix);
         is_ahead.then(|| (before.max(after.clone()), limits))
@@ -192,7 +192,9 @@ fn scan(
     let flushes = Flushes::in_partition(reader, partition);
     // The deletion of a flushed record looks it up again.
     let read = |(after, limits): Step| {
-        reader.scan_into_cache(partition, Some(&after), limits, |it| flushes.hide(it))
+        reader.scan_into_cache(partition, Some(&after), limits, |record| {
+            flushes.hide(record)
+        })
     };
     let (records, more) = step.map(read).transpose()?.unwrap_or_default();
     let mut candidates = Vec::new();

@@ -1,6 +1,7 @@
 //! What wrong clocks may do, and what they may not.
 
 use mds_dynamo::observe::condition::Trouble;
+use mds_mutations::{Mutation, assert_noticed};
 use mds_storage::store::Purpose;
 use mds_types::{Body, Hlc, Record};
 
@@ -357,19 +358,17 @@ fn a_session_that_has_seen_the_future_goes_on() {
 
 #[test]
 fn front_ends_get_the_members_time_while_the_clock_is_wrong() {
-    for jump_us in JUMPS_US {
+    let gives_wrong_time = |jump_us: &i64| {
         let mut trio = Trio::new();
         trio.pass_ms(1_100);
-        trio.ahead_us.insert(id(3), jump_us);
+        trio.ahead_us.insert(id(3), *jump_us);
         let machine = trio.now_at(id(3));
-        let error_us = trio
-            .node(3)
-            .core
-            .now(machine)
-            .wall_us
-            .abs_diff(trio.now.wall_us);
-        assert!(error_us < 100_000, "{jump_us}: {error_us}");
-    }
+        let given = trio.node(3).core.now(machine);
+        given.wall_us.abs_diff(trio.now.wall_us) >= 100_000
+    };
+    assert_noticed(Mutation::FrontOnMachineClock, || {
+        JUMPS_US.into_iter().filter(gives_wrong_time).count()
+    });
 }
 
 /// With a replica down, plain writes go through the first replica, whose clock is right.

@@ -1,9 +1,11 @@
 //! Routine work costs the same at ten times the data.
 
+use mds_storage::pace::Unpaced;
 use mds_types::database::{key_in, prefix};
 
 use super::sequencer::{ask, command, sequenced, wait};
 use super::*;
+use crate::inventory::Inventory;
 
 const VALUE_BYTES: usize = 1_000;
 const SIZES: [u64; 2] = [1_100, 11_000];
@@ -26,7 +28,7 @@ fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
                 DAY_MS
             };
             let op = Op::Put {
-                key: database.map_or(name.clone(), |it| key_in(it, &name)),
+                key: database.map_or(name.clone(), |number| key_in(number, &name)),
                 value: vec![0; VALUE_BYTES].into(),
                 expires_at_ms: Some(now_ms + ttl_ms),
             };
@@ -43,7 +45,14 @@ fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
         store.freeze().unwrap();
         while store.flusher().work().unwrap() {}
         trio.restart(node);
-        trio.learn_of(node, FeatureLevel::KNOWN);
+        // With the same boot number, a command could get the kept answer of an earlier one.
+        let mut view = ClusterView::clone(&view_of(id(node)));
+        view.level = FeatureLevel::KNOWN;
+        view.my_boot = 2;
+        for member in view.members.values_mut() {
+            member.boot = 2;
+        }
+        trio.node(node).core.on_view(Arc::new(view));
     }
     trio.revive(1);
     trio.kill(2);
@@ -53,12 +62,17 @@ fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
 }
 
 fn bytes_read(trio: &Trio) -> u64 {
-    trio.nodes.values().map(|it| it.engine.bytes_read()).sum()
+    trio.nodes
+        .values()
+        .map(|node| node.engine.bytes_read())
+        .sum()
 }
 
 fn count(trio: &mut Trio, database: Option<u8>) -> u64 {
     let count_in = |partition| {
-        let prefix = database.map_or(Bytes::new(), |it| Bytes::copy_from_slice(&prefix(it)));
+        let prefix = database.map_or(Bytes::new(), |number| {
+            Bytes::copy_from_slice(&prefix(number))
+        });
         if database.is_some() && trio.node(1).core.partition_of(&prefix) != partition {
             return 0;
         }
@@ -136,4 +150,65 @@ fn a_cache_knows_its_size_after_one_page() {
         assert!((bytes..bytes * 11 / 10).contains(&size), "{size}");
         assert!(node.engine.bytes_read() < bytes / 2);
     }
+}
+
+/// The keys of node 1 at `wall_ms`, and the bytes read for them. A full read has to agree.
+fn inventory_at(trio: &mut Trio, database: Option<u8>, wall_ms: u64) -> (u64, u64) {
+    let reader = trio.node(1).io.store().reader();
+    let mut kept = Inventory::default();
+    let mut read = Inventory::default();
+    let mut bytes = 0;
+    for partition in (0..8).map(PartitionId) {
+        let before = bytes_read(trio);
+        kept.add_totals(&reader, partition, wall_ms, &Unpaced)
+            .unwrap();
+        bytes += bytes_read(trio) - before;
+        read.read(&reader, partition, wall_ms, &Unpaced, drop)
+            .unwrap();
+    }
+    assert_eq!(kept.partitions, read.partitions);
+    let totals = kept
+        .partitions
+        .values()
+        .filter_map(|all| all.get(&database));
+    (totals.map(|totals| totals.keys).sum(), bytes)
+}
+
+#[test]
+fn counts_leave_out_expired_keys_before_their_deletion_and_read_them_once() {
+    for keys in SIZES {
+        let mut trio = restarted_with(keys, None);
+        let later_ms = trio.time().wall_ms() + BRIEF_MS;
+        let expired_bytes = BRIEF_KEYS * VALUE_BYTES as u64;
+        for bytes_max in [expired_bytes * 3 / 2, expired_bytes / 10] {
+            let (counted, bytes) = inventory_at(&mut trio, None, later_ms);
+            assert_eq!(counted, keys - BRIEF_KEYS);
+            assert!(bytes < bytes_max, "{bytes}");
+        }
+        for node in trio.nodes.values_mut() {
+            node.core.layers.config.gc.index_bytes_max = 0;
+        }
+        trio.pass_ms(BRIEF_MS);
+        assert_eq!(inventory_at(&mut trio, None, 0).0, keys, "none is deleted");
+        assert_eq!(count(&mut trio, None), keys - BRIEF_KEYS);
+    }
+}
+
+#[test]
+fn a_key_that_is_expired_and_flushed_is_subtracted_once() {
+    let mut trio = restarted_with(100, Some(0));
+    trio.pass_ms(1_000);
+    let later_ms = trio.time().wall_ms() + BRIEF_MS;
+    assert_eq!(
+        inventory_at(&mut trio, Some(0), later_ms).0,
+        101 - BRIEF_KEYS
+    );
+    for node in trio.nodes.values_mut() {
+        node.core.layers.config.gc.index_bytes_max = 0;
+    }
+    assert_eq!(ask(&mut trio, 1, Op::Flush { database: 0 }), "Ok");
+    let write = command(&format!("SET later v PXAT {}", later_ms + DAY_MS));
+    assert_eq!(ask(&mut trio, 1, write), "Ok");
+    trio.pass_ms(100);
+    assert_eq!(inventory_at(&mut trio, Some(0), later_ms).0, 1);
 }

@@ -94,6 +94,89 @@ fn a_settled_record_that_one_replica_lost_is_found_and_brought_back() {
     assert_eq!(trio.settled(), [Epoch(3); 3]);
 }
 
+const SHARED_INTERVAL_MS: u64 = 32_000;
+
+/// Settled keys in one partition, after the first pass of all nodes.
+fn scrubbed_once(keys: usize) -> Trio {
+    let mut trio = Trio::new();
+    for number in 0..keys {
+        trio.put(1, &format!("{{a}}{number:04}"), "v").unwrap();
+    }
+    trio.enter(3);
+    trio.pass_ms(1_000);
+    trio.uncover();
+    trio.scrub_every_ms(SHARED_INTERVAL_MS);
+    trio.pass_ms(SHARED_INTERVAL_MS * 7 / 4);
+    trio
+}
+
+/// What each node reads in the next interval, in percent of a scan of its records.
+fn percent_read_in_an_interval(trio: &mut Trio) -> [u64; 3] {
+    let bytes_read = |trio: &mut Trio| [1, 2, 3].map(|node| trio.node(node).engine.bytes_read());
+    let before_scan = bytes_read(trio)[0];
+    let reader = trio.node(1).io.store().reader();
+    reader
+        .scan(partition_of(b"a", 8), None, usize::MAX)
+        .unwrap();
+    let before = bytes_read(trio);
+    trio.pass_ms(SHARED_INTERVAL_MS);
+    let after = bytes_read(trio);
+    [0, 1, 2].map(|at| (after[at] - before[at]) * 100 / (before[0] - before_scan))
+}
+
+#[test]
+fn three_replicas_read_their_records_once_in_an_interval() {
+    for keys in [500, 5_000] {
+        let mut trio = scrubbed_once(keys);
+        for passes in 2..5 {
+            assert_eq!(percent_read_in_an_interval(&mut trio), [100; 3]);
+            let stats = trio.scrubbed(3);
+            assert_eq!((stats.passes, stats.incomplete_passes), (passes, 0));
+        }
+    }
+}
+
+#[test]
+fn a_page_that_differs_from_the_first_replica_is_repaired_in_the_same_interval() {
+    let mut trio = scrubbed_once(7_000);
+    trio.pass_ms(SHARED_INTERVAL_MS);
+    let before = trio.scrubbed(3);
+    trio.tamper(3, "{a}3000", None);
+    trio.pass_ms(SHARED_INTERVAL_MS);
+    let after = trio.scrubbed(3);
+    assert_eq!((after.rebuilt, after.pages - before.pages), (1, 1));
+}
+
+#[test]
+fn the_other_replicas_compare_in_the_same_interval_if_the_first_does_not() {
+    let mut trio = scrubbed_once(50);
+    trio.pass_ms(SHARED_INTERVAL_MS);
+    trio.node(1).core.config.scrub_interval_ms = 0;
+    for rebuilt in 1..4 {
+        trio.uncover();
+        trio.tamper(3, "{a}0007", None);
+        trio.pass_ms(SHARED_INTERVAL_MS);
+        assert_eq!(trio.scrubbed(3).rebuilt, rebuilt);
+    }
+}
+
+#[test]
+fn a_replica_that_only_answers_collects_its_expired_values() {
+    let mut trio = scrubbed_once(50);
+    trio.pass_ms(SHARED_INTERVAL_MS);
+    let expired = Record {
+        key: "{a}expired".into(),
+        expires_at_ms: Some(1),
+        ..trio.record(3, "{a}0007").unwrap()
+    };
+    trio.tamper(3, "{a}expired", Some(&expired));
+    trio.enter(4);
+    let pages = trio.scrubbed(3).pages;
+    trio.pass_ms(SHARED_INTERVAL_MS);
+    assert_eq!(trio.record(3, "{a}expired"), None);
+    assert_eq!(trio.scrubbed(3).pages, pages);
+}
+
 #[test]
 fn many_lost_records_come_back_page_by_page() {
     let mut trio = filled(3_000);

@@ -32,7 +32,7 @@ pub(super) struct AskArgs {
 /// Arguments of `join`.
 #[derive(Args, Debug)]
 pub(super) struct JoinArgs {
-    /// Keep this many replicas afterwards, such as us=3,eu=3 to add a region [default: unchanged]
+    /// Keep this many replicas afterwards, such as us=3,eu=2 to add a region [default: unchanged]
     #[arg(long, value_name = "N")]
     n: Option<ReplicasValue>,
     #[command(flatten)]

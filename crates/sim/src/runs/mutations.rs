@@ -103,8 +103,12 @@ pub fn settings_for(mutation: Mutation) -> Settings {
         | Mutation::GapCountsAsConsistent
         | Mutation::PendingFlagIgnored
         | Mutation::ResentRunsAgain
-        | Mutation::WeakWritePassesSequencer
-        | Mutation::FrontOnMachineClock => Settings::resp(),
+        | Mutation::WeakWritePassesSequencer => Settings::resp(),
+        Mutation::FrontOnMachineClock => Settings {
+            schedule: Some(one_clock_far_behind()),
+            faults: Some(FaultConfig::none()),
+            ..Settings::resp()
+        },
         Mutation::DamagedFrameSkipped | Mutation::SwapBeforeMark | Mutation::RefillCountsEarly => {
             Settings::default().damaging()
         }
@@ -263,6 +267,16 @@ fn slow_clocks_out_of_sight() -> Schedule {
         [(at_ns, cut), (at_ns, jump)]
     };
     (0..SLOW_CLOCKS).flat_map(episode).collect()
+}
+
+/// Drawn faults have such a clock too rarely for a short search.
+fn one_clock_far_behind() -> Schedule {
+    let jump = Action::ClockJump {
+        node: 0,
+        by_us: -3_600_000_000,
+        for_ns: Settings::resp().faults_ns,
+    };
+    vec![(0, jump)]
 }
 
 /// Searches for seeds that catch bugs. Threads can share it.

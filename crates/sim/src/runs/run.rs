@@ -769,13 +769,15 @@ fn told(seed: u64, world: &mut World) -> Vec<tape::event::Event> {
     told
 }
 
-/// After the silent loss of a record, totals may be wrong until their routine count.
 fn check_summaries(world: &mut World) {
-    let has_lost_record = world.env.counts.0.contains_key("record silently lost");
-    if has_lost_record || !world.env.violations.is_empty() {
+    if !world.env.violations.is_empty() {
         return;
     }
-    for process in world.machines.iter().filter_map(|it| it.process.as_ref()) {
+    for process in world
+        .machines
+        .iter()
+        .filter_map(|machine| machine.process.as_ref())
+    {
         process.check_summary(&mut world.env);
     }
 }

@@ -88,7 +88,7 @@ impl Server {
             progress.matched = progress.matched.max(matched);
             progress.guess = progress.matched;
         });
-        let mut lengths: Vec<usize> = followers.values().map(|it| it.matched).collect();
+        let mut lengths: Vec<usize> = followers.values().map(|peer| peer.matched).collect();
         lengths.push(self.storage.log.len());
         lengths.sort_unstable();
         let on_majority = self
@@ -146,7 +146,8 @@ impl Server {
     fn commit(&mut self, ctx: &mut Context<Self>, index: usize) {
         for entry in self.storage.log.iter().take(index).skip(self.committed) {
             self.committed += 1;
-            ctx.report_applied(self.committed as u64, entry.request.as_ref().map(|it| it.0));
+            let id = entry.request.as_ref().map(|(id, _)| *id);
+            ctx.report_applied(self.committed as u64, id);
             if let Some((id, request)) = &entry.request
                 && let Some(response) = self.store.apply(*id, request)
             {

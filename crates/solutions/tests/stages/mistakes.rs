@@ -349,6 +349,16 @@ pub(crate) const MISTAKES: &[Mistake] = &[
     },
     Mistake {
         stage: 7,
+        name: "sends a flat list of hashes after the root",
+        file: "dynamo/merkle.rs",
+        edits: &[
+            ("FANOUT: u32 = 4", "FANOUT: u32 = 1450"),
+            ("DEPTH: u32 = 6", "DEPTH: u32 = 1"),
+        ],
+        verdict: "sent the message Hashes",
+    },
+    Mistake {
+        stage: 7,
         name: "hashes only the keys",
         file: "dynamo/anti_entropy.rs",
         edits: &[

@@ -23,12 +23,12 @@ fn means(words: &str, metric: &str) -> Vec<f64> {
 
 #[test]
 fn costs_are_measured() {
-    // Three reads in four are forwarded to the leader, in a message of 12 bytes.
+    // Three reads in four are forwarded to the leader, in a message of 9 or 10 bytes.
     let mean = |metric| means("system=leader&nodes=4&link=5&reads=1&keys=1", metric)[0];
     assert_eq!(mean("read_p50"), 0.5 + 5.0 + 0.5);
     assert_eq!(mean("balance"), 4.0);
     assert!((mean("messages") - 0.75).abs() < 0.03);
-    assert!((mean("bytes") - 9.0).abs() < 0.4);
+    assert!((mean("bytes") - 7.3).abs() < 0.3);
 }
 
 #[test]

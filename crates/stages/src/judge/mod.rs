@@ -24,8 +24,9 @@ use crate::sim::{self, Run};
 use crate::system::System;
 use stages::{Stage, Trial};
 
-/// Each trial runs so many seeds before any runs the rest, so that most failures come early.
-const SEEDS_OF_FIRST_ROUND: u64 = 30;
+/// The trials take turns, so that a long one does not delay the failure of a later one. A turn ends
+/// with the seed that reaches the events of its round.
+const EVENTS_PER_TURN: [usize; 3] = [8_000, 40_000, usize::MAX];
 
 /// The seeds with which each trial runs.
 #[derive(Clone, Copy)]
@@ -141,14 +142,19 @@ pub(crate) fn judge(
     observe: &mut dyn FnMut(&Progress),
 ) -> (Progress, Option<Failure>) {
     let mut progress = Progress::at_start(stage, seeds);
-    for limit in [SEEDS_OF_FIRST_ROUND, u64::MAX] {
+    for limit in EVENTS_PER_TURN {
         for (place, trial) in stage.trials.iter().enumerate() {
-            for offset in progress.passed[place]..seeds.count_for(trial).min(limit) {
+            let mut events = 0;
+            while events < limit && progress.passed[place] < seeds.count_for(trial) {
+                let offset = progress.passed[place];
                 progress.trial = trial.name;
                 progress.seed = u64::from(seeds.first) + offset;
                 observe(&progress);
                 let is_first = offset == 0;
-                if let Some(example) = attempt(system, trial, progress.seed, is_first) {
+                let plan = trial.plan(progress.seed);
+                let run = sim::run(system, &plan);
+                events += run.trace.events.len();
+                if let Some(example) = examine(system, trial, plan, run, is_first) {
                     progress.is_shrinking = true;
                     observe(&progress);
                     let failure = Failure {
@@ -164,9 +170,13 @@ pub(crate) fn judge(
     (progress, None)
 }
 
-fn attempt(system: System, trial: &Trial, seed: u64, is_first: bool) -> Option<Counterexample> {
-    let plan = trial.plan(seed);
-    let run = sim::run(system, &plan);
+fn examine(
+    system: System,
+    trial: &Trial,
+    plan: Plan,
+    run: Run,
+    is_first: bool,
+) -> Option<Counterexample> {
     let mut result = rules::check(trial.rules, &plan, &run);
     let is_broken = |violation: &Violation| violation.kind == Kind::Broken;
     let needs_second_run = match &result {

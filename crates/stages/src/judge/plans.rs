@@ -378,7 +378,9 @@ pub(super) fn missed_prepare(seed: u64) -> Plan {
     ]);
     draft.plan.disk = Delay::Constant(0.01);
     draft.random.shuffle(&mut draft.targets);
-    let [reader, writer, acceptor] = [0, 1, 2].map(|place| draft.targets[place]);
+    let reader = draft.targets[0];
+    let writer = draft.targets[1];
+    let acceptor = draft.targets[2];
     for number in 0..KEYS {
         draft.plan.add_step(ms(0), reader, key(number), Action::Get);
         draft

@@ -7,7 +7,7 @@ use crate::sim;
 use crate::sim::plan::Plan;
 use crate::system::System;
 
-/// Shrinking stops after so many simulated events, which take about a second in a browser.
+/// Shrinking stops after so many simulated events, which take a few seconds in a browser.
 const EVENTS_MAX: usize = 250_000;
 
 struct Shrinker<'a> {
@@ -78,7 +78,9 @@ impl Shrinker<'_> {
         let writes = history.filter(|operation| operation.written().is_some());
         let mut plan = self.best.plan.clone();
         plan.labels = writes.map(|write| write.step).zip(1..).collect();
-        self.adopt_if_failing(plan);
+        if !plan.labels.is_empty() {
+            self.adopt_if_failing(plan);
+        }
     }
 
     fn remove_chunks<T>(&mut self, items: fn(&mut Plan) -> &mut Vec<T>) {

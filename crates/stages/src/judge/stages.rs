@@ -73,6 +73,12 @@ const MERKLE_RULES: &[Rule] = &[
         until: RETURN_AT.saturating_add(SETTLING),
         bytes: 20_000,
     },
+    // A flat list with a hash for each key has 8 kB.
+    LargestMessage {
+        from: RETURN_AT,
+        until: RETURN_AT.saturating_add(SETTLING),
+        bytes: 7_000,
+    },
     MessagesPerRequest(12),
 ];
 

@@ -97,7 +97,8 @@ impl Cluster {
         let is_new = self
             .latest
             .is_none_or(|latest| latest.reign.term < reign.term);
-        if has_majority && calm >= ELECTION_TIME && self.latest.map(|it| it.reign) != Some(reign) {
+        let latest_reign = self.latest.map(|latest| latest.reign);
+        if has_majority && calm >= ELECTION_TIME && latest_reign != Some(reign) {
             let sentence = format!(
                 "node {node} reported {reign}, although the nodes had agreed on a leader, and \
                  nothing had failed for {calm:.1?}."

@@ -26,6 +26,7 @@
 
 mod archives;
 mod blob;
+mod boundaries;
 mod checksums;
 mod compaction;
 mod confirmed;

@@ -67,21 +67,23 @@ impl FileRows {
                 length += row_bytes;
             }
         }
-        self.buffer = match length == block.rows.len() {
-            true => block.rows.clone(),
-            false => Bytes::copy_from_slice(&rest[..length]),
+        self.buffer = if length == block.rows.len() {
+            block.rows.clone()
+        } else {
+            Bytes::copy_from_slice(&rest[..length])
         };
         self.memory_bytes = length;
         self.blocks_read += 1;
-        self.continuation = match length < rest.len() {
-            true => Some(Continuation {
+        self.continuation = if length < rest.len() {
+            Some(Continuation {
                 block: block.extent,
                 taken_bytes: taken_bytes + length,
-            }),
-            false => block.next.map(|block| Continuation {
+            })
+        } else {
+            block.next.map(|block| Continuation {
                 block,
                 taken_bytes: 0,
-            }),
+            })
         };
     }
 }

@@ -172,9 +172,10 @@ impl Merge<'_> {
         Ok(())
     }
 
-    /// Keeps the merge for a reader that goes on at its position, or later.
+    /// Keeps the merge for a reader that goes on at its position, or later. One that has ended
+    /// spares the readers of all later partitions a seek in each file.
     pub(crate) fn park(self) {
-        if self.cursors.heap.is_empty() {
+        if self.cursors.segments.is_empty() {
             return;
         }
         let position = match self.returned {

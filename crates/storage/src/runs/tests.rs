@@ -98,7 +98,9 @@ fn the_large_blocks_of_older_releases_do_not_raise_the_memory_of_a_merge() {
     let mut expected = Vec::new();
     for segment in 0..200 {
         let key = |number| format!("{segment:03}{number:01000}");
-        let rows: Vec<_> = (0..80).map(|it| row(0, key(it).as_bytes(), 2)).collect();
+        let rows: Vec<_> = (0..80)
+            .map(|number| row(0, key(number).as_bytes(), 2))
+            .collect();
         expected.extend(rows.clone());
         write(&runs, segment, &[(7, rows)]);
     }
@@ -115,6 +117,22 @@ fn the_large_blocks_of_older_releases_do_not_raise_the_memory_of_a_merge() {
     assert!((4.1..=12.0).contains(&parked_mib()));
     runs.remove(|_| true).unwrap();
     assert_eq!(runs.parked.lock().memory_bytes(), 0);
+}
+
+#[test]
+fn the_partitions_behind_the_last_row_cost_no_read() {
+    let disk = FaultyDisk::new(1);
+    let runs = runs_on(&disk);
+    write(&runs, 1, &[(7, vec![row(2, b"key", 2)])]);
+    assert_eq!(all_rows(&runs).unwrap().len(), 1);
+    let before = disk.counts().reads;
+    for partition in (3..8).map(PartitionId) {
+        assert_eq!(
+            page(&runs, &RowPosition::start_of(partition, 0), 1).unwrap(),
+            []
+        );
+    }
+    assert_eq!(disk.counts().reads, before);
 }
 
 #[test]

@@ -366,6 +366,11 @@ impl SearchStep<'_> {
                 only_tombstones: true,
                 ..RowScope::of(cursor.epoch, partition)
             };
+            // After a restart, only the totals tell that the files have nothing to collect.
+            let totals = reader.totals(partition);
+            if totals.is_ok_and(|totals| totals.values().all(|sums| sums.tombstones == 0)) {
+                cursor.next = None;
+            }
             while let Some(from) = cursor.next.clone() {
                 // In case of an error, too.
                 search.cursors.insert(partition, cursor.clone());
@@ -440,9 +445,10 @@ impl SearchStep<'_> {
             let Some(current) = current.filter(is_it) else {
                 continue;
             };
-            match is_below_floor(&current, floor) {
-                true => self.found.dead.push((row.partition, header_of(current))),
-                false => held_back += 1,
+            if is_below_floor(&current, floor) {
+                self.found.dead.push((row.partition, header_of(current)));
+            } else {
+                held_back += 1;
             }
         }
         Ok(held_back)

@@ -116,7 +116,11 @@ pub(super) fn open(
     for (slot, top) in unchecked_cell.tops() {
         votes.sequences.order.note_unchecked(*slot, *top);
     }
-    let replayed: Vec<&Table> = frozen.iter().map(|it| &**it).chain([&active]).collect();
+    let replayed: Vec<&Table> = frozen
+        .iter()
+        .map(|table| &**table)
+        .chain([&active])
+        .collect();
     let acceptors = &votes.sequences.acceptors;
     let summary = Summary::recover((&*disk, &*engine), &options, &replayed, acceptors);
     let tables = Tables {

@@ -113,7 +113,7 @@ impl StoreReader {
         let ticket = self.shared.cache.ticket();
         let (records, has_more) = self.scan_page(partition, after, limit, bytes_max)?;
         let mut encoded = Vec::new();
-        for record in records.iter().filter(|it| is_wanted(it)) {
+        for record in records.iter().filter(|record| is_wanted(record)) {
             if self.shared.tables.read().get(&record.key).is_none() {
                 encoded.clear();
                 record.encode(&mut encoded);

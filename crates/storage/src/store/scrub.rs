@@ -124,6 +124,19 @@ pub struct SettledRange {
     pub leaves: Leaves,
 }
 
+/// What this replica holds of another replica's range.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SettledRows {
+    /// The live settled records, in key order.
+    pub rows: Vec<IndexRow>,
+    /// The other settled records: tombstones, and values that expire by [`RangeOf::left_out_ms`].
+    pub left_out: Vec<Dead>,
+    /// The number of records that were read within the range.
+    pub records: u64,
+    /// The key after which the range continues, unless it has ended.
+    pub next: Option<Bytes>,
+}
+
 /// Something that a scrub found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ScrubFinding {
@@ -187,9 +200,20 @@ impl ScrubStep {
 pub struct Scrub {
     partition: PartitionId,
     options: ScrubOptions,
+    scope: Scope,
     stage: Stage,
     pages_since_bookmark: u32,
     has_bookmark: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Scope {
+    Everything,
+    FilesAndRows,
+    /// It ends with the page that reaches this key, and uses no bookmark.
+    Records {
+        up_to: Option<Bytes>,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -224,10 +248,41 @@ impl Scrub {
         Scrub {
             partition,
             options,
+            scope: Scope::Everything,
             stage: Stage::Start,
             pages_since_bookmark: 0,
             has_bookmark: false,
         }
+    }
+
+    /// A walk over only the records after one key, at least up to another.
+    pub fn of_records(
+        partition: PartitionId,
+        options: ScrubOptions,
+        after: Option<Bytes>,
+        up_to: Option<Bytes>,
+    ) -> Scrub {
+        Scrub {
+            scope: Scope::Records { up_to },
+            stage: Stage::Records { after },
+            ..Scrub::new(partition, options)
+        }
+    }
+
+    /// Whether the walk still has pages of records to read.
+    pub fn has_records_ahead(&self) -> bool {
+        let is_past = matches!(self.stage, Stage::Epoch(_) | Stage::Rows(_) | Stage::Done);
+        !is_past && self.scope != Scope::FilesAndRows
+    }
+
+    /// Leaves out the remaining pages of records. Files and rows are still checked.
+    pub fn skip_records(&mut self) {
+        self.scope = Scope::FilesAndRows;
+    }
+
+    /// The options with which the walk began.
+    pub fn options(&self) -> ScrubOptions {
+        self.options
     }
 
     /// The partition.
@@ -293,6 +348,10 @@ impl Scrub {
                 Ok(())
             }
             Stage::Files { left } => self.check_next_file(reader, left.clone(), step),
+            Stage::Records { .. } if self.scope == Scope::FilesAndRows => {
+                self.stage = rows_behind(reader, self.partition, Epoch(0));
+                Ok(())
+            }
             Stage::Records { after } => {
                 let after = after.clone();
                 self.look_at_records(reader, after, looks_max, step)
@@ -358,6 +417,7 @@ impl Scrub {
     ) -> Result<(), StoreError> {
         // The pages before this one have been compared with the other replicas.
         if let Some(checked) = &after
+            && self.scope == Scope::Everything
             && self.pages_since_bookmark >= PAGES_PER_BOOKMARK
         {
             bookmark::write(&*reader.shared.disk, self.partition, checked);
@@ -386,23 +446,18 @@ impl Scrub {
                 continue;
             }
             if is_dead(record, self.options.dead_by_ms) {
-                step.findings.push(ScrubFinding::Dead(Dead {
-                    key: Bytes::copy_from_slice(&record.key),
-                    version: record.version,
-                    bytes: record.encoded_len(),
-                    expired_at_ms: record
-                        .expires_at_ms
-                        .filter(|_| record.kind() != Kind::Tombstone),
-                }));
+                step.findings.push(ScrubFinding::Dead(as_dead(record)));
             }
             if of.counts(record) {
                 let row = reader.settled_row(self.partition, record);
                 leaves.add(row.bucket, row.hash(reader.shared.options.row_seed));
             }
         }
-        self.stage = match last {
-            Some(_) => Stage::Records { after: last },
-            None => rows_behind(reader, self.partition, Epoch(0)),
+        self.stage = match (&self.scope, &last) {
+            (Scope::Records { .. }, None) => Stage::Done,
+            (Scope::Records { up_to: Some(end) }, Some(last)) if last >= end => Stage::Done,
+            (_, Some(_)) => Stage::Records { after: last },
+            (_, None) => rows_behind(reader, self.partition, Epoch(0)),
         };
         if of.settled > Epoch(0) {
             step.range = Some(SettledRange { of, leaves });
@@ -465,6 +520,9 @@ impl Scrub {
             if !is_there && !is_settled(reader, self.partition, epoch) {
                 // Else what comes back would be taken for what is there.
                 reader.shared.cache.forget(&row.key);
+                let tables = &mut *reader.shared.tables.write();
+                let segment = tables.active.segment();
+                tables.summary.note_loss(segment, self.partition, &row.key);
                 step.findings.push(ScrubFinding::Lost { epoch, row });
             }
         }
@@ -510,24 +568,18 @@ impl RangeOf {
 }
 
 impl StoreReader {
-    /// The live settled records of a range, as rows, in key order, those of `buckets` or, if there
-    /// are none, of all: found among the next `looks_max` records or so; and the key to go on
-    /// behind, unless that was the end. `None` if this replica has not that past: another
-    /// watermark, another chain, or not the partition.
+    /// Reads about `looks_max` records of a range. The rows are those of `buckets`, or all if that
+    /// is empty. `None` if this replica has another watermark or chain, or lacks the partition.
     ///
     /// # Errors
     /// As [`StoreReader::get`].
-    #[expect(
-        clippy::type_complexity,
-        reason = "rows and a key, named in the sentence above"
-    )]
     pub fn settled_rows(
         &self,
         partition: PartitionId,
         of: &RangeOf,
         buckets: &[u16],
         looks_max: usize,
-    ) -> Result<Option<(Vec<IndexRow>, Option<Bytes>)>, StoreError> {
+    ) -> Result<Option<SettledRows>, StoreError> {
         // Before the records: what they lack has not been settled then.
         let ledger = self.ledger();
         let entry = ledger.partition(partition);
@@ -535,7 +587,7 @@ impl StoreReader {
         if entry.state != PartitionState::Held || !is_its_past {
             return Ok(None);
         }
-        let mut rows = Vec::new();
+        let mut found = SettledRows::default();
         let mut after = of.after.clone();
         let mut looks_left = looks_max.max(1);
         loop {
@@ -543,24 +595,28 @@ impl StoreReader {
             let (records, more) =
                 self.scan_page(partition, after.as_deref(), limit, RANGE_PAGE_BYTES)?;
             looks_left = looks_left.saturating_sub(records.len());
-            for record in records.iter().filter(|record| of.counts(record)) {
-                if !of.is_within(&record.key) {
-                    break;
-                }
-                let row = self.settled_row(partition, record);
-                if buckets.is_empty() || buckets.contains(&row.bucket) {
-                    rows.push(row);
+            for record in records.iter().filter(|record| of.is_within(&record.key)) {
+                found.records += 1;
+                if of.counts(record) {
+                    let row = self.settled_row(partition, record);
+                    if buckets.is_empty() || buckets.contains(&row.bucket) {
+                        found.rows.push(row);
+                    }
+                } else if has_passed(of.settled, record.epoch) {
+                    found.left_out.push(as_dead(record));
                 }
             }
+            let is_before_end = |key| of.up_to.as_ref().is_none_or(|up_to| key < up_to);
             let last = records
                 .last()
-                .filter(|last| more && of.is_within(&last.key));
+                .filter(|last| more && is_before_end(&last.key));
             let Some(last) = last else {
-                return Ok(Some((rows, None)));
+                return Ok(Some(found));
             };
             let last = Bytes::copy_from_slice(&last.key);
             if looks_left == 0 {
-                return Ok(Some((rows, Some(last))));
+                found.next = Some(last);
+                return Ok(Some(found));
             }
             after = Some(last);
         }
@@ -598,4 +654,14 @@ impl Store {
 
 fn is_dead(record: &Record, by_ms: u64) -> bool {
     record.kind() == Kind::Tombstone || record.expires_at_ms.is_some_and(|at_ms| at_ms <= by_ms)
+}
+
+fn as_dead(record: &Record) -> Dead {
+    let is_value = record.kind() != Kind::Tombstone;
+    Dead {
+        key: Bytes::copy_from_slice(&record.key),
+        version: record.version,
+        bytes: record.encoded_len(),
+        expired_at_ms: record.expires_at_ms.filter(|_| is_value),
+    }
 }

@@ -14,7 +14,7 @@ use super::chores::Chores;
 use super::compression::Conversion;
 use super::flush::Flushing;
 use super::skips::SkipCache;
-use super::summary::{Schedule, StaleEntries};
+use super::summary::{Schedule, Spans, StaleEntries};
 use super::{Merged, StoreError, StoreOptions, Tables};
 use crate::cache::{RecordCache, Ticket};
 use crate::engine::{Backlog, Engine, Mark};
@@ -52,6 +52,8 @@ pub(super) struct Shared {
     /// It is locked before the tables.
     pub(super) count_schedule: Mutex<Schedule>,
     pub(super) stale_deadlines: Mutex<StaleEntries>,
+    /// The last count of the expired keys of each partition.
+    pub(super) expired: Mutex<std::collections::BTreeMap<PartitionId, Arc<Spans>>>,
     /// Held for moments only.
     pub(super) chores: Mutex<Chores>,
     /// See [`StoreReader::damaged_partitions`](super::StoreReader::damaged_partitions).
@@ -173,6 +175,7 @@ impl Shared {
             conversion: Conversion::default(),
             count_schedule: Mutex::default(),
             stale_deadlines: Mutex::default(),
+            expired: Mutex::default(),
             ingestion: Mutex::default(),
             chores: Mutex::default(),
             damaged: Mutex::default(),

@@ -18,6 +18,7 @@
 mod checkpoint;
 mod count;
 mod deadlines;
+mod expired;
 mod ingested;
 mod replay;
 mod totals;
@@ -43,6 +44,8 @@ use self::totals::{Group, Share, Sign, Tallies, Tally};
 pub(super) use self::count::{Counted, Schedule};
 pub use self::deadlines::{Deadline, DuePage};
 pub(super) use self::deadlines::{IndexRun, StaleEntries};
+pub(super) use self::expired::Spans;
+pub use self::expired::Usage;
 pub use self::totals::{Describe, Facts, Totals};
 
 /// The totals of a partition by database. `None` is the Cluster keyspace.
@@ -171,14 +174,17 @@ impl Summary {
 
     /// The acceptor of `slot` has merged its last batch.
     pub(super) fn note_batch(&mut self, slot: u16, acceptors: &Acceptors) {
-        if let Some(database) = (0..DATABASE_COUNT).find(|it| slot_of_database(*it) == slot) {
+        if let Some(database) = (0..DATABASE_COUNT).find(|number| slot_of_database(*number) == slot)
+        {
             self.agreements[usize::from(database)] = self.agrees_with_batch(database, acceptors);
         }
     }
 
     /// The memory of the changes of a segment, roughly.
     pub(super) fn bytes_of(&self, segment: u64) -> usize {
-        self.changes.get(&segment).map_or(0, |it| it.index.bytes())
+        self.changes
+            .get(&segment)
+            .map_or(0, |changes| changes.index.bytes())
     }
 
     /// The memtable of a segment is flushed. Dropping the result takes long.
@@ -188,7 +194,7 @@ impl Summary {
 
     fn agrees_with_batch(&self, database: u8, acceptors: &Acceptors) -> Result<bool, NoTotals> {
         let acceptor = acceptors.get(&slot_of_database(database));
-        let Some(acceptor) = acceptor.filter(|it| it.pending().is_none()) else {
+        let Some(acceptor) = acceptor.filter(|acceptor| acceptor.pending().is_none()) else {
             return self.agreements[usize::from(database)];
         };
         let totals = self.totals(Group::of_database(database), acceptors)?;
@@ -241,7 +247,9 @@ impl StoreReader {
         let tables = self.shared.tables.read();
         let groups = Group::all_in(partition, self.shared.options.partition_count);
         let totals = |group| tables.summary.totals(group, &tables.acceptors);
-        groups.map(|it| Ok((it.database(), totals(it)?))).collect()
+        groups
+            .map(|group| Ok((group.database(), totals(group)?)))
+            .collect()
     }
 
     /// Whether the last merged batch of a database has the same number of keys as its totals.

@@ -57,7 +57,11 @@ impl Model {
     pub(crate) fn check_pin(&self, pin: &Pin) -> Result<(), StoreError> {
         self.check_pages("a pin", |partition, after| {
             let page = pin.scan((partition, &[]), after, PAGE)?;
-            let keys: Vec<_> = page.records.iter().map(|it| it.key.clone()).collect();
+            let keys: Vec<_> = page
+                .records
+                .iter()
+                .map(|record| record.key.clone())
+                .collect();
             assert!(pin.get((partition, &[]), &keys, PAGE)?.records == page.records);
             Ok((page.records, page.end))
         })

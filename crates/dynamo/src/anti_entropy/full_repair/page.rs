@@ -15,7 +15,7 @@ use mds_storage::IndexRow;
 use mds_storage::store::Purpose;
 use mds_types::{Epoch, Kind, NodeId, PartitionId, Record};
 
-use crate::anti_entropy::repair::{FETCH_KEYS_MAX, rank, row_of};
+use crate::anti_entropy::repair::{FETCH_KEYS_MAX, row_of};
 use crate::anti_entropy::{AntiEntropy, Context, STEP_TIMEOUT_NS, SyncOp, decode_all, settled_of};
 use crate::sync_io::{KeyVersion, SyncAnswer, SyncQuery, VersionsPage, VersionsQuery};
 use crate::wire::{Fetch, FetchReply, Message, Status, Versions, VersionsReply, hash_bytes};
@@ -364,7 +364,7 @@ fn versions_of(partition: PartitionId, reply: &VersionsReply) -> Option<Vec<(Epo
 fn newer_than(own: &[KeyVersion], theirs: &[(Epoch, IndexRow)], settled: Epoch) -> Vec<IndexRow> {
     let is_here = |row: &IndexRow| {
         let at = own.binary_search_by(|it| it.row.key.cmp(&row.key));
-        at.is_ok_and(|at| rank(&own[at].row) >= rank(row))
+        at.is_ok_and(|at| own[at].row.rank() >= row.rank())
     };
     let unsettled = theirs.iter().filter(|(epoch, _)| *epoch > settled);
     let rows = unsettled.map(|(_, row)| row);
@@ -384,7 +384,7 @@ fn is_contradicted(
         let may_be_collected = own.row.kind == Kind::Tombstone
             || own.expires_at_ms.is_some_and(|at| at <= may_be_expired_ms);
         match theirs.binary_search_by(|(_, row)| row.key.cmp(&own.row.key)) {
-            Ok(at) => rank(&theirs[at].1) < rank(&own.row),
+            Ok(at) => theirs[at].1.rank() < own.row.rank(),
             Err(_) => !may_be_collected,
         }
     })

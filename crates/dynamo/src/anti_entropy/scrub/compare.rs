@@ -18,7 +18,7 @@ use mds_storage::store::{Purpose, RangeOf};
 use mds_types::{NodeId, PartitionId, Record, RingUse, planted};
 
 use super::Phase;
-use crate::anti_entropy::repair::{FETCH_KEYS_MAX, rank, row_of};
+use crate::anti_entropy::repair::{FETCH_KEYS_MAX, row_of};
 use crate::anti_entropy::{AntiEntropy, Context};
 use crate::sync_io::{RangeAsk, RangeQuery, SyncQuery, root_of};
 use crate::wire::{
@@ -292,7 +292,8 @@ impl Difference {
         for (&key, held) in &holders {
             let same = |row: &IndexRow| held.iter().filter(|(_, other)| other == &row).count();
             let agreed = held.iter().find(|(_, row)| same(row) >= self.majority);
-            let is_lacking = |row: &IndexRow| mine.get(key).is_none_or(|own| rank(own) < rank(row));
+            let is_lacking =
+                |row: &IndexRow| mine.get(key).is_none_or(|own| own.rank() < row.rank());
             if let Some((member, row)) = agreed
                 && is_lacking(row)
             {
@@ -301,7 +302,7 @@ impl Difference {
         }
         for (&key, row) in &mine {
             let held = holders.get(key).map(Vec::as_slice).unwrap_or_default();
-            let as_much = held.iter().filter(|(_, other)| rank(other) >= rank(row));
+            let as_much = held.iter().filter(|(_, other)| other.rank() >= row.rank());
             if self.members.len() - as_much.count() >= self.majority {
                 self.odd.insert(key.clone(), (*row).clone());
             }

@@ -17,8 +17,10 @@ const LANE = 20,
   LEFT = 62
 /** The sign of a step at the left edge reaches so far beyond it, pixels. */
 const BEYOND = 11
-/** How wide a typical message is, pixels. */
+/** How wide a typical message is at least, pixels. */
 const STEP = 44
+/** The share of the width that shows the past: after the view has followed the hand, and after `frame`. */
+const PAST_SHARE = { followed: 0.35, framed: 0.89 }
 
 /** The diagrams made so far. Each needs ids of its own, because a screen may show two. */
 let made = 0
@@ -68,7 +70,9 @@ export function spacetime(seek) {
   let from = 0,
     width = 900,
     holds = false
-  const scale = () => STEP / run.folds.quiet
+  /** The stretch of folded time that is enlarged to the whole width, if it would be narrower. */
+  let framed = Infinity
+  const scale = () => Math.max(STEP / run.folds.quiet, (width - LEFT) / framed)
   const x = (/** @type {number} */ t) => LEFT + (run.folds.place(t) - from) * scale()
   const height = () => TOP + LANE * (run.total + 1) + 4
   const reach = () => (width - LEFT) / scale()
@@ -101,7 +105,7 @@ export function spacetime(seek) {
         s('text', { class: 'lanename', x: 0, y: middle(lane) + 4 }, lane ? `node ${lane}` : 'client'),
       ),
     )
-    axis.replaceChildren(...scaleOf(run, start, end, x, height()))
+    axis.replaceChildren(...scaleOf(run, start, end, x, height(), scale()))
     happened.replaceChildren(...lines(run, start, end, x))
   }
 
@@ -112,15 +116,20 @@ export function spacetime(seek) {
       run = next
       if (width > 0) paint()
     },
-    /**
-     * @param {number} at @param {number} seen the latest moment that was looked at @param {string} text what happens there
-     * @param {number} [behind] the share of the width that shows the past, if the view has to move
-     */
-    draw(at, seen, text, behind = 0.35) {
+    /** Shows what has led to `end`, from `start` on if that fits. @param {number} start @param {number} end */
+    frame(start, end) {
+      const { folds } = run
+      width = root.clientWidth || width
+      framed = (folds.place(end) - folds.place(start)) / PAST_SHARE.framed || Infinity
+      from = Math.max(0, folds.place(end) - reach() * PAST_SHARE.framed)
+      paint()
+    },
+    /** @param {number} at @param {number} seen the latest moment that was looked at @param {string} text what happens there */
+    draw(at, seen, text) {
       const wide = root.clientWidth || 900
       const place = run.folds.place(at)
       const out = !holds && (place > from + reach() * 0.9 || place < from)
-      if (out) from = Math.max(0, place - reach() * behind)
+      if (out) from = Math.max(0, place - reach() * PAST_SHARE.followed)
       if (out || wide !== width) {
         width = wide
         paint()
@@ -143,8 +152,8 @@ export function spacetime(seek) {
 const lanes = (total) => [...Array(total + 1).keys()]
 const middle = (/** @type {number} */ lane) => TOP + LANE * (lane + 0.5) + 0.5
 
-/** Times at the top, folds between them, and where each step of an experiment began. @param {Run} run @param {number} start @param {number} end @param {(t: number) => number} x @param {number} height */
-function scaleOf({ folds, marks, total }, start, end, x, height) {
+/** Times at the top, folds between them, and where each step of an experiment began. @param {Run} run @param {number} start @param {number} end @param {(t: number) => number} x @param {number} height @param {number} scale */
+function scaleOf({ folds, marks, total }, start, end, x, height, scale) {
   /** @type {SVGElement[]} */
   const parts = [
     s('path', {
@@ -162,24 +171,26 @@ function scaleOf({ folds, marks, total }, start, end, x, height) {
     return true
   }
   for (const fold of folds.between(start, end)) {
-    const [a, b] = [x(fold.from), x(fold.to)]
+    const a = x(Math.max(start, fold.from))
+    const b = x(Math.min(end, fold.to))
     parts.push(
       s('rect', { class: 'fold', x: a + 3, y: TOP - 4, width: Math.max(0, b - a - 6), height: height - TOP }),
     )
-    const text = `+${span(fold.to - fold.from)}`,
-      half = text.length * 3.6
+    const text = `+${span(fold.to - fold.from)}`
+    const half = text.length * 3.6
     const shown = b - a > half * 2 && fit((a + b) / 2 - half, (a + b) / 2 + half)
     if (shown) parts.push(s('text', { class: 'foldname', x: (a + b) / 2, y: TOP - 22 }, text))
   }
   for (let at = LEFT; at < x(end); at += 30) {
-    const time = nice(folds, start, at, x)
+    const time = nice(folds.time(folds.place(start) + (at - LEFT) / scale), at, x)
     const place = x(time)
     const text = time >= 1000 ? `${Number((time / 1000).toFixed(3))} s` : `${Number(time.toFixed(1))} ms`,
       half = text.length * 3.6 + 5
-    if (place < LEFT || !fit(place - half, place + half)) continue
+    const centre = Math.max(place, LEFT + half - 12)
+    if (place < LEFT || !fit(centre - half, centre + half)) continue
     parts.push(
       s('path', { class: 'grid', d: `M${place.toFixed(1)} ${TOP - 6}V${height}` }),
-      s('text', { class: 'tickname', x: Math.max(place, LEFT + half - 12).toFixed(1), y: TOP - 22 }, text),
+      s('text', { class: 'tickname', x: centre.toFixed(1), y: TOP - 22 }, text),
     )
   }
   let free = Infinity // from here leftwards: of marks that are close, the later stands where it belongs
@@ -199,9 +210,8 @@ function scaleOf({ folds, marks, total }, start, end, x, height) {
   return parts
 }
 
-/** A round time near a place. @param {Folds} folds @param {number} start @param {number} at @param {(t: number) => number} x */
-function nice(folds, start, at, x) {
-  const time = folds.time(folds.place(start) + (at - LEFT) / (STEP / folds.quiet))
+/** A round time near a place. @param {number} time at that place @param {number} at @param {(t: number) => number} x */
+function nice(time, at, x) {
   for (const unit of [5000, 1000, 500, 200, 100, 50, 20, 10, 5, 2, 1, 0.5]) {
     const round = Math.round(time / unit) * unit
     if (Math.abs(x(round) - at) < 16) return round

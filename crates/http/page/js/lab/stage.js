@@ -17,6 +17,8 @@ const SEATS = 160,
   BAND = 240,
   BOX = 35
 const DISC_MAX = 55
+/** With more nodes, a note below a disc would cover its neighbour. */
+const NODES_WITH_NOTES_BELOW_MAX = 9
 
 const seat = (/** @type {number} */ id, /** @type {number} */ total) =>
   /** @type {Point} */ (polar((id - 1) / total, SEATS))
@@ -273,15 +275,12 @@ function dress(g, node, mine, view, disc) {
   const [x, y] = seat(node.id, total)
   const top = Math.abs(x) < 20 && y < 0
   const below = disc + (state.asking(key).some((q) => q.by === node.id && isCounted(q, state)) ? 44 : 19)
-  parts.push(
-    ...said.map((note, i) =>
-      s(
-        'text',
-        top ? { class: 'note aside', x: disc + 9, y: -22 + i * 17 } : { class: 'note', y: below + i * 17 },
-        note,
-      ),
-    ),
-  )
+  const [outsideX, outsideY] = polar((node.id - 1) / total, disc + 26)
+  const position = (/** @type {number} */ offset) => {
+    if (total > NODES_WITH_NOTES_BELOW_MAX) return { x: outsideX, y: outsideY + 5 + offset }
+    return top ? { class: 'note aside', x: disc + 9, y: offset - 22 } : { y: below + offset }
+  }
+  parts.push(...said.map((note, i) => s('text', { class: 'note', ...position(i * 17) }, note)))
   g.replaceChildren(...parts)
 }
 

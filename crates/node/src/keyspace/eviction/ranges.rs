@@ -58,7 +58,7 @@ impl Ranges {
 
     /// The keys after this one may have any age. No read is under way.
     pub(super) fn add_unknown_after(&mut self, key: &Bytes) {
-        self.ranges.retain(|it| it.after < key);
+        self.ranges.retain(|range| range.after < key);
         self.oldest = Hlc(0);
         self.ranges.push(Range {
             after: key.clone(),

@@ -46,7 +46,7 @@ impl Cursors {
     /// This deadline is not in memory.
     pub(super) fn missed(&mut self, partition: PartitionId, at_ms: u64, key: &[u8]) {
         let next = &mut self.of(partition).next;
-        if (next.as_ref()).is_none_or(|it| (at_ms, key) < (it.at_ms, &it.key[..])) {
+        if (next.as_ref()).is_none_or(|next| (at_ms, key) < (next.at_ms, &next.key[..])) {
             let key = Bytes::copy_from_slice(key);
             *next = Some(Deadline { at_ms, key });
         }
@@ -55,7 +55,7 @@ impl Cursors {
     /// Has the index of a partition read from its start, at this time at the latest.
     pub(super) fn rewind(&mut self, partition: PartitionId, at_ns: u64) {
         let rewind_ns = &mut self.of(partition).rewind_ns;
-        *rewind_ns = Some(rewind_ns.map_or(at_ns, |it| it.min(at_ns)));
+        *rewind_ns = Some(rewind_ns.map_or(at_ns, |earlier_ns| earlier_ns.min(at_ns)));
     }
 
     /// Begins a read, if a partition may have a deadline up to `until_ms`.
@@ -70,19 +70,25 @@ impl Cursors {
             return None;
         }
         let count = usize::from(partition_count);
-        for index in (self.turn..self.turn + count).map(|it| it % count) {
+        for index in (self.turn..self.turn + count).map(|turn| turn % count) {
             let partition = PartitionId(index as u16);
             let cursor = self.of(partition);
-            let last_read = cursor.last_read.as_ref().filter(|(_, it)| *it == until_ms);
+            let last_read = cursor
+                .last_read
+                .as_ref()
+                .filter(|(_, read_until_ms)| *read_until_ms == until_ms);
             let is_due = |next: &Deadline| {
                 next.at_ms <= until_ms && last_read.is_none_or(|(from, _)| from < next)
             };
             // A backlog is finished first, or keys that always fail could starve the rest.
             let is_behind = cursor.next.as_ref().is_some_and(is_due);
-            if !is_behind && cursor.rewind_ns.take_if(|it| *it <= now_ns).is_some() {
+            if !is_behind && cursor.rewind_ns.take_if(|at_ns| *at_ns <= now_ns).is_some() {
                 cursor.next = Some(Deadline::default());
             }
-            if let Some(from) = cursor.next.take_if(|it| is_due(it) && is_mine(partition)) {
+            if let Some(from) = cursor
+                .next
+                .take_if(|next| is_due(next) && is_mine(partition))
+            {
                 cursor.last_read = Some((from.clone(), until_ms));
                 self.turn = index + 1;
                 self.reading = Some(partition);

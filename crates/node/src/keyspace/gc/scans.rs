@@ -137,7 +137,10 @@ impl Scans {
             let schedule = self.of(partition);
             (schedule.due_ns, schedule.cost_ns, schedule.awaits_replicas) = (u64::MAX, 0, false);
             let pause_ns = INTERVALS_PER_CHECK * config.scan_interval_ms * NS_PER_MS;
-            schedule.checks_all_trees = schedule.check_ns.take_if(|it| *it <= now_ns).is_some();
+            schedule.checks_all_trees = schedule
+                .check_ns
+                .take_if(|at_ns| *at_ns <= now_ns)
+                .is_some();
             schedule.check_ns.get_or_insert(now_ns + pause_ns);
             self.next = usize::from(partition.0) + 1;
             self.current = Some(Scan {

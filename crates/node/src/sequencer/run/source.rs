@@ -199,7 +199,7 @@ impl Source {
     /// Whether the totals of the store contradict the number of keys, or cannot check it. Totals
     /// that are being replayed are left to the next check.
     pub(super) fn needs_count(&self) -> bool {
-        let agrees = (self.store.as_ref()).map(|it| it.agrees_with_batch(self.database));
+        let agrees = (self.store.as_ref()).map(|store| store.agrees_with_batch(self.database));
         !matches!(agrees, Some(Ok(true) | Err(NoTotals::Replaying)))
     }
 

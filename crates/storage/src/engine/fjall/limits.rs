@@ -39,5 +39,8 @@ pub(super) const SEPARATED_BYTES_MIN: usize = 32 * 1024;
 /// A data block ends with the entry that takes it to this size. A lookup reads one.
 pub(super) const BLOCK_BYTES: u32 = 2 * 1024;
 
+/// A table of this size is worth keeping as it is. Smaller ones are merged with their neighbours.
+pub(super) const LARGE_TABLE_BYTES: u64 = 2 << 20;
+
 /// A table or a blob file ends with the entry that takes it to this size, at the latest.
 pub(super) const FILE_BYTES_MAX: u64 = 256 << 20;

@@ -153,11 +153,12 @@ impl View {
             let newest = pinned
                 .and_then(|pinned| self.find_pinned(run, &file.table, pinned, key, hash, wait));
             // The older entries of a key are in the same table, but perhaps in further blocks.
-            let found = match newest.filter(|found| found.iter().all(|it| it.key.seqno < below)) {
-                Some(found) => found,
-                None if wait == Wait::Yes => file.table.get(key, below, hash)?,
-                None => return Err(would_block()),
-            };
+            let found =
+                match newest.filter(|found| found.iter().all(|entry| entry.key.seqno < below)) {
+                    Some(found) => found,
+                    None if wait == Wait::Yes => file.table.get(key, below, hash)?,
+                    None => return Err(would_block()),
+                };
             if found.is_some() {
                 return Ok(found);
             }
@@ -180,15 +181,16 @@ impl View {
         };
         let mut slot = self.last_blocks[run].try_lock();
         let last = slot.as_mut().and_then(|slot| slot.take());
-        let block = match last.filter(|it| it.table == table.id() && it.offset == place.offset) {
-            Some(last) => last.block,
-            None => {
-                let file = self
-                    .descriptors
-                    .access_for_table(&descriptor_key(table.id()))?;
-                read::data_block(&file, place, wait)?
-            }
-        };
+        let block =
+            match last.filter(|last| last.table == table.id() && last.offset == place.offset) {
+                Some(last) => last.block,
+                None => {
+                    let file = self
+                        .descriptors
+                        .access_for_table(&descriptor_key(table.id()))?;
+                    read::data_block(&file, place, wait)?
+                }
+            };
         let mut found = block.point_read(key, SeqNo::MAX);
         if let Some(mut slot) = slot {
             *slot = Some(LastBlock {

@@ -15,10 +15,12 @@ use mds_disk::Shortage;
 
 use super::BLOBS_DIRECTORY;
 use super::blob::{BlobRef, BlobWriter};
+use super::boundaries::Boundaries;
 use super::data_file::{DataFile, blob_file_id};
 use super::hashes::Hashes;
 use super::limits::{
-    BLOCK_BYTES, FILE_BYTES_MAX, LEVEL_0_RUNS_MAX, SEPARATED_BYTES_MIN, VALUE_BYTES_MAX,
+    BLOCK_BYTES, FILE_BYTES_MAX, LARGE_TABLE_BYTES, LEVEL_0_RUNS_MAX, SEPARATED_BYTES_MIN,
+    VALUE_BYTES_MAX,
 };
 use super::sample::Sampler;
 use super::tree::Tree;
@@ -31,6 +33,7 @@ pub(super) struct Output<'a> {
     tree: &'a Tree,
     level: usize,
     file_bytes: u64,
+    boundaries: Boundaries,
     table: Option<OpenTable>,
     blob_file: Option<BlobWriter>,
     finished_tables: Vec<(Finished, Sampler)>,
@@ -57,10 +60,16 @@ struct Finished {
 
 impl<'a> Output<'a> {
     pub(super) fn new(tree: &'a Tree, level: usize, file_bytes: u64) -> Output<'a> {
+        // The Cluster keyspace has many partitions, which must not each get a small table.
+        let keyspace_bytes_min = match level {
+            0 => LARGE_TABLE_BYTES,
+            _ => LARGE_TABLE_BYTES.max(file_bytes / 2),
+        };
         Output {
             tree,
             level,
             file_bytes: file_bytes.min(FILE_BYTES_MAX),
+            boundaries: Boundaries::new(&tree.version().runs[0], keyspace_bytes_min),
             table: None,
             blob_file: None,
             finished_tables: Vec::new(),
@@ -125,6 +134,10 @@ impl<'a> Output<'a> {
         entry: InternalValue,
         hidden_at: Option<SeqNo>,
     ) -> Result<(), EngineError> {
+        let bytes = (entry.key.user_key.len() + entry.value.len()) as u64;
+        if self.boundaries.begins_table(&entry.key.user_key, bytes) {
+            self.finish_table()?;
+        }
         let table = match &mut self.table {
             Some(table) => table,
             None => {
@@ -137,7 +150,7 @@ impl<'a> Output<'a> {
             *table.links.entry(place.file).or_default() += place.count();
         }
         table.sampler.add(&entry, place, hidden_at);
-        table.bytes += (entry.key.user_key.len() + entry.value.len()) as u64;
+        table.bytes += bytes;
         Ok(table.writer.write(entry)?)
     }
 

@@ -25,6 +25,7 @@ mod low_disk;
 mod model;
 mod releases;
 mod silent_damage;
+mod sorted_loads;
 
 fn check_files(engine: &FjallEngine) -> Result<(), EngineError> {
     let mut files = engine.files()?.into_iter();

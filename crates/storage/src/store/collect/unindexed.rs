@@ -49,8 +49,8 @@ impl SearchStep<'_> {
             wipes,
         });
         let reader = StoreReader::new(self.shared.clone());
-        let (after, bytes_max) = (scan.after.as_deref(), PAGE_BYTES_MAX);
-        let (records, more) = reader.scan_page(partition, after, self.rows_left, bytes_max)?;
+        let after = scan.after.as_deref();
+        let (records, more) = reader.scan_page(partition, after, self.rows_left, PAGE_BYTES_MAX)?;
         self.rows_left = self.rows_left.saturating_sub(records.len().max(1));
         // Copies, here and below: a key would keep the engine's whole block in memory.
         scan.after = records.last().map(|last| Bytes::copy_from_slice(&last.key));

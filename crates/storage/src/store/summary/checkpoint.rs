@@ -71,7 +71,7 @@ impl Checkpoint {
         }
         self.unindexed.remove(&partition);
         self.to_count.remove(&partition);
-        self.progress.take_if(|it| it.partition == partition);
+        self.progress.take_if(|count| count.partition == partition);
     }
 
     pub(super) fn read(disk: &dyn Disk, partition_count: u16) -> Option<Checkpoint> {
@@ -112,7 +112,9 @@ impl Checkpoint {
         self.tallies.put(&mut bytes);
         for partitions in [&self.unindexed, &self.to_count] {
             bytes.put_u16_le(partitions.len() as u16);
-            partitions.iter().for_each(|it| bytes.put_u16_le(it.0));
+            partitions
+                .iter()
+                .for_each(|partition| bytes.put_u16_le(partition.0));
         }
         if let Some(progress) = &self.progress {
             bytes.put_u16_le(progress.partition.0);

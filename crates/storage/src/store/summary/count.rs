@@ -137,9 +137,9 @@ impl Shared {
         if schedule.allowed_bytes == 0 || !tables.frozen.is_empty() {
             return None;
         }
-        let begun = checkpoint.progress.iter().map(|it| &it.partition);
+        let begun = checkpoint.progress.iter().map(|count| &count.partition);
         let mut waiting = begun.chain(&checkpoint.to_count);
-        let next = waiting.find(|it| !schedule.damaged.contains(it))?;
+        let next = waiting.find(|partition| !schedule.damaged.contains(partition))?;
         Some((self.durable_describe(&tables.summary)?, *next))
     }
 
@@ -203,7 +203,7 @@ impl Flusher {
             tallies: Tallies::default(),
         };
         Counted {
-            progress: (begun.filter(|it| it.partition == partition)).unwrap_or(start),
+            progress: (begun.filter(|count| count.partition == partition)).unwrap_or(start),
             entries: Vec::new(),
             entry_bytes: 0,
             steps: 0,
@@ -255,7 +255,8 @@ impl Flusher {
         if !counted.entries.is_empty() {
             counted.entries.sort_unstable();
             let entries = counted.entries.into_iter();
-            let ingested = (shared.engine).ingest(&mut entries.map(|it| (it, Some(Bytes::new()))));
+            let ingested =
+                (shared.engine).ingest(&mut entries.map(|key| (key, Some(Bytes::new()))));
             match ingested.inspect_err(|_| shared.count_schedule.lock().pause()) {
                 // A failed write says nothing about the stored data.
                 Err(error @ EngineError::Io(_)) => return Err(error.into()),
@@ -282,7 +283,7 @@ impl Flusher {
         let mut progress = shared.tables.read().summary.checkpoint.progress.clone()?;
         let acceptors = shared.tables.read().acceptors.clone();
         let entries = table.sorted(progress.partition);
-        for entry in entries.take_while(|it| it.key() <= &progress.last_key[..]) {
+        for entry in entries.take_while(|entry| entry.key() <= &progress.last_key[..]) {
             if let Some(old) = shared.get_from_engine(entry.key()).ok()? {
                 let share = Share::of(describe, progress.partition, &old);
                 progress.tallies.apply(&share, Sign::Subtract, &acceptors);

@@ -66,7 +66,7 @@ impl Deadline {
         })
     }
 
-    fn is_of(&self, describe: Describe, record: &Record) -> bool {
+    pub(super) fn is_of(&self, describe: Describe, record: &Record) -> bool {
         describe(&record.key, &record.body, record.expires_at_ms).deadline_ms == Some(self.at_ms)
     }
 }
@@ -129,7 +129,7 @@ impl IndexRun {
         let mut entries = entries.into_iter().map(item).peekable();
         let mut records = records.peekable();
         std::iter::from_fn(move || {
-            let is_next = |entry: &RunItem| records.peek().is_none_or(|it| entry.0 < it.0);
+            let is_next = |entry: &RunItem| records.peek().is_none_or(|item| entry.0 < item.0);
             entries.next_if(is_next).or_else(|| records.next())
         })
     }
@@ -141,11 +141,14 @@ impl Shared {
         let mut stale = std::mem::take(&mut *self.stale_deadlines.lock()).entries;
         stale.retain(|(_, deadline)| {
             let record = self.get_from_engine(&deadline.key);
-            record.is_ok_and(|it| it.is_none_or(|it| !deadline.is_of(describe, &it)))
+            record
+                .is_ok_and(|record| record.is_none_or(|record| !deadline.is_of(describe, &record)))
         });
         let tables = self.tables.read();
         let changes = tables.summary.changes.get(&segment);
-        let changes = changes.map(|it| it.index.clone()).unwrap_or_default();
+        let changes = changes
+            .map(|changes| changes.index.clone())
+            .unwrap_or_default();
         IndexRun { changes, stale }
     }
 }
@@ -174,7 +177,7 @@ impl StoreReader {
     ) -> Result<Option<DuePage>, StoreError> {
         let mut page = DuePage::default();
         let totals = self.totals(partition);
-        if totals.is_ok_and(|all| all.values().all(|it| it.deadlines == 0)) {
+        if totals.is_ok_and(|all| all.values().all(|totals| totals.deadlines == 0)) {
             return Ok(Some(page));
         }
         let is_indexed = || {
@@ -224,14 +227,18 @@ impl StoreReader {
         // Memtables first: what is flushed meanwhile is then seen twice, and not never.
         for changes in self.shared.tables.read().summary.changes.values() {
             let added = changes.index.added.range((partition, from.clone())..);
-            let added = added.take_while(|it| it.0 == partition && it.1 < end);
-            found.extend(added.take(limit.saturating_add(1)).map(|it| it.1.clone()));
+            let added = added.take_while(|entry| entry.0 == partition && entry.1 < end);
+            found.extend(
+                added
+                    .take(limit.saturating_add(1))
+                    .map(|entry| entry.1.clone()),
+            );
         }
-        let first_later = found.iter().find(|it| it.at_ms > until_ms);
+        let first_later = found.iter().find(|entry| entry.at_ms > until_ms);
         if let Some(first) = first_later.or(found.iter().nth(limit)) {
             end = first.clone();
         }
-        let range = [from, &end].map(|it| it.engine_key(partition));
+        let range = [from, &end].map(|bound| bound.engine_key(partition));
         let mut count = 0;
         let mut bytes = 0;
         let engine = self.shared.readable_engine()?;
@@ -249,7 +256,7 @@ impl StoreReader {
             true
         });
         self.shared.noting_damage(Some(partition), visited)?;
-        found.retain(|it| *it < end);
+        found.retain(|entry| *entry < end);
         found.insert(end);
         Ok(found.into_iter().take(limit.saturating_add(1)).collect())
     }

@@ -37,9 +37,12 @@ fn changes_of(
 ) -> Changes {
     let mut changes = Changes::default();
     // In key order, so that consecutive lookups read the same blocks.
-    for entry in table.partitions().flat_map(|it| table.sorted(it)) {
+    for entry in table
+        .partitions()
+        .flat_map(|partition| table.sorted(partition))
+    {
         let key = || entry.key_bytes();
-        match older.iter().rev().find_map(|it| it.get(entry.key())) {
+        match older.iter().rev().find_map(|table| table.get(entry.key())) {
             Some(old) if old.gone => {}
             Some(old) => {
                 let share = Share::of_entry(describe, old);
@@ -79,8 +82,9 @@ impl Summary {
         let saved = Checkpoint::read(disk, options.partition_count);
         summary.was_saved = saved.is_some();
         let is_oldest_frozen = tables.len() > 1;
-        let fits =
-            |it: &Checkpoint| it.segment == flushed || it.segment == oldest && is_oldest_frozen;
+        let fits = |saved: &Checkpoint| {
+            saved.segment == flushed || saved.segment == oldest && is_oldest_frozen
+        };
         if let Some(saved) = saved.filter(fits) {
             summary.checkpoint = saved;
         } else if is_empty(engine) {
@@ -97,7 +101,9 @@ impl Summary {
     }
 
     pub(super) fn is_replaying(&self) -> bool {
-        self.changes.values().any(|it| !it.unresolved.is_empty())
+        self.changes
+            .values()
+            .any(|changes| !changes.unresolved.is_empty())
     }
 }
 
@@ -117,7 +123,7 @@ impl Shared {
         for key in keys {
             let partition = partition_of(&key, self.options.partition_count);
             let old = self.get_from_engine(&key);
-            let share = old.map(|old| old.map(|it| Share::of(describe, partition, &it)));
+            let share = old.map(|old| old.map(|record| Share::of(describe, partition, &record)));
             found.push((partition, key, share));
         }
         let tables = &mut *self.tables.write();

@@ -9,7 +9,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use mds_types::database::{DATABASE_COUNT, LIBRARIES, database_of, slot_of_database};
 use mds_types::slot::partition_of_slot;
-use mds_types::{Body, Census, Collection, Hlc, Kind, PartitionId, Record};
+use mds_types::{Body, Collection, Hlc, Kind, PartitionId, Record};
 
 use super::deadlines::{Deadline, IndexEntry};
 use super::{Acceptors, Beneath, flushed};
@@ -71,16 +71,6 @@ impl Totals {
     pub fn bytes(&self) -> u64 {
         let parts = [self.flushed_bytes, self.tombstone_bytes, self.page_bytes];
         parts.into_iter().fold(self.live_bytes, u64::saturating_add)
-    }
-
-    /// The keys at `now_ms`, including those that have expired.
-    pub fn census(&self, now_ms: u64) -> Census {
-        let left_ms = (self.expiry_sum_ms).wrapping_sub(self.expiring.wrapping_mul(now_ms));
-        Census {
-            keys: self.keys,
-            expiring: self.expiring,
-            left_ms: left_ms.cast_signed().max(0).cast_unsigned(),
-        }
     }
 
     /// In the order of the checkpoint's format.
@@ -166,7 +156,7 @@ impl Group {
 
     pub(super) fn all_in(partition: PartitionId, count: u16) -> impl Iterator<Item = Group> {
         let databases = (0..Group::DATABASES).map(Group);
-        let here = databases.filter(move |it| it.partition(count) == partition);
+        let here = databases.filter(move |group| group.partition(count) == partition);
         here.chain([Group::of_cluster(partition)])
     }
 
@@ -187,7 +177,7 @@ pub(super) struct Share {
     partition: PartitionId,
     group: Group,
     hlc: Hlc,
-    totals: Totals,
+    pub(super) totals: Totals,
     deadline_ms: Option<u64>,
 }
 
@@ -384,7 +374,7 @@ impl Tallies {
         for (number, mut tally) in used {
             out.put_u16_le(number);
             out.put_u8(tally.is_in_doubt.into());
-            tally.numbers().for_each(|it| out.put_u64_le(*it));
+            tally.numbers().for_each(|number| out.put_u64_le(*number));
         }
     }
 

@@ -18,7 +18,7 @@ fn options() -> ScrubOptions {
     }
 }
 
-fn findings(store: &Store) -> Vec<ScrubFinding> {
+pub(super) fn findings(store: &Store) -> Vec<ScrubFinding> {
     let mut scrub = Scrub::new(P, options());
     let mut all = Vec::new();
     loop {
@@ -41,9 +41,8 @@ fn settled(store: &Store) -> ((Epoch, u128), Vec<IndexRow>) {
         let step = scrub.step(&reader, 2).unwrap();
         if let Some(range) = step.range {
             let found = reader.settled_rows(P, &range.of, &[], 100).unwrap();
-            let (rows, None) = found.unwrap() else {
-                panic!("there is more")
-            };
+            let SettledRows { rows, next, .. } = found.unwrap();
+            assert_eq!(next, None);
             assert_eq!(reader.leaves_of(&rows), range.leaves);
             past = (range.of.settled, range.of.chain);
             all.extend(rows);
@@ -196,12 +195,17 @@ fn ranges_are_of_one_past_and_of_their_keys() {
         up_to: Some(Bytes::from("d")),
     };
     let reader = store.reader();
-    let (some, next) = reader.settled_rows(P, &of, &[], 2).unwrap().unwrap();
+    let read = |buckets: &[u16], looks_max| {
+        let found = reader.settled_rows(P, &of, buckets, looks_max);
+        let found = found.unwrap().unwrap();
+        (found.rows, found.next)
+    };
+    let (some, next) = read(&[], 2);
     assert_eq!((some.len(), next), (1, Some(Bytes::from("c"))));
-    let (all, next) = reader.settled_rows(P, &of, &[], 9).unwrap().unwrap();
+    let (all, next) = read(&[], 9);
     assert_eq!((all.len(), next), (2, None));
     let buckets = [all[0].bucket];
-    let (one, _) = reader.settled_rows(P, &of, &buckets, 9).unwrap().unwrap();
+    let (one, _) = read(&buckets, 9);
     assert!(one.contains(&all[0]) && one.iter().all(|row| row.bucket == buckets[0]));
     for other in [
         RangeOf {

@@ -1,11 +1,12 @@
 //! The totals and the index of deadlines, compared with the records.
 
-use mds_types::database::key_in;
+use mds_types::database::{database_of, key_in};
 use mds_types::random::SplitMix64;
 
 use super::*;
 use crate::keys::{Keyspace, engine_key, engine_range};
 use crate::log::TOTALS;
+use crate::pace::Unpaced;
 
 const ONLY: PartitionId = PartitionId(0);
 const SECOND_NS: u64 = 1_000_000_000;
@@ -63,13 +64,30 @@ fn index_entries(bench: &Bench) -> usize {
 fn due(store: &Store, until_ms: u64) -> Vec<u64> {
     let mut next = Some(Deadline::default());
     let mut found = Vec::new();
-    while let Some(from) = next.filter(|it| it.at_ms <= until_ms) {
+    while let Some(from) = next.filter(|next| next.at_ms <= until_ms) {
         let page = store.reader().due_page(ONLY, (&from, until_ms), (3, 100));
         let page = page.unwrap().unwrap();
-        found.extend(page.records.iter().filter_map(|it| it.expires_at_ms));
+        found.extend(
+            page.records
+                .iter()
+                .filter_map(|record| record.expires_at_ms),
+        );
         next = page.next;
     }
     found
+}
+
+/// Compares the keys at `now_ms` with a full read, if the partition has totals.
+fn assert_census(store: &Store, partition: PartitionId, now_ms: u64) {
+    let reader = store.reader();
+    if reader.totals(partition).is_err() {
+        return;
+    }
+    for (database, usage) in reader.usage(partition, now_ms, &Unpaced).unwrap() {
+        let is_hidden = |record: &Record| database_of(&record.key) != database;
+        let read = reader.census(partition, &[], now_ms, &is_hidden).unwrap();
+        assert_eq!(usage.census, read, "{database:?} at {now_ms}");
+    }
 }
 
 fn random_record(random: &mut SplitMix64, hlc: u64) -> Record {
@@ -111,6 +129,7 @@ fn the_summary_stays_true_through_torn_flushes_crashes_and_counts() {
             for partition in [ONLY, PartitionId(1)] {
                 let difference = store.reader().check_summary(partition).unwrap();
                 assert_eq!(difference, None, "seed {seed}, step {step}");
+                assert_census(&store, partition, step / 8 % 5);
             }
         }
     }
@@ -211,4 +230,63 @@ fn the_routine_count_ends_an_error_that_nothing_has_noticed() {
         work(&store);
         assert_eq!(store.reader().totals(ONLY).unwrap()[&None].keys, keys);
     }
+}
+
+#[test]
+fn a_key_with_an_expired_field_counts_until_its_own_expiry() {
+    let mut bench = bench(1);
+    bench.options.describe = Some(|_, _, _| Facts {
+        deadline_ms: Some(1),
+        ..Facts::default()
+    });
+    let mut store = open(&bench);
+    for (expiry_ms, times_ms) in [(100, [50, 110, 105, 200]), (300, [200, 310, 400, 0])] {
+        write(&mut store, 0..40, expiry_ms);
+        flush(&mut store);
+        for now_ms in times_ms {
+            assert_census(&store, ONLY, now_ms);
+        }
+    }
+}
+
+#[test]
+fn a_count_reads_only_the_expired_records_that_have_changed() {
+    for expired in [1_000, 10_000] {
+        let bench = bench(1);
+        let mut store = open(&bench);
+        write(&mut store, 0..2 * expired, 1);
+        flush(&mut store);
+        let records_read = |store: &Store, now_ms| {
+            let before = store.reader().stats().engine_gets;
+            assert_census(store, ONLY, now_ms);
+            store.reader().stats().engine_gets - before
+        };
+        assert_eq!(records_read(&store, expired), expired);
+        assert_eq!(records_read(&store, expired), 0);
+        assert_eq!(records_read(&store, expired + 5), 5);
+        write(&mut store, 500..501, 1 << 40);
+        assert!(records_read(&store, expired + 5) < 64);
+        flush(&mut store);
+        assert!(records_read(&store, expired + 5) < 64);
+        assert!(store.shared.expired.lock()[&ONLY].memory_bytes() <= 64 * 1024);
+    }
+}
+
+#[test]
+fn a_lost_record_that_the_scrub_has_found_counts_once_after_its_return() {
+    let bench = bench(1);
+    let mut store = open(&bench);
+    write(&mut store, 0..3, 100);
+    flush(&mut store);
+    let lost = engine_key(ONLY, Keyspace::Eventual, b"00001");
+    bench
+        .engine
+        .ingest(&mut [(lost, None)].into_iter())
+        .unwrap();
+    assert_eq!(super::scrub::findings(&store).len(), 1);
+    write(&mut store, 1..2, 100);
+    flush(&mut store);
+    store.tick(SECOND_NS).unwrap();
+    work(&store);
+    assert_eq!(keys(&store), Ok(3));
 }

@@ -93,7 +93,9 @@ fn layers_do_not_pile_up() {
 
 /// Lets the store fail from each of its writes on. Counts the backups that are visible but wrong.
 fn wrong_after_failures() -> usize {
-    let (cluster, mut wrong, mut resumed) = (strings(300), 0, 0);
+    let cluster = strings(300);
+    let mut wrong = 0;
+    let mut resumed = 0;
     let whole = Memory::default().back_up(&cluster).bytes();
     for writes in 0.. {
         let (store, cutter) = (Memory::default(), Cutter::of(&cluster));

@@ -166,8 +166,9 @@ impl Life {
             let mut of = range.of.clone();
             loop {
                 let page = reader.settled_rows(place, &of, &[bucket], 3).unwrap();
-                let (page, next) = page.expect("nothing has been settled since");
-                rows.extend(page);
+                let page = page.expect("nothing has been settled since");
+                let next = page.next;
+                rows.extend(page.rows);
                 match next {
                     Some(next) => of.after = Some(next),
                     None => break,

@@ -2,12 +2,13 @@
 //!
 //! The last level has no limit, and each level above it may have a sixth of the next. Level 0 is
 //! merged into the level whose limit suits its size, so the tree is only as deep as it has to be.
-//! Any other level sheds one table at a time. The runs of a copy or a salvage follow each other in
-//! key order, and move to the last level without a rewrite.
+//! Any other level sheds one table at a time. The runs of a copy, a restore or a salvage follow
+//! each other in key order, and move to the last level without a rewrite.
 
 use std::cmp::Reverse;
 
-use super::{Action, Shape, Step, TABLE_BYTES_MIN, TableShape, Work, bytes_of, ratio};
+use super::{Action, Shape, Step, TableShape, Work, bytes_of, ratio};
+use crate::engine::fjall::limits::LARGE_TABLE_BYTES;
 use crate::engine::fjall::version::LEVEL_0;
 
 /// The runs at which level 0 is merged down: as a rule, and while it is a small part of the tree.
@@ -41,7 +42,7 @@ impl Shape {
     }
 
     pub(super) fn level_0_work(&self) -> Work {
-        if let Some(work) = self.move_disjoint_run() {
+        if let Some(work) = self.move_disjoint_tables() {
             return work;
         }
         let (levels, level_0) = self.runs.split_at(LEVEL_0);
@@ -65,27 +66,22 @@ impl Shape {
         Work { due_bytes, step }
     }
 
-    /// Moves a run of level 0 that overlaps nothing older, unless it would leave a small table.
-    fn move_disjoint_run(&self) -> Option<Work> {
-        let bytes_min = (TABLE_BYTES_MIN / 4).max(self.table_bytes() / 8);
-        let (_, run) = self
-            .runs
-            .iter()
-            .enumerate()
-            .skip(LEVEL_0)
-            .find(|(index, run)| {
-                let is_disjoint = |table: &TableShape| {
-                    (0..*index).all(|older| {
-                        self.overlap(older, &table.first_key, &table.last_key)
-                            .is_empty()
-                    })
-                };
-                bytes_of(*run) >= bytes_min && run.iter().all(is_disjoint)
-            })?;
-        let step = Step::moving(run, 0);
+    /// Moves a run of level 0, or one of its tables, if that is large and overlaps nothing older.
+    fn move_disjoint_tables(&self) -> Option<Work> {
+        let bytes_min = LARGE_TABLE_BYTES.max(self.table_bytes() / 8);
+        let tables = (LEVEL_0..self.runs.len()).find_map(|run| {
+            let is_disjoint = |table: &TableShape| {
+                let overlap = |older| self.overlap(older, &table.first_key, &table.last_key);
+                (0..run).all(|older| overlap(older).is_empty())
+            };
+            let whole = &self.runs[run][..];
+            let mut parts = std::iter::once(whole).chain(whole.chunks(1));
+            parts.find(|part| bytes_of(*part) >= bytes_min && part.iter().all(is_disjoint))
+        })?;
+        let step = Step::moving(tables, 0);
         let is_possible = !self.runs[0].is_empty() && self.allows(&step);
         is_possible.then(|| Work {
-            due_bytes: bytes_of(run),
+            due_bytes: bytes_of(tables),
             step: Some(step),
         })
     }
