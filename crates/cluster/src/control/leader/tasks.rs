@@ -54,7 +54,7 @@ pub(super) struct Situation<'a> {
     /// The voters that an unfinished change of Raft's membership leads to.
     pub(super) next_voters: Option<&'a BTreeSet<NodeId>>,
     pub(super) learners: &'a BTreeSet<NodeId>,
-    /// Learners whose log is nearly complete.
+    /// Voters and learners whose log is nearly complete, as far as this leader knows.
     pub(super) caught_up: &'a BTreeSet<NodeId>,
     pub(super) peers: &'a BTreeMap<NodeId, Peer>,
     pub(super) auto_add_members: bool,
@@ -80,6 +80,11 @@ pub(super) struct Situation<'a> {
 impl Situation<'_> {
     fn is_alive(&self, node: NodeId) -> bool {
         node == self.me || self.peers.get(&node).is_some_and(|peer| peer.alive)
+    }
+
+    /// Whether the node takes part in Raft. Gossip alone shows a dead node alive for some seconds.
+    fn is_replicating(&self, node: NodeId) -> bool {
+        node == self.me || self.is_alive(node) && self.caught_up.contains(&node)
     }
 
     /// The task that proposes a command, if the state would accept it.
@@ -124,15 +129,11 @@ pub(super) fn next(situation: &Situation<'_>) -> Option<LeaderTask> {
         // A node that has left may be switched off as soon as the change ends. That must not cost
         // Raft its majority.
         let has_vote = |node: &NodeId| situation.voters.contains(node);
-        let is_last_step =
-            open.stage == RingStage::Cleanup && open.change.leave.iter().any(has_vote);
-        let first = is_last_step.then(|| voting(situation)).flatten();
-        // If all voters leave, the change waits for a learner that can take over.
-        let is_leaving = |node: &NodeId| open.change.leave.contains(node);
-        let may_step = !is_last_step || !situation.voters.iter().all(is_leaving);
+        if open.stage == RingStage::Cleanup && open.change.leave.iter().any(has_vote) {
+            return voting(situation);
+        }
         let (from, floor) = (state.topology.version, situation.floor);
-        let step = Propose(Command::StepTransition { from, floor });
-        return first.or(may_step.then_some(step));
+        return Some(Propose(Command::StepTransition { from, floor }));
     }
     voting(situation)
         .or_else(|| departed(situation))
@@ -239,6 +240,9 @@ fn change_of_ring(situation: &Situation<'_>) -> Option<LeaderTask> {
 /// vote to a live learner with a current log. A member that is merely dead keeps its vote, because
 /// it may return. An excluded member keeps it until a learner can replace it. Voters are
 /// exchanged until the regions have [their shares](crate::voters).
+///
+/// Raft cannot take a change back, and commits nothing without a majority of the new voters. So a
+/// change waits until such a majority replicates the log.
 fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
     let state = situation.state;
     let open = state.transition.as_ref();
@@ -261,13 +265,11 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
     };
     let staying = Vec::from_iter(state.members.keys().filter(|node| stays(node)).map(zone));
     let wanted = voters_among(regions, &staying);
-    let candidates: Vec<(NodeId, Site<'_>)> = situation
-        .caught_up
-        .iter()
-        .filter(|node| situation.learners.contains(node) && stays(node))
-        .filter(|node| situation.peers.get(node).is_some_and(|peer| peer.alive))
+    let is_available = |node: &&NodeId| stays(node) && situation.is_alive(**node);
+    let available = situation.learners.iter().filter(is_available);
+    let (candidates, catching_up): (Vec<_>, Vec<_>) = available
         .map(|node| (*node, zone(node)))
-        .collect();
+        .partition(|(node, _)| situation.is_replicating(*node));
     let (fit, unfit): (Vec<NodeId>, Vec<NodeId>) =
         situation.voters.iter().partition(|node| stays(node));
     if unfit.is_empty() {
@@ -276,8 +278,7 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
         if fit.len() >= wanted || candidates.len() < missing {
             // An exchange needs a majority of the old voters and of the new ones.
             let voters: Vec<_> = fit.iter().map(|node| (*node, zone(node))).collect();
-            let are_alive = fit.iter().all(|node| situation.is_alive(*node));
-            if !are_alive {
+            if !fit.iter().all(|node| situation.is_replicating(*node)) {
                 return None;
             }
             if wanted < fit.len().min(voters_wanted(staying.len())) {
@@ -298,6 +299,10 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
     if possible == 0 || !must_go && (size < situation.voters.len() || fit.is_empty()) {
         return None;
     }
+    // Fewer voters tolerate fewer failures, so a learner that is catching up is worth the wait.
+    if size < wanted.min(situation.voters.len()) && !catching_up.is_empty() {
+        return None;
+    }
     let mut voters: BTreeSet<NodeId> = match fit.len() <= size {
         true => fit.into_iter().collect(),
         false => {
@@ -306,7 +311,7 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
             let rest = fit.iter().filter(|node| Some(**node) != kept);
             let (alive, dead): (Vec<_>, Vec<_>) = rest
                 .map(|node| (*node, zone(node)))
-                .partition(|(node, _)| situation.is_alive(*node));
+                .partition(|(node, _)| situation.is_replicating(*node));
             let alive = choose_voters(regions, &zones, &alive, size - zones.len());
             let missing = size - zones.len() - alive.len();
             let dead = choose_voters(regions, &zones, &dead, missing);
@@ -316,7 +321,11 @@ fn voting(situation: &Situation<'_>) -> Option<LeaderTask> {
     let zones: Vec<Site<'_>> = voters.iter().map(zone).collect();
     let more = choose_voters(regions, &zones, &candidates, size - voters.len());
     voters.extend(more);
-    Some(LeaderTask::SetVoters(voters))
+    let replicating = voters
+        .iter()
+        .filter(|node| situation.is_replicating(**node));
+    let has_majority = replicating.count() > voters.len() / 2;
+    has_majority.then_some(LeaderTask::SetVoters(voters))
 }
 
 #[cfg(test)]

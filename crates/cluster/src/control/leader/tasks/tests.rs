@@ -49,7 +49,7 @@ fn world(members: u64, voters: u64) -> World {
         voters: nodes(1..=voters),
         next_voters: None,
         learners: nodes(voters + 1..=members),
-        caught_up: nodes(voters + 1..=members),
+        caught_up: nodes(1..=members),
         peers: (1..=members)
             .map(|node| (NodeId(node), peer(node, OURS, true)))
             .collect(),
@@ -200,28 +200,57 @@ fn step(world: &mut World) {
     apply(world, &Command::StepTransition { from, floor });
 }
 
-#[test]
-fn who_has_left_goes_also_if_this_leader_never_heard_of_it() {
+/// Four members with three voters, when only the last step of this node's departure is left.
+fn about_to_leave(leaver: u64) -> World {
     let mut world = world(4, 3);
-    world.learners.clear();
-    let leave = nodes([4]);
     let change = RingChange {
-        leave,
+        leave: nodes([leaver]),
         ..RingChange::default()
     };
     begin(&mut world, change);
-    while world.state.transition.is_some() {
+    let stage = |world: &World| world.state.transition.as_ref().unwrap().stage;
+    while stage(&world) != RingStage::Cleanup {
         step(&mut world);
-        let (open, version) = (world.state.transition.clone(), world.state.topology.version);
-        if open.is_some_and(|open| open.stage == RingStage::Stream) {
-            for member in (1..=3).map(NodeId) {
+        if stage(&world) == RingStage::Stream {
+            let version = world.state.topology.version;
+            for member in (1..=4).filter(|node| *node != leaver).map(NodeId) {
                 apply(&mut world, &Command::Ready { member, version });
             }
             let (to, floor) = (Epoch(world.state.epoch.0 + 1), Hlc(78));
             apply(&mut world, &Command::AdvanceEpochWithFloor { to, floor });
         }
     }
-    world.learners = nodes([4]);
+    acknowledge(&mut world, 0);
+    world
+}
+
+#[test]
+fn a_leaving_voter_waits_for_a_learner_that_is_catching_up() {
+    let mut world = about_to_leave(1);
+    world.caught_up.remove(&NodeId(4));
+    assert_eq!(decide(&world, false), None);
+    world.caught_up.insert(NodeId(4));
+    let replaced = LeaderTask::SetVoters(nodes([2, 3, 4]));
+    assert_eq!(decide(&world, false), Some(replaced));
+}
+
+#[test]
+fn the_only_vote_never_goes_to_a_node_that_has_not_answered_the_leader() {
+    let mut world = about_to_leave(1);
+    world.peers.insert(NodeId(4), peer(4, OURS, false));
+    world.caught_up.clear();
+    assert_eq!(decide(&world, false), None);
+    world.caught_up.insert(NodeId(3));
+    assert_eq!(
+        decide(&world, false),
+        Some(LeaderTask::SetVoters(nodes([3])))
+    );
+}
+
+#[test]
+fn who_has_left_goes_also_if_this_leader_never_heard_of_it() {
+    let mut world = about_to_leave(4);
+    step(&mut world);
     world.peers.remove(&NodeId(4));
     let removes = |world: &World| {
         decide(world, false) == Some(Propose(Command::RemoveMember { node: NodeId(4) }))
