@@ -189,6 +189,9 @@ impl FeatureLevel {
     /// Control messages that hold the cluster's state travel in pieces.
     pub const STATE_IN_PIECES: FeatureLevel = FeatureLevel(15);
 
+    /// The 8-bit code of a vector lists its largest components separately.
+    pub const VECTOR_OUTLIERS: FeatureLevel = FeatureLevel(15);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(15);
 }

@@ -116,6 +116,7 @@ impl WorkingSet {
             key,
             document,
             definition,
+            self.level(),
             &self.begin_work(WORK_BYTES_MAX),
         ))
     }

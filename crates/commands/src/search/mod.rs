@@ -17,6 +17,7 @@
 //! **Invariants**
 //!
 //! 1. The entries of a document are a function of its record and the definition, not of the time.
+//!    Only the form of a vector's code depends on the feature level at which it was written.
 //! 2. An execution that changes a record changes these entries too, so both are in one batch.
 //! 3. A query sees all earlier writes, and nothing that has expired.
 //! 4. A query is complete or fails. That includes an index that is still being built, documents

@@ -1,19 +1,34 @@
 //! Distances between vectors, and bounds on them from 8-bit codes.
 //!
 //! ```text
-//! code   scale 8 | length 8 | length of the rounding error 8 | a signed byte for each dimension
+//! code       scale 8 | length 8 | length of the rounding error 8 | outliers, if the scale is
+//!            negated | a signed byte for each dimension
+//! outliers   count 1 | (dimension 2 | component 4) ...
 //! ```
+//!
+//! Some embedding models give each vector a few large components, which would make the scale too
+//! coarse for all others. These *outliers* are stored exactly, and their bytes are 0.
 //!
 //! By the Cauchy-Schwarz inequality, rounding one vector changes its dot product with another by
 //! at most the length of the error times the length of the other.
 //!
-//! **Invariant**: [`Probe::distance`] is within [`Probe::bounds`] of the vector's code.
+//! **Invariants**
+//!
+//! 1. [`Probe::distance`] is within [`Probe::bounds`] of the vector's code.
+//! 2. No code has outliers below [`FeatureLevel::VECTOR_OUTLIERS`]. An index may mix both forms.
 
 use bytes::{Buf, BufMut};
+use mds_types::FeatureLevel;
 
 pub(super) const DIMENSIONS_MAX: usize = 4_096;
 
-const HEADER_BYTES: usize = 3 * size_of::<f64>();
+const OUTLIER_BYTES: usize = size_of::<u16>() + size_of::<f32>();
+
+/// A code has at most one outlier for so many dimensions, which makes it a tenth longer.
+const DIMENSIONS_PER_OUTLIER: usize = 64;
+
+/// A code has outliers only if that divides its scale by more than this.
+const OUTLIER_GAIN_MIN: f32 = 2.0;
 
 /// The greatest component of a code, and of a rounded query. Their dot product fits into an `i32`.
 const CODE_MAX: f64 = 127.0;
@@ -96,12 +111,15 @@ fn dot(left: &[f32], right: &[f32]) -> f64 {
         .sum()
 }
 
+fn length_of(vector: &[f32]) -> f64 {
+    dot(vector, vector).sqrt()
+}
+
 /// A vector as `scale` times integers.
 #[derive(Debug)]
 struct Rounded {
     integers: Vec<i16>,
     scale: f64,
-    length: f64,
     error: f64,
 }
 
@@ -123,18 +141,88 @@ impl Rounded {
         Rounded {
             integers,
             scale,
-            length: dot(vector, vector).sqrt(),
             error: squared_error.sqrt(),
         }
     }
 }
 
-pub(super) fn put_code(vector: &[f32], out: &mut Vec<u8>) {
-    let rounded = Rounded::of(vector, CODE_MAX);
-    out.put_f64_le(rounded.scale);
-    out.put_f64_le(rounded.length);
+/// The dimensions of the outliers of a vector.
+fn outliers_of(vector: &[f32]) -> Vec<usize> {
+    let count_max = vector.len().div_ceil(DIMENSIONS_PER_OUTLIER);
+    if count_max == vector.len() {
+        return Vec::new();
+    }
+    let mut sizes = Vec::from_iter(vector.iter().map(|component| component.abs()));
+    let (largest, &mut limit, _) =
+        sizes.select_nth_unstable_by(count_max, |left, right| right.total_cmp(left));
+    if largest.iter().all(|size| *size <= OUTLIER_GAIN_MIN * limit) {
+        return Vec::new();
+    }
+    Vec::from_iter((0..vector.len()).filter(|dimension| vector[*dimension].abs() > limit))
+}
+
+pub(super) fn put_code(vector: &[f32], level: FeatureLevel, out: &mut Vec<u8>) {
+    let outliers = if level >= FeatureLevel::VECTOR_OUTLIERS {
+        outliers_of(vector)
+    } else {
+        Vec::new()
+    };
+    let mut others = vector.to_vec();
+    for dimension in &outliers {
+        others[*dimension] = 0.0;
+    }
+    let rounded = Rounded::of(&others, CODE_MAX);
+    let sign = if outliers.is_empty() { 1.0 } else { -1.0 };
+    out.put_f64_le(sign * rounded.scale);
+    out.put_f64_le(length_of(vector));
     out.put_f64_le(rounded.error);
+    if !outliers.is_empty() {
+        out.put_u8(outliers.len() as u8);
+    }
+    for dimension in outliers {
+        out.put_u16_le(dimension as u16);
+        out.put_f32_le(vector[dimension]);
+    }
     out.extend(rounded.integers.iter().map(|integer| *integer as u8));
+}
+
+/// The parts of a stored code.
+struct Code<'a> {
+    scale: f64,
+    length: f64,
+    error: f64,
+    outliers: &'a [[u8; OUTLIER_BYTES]],
+    integers: &'a [u8],
+}
+
+impl<'a> Code<'a> {
+    fn read(bytes: &mut &'a [u8], dimensions: usize) -> Option<Code<'a>> {
+        let scale = bytes.try_get_f64_le().ok()?;
+        let length = bytes.try_get_f64_le().ok()?;
+        let error = bytes.try_get_f64_le().ok()?;
+        let count = if scale < 0.0 {
+            bytes.try_get_u8().ok()?
+        } else {
+            0
+        };
+        let outliers = bytes.split_off(..OUTLIER_BYTES * usize::from(count))?;
+        Some(Code {
+            scale: scale.abs(),
+            length,
+            error,
+            outliers: outliers.as_chunks().0,
+            integers: bytes.split_off(..dimensions)?,
+        })
+    }
+
+    /// What the outliers add to the dot product with a vector.
+    fn outlier_dot(&self, vector: &[f32]) -> f64 {
+        let product = |&[low, high, ref component @ ..]: &[u8; OUTLIER_BYTES]| {
+            let other = vector.get(usize::from(u16::from_le_bytes([low, high])))?;
+            Some(f64::from(*other) * f64::from(f32::from_le_bytes(*component)))
+        };
+        self.outliers.iter().filter_map(product).sum()
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -147,6 +235,7 @@ pub(super) struct Bounds {
 #[derive(Debug)]
 pub(super) struct Probe {
     vector: Vec<f32>,
+    length: f64,
     rounded: Rounded,
     metric: Metric,
 }
@@ -154,6 +243,7 @@ pub(super) struct Probe {
 impl Probe {
     pub(super) fn new(vector: Vec<f32>, metric: Metric) -> Probe {
         Probe {
+            length: length_of(&vector),
             rounded: Rounded::of(&vector, QUERY_MAX),
             vector,
             metric,
@@ -187,16 +277,15 @@ impl Probe {
             lower: f32::INFINITY,
             upper: f32::INFINITY,
         };
-        while let Some(mut code) = codes.split_off(..HEADER_BYTES + self.vector.len()) {
-            let scale = code.get_f64_le();
-            let length = code.get_f64_le();
-            let error = code.get_f64_le();
-            let lengths = own.length * length;
-            let dot = own.scale * scale * f64::from(integer_dot(&own.integers, code));
-            let dot_error = own.length * error + own.error * (length + error) + SLACK * lengths;
+        while let Some(code) = Code::read(&mut codes, self.vector.len()) {
+            let Code { length, error, .. } = code;
+            let lengths = self.length * length;
+            let integers = f64::from(integer_dot(&own.integers, code.integers));
+            let dot = own.scale * code.scale * integers + code.outlier_dot(&self.vector);
+            let dot_error = self.length * error + own.error * (length + error) + SLACK * lengths;
             let (estimate, margin) = match self.metric {
                 Metric::L2 => {
-                    let squares = own.length * own.length + length * length;
+                    let squares = self.length * self.length + length * length;
                     (squares - 2.0 * dot, 2.0 * dot_error + SLACK * squares)
                 }
                 Metric::InnerProduct => (1.0 - dot, dot_error + SLACK),

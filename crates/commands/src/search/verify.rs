@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::index::Index;
+use super::index::entries::Entries;
 use super::shown;
 use crate::WorkingSet;
+use crate::work::WORK_BYTES_MAX;
 
 impl WorkingSet {
     /// Checks all indexes of the source's catalog, and returns the number of their documents.
@@ -28,7 +30,7 @@ impl WorkingSet {
             let mut fresh = Index::default();
             for key in keys.iter().filter(|key| definition.covers(key)) {
                 let document = self.document(key, 0);
-                let Some(entries) = self.entries_of(definition, key, document.as_ref()) else {
+                let Some(mut entries) = self.entries_of(definition, key, document.as_ref()) else {
                     continue;
                 };
                 fresh.next_number = match numbers.get(key) {
@@ -36,6 +38,13 @@ impl WorkingSet {
                     None if !listed.is_built && *key >= stored.cursor => continue,
                     None => return Err(format!("index {name} lacks the document {key:?}")),
                 };
+                if let Some(document) = &document
+                    && !stored.has_codes(fresh.next_number, &entries)
+                {
+                    // Its codes may be from a level without outliers.
+                    let work = self.begin_work(WORK_BYTES_MAX);
+                    entries = Entries::of(key, document, definition, super::LEVEL, &work);
+                }
                 fresh.update(definition, key, Some(entries));
             }
             fresh.word_counts.resize(stored.word_counts.len(), 0);

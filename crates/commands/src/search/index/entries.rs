@@ -1,7 +1,7 @@
 //! Computes the entries that a document has in an index.
 
 use bytes::{Bytes, BytesMut};
-use mds_types::planted;
+use mds_types::{FeatureLevel, planted};
 
 use super::row::{LONG_STRING, NUMBER, STRING};
 use super::term::{Class, SHORT_BYTES_MAX, ordered};
@@ -78,17 +78,24 @@ impl Field {
     }
 }
 
+/// The start of the reason in a posting of [`Class::Failed`].
+pub(in crate::search) fn failure_prefix(field: &Field) -> String {
+    format!("field `{}`: ", shown(&field.name))
+}
+
 impl Entries {
     /// As in Redis, no query finds a document of which one field has the wrong type.
     pub(in crate::search) fn of(
         key: &[u8],
         document: &Document,
         definition: &Definition,
+        level: FeatureLevel,
         work: &Work,
     ) -> Entries {
         let mut builder = Builder {
             definition,
             document,
+            level,
             work,
             terms: Vec::new(),
             columns: BytesMut::new(),
@@ -97,7 +104,7 @@ impl Entries {
         let mut has_failed = false;
         for field in &definition.fields {
             if let Err(why) = builder.add_field(field) {
-                let why = format!("field `{}`: {why}", shown(&field.name));
+                let why = format!("{}{why}", failure_prefix(field));
                 builder.terms = vec![(Class::Failed.term(0), why.into_bytes())];
                 builder.columns.clear();
                 builder.codes.clear();
@@ -135,6 +142,7 @@ impl Entries {
 struct Builder<'a> {
     definition: &'a Definition,
     document: &'a Document,
+    level: FeatureLevel,
     work: &'a Work,
     terms: Vec<(Vec<u8>, Vec<u8>)>,
     columns: BytesMut,
@@ -150,7 +158,7 @@ impl Builder<'_> {
             Kind::Vector { space, .. } => {
                 self.add_column(0, &[]);
                 for vector in self.document.vectors(field, space, self.work)? {
-                    vector::put_code(&vector, &mut self.codes[usize::from(field.id)]);
+                    vector::put_code(&vector, self.level, &mut self.codes[usize::from(field.id)]);
                 }
             }
         }

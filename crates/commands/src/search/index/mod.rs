@@ -161,6 +161,14 @@ impl Index {
             .filter_map(|pair| Some((number_in(&pair.key), Row::of(pair.value.clone())?)))
     }
 
+    /// Whether a document has the vector codes of these entries.
+    pub(super) fn has_codes(&self, number: u64, entries: &Entries) -> bool {
+        (0..=u8::MAX).zip(&entries.codes).all(|(field, codes)| {
+            let stored = self.vectors.seek(&numbered(&[field], number)).entry;
+            stored.map(|pair| pair.value).unwrap_or_default() == *codes
+        })
+    }
+
     /// Replaces or removes the entries of a key. Returns whether that has changed anything.
     pub(super) fn update(
         &mut self,

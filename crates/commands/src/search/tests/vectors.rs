@@ -1,6 +1,7 @@
 //! The bounds of 8-bit codes, and the exactness that follows from them.
 
 use bytes::Bytes;
+use mds_types::FeatureLevel;
 use mds_types::random::SplitMix64;
 
 use super::{Database, words};
@@ -27,18 +28,74 @@ fn a_distance_is_within_the_bounds_of_its_code_at_any_magnitude() {
     for round in 0..3_000 {
         let [query, stored] = [(); 2].map(|()| {
             let scale = scales[random.below(7) as usize];
-            vector(random, 1 + round % 40, 0.0, scale)
+            let mut vector = vector(random, 1 + round % 140, 0.0, scale);
+            for _ in 0..random.below(4) {
+                let dimension = random.below(vector.len() as u64) as usize;
+                vector[dimension] = -scales[random.below(7) as usize];
+            }
+            vector
         });
         let probe = Probe::new(query.clone(), Metric::ALL[round % 3]);
         for other in [stored, query] {
             let mut code = Vec::new();
-            put_code(&other, &mut code);
+            put_code(&other, FeatureLevel::KNOWN, &mut code);
             let bounds = probe.bounds(&code);
             assert!(
                 (bounds.lower..=bounds.upper).contains(&probe.distance(&other)),
                 "{probe:?} {other:?}"
             );
         }
+    }
+}
+
+#[test]
+fn codes_have_outliers_only_from_their_level_on_and_both_forms_can_be_mixed() {
+    let mut codes = Vec::new();
+    put_code(&[127.0, 0.0], FeatureLevel::JSON_AND_SEARCH, &mut codes);
+    let header = [1.0, 127.0, 0.0].map(f64::to_le_bytes);
+    assert_eq!(codes, [header.as_flattened(), &[127, 0]].concat());
+    put_code(&[1.0, 50.0], FeatureLevel::KNOWN, &mut codes);
+    put_code(&[-3.0, -4.0], FeatureLevel::KNOWN, &mut codes);
+    for query in [[127.0, 0.0], [1.0, 50.0], [-3.0, -4.0]] {
+        assert!(
+            Probe::new(query.into(), Metric::Cosine)
+                .bounds(&codes)
+                .upper
+                < 0.01
+        );
+    }
+}
+
+#[test]
+fn a_large_component_does_not_make_a_query_read_most_documents() {
+    let random = &mut SplitMix64::new(3);
+    let mut draw = || {
+        let mut vector = vector(random, 256, 0.0, 1.0);
+        vector[194] = -20.0;
+        vec![blob(&vector)]
+    };
+    let query = [
+        words("FT.SEARCH i `*=>[KNN 1 @v $v]` NOCONTENT PARAMS 2 v"),
+        draw(),
+    ]
+    .concat();
+    let stored = Vec::from_iter((0..500).map(|_| draw()));
+    for count in [50, 500] {
+        let mut database = Database::default();
+        database.ask("FT.CREATE i SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 256 DISTANCE_METRIC L2");
+        let [old, new] = [FeatureLevel::JSON_AND_SEARCH, FeatureLevel::KNOWN].map(|level| {
+            database.execute(|db| {
+                db.set_level(level);
+                for (number, vector) in stored[..count].iter().enumerate() {
+                    let write = words(&format!("HSET {number} level {level} v"));
+                    db.run(&[write, vector.clone()].concat()).unwrap();
+                }
+            });
+            assert_eq!(database.verify(), Ok(count));
+            database.execute(|db| (db.run(&query).unwrap(), db.take_extra_steps()))
+        });
+        assert_eq!(old.0, new.0);
+        assert!(3 * new.1 < old.1, "{old:?} {new:?}");
     }
 }
 
