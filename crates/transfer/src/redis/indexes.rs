@@ -51,7 +51,7 @@ fn read_databases(connection: &mut Connection, selected: &mut u64) -> Result<Opt
                 reply => connection.checked(reply, "FT.INFO")?,
             };
             // RediSearch lists the indexes of database 0 in every database.
-            is_redisearch = field(&info, "cursor_stats").is_some();
+            is_redisearch = has_cursors(&info);
             indexes.push(Index {
                 database: if is_redisearch { 0 } else { database },
                 name,
@@ -77,6 +77,13 @@ fn reports_no_index(connection: &mut Connection) -> Result<bool> {
 pub(crate) fn indexed_documents(info: &Reply) -> Option<usize> {
     let number = |name| str::from_utf8(&text(field(info, name)?)).ok()?.parse().ok();
     number("num_docs").filter(|_| number("indexing") == Some(0))
+}
+
+/// Whether a reply of `FT.INFO` allows cursors, which RediSearch has and MyDataStore lacks.
+fn has_cursors(info: &Reply) -> bool {
+    field(info, "cursor_stats")
+        .and_then(|statistics| field(statistics, "index_capacity"))
+        .is_some_and(|capacity| text(capacity) != "0")
 }
 
 fn is_dropped(error: &str) -> bool {
@@ -186,6 +193,14 @@ mod tests {
         let count = |info: &'static str| indexed_documents(&nested(&mut info.split(' ')));
         assert_eq!(count("num_docs 7 indexing 0"), Some(7));
         assert_eq!(count("num_docs 7 indexing 1"), None);
+    }
+
+    #[test]
+    fn only_redisearch_has_cursors() {
+        let is_redisearch = |info: &'static str| has_cursors(&nested(&mut info.split(' ')));
+        assert!(is_redisearch("cursor_stats [ index_capacity 128 ]"));
+        assert!(!is_redisearch("cursor_stats [ index_capacity 0 ]"));
+        assert!(!is_redisearch("num_docs 7"));
     }
 
     #[test]

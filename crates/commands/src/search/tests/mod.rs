@@ -185,6 +185,22 @@ fn results_are_a_map_in_resp_3() {
 }
 
 #[test]
+fn the_description_of_an_index_has_the_positions_of_redis() {
+    let mut database = Database::default();
+    database.ask(CREATE);
+    database.ask("HSET d1 n many");
+    let Reply::Map(fields) = database.run(&words("FT.INFO i")) else {
+        panic!("no map");
+    };
+    let names = [4, 7, 23, 25, 29, 33].map(|position| show(&fields[position].0));
+    let expected = "num_docs num_records hash_indexing_failures indexing gc_stats field statistics";
+    assert_eq!(names.join(" "), expected);
+    let by_field = show(&fields[33].1);
+    assert!(by_field.contains("attribute:g Index Errors:{indexing failures:0"));
+    assert!(by_field.contains("attribute:n Index Errors:{indexing failures:1"));
+}
+
+#[test]
 fn an_index_answers_only_when_it_is_built_and_has_the_writes_from_meanwhile() {
     let mut database = Database::default();
     database.add_documents(20);
