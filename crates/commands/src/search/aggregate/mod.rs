@@ -8,11 +8,12 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::{IndexMap, IndexSet};
+use mds_types::Collection;
 
 use self::steps::{Operand, Reducer, SortKey, Step};
 use super::arguments::Arguments;
-use super::definition::Kind;
-use super::index::term::ordered;
+use super::definition::{Field, Flag, Kind, Locator};
+use super::index::term::{Class, ordered};
 use super::query::options::QueryOptions;
 use super::query::view::{Scalar, View};
 use super::results::{Returned, not_in_schema};
@@ -105,7 +106,7 @@ pub(super) fn aggregate(call: &mut Call<'_>, work: &Work) -> Outcome {
             is_grouped: false,
         };
         for (name, distances) in found.distances {
-            table.add_column(name, &|_, number| {
+            table.add_column(name, &mut |_, number| {
                 Ok(distances.get(&number).copied().map(Scalar::Number))
             })?;
         }
@@ -116,7 +117,7 @@ pub(super) fn aggregate(call: &mut Call<'_>, work: &Work) -> Outcome {
     })
 }
 
-type ValueOf<'f> = &'f dyn Fn(&mut View<'_>, u64) -> Result<Option<Scalar>, Refusal>;
+type ValueOf<'f> = &'f mut dyn FnMut(&mut View<'_>, u64) -> Result<Option<Scalar>, Refusal>;
 
 impl Table<'_, '_> {
     fn apply(&mut self, step: Step) -> Result<(), Refusal> {
@@ -162,9 +163,7 @@ impl Table<'_, '_> {
             .filter(|_| !self.is_grouped);
         let column = match (self.columns.get_index_of(name), field) {
             (Some(column), _) => column,
-            (None, Some(field)) => self.add_column(name.clone(), &|view, number| {
-                view.sort_value(&view.row(number)?, field)
-            })?,
+            (None, Some(field)) => self.load_field(field)?,
             (None, None) => return Err(not_in_schema(name)),
         };
         let has_list = |line: &Line| matches!(line.cells.get(column), Some(Cell::List(_)));
@@ -185,11 +184,41 @@ impl Table<'_, '_> {
         names.iter().map(|name| self.column(name)).collect()
     }
 
-    fn load(&mut self, Returned { source, name }: &Returned) -> Result<(), Refusal> {
-        if self.columns.contains(name) {
-            return Ok(());
+    /// Adds the column of a field from the rows of the index, which have only its first value.
+    ///
+    /// As in Redis, a JSON array counts as its whole text unless the field is `SORTABLE`. The
+    /// document with the most values shows whether the field has arrays, and all have to be read.
+    fn load_field(&mut self, field: &Field) -> Result<usize, Refusal> {
+        let prefix = Class::Value.term(field.id);
+        let may_have_arrays =
+            self.view.definition.on == Collection::Json && !field.has(Flag::Sortable);
+        let mut fullest = None;
+        let column = self.add_column(field.name.clone(), &mut |view, number| {
+            let row = view.row(number)?;
+            let first = view.sort_value(&row, field)?;
+            if may_have_arrays {
+                let values = row.terms().filter(|(term, _)| term.starts_with(&prefix));
+                fullest = fullest.max(Some((values.count(), first.is_some(), number)));
+            }
+            Ok(first)
+        })?;
+        if let Some((.., number)) = fullest
+            && has_array(self.view, number, field)?
+        {
+            return self.load_from_documents(&field.source, &field.name);
         }
-        self.add_column(name.clone(), &|view, number| {
+        Ok(column)
+    }
+
+    fn load(&mut self, Returned { source, name }: &Returned) -> Result<(), Refusal> {
+        if !self.columns.contains(name) {
+            self.load_from_documents(source, name)?;
+        }
+        Ok(())
+    }
+
+    fn load_from_documents(&mut self, source: &Locator, name: &Bytes) -> Result<usize, Refusal> {
+        self.add_column(name.clone(), &mut |view, number| {
             let row = view.row(number)?;
             if source.identifier == "__key" {
                 return Ok(Some(Scalar::String(row.key)));
@@ -204,8 +233,7 @@ impl Table<'_, '_> {
                 Some(Reply::Bulk(text)) => Some(typed(view, &source.identifier, text)),
                 _ => None,
             })
-        })?;
-        Ok(())
+        })
     }
 
     fn load_all(&mut self) -> Result<(), Refusal> {
@@ -326,6 +354,15 @@ impl Table<'_, '_> {
         }
         Reply::Shaped(Shape::Results, parts)
     }
+}
+
+/// Whether a document's value of a field begins as a JSON array does.
+fn has_array(view: &mut View<'_>, number: u64, field: &Field) -> Result<bool, Refusal> {
+    let Some(document) = view.document(&view.row(number)?)? else {
+        return Ok(false);
+    };
+    let value = document.returned(&field.source, view.work)?;
+    Ok(matches!(value, Some(Reply::Bulk(text)) if text.starts_with(b"[")))
 }
 
 /// A loaded value, as a number if the schema says that it is one.

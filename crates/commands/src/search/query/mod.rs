@@ -7,6 +7,7 @@ pub(super) mod matches;
 mod nearest;
 pub(super) mod options;
 mod parse;
+mod tokens;
 pub(super) mod view;
 
 use std::cell::OnceCell;

@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::RESULTS_MAX;
+use super::tokens::Dialect;
 use crate::Refusal;
 use crate::search::arguments::{Arguments, bad, unknown};
 use crate::search::{shown, unsupported};
@@ -16,7 +17,7 @@ const LIST_MAX: usize = 1_024;
 #[derive(Default)]
 pub(in crate::search) struct QueryOptions<'a> {
     pub(super) parameters: BTreeMap<&'a [u8], &'a Bytes>,
-    pub(super) is_dialect_2: bool,
+    pub(super) dialect: Dialect,
     pub(super) is_verbatim: bool,
     /// The fields for words without a field. Empty for all.
     pub(super) text_fields: &'a [Bytes],
@@ -42,7 +43,8 @@ impl<'a> QueryOptions<'a> {
                 }
             }
             "DIALECT" => match arguments.count(option)? {
-                dialect @ (1 | 2) => self.is_dialect_2 = dialect == 2,
+                1 => self.dialect = Dialect::One,
+                2 => self.dialect = Dialect::Two,
                 other => return Err(unsupported(&format!("DIALECT {other}"))),
             },
             "SCORER" => match arguments.keyword(option)?.as_str() {

@@ -1,18 +1,24 @@
-//! The grammar of queries, in RediSearch's dialect 2.
+//! The grammar of queries. In dialect 1, `|` binds more tightly than a space, except between words.
 //!
 //! ```text
-//! query    union [ => [KNN ...] ]
-//! union    factor ... | factor ... | ...
-//! factor   -factor    ~factor    atom [ => { attributes } ]
-//! atom     ( union )    *    word    prefix*    *suffix    *infix*    "phrase"    $parameter
-//!          ismissing(@field)
-//!          @field:factor    @field:{ tags }    @field:[ range ]    @field >= number
+//!            dialect 1                dialect 2
+//! group      sequence                 sequence | sequence ...
+//! sequence   union union ...          factor factor ...
+//! union      factor | factor ...
+//! words      word word ...            word
+//!
+//! query      group [ => [KNN ...] ]
+//! factor     -sequence    ~sequence    atom [ => { attributes } ]
+//! atom       ( group )    *    words    prefix*    *suffix    *infix*    "phrase"    $parameter
+//!            ismissing(@field)
+//!            @field:sequence    @field:{ tags }    @field:[ range ]    @field >= number
 //! ```
 //!
-//! A part that consists of stop words is `None`, and is left out. In dialect 1 the operators have
-//! other precedences, so a query that depends on them is refused there.
+//! [`Dialect::extends`] says where a sequence ends. A part that consists of stop words is `None`,
+//! and is left out.
 
 use super::options::QueryOptions;
+use super::tokens::{Dialect, Operator, Token};
 use super::{Node, Query, Terms, TextClause};
 use crate::Refusal;
 use crate::scanner::{Scanner, unescaped};
@@ -29,6 +35,12 @@ const CLAUSE_BYTES: usize = 1024;
 
 pub(super) const NO_EMPTY: &str =
     "ERR Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
+
+const NESTED_FIELD: &str = "ERR Syntax error: a text field is within the clause of another: add \
+                            parentheses, as in `(@a:x) | (@b:y)`";
+
+const WORD_AFTER_TAGS: &str =
+    "ERR `@field:{a} | b` is ambiguous in DIALECT 1: write `@field:{a | b}` or `(@field:{a}) | b`";
 
 type Parsed<'a> = Result<Option<Node<'a>>, Refusal>;
 
@@ -92,15 +104,8 @@ fn joined<'a>(mut parts: Vec<Node<'a>>, join: fn(Vec<Node<'a>>) -> Node<'a>) -> 
     }
 }
 
-fn is_field_next(rest: &str) -> bool {
-    rest.trim_start_matches(['-', '~', '(', ' ', '|'])
-        .starts_with('@')
-}
-
-/// Whether dialect 1 continues a negation or a list of tags with what follows it.
-fn extends_in_dialect_1(factor: &str, rest: &str) -> bool {
-    factor.starts_with(['-', '~'])
-        || factor.ends_with('}') && rest.starts_with('|') && !is_field_next(rest)
+fn is_in_scope(field: &Field, scope: Scope<'_, '_>) -> bool {
+    scope.is_empty() || scope.iter().any(|named| named.id == field.id)
 }
 
 /// The tag or word in a parameter. As in Redis, punctuation and spaces may be escaped there too.
@@ -128,94 +133,61 @@ pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Refusal> {
 impl<'a> Parser<'a> {
     fn filter(&mut self) -> Result<Node<'a>, Refusal> {
         let nothing = Node::Any(Vec::new());
-        if self.input.rest.trim_ascii().is_empty() {
+        if self.peek() == Token::End && self.input.rest.is_empty() {
             return Ok(nothing);
         }
-        Ok(self.union(&[])?.unwrap_or(nothing))
+        Ok(self.group(&[])?.unwrap_or(nothing))
     }
 
-    fn union(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
-        let mut alternatives = Vec::new();
-        let mut is_union = false;
+    /// Skips the separators before the next token.
+    fn peek(&mut self) -> Token {
+        let (token, rest) = self.options.dialect.next_token(self.input.rest);
+        self.input.rest = rest;
+        token
+    }
+
+    /// Consumes a token of one character, if it follows.
+    fn take(&mut self, token: Token) -> bool {
+        self.peek() == token && self.input.next_char().is_some()
+    }
+
+    fn group(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        self.union(|parser| parser.sequence(scope, Operator::Group))
+    }
+
+    fn union(&mut self, alternative: impl Fn(&mut Self) -> Parsed<'a>) -> Parsed<'a> {
+        let mut alternatives = Vec::from_iter(alternative(self)?);
+        while self.take(Token::Bar) {
+            alternatives.extend(alternative(self)?);
+        }
+        Ok(joined(alternatives, Node::Any))
+    }
+
+    fn sequence(&mut self, scope: Scope<'_, 'a>, operator: Operator) -> Parsed<'a> {
+        let dialect = self.options.dialect;
+        let mut parts = Vec::new();
         loop {
-            let mut factors = Vec::new();
-            let count = self.intersection(scope, &mut factors)?;
-            alternatives.extend(joined(factors, Node::All));
-            let has_more = !self.ends_scope(scope) && self.input.take("|");
-            is_union |= has_more;
-            if is_union && count > 1 {
-                self.require_dialect_2()?;
+            let part = match dialect {
+                Dialect::One => self.union(|parser| parser.factor(scope))?,
+                Dialect::Two => self.factor(scope)?,
+            };
+            match part {
+                Some(Node::All(inner)) if !inner.is_empty() => parts.extend(inner),
+                other => parts.extend(other),
             }
-            if !has_more {
-                return Ok(joined(alternatives, Node::Any));
-            }
-        }
-    }
-
-    /// Returns the number of factors that it has read.
-    fn intersection(
-        &mut self,
-        scope: Scope<'_, 'a>,
-        factors: &mut Vec<Node<'a>>,
-    ) -> Result<usize, Refusal> {
-        let mut count = 0;
-        loop {
-            count += 1;
-            self.skip_punctuation();
-            let start = self.input.rest;
-            match self.factor(scope)? {
-                Some(Node::All(parts)) if !parts.is_empty() => factors.extend(parts),
-                other => factors.extend(other),
-            }
-            let factor = start[..start.len() - self.input.rest.len()].trim_end();
-            // An apostrophe directly after a word opens no phrase.
-            if factor.len() + self.input.rest.len() == start.len() {
-                self.input.take_adjacent("'");
-            }
-            self.skip_punctuation();
-            let rest = self.input.rest;
-            let is_end = rest.is_empty()
-                || rest.starts_with(')')
-                || rest.starts_with("=>")
-                || self.ends_scope(scope);
-            if !is_end && extends_in_dialect_1(factor, rest) {
-                self.require_dialect_2()?;
-            }
-            if is_end || rest.starts_with('|') {
-                return Ok(count);
+            if !dialect.extends(operator, self.peek()) {
+                return Ok(joined(parts, Node::All));
             }
         }
-    }
-
-    /// In dialect 1, `@field:` applies to all words up to the next field.
-    fn ends_scope(&self, scope: Scope<'_, 'a>) -> bool {
-        !self.options.is_dialect_2 && !scope.is_empty() && is_field_next(self.input.rest)
-    }
-
-    fn require_dialect_2(&self) -> Result<(), Refusal> {
-        if self.options.is_dialect_2 {
-            return Ok(());
-        }
-        Err(
-            "ERR this query has another meaning in DIALECT 1, which is not supported: add \
-             parentheses, or DIALECT 2"
-                .into(),
-        )
-    }
-
-    /// Skips the characters that only separate words.
-    fn skip_punctuation(&mut self) {
-        self.input
-            .take_while(|next| next.is_ascii_control() || " !#&+,./?^`".contains(next));
     }
 
     fn factor(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
         self.input.enter()?;
-        let node = if self.input.take("-") {
-            self.verbatim_factor(scope)?
+        let node = if self.take(Token::Minus) {
+            self.verbatim_sequence(scope, Operator::Not)?
                 .map(|node| Node::Not(Box::new(node)))
-        } else if self.input.take("~") {
-            self.verbatim_factor(scope)?
+        } else if self.take(Token::Tilde) {
+            self.verbatim_sequence(scope, Operator::Optional)?
                 .map(|node| Node::Optional(Box::new(node)))
         } else {
             let mut node = self.atom(scope)?;
@@ -232,27 +204,27 @@ impl<'a> Parser<'a> {
         Ok(node)
     }
 
-    fn verbatim_factor(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+    fn verbatim_sequence(&mut self, scope: Scope<'_, 'a>, operator: Operator) -> Parsed<'a> {
         let outer = std::mem::replace(&mut self.is_verbatim, true);
-        let node = self.factor(scope);
+        let node = self.sequence(scope, operator);
         self.is_verbatim = outer;
         node
     }
 
     fn atom(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
         if self.input.take("(") {
-            let node = self.union(scope)?;
+            let node = self.group(scope)?;
             self.input.expect(")")?;
             return Ok(node);
         }
         if self.input.take("ismissing(") {
             return self.missing().map(Some);
         }
-        if self.input.take("w'") {
+        if self.options.dialect == Dialect::Two && self.input.take("w'") {
             return Err(unsupported("wildcard search (`w'...'`)"));
         }
         match self.input.peek() {
-            Some('@') => self.field_clause(),
+            Some('@') => self.field_clause(scope),
             Some('%') => Err(unsupported("fuzzy search (`%word%`)")),
             Some('"' | '\'') => self.phrase(scope),
             Some('*') => {
@@ -262,13 +234,15 @@ impl<'a> Parser<'a> {
                         String::from_utf8_lossy(&literal(self.parameter()?.unwrap_or_default()))
                             .into_owned()
                     }
-                    Some(next) if next == '\\' || !is_separator(next) => self.word(),
-                    _ => return Ok(Some(Node::All(Vec::new()))),
+                    _ => match self.search_word() {
+                        word if word.is_empty() => return Ok(Some(Node::All(Vec::new()))),
+                        word => word,
+                    },
                 };
                 let fragment = self.fragment(lowercase(&word));
                 self.text(scope, &Pattern::Fragment(fragment))
             }
-            _ => self.single_word(scope),
+            _ => self.words(scope),
         }
     }
 
@@ -280,7 +254,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn field_clause(&mut self) -> Parsed<'a> {
+    fn field_clause(&mut self, outer: Scope<'_, 'a>) -> Parsed<'a> {
         let field = self.field()?;
         if let Some(comparison) = self.input.comparison() {
             return self.compared(field, comparison).map(Some);
@@ -292,22 +266,37 @@ impl<'a> Parser<'a> {
         }
         self.input.expect(":")?;
         if fields.len() == 1 && self.input.take("{") {
-            return self.tags(field).map(Some);
+            let tags = self.tags(field)?;
+            self.check_end_of_tags()?;
+            return Ok(Some(tags));
         }
         if fields.len() == 1 && self.input.take("[") {
             return self.range(field).map(Some);
         }
-        match fields
-            .iter()
-            .find(|field| !matches!(field.kind, Kind::Text { .. }))
-        {
-            Some(other) => Err(other.is_not("TEXT")),
-            None if self.options.is_dialect_2 => self.factor(&fields),
-            None => self.union(&fields),
+        for field in &fields {
+            if !matches!(field.kind, Kind::Text { .. }) {
+                return Err(field.is_not("TEXT"));
+            }
+            self.work.spend(outer.len())?;
+            if !is_in_scope(field, outer) {
+                return Err(NESTED_FIELD.into());
+            }
         }
+        self.sequence(&fields, Operator::Field)
     }
 
-    /// Letters, digits and escaped separators.
+    /// Refuses `@field:{a} | b` in dialect 1, where Redis takes `b` for a tag.
+    fn check_end_of_tags(&mut self) -> Result<(), Refusal> {
+        if self.options.dialect == Dialect::One && self.peek() == Token::Bar {
+            let (next, _) = Dialect::One.next_token(&self.input.rest[1..]);
+            if matches!(next, Token::Word | Token::Number | Token::Affix) {
+                return Err(WORD_AFTER_TAGS.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The name of a field, a parameter or an attribute.
     pub(super) fn word(&mut self) -> String {
         let start = self.input.rest;
         loop {
@@ -345,12 +334,43 @@ impl<'a> Parser<'a> {
         Ok(Some(value))
     }
 
+    /// A word or a number to search for. An apostrophe directly after it opens no phrase.
+    fn search_word(&mut self) -> String {
+        let (word, rest) = self.options.dialect.split_word(self.input.rest);
+        self.input.rest = rest.strip_prefix('\'').unwrap_or(rest);
+        unescaped(word)
+    }
+
+    /// In dialect 1, adjacent words are one atom.
+    fn words(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        if self.options.dialect == Dialect::Two || !self.continues_words(0) {
+            return self.single_word(scope);
+        }
+        let mut words = Vec::new();
+        while self.continues_words(words.len()) {
+            words.extend(self.single_word(scope)?);
+        }
+        Ok(joined(words, Node::All))
+    }
+
+    /// A stop word ends adjacent words, and so does a number that follows at least two.
+    fn continues_words(&mut self, count: usize) -> bool {
+        match self.peek() {
+            Token::Number => count < 2,
+            Token::Word => {
+                let (word, _) = self.options.dialect.split_word(self.input.rest);
+                !self.definition.stop_words.contains(&lowercase(word))
+            }
+            _ => false,
+        }
+    }
+
     fn single_word(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
         let parameter = self.parameter()?;
         let word = match parameter {
             Some([]) => return self.empty_text(scope),
             Some(value) => lowercase(&String::from_utf8_lossy(&literal(value))),
-            None => lowercase(&self.word()),
+            None => lowercase(&self.search_word()),
         };
         let pattern = if word.is_empty() {
             return Err(self.input.expected("a word, a field or `(`"));
@@ -397,7 +417,7 @@ impl<'a> Parser<'a> {
         let allowed = self.options.text_fields;
         self.definition.fields.iter().filter(move |field| {
             matches!(field.kind, Kind::Text { .. })
-                && (scope.is_empty() || scope.iter().any(|named| named.id == field.id))
+                && is_in_scope(field, scope)
                 && (allowed.is_empty() || allowed.contains(&field.name))
         })
     }
