@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Behind the generated HAProxy, a kill, a freeze or a cut of a node costs a client at most 3 seconds.
+A planned stop costs no reply.
 
     python3 e2e/haproxy.py BINARY
 
@@ -11,10 +12,13 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import re
 import signal
 import sys
 import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness import PASSWORD, Client, wait
@@ -59,6 +63,32 @@ def longest_gap_s(client: Client | None, acknowledged: set[str]) -> float:
     return longest
 
 
+def count_until_closed(client: Client, key: str, in_flight: int) -> int:
+    """Sets a key to 1, 2, 3 and so on, with so many writes in flight. Returns the last acknowledged value."""
+    answered = 0
+    with contextlib.closing(client), contextlib.suppress(ConnectionError):
+        client.send([("SET", key, value + 1) for value in range(in_flight)])
+        for value in itertools.count(1):
+            if client.reply() == "OK":
+                answered = value
+            # Replies may still wait to be read.
+            with contextlib.suppress(ConnectionError):
+                client.send([("SET", key, value + in_flight)])
+    return answered
+
+
+def unanswered_writes(stop: Callable[[], None]) -> int:
+    """Stops db1 under load. Returns the number of writes that were applied but not answered."""
+    depths = {f"count-{number}": depth for number, depth in enumerate([1, 16] * 4)}
+    clients = [connect_to_first() for _ in depths]
+    with ThreadPoolExecutor(len(depths)) as pool:
+        counts = pool.map(count_until_closed, clients, depths, depths.values())
+        stop()
+        answered = sum(counts)
+    stored = Client(6379, host="db2").pipeline([("INCRBY", key, 0) for key in depths])
+    return sum(map(int, stored)) - answered
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path)
@@ -78,6 +108,12 @@ def main() -> None:
         acknowledged: set[str] = set()
         gaps = {}
 
+        unanswered = unanswered_writes(node.terminate)
+        print(f"planned stop: {unanswered} writes applied but not answered")
+        node.wait()
+        node = first.spawn(start)
+
+        first.await_three_sound_nodes()
         client = connect_to_first()
         node.send_signal(signal.SIGSTOP)
         gaps["freeze"] = longest_gap_s(client, acknowledged)
@@ -95,7 +131,7 @@ def main() -> None:
 
         lost = acknowledged - set(Client(6379).pipeline([("SMEMBERS", "written")])[0])
         print(*(f"{fault}: {gap:.1f} s;" for fault, gap in gaps.items()), f"{len(lost)} of {len(acknowledged)} lost")
-        if lost or max(gaps.values()) > args.gap_s:
+        if unanswered or lost or max(gaps.values()) > args.gap_s:
             sys.exit("FAILED")
 
 

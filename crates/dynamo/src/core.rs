@@ -528,7 +528,13 @@ impl Core {
     /// Client requests that have ended so far, in whatever way.
     pub fn answered(&self) -> u64 {
         let stats = &self.stats;
-        let kinds = [&stats.gets, &stats.puts, &stats.deletes, &stats.scans];
+        let kinds = [
+            &stats.gets,
+            &stats.puts,
+            &stats.deletes,
+            &stats.updates,
+            &stats.scans,
+        ];
         kinds.into_iter().map(Outcomes::total).sum()
     }
 

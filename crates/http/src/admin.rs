@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use mds_cluster::{ClusterView, MemberStage, MemberState, RaftRole};
-use mds_node::Condition;
+use mds_node::{Condition, Trouble};
 use mds_protocol::Placement;
 use mds_types::{ClusterConfig, NodeId, PartitionId, Topology};
 
@@ -17,6 +17,7 @@ use super::bodies::{
     ClusterConfigBody, ConfigBody, DigestBody, InitBody, MemberBody, MembersBody, NumberOrText,
     RaftBody, RingBody, RingMemberBody, StatusBody,
 };
+use super::query::Query;
 use super::reply::{self, Handled, Refusal, bad_request};
 use super::{App, Shared, limits};
 use crate::database::{AdminError, Init, Reading, Sample};
@@ -65,15 +66,26 @@ pub(super) async fn health() -> &'static str {
     "ok\n"
 }
 
-pub(super) async fn ready(State(app): Shared) -> Response {
+/// With `?stopping=404`, a load balancer can tell a planned stop from a failure. Any other query is
+/// ignored, because probes add their own.
+pub(super) async fn ready(State(app): Shared, RawQuery(query): RawQuery) -> Response {
+    let query = Query::lenient(query.as_deref());
+    let wants_404 = query.is_ok_and(|query| query.bytes("stopping") == Some(b"404"));
     let mut condition = app.database.condition();
     // The ports open a moment after the node has become ready.
     if condition.is_ready() && !app.database.has_open_ports() {
-        condition.troubles.insert(0, mds_node::Trouble::Starting);
+        condition.troubles.insert(0, Trouble::Starting);
     }
-    let status = match condition.is_ready() {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
+    let mut unfit = condition
+        .troubles
+        .iter()
+        .filter(|trouble| trouble.is_unfit());
+    let status = if condition.is_ready() {
+        StatusCode::OK
+    } else if wants_404 && unfit.all(|trouble| *trouble == Trouble::Stopping) {
+        StatusCode::NOT_FOUND
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     };
     let reason = reason(&app.database.view(), &condition);
     (status, format!("{reason}\n")).into_response()

@@ -199,7 +199,7 @@ impl Node {
     fn answer_fronts(&mut self, now: MachineTime, driver: &mut impl Driver) {
         let Node { core, layers } = self;
         let keyspace = &mut layers.keyspace;
-        (keyspace.changes).end_turn(now.mono_ns, &core.view, &mut core.links, driver);
+        (keyspace.changes).end_turn(now.mono_ns, core, &layers.sequencers, driver);
         let mut answers = take_sized(&mut layers.done);
         core.abilities.note_answers(answers.iter().map(|it| it.0));
         keyspace.delayed.hold(now.mono_ns, &mut answers);

@@ -60,8 +60,31 @@ pub struct ChangeReport {
     pub changes: Vec<KeyChange>,
     /// Any other key may have changed too.
     pub has_gap: bool,
-    /// Whether all changes will be reported from now on, until a report says otherwise.
-    pub is_complete: bool,
+    /// What will be reported from now on, until a report says otherwise.
+    pub coverage: Coverage,
+}
+
+/// The keys of which every change is reported, by its name or as a gap.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Coverage {
+    /// Any key may change without a report.
+    #[default]
+    Nothing,
+    /// The keys of the databases, but not those of the Cluster port.
+    Databases,
+    /// All keys.
+    All,
+}
+
+/// The connections on which a stopping node starts no further command.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Dismissal {
+    /// Those without a command, and without an open `WATCH` or `MULTI`.
+    Idle,
+    /// Those without an open `WATCH` or `MULTI`.
+    OutsideTransaction,
+    /// All of them. An `EXEC` that has begun runs to its end.
+    All,
 }
 
 /// What a client wants that takes longer than a turn may: it is done elsewhere.
@@ -401,6 +424,12 @@ pub trait Frontend {
 
     /// Whether this client waits for nothing: it may be let go when it has taken its output.
     fn is_idle(&self, conn: u64) -> bool;
+
+    /// Ends a connection after the replies to its started commands, if `dismissal` includes it.
+    fn dismiss(&mut self, conn: u64, dismissal: Dismissal);
+
+    /// Whether a connection can get no further reply, so that a stop need not wait for it.
+    fn has_had_last_reply(&self, conn: u64) -> bool;
 
     /// Whether the connection is to be closed now, its output unwritten: its client does not read.
     fn must_close_now(&self, conn: u64) -> bool;

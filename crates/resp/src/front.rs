@@ -24,7 +24,7 @@ use mds_commands::Reply;
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Now, Op, Outcome, RequestError, Submit, Tag};
 use mds_node::front::{
-    Caller, ChangeReport, Endpoint, Errand, ErrandDone, ErrandError, Frontend, Layout,
+    Caller, ChangeReport, Dismissal, Endpoint, Errand, ErrandDone, ErrandError, Frontend, Layout,
     LayoutParser, LinkEvent, LinkReport, RdbRequest, Task, TaskResult, UnencodedOutput,
 };
 use mds_node::memory::Memory;
@@ -170,7 +170,7 @@ impl RespFront {
         self.conns.get(*self.by_id.get(&id)?)
     }
 
-    fn conn_mut(&mut self, id: u64) -> Option<&mut Conn> {
+    pub(super) fn conn_mut(&mut self, id: u64) -> Option<&mut Conn> {
         self.conns.get_mut(*self.by_id.get(&id)?)
     }
 
@@ -231,7 +231,7 @@ impl Frontend for RespFront {
     }
 
     fn on_endpoint(&mut self, conn: u64, endpoint: Endpoint) {
-        let port = self.shared.failover.settings.port;
+        let port = self.shared.failover.settings.listen.map(|addr| addr.port());
         if let Some(conn) = self.conn_mut(conn) {
             conn.client.is_sentinel_only =
                 matches!(endpoint, Endpoint::Tcp(own) if Some(own.port()) == port);
@@ -428,7 +428,7 @@ impl Frontend for RespFront {
         self.shared.stats.on_time(now);
         self.shared.latest_ns = now.mono_ns;
         self.fail_over(now, core);
-        self.answer_late_censuses(now);
+        self.answer_censuses(now);
         self.answer_late_offsets(now);
         self.shed_clients(now);
         while let Some(&(until_ns, key)) = self.unauthenticated.front()
@@ -579,6 +579,14 @@ impl Frontend for RespFront {
 
     fn is_idle(&self, conn: u64) -> bool {
         self.conn_of(conn).is_none_or(Conn::is_idle)
+    }
+
+    fn dismiss(&mut self, conn: u64, dismissal: Dismissal) {
+        self.end_if_dismissed(conn, dismissal);
+    }
+
+    fn has_had_last_reply(&self, conn: u64) -> bool {
+        self.conn_of(conn).is_none_or(Conn::has_had_last_reply)
     }
 
     fn must_close_now(&self, conn: u64) -> bool {

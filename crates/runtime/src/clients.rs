@@ -198,16 +198,6 @@ impl DataLoop {
         self.core.borrow_mut().on_view(view);
     }
 
-    /// Lets those clients go that wait for nothing. The others follow with their last reply.
-    pub(super) fn let_idle_clients_go(&self) {
-        let front = self.front.borrow();
-        for (&conn, client) in &*self.clients.borrow() {
-            if client.socket.unsent() == 0 && front.is_idle(conn) {
-                client.socket.end();
-            }
-        }
-    }
-
     pub(super) fn write_again(self: &Rc<Self>, conn: u64) {
         if let Some(client) = self.clients.borrow().get(&conn) {
             self.write_client(conn, client, &mut **self.front.borrow_mut());
@@ -226,15 +216,16 @@ impl DataLoop {
                 break unsent == 0;
             }
         };
+        if let Some(dismissal) = self.dismissal.get() {
+            front.dismiss(conn, dismissal);
+        }
         if front.must_close_now(conn) {
             socket.end();
         } else if is_sent && front.wants_close(conn) {
             socket.finish();
-        } else if is_sent && self.is_closed.get() && front.is_idle(conn) {
-            socket.end();
         }
         socket.wake();
-        if is_sent && self.is_closed.get() {
+        if is_sent && self.dismissal.get().is_some() {
             self.turned.notify_one();
         }
     }

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use mds_cluster::ClusterView;
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{FRONT_HTTP, MachineTime, Outcome, Request, RequestError, Tag};
-use mds_node::front::Frontend;
+use mds_node::front::{Dismissal, Frontend};
 use mds_node::handshake::HelloMaker;
 use mds_node::memory::Memory;
 use mds_node::store_io::StoreBatch;
@@ -58,7 +58,7 @@ use crate::throttle::{RequestThreads, recent_processor_time};
 const DRAIN_MAX: Duration = Duration::from_millis(1_800);
 
 /// After that, clients have this long to take their last replies.
-const FAREWELL_MAX: Duration = Duration::from_millis(250);
+pub(super) const FAREWELL_MAX: Duration = Duration::from_millis(250);
 
 /// Other threads allocate too, so a turn measures the memory if that was not done for this long.
 const MEASURE_EVERY_NS: u64 = 2_000_000;
@@ -194,8 +194,8 @@ pub(super) struct DataLoop {
     pub(super) judged: Notify,
     /// No more clients are taken.
     pub(super) closed: watch::Sender<bool>,
-    /// The value of `closed`, which every reply can read without a lock.
-    pub(super) is_closed: Cell<bool>,
+    /// The connections that are to end, once the ports are closed.
+    pub(super) dismissal: Cell<Option<Dismissal>>,
     /// The task of a connection panicked: the core may be in any state.
     panicked: Notify,
     armed_ns: Cell<u64>,
@@ -244,7 +244,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         turned: Notify::new(),
         judged: Notify::new(),
         closed: watch::Sender::new(false),
-        is_closed: Cell::new(false),
+        dismissal: Cell::new(None),
         panicked: Notify::new(),
         armed_ns: Cell::new(0),
         rearm: Notify::new(),
@@ -303,7 +303,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
             return Err(std::io::Error::other("a task of the data thread panicked"));
         }
     }
-    shared.close_listeners();
+    shared.dismiss_clients(Dismissal::Idle);
     shared.drain().await;
     shared.io_threads.stop();
     // The store thread ends when the last sender of batches is gone, and the store closes when

@@ -38,6 +38,7 @@ mod script_threads;
 mod shared_socket;
 mod signals;
 mod socket;
+mod stop;
 mod store_thread;
 mod throttle;
 mod transport;

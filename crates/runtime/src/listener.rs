@@ -1,11 +1,9 @@
-//! When clients are let in, and how they are let go.
+//! When clients are let in.
 //!
 //! A client that comes to a node which does not serve yet, or not any more, gets an error that
 //! another node would have spared it. So the port for clients is bound at the start, and opened
 //! when the node serves: until then connections are refused, which every client library takes for
-//! "try another node". A node that is told to stop says so to the others and to balancers first,
-//! and goes on serving meanwhile; then it takes no more clients, and closes each connection when it
-//! has answered all that came by it.
+//! "try another node". It closes when the node [stops](super::stop).
 //!
 //! What it does not do: refuse requests. That is the core's business, once the clients are gone.
 
@@ -28,15 +26,6 @@ const CLOSED_MAX: Duration = Duration::from_secs(10);
 
 /// Connections that the kernel accepts before the data thread does, at most.
 const BACKLOG: u32 = 1_024;
-
-/// A stopping node is left in peace when nobody has asked it anything for this long.
-const QUIET: Duration = Duration::from_millis(300);
-
-/// How often that is looked at.
-const QUIET_LOOK: Duration = Duration::from_millis(50);
-
-/// Clients that have something in flight when the port closes have this long to get their answers.
-const LAST_ANSWERS_MAX: Duration = Duration::from_millis(500);
 
 /// What is served at a port for clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -202,34 +191,6 @@ impl DataLoop {
         let mut closed = self.closed.subscribe();
         // An error means that the loop is gone, and so is the port.
         let _ = closed.wait_for(|is_closed| *is_closed).await;
-    }
-
-    /// Takes no more clients.
-    pub(super) fn close_listeners(&self) {
-        self.is_closed.set(true);
-        self.closed.send_replace(true);
-    }
-
-    /// Takes leave: says for `notice` that this node is about to stop, unless nobody asks it
-    /// anything, and then lets its clients go.
-    pub(super) async fn take_leave(self: &Rc<Self>, notice: Duration) {
-        self.core.borrow_mut().begin_leaving(clock::machine());
-        self.publish_health(clock::machine(), &self.core.borrow());
-        self.schedule_flush();
-        let asked = || self.core.borrow().answered();
-        let (until, mut quiet_since) = (Instant::now() + notice, Instant::now());
-        let mut seen = asked();
-        while Instant::now() < until && quiet_since.elapsed() < QUIET {
-            tokio::time::sleep(QUIET_LOOK).await;
-            let now = asked();
-            if std::mem::replace(&mut seen, now) != now {
-                quiet_since = Instant::now();
-            }
-        }
-        self.close_listeners();
-        self.let_idle_clients_go();
-        let is_empty = || self.clients.borrow().is_empty();
-        self.until(LAST_ANSWERS_MAX, is_empty).await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Moments;
+use super::{Moments, Seen};
 
 /// Why a replica writes this record: for its statistics, and for what it must refuse later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ::prost::Enumeration)]
@@ -427,6 +427,9 @@ pub struct News {
     /// The offset in `replica_link` includes every write from before these questions.
     #[prost(message, repeated, tag = "11")]
     pub offset_answers: Vec<OffsetQuestion>,
+    /// `ip:port` at which the sender's Sentinel port listens. Empty if it is not told.
+    #[prost(string, tag = "12")]
+    pub sentinel_addr: String,
 }
 
 /// The link of a Redis or Valkey that follows the cluster as a replica.
@@ -481,6 +484,37 @@ pub struct Changes {
     /// The keys whose writes the sender has completed since its previous report.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub keys: Vec<Bytes>,
+    /// Only in a report without keys. It needs feature level 15.
+    #[prost(message, optional, tag = "4")]
+    pub last_batches: Option<LastBatches>,
+}
+
+/// The last batch that a node has accepted in each database.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LastBatches {
+    /// The node's version of the rings.
+    #[prost(uint64, tag = "1")]
+    pub topology: u64,
+    /// By the number of the database.
+    #[prost(message, repeated, tag = "2")]
+    pub databases: Vec<LastBatch>,
+}
+
+/// One of the [`LastBatches`].
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LastBatch {
+    /// The ballot under which it was accepted. None: the node has accepted no batch.
+    #[prost(message, optional, tag = "1")]
+    pub ballot: Option<Seen>,
+    /// Its number.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// It changes keys, and the node does not know whether it is committed.
+    #[prost(bool, tag = "3")]
+    pub is_pending: bool,
+    /// It was made under an earlier ballot.
+    #[prost(bool, tag = "4")]
+    pub is_proposed_again: bool,
 }
 
 /// Keys of a cache that the sender has read for clients. It needs feature level 13.

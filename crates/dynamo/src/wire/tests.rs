@@ -485,6 +485,7 @@ fn one_of_each() -> Vec<Message> {
             subscribes: true,
             sequence: Some(3),
             keys: vec![bytes("k")],
+            last_batches: None,
         }),
         Message::Publish(Publish {
             channel: bytes("c"),

@@ -312,3 +312,21 @@ fn a_cluster_is_formed_anew_only_without_those_that_were_shown() {
     assert_eq!(done.status, 200);
     assert_eq!(done.json()["cluster"], format!("{:032x}", 8));
 }
+
+#[test]
+fn a_load_balancer_can_tell_a_planned_stop_from_a_failure() {
+    let served = Served::new();
+    served.database.set_view(three_members());
+    for (troubles, plain, asked) in [
+        (vec![], 200, 200),
+        (vec![Trouble::Stopping], 503, 404),
+        (vec![Trouble::Stopping, Trouble::DiskSlow], 503, 404),
+        (vec![Trouble::Stopping, Trouble::MarkNotDurable], 503, 503),
+        (vec![Trouble::Starting], 503, 503),
+    ] {
+        served.database.set_condition(Condition { troubles });
+        assert_eq!(served.get("/ready").status, plain);
+        assert_eq!(served.get("/ready?probe=1&probe=2").status, plain);
+        assert_eq!(served.get("/ready?stopping=404").status, asked);
+    }
+}

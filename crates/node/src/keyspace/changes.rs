@@ -1,35 +1,42 @@
 //! The feed of changed keys, for a node whose clients cache what they read (`CLIENT TRACKING`).
 //!
 //! No node sees every write. So a node that wants the feed subscribes at all other members, and
-//! each sends it the keys whose writes it has completed: as the coordinator of a plain write, or as
-//! the proposer of a Paxos round. Reports are numbered, and an empty one serves as a heartbeat. A
-//! subscription lapses unless it is renewed, so nobody has to cancel it.
+//! each sends it the keys whose writes it has completed: as the coordinator of a plain write, the
+//! proposer of a Paxos round, or a sequencer. Reports are numbered, and one without keys serves as
+//! a heartbeat. A subscription lapses unless it is renewed, so nobody has to cancel it.
 //!
 //! **Invariants**
 //!
 //! 1. A key is reported after its write has met the quorum, so a read that starts after the report
 //!    finds the new value.
-//! 2. The feed is complete only while every other member has reported within [`SILENCE_NS_MAX`].
-//!    After a lost report, or a time without reports, the subscriber is told of a gap.
+//! 2. The feed covers all keys only while every other member has reported within
+//!    [`SILENCE_NS_MAX`]. Otherwise [`witnesses`] may still cover the databases. After a lost
+//!    report, or a time without reports, the subscriber is told of a gap.
 //! 3. Without a subscriber, nothing is recorded or sent.
+
+mod witnesses;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mds_cluster::ClusterView;
 use mds_commands::is_page;
-use mds_dynamo::net::links::Links;
+use mds_dynamo::Core;
 use mds_types::{FeatureLevel, NodeId};
 
+use self::witnesses::{Witnesses, last_batches};
 use crate::Driver;
 use crate::api::{Now, Tag};
 use crate::front::{ChangeReport, KeyChange};
-use crate::wire::{Changes, Message};
+use crate::sequencer::Sequencers;
+use crate::wire::{Changes, LastBatches, Message};
+
+/// From this level on, a heartbeat carries the sender's last batches.
+const WITNESSED_CHANGES: FeatureLevel = FeatureLevel(15);
 
 /// The least time between two heartbeats. A tick follows within a quarter of a second.
 const HEARTBEAT_NS: u64 = 100_000_000;
 
-/// A member that has not reported for this long may have changed any key.
+/// A member that has not reported for this long is silent.
 const SILENCE_NS_MAX: u64 = 700_000_000;
 
 /// A subscription lapses after this long.
@@ -52,6 +59,7 @@ pub(crate) struct ChangeFeed {
     is_wanted: bool,
     subscribers: BTreeMap<NodeId, Stream>,
     sources: BTreeMap<NodeId, Stream>,
+    witnesses: Witnesses,
     /// What this node has completed since the last turn.
     own: Vec<KeyChange>,
     /// What the front-end gets at the end of the turn.
@@ -96,6 +104,9 @@ impl ChangeFeed {
         if let Some(sequence) = message.sequence.filter(|_| self.is_wanted) {
             let last = self.sources.insert(from, Stream { sequence, heard_ns });
             self.report.has_gap |= last.is_none_or(|it| it.sequence.wrapping_add(1) != sequence);
+            if message.keys.is_empty() {
+                self.witnesses.on_heartbeat(from, message.last_batches);
+            }
             let changes = (message.keys.into_iter()).map(|key| KeyChange { key, writer: None });
             self.report.changes.extend(changes);
         }
@@ -105,64 +116,81 @@ impl ChangeFeed {
     pub(crate) fn end_turn(
         &mut self,
         now_ns: u64,
-        view: &ClusterView,
-        links: &mut Links,
+        core: &mut Core,
+        sequencers: &Sequencers,
         driver: &mut impl Driver,
     ) {
         if std::mem::replace(&mut self.is_wanted, driver.wants_changes()) != self.is_wanted {
-            (self.sources, self.report, self.next_heartbeat_ns) = Default::default();
+            self.sources.clear();
+            self.witnesses = Witnesses::default();
+            self.report = ChangeReport::default();
+            self.next_heartbeat_ns = 0;
         }
         if !self.is_on() {
             return self.own.clear();
         }
-        self.send(now_ns, view, links);
+        for changes in self.own.chunks(KEYS_MAX) {
+            send(&mut self.subscribers, core, changes, None);
+        }
+        if self.next_heartbeat_ns <= now_ns {
+            self.send_heartbeat(now_ns, core, sequencers);
+        }
         if !self.is_wanted {
             return self.own.clear();
         }
-        let is_heard = |node| {
-            let source = self.sources.get(&node);
-            source.is_some_and(|it| now_ns.saturating_sub(it.heard_ns) <= SILENCE_NS_MAX)
+        let is_silent = |node: &NodeId| {
+            let source = self.sources.get(node);
+            source.is_none_or(|source| now_ns.saturating_sub(source.heard_ns) > SILENCE_NS_MAX)
         };
-        let is_complete = view.other_members().all(is_heard);
-        let next = ChangeReport {
-            is_complete,
-            ..ChangeReport::default()
-        };
-        let mut report = std::mem::replace(&mut self.report, next);
+        let silent = core.view.other_members().filter(is_silent).collect();
+        let mut report = std::mem::take(&mut self.report);
         report.changes.append(&mut self.own);
-        report.has_gap |= std::mem::replace(&mut report.is_complete, is_complete) != is_complete;
+        report.coverage = self.witnesses.update(silent, &core.rings);
+        report.has_gap |= self.witnesses.take_gap();
         if report.has_gap || !report.changes.is_empty() {
             driver.report_changes(report);
         }
     }
 
-    fn send(&mut self, now_ns: u64, view: &ClusterView, links: &mut Links) {
-        let mut reports: Vec<&[KeyChange]> = self.own.chunks(KEYS_MAX).collect();
-        if self.next_heartbeat_ns <= now_ns {
-            self.next_heartbeat_ns = now_ns + HEARTBEAT_NS;
-            let is_recent = |it: &Stream| now_ns.saturating_sub(it.heard_ns) < SUBSCRIPTION_NS;
-            self.subscribers.retain(|_, it| is_recent(it));
-            self.sources.retain(|_, it| is_recent(it));
-            reports.push(&[]);
-            if self.is_wanted && view.level >= FeatureLevel::REDIS_7_4 {
-                links.tell_all(&Message::Changes(Changes {
-                    subscribes: true,
-                    ..Changes::default()
-                }));
-            }
+    /// It also renews this node's subscription, and drops those that have lapsed.
+    fn send_heartbeat(&mut self, now_ns: u64, core: &mut Core, sequencers: &Sequencers) {
+        self.next_heartbeat_ns = now_ns + HEARTBEAT_NS;
+        let is_recent = |stream: &Stream| now_ns.saturating_sub(stream.heard_ns) < SUBSCRIPTION_NS;
+        self.subscribers.retain(|_, stream| is_recent(stream));
+        self.sources.retain(|_, stream| is_recent(stream));
+        if self.is_wanted && core.view.level >= FeatureLevel::REDIS_7_4 {
+            core.links.tell_all(&Message::Changes(Changes {
+                subscribes: true,
+                ..Changes::default()
+            }));
         }
-        for (node, stream) in &mut self.subscribers {
-            for report in &reports {
-                // A report that the link does not take leaves a gap in the numbers.
-                stream.sequence = stream.sequence.wrapping_add(1);
-                let report = Changes {
-                    subscribes: false,
-                    sequence: Some(stream.sequence),
-                    keys: report.iter().map(|change| change.key.clone()).collect(),
-                };
-                links.tell(*node, &Message::Changes(report));
-            }
-        }
+        let is_witness = core.is_store_open && core.view.level >= WITNESSED_CHANGES;
+        let batches = last_batches(sequencers, core.rings.version()).filter(|_| is_witness);
+        send(&mut self.subscribers, core, &[], batches.as_ref());
+        let me = core.view.me;
+        self.witnesses.on_heartbeat(me, batches);
+        self.witnesses
+            .retain(|node| node == me || self.sources.contains_key(&node));
+    }
+}
+
+/// Sends one report to each subscriber.
+fn send(
+    subscribers: &mut BTreeMap<NodeId, Stream>,
+    core: &mut Core,
+    changes: &[KeyChange],
+    last_batches: Option<&LastBatches>,
+) {
+    for (node, stream) in subscribers {
+        // A report that the link does not take leaves a gap in the numbers.
+        stream.sequence = stream.sequence.wrapping_add(1);
+        let report = Changes {
+            subscribes: false,
+            sequence: Some(stream.sequence),
+            keys: changes.iter().map(|change| change.key.clone()).collect(),
+            last_batches: last_batches.cloned(),
+        };
+        core.links.tell(*node, &Message::Changes(report));
     }
 }
 

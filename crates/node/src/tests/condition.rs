@@ -164,3 +164,10 @@ fn what_changes_is_told_once() {
     let news = stopping.news_since(&Condition::WELL);
     assert!(matches!(news[..], [(_, false)]), "a stop is no warning");
 }
+
+#[test]
+fn an_update_counts_as_a_request_that_keeps_a_stopping_node_serving() {
+    let mut trio = Trio::knowing(mds_types::FeatureLevel::KNOWN);
+    super::sequencer::ask(&mut trio, 1, super::sequencer::command("INCR k"));
+    assert_eq!(trio.node(1).core.answered(), 1);
+}

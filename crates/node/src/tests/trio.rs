@@ -18,6 +18,7 @@ use mds_types::{
 use crate::api::{
     FRONT_HTTP, MachineTime, Now, Op, Outcome, Request, RequestError, RequestOptions, Tag,
 };
+use crate::front::ChangeReport;
 use crate::paxos::{Context, Proposer};
 use crate::store_io::{ReadQuery, StoreBatch, StoreIo, StoreQueue, Ticket, read};
 use crate::{CoreConfig, Direction, Driver, Inquiry, LinkId, Node, WorkerJob, wire};
@@ -36,6 +37,8 @@ pub(crate) struct TestNode {
     pub(crate) long_runs: Option<Vec<WorkerJob>>,
     /// While there is this list, the runs of sequencers wait in it.
     pub(crate) runs: Option<Vec<WorkerJob>>,
+    /// While there is this list, the node subscribes to changed keys.
+    pub(crate) changes: Option<Vec<ChangeReport>>,
     /// How long the store takes for each group, and when it ends the current one.
     pub(crate) group_ms: u64,
     group_ends_ns: Option<u64>,
@@ -165,6 +168,7 @@ struct Outputs<'a> {
     long_runs: &'a mut Option<Vec<WorkerJob>>,
     runs: &'a mut Option<Vec<WorkerJob>>,
     answers: &'a mut BTreeMap<u64, Result<Outcome, RequestError>>,
+    changes: &'a mut Option<Vec<ChangeReport>>,
     heard: &'a mut Vec<String>,
     is_any: bool,
 }
@@ -213,6 +217,14 @@ impl Driver for Outputs<'_> {
         let messages = messages.iter();
         let said = messages.map(|it| format!("{} {}", text(&it.channel), text(&it.message)));
         self.heard.extend(said);
+    }
+
+    fn wants_changes(&self) -> bool {
+        self.changes.is_some()
+    }
+
+    fn report_changes(&mut self, report: ChangeReport) {
+        self.changes.as_mut().unwrap().push(report);
     }
 
     fn report_lost_messages(&mut self) {
@@ -300,6 +312,7 @@ impl Trio {
                     disk,
                     engine,
                     is_store_slow: false,
+                    changes: None,
                     long_runs: None,
                     runs: None,
                     group_ms: 0,
@@ -424,6 +437,7 @@ impl Trio {
             long_runs: &mut node.long_runs,
             runs: &mut node.runs,
             answers: &mut self.answers,
+            changes: &mut node.changes,
             heard,
             is_any: false,
         };

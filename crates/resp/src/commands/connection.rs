@@ -161,6 +161,7 @@ pub(crate) fn greeting(conn: &Conn) -> Reply {
 pub(super) fn mode(conn: &Conn) -> &'static str {
     match conn.space.database() {
         None => "cluster",
+        Some(_) if conn.client.is_sentinel_only => "sentinel",
         Some(_) => "standalone",
     }
 }

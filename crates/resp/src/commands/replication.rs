@@ -180,6 +180,9 @@ pub(super) fn link_view(call: &Call<'_>) -> LinkView {
 
 /// Every node takes every request, so to a client each is a master.
 pub(super) fn role(call: &mut Call<'_>) -> Planned {
+    if call.conn.client.is_sentinel_only {
+        return super::sentinel::role(call);
+    }
     OffsetReply::Role.plan(call)
 }
 

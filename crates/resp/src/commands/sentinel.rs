@@ -50,12 +50,12 @@ pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
         b"MASTERS" => {
             call.expect_len(2..=2)?;
             let names = call.shared.failover.listed_names();
-            let masters = names.filter_map(|name| describe(call, master?, name, "master"));
+            let masters = names.filter_map(|name| describe_master(call, master?, name));
             reply(Reply::Array(masters.collect()))
         }
         b"MASTER" => {
             let name = master_name(call)?;
-            let master = master.and_then(|node| describe(call, node, &name, "master"));
+            let master = master.and_then(|node| describe_master(call, node, &name));
             master.map_or(Err("ERR no node is serving requests".into()), reply)
         }
         b"CKQUORUM" => {
@@ -71,8 +71,7 @@ pub(super) fn sentinel(call: &mut Call<'_>) -> Planned {
         b"SENTINELS" => {
             call.expect_len(3..=3)?;
             let others = others(call).into_iter();
-            let others = others
-                .filter_map(|node| describe(call, node, &call.view.info(node)?.name, "sentinel"));
+            let others = others.filter_map(|node| describe_sentinel(call, node));
             reply(Reply::Array(others.collect()))
         }
         // There are none: each node is as good as the master.
@@ -118,13 +117,41 @@ fn others(call: &Call<'_>) -> Vec<NodeId> {
     nodes.all().iter().copied().filter(is_other).collect()
 }
 
+/// `ROLE` on the Sentinel port.
+pub(super) fn role(call: &Call<'_>) -> Planned {
+    let names = call.shared.failover.listed_names().cloned();
+    let names = Reply::Array(names.map(Reply::string).collect());
+    reply(Reply::Array(vec![Reply::text("sentinel"), names]))
+}
+
+fn describe_master(call: &Call<'_>, node: NodeId, name: &str) -> Option<Reply> {
+    let address = call.shared.failover.address(node, call.core)?;
+    Some(describe(call, node, address, name, "master"))
+}
+
+/// A client of the Sentinel port gets the other node's Sentinel port, if there is one.
+fn describe_sentinel(call: &Call<'_>, node: NodeId) -> Option<Reply> {
+    let failover = &call.shared.failover;
+    let address = failover
+        .sentinel_address(node, call.core)
+        .filter(|_| call.conn.client.is_sentinel_only)
+        .or_else(|| failover.address(node, call.core))?;
+    let name = &call.view.info(node)?.name;
+    Some(describe(call, node, address, name, "sentinel"))
+}
+
 /// The fields that clients look at.
-fn describe(call: &Call<'_>, node: NodeId, name: &str, flags: &'static str) -> Option<Reply> {
-    let (host, port) = call.shared.failover.address(node, call.core)?;
+fn describe(
+    call: &Call<'_>,
+    node: NodeId,
+    (host, port): (String, u16),
+    name: &str,
+    flags: &'static str,
+) -> Reply {
     let members = call.view.members.keys();
     let others = members.filter(|node| **node != call.view.me).count();
     let number = |number: usize| Reply::string(number.to_string());
-    Some(Reply::fields([
+    Reply::fields([
         ("name", Reply::string(name.to_owned())),
         ("ip", Reply::string(host)),
         ("port", Reply::string(port.to_string())),
@@ -133,5 +160,5 @@ fn describe(call: &Call<'_>, node: NodeId, name: &str, flags: &'static str) -> O
         ("num-slaves", number(0)),
         ("num-other-sentinels", number(others)),
         ("quorum", number(1)),
-    ]))
+    ])
 }

@@ -43,6 +43,8 @@ pub(crate) struct Waits {
     pub(crate) is_waiting_for_errand: bool,
     /// That work is a login.
     pub(crate) is_logging_in: bool,
+    /// That work is its `SHUTDOWN`, which has no reply.
+    pub(crate) is_waiting_for_shutdown: bool,
     /// The next command is not parsed before all earlier ones are answered.
     pub(crate) is_fenced: bool,
     /// `CLIENT PAUSE` holds its next command.

@@ -7,6 +7,7 @@ pub(crate) mod admin_tasks;
 mod auth;
 mod client_info;
 pub(crate) mod clients;
+mod dismissal;
 mod hang_up;
 pub(crate) mod ids;
 mod input;

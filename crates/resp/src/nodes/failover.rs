@@ -21,7 +21,7 @@
 //!    while it serves, unless it is in another region and a node of this region has returned.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -61,8 +61,8 @@ pub struct SentinelSettings {
     pub address: String,
     /// The names that `SENTINEL MASTERS` always lists.
     pub names: Vec<String>,
-    /// The port that serves only Sentinel clients.
-    pub port: Option<u16>,
+    /// Where the port listens that serves only Sentinel clients.
+    pub listen: Option<SocketAddr>,
 }
 
 /// The latest distinct texts, oldest first.
@@ -93,6 +93,8 @@ pub(crate) struct Failover {
     pub(crate) settings: SentinelSettings,
     /// The other nodes' [`SentinelSettings::address`]. An older node reports none.
     addresses: BTreeMap<NodeId, String>,
+    /// The other nodes' [`SentinelSettings::listen`].
+    sentinel_ports: BTreeMap<NodeId, SocketAddr>,
     names: Latest<NAMES_MAX>,
     /// Hosts from which the slot map was requested.
     cluster_hosts: Latest<HOSTS_MAX>,
@@ -134,8 +136,10 @@ impl Failover {
 
     /// Everything that a node needs which may have missed news.
     pub(crate) fn all_news(&self) -> News {
+        let sentinel_addr = self.settings.listen.map(|listen| listen.to_string());
         News {
             single_addr: self.settings.address.clone(),
+            sentinel_addr: sentinel_addr.unwrap_or_default(),
             master_names: self.names.0.keys().cloned().collect(),
             cluster_hosts: self.cluster_hosts.0.keys().cloned().collect(),
             ..News::default()
@@ -147,6 +151,11 @@ impl Failover {
             self.addresses.insert(from, news.single_addr.clone());
         } else if news.begins {
             self.addresses.remove(&from);
+        }
+        if let Ok(listen) = news.sentinel_addr.parse() {
+            self.sentinel_ports.insert(from, listen);
+        } else if news.begins {
+            self.sentinel_ports.remove(&from);
         }
         self.note(&news.master_names, &news.cluster_hosts);
     }
@@ -200,6 +209,21 @@ impl Failover {
         let hosts = [&info.resp_addr, &info.peer_addr].map(|addr| host_and_port(addr).0);
         let hosts = hosts.into_iter().filter(|host| !host.is_empty());
         Some((hosts.min_by_key(|host| is_loopback(host))?.to_owned(), port))
+    }
+
+    /// Where clients reach another node's Sentinel port, if it has reported one that they can.
+    pub(crate) fn sentinel_address(
+        &self,
+        node: NodeId,
+        core: &dyn Submit,
+    ) -> Option<(String, u16)> {
+        let listen = self.sentinel_ports.get(&node)?;
+        let (host, _) = self.address(node, core)?;
+        if listen.ip().is_unspecified() {
+            return Some((host, listen.port()));
+        }
+        let is_reachable = !listen.ip().is_loopback() || is_loopback(&host);
+        is_reachable.then(|| (listen.ip().to_string(), listen.port()))
     }
 
     /// The nodes whose loss is to be published now, by a node that knows most members to serve.

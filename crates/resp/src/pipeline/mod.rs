@@ -256,6 +256,7 @@ impl RespFront {
                 // As in Redis, the connection ends when the server does.
                 conn.reserve_slot();
                 conn.waits.is_waiting_for_errand = true;
+                conn.waits.is_waiting_for_shutdown = true;
                 self.is_shutdown_wanted = true;
             }
             Action::SendRdb(request) => {

@@ -9,7 +9,7 @@
 //!    A key that a script has read is tracked from the script's end, or invalidated then if it may
 //!    have changed since the script's start.
 //! 2. A key leaves the table only with an invalidation, except for its `NOLOOP` writer.
-//! 3. While the reports are incomplete, every round invalidates all keys of all clients.
+//! 3. Every round invalidates all keys of the clients that the reports do not [cover](Coverage).
 //! 4. Nothing stays cached for longer than [`CACHED_FOR_MAX`]. That covers a write with an unknown
 //!    outcome that takes effect later, and frees the entries of clients that are gone.
 
@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mds_commands::Reply;
 use mds_node::api::{FRONT_RESP, Now, Tag};
-use mds_node::front::{ChangeReport, KeyChange};
+use mds_node::front::{ChangeReport, Coverage, KeyChange};
 use mds_types::database::{LIBRARIES, client_key, database_of};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -153,7 +153,7 @@ pub(crate) struct Trackers {
     pub(crate) keys_max: usize,
     /// A client is deleting a database, which flushes all caches as in Redis.
     pub(crate) is_flush_due: bool,
-    is_complete: bool,
+    coverage: Coverage,
     /// When all caches are flushed next. None: no reports are wanted.
     next_flush_ns: Option<u64>,
     next_round_ns: u64,
@@ -167,7 +167,7 @@ impl Default for Trackers {
             recent: RecentChanges::default(),
             keys_max: 1_000_000,
             is_flush_due: false,
-            is_complete: false,
+            coverage: Coverage::Nothing,
             next_flush_ns: None,
             next_round_ns: 0,
         }
@@ -231,6 +231,15 @@ impl Trackers {
     }
 }
 
+/// Whether every change of the keys that a connection can read is reported.
+fn covers(coverage: Coverage, conn: &Conn) -> bool {
+    match coverage {
+        Coverage::Nothing => false,
+        Coverage::Databases => conn.space.database().is_some(),
+        Coverage::All => true,
+    }
+}
+
 /// What a connection calls a stored key.
 fn name_for(conn: &Conn, key: &Bytes) -> Bytes {
     let name = conn.space.database().map(|_| client_key(key));
@@ -276,7 +285,7 @@ impl RespFront {
     }
 
     pub(crate) fn invalidate_changed(&mut self, report: ChangeReport) {
-        self.shared.trackers.is_complete = report.is_complete;
+        self.shared.trackers.coverage = report.coverage;
         if report.has_gap {
             return self.flush_caches();
         }
@@ -383,11 +392,13 @@ impl RespFront {
         let (mut flushed, mut early) = (Vec::new(), Vec::new());
         trackers.ids.retain(|id| {
             let key = self.by_id.get(id).copied();
+            let conn = key.and_then(|key| self.conns.get(key));
+            let is_covered = conn.is_some_and(|conn| covers(trackers.coverage, conn));
             let tracking = key.and_then(|key| self.conns.get_mut(key)?.caching.tracking.as_mut());
             let (Some(key), Some(tracking)) = (key, tracking) else {
                 return false;
             };
-            if std::mem::take(&mut tracking.is_flush_due) || !trackers.is_complete {
+            if std::mem::take(&mut tracking.is_flush_due) || !is_covered {
                 flushed.push(*id);
             }
             early.extend(tracking.overdue().into_iter().map(|stale| (key, stale)));
@@ -396,7 +407,9 @@ impl RespFront {
         if flush_ns <= now.mono_ns {
             let next_ns = now.mono_ns + CACHED_FOR_MAX.as_nanos() as u64;
             trackers.next_flush_ns = (!trackers.ids.is_empty()).then_some(next_ns);
-            trackers.is_complete &= trackers.next_flush_ns.is_some();
+            if !trackers.wants_changes() {
+                trackers.coverage = Coverage::Nothing;
+            }
             self.flush_caches();
         }
         for (key, stale) in early {

@@ -119,6 +119,44 @@ fn subscribers_of_the_sentinel_port_get_only_switches() {
 }
 
 #[test]
+fn only_the_sentinel_port_calls_itself_a_sentinel() {
+    for port in [6_101, 26_379] {
+        let mut client = single();
+        let endpoint = Endpoint::Tcp(([127, 0, 0, 1], port).into());
+        client.front.on_endpoint(CONN, endpoint);
+        for line in ["info server", "hello 2", "role"] {
+            assert_eq!(client.text(line).contains("sentinel"), port == 26_379);
+        }
+    }
+}
+
+#[test]
+fn the_sentinel_port_lists_the_reachable_sentinel_ports_of_other_nodes() {
+    let mut client = single();
+    let reported = client.front.shared.failover.all_news().sentinel_addr;
+    for (own_port, listen, expected) in [
+        (6_101, &*reported, "db2 port 6379"),
+        (26_379, &*reported, "db2 port 26379"),
+        (26_379, "192.0.2.2:5000", "192.0.2.2 port 5000"),
+        (26_379, "", "db2 port 6379"),
+        (26_379, "127.0.0.1:5000", "db2 port 6379"),
+    ] {
+        let endpoint = Endpoint::Tcp(([127, 0, 0, 1], own_port).into());
+        client.front.on_endpoint(CONN, endpoint);
+        let news = News {
+            begins: true,
+            single_addr: "db2:6379".to_owned(),
+            sentinel_addr: listen.to_owned(),
+            ..News::default()
+        };
+        client.front.on_news(NodeId(2), news);
+        let reply = client.text("sentinel sentinels mymaster");
+        let words = Vec::from_iter(reply.lines().filter(|line| !line.starts_with('$')));
+        assert!(words.join(" ").contains(expected), "{listen}: {words:?}");
+    }
+}
+
+#[test]
 fn lettuce_finds_each_key_once_while_its_map_is_current() {
     let counts = |client: &mut Client| {
         let size = client.text("dbsize")[1..].trim().parse().unwrap();

@@ -4,6 +4,7 @@ mod activity;
 mod administration;
 mod blocked;
 mod coalescing;
+mod dismissal;
 mod failover;
 mod fake;
 mod joins;
@@ -17,6 +18,7 @@ mod questions;
 mod replication;
 mod rights;
 mod scans;
+mod script_scans;
 mod scripts;
 mod single;
 mod subscribers;
@@ -28,7 +30,7 @@ mod window;
 
 use bytes::BytesMut;
 use mds_node::api::Now;
-use mds_node::front::{ChangeReport, Frontend};
+use mds_node::front::{ChangeReport, Coverage, Frontend};
 
 use super::{ClientSettings, RespFront, SentinelSettings};
 use fake::FakeCore;
@@ -73,7 +75,7 @@ impl Client {
         let sentinel = SentinelSettings {
             address: format!(":{}", settings.single_port),
             names: vec!["mymaster".to_owned()],
-            port: Some(26_379),
+            listen: Some(([0, 0, 0, 0], 26_379).into()),
         };
         let mut front = RespFront::with_settings(1, settings).with_sentinel(sentinel);
         front.open(CONN, "192.0.2.1:5555".to_owned());
@@ -106,7 +108,7 @@ impl Client {
             self.front.on_changes(ChangeReport {
                 changes,
                 has_gap,
-                is_complete: true,
+                coverage: Coverage::All,
             });
         }
     }

@@ -115,17 +115,32 @@ fn a_broadcast_names_the_keys_that_match_and_may_be_read() {
 fn caches_are_flushed_in_every_round_while_changes_may_go_unreported() {
     for options in ["", "bcast"] {
         let mut client = Client::tracking(options);
-        for (is_complete, in_round) in [(false, FLUSH), (true, "")] {
+        for (coverage, in_round) in [
+            (Coverage::Nothing, FLUSH),
+            (Coverage::Databases, ""),
+            (Coverage::All, ""),
+        ] {
             client.text("get k");
             client.front.on_changes(ChangeReport {
                 changes: Vec::new(),
                 has_gap: true,
-                is_complete,
+                coverage,
             });
             assert_eq!(client.pushed(), FLUSH);
             assert_eq!([client.next_round(), client.next_round()], [in_round; 2]);
         }
     }
+}
+
+#[test]
+fn caches_of_the_cluster_port_are_flushed_while_only_the_databases_are_covered() {
+    let mut client = Client::upgraded();
+    client.text("hello 3\r\nclient tracking on");
+    client.front.on_changes(ChangeReport {
+        coverage: Coverage::Databases,
+        ..ChangeReport::default()
+    });
+    assert_eq!([client.next_round(), client.next_round()], [FLUSH; 2]);
 }
 
 #[test]

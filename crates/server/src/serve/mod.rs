@@ -377,7 +377,7 @@ fn start(
     let sentinel = SentinelSettings {
         address: config.single_addr().unwrap_or_default(),
         names: config.sentinel_names.clone(),
-        port: config.sentinel_listen.map(|addr| addr.port()),
+        listen: config.sentinel_listen,
     };
     let front = move || {
         let front = RespFront::with_settings(seed, of_clients).with_gauge(usage::now);

@@ -54,7 +54,9 @@ const RESOLVERS: &str = "  parse-resolv-conf
 ";
 
 const CHECKS: &str = "  balance first
-  option httpchk GET /ready
+  # A stopping node gets no new connections, and closes its own after their last replies.
+  option httpchk GET /ready?stopping=404
+  http-check disable-on-404
   default-server check inter 500ms fastinter 100ms downinter 500ms fall 2 rise 5
   # Clients without timeouts leave a frozen node only if their connections are closed.
   default-server on-marked-down shutdown-sessions init-addr libc,none
