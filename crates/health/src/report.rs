@@ -148,6 +148,9 @@ pub struct Report {
     /// It cannot tell that: it runs an older version, or its store is not open.
     #[serde(default)]
     pub omits_databases: bool,
+    /// The databases in which it cannot go on building a search index. Older versions report none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stalled_builds: Vec<u8>,
     /// Epochs that are closed and not verified there.
     pub lag_epochs: u64,
     /// How long the oldest of these epochs has been closed, at least, milliseconds.

@@ -787,3 +787,11 @@ fn a_continuous_backup_warns_after_a_minute_of_lag() {
     let command = finding.todo[1].command.as_deref();
     assert_eq!(command, Some("mydatastore backup forget '/my backups'"));
 }
+
+#[test]
+fn a_stalled_index_build_names_its_databases() {
+    let scene = Scene::three().says(2, |report| report.stalled_builds = vec![10, 3]);
+    assert_eq!(scene.kinds(), ["index_build_stalled"]);
+    let title = &scene.health().findings[0].title;
+    assert!(title.ends_with("databases 3 and 10."), "{title}");
+}

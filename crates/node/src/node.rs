@@ -284,6 +284,7 @@ impl Node {
             bounded_bytes: layers.keyspace.eviction.bytes(),
             sequenced_databases: layers.sequencers.leading().count_ones().into(),
             sequenced_mask: layers.sequencers.leading(),
+            stalled_builds_mask: layers.sequencers.stalled_builds(),
             sequencer_gaps: layers.sequencers.gaps() as u64,
             sequencer_lagging: layers.sequencers.lags_ms().count() as u64,
             sequencer_lag_ms: layers.sequencers.lags_ms().max().unwrap_or(0),

@@ -5,12 +5,13 @@ use serde::Deserialize;
 use crate::decide::Health;
 
 /// Kinds of findings that persist until a person acts, and that pods do not show.
-const PROBLEMS: [&str; 10] = [
+const PROBLEMS: [&str; 11] = [
     "verification_lag",
     "disk_low",
     "disk_space",
     "compaction_stalled",
     "compaction_behind",
+    "index_build_stalled",
     "damage",
     "clock_offset",
     "repair_refused",

@@ -202,8 +202,7 @@ impl Dumped {
                 return Ok(());
             }
             Kind::Json => {
-                let document = db.parse_json(self.words.arg(0))?;
-                let value = Value::lasting(db.json_data(&document)?);
+                let value = Value::lasting(db.json_data(self.words.arg(0))?);
                 db.replace(key, Some(value));
                 return Ok(());
             }

@@ -75,16 +75,11 @@ pub(super) fn create(call: &mut Call<'_>, work: &Work) -> Outcome {
     outcome.map(|()| Reply::Ok)
 }
 
-/// The index with the fewest documents goes first, so that a small one waits for no large one.
+/// Builds the index whose [turn](super::Builds) it is, or the oldest if none has been chosen.
 pub(super) fn build_step(call: &mut Call<'_>, work: &Work) -> Outcome {
     let catalog = call.db.catalog();
-    let unbuilt = catalog.listed.iter().filter(|listed| !listed.is_built);
-    let size = |listed: &&Listed| {
-        call.db
-            .index(listed)
-            .map_or(usize::MAX, |index| index.rows.len())
-    };
-    if let Some(listed) = unbuilt.min_by_key(size) {
+    let has_turn = |listed: &&Listed| catalog.builds.turn.is_none_or(|turn| turn == listed.number);
+    if let Some(listed) = catalog.unbuilt().find(has_turn) {
         call.db.build_index(listed, work)?;
     }
     Ok(Reply::Ok)

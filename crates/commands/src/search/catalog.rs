@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mds_types::{Body, Collection};
 
-use super::Definition;
+use super::{Builds, Definition};
 use crate::Refusal;
 use crate::part::{put_number, put_part, take_number, take_part};
 
@@ -32,11 +32,13 @@ pub fn is_index_key(key: &[u8]) -> bool {
 }
 
 /// The indexes of a database.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Catalog {
     pub(super) listed: Vec<Listed>,
     /// What it was decoded from.
     pub(super) record: Bytes,
+    /// What the sequencer tells commands of its builds. It is not stored.
+    pub builds: Builds,
 }
 
 /// One index in the catalog.
@@ -79,7 +81,11 @@ impl Catalog {
                 definition,
             });
         }
-        Some(Catalog { listed, record })
+        Some(Catalog {
+            listed,
+            record,
+            builds: Builds::default(),
+        })
     }
 
     pub(super) fn new(listed: Vec<Listed>) -> Catalog {
@@ -95,6 +101,7 @@ impl Catalog {
         Catalog {
             listed,
             record: record.freeze(),
+            builds: Builds::default(),
         }
     }
 
@@ -115,7 +122,11 @@ impl Catalog {
 
     /// Whether an index needs a further [step](super::BUILD_STEP).
     pub fn is_building(&self) -> bool {
-        self.listed.iter().any(|index| !index.is_built)
+        self.unbuilt().next().is_some()
+    }
+
+    pub(super) fn unbuilt(&self) -> impl Iterator<Item = &Listed> {
+        self.listed.iter().filter(|index| !index.is_built)
     }
 
     pub(super) fn find(&self, name: &[u8]) -> Option<&Listed> {

@@ -1,21 +1,17 @@
 //! A hash or a JSON document, as the values of its fields.
 
-use std::cell::OnceCell;
-
 use bytes::Bytes;
 use mds_types::Collection;
 
 use super::definition::{Field, Kind, Locator};
 use super::vector::Space;
 use crate::types::hash::Hash;
+use crate::types::json::outline::Outline;
+use crate::types::json::text::{SCANNED_PER_WORK, Text, Type};
 use crate::types::json::text_in;
-use crate::types::json::value::Json;
 use crate::value::Data;
 use crate::work::Work;
 use crate::{Refusal, Reply, WorkingSet, double_text, parse_double};
-
-/// What parsing a byte of JSON counts for, in bytes of [`Work`].
-const PARSING_FACTOR: usize = 2;
 
 pub(super) struct Document {
     content: Content,
@@ -25,13 +21,13 @@ pub(super) struct Document {
 
 enum Content {
     Hash(Box<Hash>),
-    Json { text: Bytes, parsed: OnceCell<Json> },
+    Json(Outline),
 }
 
 /// What a document has at one place.
 enum Values<'a> {
     Hash(Option<Bytes>),
-    Json(Vec<&'a Json>),
+    Json(Vec<Text<'a>>),
 }
 
 impl WorkingSet {
@@ -48,14 +44,7 @@ impl WorkingSet {
                 hash.set_time(at_ms);
                 (hash.len() > 0).then_some(Content::Hash(hash))?
             }
-            Data::Closed(Collection::Json, record) => {
-                let text = text_in(&record);
-                self.reserve_for_json(&text).ok()?;
-                Content::Json {
-                    text,
-                    parsed: OnceCell::new(),
-                }
-            }
+            Data::Closed(Collection::Json, record) => Content::Json(Outline::new(text_in(&record))),
             _ => return None,
         };
         Some(Document {
@@ -67,15 +56,15 @@ impl WorkingSet {
 }
 
 /// The matches of a path with arrays replaced by their elements, and without nulls.
-fn scalars(matches: Vec<&Json>) -> impl Iterator<Item = &Json> {
-    let all = matches.into_iter().flat_map(|value| match value {
-        Json::Array(elements) => &elements[..],
-        other => std::slice::from_ref(other),
+fn scalars(matches: Vec<Text<'_>>) -> impl Iterator<Item = Text<'_>> {
+    let all = matches.into_iter().flat_map(|value| {
+        let itself = (value.kind() != Type::Array).then_some(value);
+        value.elements().chain(itself)
     });
-    all.filter(|value| !matches!(value, Json::Null))
+    all.filter(|value| value.kind() != Type::Null)
 }
 
-fn wrong_type(value: &Json) -> Refusal {
+fn wrong_type(value: Text<'_>) -> Refusal {
     format!("invalid JSON type: {}", value.type_name()).into()
 }
 
@@ -83,7 +72,7 @@ impl Document {
     pub(super) fn collection(&self) -> Collection {
         match self.content {
             Content::Hash(_) => Collection::Hash,
-            Content::Json { .. } => Collection::Json,
+            Content::Json(_) => Collection::Json,
         }
     }
 
@@ -95,7 +84,7 @@ impl Document {
                 .iter()
                 .filter_map(|field| hash.time_of(&field.source.identifier))
                 .min(),
-            Content::Json { .. } => None,
+            Content::Json(_) => None,
         }
     }
 
@@ -106,19 +95,18 @@ impl Document {
                 work.spend(value.as_ref().map_or(0, Bytes::len))?;
                 Ok(Values::Hash(value))
             }
-            (Content::Json { text, parsed }, Some(path)) => {
-                if parsed.get().is_none() {
-                    work.spend(PARSING_FACTOR * text.len())?;
-                }
-                let root = parsed.get_or_init(|| Json::parse(text).unwrap_or_default());
-                Ok(Values::Json(
-                    path.select(root, work)?
+            (Content::Json(document), Some(path)) => {
+                let matches = path.select(document, work)?;
+                let values = Vec::from_iter(matches.iter().map(|found| found.value));
+                work.spend(
+                    values
                         .iter()
-                        .map(|found| found.value)
-                        .collect(),
-                ))
+                        .map(|value| value.0.len() / SCANNED_PER_WORK)
+                        .sum(),
+                )?;
+                Ok(Values::Json(values))
             }
-            (Content::Json { .. }, None) => Ok(Values::Json(Vec::new())),
+            (Content::Json(_), None) => Ok(Values::Json(Vec::new())),
         }
     }
 
@@ -131,12 +119,13 @@ impl Document {
 
     /// The values of a tag field or a text field.
     pub(super) fn strings(&self, field: &Field, work: &Work) -> Result<Vec<Bytes>, Refusal> {
-        let string_of = |value: &Json| match (value, &field.kind) {
-            (Json::String(text), _) => work
-                .spend(text.len() + size_of::<Bytes>())
-                .map(|()| text.clone().into()),
-            (Json::Boolean(value), Kind::Tag { .. }) => Ok(value.to_string().into()),
-            _ => Err(wrong_type(value)),
+        let string_of = |value: Text<'_>| {
+            let string = match (value.kind(), &field.kind) {
+                (Type::Boolean, Kind::Tag { .. }) => value.0.into(),
+                _ => value.as_string().ok_or_else(|| wrong_type(value))?,
+            };
+            work.spend(string.len() + size_of::<Bytes>())?;
+            Ok(string.into_owned().into())
         };
         match self.values(&field.source, work)? {
             Values::Hash(value) => Ok(Vec::from_iter(value)),
@@ -145,7 +134,7 @@ impl Document {
     }
 
     pub(super) fn numbers(&self, field: &Field, work: &Work) -> Result<Vec<f64>, Refusal> {
-        let number_of = |value: &Json| {
+        let number_of = |value: Text<'_>| {
             work.spend(size_of::<f64>())?;
             value.as_f64().ok_or_else(|| wrong_type(value))
         };
@@ -164,13 +153,13 @@ impl Document {
         space: Space,
         work: &Work,
     ) -> Result<Vec<Vec<f32>>, Refusal> {
-        let vector_of = |value: &Json| {
-            let Json::Array(elements) = value else {
+        let vector_of = |value: Text<'_>| {
+            if value.kind() != Type::Array {
                 return Err(wrong_type(value));
-            };
-            work.spend(size_of::<f32>() * elements.len())?;
-            let components = elements
-                .iter()
+            }
+            work.spend(value.0.len())?;
+            let components = value
+                .elements()
                 .map(|element| element.as_f64().unwrap_or(f64::NAN) as f32);
             Ok(space.check(components.collect())?)
         };
@@ -179,7 +168,7 @@ impl Document {
             Values::Hash(Some(blob)) => Ok(vec![space.decode(&blob)?]),
             Values::Json(matches) => matches
                 .into_iter()
-                .filter(|value| **value != Json::Null)
+                .filter(|value| value.kind() != Type::Null)
                 .map(vector_of)
                 .collect(),
         }
@@ -194,10 +183,9 @@ impl Document {
         let Values::Json(matches) = self.values(source, work)? else {
             return Ok(None);
         };
-        Ok(matches.first().and_then(|value| match value {
-            Json::Boolean(value) => Some(f64::from(*value)),
-            other => other.as_f64(),
-        }))
+        Ok(matches
+            .first()
+            .and_then(|value| value.as_f64().or(value.as_bool().map(f64::from))))
     }
 
     /// The first value at a place, as `RETURN` shows it.
@@ -206,15 +194,17 @@ impl Document {
             Values::Hash(value) => return Ok(value.map(Reply::Bulk)),
             Values::Json(matches) => matches,
         };
-        let text: Bytes = match matches.first() {
-            None => return Ok(None),
-            Some(Json::Null) => return Ok(Some(Reply::Nil)),
-            Some(Json::Boolean(value)) => u8::from(*value).to_string().into(),
-            Some(Json::String(text)) => text.clone().into(),
-            Some(Json::Number(number)) if number.is_f64() => {
-                double_text(number.as_f64().unwrap_or_default()).into()
+        let (Some(value), Content::Json(document)) = (matches.first(), &self.content) else {
+            return Ok(None);
+        };
+        let text: Bytes = match value.kind() {
+            Type::Null => return Ok(Some(Reply::Nil)),
+            Type::Boolean => u8::from(value.as_bool() == Some(true)).to_string().into(),
+            Type::String => value.as_string().unwrap_or_default().into_owned().into(),
+            Type::Number if value.is_float() => {
+                double_text(value.as_f64().unwrap_or_default()).into()
             }
-            Some(other) => other.text().into(),
+            Type::Number | Type::Array | Type::Object => document.extract(value.0),
         };
         work.spend(text.len())?;
         Ok(Some(Reply::Bulk(text)))
@@ -231,7 +221,7 @@ impl Document {
                 .iter()
                 .map(|(name, value, _)| copy(name, value))
                 .collect(),
-            Content::Json { text, .. } => Ok(vec![copy(&"$".into(), text)?]),
+            Content::Json(document) => Ok(vec![copy(&"$".into(), &document.text)?]),
         }
     }
 }

@@ -81,11 +81,15 @@ impl WorkingSet {
 pub(super) fn info(call: &mut Call<'_>, work: &Work) -> Outcome {
     let listed = call.db.listed(call.word(1))?.ok_or("Unknown index name")?;
     let definition = &*listed.definition;
+    let catalog = call.db.catalog();
     let view = View::open(call.db, &listed, work)?;
     let index = &view.index;
     let failures = view.places(&starting_with(Class::Failed.term(0)))?;
     let failures = Vec::from_iter(index.terms.range(failures).map(|(_, posting)| posting));
-    let errors = errors_of(index, &failures);
+    let mut errors = errors_of(index, &failures);
+    if let Some(why) = catalog.builds.error_of(listed.number) {
+        errors.push(("background indexing status", Reply::line(why.as_bytes())));
+    }
     let key_type = if definition.on == Collection::Json {
         "JSON"
     } else {

@@ -2,7 +2,8 @@
 //!
 //! No command on keys knows of indexes. The working set notes which keys have changed, and these
 //! are indexed before a query and at the end of an execution. A savepoint covers both the index
-//! and those notes, so a script that is rolled back leaves neither behind.
+//! and those notes, so a script that is rolled back leaves neither behind. A new expiry of a JSON
+//! document changes one posting at once, and leaves no note.
 //!
 //! A new index follows all writes at once. Steps add the older documents in the order of their
 //! keys. The cursor is stored with the index, so the next sequencer goes on from there.
@@ -100,6 +101,18 @@ impl WorkingSet {
                 if listed.is_built || !planted!(UnbuiltIndexMissesWrites) {
                     self.update_index(listed, &key, document.as_ref());
                 }
+            }
+        }
+    }
+
+    /// Changes the expiry of a key in the indexes that have it.
+    pub(crate) fn index_expiry(&mut self, key: &[u8], expires_at_ms: Option<u64>) {
+        for listed in &self.catalog().listed {
+            if listed.definition.covers(key)
+                && let Ok(Some(index)) = self.edit::<Index>(&listed.key())
+                && index.set_expiry(key, expires_at_ms)
+            {
+                self.changed_in_consequence(&listed.key());
             }
         }
     }

@@ -8,7 +8,7 @@
 //! | `definition.rs`, `catalog.rs` | what `FT.CREATE` declares, and where that is stored |
 //! | `document.rs`, `text.rs`, `vector.rs` | the values of fields, their words, and 8-bit codes |
 //! | `index/` | the stored trees, and the entries of one document |
-//! | `maintain.rs` | updating indexes with each write, and building new ones |
+//! | `maintain.rs`, `builds.rs` | updating indexes with each write, and building new ones |
 //! | `query/` | parsing and evaluating queries |
 //! | `admin.rs`, `info.rs`, `results.rs`, `aggregate/` | the commands |
 //! | `rights.rs` | the key patterns of ACL users |
@@ -27,6 +27,7 @@
 mod admin;
 mod aggregate;
 mod arguments;
+mod builds;
 mod catalog;
 mod definition;
 mod document;
@@ -45,6 +46,7 @@ mod verify;
 use mds_types::FeatureLevel;
 
 pub use self::admin::DROPPED_MEANWHILE;
+pub use self::builds::Builds;
 pub use self::catalog::{CATALOG_KEY, Catalog, is_index_key};
 pub use self::definition::Definition;
 pub use self::maintain::KeyPage;

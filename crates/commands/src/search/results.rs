@@ -26,6 +26,9 @@ const POSTINGS_PER_ROW: usize = 8;
 /// What a returned field or a walked posting counts for, in bytes of [`Work`].
 const ITEM_BYTES: usize = 64;
 
+/// The work that a result may take for each byte of its document: to read, scan and return it.
+const WORK_PER_RESULT_BYTE: usize = 2;
+
 /// A value that `RETURN` or `LOAD` asks for.
 pub(super) struct Returned {
     pub(super) source: Locator,
@@ -211,6 +214,8 @@ impl<'a> Request<'a> {
         let Some(document) = view.document(row)? else {
             return Ok(Reply::Nil);
         };
+        view.work
+            .allow_for_result(WORK_PER_RESULT_BYTE * document.record_bytes);
         let distance =
             |distances: &ByDocument| Some(Reply::string(double_text(*distances.get(&number)?)));
         let mut first = Vec::new();

@@ -114,7 +114,7 @@ fn change_expiry(db: &mut WorkingSet, key: &Bytes, at_ms: Option<u64>) {
             move_into_pages(db, key, data);
         }
     }
-    db.set_expiry(key, at_ms);
+    db.change_expiry(key, at_ms);
 }
 
 fn move_into_pages(db: &mut WorkingSet, key: &Bytes, data: Data) {

@@ -1,6 +1,7 @@
 //! What JSON and [search](crate::search) need of a working set beyond other commands.
 
 use bytes::Bytes;
+use mds_types::Collection;
 
 use super::{Cell, Source, WorkingSet};
 use crate::Refusal;
@@ -43,7 +44,8 @@ impl WorkingSet {
     }
 
     pub(crate) fn begin_work(&self, bytes_max: usize) -> Work {
-        Work::new(self.source.as_ref().map(|_| self.reader.clone()), bytes_max)
+        let is_repeatable = self.source.is_some();
+        Work::new(self.reader.clone(), is_repeatable, bytes_max)
     }
 
     pub(crate) fn end_work(&mut self, work: &Work) {
@@ -71,6 +73,21 @@ impl WorkingSet {
     /// Has a key stored, without counting that as a change by the running command.
     pub(crate) fn changed_in_consequence(&mut self, key: &Bytes) {
         self.cell(key).mark_changed();
+    }
+
+    /// As [`WorkingSet::set_expiry`], but a JSON document is not indexed again for it.
+    pub(crate) fn change_expiry(&mut self, key: &Bytes, expires_at_ms: Option<u64>) {
+        let cell = self.cell(key);
+        let collection = cell
+            .value
+            .as_ref()
+            .and_then(|value| value.data.collection());
+        let is_indexed = !cell.is_changed || cell.is_indexed;
+        self.set_expiry(key, expires_at_ms);
+        if is_indexed && collection == Some(Collection::Json) {
+            self.index_expiry(key, expires_at_ms);
+            self.cell(key).is_indexed = true;
+        }
     }
 
     /// What the record of a key will hold, even if it has expired. The working set does not keep a

@@ -87,6 +87,8 @@ pub struct CoreStats {
     pub sequenced_databases: u64,
     /// One bit for each database, set if its sequencer is this node.
     pub sequenced_mask: u16,
+    /// One bit for each database, set if this node cannot go on building one of its search indexes.
+    pub stalled_builds_mask: u16,
     /// Databases of which this replica has missed batches that are not verified yet.
     pub sequencer_gaps: u64,
     /// Databases in which this replica is catching up in order.

@@ -5,6 +5,7 @@ mod backups;
 mod compaction;
 mod databases;
 mod hosts;
+mod indexes;
 mod loading;
 mod nodes;
 mod redis_replica;
@@ -149,6 +150,7 @@ pub(crate) fn of(
         regions::voters_elsewhere,
         redundancy::weak_quorums,
         loading::closed_keyspaces,
+        indexes::stalled_builds,
         backups::not_running,
         redis_replica::link,
         hosts::listed_host_missing,

@@ -105,6 +105,13 @@ fn another_nodes_compaction_counts() {
 }
 
 #[test]
+fn another_nodes_stalled_index_build_counts() {
+    let mut portrait = older_portrait();
+    portrait["status"]["numbers"]["index_build_stalled database=3"] = json!(1);
+    assert_eq!(kinds(&cluster(&portrait)), "index_build_stalled");
+}
+
+#[test]
 fn a_node_that_lacks_an_overdue_entry_of_raft_is_found() {
     let mut portrait = older_portrait();
     portrait["status"]["raft"]["applied"] = json!(9);

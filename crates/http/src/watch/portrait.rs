@@ -19,7 +19,7 @@ use crate::{App, admin, epochs, transition};
 const EPOCHS: usize = 8;
 
 /// Metrics that are told, by their names without labels, unless they are zero.
-const NUMBERS: [&str; 28] = [
+const NUMBERS: [&str; 29] = [
     "requests",
     "request_duration_seconds",
     "replica_reads",
@@ -41,6 +41,7 @@ const NUMBERS: [&str; 28] = [
     "sequencer_gaps",
     "sequencer_lagging",
     "sequencer_lag_seconds",
+    "index_build_stalled",
     "disk_total_bytes",
     "disk_reserve_bytes",
     "redis_connections",

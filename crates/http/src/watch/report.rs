@@ -19,6 +19,8 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
     let whole = |value: &Value| value.as_u64().unwrap_or(0);
     let id = |value: &Value| value.as_str()?.parse::<NodeId>().ok();
     let troubles = fields(numbers).filter_map(|(name, _)| name.strip_prefix("trouble kind="));
+    let stalled_builds =
+        fields(numbers).filter_map(|(name, _)| name.strip_prefix("index_build_stalled database="));
     let unreachable = portrait["unreachable"].as_array().into_iter().flatten();
     let unstable = portrait["unstable"].as_array().into_iter().flatten();
     let foreign = portrait["foreign"].as_array().into_iter().flatten();
@@ -57,6 +59,9 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         gaps: whole(&numbers["sequencer_gaps"]),
         lagging: whole(&numbers["sequencer_lagging"]),
         database_lag_ms: (lag_s * 1e3).round() as u64,
+        stalled_builds: stalled_builds
+            .filter_map(|database| database.parse().ok())
+            .collect(),
         omits_databases: databases.is_none(),
         databases: databases.unwrap_or_default(),
         lag_epochs: whole(&epochs["lag_epochs"]),

@@ -227,6 +227,16 @@ impl Sequencers {
         leads.rfold(0, |mask, leads| mask << 1 | u16::from(leads))
     }
 
+    /// One bit for each database, set if this node cannot go on building one of its indexes.
+    pub(crate) fn stalled_builds(&self) -> u16 {
+        let terms = self
+            .databases
+            .iter()
+            .map(|database| database.term.as_deref());
+        let stalls = terms.map(|term| term.is_some_and(|term| term.builds.stall().is_some()));
+        stalls.rfold(0, |mask, is_stalled| mask << 1 | u16::from(is_stalled))
+    }
+
     /// Whether this node is the sequencer of a key's database.
     pub(crate) fn leads(&self, key: &[u8]) -> bool {
         database_of(key).is_some_and(|number| self.leading() & 1 << number != 0)

@@ -165,6 +165,7 @@ impl Term {
             overlay: Overlay::default(),
             count: Default::default(),
             indexes: Indexes::None,
+            builds: Default::default(),
             build_step_ns: 0,
             step_ns: None,
             complete: ReplicaSet::EMPTY,

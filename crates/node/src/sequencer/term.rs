@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use mds_commands::search::Builds;
 use mds_dynamo::coordinator::unavailable;
 use mds_dynamo::net::exchange::status_of;
 use mds_dynamo::observe::ability::DELAY_NS;
@@ -115,6 +116,7 @@ pub(super) struct Term {
     pub overlay: Overlay,
     pub count: KeyCount,
     pub indexes: Indexes,
+    pub builds: Builds,
     /// The earliest time for the next step of building a search index.
     pub build_step_ns: u64,
     /// When the next step of counting the store or of building an index is due.

@@ -134,3 +134,35 @@ fn a_sequencer_takes_what_each_node_has_admitted() {
         sequencer::wait(&mut trio, tag).unwrap();
     }
 }
+
+#[test]
+fn a_build_without_memory_is_reported_and_holds_up_no_other() {
+    use super::sequencer::{ask, command, sequenced};
+
+    let (mut trio, [first, ..]) = sequenced();
+    let run = |trio: &mut Trio, text: &str| ask(trio, first, command(text));
+    // The first step of each index ends among these.
+    for number in 0..600 {
+        run(&mut trio, &format!("HSET b{number} g x"));
+    }
+    for number in 0..300 {
+        run(&mut trio, &format!("HSET a{number} g x"));
+    }
+    let tags = Vec::from_iter((0..4_000).map(|number| format!("{number:0>200}")));
+    run(&mut trio, &format!("HSET az g {}", tags.join(",")));
+    trio.use_memory(&[first], 190, 0);
+    run(&mut trio, "FT.CREATE stuck PREFIX 1 a SCHEMA g TAG");
+    run(&mut trio, "FT.CREATE healthy PREFIX 1 b SCHEMA g TAG");
+    trio.pass_ms(6_000);
+    let found = run(&mut trio, "FT.SEARCH healthy * LIMIT 0 0");
+    assert!(found.contains("600"), "{found}");
+    let info = run(&mut trio, "FT.INFO stuck");
+    assert!(info.contains("background indexing status"), "{info}");
+    assert_eq!(trio.node(first).core.stats().stalled_builds_mask, 1);
+
+    trio.use_memory(&[first], 0, 0);
+    trio.pass_ms(5_000);
+    let found = run(&mut trio, "FT.SEARCH stuck * LIMIT 0 0");
+    assert!(found.contains("301"), "{found}");
+    assert_eq!(trio.node(first).core.stats().stalled_builds_mask, 0);
+}

@@ -1,9 +1,9 @@
 //! Computes the entries that a document has in an index.
 
 use bytes::{Bytes, BytesMut};
-use mds_types::{FeatureLevel, planted};
+use mds_types::FeatureLevel;
 
-use super::row::{LONG_STRING, NUMBER, STRING};
+use super::row::{self, LONG_STRING, NUMBER, STRING, expiry_term};
 use super::term::{Class, SHORT_BYTES_MAX, ordered};
 use crate::Refusal;
 use crate::part::{put_number, put_part};
@@ -113,26 +113,12 @@ impl Entries {
             }
         }
         let mut terms = builder.terms;
-        if let Some(at_ms) = document
-            .expires_at_ms
-            .filter(|_| !planted!(IndexIgnoresExpiry))
-        {
-            terms.push((Class::Expiry.integer(0, at_ms), Vec::new()));
-        }
+        terms.extend(expiry_term(document.expires_at_ms).map(|term| (term, Vec::new())));
         if let Some(at_ms) = document.first_field_expiry(&definition.fields) {
             terms.push((Class::FieldExpiry.integer(0, at_ms), Vec::new()));
         }
-        terms.sort_unstable();
-        terms.dedup();
-        let mut row = BytesMut::with_capacity(key.len() + 3 * builder.columns.len());
-        put_part(&mut row, key);
-        put_part(&mut row, &builder.columns);
-        for (term, value) in terms {
-            put_part(&mut row, &term);
-            put_part(&mut row, &value);
-        }
         Entries {
-            row: row.freeze(),
+            row: row::encode(key, &builder.columns, terms),
             codes: builder.codes,
             has_failed,
         }

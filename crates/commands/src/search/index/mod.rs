@@ -210,6 +210,21 @@ impl Index {
         is_changed
     }
 
+    /// Replaces the posting for the expiry of a key. False if the index lacks the key.
+    pub(super) fn set_expiry(&mut self, key: &[u8], expires_at_ms: Option<u64>) -> bool {
+        let Some(name) = self.terms.seek(&name_of(key)).entry else {
+            return false;
+        };
+        let number = number_in(&name.value);
+        let Some(old) = self.row(number) else {
+            return false;
+        };
+        let new = old.with_expiry(expires_at_ms);
+        set(&mut self.rows, numbered(&[], number), Some(new.clone()));
+        self.replace_postings(number, &old, &Row::of(new).unwrap_or_default());
+        true
+    }
+
     /// The number of a document, which is a new one unless the index has the name.
     fn assign_number(&mut self, name: Vec<u8>) -> u64 {
         let spot = self.terms.seek(&name);

@@ -5,10 +5,12 @@
 //! columns   (words | first value, a part) for each field
 //! ```
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use mds_types::planted;
 
 use super::pair::read_pair;
-use crate::part::{read_number, read_part, take_part};
+use super::term::Class;
+use crate::part::{put_part, read_number, read_part, take_part};
 
 /// The first byte of a first value, which is empty if the field has none.
 pub(super) const NUMBER: u8 = 0;
@@ -32,6 +34,30 @@ pub(crate) enum First {
     LongString,
 }
 
+/// The term of a key that expires.
+pub(super) fn expiry_term(expires_at_ms: Option<u64>) -> Option<Vec<u8>> {
+    let at_ms = expires_at_ms.filter(|_| !planted!(IndexIgnoresExpiry))?;
+    Some(Class::Expiry.integer(0, at_ms))
+}
+
+/// Encodes a row. Each term comes with the value of its posting, in any order.
+pub(super) fn encode<T: AsRef<[u8]> + Ord>(
+    key: &[u8],
+    columns: &[u8],
+    mut terms: Vec<(T, T)>,
+) -> Bytes {
+    terms.sort_unstable();
+    terms.dedup();
+    let mut row = BytesMut::with_capacity(key.len() + 3 * columns.len());
+    put_part(&mut row, key);
+    put_part(&mut row, columns);
+    for (term, value) in terms {
+        put_part(&mut row, term.as_ref());
+        put_part(&mut row, value.as_ref());
+    }
+    row.freeze()
+}
+
 impl Row {
     pub(super) fn of(mut bytes: Bytes) -> Option<Row> {
         Some(Row {
@@ -39,6 +65,17 @@ impl Row {
             columns: take_part(&mut bytes)?,
             terms: bytes,
         })
+    }
+
+    /// Encodes it with another expiry of its key.
+    pub(super) fn with_expiry(&self, expires_at_ms: Option<u64>) -> Bytes {
+        let expiry = expiry_term(expires_at_ms);
+        let mut terms = Vec::from_iter(self.terms());
+        terms.retain(|(term, _)| term.first() != Some(&(Class::Expiry as u8)));
+        if let Some(term) = &expiry {
+            terms.push((term.as_slice(), b"".as_slice()));
+        }
+        encode(&self.key, &self.columns, terms)
     }
 
     pub(crate) fn bytes(&self) -> usize {

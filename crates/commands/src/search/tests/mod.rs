@@ -1,5 +1,6 @@
 //! Search on a database in memory: a golden script, limits, and comparisons with a model.
 
+mod large_documents;
 mod model;
 mod vectors;
 

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use serde_json::Number;
 
 use super::path::Path;
-use super::read::as_reply;
+use super::read::scalar_reply;
 use super::select::clamped;
+use super::text::Text;
 use super::value::Json;
 use super::write::outermost;
 use super::{JsonCall, NO_KEY};
@@ -51,15 +52,16 @@ fn edit(
     event: &'static str,
     change: Change<'_>,
 ) -> Result<Results, Refusal> {
-    let mut document = json.document(1)?.ok_or(NO_KEY)?;
-    let matches = path.select(&document, json.work)?;
+    let stored = json.document(1)?.ok_or(NO_KEY)?;
+    let mut document = json.editable(&stored)?;
+    let matches = path.select(&stored, json.work)?;
     json.check_copies(added, matches.len())?;
     let mut values = vec![None; matches.len()];
     let mut targets = Vec::from_iter(matches.into_iter().map(|found| found.positions).enumerate());
     // Descendants come first, because a change of an array shifts the positions that lead to them.
     targets.sort_by_key(|(_, positions)| Reverse(positions.len()));
     for (number, positions) in targets {
-        if let Some(target) = document.descendant_mut(&positions) {
+        if let Some(target) = document.descendant_mut(&positions, json.work)? {
             if let Json::Array(elements) = target {
                 json.work.spend(elements.len())?;
             }
@@ -74,6 +76,10 @@ fn edit(
 
 fn length(length: usize) -> Option<Json> {
     Some(Json::Number(length.into()))
+}
+
+fn as_reply(scalar: &Json) -> Reply {
+    scalar_reply(Text(&scalar.text()))
 }
 
 fn as_text(value: &Json) -> Reply {
@@ -260,10 +266,11 @@ pub(super) fn trim(json: &mut JsonCall<'_, '_>) -> Outcome {
 
 pub(super) fn clear(json: &mut JsonCall<'_, '_>) -> Outcome {
     json.expect_at_most(3)?;
-    let mut document = json.document(1)?.ok_or(NO_KEY)?;
+    let stored = json.document(1)?.ok_or(NO_KEY)?;
+    let mut document = json.editable(&stored)?;
     let mut cleared = 0;
-    for positions in outermost(&json.path(2)?, &document, json.work)? {
-        match document.descendant_mut(&positions) {
+    for positions in outermost(&json.path(2)?, &stored, json.work)? {
+        match document.descendant_mut(&positions, json.work)? {
             Some(Json::Array(elements)) if !elements.is_empty() => elements.clear(),
             Some(Json::Object(members)) if !members.is_empty() => members.clear(),
             Some(Json::Number(number)) if number.as_f64() != Some(0.0) => *number = 0.into(),

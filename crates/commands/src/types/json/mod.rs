@@ -7,24 +7,31 @@
 //! **Invariants**
 //!
 //! 1. A stored text is valid and within the limits, so reading the root is a copy.
-//! 2. A change at a path parses the document and stores it again. If it fails at any match, nothing
-//!    is stored.
+//! 2. A change at a path stores the whole document again. If it fails at any match, nothing is
+//!    stored.
 //! 3. The work of a command is at most proportional to its documents and arguments.
+//! 4. Storing, restoring, reading and indexing a document build no tree of it, which could take 30
+//!    times its size.
 
 mod edit;
 mod format;
+mod normalise;
+pub(crate) mod outline;
 pub(crate) mod path;
 mod read;
 mod select;
 #[cfg(test)]
 mod tests;
-pub(crate) mod value;
+pub(crate) mod text;
+mod value;
 mod write;
 
 use bytes::Bytes;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Collection, FeatureLevel};
 
+use self::normalise::normalise;
+use self::outline::Outline;
 use self::path::Path;
 use self::value::{Json, NESTING_MAX, TOO_DEEP};
 use crate::call::{Call, Outcome};
@@ -65,7 +72,9 @@ pub fn json_text(body: &Body) -> Option<Bytes> {
 /// # Errors
 /// Why it is not a valid document.
 pub fn normalised_json(text: &[u8]) -> Result<Bytes, Refusal> {
-    Ok(Json::parse(text)?.text().into())
+    let mut normalised = Vec::with_capacity(text.len());
+    normalise(text, &mut normalised)?;
+    Ok(normalised.into())
 }
 
 /// Whether a JSON command that writes may change other values here than in Redis. There, a write
@@ -100,33 +109,34 @@ impl WorkingSet {
         }
     }
 
-    /// Parses a document or an argument, if there is memory for that.
-    pub(crate) fn parse_json(&self, text: &[u8]) -> Result<Json, Refusal> {
-        if text.len() > VALUE_BYTES_MAX {
-            return Err(self.json_too_long());
-        }
-        self.reserve_for_json(text)?;
-        Json::parse(text).map_err(|why| {
-            if why == TOO_DEEP {
-                self.over_limit(why)
-            } else {
-                why
-            }
-        })
-    }
-
-    pub(crate) fn reserve_for_json(&self, text: &[u8]) -> Result<(), Refusal> {
+    /// Builds the tree of a text, if there is memory for that.
+    fn parse_json(&self, text: &[u8]) -> Result<Json, Refusal> {
         let memory_of = |byte: &u8| match byte {
             b',' | b':' => VALUE_BYTES,
             b'[' | b'{' => CONTAINER_BYTES,
             _ => 1,
         };
-        if text.len() > UNCHECKED_BYTES_MAX
-            && !self.page_reader().reserve(text.iter().map(memory_of).sum())
-        {
+        self.admit_json(text, text.iter().map(memory_of).sum())?;
+        Json::parse(text).map_err(|why| self.invalid_json(why))
+    }
+
+    /// Refuses a text that is too long, or for whose processing there is no memory.
+    fn admit_json(&self, text: &[u8], memory_bytes: usize) -> Result<(), Refusal> {
+        if text.len() > VALUE_BYTES_MAX {
+            return Err(self.json_too_long());
+        }
+        if text.len() > UNCHECKED_BYTES_MAX && !self.page_reader().reserve(memory_bytes) {
             return Err(OUT_OF_MEMORY.into());
         }
         Ok(())
+    }
+
+    fn invalid_json(&self, why: Refusal) -> Refusal {
+        if why == TOO_DEEP {
+            self.over_limit(why)
+        } else {
+            why
+        }
     }
 
     fn json_too_long(&self) -> Refusal {
@@ -136,14 +146,19 @@ impl WorkingSet {
         ))
     }
 
-    /// The stored form of a document.
-    pub(crate) fn json_data(&self, document: &Json) -> Result<Data, Refusal> {
-        self.require(FeatureLevel::JSON_AND_SEARCH, "a JSON document")?;
-        if document.nesting() > NESTING_MAX {
-            return Err(self.over_limit(TOO_DEEP));
+    /// Validates the text of a document, and returns its stored form.
+    pub(crate) fn json_data(&self, text: &[u8]) -> Result<Data, Refusal> {
+        self.admit_json(text, text.len())?;
+        let mut record = Vec::with_capacity(1 + text.len());
+        record.push(FORMAT);
+        match normalise(text, &mut record) {
+            Err(why) if record.len() <= VALUE_BYTES_MAX => Err(self.invalid_json(why)),
+            _ => self.checked_json_record(record),
         }
-        let mut record = vec![FORMAT];
-        document.write(&mut record);
+    }
+
+    fn checked_json_record(&self, record: Vec<u8>) -> Result<Data, Refusal> {
+        self.require(FeatureLevel::JSON_AND_SEARCH, "a JSON document")?;
         if record.len() > self.bytes_max().min(VALUE_BYTES_MAX) {
             return Err(self.json_too_long());
         }
@@ -158,15 +173,17 @@ struct JsonCall<'a, 'c> {
 }
 
 impl JsonCall<'_, '_> {
-    fn parse(&self, text: &[u8]) -> Result<Json, Refusal> {
+    /// The argument at this position, which is about to be parsed.
+    fn argument(&self, at: usize) -> Result<&[u8], Refusal> {
+        let text = self.call.word(at);
         self.work.allow(WORK_PER_BYTE * text.len());
         self.work.spend(text.len())?;
-        self.call.db.parse_json(text)
+        Ok(text)
     }
 
     /// The argument at this position as a value.
     fn value(&self, at: usize) -> Result<Json, Refusal> {
-        self.parse(self.call.word(at))
+        self.call.db.parse_json(self.argument(at)?)
     }
 
     /// The argument at this position as a path. The default is the root, in the legacy syntax.
@@ -175,16 +192,37 @@ impl JsonCall<'_, '_> {
     }
 
     /// The document whose key is at this position.
-    fn document(&mut self, at: usize) -> Result<Option<Json>, Refusal> {
+    fn document(&mut self, at: usize) -> Result<Option<Outline>, Refusal> {
         let text = self.call.db.json_text(self.call.word(at))?;
-        text.map(|text| self.parse(&text)).transpose()
+        self.work
+            .allow(WORK_PER_BYTE * text.as_ref().map_or(0, Bytes::len));
+        Ok(text.map(Outline::new))
     }
 
-    /// Stores the document whose key is at this position. The key keeps its expiry.
+    /// A document as a tree to be changed, if there is memory for writing it again.
+    fn editable(&self, document: &Outline) -> Result<Json, Refusal> {
+        self.work.spend(document.text.len())?;
+        self.call
+            .db
+            .admit_json(&document.text, document.text.len())?;
+        Ok(Json::Closed(document.text.clone()))
+    }
+
+    /// Stores a changed document under the key at this position.
     fn store(&mut self, at: usize, document: &Json, event: &'static str) -> Result<(), Refusal> {
+        if document.nesting() > NESTING_MAX {
+            return Err(self.call.db.over_limit(TOO_DEEP));
+        }
+        let mut record = vec![FORMAT];
+        document.write(&mut record);
+        self.store_data(at, self.call.db.checked_json_record(record)?, event)
+    }
+
+    /// Replaces the value of the key at this position, which keeps its expiry.
+    fn store_data(&mut self, at: usize, data: Data, event: &'static str) -> Result<(), Refusal> {
         let key = self.call.word(at);
         let value = Value {
-            data: self.call.db.json_data(document)?,
+            data,
             expires_at_ms: self.call.db.expiry_of(key).flatten(),
         };
         self.work.spend(STORING_FACTOR * value.data.bytes())?;

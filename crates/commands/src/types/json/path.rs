@@ -2,7 +2,7 @@
 //!
 //! Crates for JSONPath follow RFC 9535, which Redis does not, and cannot limit their work.
 
-use super::value::Json;
+use super::value::{Json, write_scalar};
 use crate::Refusal;
 use crate::scanner::{Condition, Scanner, unescaped};
 
@@ -28,7 +28,7 @@ pub(super) struct Segment {
 
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Selector {
-    Name(String),
+    Name(Name),
     Index(i64),
     Slice {
         start: i64,
@@ -42,9 +42,26 @@ pub(super) enum Selector {
     Test(Condition<Operand>),
 }
 
+impl Selector {
+    fn name(plain: String) -> Selector {
+        let mut quoted = Vec::new();
+        write_scalar(&plain, &mut quoted);
+        Selector::Name(Name { plain, quoted })
+    }
+}
+
+/// The name of a member.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Name {
+    pub(super) plain: String,
+    /// Its text in a stored document.
+    pub(super) quoted: Vec<u8>,
+}
+
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Operand {
-    Literal(Json),
+    /// Its normalised text.
+    Literal(Vec<u8>),
     /// `@`
     Relative(Vec<Segment>),
     /// `$`
@@ -93,7 +110,7 @@ impl Path {
     pub(super) fn is_plain(&self) -> bool {
         let is_unusual = |segment: &Segment| match &segment.selectors[..] {
             [Selector::Index(index)] => *index < -1,
-            [Selector::Name(name)] => name.starts_with(' '),
+            [Selector::Name(name)] => name.plain.starts_with(' '),
             _ => true,
         };
         self.is_static() && !self.segments.iter().any(is_unusual) && !self.text.contains('\\')
@@ -156,7 +173,7 @@ impl Parser {
             if name.is_empty() {
                 return Err(input.expected("a name, `*` or `[`"));
             }
-            return Ok(vec![Selector::Name(name.to_owned())]);
+            return Ok(vec![Selector::name(name.to_owned())]);
         }
         let mut selectors = vec![self.selector(input)?];
         while input.take(",") {
@@ -168,7 +185,7 @@ impl Parser {
 
     fn selector(&mut self, input: &mut Scanner<'_>) -> Result<Selector, Refusal> {
         if let Some(name) = string(input)? {
-            return Ok(Selector::Name(name));
+            return Ok(Selector::name(name));
         }
         if input.take("*") {
             return Ok(Selector::Wildcard);
@@ -205,11 +222,11 @@ impl Parser {
             return self.segments(input).map(Operand::Absolute);
         }
         if let Some(text) = string(input)? {
-            return Ok(Operand::Literal(Json::String(text)));
+            return Ok(Operand::Literal(Json::String(text).text()));
         }
         let literal = Json::parse(input.literal().as_bytes());
         literal
-            .map(Operand::Literal)
+            .map(|value| Operand::Literal(value.text()))
             .map_err(|_| input.expected("a path or a value"))
     }
 }

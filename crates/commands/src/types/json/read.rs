@@ -3,67 +3,67 @@
 use bytes::Bytes;
 
 use super::format::Format;
+use super::outline::Outline;
 use super::path::Path;
 use super::select::clamped;
-use super::value::Json;
+use super::text::{SCANNED_PER_WORK, Text, Type};
+use super::value::{write_closing, write_scalar};
 use super::{JsonCall, NO_KEY};
 use crate::call::Outcome;
 use crate::work::Work;
 use crate::{Args, Refusal, Reply};
 
+/// What a part of a nested reply counts for, in bytes of [`Work`].
+const REPLY_BYTES: usize = 8;
+
 impl Path {
     /// The text of an array of all its matches.
-    pub(crate) fn all_as_text(&self, document: &Json, work: &Work) -> Result<Bytes, Refusal> {
+    fn all_as_text(&self, document: &Outline, work: &Work) -> Result<Bytes, Refusal> {
         let mut text = vec![b'['];
         for found in self.select(document, work)? {
-            let before = text.len();
-            if before > 1 {
-                text.push(b',');
-            }
-            found.value.write(&mut text);
-            work.spend(text.len() - before)?;
+            work.spend(found.value.0.len())?;
+            text.reserve(found.value.0.len() + 1);
+            text.extend_from_slice(found.value.0);
+            text.push(b',');
         }
-        text.push(b']');
+        write_closing(b']', &mut text);
         Ok(text.into())
     }
 
     /// The text of its first match, or of all, depending on the syntax.
-    fn as_text(&self, document: &Json, work: &Work) -> Result<Option<Bytes>, Refusal> {
+    fn as_text(&self, document: &Outline, work: &Work) -> Result<Option<Bytes>, Refusal> {
         if !self.is_legacy {
             return self.all_as_text(document, work).map(Some);
         }
-        let text = self
-            .select(document, work)?
-            .first()
-            .map(|found| found.value.text());
-        work.spend(text.as_ref().map_or(0, Vec::len))?;
-        Ok(text.map(Bytes::from))
+        let matches = self.select(document, work)?;
+        let text = matches.first().map(|found| document.extract(found.value.0));
+        work.spend(text.as_ref().map_or(0, Bytes::len))?;
+        Ok(text)
     }
 }
 
-/// As [`Path::as_text`], without parsing the document if the path is the root.
-fn text_at(json: &JsonCall<'_, '_>, text: Bytes, path: &Path) -> Result<Option<Bytes>, Refusal> {
+/// As [`Path::as_text`], but the root counts as no work.
+fn text_at(document: Outline, path: &Path, work: &Work) -> Result<Option<Bytes>, Refusal> {
     if !path.is_root() {
-        path.as_text(&json.parse(&text)?, json.work)
+        path.as_text(&document, work)
     } else if path.is_legacy {
-        Ok(Some(text))
+        Ok(Some(document.text))
     } else {
-        Ok(Some([b"[", &text[..], b"]"].concat().into()))
+        Ok(Some([b"[", &document.text[..], b"]"].concat().into()))
     }
 }
 
 /// The text of an object with a member for each path.
-fn text_by_path(json: &JsonCall<'_, '_>, text: &[u8], paths: Vec<Path>) -> Result<Bytes, Refusal> {
-    let document = json.parse(text)?;
+fn text_by_path(document: &Outline, paths: Vec<Path>, work: &Work) -> Result<Bytes, Refusal> {
     let are_all_legacy = paths.iter().all(|path| path.is_legacy);
     let mut out = Vec::new();
     for mut path in paths {
         path.is_legacy = are_all_legacy;
         let value = path
-            .as_text(&document, json.work)?
+            .as_text(document, work)?
             .ok_or_else(|| path.absent(""))?;
         out.push(if out.is_empty() { b'{' } else { b',' });
-        Json::String(path.text).write(&mut out);
+        write_scalar(&path.text, &mut out);
         out.push(b':');
         out.extend_from_slice(&value);
     }
@@ -95,13 +95,13 @@ pub(super) fn get(json: &mut JsonCall<'_, '_>) -> Outcome {
             .ok_or_else(|| json.call.wrong_number())?
             .clone();
     }
-    let Some(text) = json.call.db.json_text(json.call.word(1))? else {
+    let Some(document) = json.document(1)? else {
         return Ok(Reply::Nil);
     };
     let text = match &paths[..] {
-        [] => text,
-        [path] => text_at(json, text, path)?.ok_or_else(|| path.absent(""))?,
-        _ => text_by_path(json, &text, paths)?,
+        [] => document.text,
+        [path] => text_at(document, path, json.work)?.ok_or_else(|| path.absent(""))?,
+        _ => text_by_path(&document, paths, json.work)?,
     };
     format.apply(text, json.work).map(Reply::Bulk)
 }
@@ -111,13 +111,12 @@ pub(super) fn get_many(json: &mut JsonCall<'_, '_>) -> Outcome {
     let path = json.path(last)?;
     let mut replies = Vec::new();
     for at in 1..last {
-        let Ok(Some(text)) = json.call.db.json_text(json.call.word(at)) else {
+        let Ok(Some(document)) = json.document(at) else {
             replies.push(Reply::Nil);
             continue;
         };
-        json.work.allow(text.len());
-        json.work.spend(text.len())?;
-        replies.push(Reply::bulk_or_nil(text_at(json, text, &path)?));
+        json.work.spend(document.text.len())?;
+        replies.push(Reply::bulk_or_nil(text_at(document, &path, json.work)?));
     }
     Ok(Reply::Array(replies))
 }
@@ -130,18 +129,20 @@ enum IfAbsent {
 }
 
 /// The reply for each match. `describe` returns `None` for a value that is not of the `expected`
-/// type.
+/// type, or if the work is used up.
 struct Inspection<'a> {
     expected: &'static str,
     if_absent: IfAbsent,
-    describe: &'a dyn Fn(&Json) -> Option<Reply>,
+    describe: &'a dyn Fn(Text<'_>) -> Option<Reply>,
 }
 
 impl Inspection<'_> {
-    fn of(&self, document: &Json, path: &Path, work: &Work) -> Outcome {
+    fn of(&self, document: &Outline, path: &Path, work: &Work) -> Outcome {
         let mut replies = Vec::new();
         for found in path.select(document, work)? {
+            work.spend(found.value.0.len() / SCANNED_PER_WORK)?;
             let reply = (self.describe)(found.value);
+            work.check()?;
             if path.is_legacy {
                 let expected = self.expected;
                 let found = found.value.type_name();
@@ -176,7 +177,7 @@ impl Inspection<'_> {
 const ANY: &str = "any value";
 
 pub(super) fn type_of(json: &mut JsonCall<'_, '_>) -> Outcome {
-    let describe = &|value: &Json| Some(Reply::text(value.type_name()));
+    let describe = &|value: Text<'_>| Some(Reply::text(value.type_name()));
     let reply = Inspection {
         expected: ANY,
         if_absent: IfAbsent::Nil,
@@ -187,10 +188,7 @@ pub(super) fn type_of(json: &mut JsonCall<'_, '_>) -> Outcome {
 }
 
 pub(super) fn string_length(json: &mut JsonCall<'_, '_>) -> Outcome {
-    let describe = &|value: &Json| match value {
-        Json::String(text) => Some(Reply::length(text.len())),
-        _ => None,
-    };
+    let describe = &|value: Text<'_>| Some(Reply::length(value.as_string()?.len()));
     Inspection {
         expected: "string",
         if_absent: IfAbsent::Error,
@@ -200,9 +198,8 @@ pub(super) fn string_length(json: &mut JsonCall<'_, '_>) -> Outcome {
 }
 
 pub(super) fn array_length(json: &mut JsonCall<'_, '_>) -> Outcome {
-    let describe = &|value: &Json| match value {
-        Json::Array(elements) => Some(Reply::length(elements.len())),
-        _ => None,
+    let describe = &|value: Text<'_>| {
+        (value.kind() == Type::Array).then(|| Reply::length(value.elements().count()))
     };
     Inspection {
         expected: "array",
@@ -213,9 +210,8 @@ pub(super) fn array_length(json: &mut JsonCall<'_, '_>) -> Outcome {
 }
 
 pub(super) fn object_length(json: &mut JsonCall<'_, '_>) -> Outcome {
-    let describe = &|value: &Json| match value {
-        Json::Object(members) => Some(Reply::length(members.len())),
-        _ => None,
+    let describe = &|value: Text<'_>| {
+        (value.kind() == Type::Object).then(|| Reply::length(value.members().count()))
     };
     Inspection {
         expected: "object",
@@ -226,11 +222,13 @@ pub(super) fn object_length(json: &mut JsonCall<'_, '_>) -> Outcome {
 }
 
 pub(super) fn object_keys(json: &mut JsonCall<'_, '_>) -> Outcome {
-    let describe = &|value: &Json| match value {
-        Json::Object(members) => Some(Reply::Array(
-            members.keys().cloned().map(Reply::string).collect(),
-        )),
-        _ => None,
+    let work = json.work;
+    let describe = &|value: Text<'_>| {
+        let names = value
+            .members()
+            .map(|(name, _)| nested_reply(name, work).ok());
+        let names = names.collect::<Option<_>>()?;
+        (value.kind() == Type::Object).then_some(Reply::Array(names))
     };
     Inspection {
         expected: "object",
@@ -240,34 +238,37 @@ pub(super) fn object_keys(json: &mut JsonCall<'_, '_>) -> Outcome {
     .run(json)
 }
 
-/// A value as `JSON.RESP` returns it.
-pub(super) fn as_reply(value: &Json) -> Reply {
-    match value {
-        Json::Null => Reply::Nil,
-        Json::Boolean(true) => Reply::Status("true"),
-        Json::Boolean(false) => Reply::Status("false"),
-        Json::Number(number) => match number.as_i64() {
+/// A scalar as `JSON.RESP` returns it.
+pub(super) fn scalar_reply(value: Text<'_>) -> Reply {
+    match value.kind() {
+        Type::Boolean if value.as_bool() == Some(true) => Reply::Status("true"),
+        Type::Boolean => Reply::Status("false"),
+        Type::Number => match value.as_i64() {
             Some(integer) => Reply::Integer(integer),
-            None => number.as_f64().map_or(Reply::Nil, Reply::double),
+            None => value.as_f64().map_or(Reply::Nil, Reply::double),
         },
-        Json::String(text) => Reply::string(text.clone()),
-        Json::Array(elements) => {
-            let mut replies = vec![Reply::Status("[")];
-            replies.extend(elements.iter().map(as_reply));
-            Reply::Array(replies)
-        }
-        Json::Object(members) => {
-            let mut replies = vec![Reply::Status("{")];
-            for (name, member) in members.iter() {
-                replies.extend([Reply::string(name.clone()), as_reply(member)]);
-            }
-            Reply::Array(replies)
-        }
+        _ => Reply::bulk_or_nil(value.as_string().map(|text| text.into_owned().into())),
     }
 }
 
+/// Any value as `JSON.RESP` returns it.
+fn nested_reply(value: Text<'_>, work: &Work) -> Outcome {
+    work.spend(REPLY_BYTES + value.0.len() / SCANNED_PER_WORK)?;
+    let mut replies = match value.kind() {
+        Type::Array => vec![Reply::Status("[")],
+        Type::Object => vec![Reply::Status("{")],
+        _ => return Ok(scalar_reply(value)),
+    };
+    let members = value.members().flat_map(|(name, member)| [name, member]);
+    for child in value.elements().chain(members) {
+        replies.push(nested_reply(child, work)?);
+    }
+    Ok(Reply::Array(replies))
+}
+
 pub(super) fn resp(json: &mut JsonCall<'_, '_>) -> Outcome {
-    let describe = &|value: &Json| Some(as_reply(value));
+    let work = json.work;
+    let describe = &|value: Text<'_>| nested_reply(value, work).ok();
     Inspection {
         expected: ANY,
         if_absent: IfAbsent::Error,
@@ -279,7 +280,7 @@ pub(super) fn resp(json: &mut JsonCall<'_, '_>) -> Outcome {
 pub(super) fn index_of(json: &mut JsonCall<'_, '_>) -> Outcome {
     json.expect_at_most(6)?;
     let path = json.path(2)?;
-    let wanted = json.value(3)?;
+    let wanted = json.value(3)?.text();
     let bound = |at| {
         if at < json.call.len() {
             json.call.integer(at)
@@ -290,20 +291,22 @@ pub(super) fn index_of(json: &mut JsonCall<'_, '_>) -> Outcome {
     let start = bound(4)?;
     let stop = bound(5)?;
     let document = json.document(1)?.ok_or_else(|| path.absent(""))?;
-    let describe = &|value: &Json| {
-        let Json::Array(elements) = value else {
+    let describe = &|value: Text<'_>| {
+        if value.kind() != Type::Array {
             return None;
-        };
-        json.work.spend(value.text().len()).ok()?;
+        }
+        json.work.spend(value.0.len()).ok()?;
+        let length = value.elements().count();
         // As in Redis, a start beyond the end means the last element.
-        let start = clamped(start, elements.len()).min(elements.len().saturating_sub(1));
+        let start = clamped(start, length).min(length.saturating_sub(1));
         let stop = if stop == 0 {
-            elements.len()
+            length
         } else {
-            clamped(stop, elements.len())
+            clamped(stop, length)
         };
-        let found = (start..stop).find(|position| elements[*position] == wanted);
-        Some(found.map_or(Reply::Integer(-1), Reply::length))
+        let mut searched = value.elements().take(stop).skip(start);
+        let found = searched.position(|element| element == Text(&wanted));
+        Some(found.map_or(Reply::Integer(-1), |at| Reply::length(start + at)))
     };
     Inspection {
         expected: "array",
@@ -329,10 +332,7 @@ pub(super) fn debug(json: &mut JsonCall<'_, '_>) -> Outcome {
             Reply::Array(Vec::new())
         });
     };
-    let describe = &|value: &Json| {
-        let bytes = value.text().len();
-        json.work.spend(bytes).ok().map(|()| Reply::length(bytes))
-    };
+    let describe = &|value: Text<'_>| Some(Reply::length(value.0.len()));
     Inspection {
         expected: ANY,
         if_absent: IfAbsent::Error,

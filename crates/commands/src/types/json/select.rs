@@ -1,12 +1,15 @@
-//! Finds the values that a path matches, within a limit on its work.
+//! Finds the values that a path matches in the text of a document, within a limit on its work.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::cmp::Ordering;
 
+use rustc_hash::FxHashMap;
+
+use super::outline::{Children, Outline};
 use super::path::{Operand, Path, Segment, Selector};
-use super::value::Json;
+use super::text::{SCANNED_PER_WORK, Text, Type};
 use crate::Refusal;
-use crate::scanner::Comparison;
+use crate::scanner::{Comparison, Condition};
 use crate::work::Work;
 
 /// What a visit of one value counts for, in bytes of [`Work`].
@@ -17,8 +20,8 @@ const MATCH_BYTES: usize = 32;
 
 /// A value in a document.
 pub(crate) struct Match<'a> {
-    pub(crate) value: &'a Json,
-    /// See [`Json::descendant_mut`].
+    pub(crate) value: Text<'a>,
+    /// See [`Json::descendant_mut`](super::value::Json::descendant_mut).
     pub(super) positions: Vec<usize>,
 }
 
@@ -26,24 +29,23 @@ impl Path {
     /// Its matches, in Redis' order.
     pub(crate) fn select<'a>(
         &self,
-        root: &'a Json,
+        document: &'a Outline,
         work: &Work,
     ) -> Result<Vec<Match<'a>>, Refusal> {
         let walk = Walk {
-            root,
+            document,
             work,
-            is_stopped: Cell::new(false),
+            absolute_operands: RefCell::default(),
         };
-        let matches = walk.select(&self.segments, root);
-        work.check()?;
-        Ok(matches)
+        walk.select(&self.segments, document.root())
     }
 }
 
 struct Walk<'a, 'w> {
-    root: &'a Json,
+    document: &'a Outline,
     work: &'w Work,
-    is_stopped: Cell<bool>,
+    /// The values of the `$` paths in filters, by the address of their segments.
+    absolute_operands: RefCell<FxHashMap<*const Segment, Option<Text<'a>>>>,
 }
 
 /// The matches so far, and the way to the value that is being visited.
@@ -63,150 +65,176 @@ pub(super) fn clamped(index: i64, length: usize) -> usize {
     from_start.clamp(0, length as i64) as usize
 }
 
+/// The position for an index of a path. Only one that counts from the end scans the whole array.
+fn position_in(elements: &Children<'_, '_>, index: i64) -> Result<Option<usize>, Refusal> {
+    let base = if index < 0 { elements.count()? } else { 0 };
+    Ok(usize::try_from(base as i64 + index).ok())
+}
+
 impl<'a> Walk<'a, '_> {
-    fn may_spend(&self, bytes: usize) -> bool {
-        self.is_stopped
-            .update(|is_stopped| is_stopped || self.work.spend(bytes).is_err());
-        !self.is_stopped.get()
-    }
-
-    fn select(&self, segments: &[Segment], value: &'a Json) -> Vec<Match<'a>> {
+    fn select(&self, segments: &[Segment], value: Text<'a>) -> Result<Vec<Match<'a>>, Refusal> {
         let mut progress = Progress::default();
-        self.visit(segments, value, &mut progress);
-        progress.matches
+        self.visit(segments, value, &mut progress)?;
+        Ok(progress.matches)
     }
 
-    fn visit(&self, segments: &[Segment], value: &'a Json, progress: &mut Progress<'a>) {
+    fn visit(
+        &self,
+        segments: &[Segment],
+        value: Text<'a>,
+        progress: &mut Progress<'a>,
+    ) -> Result<(), Refusal> {
         let Some((segment, rest)) = segments.split_first() else {
-            if self.may_spend(MATCH_BYTES + VISIT_BYTES * progress.positions.len()) {
-                let positions = progress.positions.clone();
-                progress.matches.push(Match { value, positions });
-            }
-            return;
+            let positions = progress.positions.clone();
+            self.work
+                .spend(MATCH_BYTES + VISIT_BYTES * positions.len())?;
+            progress.matches.push(Match { value, positions });
+            return Ok(());
         };
         // The walk through all descendants is a loop, so the stack grows only with the path.
-        let depth = progress.positions.len();
         let mut ancestors = Vec::new();
-        let mut current = value;
-        'values: loop {
-            // A filter has tested a scalar already, as the child of its parent.
-            let is_tested = !ancestors.is_empty() && current.child(0).is_none();
-            self.may_spend(VISIT_BYTES);
-            for selector in segment.selectors.iter().take_while(|_| !is_tested) {
-                self.apply(selector, current, rest, progress);
+        let mut current = self.document.children(value, self.work);
+        loop {
+            for selector in &segment.selectors {
+                self.apply(selector, &current, rest, progress)?;
             }
-            if !segment.is_recursive || self.is_stopped.get() {
-                break;
+            if !segment.is_recursive {
+                return Ok(());
             }
             let mut position = 0;
             loop {
-                if let Some(child) = current.child(position) {
-                    ancestors.push(current);
-                    progress.positions.push(position);
-                    current = child;
-                    break;
+                self.work.spend(VISIT_BYTES)?;
+                match current.get(position)? {
+                    Some(child) if child.has_children() => {
+                        ancestors.push(current);
+                        progress.positions.push(position);
+                        current = self.document.children(child, self.work);
+                        break;
+                    }
+                    // A filter has tested it already, as the child of its parent.
+                    Some(_) => position += 1,
+                    None => {
+                        let Some(parent) = ancestors.pop() else {
+                            return Ok(());
+                        };
+                        current = parent;
+                        position = progress.positions.pop().map_or(0, |done| done + 1);
+                    }
                 }
-                let Some(parent) = ancestors.pop() else {
-                    break 'values;
-                };
-                current = parent;
-                position = progress.positions.pop().map_or(0, |done| done + 1);
             }
         }
-        progress.positions.truncate(depth);
     }
 
-    /// Goes on with `rest` at the children of `parent` that a selector chooses.
+    /// Goes on with `rest` at the children that a selector chooses.
     fn apply(
         &self,
         selector: &Selector,
-        parent: &'a Json,
+        children: &Children<'a, '_>,
         rest: &[Segment],
         progress: &mut Progress<'a>,
-    ) {
-        if !self.may_spend(VISIT_BYTES) {
-            return;
-        }
+    ) -> Result<(), Refusal> {
+        self.work.spend(VISIT_BYTES)?;
+        let parent = children.parent;
         let only = |position: Option<usize>| position.map_or(0..0, |at| at..at + 1).step_by(1);
-        let positions = match (selector, parent) {
-            (Selector::Name(name), Json::Object(members)) if self.may_spend(name.len() / 8) => {
-                only(members.get_index_of(name))
+        let positions = match (selector, parent.kind()) {
+            (Selector::Name(name), Type::Object) => only(children.position_of(Text(&name.quoted))?),
+            (Selector::Index(index), Type::Array) => only(position_in(children, *index)?),
+            (Selector::Slice { start, end, step }, Type::Array) => {
+                let start = position_in(children, *start)?.unwrap_or(0);
+                let end = position_in(children, *end)?.unwrap_or(0);
+                (start..end).step_by(*step)
             }
-            (Selector::Index(index), Json::Array(elements)) => {
-                let is_within = *index >= -(elements.len() as i64);
-                only(is_within.then(|| clamped(*index, elements.len())))
+            (Selector::Wildcard | Selector::Filter(_), Type::Array | Type::Object) => {
+                (0..usize::MAX).step_by(1)
             }
-            (Selector::Slice { start, end, step }, Json::Array(elements)) => {
-                (clamped(*start, elements.len())..clamped(*end, elements.len())).step_by(*step)
+            (Selector::Test(condition) | Selector::Filter(condition), _)
+                if self.holds(condition, parent)? =>
+            {
+                return self.visit(rest, parent, progress);
             }
-            (Selector::Test(condition), _)
-            | (
-                Selector::Filter(condition),
-                Json::Null | Json::Boolean(_) | Json::Number(_) | Json::String(_),
-            ) => {
-                if condition.holds(&|left, compared| self.test(parent, left, compared)) {
-                    self.visit(rest, parent, progress);
-                }
-                return;
-            }
-            (Selector::Wildcard | Selector::Filter(_), _) => (0..usize::MAX).step_by(1),
-            _ => return,
+            _ => return Ok(()),
         };
         for position in positions {
-            let Some(child) = parent.child(position).filter(|_| !self.is_stopped.get()) else {
-                return;
+            let Some(child) = children.get(position)? else {
+                break;
             };
             if let Selector::Filter(condition) = selector
-                && !condition.holds(&|left, compared| self.test(child, left, compared))
+                && !self.holds(condition, child)?
             {
                 continue;
             }
             progress.positions.push(position);
-            self.visit(rest, child, progress);
+            self.visit(rest, child, progress)?;
             progress.positions.pop();
         }
+        Ok(())
+    }
+
+    fn holds(&self, condition: &Condition<Operand>, current: Text<'a>) -> Result<bool, Refusal> {
+        // A test fails only if the work is used up, which the check reports.
+        let holds = condition.holds(&|left, right| self.test(current, left, right) == Ok(true));
+        self.work.check().map(|()| holds)
     }
 
     fn test(
         &self,
-        current: &'a Json,
+        current: Text<'a>,
         left: &Operand,
         compared: Option<(Comparison, &Operand)>,
-    ) -> bool {
-        let left = self.operand(current, left);
+    ) -> Result<bool, Refusal> {
+        let left = self.operand(current, left)?;
         let Some((comparison, right)) = compared else {
-            return left.is_some();
+            return Ok(left.is_some());
         };
-        // An absent value is unequal to everything.
-        let both = left.zip(self.operand(current, right));
-        comparison.holds(both.and_then(|(left, right)| self.compare(left, right)))
+        let order = match left.zip(self.operand(current, right)?) {
+            Some((left, right)) if left.kind() == right.kind() => self.compare(left, right)?,
+            // An absent value is unequal to everything.
+            _ => None,
+        };
+        Ok(comparison.holds(order))
     }
 
     /// As in Redis, a path in a filter has a value only if it has exactly one match.
-    fn operand<'o>(&self, current: &'a Json, operand: &'o Operand) -> Option<&'o Json>
+    fn operand<'o>(
+        &self,
+        current: Text<'a>,
+        operand: &'o Operand,
+    ) -> Result<Option<Text<'o>>, Refusal>
     where
         'a: 'o,
     {
-        let matches = match operand {
-            Operand::Literal(value) => return self.may_spend(VISIT_BYTES).then_some(value),
-            Operand::Relative(segments) => self.select(segments, current),
-            Operand::Absolute(segments) => self.select(segments, self.root),
-        };
-        (matches.len() == 1).then(|| matches[0].value)
+        self.work.spend(VISIT_BYTES)?;
+        let only = |matches: Vec<Match<'a>>| (matches.len() == 1).then(|| matches[0].value);
+        match operand {
+            Operand::Literal(text) => Ok(Some(Text(text))),
+            Operand::Relative(segments) => Ok(only(self.select(segments, current)?)),
+            Operand::Absolute(segments) => {
+                let address = segments.as_ptr();
+                if let Some(known) = self.absolute_operands.borrow().get(&address) {
+                    return Ok(*known);
+                }
+                let value = only(self.select(segments, self.document.root())?);
+                self.absolute_operands.borrow_mut().insert(address, value);
+                Ok(value)
+            }
+        }
     }
 
-    fn compare(&self, left: &Json, right: &Json) -> Option<Ordering> {
-        match (left, right) {
-            (Json::Number(left), Json::Number(right)) => match left.as_i64().zip(right.as_i64()) {
+    /// Compares two values of one type.
+    fn compare(&self, left: Text<'_>, right: Text<'_>) -> Result<Option<Ordering>, Refusal> {
+        self.work.spend(left.0.len().min(right.0.len()))?;
+        Ok(match left.kind() {
+            Type::Number => match left.as_i64().zip(right.as_i64()) {
                 Some((left, right)) => Some(left.cmp(&right)),
                 None => left.as_f64().partial_cmp(&right.as_f64()),
             },
-            (Json::String(left), Json::String(right)) => self
-                .may_spend(left.len().min(right.len()))
-                .then(|| left.cmp(right)),
-            (Json::Boolean(left), Json::Boolean(right)) => Some(left.cmp(right)),
-            _ if left.type_name() != right.type_name() => None,
-            _ => (self.may_spend(left.text().len()) && left == right).then_some(Ordering::Equal),
-        }
+            Type::String => {
+                self.work
+                    .spend(left.0.len().max(right.0.len()) / SCANNED_PER_WORK)?;
+                Some(left.as_string().cmp(&right.as_string()))
+            }
+            Type::Boolean => Some(left.as_bool().cmp(&right.as_bool())),
+            Type::Null | Type::Array | Type::Object => (left == right).then_some(Ordering::Equal),
+        })
     }
 }

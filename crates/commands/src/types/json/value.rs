@@ -1,27 +1,36 @@
-//! A JSON value whose objects keep the order of their members.
+//! A JSON value as a tree, for changing it. Objects keep the order of their members.
+//!
+//! A stored document is opened only along the paths to its changes, and the rest stays text.
 //!
 //! `serde_json` parses and writes it. Its own `Value` keeps that order only with a Cargo feature
 //! that would change every other map in the binary.
 
 use std::fmt;
+use std::marker::PhantomData;
 
+use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
-use serde::de::{self, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Number;
 
+use super::text::{SCANNED_PER_WORK, Text, Type};
 use crate::Refusal;
+use crate::work::Work;
 
 /// The deepest nesting of arrays and objects. It is the limit of `serde_json`, and so of Redis.
-pub(crate) const NESTING_MAX: usize = 127;
+pub(super) const NESTING_MAX: usize = 127;
 
-pub(crate) const TOO_DEEP: &str = "ERR a JSON document may nest at most 127 arrays and objects";
+pub(super) const TOO_DEEP: &str = "ERR a JSON document may nest at most 127 arrays and objects";
 
-pub(crate) type Members = IndexMap<String, Json, RandomState>;
+/// What a child of an opened value counts for, in bytes of [`Work`].
+const OPENING_BYTES: usize = 8;
+
+pub(super) type Members = IndexMap<String, Json, RandomState>;
 
 #[derive(Clone, PartialEq, Default, Debug)]
-pub(crate) enum Json {
+pub(super) enum Json {
     #[default]
     Null,
     Boolean(bool),
@@ -29,54 +38,106 @@ pub(crate) enum Json {
     String(String),
     Array(Vec<Json>),
     Object(Box<Members>),
+    /// The normalised text of a part of a stored document. See [`Json::open`].
+    Closed(Bytes),
+}
+
+/// Runs the parser over a client's text.
+pub(super) fn deserialize<'a, S: DeserializeSeed<'a>>(
+    text: &'a [u8],
+    seed: S,
+) -> Result<S::Value, Refusal> {
+    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let text = str::from_utf8(text).map_err(|_| "ERR JSON text must be UTF-8")?;
+    let mut parser = serde_json::Deserializer::from_str(text);
+    let parsed = seed.deserialize(&mut parser);
+    let complete = parsed.and_then(|value| parser.end().map(|()| value));
+    complete.map_err(|error| {
+        let why = format!("ERR {error}");
+        if why.contains("recursion limit") {
+            return TOO_DEEP.into();
+        }
+        why.into()
+    })
+}
+
+pub(super) fn write_scalar(value: impl Serialize, out: &mut Vec<u8>) {
+    serde_json::to_writer(out, &value).expect("a Vec takes any bytes");
+}
+
+/// Ends an array or an object, each of whose children was written with a comma behind it.
+pub(super) fn write_closing(bracket: u8, out: &mut Vec<u8>) {
+    out.pop_if(|last| *last == b',');
+    out.push(bracket);
 }
 
 impl Json {
-    pub(crate) fn parse(text: &[u8]) -> Result<Json, Refusal> {
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-        let text = str::from_utf8(text).map_err(|_| "ERR JSON text must be UTF-8")?;
-        serde_json::from_str(text).map_err(|error| {
-            let why = format!("ERR {error}");
-            if why.contains("recursion limit") {
-                return TOO_DEEP.into();
-            }
-            why.into()
-        })
+    pub(super) fn parse(text: &[u8]) -> Result<Json, Refusal> {
+        deserialize(text, PhantomData)
     }
 
     /// Appends its text, without white space.
-    pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        serde_json::to_writer(out, self).expect("all keys are strings, and a Vec takes any bytes");
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Json::Null => write_scalar((), out),
+            Json::Boolean(value) => write_scalar(value, out),
+            Json::Number(number) => write_scalar(number, out),
+            Json::String(text) => write_scalar(text, out),
+            Json::Array(elements) => {
+                out.push(b'[');
+                for element in elements {
+                    element.write(out);
+                    out.push(b',');
+                }
+                write_closing(b']', out);
+            }
+            Json::Object(members) => {
+                out.push(b'{');
+                for (name, member) in members.iter() {
+                    write_scalar(name, out);
+                    out.push(b':');
+                    member.write(out);
+                    out.push(b',');
+                }
+                write_closing(b'}', out);
+            }
+            Json::Closed(text) => out.extend_from_slice(text),
+        }
     }
 
-    pub(crate) fn text(&self) -> Vec<u8> {
+    pub(super) fn text(&self) -> Vec<u8> {
         let mut text = Vec::new();
         self.write(&mut text);
         text
     }
 
-    /// The reply of `JSON.TYPE`.
-    pub(crate) fn type_name(&self) -> &'static str {
-        match self {
-            Json::Null => "null",
-            Json::Boolean(_) => "boolean",
-            Json::Number(number) if number.is_i64() => "integer",
-            Json::Number(_) => "number",
-            Json::String(_) => "string",
-            Json::Array(_) => "array",
-            Json::Object(_) => "object",
-        }
-    }
-
-    pub(crate) fn as_f64(&self) -> Option<f64> {
-        match self {
-            Json::Number(number) => number.as_f64(),
-            _ => None,
-        }
+    /// Parses one level of a closed value. Its children stay closed.
+    fn open(&mut self, work: &Work) -> Result<&mut Json, Refusal> {
+        let Json::Closed(bytes) = &*self else {
+            return Ok(self);
+        };
+        let text = Text(bytes);
+        work.spend(bytes.len() / SCANNED_PER_WORK)?;
+        let closed = |child: Text<'_>| {
+            work.spend(OPENING_BYTES)
+                .map(|()| Json::Closed(bytes.slice_ref(child.0)))
+        };
+        *self = match text.kind() {
+            Type::Array => Json::Array(text.elements().map(closed).collect::<Result<_, _>>()?),
+            Type::Object => {
+                let mut members = Box::<Members>::default();
+                for (name, member) in text.members() {
+                    members.insert(deserialize(name.0, PhantomData)?, closed(member)?);
+                }
+                Json::Object(members)
+            }
+            _ => Json::parse(bytes)?,
+        };
+        Ok(self)
     }
 
     /// The element or member at a position.
-    pub(crate) fn child(&self, position: usize) -> Option<&Json> {
+    pub(super) fn child(&self, position: usize) -> Option<&Json> {
         match self {
             Json::Array(elements) => elements.get(position),
             Json::Object(members) => Some(members.get_index(position)?.1),
@@ -84,23 +145,31 @@ impl Json {
         }
     }
 
-    pub(crate) fn children(&self) -> impl Iterator<Item = &Json> {
+    pub(super) fn children(&self) -> impl Iterator<Item = &Json> {
         (0..).map_while(|position| self.child(position))
     }
 
-    /// The value that these positions lead to, one for each level.
-    pub(crate) fn descendant_mut(&mut self, positions: &[usize]) -> Option<&mut Json> {
-        positions
-            .iter()
-            .try_fold(self, |parent, position| match parent {
+    /// The value that these positions lead to, one for each level. It is open.
+    pub(super) fn descendant_mut(
+        &mut self,
+        positions: &[usize],
+        work: &Work,
+    ) -> Result<Option<&mut Json>, Refusal> {
+        let mut current = self.open(work)?;
+        for position in positions {
+            let child = match current {
                 Json::Array(elements) => elements.get_mut(*position),
-                Json::Object(members) => Some(members.get_index_mut(*position)?.1),
+                Json::Object(members) => members.get_index_mut(*position).map(|(_, child)| child),
                 _ => None,
-            })
+            };
+            let Some(child) = child else { return Ok(None) };
+            current = child.open(work)?;
+        }
+        Ok(Some(current))
     }
 
-    /// The levels of arrays and objects in it.
-    pub(crate) fn nesting(&self) -> usize {
+    /// The levels of open arrays and objects in it. Closed ones keep the depth that they had.
+    pub(super) fn nesting(&self) -> usize {
         match self {
             Json::Array(_) | Json::Object(_) => {
                 1 + self.children().map(Json::nesting).max().unwrap_or(0)
@@ -110,32 +179,24 @@ impl Json {
     }
 
     /// Applies a merge patch (RFC 7396).
-    pub(crate) fn merge(&mut self, patch: &Json) {
+    pub(super) fn merge(&mut self, patch: &Json, work: &Work) -> Result<(), Refusal> {
         let Json::Object(changes) = patch else {
-            return self.clone_from(patch);
+            self.clone_from(patch);
+            return Ok(());
         };
-        let mut members = match std::mem::take(self) {
+        let mut members = match std::mem::take(self.open(work)?) {
             Json::Object(members) => members,
             _ => Box::default(),
         };
         members.retain(|name, _| changes.get(name) != Some(&Json::Null));
         for (name, change) in changes.iter().filter(|(_, change)| **change != Json::Null) {
-            members.entry(name.clone()).or_default().merge(change);
+            members
+                .entry(name.clone())
+                .or_default()
+                .merge(change, work)?;
         }
         *self = Json::Object(members);
-    }
-}
-
-impl Serialize for Json {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Json::Null => to.serialize_unit(),
-            Json::Boolean(value) => to.serialize_bool(*value),
-            Json::Number(number) => number.serialize(to),
-            Json::String(text) => to.serialize_str(text),
-            Json::Array(elements) => to.collect_seq(elements),
-            Json::Object(members) => to.collect_map(members.iter()),
-        }
+        Ok(())
     }
 }
 

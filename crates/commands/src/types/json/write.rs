@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::JsonCall;
+use super::outline::Outline;
 use super::path::{Path, Selector};
 use super::value::Json;
 use crate::call::{Outcome, count_of};
@@ -20,7 +21,7 @@ enum Mode {
 /// The distinct matches of a path, without those that lie within another.
 pub(super) fn outermost(
     path: &Path,
-    document: &Json,
+    document: &Outline,
     work: &Work,
 ) -> Result<Vec<Vec<usize>>, Refusal> {
     let mut all = Vec::from_iter(
@@ -40,23 +41,30 @@ fn put(
     mode: Mode,
     event: &'static str,
 ) -> Result<bool, Refusal> {
+    let key = json.call.word(at);
     let path = json.path(at + 1)?;
+    if path.is_root() && (mode != Mode::Merge || json.call.db.metadata(key).is_none()) {
+        let data = json.call.db.json_data(json.argument(at + 2)?)?;
+        return match (json.call.db.json_text(key)?, mode) {
+            (None, Mode::IfPresent) | (Some(_), Mode::IfAbsent) => Ok(false),
+            _ => json.store_data(at, data, event).map(|()| true),
+        };
+    }
     let value = json.value(at + 2)?;
-    let mut document = match json.call.db.json_text(json.call.word(at))? {
+    let stored = match json.document(at)? {
+        Some(stored) => stored,
         None if mode == Mode::IfPresent => return Ok(false),
-        None if !path.is_root() => return Err("ERR new objects must be created at the root".into()),
-        Some(text) if !path.is_root() || mode == Mode::Merge => json.parse(&text)?,
-        Some(_) if mode == Mode::IfAbsent => return Ok(false),
-        _ => return json.store(at, &value, event).map(|()| true),
+        None => return Err("ERR new objects must be created at the root".into()),
     };
-    let targets = outermost(&path, &document, json.work)?;
+    let mut document = json.editable(&stored)?;
+    let targets = outermost(&path, &stored, json.work)?;
     json.check_copies(&json.call.rest(at + 2)[..1], targets.len())?;
     let is_changed = if targets.is_empty() {
-        mode != Mode::IfPresent && add_member(&mut document, path, value, json.work)?
+        mode != Mode::IfPresent && add_member(&stored, &mut document, path, value, json.work)?
     } else {
         for positions in &targets {
-            match document.descendant_mut(positions) {
-                Some(target) if mode == Mode::Merge => target.merge(&value),
+            match document.descendant_mut(positions, json.work)? {
+                Some(target) if mode == Mode::Merge => target.merge(&value, json.work)?,
                 Some(target) => target.clone_from(&value),
                 None => {}
             }
@@ -71,6 +79,7 @@ fn put(
 
 /// Creates the member that a path names, if its parent is an object.
 fn add_member(
+    stored: &Outline,
     document: &mut Json,
     mut path: Path,
     value: Json,
@@ -88,12 +97,13 @@ fn add_member(
     let Some(Selector::Name(name)) = last else {
         return Err("ERR array index out of range".into());
     };
-    let parent = outermost(&path, document, work)?.pop();
-    let Some(Json::Object(members)) = parent.and_then(|parent| document.descendant_mut(&parent))
-    else {
+    let Some(parent) = outermost(&path, stored, work)?.pop() else {
         return Ok(false);
     };
-    members.insert(name, value);
+    let Some(Json::Object(members)) = document.descendant_mut(&parent, work)? else {
+        return Ok(false);
+    };
+    members.insert(name.plain, value);
     Ok(true)
 }
 
@@ -138,7 +148,7 @@ pub(super) fn delete(json: &mut JsonCall<'_, '_>) -> Outcome {
     json.expect_at_most(3)?;
     let path = json.path(2)?;
     let key = json.call.word(1);
-    let Some(text) = json.call.db.json_text(key)? else {
+    let Some(stored) = json.document(1)? else {
         return count_of(0);
     };
     if path.is_root() {
@@ -146,8 +156,8 @@ pub(super) fn delete(json: &mut JsonCall<'_, '_>) -> Outcome {
         json.call.notify(key, Change::Module, "json.del");
         return count_of(1);
     }
-    let mut document = json.parse(&text)?;
-    let targets = outermost(&path, &document, json.work)?;
+    let mut document = json.editable(&stored)?;
+    let targets = outermost(&path, &stored, json.work)?;
     let mut by_parent = BTreeMap::<_, BTreeSet<usize>>::new();
     for (position, parent) in targets.iter().filter_map(|target| target.split_last()) {
         by_parent.entry(parent).or_default().insert(*position);
@@ -155,7 +165,7 @@ pub(super) fn delete(json: &mut JsonCall<'_, '_>) -> Outcome {
     // Descendants come first, because a removal shifts the positions that lead to them.
     for (parent, removed) in by_parent.into_iter().rev() {
         let mut is_kept = (0..).map(|position| !removed.contains(&position));
-        match document.descendant_mut(parent) {
+        match document.descendant_mut(parent, json.work)? {
             Some(Json::Array(elements)) => elements.retain(|_| is_kept.next() == Some(true)),
             Some(Json::Object(members)) => members.retain(|_, _| is_kept.next() == Some(true)),
             _ => {}

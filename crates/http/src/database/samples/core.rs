@@ -105,6 +105,12 @@ pub(super) fn core_samples(core: &CoreStats) -> Vec<Sample> {
         let leads = core.sequenced_mask >> database & 1;
         Sample::gauge("sequencer_leads", help, leads.into()).with("database", database.to_string())
     }));
+    samples.extend((0..DATABASE_COUNT).map(|database| {
+        let help = "1 if this node cannot go on building a search index of the database.";
+        let is_stalled = core.stalled_builds_mask >> database & 1;
+        Sample::gauge("index_build_stalled", help, is_stalled.into())
+            .with("database", database.to_string())
+    }));
     if let Some(disk) = core.disk {
         samples.extend(samples! {
             gauge "disk_free_bytes" = disk.free_bytes, "Free space on the data directory's disk.";

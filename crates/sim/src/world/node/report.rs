@@ -6,6 +6,7 @@ use mds_health::{DatabaseReport, Disk, Report};
 use mds_node::Node;
 use mds_node::api::MachineTime;
 use mds_storage::store::{DatabaseState, PartitionState, StoreReader};
+use mds_types::database::DATABASE_COUNT;
 
 use super::Process;
 use crate::world::env::Env;
@@ -64,6 +65,9 @@ pub(super) fn report(
         lagging: stats.sequencer_lagging,
         database_lag_ms: stats.sequencer_lag_ms,
         databases: databases.map(database_report).collect(),
+        stalled_builds: (0..DATABASE_COUNT)
+            .filter(|database| stats.stalled_builds_mask >> database & 1 == 1)
+            .collect(),
         omits_databases: reader.is_none(),
         lag_epochs,
         lag_ms: blocked_since_ms

@@ -1,0 +1,116 @@
+//! The work and the memory of commands on large JSON documents.
+
+use std::sync::Arc;
+
+use super::{Database, words};
+use crate::{PageCache, Reply};
+
+const CREATE: &str = "FT.CREATE i ON JSON SCHEMA $.first AS first TAG $.last AS last NUMERIC";
+
+fn set_order(lines: usize) -> String {
+    let lines = vec![r#"{"id":1,"p":[1,2]}"#; lines].join(",");
+    format!(r#"JSON.SET k $ {{"first":"a","lines":[{lines}],"last":7}}"#)
+}
+
+/// The work of a command and of its changes to indexes, in pages.
+fn pages_of(database: &mut Database, command: &str) -> usize {
+    database.execute(|db| {
+        db.run(&words(command)).unwrap();
+        db.update_indexes();
+        db.pages_lent()
+    })
+}
+
+#[test]
+fn an_expiry_and_an_early_member_cost_the_same_in_ten_times_the_document() {
+    let [small, large] = [2_000, 20_000].map(|lines| {
+        let mut database = Database::default();
+        database.ask(CREATE);
+        database.ask(&set_order(lines));
+        [
+            "EXPIRE k 5",
+            "EXPIRE k 9",
+            "PERSIST k",
+            "JSON.GET k $.first",
+        ]
+        .map(|command| {
+            let pages = pages_of(&mut database, command);
+            assert_eq!(database.verify(), Ok(1));
+            pages
+        })
+    });
+    assert_eq!(small, large);
+}
+
+#[test]
+fn an_expiry_hides_no_other_change_and_is_rolled_back() {
+    let mut database = Database::default();
+    database.ask(CREATE);
+    database.ask(&set_order(1));
+    for (commands, is_kept) in [
+        (["JSON.SET k $.last 1", "EXPIRE k 5"], true),
+        (["EXPIRE k 6", "JSON.SET k $.last 2"], true),
+        (["PERSIST k", "EXPIRE k 7"], false),
+        (
+            ["EXPIRE k 8", "FT.CREATE j ON JSON SCHEMA $.first TAG"],
+            true,
+        ),
+    ] {
+        database.execute(|db| {
+            db.begin_step();
+            for command in commands {
+                db.run(&words(command)).unwrap();
+            }
+            db.end_step(is_kept);
+        });
+        database.verify().unwrap();
+    }
+}
+
+#[test]
+fn a_document_is_stored_read_indexed_and_restored_in_thrice_its_size() {
+    let set = set_order(5_000);
+    let free_bytes = 3 * set.len();
+    let mut database = Database::default();
+    database.execute(|db| {
+        db.limit_memory(&PageCache::new(0).with_free_memory(Arc::new(move || free_bytes)));
+        for command in [
+            set.as_str(),
+            CREATE,
+            "JSON.GET k $..last",
+            "JSON.ARRLEN k $.lines",
+            "JSON.NUMINCRBY k $.last 1",
+        ] {
+            db.run(&words(command)).unwrap();
+        }
+        let Ok(Reply::Bulk(dump)) = db.run(&words("DUMP k")) else {
+            panic!("no dump");
+        };
+        db.run(&["RESTORE".into(), "copy".into(), "0".into(), dump])
+            .unwrap();
+        db.update_indexes();
+        assert!(!db.is_out_of_memory());
+    });
+    assert_eq!(database.ask("FT.SEARCH i `@last:[8 8]` LIMIT 0 0"), "[2]");
+}
+
+#[test]
+fn the_documents_of_the_results_may_exceed_the_work_of_a_query() {
+    let mut database = Database::default();
+    database.ask("FT.CREATE i ON JSON SCHEMA $.id AS id TAG");
+    let state = "x".repeat(1_000_000);
+    database.ask(&format!(r#"JSON.SET k $ {{"id":"a","state":"{state}"}}"#));
+    database.execute(|db| {
+        // The copies share their memory.
+        let value = db.value(&"k".into()).cloned();
+        for number in 1..1_500 {
+            db.replace(&format!("k{number}").into(), value.clone());
+        }
+    });
+    for options in ["RETURN 1 id LIMIT 0 1500", "LIMIT 0 600"] {
+        let reply = database.run(&words(&format!("FT.SEARCH i * {options}")));
+        assert!(matches!(reply, Reply::Shaped(..)), "{options}");
+    }
+    let reply = database.run(&words("FT.SEARCH i * LIMIT 0 1500"));
+    assert!(matches!(reply, Reply::Error(why) if why.contains("1024 MiB")));
+}
