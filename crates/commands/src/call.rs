@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_types::Collection;
+use mds_types::{Collection, FeatureLevel};
 use rustc_hash::FxHashMap;
 
 use super::args::{Args, NOT_POSITIVE, SYNTAX_ERROR};
@@ -11,7 +11,7 @@ use super::value::Form;
 use super::{Change, Group, Refusal, Spec, WorkingSet, glob};
 use crate::args::NOT_NEGATABLE;
 use crate::types::keys::check_timeout;
-use crate::{Flags, Reply, integer};
+use crate::{Flags, Reply, cursor, integer};
 
 /// The reply of a command, or its error.
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -143,7 +143,9 @@ pub(crate) fn flag(is_so: bool) -> Outcome {
 
 /// What `HSCAN` and its kin are asked.
 pub(crate) struct Scan<'a> {
+    /// The [decoded](cursor::decode) cursor.
     pub(crate) cursor: u64,
+    level: FeatureLevel,
     pub(crate) count: usize,
     pattern: Option<&'a Bytes>,
     /// False with the option `NOVALUES`.
@@ -161,8 +163,10 @@ impl<'a> Scan<'a> {
         if number.is_none() && !text.is_empty() {
             return Err("ERR invalid cursor".into());
         }
+        let level = call.db.level();
         let mut scan = Scan {
-            cursor: number.unwrap_or(0),
+            cursor: cursor::decode(number.unwrap_or(0), level),
+            level,
             count: SCANNED,
             pattern: None,
             has_values: true,
@@ -206,9 +210,9 @@ impl<'a> Scan<'a> {
             .is_none_or(|pattern| glob::matches(pattern, name))
     }
 
-    pub(crate) fn reply(elements: impl Iterator<Item = Bytes>, next: u64) -> Outcome {
+    pub(crate) fn reply(&self, elements: impl Iterator<Item = Bytes>, next: u64) -> Outcome {
         let elements = elements.map(Reply::Bulk).collect();
-        let next = Reply::Bulk(next.to_string().into());
+        let next = Reply::Bulk(cursor::encode(next, self.level).to_string().into());
         Ok(Reply::Array(vec![next, Reply::Array(elements)]))
     }
 }

@@ -21,9 +21,8 @@ use crate::btree::{Entry, Profile, Tree, cmp_numbered};
 use crate::integer;
 use crate::types::keys::NUMBERS_MAX;
 
-/// Bits of a name's hash that are no part of a cursor: some clients keep it as a floating-point
-/// number.
-const CURSOR_SHIFT: u32 = 12;
+/// Bits of a name's hash that are no part of a [decoded cursor](crate::cursor).
+const CURSOR_SHIFT: u32 = u64::BITS - crate::cursor::POSITION_BITS;
 
 /// Fields are removed from a map up to this length, which moves all later ones. A longer map, as
 /// one request can build before it is stored, becomes a tree first.

@@ -37,6 +37,7 @@
 mod args;
 mod btree;
 mod call;
+mod cursor;
 mod difference;
 mod dump;
 mod events;
@@ -101,7 +102,7 @@ pub use types::json::{has_ambiguous_json_path, json_text, normalised_json};
 pub use types::keys::{Awaited, Wait, type_name};
 pub use types::sort::{check_sorted_slots, sorts_by_pattern};
 pub use types::stream::replicated::client_stream_commands;
-pub use working_set::{Found, Published, Source, Stored, WorkingSet};
+pub use working_set::{Found, Published, Source, Stored, WorkingSet, check_flush};
 
 /// Why a command is refused, as its client hears it.
 pub type Refusal = Cow<'static, str>;

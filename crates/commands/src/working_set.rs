@@ -10,6 +10,7 @@
 //!
 //! The pages of long collections are keys too, hidden from clients ([`crate::btree::pages`]).
 
+mod flush;
 mod indexing;
 mod loading;
 mod sizes;
@@ -26,6 +27,8 @@ use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Collection, FeatureLevel, Record, Version};
 
+use self::flush::BeforeFlush;
+pub use self::flush::check_flush;
 use super::args::Args;
 use super::call::Call;
 use super::events::Teller;
@@ -133,6 +136,7 @@ struct Step {
     before: BTreeMap<usize, Cell>,
     changes: u64,
     messages: usize,
+    was_flushed: bool,
 }
 
 /// A pub/sub message from a script, or a keyspace event.
@@ -162,6 +166,7 @@ pub struct WorkingSet {
     /// The cells that [`WorkingSet::take_new_keys`] has covered.
     cells_taken: usize,
     source: Option<Rc<dyn Source>>,
+    before_flush: Option<BeforeFlush>,
     missing: Vec<Bytes>,
     /// The keys that existed when they were placed.
     keys_found: usize,
@@ -221,6 +226,7 @@ impl WorkingSet {
             latest: 0,
             cells_taken: 0,
             source: None,
+            before_flush: None,
             missing: Vec::new(),
             keys_found: 0,
             found_bytes: 0,
@@ -599,6 +605,7 @@ impl WorkingSet {
             before: BTreeMap::new(),
             changes: self.changes,
             messages: self.messages.len(),
+            was_flushed: self.is_flushed(),
         });
     }
 
@@ -617,6 +624,9 @@ impl WorkingSet {
             } else if let Some(outer) = self.steps.last_mut() {
                 outer.before.entry(index).or_insert(cell);
             }
+        }
+        if !is_kept && !step.was_flushed {
+            self.undo_flush();
         }
     }
 

@@ -81,6 +81,8 @@ pub struct Execution<'a> {
 pub struct Effects {
     /// The keys and pages that have changed, with their new content.
     pub writes: Vec<(Bytes, Stored)>,
+    /// All keys and search indexes are deleted before the writes.
+    pub is_flush: bool,
     /// Keyspace events and the messages of scripts, to be published once the writes are durable.
     pub messages: Vec<Published>,
     /// Keys and pages that programs have used, and that were not among the inputs.
@@ -177,6 +179,11 @@ impl<'a> Execution<'a> {
         self.has_run_long
     }
 
+    /// Whether a program has flushed the database.
+    pub fn is_flushed(&self) -> bool {
+        self.db.is_flushed()
+    }
+
     /// Overwrites a key, as a plain write does.
     pub fn write(&mut self, key: &Bytes, stored: Stored) {
         self.db.write_plainly(&client_key(key), stored);
@@ -203,6 +210,7 @@ impl<'a> Execution<'a> {
             Some((given.unwrap_or_else(|| stored_key(&key)), stored))
         };
         Effects {
+            is_flush: db.is_flushed(),
             messages: db.take_messages(),
             missing: db.missing().iter().map(stored_key).collect(),
             pages_wanted: db.pages_wanted().iter().map(stored_key).collect(),

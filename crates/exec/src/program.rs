@@ -11,7 +11,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Flags, Growth, Reply, Spec, WorkingSet, find};
+use mds_commands::{Flags, Growth, Handler, Reply, Spec, WorkingSet, find};
 
 use crate::load::BRIEF_WORDS_MAX;
 use crate::{
@@ -31,6 +31,7 @@ pub struct Program {
 #[derive(Clone)]
 enum Kind {
     Command(&'static Spec),
+    Flush,
     Script(Arc<Script>),
     Transaction(Arc<Transaction>),
     Load(Arc<LoadBatch>),
@@ -83,12 +84,15 @@ impl Program {
         Program::parse_one(words).expect("the name of a built-in command")
     }
 
-    /// Parses a command or a script.
+    /// Parses a command or a script. `FLUSHALL` flushes only the database that it runs in.
     pub(crate) fn parse_one(words: Arc<[Bytes]>) -> Result<Program, String> {
         let spec = words.first().and_then(|name| find(name));
-        let kind = match spec.filter(|spec| spec.is_runnable()) {
-            Some(spec) => Kind::Command(spec),
-            None => {
+        let kind = match spec {
+            Some(spec) if spec.is_runnable() => Kind::Command(spec),
+            Some(spec) if matches!(spec.handler, Handler::FlushDb | Handler::FlushAll) => {
+                Kind::Flush
+            }
+            _ => {
                 let script = Script::parse(&words).ok_or("this node does not know the command")?;
                 Kind::Script(Arc::new(script?))
             }
@@ -152,7 +156,7 @@ impl Program {
         match &self.kind {
             Kind::Command(spec) => spec.has(Flags::VERSIONED),
             Kind::Transaction(transaction) => transaction.is_watching(),
-            Kind::Script(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
+            Kind::Flush | Kind::Script(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
         }
     }
 
@@ -166,7 +170,7 @@ impl Program {
         match &self.kind {
             Kind::Script(_) => true,
             Kind::Transaction(transaction) => transaction.has_scripts(),
-            Kind::Command(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
+            Kind::Command(_) | Kind::Flush | Kind::Load(_) | Kind::Maintenance(_) => false,
         }
     }
 
@@ -188,6 +192,7 @@ impl Program {
     pub fn finds_keys(&self) -> bool {
         match &self.kind {
             Kind::Command(spec) => spec.has(Flags::KEY_PATTERNS),
+            Kind::Flush => true,
             Kind::Script(script) => script.finds_keys(),
             Kind::Transaction(transaction) => transaction.finds_keys(),
             Kind::Load(batch) => batch.commands.iter().any(Program::finds_keys),
@@ -200,7 +205,9 @@ impl Program {
         match &self.kind {
             Kind::Script(script) => script.needs(),
             Kind::Transaction(transaction) => transaction.needs(),
-            Kind::Command(_) | Kind::Load(_) | Kind::Maintenance(_) => Needs::default(),
+            Kind::Command(_) | Kind::Flush | Kind::Load(_) | Kind::Maintenance(_) => {
+                Needs::default()
+            }
         }
     }
 
@@ -235,7 +242,7 @@ impl Program {
                 row.adds_data(&self.words)
             }
             Kind::Script(script) => script.growth_on_low_disk() == Growth::Refused,
-            Kind::Transaction(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
+            Kind::Flush | Kind::Transaction(_) | Kind::Load(_) | Kind::Maintenance(_) => false,
         }
     }
 
@@ -265,6 +272,7 @@ impl Program {
     ) -> Option<Reply> {
         Some(match &self.kind {
             Kind::Command(spec) => db.run_spec(spec, &self.words).unwrap_or_else(Reply::Error),
+            Kind::Flush => db.flush().unwrap_or_else(Reply::Error),
             Kind::Script(script) => script.run_within(db, allowance, trace)?,
             Kind::Transaction(transaction) => transaction.run_within(db, allowance, trace)?,
             Kind::Load(_) if self.words.len() > BRIEF_WORDS_MAX && !allowance.is_last => {

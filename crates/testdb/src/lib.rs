@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView, PeerView};
-use mds_commands::{Events, Found, Published, Reply, WorkingSet};
+use mds_commands::{Events, Found, Published, Reply, Source, WorkingSet};
 use mds_exec::Program;
 use mds_node::api::{Op, Outcome};
 use mds_types::database::{client_key, database_of, key_in};
@@ -21,6 +22,16 @@ use mds_types::{
 
 /// The partitions of [`three_members`], and of a new [`MemoryDatabase`].
 pub const PARTITIONS: u16 = 16;
+
+/// The source of a sequencer that has to fetch every key.
+#[derive(Debug)]
+struct NothingAtHand;
+
+impl Source for NothingAtHand {
+    fn find(&self, _key: &Bytes) -> Option<Option<Found>> {
+        None
+    }
+}
 
 /// One copy of all records.
 pub struct MemoryDatabase {
@@ -162,22 +173,38 @@ impl MemoryDatabase {
     ) -> Reply {
         let database = database_of(&keys[0]);
         let stored_name = |key: &Bytes| database.map_or_else(|| key.clone(), |it| key_in(it, key));
+        let mut is_sequenced = false;
         loop {
             let mut db = WorkingSet::new(now_ms, self.value_bytes_max, 1);
+            if is_sequenced {
+                db.set_source(Rc::new(NothingAtHand), 0);
+            }
             db.tell(self.events, database.unwrap_or(0));
             for key in &keys {
                 db.place_or_bury(client_key(key), self.records.get(key).map(Found::of));
             }
             let reply = program.run(&mut db);
+            if db.needs_sequencer() && database.is_some() {
+                is_sequenced = true;
+                continue;
+            }
             db.settle();
             if !db.missing().is_empty() {
                 keys.extend(db.missing().iter().map(stored_name));
                 continue;
             }
             self.published.extend(db.take_messages());
-            for (key, (_, stored)) in keys.into_iter().zip(db.into_results()) {
+            if db.is_flushed() {
+                self.records.retain(|key, _| database_of(key) != database);
+            }
+            for (key, stored) in db.into_results() {
                 if let Some(stored) = stored {
-                    self.store(key, version, stored.body, stored.expires_at_ms);
+                    self.store(
+                        stored_name(&key),
+                        version,
+                        stored.body,
+                        stored.expires_at_ms,
+                    );
                 }
             }
             return reply;

@@ -192,6 +192,12 @@ impl FeatureLevel {
     /// The 8-bit code of a vector lists its largest components separately.
     pub const VECTOR_OUTLIERS: FeatureLevel = FeatureLevel(15);
 
+    /// Transactions and scripts can flush their database, and one batch can flush and write.
+    pub const RELOADS: FeatureLevel = FeatureLevel(15);
+
+    /// `SCAN` in a script returns pages, and the cursors of collections have ten digits.
+    pub const SCRIPT_SCANS: FeatureLevel = FeatureLevel(15);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(15);
 }

@@ -142,10 +142,10 @@ impl Spec {
 
     /// Whether a script can call it: it has a function, or the script engine serves it itself.
     pub fn is_scriptable(&self) -> bool {
-        use Handler::{Keys, Memory, Object, Publish, Scan, Spublish, Wait, WaitAof};
+        use Handler::{FlushDb, Keys, Memory, Object, Publish, Scan, Spublish, Wait, WaitAof};
         let is_of_engine = matches!(
             self.handler,
-            Keys | Scan | Publish | Spublish | Object | Memory | Wait | WaitAof
+            FlushDb | Keys | Scan | Publish | Spublish | Object | Memory | Wait | WaitAof
         );
         self.is_runnable() || is_of_engine || self.is_question()
     }

@@ -17,8 +17,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::{Handler, Refusal, Reply, Spec, WorkingSet, integer};
+use mds_types::FeatureLevel;
 
-use super::listings::{Listings, Unanswered};
+use super::listings::{Listings, NO_LISTINGS};
+use super::scan::{ScanCall, Scans, WRONG_NUMBER};
 use crate::words::{number, number_of};
 
 /// The word before the replies that a script is given.
@@ -30,6 +32,9 @@ const WANTED: &str = "MDS.UNANSWERED";
 
 /// The size limit of the questions of one run.
 const QUESTIONS_BYTES_MAX: usize = 256 * 1024;
+
+/// The steps for each key that an answer looks at.
+const STEPS_PER_KEY: usize = 20;
 
 /// The deepest nesting of a reply.
 const DEPTH_MAX: usize = 16;
@@ -46,7 +51,7 @@ pub type Question = Vec<Bytes>;
 /// What a front-end has found out for a script.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Answers {
-    /// The keys for `KEYS` and `SCAN`.
+    /// All keys that match some patterns.
     pub listings: Listings,
     /// The replies to other commands. That to `RANDOMKEY` is a shuffled sample of keys.
     pub replies: BTreeMap<Question, Reply>,
@@ -173,6 +178,9 @@ pub(crate) struct Inquiry {
     unlisted: Option<String>,
     /// The position in the sample of the next `RANDOMKEY`.
     drawn: usize,
+    scans: Scans,
+    /// The keys that answers have looked at since [`Inquiry::take_steps`].
+    visited: usize,
 }
 
 /// The run has to end, because it needs an answer.
@@ -209,9 +217,19 @@ impl Inquiry {
         fits
     }
 
-    /// An upper bound of the steps that an answer about keys costs.
-    pub(crate) fn steps(&self, db: &WorkingSet) -> usize {
-        self.answers.as_ref().map_or(0, |it| it.listings.steps(db))
+    /// Ends the run with a question of the command `name`.
+    fn interrupt(&mut self, name: &str, question: Question, db: &WorkingSet) -> Answered {
+        if self.want(question) {
+            return Err(Interrupted);
+        }
+        Ok(Err(db.over_limit(format!(
+            "ERR the arguments of {name} in a script exceed {QUESTIONS_BYTES_MAX} bytes"
+        ))))
+    }
+
+    /// The steps that answers have cost since the last call.
+    pub(crate) fn take_steps(&mut self) -> usize {
+        STEPS_PER_KEY * std::mem::take(&mut self.visited)
     }
 
     /// The subscribers of a channel. The run goes on without the answer, so that one repetition
@@ -230,17 +248,46 @@ impl Inquiry {
 
     /// Answers `KEYS` or `SCAN`.
     pub(crate) fn list(&mut self, words: &[Bytes], db: &mut WorkingSet) -> Answered {
-        let Some(answers) = &self.answers else {
-            return Ok(Err(db.over_limit(super::listings::NO_LISTINGS)));
+        let Some(answers) = self.answers.clone() else {
+            return Ok(Err(db.over_limit(NO_LISTINGS)));
         };
-        match answers.listings.answer(words, db) {
-            Ok(reply) => Ok(Ok(reply)),
-            Err(Unanswered::Refused(why)) => Ok(Err(why)),
-            Err(Unanswered::Unlisted(why)) => {
-                self.unlisted = Some(why);
-                Err(Interrupted)
-            }
+        if words[0].eq_ignore_ascii_case(b"scan") {
+            return match ScanCall::parse(words) {
+                Ok(call) => self.scan(&call, &answers, db),
+                Err(why) => Ok(Err(why)),
+            };
         }
+        let [_, pattern] = words else {
+            return Ok(Err(WRONG_NUMBER.into()));
+        };
+        let keys = self.matching(pattern, &answers.listings, db)?;
+        Ok(Ok(Reply::Array(
+            keys.into_iter().map(Reply::Bulk).collect(),
+        )))
+    }
+
+    fn scan(&mut self, call: &ScanCall, answers: &Answers, db: &mut WorkingSet) -> Answered {
+        if db.level() < FeatureLevel::SCRIPT_SCANS || db.is_flushed() {
+            let keys = self.matching(&call.request.pattern, &answers.listings, db)?;
+            return Ok(Ok(call.reply(keys, 0, db)));
+        }
+        let step = self
+            .scans
+            .step(call, &answers.replies, db, &mut self.visited);
+        step.or_else(|missing| self.interrupt("SCAN", missing.question(), db))
+    }
+
+    fn matching(
+        &mut self,
+        pattern: &[u8],
+        listings: &Listings,
+        db: &WorkingSet,
+    ) -> Result<BTreeSet<Bytes>, Interrupted> {
+        self.visited += listings.listed(pattern, db).map_or(0, <[_]>::len) + db.keys().count();
+        listings.matching(pattern, db).map_err(|why| {
+            self.unlisted = Some(why);
+            Interrupted
+        })
     }
 
     /// Answers a command that [is a question](Spec::is_question).
@@ -249,18 +296,15 @@ impl Inquiry {
             return Ok(Err(db.over_limit(NOT_NAMED)));
         };
         let Some(reply) = answers.replies.get(words) else {
-            return match self.want(words.to_vec()) {
-                true => Err(Interrupted),
-                false => Ok(Err(db.over_limit(format!(
-                    "ERR the arguments of {} in a script exceed {QUESTIONS_BYTES_MAX} bytes",
-                    spec.name
-                )))),
-            };
+            return self.interrupt(spec.name, words.to_vec(), db);
         };
+        self.visited += db.keys().count();
         Ok(match (spec.handler, reply) {
             // The commands after it would use the wrong database.
             (Handler::Select, Reply::Error(why)) => Err(db.over_limit(why.clone())),
             (_, Reply::Error(why)) => Err(why.clone()),
+            (Handler::DbSize, _) if db.is_flushed() => Ok(Reply::Integer(db.keys_gained())),
+            (Handler::RandomKey, _) if db.is_flushed() => return self.draw(&[], db),
             (Handler::DbSize, Reply::Integer(keys)) => {
                 Ok(Reply::Integer(keys.saturating_add(db.keys_gained()).max(0)))
             }

@@ -1,4 +1,4 @@
-//! `KEYS` and `SCAN` in scripts.
+//! `KEYS` in scripts, and `SCAN` below feature level 15.
 //!
 //! A working set has only the keys that were put there. So a script that asks which there are is
 //! broken off, with an error that names its pattern. The front-end lists these keys, and gives it
@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_commands::{Refusal, Reply, WorkingSet, glob, integer};
+use mds_commands::{Reply, WorkingSet, glob};
 
 use crate::words::{number, number_of};
 
@@ -26,13 +26,6 @@ pub const NO_LISTINGS: &str = "ERR KEYS and SCAN can be called only on the singl
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Listings(BTreeMap<Bytes, Vec<Bytes>>);
 
-/// Why there is no answer.
-pub(crate) enum Unanswered {
-    Refused(Refusal),
-    /// The error with which the script ends.
-    Unlisted(String),
-}
-
 impl Listings {
     /// These keys match a pattern.
     pub fn add(&mut self, pattern: Bytes, keys: Vec<Bytes>) {
@@ -48,40 +41,23 @@ impl Listings {
         bytes.map(|byte| byte.parse::<u8>().ok()).collect()
     }
 
-    /// Answers `KEYS`, or `SCAN`, which returns all at once.
-    pub(crate) fn answer(&self, words: &[Bytes], db: &mut WorkingSet) -> Result<Reply, Unanswered> {
-        let refuse = |why: &'static str| Err(Unanswered::Refused(why.into()));
-        let is_keys = words[0].eq_ignore_ascii_case(b"keys");
-        let all = |keys: BTreeSet<Bytes>| Reply::Array(keys.into_iter().map(Reply::Bulk).collect());
-        let options = match (is_keys, &words[1..]) {
-            (true, [pattern]) => return self.matching(pattern, db).map(all),
-            (false, [cursor, options @ ..]) if number_of(cursor).is_some() => options,
-            (false, [_, ..]) => return refuse("ERR invalid cursor"),
-            _ => return refuse("ERR Wrong number of args calling Redis command from script"),
-        };
-        let (mut pattern, mut type_name) = (&b"*"[..], None);
-        for option in options.chunks(2) {
-            match (&option[0].to_ascii_lowercase()[..], option.get(1)) {
-                (b"match", Some(said)) => pattern = said,
-                (b"type", Some(said)) => type_name = Some(said),
-                (b"count", Some(said)) if integer(said) > Some(0) => {}
-                _ => return refuse("ERR syntax error"),
-            }
+    /// The keys from before the script that match a pattern, if they are known.
+    pub(super) fn listed(&self, pattern: &[u8], db: &WorkingSet) -> Option<&[Bytes]> {
+        if db.is_flushed() {
+            return Some(&[]);
         }
-        let mut keys = self.matching(pattern, db)?;
-        if let Some(wanted) = type_name {
-            keys.retain(|key| {
-                let its = db.run(&[Bytes::from_static(b"TYPE"), key.clone()]);
-                matches!(its, Ok(Reply::Status(its)) if wanted.eq_ignore_ascii_case(its.as_bytes()))
-            });
-        }
-        Ok(Reply::Array(vec![Reply::text("0"), all(keys)]))
+        self.0.get(pattern).map(Vec::as_slice)
     }
 
-    fn matching(&self, pattern: &[u8], db: &WorkingSet) -> Result<BTreeSet<Bytes>, Unanswered> {
-        let Some(listed) = self.0.get(pattern) else {
+    /// The keys that match a pattern, or the error that asks for their list.
+    pub(super) fn matching(
+        &self,
+        pattern: &[u8],
+        db: &WorkingSet,
+    ) -> Result<BTreeSet<Bytes>, String> {
+        let Some(listed) = self.listed(pattern, db) else {
             let bytes: String = pattern.iter().map(|byte| format!(" {byte}")).collect();
-            return Err(Unanswered::Unlisted(format!("{WANTED}{bytes}")));
+            return Err(format!("{WANTED}{bytes}"));
         };
         let mut keys: BTreeSet<Bytes> = listed.iter().cloned().collect();
         for key in db.keys().filter(|key| glob::matches(pattern, key)) {
@@ -91,11 +67,6 @@ impl Listings {
             };
         }
         Ok(keys)
-    }
-
-    /// What an answer counts for among a script's steps, at most.
-    pub(crate) fn steps(&self, db: &WorkingSet) -> usize {
-        20 * (self.0.values().map(Vec::len).sum::<usize>() + db.keys().count())
     }
 
     pub(crate) fn words(&self) -> Vec<Bytes> {

@@ -12,7 +12,7 @@
 //! | `script.rs`, `library.rs` | a script with its arguments, and libraries of functions |
 //! | `engine.rs`, `prelude.lua` | the Lua state and the sandbox |
 //! | `redis.rs` | the `redis` library |
-//! | `answers.rs`, `listings.rs`, `needs.rs` | commands that only a front-end can answer |
+//! | `answers.rs`, `listings.rs`, `scan.rs`, `needs.rs` | what only a front-end can answer |
 //! | `trace.rs` | the calls of a script, for `MONITOR` and client-side caching |
 //! | `meter.rs` | the limits on steps, time and memory |
 //! | `patches.rs`, the crate's `build.rs` | the changes to stock Lua 5.1.5 |
@@ -33,6 +33,7 @@ mod pattern;
 mod random;
 mod reach;
 mod redis;
+mod scan;
 mod script;
 mod structs;
 #[cfg(test)]
@@ -46,6 +47,7 @@ pub use library::{Function, LIBRARIES_MAX, Libraries, Library, Policy, check_loa
 pub use listings::{Listings, NO_LISTINGS};
 pub use meter::{Allowance, DATABASE_TIME_MAX, MEMORY_BYTES_MAX, STEPS_MAX, TIME_MAX, limit_time};
 pub use needs::Needs;
+pub use scan::PageRequest;
 pub use script::{SCRIPT_BYTES_MAX, Script, check, check_length};
 pub use trace::Trace;
 pub use values::{REPLY_BYTES_MAX, REPLY_DEPTH_MAX, REPLY_ITEMS_MAX};

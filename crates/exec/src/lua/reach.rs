@@ -30,7 +30,7 @@ fn is_on_own_key(text: &[u8], call: &[u8]) -> Option<bool> {
     };
     let spec = find(name).filter(|spec| spec.subcommands.is_empty())?;
     let count = match spec.keys.places {
-        _ if spec.handler == Handler::Search => return Some(false),
+        _ if matches!(spec.handler, Handler::Search | Handler::FlushDb) => return Some(false),
         Places::None if spec.is_runnable() => 0,
         // Channels and patterns count as keys.
         Places::None | Places::Range(1, 1, _) => 1,

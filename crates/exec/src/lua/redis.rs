@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use mds_access::Asked;
 use mds_commands::{
-    Args, Flags, Handler, Property, Published, Refusal, Reply, Spec, WorkingSet, double_text,
-    find_public,
+    Args, Flags, Handler, Property, Published, Refusal, Reply, Spec, WorkingSet, check_flush,
+    double_text, find_public,
 };
 use mds_types::FeatureLevel;
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
@@ -295,14 +295,15 @@ fn inquire(
     db: &mut WorkingSet,
 ) -> Result<Result<Reply, Refusal>, Stopped> {
     let mut inquiry = host.inquiry.borrow_mut();
-    host.meter.charge(inquiry.steps(db))?;
     let answered = match spec.handler {
+        Handler::FlushDb => Ok(check_flush(command).and_then(|()| db.flush())),
         Handler::Keys | Handler::Scan => inquiry.list(command, db),
         _ => match answer_here(spec, command, db).transpose() {
             Some(outcome) => Ok(outcome),
             None => inquiry.ask(spec, command, db),
         },
     };
+    host.meter.charge(inquiry.take_steps())?;
     answered.map_err(|Interrupted| {
         // So that the script cannot catch it.
         host.meter.exhaust();

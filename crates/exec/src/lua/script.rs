@@ -6,6 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mds_access::User;
 use mds_commands::{Growth, OUT_OF_SPACE, Refusal, Reply, WorkingSet};
+use mds_types::database::PREFIX_BYTES;
+use mds_types::limits::KEY_BYTES_MAX;
 use mds_types::planted;
 
 use super::answers::Answers;
@@ -103,6 +105,7 @@ impl Script {
     /// Whether it may use keys that it was not given.
     pub(crate) fn finds_keys(&self) -> bool {
         !super::reach::keeps_to_its_keys(&self.text)
+            || !self.keys.iter().all(|key| fits_any_keyspace(key))
     }
 
     /// What its text shows that it may ask a front-end.
@@ -164,6 +167,16 @@ impl Script {
     /// The keys that it was given.
     pub fn keys(&self) -> &[Bytes] {
         &self.keys
+    }
+
+    /// The keys to read before it runs, each once. An element of `KEYS` that may be too long for a
+    /// key can be data, so it is checked only if the script uses it as a key.
+    pub fn keys_to_load(&self) -> Vec<Bytes> {
+        let mut keys = self.keys.clone();
+        keys.retain(|key| fits_any_keyspace(key));
+        keys.sort_unstable();
+        keys.dedup();
+        keys
     }
 
     /// The words by which nodes hand it to each other.
@@ -314,6 +327,10 @@ impl Script {
         db.set_growth(growth);
         outcome
     }
+}
+
+fn fits_any_keyspace(key: &[u8]) -> bool {
+    PREFIX_BYTES + key.len() <= KEY_BYTES_MAX
 }
 
 /// Checks a script's text against [`SCRIPT_BYTES_MAX`].

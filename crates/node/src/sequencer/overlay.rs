@@ -77,6 +77,8 @@ pub(super) struct Overlay {
     /// `None`: the key is absent. It is never iterated.
     fetched: HashMap<Bytes, Option<Record>>,
     fetched_bytes: usize,
+    /// The last proposed batch is known to change no key.
+    ends_unchanged: bool,
 }
 
 impl Overlay {
@@ -117,7 +119,13 @@ impl Overlay {
                 self.insert_fetched(record.key.clone(), Some(record.clone()));
             }
         }
+        self.ends_unchanged = !batch.changes_keys();
         self.batches.push_back(Indexed::new(batch));
+    }
+
+    /// Whether the next batch may both flush and write. See [`mds_protocol::sequence`].
+    pub(super) fn allows_reload(&self) -> bool {
+        self.ends_unchanged
     }
 
     /// Whether it has all batches after `applied`, within its limits.

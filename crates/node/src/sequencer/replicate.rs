@@ -157,6 +157,7 @@ impl Term {
         let mut header = self.head.next(self.ballot, commits, sessions);
         (header.top, header.epoch) = (top, epoch);
         (header.is_flush, header.keys) = (effects.is_flush, self.count.keys);
+        header.reload_stamp = (effects.is_flush && !effects.writes.is_empty()).then_some(top);
         header.has_indexes = self.indexes.exist();
         // A view from before the epoch of the last batch may not have its load yet.
         let may_miss_load = self.head.is_loading && cx.view.epoch < self.head.epoch;

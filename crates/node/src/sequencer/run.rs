@@ -8,7 +8,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. A run has no side effects. It ends with the first of its commands done, at least one.
+//! 1. A run has no side effects. It ends with the first of its commands done: at least one,
+//!    unless that needs another batch before it.
 //! 2. A command that exceeds a limit, or needs a record that no majority can read, is refused as a
 //!    whole. No other command fails with it.
 //! 3. A command whose client relies on versions has a version of its own.

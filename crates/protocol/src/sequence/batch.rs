@@ -2,8 +2,10 @@
 //!
 //! ```text
 //! batch     format 1 | id | previous | previous epoch 8 | epoch 8 | top 8 | legacy epoch 8 |
-//!           legacy stamp 8 | database | commits | length 4 | sessions | (length 4 | record)*
+//!           legacy stamp 8 | database | reload | commits | length 4 | sessions |
+//!           (length 4 | record)*
 //! database  flushed 8 | flags 1 | keys 8, all ones if unknown        not in format 1
+//! reload    timestamp 8                                              only in format 5
 //! id        origin's timestamp 8 | origin's node 8 | number 8
 //! commits   count 4 | (node 8 | id)*
 //! ```
@@ -22,9 +24,13 @@ const FORMAT_3: u8 = 3;
 /// Format 2 for a database with search indexes. It needs feature level 14.
 const FORMAT_4: u8 = 4;
 
-/// The flags. Only format 4 has the second.
+/// The format of a reload. It needs feature level 15.
+const FORMAT_5: u8 = 5;
+
+/// The flags. Formats 4 and 5 have the second, and format 5 has the third.
 const IS_FLUSH: u8 = 1;
 const IS_LOADING: u8 = 2;
+const HAS_INDEXES: u8 = 4;
 
 const TRUNCATED: DecodeError = DecodeError::Truncated("batch");
 
@@ -60,8 +66,10 @@ pub struct Header {
     pub legacy_stamp: Hlc,
     /// The timestamp of the last flush before it, or zero.
     pub flushed: Hlc,
-    /// It deletes all keys whose timestamps are below `top`, and has no records.
+    /// It deletes all keys whose timestamps are below [`Header::flushed_after`].
     pub is_flush: bool,
+    /// The timestamp of its flush, if it has records too.
+    pub reload_stamp: Option<Hlc>,
     /// An import or a restore had closed the database, so no client has seen the state after it.
     pub is_loading: bool,
     /// The database has search indexes after it.
@@ -193,6 +201,7 @@ impl Header {
             previous_epoch: self.epoch,
             flushed: self.flushed_after(),
             is_flush: false,
+            reload_stamp: None,
             commits,
             sessions,
             ..*self
@@ -202,7 +211,7 @@ impl Header {
     /// The timestamp of the last flush, once this batch is committed.
     pub fn flushed_after(&self) -> Hlc {
         if self.is_flush {
-            self.top
+            self.reload_stamp.unwrap_or(self.top)
         } else {
             self.flushed
         }
@@ -221,7 +230,9 @@ impl Batch {
     pub fn new(header: Header, mut writes: Vec<Record>) -> Batch {
         let lengths = writes.iter().map(|record| 4 + record.encoded_len());
         let mut out = Vec::with_capacity(256 + header.sessions.len() + lengths.sum::<usize>());
-        let format = if header.has_indexes {
+        let format = if header.reload_stamp.is_some() {
+            FORMAT_5
+        } else if header.has_indexes {
             FORMAT_4
         } else if header.is_loading {
             FORMAT_3
@@ -240,9 +251,17 @@ impl Batch {
         out.put_u64_le(header.legacy_stamp.0);
         if format != FORMAT_1 {
             out.put_u64_le(header.flushed.0);
-            let is_loading = header.is_loading && format == FORMAT_4;
-            out.put_u8(IS_FLUSH * u8::from(header.is_flush) + IS_LOADING * u8::from(is_loading));
+            let is_loading = header.is_loading && format >= FORMAT_4;
+            let has_indexes = header.has_indexes && format == FORMAT_5;
+            out.put_u8(
+                IS_FLUSH * u8::from(header.is_flush)
+                    + IS_LOADING * u8::from(is_loading)
+                    + HAS_INDEXES * u8::from(has_indexes),
+            );
             out.put_u64_le(header.keys.unwrap_or(u64::MAX));
+        }
+        if let Some(stamp) = header.reload_stamp {
+            out.put_u64_le(stamp.0);
         }
         header.commits.put(&mut out);
         out.put_u32_le(header.sessions.len() as u32);
@@ -277,7 +296,7 @@ impl Batch {
     pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
         let rest = &mut bytes.clone();
         let format = rest.try_get_u8().map_err(|_| TRUNCATED)?;
-        if !(FORMAT_1..=FORMAT_4).contains(&format) {
+        if !(FORMAT_1..=FORMAT_5).contains(&format) {
             return Err(DecodeError::UnknownFormat(format));
         }
         let mut header = Header {
@@ -297,7 +316,11 @@ impl Batch {
             let flags = rest.try_get_u8().map_err(|_| TRUNCATED)?;
             header.is_flush = flags & IS_FLUSH != 0;
             header.is_loading |= flags & IS_LOADING != 0;
+            header.has_indexes |= flags & HAS_INDEXES != 0;
             header.keys = Some(take_u64(rest)?).filter(|keys| *keys != u64::MAX);
+        }
+        if format == FORMAT_5 {
+            header.reload_stamp = Some(Hlc(take_u64(rest)?));
         }
         (header.commits, header.sessions) = (Commits::take(rest)?, take_sized(rest)?);
         let header_bytes = bytes.len() - rest.len();

@@ -18,6 +18,9 @@
 //! 5. Epochs and timestamps never decrease from one batch to the next.
 //! 6. Every batch names the last flush. So a majority always knows of a committed flush, and the
 //!    latest flush in its answers decides which records [are deleted](is_flushed).
+//! 7. A *reload* is a batch that flushes and writes. Replicas may merge a batch with the versions
+//!    of any takeover, so its flush keeps its first timestamp, which none of its records is below.
+//!    It follows a batch that changes no key, so no takeover can raise an older record above it.
 
 mod acceptor;
 mod batch;

@@ -90,7 +90,17 @@ pub(super) fn search(call: &Call<'_>, spec: &'static Spec) -> Planned {
 /// The keys of a Paxos round for it, if it uses keys after all, publishes, searches, or takes
 /// long.
 pub(crate) fn run_without_keys(now: Now, program: &Program) -> Result<Reply, Vec<Bytes>> {
+    run_without_keys_at(FeatureLevel::KNOWN, now, program)
+}
+
+/// As [`run_without_keys`], for a program whose questions have to be those that other nodes ask.
+pub(crate) fn run_without_keys_at(
+    level: FeatureLevel,
+    now: Now,
+    program: &Program,
+) -> Result<Reply, Vec<Bytes>> {
     let mut db = WorkingSet::new(now.wall_ms(), VALUE_BYTES_MAX, now.mono_ns);
+    db.set_level(level);
     let said = program.run_within(&mut db, &mut { Allowance::BRIEF });
     if !db.missing().is_empty() {
         return Err(db.missing().to_vec());

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mds_commands::{Args, Handler, Spec};
+use mds_commands::{Args, Handler, Spec, check_flush};
 use mds_types::database::DATABASE_COUNT;
 use mds_types::{FeatureLevel, PartitionId};
 
 use super::cluster::listed_elsewhere;
+use super::strings::words_of;
 use super::{Action, Call, Planned, SYNTAX_ERROR, acl, gather_reads, gather_writes, keyed};
 use crate::jobs::cursors::Position;
 use crate::jobs::{GatherKind, Job, RandomKey, Scan, Walk, WalkKind};
@@ -74,17 +75,18 @@ pub(super) fn keys(call: &mut Call<'_>) -> Planned {
 /// With or without `ASYNC`, the reply comes when no key can be read any more.
 pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
     acl::audit(call, spec.name);
-    match call.len() {
-        1 => {}
-        2 if call.is(1, "ASYNC") || call.is(1, "SYNC") => {}
-        _ => return Err(SYNTAX_ERROR.into()),
-    }
+    check_flush(&words_of(call))?;
     if let Some(database) = counted_database(call) {
         let (first, end) = match spec.handler {
             Handler::FlushAll => (0, DATABASE_COUNT.into()),
             _ => (database, database + 1),
         };
-        return walk(WalkKind::SequencedFlush, first, end);
+        let mut walk = Walk::new(WalkKind::SequencedFlush, first, end);
+        if let Some(deferred) = &call.conn.transaction.deferred {
+            walk.skipped
+                .extend(deferred.already_flushed().map(u16::from));
+        }
+        return Ok(Action::run(Job::Walk(walk)));
     }
     call.shared.trackers.is_flush_due = true;
     if call.conn.space.database().is_some() && spec.handler == Handler::FlushAll {

@@ -65,7 +65,7 @@ pub(super) use clients::{Which, client_line};
 pub(super) use cluster::host_and_port;
 pub(crate) use connection::greeting;
 pub(crate) use info::with_keyspace;
-pub(crate) use keyed::{check_one_slot, each_once, run_without_keys};
+pub(crate) use keyed::{check_one_slot, each_once, run_without_keys, run_without_keys_at};
 pub(crate) use replication::OffsetReply;
 pub(crate) use scripts::plan_question;
 pub(crate) use tracking::read_by_script;

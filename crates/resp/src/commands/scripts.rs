@@ -58,7 +58,7 @@ pub(super) fn is_traced(call: &Call<'_>) -> bool {
 /// Runs a script: in a vote on its keys, or, if it does not write, on what is read there.
 pub(super) fn eval(call: &mut Call<'_>, spec: &Spec) -> Planned {
     let script = script_of(call, spec)?;
-    let mut keys = keyed::each_once(script.keys().to_vec());
+    let mut keys = script.keys_to_load();
     let is_read = script.is_read();
     let program = Program::from(script);
     let (level, replicas) = (call.view.level, call.view.replicas_of_vote());

@@ -3,6 +3,7 @@
 //! The commands of a transaction are kept here and put to one vote on all of their keys. Those
 //! that no vote can run make its [epilogue](crate::pipeline::deferred).
 
+mod flushes;
 mod recheck;
 
 use std::borrow::Cow;
@@ -16,6 +17,7 @@ use mds_exec::{COMMANDS_MAX, Needs, Program, Script, Transaction, Watched};
 use mds_node::api::{Now, Outcome, RequestError};
 use mds_types::{FeatureLevel, Hlc, Version};
 
+use self::flushes::QueuedFlush;
 use super::{Action, Call, Planned, Then, connection, functions, keyed, ok, reply, scripts};
 use crate::connection::Conn;
 use crate::connection::space::Space;
@@ -57,6 +59,9 @@ pub(crate) struct Queue {
     looking: Option<&'static str>,
     /// A deferred command that deletes keys: the commands that follow it would see them.
     flushing: Option<&'static str>,
+    /// The other flushes by their places, and from `EXEC` on the places of their [copies](flushes).
+    flushes: BTreeMap<usize, QueuedFlush>,
+    flush_copies: BTreeSet<usize>,
     /// A deferred command writes or publishes.
     has_deferred_write: bool,
     bytes: usize,
@@ -208,7 +213,7 @@ impl Queue {
         match script {
             Ok(script) => {
                 let index = self.commands.len();
-                let keys = (script.keys().to_vec(), !script.is_read());
+                let keys = (script.keys_to_load(), !script.is_read());
                 self.put(space, script.into(), keys)?;
                 self.scripts.insert(index, given_by);
                 Ok(())
@@ -259,6 +264,7 @@ pub(super) fn discard(call: &mut Call<'_>) -> Planned {
 pub(super) fn exec(call: &mut Call<'_>) -> Planned {
     match call.conn.transaction.queue.take() {
         Some(mut queue) => {
+            queue.copy_flushes(call.conn.space);
             queue.is_traced = queue.has_scripts() && scripts::is_traced(call);
             Ok(Action::Exec(queue, call.view.replicas_of_vote()))
         }
@@ -333,7 +339,9 @@ fn put_into(
         }
         _ if spec.has(Flags::DEFERRED) => {
             let reads = row.has(Flags::READONLY) && spec.handler != Handler::Lolwut;
-            queue.flushing = row.has(Flags::WRITE).then_some(name).or(queue.flushing);
+            if matches!(spec.handler, Handler::FlushDb | Handler::FlushAll) {
+                queue.note_flush(call, spec);
+            }
             queue.has_deferred_write |= is_held_write(row);
             queue.looking = reads.then_some(name).or(queue.looking);
         }
@@ -429,6 +437,9 @@ pub(crate) fn execute(
     }
     if !queue.deferred.is_empty() {
         conn.begin_deferred(queue.deferred, space);
+    }
+    if let Some(deferred) = &mut conn.transaction.deferred {
+        deferred.set_flush_copies(queue.flush_copies, space);
     }
     let mut keys = queue.keys;
     keys.extend(watches.iter().map(|watch| watch.key.clone()));

@@ -66,6 +66,8 @@ mod tests {
             prop_assert_ne!(cursor, 0);
             // Some clients read cursors into floating-point numbers.
             prop_assert!(cursor < 1 << 53);
+            // Scripts scan a database, which has one partition. Lua prints 14 digits.
+            prop_assert!(partition_count > 1 || cursor < 10_u64.pow(14));
             prop_assert_eq!(Position::decode(cursor, partition_count), Some(position));
         }
 

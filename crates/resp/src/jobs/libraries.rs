@@ -278,7 +278,7 @@ impl OnLibraries {
     ) -> Result<Option<Answer>, String> {
         let script = call.script(libraries)?;
         let is_read = script.is_read();
-        let mut keys = crate::commands::each_once(script.keys().to_vec());
+        let mut keys = script.keys_to_load();
         let program = Program::from(script);
         let queries = ScriptQueries::new(
             &keys,
@@ -304,6 +304,7 @@ impl OnLibraries {
         }
         if is_read {
             let mut snapshot = Box::new(Snapshot::new(keys, program));
+            snapshot.level = call.level;
             snapshot.start(self.now, wanted);
             self.step = Step::CallToRead(snapshot);
         } else {

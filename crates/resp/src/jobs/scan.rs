@@ -15,7 +15,7 @@ use crate::jobs::cursors::Position;
 /// Pages that one `SCAN` reads at most: in an empty cluster it still returns soon, with a cursor.
 pub const SCAN_PAGES_MAX: u32 = 64;
 /// Records that one `SCAN` reads at most, whatever `COUNT` says.
-const SCAN_RECORDS_MAX: usize = 10_000;
+pub(super) const SCAN_RECORDS_MAX: usize = 10_000;
 
 /// What a `SCAN` does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -148,7 +148,8 @@ impl Scan {
         self.keys.extend(wanted.map(|one| Reply::Bulk(one.key)));
     }
 
-    pub(super) fn finish(self) -> Reply {
+    /// The next cursor and the keys, or the error.
+    pub(super) fn into_page(self) -> Result<(u64, Vec<Reply>), Reply> {
         let position = Position {
             partition: PartitionId(self.partition),
             key_hash: self.after.as_ref().map(|key| self.hash_of(key)),
@@ -157,8 +158,16 @@ impl Scan {
             true => 0,
             false => position.encode(self.partition_count),
         };
-        let page = vec![Reply::string(cursor.to_string()), Reply::Array(self.keys)];
-        self.error.unwrap_or(Reply::Array(page))
+        self.error.map_or(Ok((cursor, self.keys)), Err)
+    }
+
+    pub(super) fn finish(self) -> Reply {
+        match self.into_page() {
+            Ok((cursor, keys)) => {
+                Reply::Array(vec![Reply::string(cursor.to_string()), Reply::Array(keys)])
+            }
+            Err(error) => error,
+        }
     }
 }
 

@@ -9,16 +9,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_exec::{Answers, Listings, NO_LISTINGS, Needs, Program, Question, Trace};
+use mds_exec::{Answers, Listings, NO_LISTINGS, Needs, PageRequest, Program, Question, Trace};
 use mds_node::api::{Now, Op, Outcome, RequestError};
 use mds_types::FeatureLevel;
 
-use super::{Job, Walk, WalkKind, failed};
-use crate::commands::{check_one_slot, run_without_keys};
+use super::cursors::Position;
+use super::read_ahead::{PageRead, ReadAhead};
+use super::{Job, Scan, Walk, WalkKind, failed};
+use crate::commands::{check_one_slot, run_without_keys_at};
 use crate::connection::space::Space;
 use crate::pipeline::answer::Answer;
 
-/// How often one script is run again. A pattern costs a walk through the database each time.
+/// How often one script is run again, other than for the further pages of a scan.
 const REPETITIONS_MAX: usize = 64;
 
 /// How often it is run again for subscriber counts. Its channels may differ from run to run.
@@ -28,6 +30,7 @@ const COUNTS_MAX: usize = 4;
 #[derive(Debug)]
 enum Subject {
     Pattern(Bytes),
+    Page(PageRead),
     Question(Question),
 }
 
@@ -47,7 +50,11 @@ pub(crate) struct ScriptQueries {
     is_cluster: bool,
     /// All nodes understand answers other than listings.
     takes_replies: bool,
+    level: FeatureLevel,
     answers: Answers,
+    read_ahead: ReadAhead,
+    /// The approximate memory of the pages among the answers.
+    page_bytes: usize,
     repetitions: usize,
     /// The questions of the last run that are not planned yet.
     open: Vec<Question>,
@@ -94,6 +101,9 @@ impl ScriptQueries {
                     counts_subscribers: subscribers && takes_replies,
                     ..Answers::default()
                 },
+                level,
+                read_ahead: ReadAhead::default(),
+                page_bytes: 0,
                 repetitions: 0,
                 open: Vec::new(),
                 nested: None,
@@ -120,7 +130,7 @@ impl ScriptQueries {
         }
         let mut keys = self.keys.clone();
         if keys.is_empty() {
-            keys = match run_without_keys(now, &program) {
+            keys = match run_without_keys_at(self.level, now, &program) {
                 Ok(reply) => return self.on_ran(now, Answer::Reply(reply), wanted),
                 Err(keys) => keys,
             };
@@ -159,7 +169,14 @@ impl ScriptQueries {
             }
             _ => (None, None),
         };
-        self.repetitions += 1;
+        let page = questions
+            .iter()
+            .flatten()
+            .find_map(|question| PageRequest::of(question));
+        let continues_scan = page
+            .as_ref()
+            .is_some_and(|page| self.read_ahead.continues(page));
+        self.repetitions += usize::from(!continues_scan);
         self.answers.counts_subscribers &= self.repetitions < COUNTS_MAX;
         match (pattern, questions.filter(|it| !it.is_empty())) {
             (None, None) => (self.answer, self.trace) = (answer, trace),
@@ -168,6 +185,7 @@ impl ScriptQueries {
                 different calls of INFO, PUBSUB and similar commands"
             )),
             (Some(_), _) if self.is_cluster => self.refuse(NO_LISTINGS.to_owned()),
+            _ if page.is_some() && self.is_cluster => self.refuse(NO_LISTINGS.to_owned()),
             (Some(pattern), _) => {
                 // A database has one partition.
                 let walk = Walk::new(WalkKind::Keys(pattern.clone()), 0, 1);
@@ -194,6 +212,38 @@ impl ScriptQueries {
         });
     }
 
+    fn read_page(&mut self, now: Now, read: PageRead, wanted: &mut Vec<(u32, Op)>) {
+        // A database has one partition.
+        let Some(position) = Position::decode(read.request.cursor, 1) else {
+            let error = Reply::Error("ERR invalid cursor".into());
+            self.answers.replies.insert(read.request.name(), error);
+            return;
+        };
+        let mut scan = Scan::new(position, 1, read.request.count as usize);
+        scan.pattern = Some(read.request.pattern.clone());
+        self.nest(now, Subject::Page(read), Job::Scan(scan), wanted);
+    }
+
+    fn on_page(
+        &mut self,
+        now: Now,
+        read: PageRead,
+        (cursor, keys): (u64, Vec<Reply>),
+        wanted: &mut Vec<(u32, Op)>,
+    ) {
+        let key_count = keys.len();
+        let page = read.request.answer(keys, cursor);
+        self.page_bytes += page.approximate_bytes(size_of::<Reply>());
+        // A page that the script has seen must not change.
+        self.answers
+            .replies
+            .entry(read.request.name())
+            .or_insert(page);
+        if let Some(next) = self.read_ahead.after(read, key_count, cursor) {
+            self.read_page(now, next, wanted);
+        }
+    }
+
     /// Goes on until it waits for a request or has ended. `front` plans its questions.
     pub(crate) fn advance(
         &mut self,
@@ -216,12 +266,20 @@ impl ScriptQueries {
                         Answer::Reply(reply) => drop(self.answers.replies.insert(question, reply)),
                         other => return self.answer = other,
                     },
-                    (Subject::Pattern(_), _) => return,
+                    (Subject::Page(read), Job::Scan(scan)) => match scan.into_page() {
+                        Ok(page) => self.on_page(now, read, page, wanted),
+                        Err(error) => return self.answer = Answer::Reply(error),
+                    },
+                    (Subject::Pattern(_) | Subject::Page(_), _) => return,
                 }
             } else if let Some(question) = self.open.pop_if(|_| self.nested.is_none()) {
-                match front.plan(&question) {
-                    Ok(reply) => drop(self.answers.replies.insert(question, reply)),
-                    Err(job) => self.nest(now, Subject::Question(question), *job, wanted),
+                match PageRequest::of(&question).map(|request| self.read_ahead.begin(request)) {
+                    Some(Ok(read)) => self.read_page(now, read, wanted),
+                    Some(Err(why)) => return self.refuse(why),
+                    None => match front.plan(&question) {
+                        Ok(reply) => drop(self.answers.replies.insert(question, reply)),
+                        Err(job) => self.nest(now, Subject::Question(question), *job, wanted),
+                    },
                 }
             } else {
                 return;
@@ -234,7 +292,7 @@ impl ScriptQueries {
 
     pub(super) fn collected_bytes(&self) -> usize {
         let nested = self.nested.as_ref();
-        nested.map_or(0, |nested| nested.job.collected_bytes())
+        self.page_bytes + nested.map_or(0, |nested| nested.job.collected_bytes())
     }
 
     pub(super) fn finish(self) -> Answer {

@@ -1,14 +1,14 @@
 //! What a transaction holds beside the commands that are voted on: `PUBLISH`, `INFO`, `SELECT`.
 //!
-//! These change no key. They run when the vote is over, one by one, as if their client had sent
-//! them then, and their replies take their places among those of the vote.
+//! These are no part of its atomic step. They run when the vote is over, one by one, as if their
+//! client had sent them then, and their replies take their places among those of the vote.
 //!
 //! **Invariants**
 //!
 //! 1. None runs unless the transaction was carried out.
 //! 2. Nothing else of the connection is in flight meanwhile: each answer is that of the last step.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 use mds_commands::Reply;
@@ -44,6 +44,9 @@ pub(crate) struct DeferredCommands {
     bytes: usize,
     /// What the connection had selected at `MULTI`.
     space: Space,
+    /// The places of the vote's flushes, each a copy of the command after it, and their database.
+    flush_copies: BTreeSet<usize>,
+    flushed: Option<u8>,
     /// Whether its client does not want to hear the reply of `EXEC`.
     pub(crate) is_silent: bool,
 }
@@ -59,9 +62,24 @@ impl DeferredCommands {
             round_replies: None,
             replies: Vec::new(),
             bytes: 0,
+            flush_copies: BTreeSet::new(),
+            flushed: None,
             space,
             is_silent,
         }
+    }
+
+    /// The vote flushes `space` at these places, whose replies are not for the client.
+    pub(crate) fn set_flush_copies(&mut self, places: BTreeSet<usize>, space: Space) {
+        self.flush_copies = places;
+        self.flushed = space.database();
+    }
+
+    /// The database that the vote has flushed on behalf of the current step.
+    pub(crate) fn already_flushed(&self) -> Option<u8> {
+        let previous = self.replies.len().checked_sub(1)?;
+        self.flushed
+            .filter(|_| self.flush_copies.contains(&previous))
     }
 
     /// Takes the reply of the last step; returns that of `EXEC` once it is whole. `space` is the
@@ -90,9 +108,11 @@ impl DeferredCommands {
         let place = self.steps.front().map_or(usize::MAX, |(place, _)| *place);
         self.replies
             .extend(round_replies.take(place - self.replies.len()));
-        self.steps
-            .is_empty()
-            .then(|| Reply::Array(std::mem::take(&mut self.replies)))
+        self.steps.is_empty().then(|| {
+            let replies = std::mem::take(&mut self.replies).into_iter().enumerate();
+            let shown = replies.filter(|(place, _)| !self.flush_copies.contains(place));
+            Reply::Array(shown.map(|(_, reply)| reply).collect())
+        })
     }
 
     /// The next step, once the last one is answered.

@@ -96,7 +96,7 @@ fn what_would_not_be_one_step_discards_the_transaction() {
     for (commands, why) in [
         ("incr k;select 1;incr k", "one database only"),
         ("keys *;incr k", "a write cannot follow KEYS"),
-        ("flushdb;incr k", "cannot follow FLUSHDB"),
+        ("dbsize;flushdb;get k", "cannot follow FLUSHDB"),
         ("incr k;save", "'save' not allowed"),
     ] {
         let said = heard(
@@ -182,4 +182,41 @@ fn a_limit_aborts_the_whole_transaction() {
         let said = heard(&mut client, "incr k;exec;exists k");
         assert!(said.contains(error) && said.ends_with(":0"), "{said}");
     }
+}
+
+#[test]
+fn a_transaction_can_flush_and_then_write() {
+    for (commands, expected) in [
+        (
+            "get old;flushdb;ping;incr old",
+            "*4 $1 5 +OK +PONG :1 :1 :1",
+        ),
+        (
+            "incr a;flushall async;incr b;dbsize",
+            "*4 :1 +OK :1 :1 :1 :0",
+        ),
+        (
+            "select 1;flushdb;select 0;incr old",
+            "*4 +OK +OK +OK :6 :1 :0",
+        ),
+        ("flushdb;select 1;incr a", "*3 +OK +OK :1 :0 :2"),
+        ("flushdb;incr a;dbsize;flushdb", "*4 +OK :1 :1 +OK :0 :1"),
+        ("flushdb wrong;incr old", "*2 -ERR syntax error :6 :1 :1"),
+    ] {
+        let mut client = Client::single();
+        client.pipeline("select 1;set old 5;select 0;set old 5");
+        client.pipeline(&format!("multi;{commands}"));
+        let replies = client.pipeline("exec");
+        let sizes = client
+            .pipeline("select 0;dbsize;select 1;dbsize")
+            .replace("+OK ", "");
+        assert_eq!(format!("{replies} {sizes}"), expected, "{commands}");
+    }
+    let mut client = Client::single();
+    std::sync::Arc::make_mut(&mut client.core.view).level = mds_types::FeatureLevel(14);
+    assert!(
+        client
+            .pipeline("multi;flushdb;incr k")
+            .contains("cannot follow FLUSHDB")
+    );
 }

@@ -166,7 +166,7 @@ fn hscan(call: &mut Call<'_>) -> Outcome {
     let fields = fields.into_iter().filter(|(field, _)| scan.takes(field));
     let both =
         fields.flat_map(|(field, value)| [Some(field.clone()), scan.has_values.then_some(value)]);
-    Scan::reply(both.flatten(), next)
+    scan.reply(both.flatten(), next)
 }
 
 /// Finds `NOVALUES` among the options of `HSCAN`. The others have one operand each.

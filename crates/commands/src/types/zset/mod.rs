@@ -651,7 +651,7 @@ fn zscan(call: &mut Call<'_>) -> Outcome {
         let text = has_scores.then(|| Bytes::from(double_text(score)));
         std::iter::once(member).chain(text)
     });
-    Scan::reply(both, next)
+    scan.reply(both, next)
 }
 
 /// Parses a score bound. A leading `(` makes it exclusive.

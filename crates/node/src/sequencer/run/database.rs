@@ -4,7 +4,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. A flush is alone in its batch, because a takeover gives all of a batch one version.
+//! 1. No write precedes a flush in its batch, because a takeover gives all of a batch one version.
+//!    Only the transaction or script that flushes can write after it, with the flush's timestamp.
 //! 2. A flushed record leaves the store as any other: a tombstone replaces it. The run that meets
 //!    it writes that, and garbage collection makes sure that one does.
 
@@ -28,17 +29,36 @@ impl Run {
             return Ok(());
         }
         self.take_stamp()?;
-        (self.is_flush, self.is_batch_due) = (true, true);
-        source.take_missing_tombstones();
-        source.count().clear(self.reads_store);
-        *source.indexes() = Indexes::None;
+        self.begin_flush(source);
         self.answer(Ok(self.done(Reply::Ok)), true);
         Ok(())
     }
 
+    /// Ends the run unless a program that flushes, and perhaps writes, can make this batch.
+    pub(super) fn make_way_for_flush(
+        &mut self,
+        source: &Source,
+        has_writes: bool,
+    ) -> Result<(), Obstacle> {
+        let needs_empty_batch = has_writes && !source.allows_reload();
+        self.is_batch_due |= needs_empty_batch;
+        if needs_empty_batch || !self.results.is_empty() || source.has_writes() {
+            return Err(Obstacle::Stop(Stop::Finished));
+        }
+        Ok(())
+    }
+
+    /// Makes the batch a flush with the last timestamp that the run has taken.
+    pub(super) fn begin_flush(&mut self, source: &Source) {
+        self.is_flush = true;
+        self.is_batch_due = true;
+        source.count().clear(self.reads_store);
+        *source.indexes() = Indexes::None;
+    }
+
     /// Writes tombstones for the flushed records that the run has met.
     pub(super) fn delete_flushed(&mut self, source: &Source) -> Result<(), Obstacle> {
-        if !source.needs_tombstones() || self.may_write.is_err() {
+        if !source.needs_tombstones() || self.may_write.is_err() || self.is_flush {
             return Ok(());
         }
         let (version, epoch) = self.take_stamp()?;

@@ -73,7 +73,8 @@ impl Run {
         if source.needs_listing.take() {
             return Err(Obstacle::Stop(Stop::NeedsListing));
         }
-        if source.has_found_closed.take() && !is_for_load {
+        let flushes_closed = effects.is_flush && self.closed.is_some();
+        if source.has_found_closed.take() && !is_for_load || flushes_closed {
             if std::mem::replace(&mut self.is_careful, true) {
                 let prefixes = self.closed.as_deref().unwrap_or_default();
                 self.answer(Err(closed(Some(self.database), prefixes)), false);
@@ -211,7 +212,11 @@ impl Run {
                 // The time of this run is too old for the commands that follow.
                 obstacle = Some(Obstacle::Stop(Stop::Finished));
             }
-            if is_alone || obstacle.is_some() || source.keys_found.get() >= GROUP_KEYS_MAX {
+            if is_alone
+                || execution.is_flushed()
+                || obstacle.is_some()
+                || source.keys_found.get() >= GROUP_KEYS_MAX
+            {
                 break;
             }
         }
@@ -302,6 +307,9 @@ impl Run {
         mut effects: Effects,
     ) -> Result<bool, Obstacle> {
         let before = self.top;
+        if effects.is_flush {
+            self.make_way_for_flush(source, !effects.writes.is_empty())?;
+        }
         if self.may_write.is_err() && !effects.writes.is_empty() {
             // The commands have only found expired keys, which a later one deletes.
             (effects.writes, effects.messages) = Default::default();
@@ -312,15 +320,24 @@ impl Run {
         let counted: Vec<_> = effects
             .writes
             .iter()
-            .map(|it| source.counts(&it.0))
+            .map(|(key, _)| {
+                if effects.is_flush {
+                    Some(false)
+                } else {
+                    source.counts(key)
+                }
+            })
             .collect();
         if counted.contains(&None) {
             let keys = effects.writes.into_iter().zip(counted);
             let unknown = keys.filter_map(|((key, _), counts)| counts.is_none().then_some(key));
             return self.on_missing(source, unknown.collect()).map(|()| false);
         }
-        if !effects.writes.is_empty() {
+        if effects.is_flush || !effects.writes.is_empty() {
             let (version, epoch) = self.take_stamp()?;
+            if effects.is_flush {
+                self.begin_flush(source);
+            }
             let is_stream = |it: Record| it.collection() == Some(Collection::Stream);
             for ((key, stored), existed) in effects.writes.into_iter().zip(counted) {
                 if stored.body == Body::Tombstone

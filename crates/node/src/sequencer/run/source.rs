@@ -341,6 +341,10 @@ impl Source {
         !self.known.borrow().writes.records().is_empty()
     }
 
+    pub(super) fn allows_reload(&self) -> bool {
+        self.known.borrow().overlay.allows_reload()
+    }
+
     pub(super) fn needs_tombstones(&self) -> bool {
         !self.known.borrow().missing_tombstones.is_empty()
     }

@@ -231,3 +231,31 @@ fn a_takeover_proposes_no_committed_batch_again() {
     let promises = [promises[1].clone(), holding(&next)];
     assert_eq!(adopted(&promises, EPOCH).id(), next.id(), "{why}");
 }
+
+/// A replica that misses the takeover keeps the records with their first versions.
+#[test]
+fn a_reload_that_is_proposed_again_flushes_no_version_of_its_own_records() {
+    let ballot = version(1, 0);
+    let header = Header {
+        top: Hlc(5),
+        epoch: EPOCH,
+        is_flush: true,
+        reload_stamp: Some(Hlc(5)),
+        has_indexes: true,
+        ..Header::default().next(ballot, Commits::default(), Bytes::new())
+    };
+    let first = Arc::new(Batch::new(header, vec![record("new", version(5, 0), "v")]));
+    let acceptor = Acceptor::default().accept(ballot, TopologyVersion(1), &first);
+    let promises = [acceptor.unwrap().unwrap()];
+    let Takeover::Uncertain(again) = Takeover::of(&promises, version(9, 1), EPOCH) else {
+        panic!("the batch is pending");
+    };
+    assert_eq!(Batch::decode(again.bytes().clone()).unwrap(), again);
+    let next = again
+        .header()
+        .next(version(9, 1), Commits::default(), Bytes::new());
+    let flushed = next.flushed_after();
+    assert!(is_flushed(&record("old", version(4, 0), "v"), flushed));
+    assert!(!is_flushed(&first.writes()[0], flushed));
+    assert!(!is_flushed(&again.writes()[0], flushed));
+}

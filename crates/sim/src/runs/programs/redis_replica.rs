@@ -108,7 +108,7 @@ impl Replica<'_> {
     fn write_or_flush(&self) {
         let database = stray_writes::DATABASE;
         let op = if self.link.below(FLUSH_ONE_IN) == 0 {
-            Op::Flush { database }
+            stray_writes::flush_or_reload(self.link)
         } else {
             let name = format!("{STRAY_PREFIX}replica-{}", self.link.below(u64::MAX));
             let key = key_in(database, name.as_bytes());

@@ -7,6 +7,7 @@
 //! so that the first snapshot to see them is one to which the node returns.
 
 use bytes::Bytes;
+use mds_exec::{Program, Transaction};
 use mds_node::api::Op;
 use mds_types::database::{DATABASE_COUNT, key_in};
 
@@ -47,7 +48,7 @@ pub(crate) fn start(world: &mut World, random: &Random) {
                 }
             };
             if link.below(FLUSH_ONE_IN) == 0 {
-                link.ask_at(node, vec![Op::Flush { database: DATABASE }], None);
+                link.ask_at(node, vec![flush_or_reload(link)], None);
             }
             // If the database has no sequencer, this node may become it.
             link.ask_at(node, vec![put(Some(DATABASE))], None);
@@ -57,6 +58,23 @@ pub(crate) fn start(world: &mut World, random: &Random) {
             link.sleep(apart_ns);
         }
     });
+}
+
+/// A flush of [`DATABASE`], or a transaction that flushes it and writes a new key.
+pub(super) fn flush_or_reload(link: &Link) -> Op {
+    if link.below(2) == 0 {
+        return Op::Flush { database: DATABASE };
+    }
+    let name = Bytes::from(format!("{STRAY_PREFIX}reload-{}", link.below(u64::MAX)));
+    let key = key_in(DATABASE, &name);
+    let commands = vec![
+        Program::builtin(["FLUSHDB"]),
+        Program::builtin(["SET".into(), name, key.clone()]),
+    ];
+    Op::Update {
+        keys: vec![key],
+        program: Transaction::new(commands, Vec::new()).into(),
+    }
 }
 
 /// Returns how long the cuts last.
