@@ -42,8 +42,8 @@ impl Function {
             Function::Count => values.len() as f64,
             Function::CountDistinct => distinct().len() as f64,
             Function::Sum => sum(),
-            Function::Min => numbers().fold(f64::INFINITY, f64::min),
-            Function::Max => numbers().fold(f64::NEG_INFINITY, f64::max),
+            Function::Min => numbers().reduce(f64::min).unwrap_or(0.0),
+            Function::Max => numbers().reduce(f64::max).unwrap_or(0.0),
             Function::Average => sum() / numbers().count().max(1) as f64,
             Function::ToList => return Cell::List(distinct().into_iter().collect()),
             Function::FirstValue => {
