@@ -74,8 +74,7 @@ pub(super) fn info(call: &mut Call<'_>) -> Planned {
     let space = call.conn.space;
     let keyspace = call.shared.keyspaces.of(space);
     match call.view.config.as_ref() {
-        // Keys are counted for whoever asks first, and for others after a while.
-        Some(config) if keyspace.is_due(call.now) => {
+        Some(config) if keyspace.is_due(call.now) || keyspace.is_awaited(call.now) => {
             let census = Census::new(space, config.partition_count, text, keyspace.clone());
             Ok(Action::run(Job::Census(Box::new(census))))
         }

@@ -1,20 +1,21 @@
 //! `INFO`: its client waits for a moment while keys are counted. The count goes on without it.
 
 use mds_commands::Reply;
-use mds_node::api::{Now, Op};
+use mds_node::api::Op;
 use mds_types::database::DATABASE_COUNT;
 
 use super::walk::{Walk, WalkKind};
 use crate::commands::with_keyspace;
 use crate::connection::space::Space;
-use crate::stats::key_counts::{Keyspace, WAIT_MAX};
+use crate::stats::key_counts::Keyspace;
 
-/// One count, for the client who has asked first.
+/// An `INFO` that counts the keys, or waits for the count of another client.
 #[derive(Debug)]
 pub(crate) struct Census {
     pub(super) space: Space,
     pub(super) walk: Walk,
-    begun: Now,
+    /// Whether this job counts. Otherwise it is never started.
+    pub(super) is_counting: bool,
     /// The rest of the answer, until it is given.
     text: Option<String>,
     /// What was counted before, and at the end what is known now.
@@ -35,23 +36,20 @@ impl Census {
         Census {
             space,
             walk: Walk::new(kind, 0, end),
-            begun: Now::default(),
+            is_counting: false,
             text: Some(text),
             last,
         }
     }
 
-    pub(super) fn start(&mut self, now: Now, wanted: &mut Vec<(u32, Op)>) {
-        self.begun = now;
+    pub(super) fn start(&mut self, wanted: &mut Vec<(u32, Op)>) {
+        self.is_counting = true;
         self.walk.start(wanted);
     }
 
-    /// What the client hears that has waited for long enough: what was counted before.
-    pub(crate) fn late_reply(&mut self, now: Now) -> Option<Reply> {
-        let waited_ns = now.mono_ns.saturating_sub(self.begun.mono_ns);
-        let is_late = u128::from(waited_ns) >= WAIT_MAX.as_nanos();
-        let text = self.text.take_if(|_| is_late)?;
-        Some(with_keyspace(text, &self.last))
+    /// The reply before the job's end, with the latest count.
+    pub(super) fn take_reply(&mut self, latest: &Keyspace) -> Reply {
+        with_keyspace(self.text.take().unwrap_or_default(), latest)
     }
 
     pub(super) fn finish(self) -> Reply {

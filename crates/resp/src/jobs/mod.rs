@@ -15,6 +15,7 @@ pub(crate) mod cursors;
 mod gather;
 mod libraries;
 pub(crate) mod long_reads;
+mod read_ahead;
 mod read_window;
 pub(crate) mod running;
 mod scan;
@@ -163,7 +164,7 @@ impl Job {
             Job::Walk(walk) => walk.start(wanted),
             Job::Scan(scan) => wanted.push((0, scan.next_page())),
             Job::RandomKey(random) => wanted.push((0, random.next_page())),
-            Job::Census(census) => census.start(now, wanted),
+            Job::Census(census) => census.start(wanted),
             Job::Search(search) => search.start(now, wanted),
         }
     }

@@ -42,6 +42,7 @@ impl RunningJob {
     /// The job of the command in this slot. `space`: the keys that its client sees.
     pub(crate) fn new(conn: Key, slot: u64, space: Space, mut job: Job, core: &dyn Submit) -> Self {
         if let Job::Snapshot(snapshot) = &mut job {
+            snapshot.level = core.view().level;
             snapshot.pages = core.pages().cloned();
             snapshot.is_in_database = space.database().is_some();
         }
@@ -214,8 +215,12 @@ impl RespFront {
                 break;
             }
             let may_be_traced = running.job.queries().is_some();
+            let is_census = matches!(running.job, Job::Census(_));
             let next = running.take_next();
             self.end_job(now, key);
+            if is_census {
+                self.answer_censuses(now);
+            }
             if may_be_traced {
                 self.maintain_tracking();
                 self.feed_monitors();
@@ -257,25 +262,31 @@ impl RespFront {
         self.advance_job(now, key, wanted, core);
     }
 
-    /// Whoever has waited for a count for long enough hears the one before.
-    pub(crate) fn answer_late_censuses(&mut self, now: Now) {
+    /// Answers each `INFO` whose count has ended or takes too long.
+    pub(crate) fn answer_censuses(&mut self, now: Now) {
         for job in std::mem::take(&mut self.censuses) {
             let Some(running) = self.jobs.get_mut(job) else {
                 continue;
             };
-            let key = running.conn;
-            let (Job::Census(census), Some(conn)) = (&mut running.job, self.conns.get_mut(key))
-            else {
+            let Job::Census(census) = &mut running.job else {
                 continue;
             };
-            let Some(late) = census.late_reply(now) else {
+            let keyspace = self.shared.keyspaces.of(census.space);
+            if keyspace.is_awaited(now) {
                 self.censuses.push(job);
                 continue;
-            };
+            }
+            let key = running.conn;
             running.is_answered = true;
-            conn.hazards.leave(&[], Access::Read);
-            conn.answer(running.slot, Answer::Reply(late));
+            if let Some(conn) = self.conns.get_mut(key).filter(|conn| !conn.is_cut) {
+                conn.hazards.leave(&[], Access::Read);
+                conn.answer(running.slot, Answer::Reply(census.take_reply(keyspace)));
+            }
+            if !census.is_counting {
+                self.jobs.remove(job);
+            }
             self.mark_dirty(key);
+            self.unblocked.push(key);
         }
     }
 

@@ -1,7 +1,7 @@
 //! How many keys there are: for `INFO`, which tools ask every few seconds.
 //!
-//! To count is to read all keys, so it is done anew only after many times as long as it took, and a
-//! client waits for it for a moment at most: what it hears then is what was counted last.
+//! A count usually reads the store's totals, but reads all keys where those are missing. So the
+//! pause between two counts follows their duration, and a client waits for a count only briefly.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,10 +14,11 @@ use crate::connection::space::Space;
 /// What was counted is good for so long at least.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// It is counted anew after so many times as long as that took.
+/// The pause after a count is so many times the shorter of the last two durations. One slow count
+/// may have waited for a start or a failover.
 const REST_TIMES: u64 = 20;
 
-/// A client waits for so long at most.
+/// Clients wait for a count until it has run for so long.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The keys of one port, by database.
@@ -28,12 +29,21 @@ pub(crate) struct Keyspace {
     since_ns: Option<u64>,
     /// When it is to be counted anew.
     next_ns: u64,
+    /// The duration of the last count.
+    took_ns: u64,
 }
 
 impl Keyspace {
     /// Whether to count now.
     pub(crate) fn is_due(&self, now: Now) -> bool {
         self.since_ns.is_none() && now.mono_ns >= self.next_ns
+    }
+
+    /// Whether a count is running, and clients still wait for it.
+    pub(crate) fn is_awaited(&self, now: Now) -> bool {
+        let ran_for = |since_ns| Duration::from_nanos(now.mono_ns.saturating_sub(since_ns));
+        self.since_ns
+            .is_some_and(|since_ns| ran_for(since_ns) < WAIT_MAX)
     }
 
     /// The count has begun: nobody else begins one before it is over.
@@ -44,7 +54,8 @@ impl Keyspace {
     /// The count is over; none: it has failed.
     pub(crate) fn end(&mut self, now: Now, counted: Option<BTreeMap<u8, Census>>) {
         let took_ns = now.mono_ns - self.since_ns.take().unwrap_or(now.mono_ns);
-        let rest_ns = (took_ns * REST_TIMES).max(FRESH.as_nanos() as u64);
+        let rest_ns = (took_ns.min(self.took_ns) * REST_TIMES).max(FRESH.as_nanos() as u64);
+        self.took_ns = took_ns;
         self.next_ns = now.mono_ns + rest_ns;
         if let Some(counted) = counted {
             self.counted = counted;
@@ -81,5 +92,29 @@ impl Keyspaces {
             Space::Cluster => &mut self.cluster,
             Space::Database(_) | Space::Databases | Space::EachDatabase => &mut self.databases,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Now {
+        Now {
+            mono_ns: seconds * 1_000_000_000,
+            ..Now::default()
+        }
+    }
+
+    #[test]
+    fn only_repeated_slow_counts_lengthen_the_pause() {
+        let mut keyspace = Keyspace::default();
+        keyspace.begin(at(0));
+        keyspace.end(at(2), None);
+        assert!(keyspace.is_due(at(7)));
+        keyspace.begin(at(7));
+        keyspace.end(at(9), None);
+        assert!(!keyspace.is_due(at(48)));
+        assert!(keyspace.is_due(at(49)));
     }
 }

@@ -141,6 +141,18 @@ fn info_does_not_wait_for_the_count_of_a_large_database() {
 }
 
 #[test]
+fn a_second_info_waits_for_the_running_count() {
+    let mut client = Client::single();
+    assert_eq!(client.text("set a 1"), "+OK\r\n");
+    client.send(b"info keyspace\r\n");
+    let requests = client.core.waiting.len();
+    client.send(b"info keyspace\r\n");
+    assert_eq!(client.core.waiting.len(), requests);
+    let replies = client.text("ping");
+    assert_eq!(replies.matches("db0:keys=1,").count(), 2, "{replies}");
+}
+
+#[test]
 fn a_pipeline_goes_to_the_sequencer_at_once_and_in_order() {
     let mut client = Client::single();
     client.send(b"set a 1\r\nincr b\r\nget a\r\nmget a b\r\nset a 2\r\n");
@@ -199,10 +211,10 @@ fn a_volatile_policy_evicts_nothing_during_an_upgrade_and_the_upgrade_does_not_t
 }
 
 #[test]
-fn a_query_cannot_follow_a_flush_in_a_transaction() {
+fn a_query_cannot_follow_a_flush_that_runs_after_its_transaction() {
     let script = r#"eval_ro "return redis.call('ft.search', 'i', '*')" 0"#;
     for query in ["ft.search i *", script] {
-        let replies = Client::single().pipeline(&format!("multi;flushdb;{query}"));
+        let replies = Client::single().pipeline(&format!("multi;dbsize;flushdb;{query}"));
         assert!(replies.contains("cannot follow FLUSHDB"), "{replies}");
     }
 }
