@@ -54,7 +54,7 @@ pub(super) struct Situation<'a> {
     /// The voters that an unfinished change of Raft's membership leads to.
     pub(super) next_voters: Option<&'a BTreeSet<NodeId>>,
     pub(super) learners: &'a BTreeSet<NodeId>,
-    /// Voters and learners whose log is nearly complete, as far as this leader knows.
+    /// Voters and learners that have acknowledged nearly the whole log to this leader.
     pub(super) caught_up: &'a BTreeSet<NodeId>,
     pub(super) peers: &'a BTreeMap<NodeId, Peer>,
     pub(super) auto_add_members: bool,

@@ -75,7 +75,7 @@ pub(crate) struct RaftMembers {
     /// During joint consensus, the voters of the new configuration.
     pub(crate) next_voters: Option<BTreeSet<NodeId>>,
     pub(crate) learners: BTreeSet<NodeId>,
-    /// Those whose log is nearly complete.
+    /// Those that have acknowledged nearly the whole log to this leader.
     pub(crate) caught_up: BTreeSet<NodeId>,
 }
 
@@ -348,7 +348,8 @@ impl Consensus {
             let last = metrics.last_log_index.unwrap_or(0);
             let matched = metrics.replication.iter().flatten();
             let caught_up = matched.filter(|(_, matched)| {
-                matched.next_index().saturating_add(PROMOTE_LAG_ENTRIES_MAX) > last
+                matched.is_some()
+                    && matched.next_index().saturating_add(PROMOTE_LAG_ENTRIES_MAX) > last
             });
             RaftMembers {
                 voters: membership.voter_ids().collect(),
