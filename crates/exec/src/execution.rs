@@ -83,6 +83,8 @@ pub struct Effects {
     pub writes: Vec<(Bytes, Stored)>,
     /// All keys and search indexes are deleted before the writes.
     pub is_flush: bool,
+    /// The ID of the `FLUSHALL` that this flush belongs to.
+    pub flushall: Option<u64>,
     /// Keyspace events and the messages of scripts, to be published once the writes are durable.
     pub messages: Vec<Published>,
     /// Keys and pages that programs have used, and that were not among the inputs.
@@ -211,6 +213,7 @@ impl<'a> Execution<'a> {
         };
         Effects {
             is_flush: db.is_flushed(),
+            flushall: db.flushall(),
             messages: db.take_messages(),
             missing: db.missing().iter().map(stored_key).collect(),
             pages_wanted: db.pages_wanted().iter().map(stored_key).collect(),

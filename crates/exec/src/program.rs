@@ -84,6 +84,11 @@ impl Program {
         Program::parse_one(words).expect("the name of a built-in command")
     }
 
+    /// The part of the `FLUSHALL` with this ID that flushes the database of a transaction.
+    pub fn flushall(id: u64) -> Program {
+        Program::builtin([b"FLUSHALL".to_vec(), id.to_le_bytes().to_vec()])
+    }
+
     /// Parses a command or a script. `FLUSHALL` flushes only the database that it runs in.
     pub(crate) fn parse_one(words: Arc<[Bytes]>) -> Result<Program, String> {
         let spec = words.first().and_then(|name| find(name));
@@ -272,7 +277,11 @@ impl Program {
     ) -> Option<Reply> {
         Some(match &self.kind {
             Kind::Command(spec) => db.run_spec(spec, &self.words).unwrap_or_else(Reply::Error),
-            Kind::Flush => db.flush().unwrap_or_else(Reply::Error),
+            Kind::Flush => {
+                let id = self.words.get(1).and_then(|word| word.first_chunk());
+                db.flush(id.copied().map(u64::from_le_bytes))
+                    .unwrap_or_else(Reply::Error)
+            }
             Kind::Script(script) => script.run_within(db, allowance, trace)?,
             Kind::Transaction(transaction) => transaction.run_within(db, allowance, trace)?,
             Kind::Load(_) if self.words.len() > BRIEF_WORDS_MAX && !allowance.is_last => {

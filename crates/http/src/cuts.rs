@@ -102,7 +102,8 @@ pub(super) fn source_of(app: &App, partition_count: u16) -> cut::Source {
         partition_count,
         users: users
             .iter()
-            .map(|it| (it.name.clone(), it.describe()))
+            .filter(|user| user.name != mds_cluster::state::LEVEL_HOLD_USER)
+            .map(|user| (user.name.clone(), user.describe()))
             .collect(),
         bounds,
         volatile_limits,
@@ -165,6 +166,7 @@ pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
     cut::Cut {
         id: format!("{:016x}", taken.id),
         at_ms: taken.at_ms,
+        flush_records: taken.flush_records.clone(),
         partitions: taken.partitions.iter().enumerate().map(partition).collect(),
         missing: taken.missing.iter().map(|it| it.0).collect(),
         loading_databases: loading.collect(),

@@ -228,7 +228,7 @@ pub(super) async fn flush(State(app): Shared, asker: Asker, request: Request) ->
         timeout_ms: Some(BATCH_TIMEOUT_MS),
         ..RequestOptions::default()
     };
-    app.ask(Op::Flush { database }, options).await?;
+    app.ask(Op::flush(database), options).await?;
     Ok(reply::ok(&serde_json::json!({ "flushed": database })))
 }
 

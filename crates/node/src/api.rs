@@ -108,6 +108,8 @@ pub enum Op {
     Flush {
         /// The database.
         database: u8,
+        /// The ID of the `FLUSHALL` that it belongs to. It needs feature level 15.
+        flushall: Option<u64>,
     },
     /// The number of keys in a database, as its sequencer counts them. The reply is nil while that
     /// number is unknown. It needs feature level 11.
@@ -119,6 +121,16 @@ pub enum Op {
     StatusPoll(StatusPoll),
     /// Take, read or release a snapshot, for a backup. It is not counted as a request.
     Snapshot(Box<SnapshotOp>),
+}
+
+impl Op {
+    /// The flush of only this database.
+    pub const fn flush(database: u8) -> Op {
+        Op::Flush {
+            database,
+            flushall: None,
+        }
+    }
 }
 
 /// A command of an [`Op::Pipeline`].

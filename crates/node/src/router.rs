@@ -81,7 +81,7 @@ impl Submit for Node {
                 }
                 (key, None, None, OpKind::Delete)
             }
-            Op::Flush { database } => {
+            Op::Flush { database, .. } => {
                 if let Some(flushes) = core.stats.database_flushes.get_mut(usize::from(database)) {
                     *flushes += 1;
                 }

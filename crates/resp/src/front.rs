@@ -107,7 +107,7 @@ pub(super) enum Pending {
 }
 
 impl RespFront {
-    /// A front-end without connections. `seed` feeds `RANDOMKEY`, and nothing else.
+    /// A front-end without connections. `seed` feeds `RANDOMKEY` and random IDs.
     pub fn new(seed: u64) -> RespFront {
         RespFront::with_settings(seed, ClientSettings::default())
     }

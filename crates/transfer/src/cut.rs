@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use mds_types::changes::{Change, ChangePage, Frontier};
+use mds_types::flush::FlushRecord;
 use serde::{Deserialize, Serialize};
 
 pub use crate::value::Text;
@@ -62,6 +63,9 @@ pub struct Cut {
     /// A read of changes has the other keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub loading_prefixes: Vec<Text>,
+    /// The last flush of each database in its partitions, if that has an ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub flush_records: BTreeMap<u8, FlushRecord>,
 }
 
 impl Cut {

@@ -195,6 +195,9 @@ impl FeatureLevel {
     /// Transactions and scripts can flush their database, and one batch can flush and write.
     pub const RELOADS: FeatureLevel = FeatureLevel(15);
 
+    /// Batches and backups record the ID and the scope of the last flush.
+    pub const FLUSH_IDS: FeatureLevel = FeatureLevel(15);
+
     /// `SCAN` in a script returns pages, and the cursors of collections have ten digits.
     pub const SCRIPT_SCANS: FeatureLevel = FeatureLevel(15);
 

@@ -11,6 +11,7 @@
 //! - [`changes`]: what a backup reads of a snapshot;
 //! - [`slot`]: which slot and partition a key belongs to (Redis Cluster's CRC16);
 //! - [`database`]: the numbered databases, as key prefixes;
+//! - [`flush`]: the ID and the scope of a flush;
 //! - [`topology`]: members, the agreed ring, and the configuration a cluster is born with;
 //! - [`quorums`]: N, R and W, as numbers or by region;
 //! - [`ring`]: two rings in transition, and which one is written and read in which stage;
@@ -31,6 +32,7 @@ pub mod epochs;
 pub mod eviction;
 pub mod features;
 pub mod fifo;
+pub mod flush;
 pub mod format;
 pub mod hlc;
 pub mod ids;

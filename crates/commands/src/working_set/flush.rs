@@ -24,13 +24,14 @@ const NEEDS_DATABASE: &str = "ERR a script can call FLUSHDB only on the single-R
 /// What a flush counts for in [`WorkingSet::take_extra_steps`], for each key of the working set.
 const WORK_BYTES_PER_CELL: usize = 128;
 
-/// What a rollback of the first flush restores.
+/// What a rollback of the first flush restores, and the `FLUSHALL` that it takes back.
 #[derive(Debug)]
 pub(super) struct BeforeFlush {
     source: Option<Rc<dyn Source>>,
     catalog: Option<Arc<Catalog>>,
     cells: usize,
     keys_found: usize,
+    flushall: Option<u64>,
 }
 
 /// A database without keys.
@@ -60,11 +61,11 @@ pub fn check_flush(words: &[Bytes]) -> Result<(), Refusal> {
 }
 
 impl WorkingSet {
-    /// Deletes all keys and search indexes of the database.
+    /// Deletes all keys and search indexes of the database, perhaps for the `FLUSHALL` with an ID.
     ///
     /// # Errors
     /// The error reply. Nothing has changed then.
-    pub fn flush(&mut self) -> Result<Reply, Refusal> {
+    pub fn flush(&mut self, flushall: Option<u64>) -> Result<Reply, Refusal> {
         self.begin_write(|| false)?;
         self.require(
             FeatureLevel::RELOADS,
@@ -72,12 +73,14 @@ impl WorkingSet {
         )
         .map_err(|why| self.over_limit(why))?;
         self.require_sequencer().map_err(|_| NEEDS_DATABASE)?;
-        self.before_flush.get_or_insert(BeforeFlush {
+        let before = self.before_flush.get_or_insert(BeforeFlush {
             source: self.source.replace(Rc::new(Empty)),
             catalog: self.search.found.take(),
             cells: self.cells.len(),
             keys_found: std::mem::take(&mut self.keys_found),
+            flushall,
         });
+        before.flushall = before.flushall.or(flushall);
         for index in 0..self.cells.len() {
             let entry = self.cells.get_index(index);
             if entry.is_some_and(|(key, _)| !is_page(key) || is_index_key(key)) {
@@ -92,6 +95,11 @@ impl WorkingSet {
     /// Whether a command has flushed the database.
     pub fn is_flushed(&self) -> bool {
         self.before_flush.is_some()
+    }
+
+    /// The ID of the `FLUSHALL` that has flushed the database.
+    pub fn flushall(&self) -> Option<u64> {
+        self.before_flush.as_ref()?.flushall
     }
 
     /// Completes a rollback to a savepoint from before any flush.

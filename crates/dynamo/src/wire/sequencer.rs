@@ -104,6 +104,9 @@ pub struct SequencedCommand {
     /// The ID of the load that a flush belongs to.
     #[prost(uint64, optional, tag = "12")]
     pub load: Option<u64>,
+    /// The ID of the `FLUSHALL` that a flush belongs to. It needs feature level 15.
+    #[prost(uint64, optional, tag = "13")]
+    pub flushall: Option<u64>,
 }
 
 /// Commands for a sequencer, to be run in this order.

@@ -601,6 +601,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
                 is_read_command: true,
                 has_ttl: false,
                 load: None,
+                flushall: None,
                 scripts: Vec::new(),
             }],
         }),

@@ -296,7 +296,7 @@ fn inquire(
 ) -> Result<Result<Reply, Refusal>, Stopped> {
     let mut inquiry = host.inquiry.borrow_mut();
     let answered = match spec.handler {
-        Handler::FlushDb => Ok(check_flush(command).and_then(|()| db.flush())),
+        Handler::FlushDb => Ok(check_flush(command).and_then(|()| db.flush(None))),
         Handler::Keys | Handler::Scan => inquiry.list(command, db),
         _ => match answer_here(spec, command, db).transpose() {
             Some(outcome) => Ok(outcome),

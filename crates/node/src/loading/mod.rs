@@ -114,7 +114,7 @@ pub(crate) fn refusal(view: &ClusterView, request: &Request) -> Option<RequestEr
         Op::Keys(listing) => load
             .includes(listing.database)
             .then_some(listing.database)?,
-        Op::Flush { database } => closed_in(view, *database).map(|_| Some(*database))?,
+        Op::Flush { database, .. } => closed_in(view, *database).map(|_| Some(*database))?,
         // Its commands are refused one by one.
         Op::Pipeline { .. } => return None,
         Op::Count { .. } | Op::Size { .. } | Op::StatusPoll(_) | Op::Snapshot(_) => return None,

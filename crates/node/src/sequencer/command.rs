@@ -37,7 +37,10 @@ pub(crate) enum Action {
     /// Has a batch committed, even an empty one.
     Barrier,
     /// Deletes all keys. While a load has closed the database, only that load may do so.
-    Flush { load: Option<u64> },
+    Flush {
+        load: Option<u64>,
+        flushall: Option<u64>,
+    },
     /// Returns the number of keys, or nil while that is not known.
     Size,
 }
@@ -167,7 +170,8 @@ impl Command {
             Action::Get => CommandKind::Get,
             Action::Touch => CommandKind::Touch,
             Action::Barrier => CommandKind::Barrier,
-            Action::Flush { load } => {
+            Action::Flush { load, flushall } => {
+                message.flushall = *flushall;
                 message.load = *load;
                 CommandKind::Flush
             }
@@ -210,7 +214,10 @@ impl Command {
             ),
             (Some(CommandKind::Touch), ..) => Action::Touch,
             (Some(CommandKind::Barrier), ..) => Action::Barrier,
-            (Some(CommandKind::Flush), ..) => Action::Flush { load: message.load },
+            (Some(CommandKind::Flush), ..) => Action::Flush {
+                load: message.load,
+                flushall: message.flushall,
+            },
             (Some(CommandKind::Size), ..) => Action::Size,
             _ => return Err(malformed()),
         };

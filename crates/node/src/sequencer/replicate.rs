@@ -9,6 +9,7 @@ use bytes::Bytes;
 use mds_commands::Published;
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_protocol::sequence::Batch;
+use mds_types::flush::FlushRecord;
 use mds_types::{Epoch, FeatureLevel, planted};
 
 use super::mailbox::{Output, Scope, ToForwarder};
@@ -156,8 +157,14 @@ impl Term {
         let sessions = self.sessions.encode(&proposal.results, own);
         let mut header = self.head.next(self.ballot, commits, sessions);
         (header.top, header.epoch) = (top, epoch);
-        (header.is_flush, header.keys) = (effects.is_flush, self.count.keys);
-        header.reload_stamp = (effects.is_flush && !effects.writes.is_empty()).then_some(top);
+        header.keys = self.count.keys;
+        if let Some(command) = effects.flush {
+            let at_ms = cx.now.wall_us / 1_000;
+            let is_recorded = cx.view.level >= FeatureLevel::FLUSH_IDS;
+            header.is_flush = true;
+            header.reload_stamp = (!effects.writes.is_empty()).then_some(top);
+            header.last_flush = is_recorded.then_some(FlushRecord { command, at_ms });
+        }
         header.has_indexes = self.indexes.exist();
         // A view from before the epoch of the last batch may not have its load yet.
         let may_miss_load = self.head.is_loading && cx.view.epoch < self.head.epoch;

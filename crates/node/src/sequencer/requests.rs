@@ -20,7 +20,7 @@ pub(crate) fn sequencer_of(view: &ClusterView, request: &Request) -> Option<u8> 
     match &request.op {
         Op::Get { key } if request.options.is_pipelined => sequenced(view, key),
         Op::Update { keys, .. } => sequenced(view, keys.first()?),
-        Op::Flush { database } | Op::Size { database } => {
+        Op::Flush { database, .. } | Op::Size { database } => {
             let is_known = view.level >= FeatureLevel::FLUSH_MARKS;
             Some(*database).filter(|it| is_known && *it < DATABASE_COUNT)
         }
@@ -73,7 +73,10 @@ impl Layers {
                 (reader, keys, Action::Run(program))
             }
             Op::Update { keys, program } => (client, keys, Action::Run(program)),
-            Op::Flush { .. } => (client, Vec::new(), Action::Flush { load: options.load }),
+            Op::Flush { flushall, .. } => {
+                let load = options.load;
+                (client, Vec::new(), Action::Flush { load, flushall })
+            }
             _ => {
                 let size = SizeRequest {
                     database,

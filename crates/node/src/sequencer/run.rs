@@ -31,6 +31,7 @@ use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Environment, Program};
 use mds_storage::store::StoreReader;
 use mds_types::database::{client_key, slot_of_database};
+use mds_types::flush::FlushCommand;
 use mds_types::{Body, Collection, Epoch, Hlc, NodeId, Record, Version, planted};
 
 use super::command::{Action, Answer, Command, Done, answer_to_wire};
@@ -141,7 +142,7 @@ pub(crate) struct Run {
     pub(super) listing: Option<Option<Arc<BTreeSet<Bytes>>>>,
     /// The keys that too few replicas can read, with the error for the commands that need them.
     unreadable: BTreeMap<Bytes, RequestError>,
-    is_flush: bool,
+    flush: Option<FlushCommand>,
     entries: VecDeque<Entry>,
     results: Vec<Ran>,
     known: Known,
@@ -183,7 +184,7 @@ pub(super) struct Effects {
     pub stamp: Option<(Hlc, Epoch)>,
     pub messages: Vec<Published>,
     pub deleted_streams: Vec<Bytes>,
-    pub is_flush: bool,
+    pub flush: Option<FlushCommand>,
     pub overlay: Overlay,
     pub count: KeyCount,
     pub indexes: Indexes,
@@ -224,7 +225,7 @@ impl Run {
             count_after: None,
             listing: None,
             unreadable: BTreeMap::new(),
-            is_flush: false,
+            flush: None,
             reads_store,
             rewrites: Vec::new(),
             top: Version { hlc: top, ..ballot },
@@ -262,7 +263,7 @@ impl Run {
 
     /// Whether it has done all its commands, and could do more.
     pub(super) fn has_room(&self) -> bool {
-        self.entries.is_empty() && !self.is_flush && self.bytes < RUN_BYTES
+        self.entries.is_empty() && self.flush.is_none() && self.bytes < RUN_BYTES
     }
 
     /// Prepares a run that has ended for further commands.
@@ -397,7 +398,7 @@ impl Run {
                 source.write(record, existed);
             }
         }
-        while let Some(entry) = self.entries.front().filter(|_| !self.is_flush) {
+        while let Some(entry) = self.entries.front().filter(|_| self.flush.is_none()) {
             if self.bytes + source.bytes_read() >= RUN_BYTES && !self.results.is_empty() {
                 break;
             }
@@ -413,7 +414,10 @@ impl Run {
                 Action::Run(_) | Action::Touch => self.run_programs(source)?,
                 Action::Get => self.get(source, &command)?,
                 Action::Write { .. } => self.write(source, &command)?,
-                Action::Flush { .. } => self.flush(source)?,
+                Action::Flush { load, flushall } => {
+                    let of_load = load.map(FlushCommand::of_load);
+                    self.flush(source, of_load.or(flushall.map(FlushCommand::of_all)))?;
+                }
                 Action::Size => self.size(source)?,
                 Action::Barrier => {
                     self.is_batch_due = true;
@@ -427,7 +431,7 @@ impl Run {
     fn conclude(&mut self, source: &Source) -> Result<(), Obstacle> {
         self.delete_flushed(source)?;
         self.is_batch_due &= !self.is_read_only;
-        if self.is_batch_due && !self.is_flush {
+        if self.is_batch_due && self.flush.is_none() {
             self.take_stamp()?;
         }
         Ok(())
@@ -673,7 +677,7 @@ impl Run {
             stamp: stamp.filter(|_| needs_batch),
             messages: self.messages,
             deleted_streams: self.deleted_streams,
-            is_flush: self.is_flush,
+            flush: self.flush,
             overlay,
             count,
             indexes,

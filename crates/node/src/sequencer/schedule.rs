@@ -72,8 +72,8 @@ fn refusal_by_load(cx: &Scope<'_>, command: &Command) -> Option<RequestError> {
     let program = match &command.action {
         Action::Run(program) => Some(program),
         Action::Write { .. } => None,
-        Action::Flush { load: Some(id) } => return unless_current(cx.view, *id),
-        Action::Flush { load: None } => {
+        Action::Flush { load: Some(id), .. } => return unless_current(cx.view, *id),
+        Action::Flush { load: None, .. } => {
             return closed_in(cx.view, cx.database).map(|it| closed(Some(cx.database), it));
         }
         Action::Get | Action::Touch | Action::Barrier | Action::Size => return None,

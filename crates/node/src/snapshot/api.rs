@@ -1,6 +1,7 @@
 //! What a front-end asks about snapshots, and what it hears. A snapshot is a consistent snapshot of
 //! some partitions, from which a backup is made.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -8,6 +9,7 @@ use bytes::{Buf, BufMut, Bytes};
 use mds_protocol::quorum::REPLICAS_JOINT_MAX;
 use mds_types::changes::{ChangePage, Frontier};
 use mds_types::database::{LIBRARIES, database_of};
+use mds_types::flush::FlushRecord;
 use mds_types::{DecodeError, NodeId, PartitionId, Record};
 
 /// A request about a snapshot.
@@ -106,6 +108,8 @@ pub struct Snapshot {
     pub missing: Vec<PartitionId>,
     /// One for each of `partitions` if the snapshot tracks changes.
     pub quorums: Vec<Quorum>,
+    /// The last flush of each database in `partitions`, if that has an ID.
+    pub flush_records: BTreeMap<u8, FlushRecord>,
 }
 
 /// A set of keyspaces: one bit for each database, and then one for the Cluster port.

@@ -3,6 +3,7 @@
 
 use mds_protocol::quorum::{Needs, ReplicaSet};
 use mds_protocol::sequence::Acceptor;
+use mds_types::flush::FlushRecord;
 use mds_types::{Hlc, NodeId, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -77,6 +78,12 @@ pub(super) fn last_flush(all: &[&Acceptor]) -> Hlc {
     planted!(CutLacksHead => return head.map(|it| it.flushed()).unwrap_or_default());
     head.map(|it| it.last().header().flushed_after())
         .unwrap_or_default()
+}
+
+/// The record of [`last_flush`].
+pub(super) fn flush_record(all: &[&Acceptor]) -> Option<FlushRecord> {
+    let head = all.iter().max_by_key(|acceptor| acceptor.position())?;
+    head.last().header().last_flush
 }
 
 #[cfg(test)]

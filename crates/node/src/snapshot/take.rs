@@ -357,6 +357,7 @@ impl Taking {
             partitions: Vec::new(),
             missing: Vec::new(),
             quorums: Vec::new(),
+            flush_records: BTreeMap::new(),
         };
         for (&partition, choice) in self.partitions.iter().zip(&held.choices) {
             if choice.members.is_empty() {
@@ -370,6 +371,9 @@ impl Taking {
                 let of = |node: &NodeId| held.acceptors.get(&(*node, database.into()));
                 let all: Vec<&Acceptor> = choice.members.iter().filter_map(of).collect();
                 flushes.add(database, plan::last_flush(&all));
+                if let Some(record) = plan::flush_record(&all) {
+                    snapshot.flush_records.insert(database, record);
+                }
                 for member in &mut members {
                     let counts = of(&member.node).is_some_and(|it| plan::is_in_cut(it, &all));
                     member.pending |= u16::from(counts) << database;

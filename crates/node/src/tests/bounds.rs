@@ -389,7 +389,7 @@ fn flushed_keys_take_no_room() {
     let mut trio = knowing_all();
     small_pools(&mut trio, 1);
     stream(&mut trio, 1, 0..1_000);
-    let tag = trio.submit(1, Op::Flush { database: CACHE }, RequestOptions::default());
+    let tag = trio.submit(1, Op::flush(CACHE), RequestOptions::default());
     wait(&mut trio, tag).unwrap();
     stream(&mut trio, 1, 500..1_500);
     trio.pass_ms(8_000);

@@ -9,7 +9,7 @@ use super::*;
 use crate::api::{Holding, StatusPoll};
 use crate::inventory::Inventory;
 
-const FLUSH: Op = Op::Flush { database: 0 };
+const FLUSH: Op = Op::flush(0);
 const SIZE: Op = Op::Size { database: 0 };
 
 fn read(name: &str) -> Op {

@@ -117,7 +117,7 @@ fn a_flush_reads_each_record_a_few_times() {
     for keys in SIZES {
         let mut trio = restarted_with(keys, Some(0));
         trio.pass_ms(1_000);
-        assert_eq!(ask(&mut trio, 1, Op::Flush { database: 0 }), "Ok");
+        assert_eq!(ask(&mut trio, 1, Op::flush(0)), "Ok");
         assert_eq!(ask(&mut trio, 1, command("SET later v")), "Ok");
         assert_eq!(count(&mut trio, Some(0)), 0);
         trio.pass_ms(10_000);
@@ -206,7 +206,7 @@ fn a_key_that_is_expired_and_flushed_is_subtracted_once() {
     for node in trio.nodes.values_mut() {
         node.core.layers.config.gc.index_bytes_max = 0;
     }
-    assert_eq!(ask(&mut trio, 1, Op::Flush { database: 0 }), "Ok");
+    assert_eq!(ask(&mut trio, 1, Op::flush(0)), "Ok");
     let write = command(&format!("SET later v PXAT {}", later_ms + DAY_MS));
     assert_eq!(ask(&mut trio, 1, write), "Ok");
     trio.pass_ms(100);

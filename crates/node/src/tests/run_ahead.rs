@@ -60,7 +60,7 @@ fn a_command_that_joins_an_open_run_sees_the_current_time() {
 #[test]
 fn commands_run_ahead_of_a_flush_in_flight() {
     let (mut trio, [first, ..]) = with_slow_stores();
-    trio.submit(first, Op::Flush { database: 0 }, pipelined());
+    trio.submit(first, Op::flush(0), pipelined());
     trio.run();
     let tag = send(&mut trio, first, "INCR warm");
     set_stores_slow(&mut trio, false);
@@ -149,7 +149,7 @@ fn commands_that_many_short_runs_leave_over_do_not_time_out() {
     const FLUSHES: usize = 300;
     let (mut trio, [first, ..]) = sequenced();
     for _ in 0..FLUSHES {
-        trio.submit(first, Op::Flush { database: 0 }, pipelined());
+        trio.submit(first, Op::flush(0), pipelined());
     }
     let steps = 0..FLUSHES * STEPS_MAX;
     let answers = steps.flat_map(|_| trio.step_for_us(10_000).into_values());

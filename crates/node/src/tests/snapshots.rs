@@ -222,7 +222,7 @@ fn a_flush_that_is_committed_and_still_pending_is_in_a_cut() {
             let keys = [key_in(database, name.as_bytes())];
             ask(&mut trio, 2, transaction(&keys, &format!("SET {name} v"))).unwrap();
         }
-        let tag = submit(&mut trio, 2, Op::Flush { database: 0 });
+        let tag = submit(&mut trio, 2, Op::flush(0));
         for _ in 0..*steps {
             trio.step();
         }

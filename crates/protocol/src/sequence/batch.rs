@@ -2,15 +2,17 @@
 //!
 //! ```text
 //! batch     format 1 | id | previous | previous epoch 8 | epoch 8 | top 8 | legacy epoch 8 |
-//!           legacy stamp 8 | database | reload | commits | length 4 | sessions |
+//!           legacy stamp 8 | database | reload | flush | commits | length 4 | sessions |
 //!           (length 4 | record)*
 //! database  flushed 8 | flags 1 | keys 8, all ones if unknown        not in format 1
-//! reload    timestamp 8                                              only in format 5
+//! reload    timestamp 8                                              only with its flag
+//! flush     ID 8 | scope 1 | time 8                                  only with its flag
 //! id        origin's timestamp 8 | origin's node 8 | number 8
 //! commits   count 4 | (node 8 | id)*
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
+use mds_types::flush::FlushRecord;
 use mds_types::{Body, DecodeError, Epoch, Hlc, NodeId, Record, Version};
 
 const FORMAT_1: u8 = 1;
@@ -24,13 +26,15 @@ const FORMAT_3: u8 = 3;
 /// Format 2 for a database with search indexes. It needs feature level 14.
 const FORMAT_4: u8 = 4;
 
-/// The format of a reload. It needs feature level 15.
+/// The format of a reload, and of a database whose last flush has an ID. It needs feature level 15.
 const FORMAT_5: u8 = 5;
 
-/// The flags. Formats 4 and 5 have the second, and format 5 has the third.
+/// The flags. Formats 4 and 5 have the second, and format 5 has all.
 const IS_FLUSH: u8 = 1;
 const IS_LOADING: u8 = 2;
 const HAS_INDEXES: u8 = 4;
+const HAS_RELOAD_STAMP: u8 = 8;
+const HAS_FLUSH_RECORD: u8 = 16;
 
 const TRUNCATED: DecodeError = DecodeError::Truncated("batch");
 
@@ -70,6 +74,8 @@ pub struct Header {
     pub is_flush: bool,
     /// The timestamp of its flush, if it has records too.
     pub reload_stamp: Option<Hlc>,
+    /// The flush of [`Header::flushed_after`], unless that was before feature level 15.
+    pub last_flush: Option<FlushRecord>,
     /// An import or a restore had closed the database, so no client has seen the state after it.
     pub is_loading: bool,
     /// The database has search indexes after it.
@@ -230,7 +236,7 @@ impl Batch {
     pub fn new(header: Header, mut writes: Vec<Record>) -> Batch {
         let lengths = writes.iter().map(|record| 4 + record.encoded_len());
         let mut out = Vec::with_capacity(256 + header.sessions.len() + lengths.sum::<usize>());
-        let format = if header.reload_stamp.is_some() {
+        let format = if header.reload_stamp.is_some() || header.last_flush.is_some() {
             FORMAT_5
         } else if header.has_indexes {
             FORMAT_4
@@ -256,12 +262,17 @@ impl Batch {
             out.put_u8(
                 IS_FLUSH * u8::from(header.is_flush)
                     + IS_LOADING * u8::from(is_loading)
-                    + HAS_INDEXES * u8::from(has_indexes),
+                    + HAS_INDEXES * u8::from(has_indexes)
+                    + HAS_RELOAD_STAMP * u8::from(header.reload_stamp.is_some())
+                    + HAS_FLUSH_RECORD * u8::from(header.last_flush.is_some()),
             );
             out.put_u64_le(header.keys.unwrap_or(u64::MAX));
         }
         if let Some(stamp) = header.reload_stamp {
             out.put_u64_le(stamp.0);
+        }
+        if let Some(flush) = header.last_flush {
+            flush.put(&mut out);
         }
         header.commits.put(&mut out);
         out.put_u32_le(header.sessions.len() as u32);
@@ -318,9 +329,12 @@ impl Batch {
             header.is_loading |= flags & IS_LOADING != 0;
             header.has_indexes |= flags & HAS_INDEXES != 0;
             header.keys = Some(take_u64(rest)?).filter(|keys| *keys != u64::MAX);
-        }
-        if format == FORMAT_5 {
-            header.reload_stamp = Some(Hlc(take_u64(rest)?));
+            if flags & HAS_RELOAD_STAMP != 0 {
+                header.reload_stamp = Some(Hlc(take_u64(rest)?));
+            }
+            if flags & HAS_FLUSH_RECORD != 0 {
+                header.last_flush = Some(FlushRecord::take(rest)?);
+            }
         }
         (header.commits, header.sessions) = (Commits::take(rest)?, take_sized(rest)?);
         let header_bytes = bytes.len() - rest.len();

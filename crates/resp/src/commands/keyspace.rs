@@ -81,11 +81,14 @@ pub(super) fn flush(call: &mut Call<'_>, spec: &Spec) -> Planned {
             Handler::FlushAll => (0, DATABASE_COUNT.into()),
             _ => (database, database + 1),
         };
-        let mut walk = Walk::new(WalkKind::SequencedFlush, first, end);
-        if let Some(deferred) = &call.conn.transaction.deferred {
-            walk.skipped
-                .extend(deferred.already_flushed().map(u16::from));
-        }
+        let deferred = call.conn.transaction.deferred.as_ref();
+        let begun = deferred.and_then(|deferred| deferred.flushall);
+        let flushed = deferred.and_then(|deferred| deferred.already_flushed());
+        let has_id =
+            spec.handler == Handler::FlushAll && call.view.level >= FeatureLevel::FLUSH_IDS;
+        let flushall = has_id.then(|| begun.unwrap_or_else(|| call.shared.random.draw()));
+        let mut walk = Walk::new(WalkKind::SequencedFlush { flushall }, first, end);
+        walk.skipped.extend(flushed.map(u16::from));
         return Ok(Action::run(Job::Walk(walk)));
     }
     call.shared.trackers.is_flush_due = true;

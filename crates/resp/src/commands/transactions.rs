@@ -62,6 +62,8 @@ pub(crate) struct Queue {
     /// The other flushes by their places, and from `EXEC` on the places of their [copies](flushes).
     flushes: BTreeMap<usize, QueuedFlush>,
     flush_copies: BTreeSet<usize>,
+    /// The ID in the copies of `FLUSHALL`.
+    flushall: Option<u64>,
     /// A deferred command writes or publishes.
     has_deferred_write: bool,
     bytes: usize,
@@ -264,7 +266,7 @@ pub(super) fn discard(call: &mut Call<'_>) -> Planned {
 pub(super) fn exec(call: &mut Call<'_>) -> Planned {
     match call.conn.transaction.queue.take() {
         Some(mut queue) => {
-            queue.copy_flushes(call.conn.space);
+            queue.copy_flushes(call.conn.space, &mut call.shared.random);
             queue.is_traced = queue.has_scripts() && scripts::is_traced(call);
             Ok(Action::Exec(queue, call.view.replicas_of_vote()))
         }
@@ -440,6 +442,7 @@ pub(crate) fn execute(
     }
     if let Some(deferred) = &mut conn.transaction.deferred {
         deferred.set_flush_copies(queue.flush_copies, space);
+        deferred.flushall = queue.flushall;
     }
     let mut keys = queue.keys;
     keys.extend(watches.iter().map(|watch| watch.key.clone()));

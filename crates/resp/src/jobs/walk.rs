@@ -64,7 +64,7 @@ pub(crate) enum WalkKind {
     /// Ask the sequencers of databases for their sizes. The databases take the place of partitions.
     SequencedSize,
     /// Have the sequencers flush their databases, which take the place of partitions.
-    SequencedFlush,
+    SequencedFlush { flushall: Option<u64> },
     /// Count the keys of a slot.
     CountInSlot(u16),
     /// Collect keys of a slot, at most this many.
@@ -158,7 +158,7 @@ impl Walk {
                 prefix: Bytes::new(),
             },
             WalkKind::SequencedSize => Op::Size { database },
-            WalkKind::SequencedFlush => Op::Flush { database },
+            &WalkKind::SequencedFlush { flushall } => Op::Flush { database, flushall },
             WalkKind::DeleteDatabases => Op::Scan {
                 partition: lane.partition,
                 after: lane.next.take(),
@@ -239,7 +239,7 @@ impl Walk {
                 WalkKind::Size
                 | WalkKind::DatabaseSizes
                 | WalkKind::SequencedSize
-                | WalkKind::SequencedFlush
+                | WalkKind::SequencedFlush { .. }
                 | WalkKind::FlushClusterPort => {}
                 WalkKind::Keys(pattern) => {
                     if glob::matches(pattern, &record.key) {
@@ -308,7 +308,7 @@ impl Walk {
                 WalkKind::Delete
                 | WalkKind::FlushClusterPort
                 | WalkKind::DeleteDatabases
-                | WalkKind::SequencedFlush,
+                | WalkKind::SequencedFlush { .. },
             ) => Reply::Ok,
         }
     }

@@ -47,6 +47,8 @@ pub(crate) struct DeferredCommands {
     /// The places of the vote's flushes, each a copy of the command after it, and their database.
     flush_copies: BTreeSet<usize>,
     flushed: Option<u8>,
+    /// The ID that the `FLUSHALL`s of the transaction share with their copies.
+    pub(crate) flushall: Option<u64>,
     /// Whether its client does not want to hear the reply of `EXEC`.
     pub(crate) is_silent: bool,
 }
@@ -64,6 +66,7 @@ impl DeferredCommands {
             bytes: 0,
             flush_copies: BTreeSet::new(),
             flushed: None,
+            flushall: None,
             space,
             is_silent,
         }

@@ -268,7 +268,7 @@ impl FakeCore {
                 records: Vec::new(),
                 next: None,
             }),
-            Op::Flush { database } => {
+            Op::Flush { database, .. } => {
                 self.db
                     .records
                     .retain(|key, _| database_of(key) != Some(database));

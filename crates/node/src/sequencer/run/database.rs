@@ -14,13 +14,18 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use mds_commands::Reply;
 use mds_types::database::before_keys;
+use mds_types::flush::FlushCommand;
 use mds_types::{Body, Record};
 
 use super::source::COUNT_STEP_RECORDS;
 use super::{Indexes, Obstacle, Run, Source, Stop};
 
 impl Run {
-    pub(super) fn flush(&mut self, source: &Source) -> Result<(), Obstacle> {
+    pub(super) fn flush(
+        &mut self,
+        source: &Source,
+        part_of: Option<FlushCommand>,
+    ) -> Result<(), Obstacle> {
         if !self.results.is_empty() || source.has_writes() {
             return Err(Obstacle::Stop(Stop::Finished));
         }
@@ -29,7 +34,7 @@ impl Run {
             return Ok(());
         }
         self.take_stamp()?;
-        self.begin_flush(source);
+        self.begin_flush(source, part_of);
         self.answer(Ok(self.done(Reply::Ok)), true);
         Ok(())
     }
@@ -48,9 +53,10 @@ impl Run {
         Ok(())
     }
 
-    /// Makes the batch a flush with the last timestamp that the run has taken.
-    pub(super) fn begin_flush(&mut self, source: &Source) {
-        self.is_flush = true;
+    /// Makes the batch a flush with the last timestamp that the run has taken. `part_of` is its
+    /// command, if that flushes other databases too.
+    pub(super) fn begin_flush(&mut self, source: &Source, part_of: Option<FlushCommand>) {
+        self.flush = part_of.or(Some(FlushCommand::of_database(self.database, self.top.hlc)));
         self.is_batch_due = true;
         source.count().clear(self.reads_store);
         *source.indexes() = Indexes::None;
@@ -58,7 +64,7 @@ impl Run {
 
     /// Writes tombstones for the flushed records that the run has met.
     pub(super) fn delete_flushed(&mut self, source: &Source) -> Result<(), Obstacle> {
-        if !source.needs_tombstones() || self.may_write.is_err() || self.is_flush {
+        if !source.needs_tombstones() || self.may_write.is_err() || self.flush.is_some() {
             return Ok(());
         }
         let (version, epoch) = self.take_stamp()?;

@@ -8,6 +8,7 @@ use mds_commands::{Events, Published, Reply};
 use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Maintenance, Program};
 use mds_types::database::PREFIX_BYTES;
+use mds_types::flush::FlushCommand;
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::{Body, Collection, Record, Version};
 
@@ -336,7 +337,7 @@ impl Run {
         if effects.is_flush || !effects.writes.is_empty() {
             let (version, epoch) = self.take_stamp()?;
             if effects.is_flush {
-                self.begin_flush(source);
+                self.begin_flush(source, effects.flushall.map(FlushCommand::of_all));
             }
             let is_stream = |it: Record| it.collection() == Some(Collection::Stream);
             for ((key, stored), existed) in effects.writes.into_iter().zip(counted) {

@@ -127,9 +127,7 @@ fn only_the_present_load_flushes_its_database() {
     load(&session, "SET new 1").unwrap();
     for node in 1..=3 {
         for load in [None, Some(earlier_id)] {
-            let answer = nodes
-                .world()
-                .ask(node, Op::Flush { database: DATABASE }, load);
+            let answer = nodes.world().ask(node, Op::flush(DATABASE), load);
             assert!(matches!(answer, Err(RequestError::NotReady(_))));
         }
     }
@@ -185,7 +183,7 @@ fn keys_beside_a_closed_prefix_are_served_and_expire() {
             "{answers:?}"
         );
         assert!(world.ask(1, plain_write(keyspace), None).is_err());
-        let flush = world.ask(1, Op::Flush { database: DATABASE }, None);
+        let flush = world.ask(1, Op::flush(DATABASE), None);
         assert_eq!(flush.is_err(), keyspace.is_some());
         world.trio.pass_ms(10_000);
         for (key, value) in [("brief", "(deleted)"), ("k", "1")] {

@@ -214,7 +214,7 @@ impl Cluster for Nodes {
     }
 
     fn flush(&self, load: u64, database: u8) -> Result<()> {
-        self.world().insist(&Op::Flush { database }, Some(load));
+        self.world().insist(&Op::flush(database), Some(load));
         Ok(())
     }
 

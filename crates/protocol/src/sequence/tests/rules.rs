@@ -1,5 +1,7 @@
 //! The rules of the acceptor and of the takeover, each with the smallest case that needs it.
 
+use mds_types::flush::{FlushCommand, FlushRecord};
+
 use super::*;
 
 const RING: TopologyVersion = TopologyVersion(3);
@@ -241,6 +243,10 @@ fn a_reload_that_is_proposed_again_flushes_no_version_of_its_own_records() {
         epoch: EPOCH,
         is_flush: true,
         reload_stamp: Some(Hlc(5)),
+        last_flush: Some(FlushRecord {
+            command: FlushCommand::of_all(7),
+            at_ms: 3,
+        }),
         has_indexes: true,
         ..Header::default().next(ballot, Commits::default(), Bytes::new())
     };
@@ -254,6 +260,9 @@ fn a_reload_that_is_proposed_again_flushes_no_version_of_its_own_records() {
     let next = again
         .header()
         .next(version(9, 1), Commits::default(), Bytes::new());
+    assert_eq!(next.last_flush, first.header().last_flush);
+    let stored = Batch::new(next.clone(), Vec::new());
+    assert_eq!(Batch::decode(stored.bytes().clone()).unwrap(), stored);
     let flushed = next.flushed_after();
     assert!(is_flushed(&record("old", version(4, 0), "v"), flushed));
     assert!(!is_flushed(&first.writes()[0], flushed));

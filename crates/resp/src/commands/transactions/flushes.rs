@@ -9,6 +9,7 @@
 use mds_commands::{Handler, Spec, check_flush};
 use mds_exec::Program;
 use mds_types::FeatureLevel;
+use mds_types::random::SplitMix64;
 
 use super::Queue;
 use crate::commands::Call;
@@ -18,7 +19,6 @@ use crate::connection::space::Space;
 /// A queued flush that can be a part of the atomic step.
 #[derive(Clone, Debug)]
 pub(super) struct QueuedFlush {
-    name: &'static str,
     /// Its database. `None` for all.
     space: Option<Space>,
 }
@@ -32,7 +32,6 @@ impl Queue {
         } else if check_flush(&words_of(call)).is_ok() {
             let selected = self.selected.unwrap_or(call.conn.space);
             let flush = QueuedFlush {
-                name: spec.name,
                 space: (spec.handler == Handler::FlushDb).then_some(selected),
             };
             self.flushes.insert(self.len(), flush);
@@ -40,7 +39,7 @@ impl Queue {
     }
 
     /// Inserts a copy before each flush of the transaction's database.
-    pub(super) fn copy_flushes(&mut self, of_connection: Space) {
+    pub(super) fn copy_flushes(&mut self, of_connection: Space, random: &mut SplitMix64) {
         if self.flushes.is_empty() || self.is_broken {
             return;
         }
@@ -54,7 +53,10 @@ impl Queue {
                 && flush.space.is_none_or(|flushed| flushed == space)
             {
                 self.flush_copies.insert(self.len());
-                self.commands.push(Program::builtin([flush.name]));
+                self.commands.push(match flush.space {
+                    Some(_) => Program::builtin(["FLUSHDB"]),
+                    None => Program::flushall(*self.flushall.get_or_insert_with(|| random.draw())),
+                });
                 self.writes = true;
             }
             if let Some((_, step)) = deferred.next_if(|(at, _)| *at == place) {

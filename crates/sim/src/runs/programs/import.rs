@@ -403,7 +403,7 @@ impl Cluster for Import<'_> {
 
     fn flush(&self, load: u64, database: u8) -> Result<()> {
         self.link.reached("import flushed its database");
-        self.insist(&Op::Flush { database }, Some(load)).map(drop)
+        self.insist(&Op::flush(database), Some(load)).map(drop)
     }
 
     fn scan(&self, load: Option<u64>, partition: u16, after: Option<Bytes>) -> Result<Page> {

@@ -55,6 +55,7 @@ pub(super) fn cut_of(outcome: SnapshotOutcome) -> Result<Cut> {
     Ok(Cut {
         id: cut.id.to_string(),
         at_ms: cut.at_ms,
+        flush_records: cut.flush_records.clone(),
         partitions: cut.partitions.iter().enumerate().map(part).collect(),
         missing: Vec::new(),
         loading_databases: databases

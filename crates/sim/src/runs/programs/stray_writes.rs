@@ -63,7 +63,7 @@ pub(crate) fn start(world: &mut World, random: &Random) {
 /// A flush of [`DATABASE`], or a transaction that flushes it and writes a new key.
 pub(super) fn flush_or_reload(link: &Link) -> Op {
     if link.below(2) == 0 {
-        return Op::Flush { database: DATABASE };
+        return Op::flush(DATABASE);
     }
     let name = Bytes::from(format!("{STRAY_PREFIX}reload-{}", link.below(u64::MAX)));
     let key = key_in(DATABASE, &name);

@@ -118,6 +118,7 @@ impl Cuts for Model<'_> {
             missing: Vec::new(),
             loading_databases: Vec::new(),
             loading_cluster_keys: false,
+            flush_records: BTreeMap::new(),
             loading_prefixes: Vec::new(),
         })
     }
