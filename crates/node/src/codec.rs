@@ -40,7 +40,8 @@ const DEPTH_MAX: usize = 144;
 
 /// The binary form of a reply: a letter for its type, then its content.
 pub(crate) fn encode_reply(reply: &Reply) -> Bytes {
-    let mut out = BytesMut::new();
+    // A buffer that grows would need twice the memory of a long reply.
+    let mut out = BytesMut::with_capacity(reply.approximate_bytes(1 + size_of::<i64>()));
     put_reply(reply, &mut out);
     out.freeze()
 }

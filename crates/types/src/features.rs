@@ -192,6 +192,15 @@ impl FeatureLevel {
     /// The 8-bit code of a vector lists its largest components separately.
     pub const VECTOR_OUTLIERS: FeatureLevel = FeatureLevel(15);
 
+    /// An indexed field with too many values for the free memory gets one posting for all.
+    pub const WIDE_FIELDS: FeatureLevel = FeatureLevel(15);
+
+    /// `FT.INFO` has `cursor_stats`, by which an import of 0.5.0 recognises RediSearch.
+    pub const CURSOR_STATS: FeatureLevel = FeatureLevel(15);
+
+    /// A reply of a sequencer may be longer than a command, and its message longer than 1 GiB.
+    pub const LONG_REPLIES: FeatureLevel = FeatureLevel(15);
+
     /// Transactions and scripts can flush their database, and one batch can flush and write.
     pub const RELOADS: FeatureLevel = FeatureLevel(15);
 
@@ -200,6 +209,9 @@ impl FeatureLevel {
 
     /// `SCAN` in a script returns pages, and the cursors of collections have ten digits.
     pub const SCRIPT_SCANS: FeatureLevel = FeatureLevel(15);
+
+    /// A heartbeat for client caches carries the sender's last batches.
+    pub const WITNESSED_CHANGES: FeatureLevel = FeatureLevel(15);
 
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(15);

@@ -16,7 +16,7 @@ pub const STRING_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// an entry of a stream with all of its fields.
 pub const ELEMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Bound on each of the arguments, the written records and the reply of one command in a database.
+/// Bound on each of the arguments and the written records of one command in a database.
 /// It has room for the longest string, and for the longest element in both trees of a sorted set.
 pub const COMMAND_BYTES_MAX: usize = 640 * 1024 * 1024;
 

@@ -76,7 +76,7 @@ const FRAME_HEADER_BYTES: usize = 8;
 const PART_BYTES: usize = 1024 * 1024;
 
 /// The longest message in parts: a sequencer's commands, answers or batch.
-pub const MESSAGE_BYTES_MAX: usize = 1024 * 1024 * 1024;
+pub const MESSAGE_BYTES_MAX: usize = 2560 * 1024 * 1024;
 
 /// Why a peer's bytes are not messages. The connection is of no more use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

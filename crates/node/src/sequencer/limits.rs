@@ -11,6 +11,10 @@ const MIB: usize = 1024 * 1024;
 /// So the longest command is admitted, and leaves room for others.
 pub(super) const COUNTED_BYTES_MAX: usize = 128 * MIB;
 
+/// The longest reply. Libraries ask for thousands of large documents in one query.
+const REPLY_BYTES_MAX: usize = 2048 * MIB;
+const _: () = assert!(REPLY_BYTES_MAX < crate::wire::MESSAGE_BYTES_MAX);
+
 /// Limits in bytes.
 pub(super) struct Limits {
     pub command: usize,
@@ -20,10 +24,13 @@ pub(super) struct Limits {
 
 impl Limits {
     pub(super) fn at(level: FeatureLevel) -> Limits {
-        let [command, written, reply] = match level >= FeatureLevel::LARGE_VALUES {
-            true => [COMMAND_BYTES_MAX; 3],
+        let [command, written, reply] = if level >= FeatureLevel::LONG_REPLIES {
+            [COMMAND_BYTES_MAX, COMMAND_BYTES_MAX, REPLY_BYTES_MAX]
+        } else if level >= FeatureLevel::LARGE_VALUES {
+            [COMMAND_BYTES_MAX; 3]
+        } else {
             // Older nodes close a link at a message of more than 512 MiB.
-            false => [256 * MIB, 192 * MIB, 384 * MIB],
+            [256 * MIB, 192 * MIB, 384 * MIB]
         };
         Limits {
             command,

@@ -46,8 +46,9 @@ impl Outbound {
     }
 
     /// Appends a reply, and the pushes that waited for it. True when the untaken bytes exceed their
-    /// limit for the first time.
+    /// limit for the first time. A client that has read all earlier replies gets one of any size.
     pub(super) fn put(&mut self, reply: Reply, protocol: Protocol, is_silent: bool) -> bool {
+        let has_backlog = self.untaken_bytes() > 0;
         // A refusal says nothing about the size of the replies.
         if !matches!(reply, Reply::Error(_)) {
             self.reply_bytes -= self.reply_bytes / 8;
@@ -59,7 +60,8 @@ impl Outbound {
         if self.late_pushes.len() > 0 {
             self.buffer.append(std::mem::take(&mut self.late_pushes));
         }
-        self.untaken_bytes() > self.untaken_bytes_max
+        has_backlog
+            && self.untaken_bytes() > self.untaken_bytes_max
             && !std::mem::replace(&mut self.has_overflowed, true)
     }
 

@@ -272,6 +272,13 @@ fn with_a_value(untaken_bytes_max: usize) -> Client {
     client
 }
 
+#[test]
+fn one_reply_may_exceed_the_limit_of_unread_replies() {
+    let mut client = with_a_value(1_000);
+    assert!(client.text("get k").ends_with("vvv\r\n"));
+    assert!(!client.front.wants_close(CONN));
+}
+
 /// What the shell does while a client writes and does not read: it has the output, and the client
 /// has not.
 fn leave_untaken(client: &mut Client, conn: u64, backlog: &mut usize) {
