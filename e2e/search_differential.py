@@ -45,12 +45,13 @@ TYPED = [
     *["gpt-4", "gpt-3.5", "gpt-4o", "user-1", "user-2", "green-tea", "2024-01-15", "550e8400-e29b-41d4"],
     *["1", "4", "-4", r"\-4", "+4", "3.5", r"3\.5", "1,000", "1e-5", "v1.2.3"],
     *["ann.lee@example.com", r"ann\@example\.com", "auth0|12ab", "o'neil", "cats'", "c++", "tea/sky", "n=1", "tea?"],
+    *["$4", "#tea", "42%", "tea:green"],
 ]
 ALL_WORDS = " ".join([*WORDS, *TYPED, "end"])
-REFUSALS = ["is ambiguous in DIALECT 1", "within the clause of another"]
+REFUSALS = ["is ambiguous in DIALECT 1", "within the clause of another", "needs a backslash"]
 # RediSearch 2.10 loses the alternatives after a stop word, as in `x|of|y`.
 STOP_WORD_IN_UNION = re.compile(r"\b(the|of)\W*\|")
-TAGS = ["red", "Red", "reddish", "new york", "a-b", "x@y.z", "7", "the", "über"]
+TAGS = ["red", "Red", "reddish", "new york", "a-b", "x@y.z", "7", "the", "über", "user-1", "new.york", "red!", "3.5"]
 SCHEMA = {
     "t": "TEXT",
     "u": "TEXT",
@@ -129,12 +130,14 @@ class Generator(random.Random):
         return ["HSET", key, *(part for pair in fields.items() for part in pair)]
 
     def tag(self) -> str:
+        if self.random() < 0.1:
+            return self.choice(TAGS)
         return "".join(letter if letter.isalnum() else "\\" + letter for letter in self.choice(TAGS))
 
     def typed(self) -> str:
         words = [self.choice(self.choice([WORDS, TYPED])) for _ in range(self.randint(1, 3))]
         text = self.choice([" ", " ", ", ", "|", " -"]).join(words)
-        return self.choice(["{}", "{}", "({})", "'{}'", "{} ru*", "{} *ing"]).format(text)
+        return self.choice(["{}", "{}", "({})", "'{}'", '"{}"', "{} ru*", "{} *ing"]).format(text)
 
     def clause(self) -> str:
         first, second = self.sample([word for word in WORDS if word not in ("the", "of")], 2)

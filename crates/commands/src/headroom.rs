@@ -44,6 +44,15 @@ impl Headroom {
         !self.is_exhausted
     }
 
+    /// What commands may still allocate before they are stopped.
+    pub(crate) fn spare_bytes(&mut self) -> usize {
+        let Some(free) = &self.free else {
+            return usize::MAX;
+        };
+        let free = free();
+        free.saturating_sub(*self.floor.get_or_insert(free / 2))
+    }
+
     fn measure(&mut self, bytes: usize, unallocated_bytes: usize) {
         let Some(free) = &self.free else { return };
         self.unmeasured_bytes += bytes;

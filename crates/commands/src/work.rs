@@ -19,7 +19,7 @@ pub(crate) const WORK_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The work of a query together with the documents of its results. It suffices for the longest
 /// reply.
-const WITH_RESULTS_BYTES_MAX: usize = 1024 * 1024 * 1024;
+const WITH_RESULTS_BYTES_MAX: usize = 3584 * 1024 * 1024;
 
 /// The work that counts as one page.
 const PAGE_BYTES: usize = 2 * 1024;
@@ -96,6 +96,10 @@ impl Work {
 
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.get().min(self.bytes_max.get())
+    }
+
+    pub(crate) fn spare_memory(&self) -> usize {
+        self.reader.spare_memory()
     }
 
     pub(crate) fn is_exceeded(&self) -> bool {

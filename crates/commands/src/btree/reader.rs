@@ -164,6 +164,11 @@ impl PageReader {
             .map_or(usize::MAX, |free| free())
     }
 
+    /// The part of the free memory that commands may use before they are stopped.
+    pub(crate) fn spare_memory(&self) -> usize {
+        self.0.borrow_mut().headroom.spare_bytes()
+    }
+
     pub(crate) fn is_out_of_memory(&self) -> bool {
         self.0.borrow().headroom.is_exhausted
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_types::FeatureLevel;
 
 use super::catalog::Listed;
 use super::index::Index;
@@ -20,7 +21,7 @@ const DELETION_BYTES: usize = 8 * 1024;
 const USUAL_ROW_BYTES: usize = 512;
 
 /// The cursor of a built index on which `DD` has begun. A new index of that name lacks it.
-const DROPPING: &str = "DD";
+pub(super) const DROPPING: &str = "DD";
 
 /// The error of a step of `FT.DROPINDEX DD` whose index is gone.
 pub const DROPPED_MEANWHILE: &str =
@@ -63,6 +64,7 @@ pub(super) fn create(call: &mut Call<'_>, work: &Work) -> Outcome {
             .free_number()
             .map_err(|why| call.db.over_limit(why))?,
         is_built: false,
+        is_converted: call.db.level() >= FeatureLevel::VECTOR_OUTLIERS,
     };
     call.db.check_rights(&listed.definition)?;
     call.db.begin_step();
@@ -75,12 +77,14 @@ pub(super) fn create(call: &mut Call<'_>, work: &Work) -> Outcome {
     outcome.map(|()| Reply::Ok)
 }
 
-/// Builds the index whose [turn](super::Builds) it is, or the oldest if none has been chosen.
+/// Works on the index whose [turn](super::Builds) it is, or the oldest if none has been chosen.
 pub(super) fn build_step(call: &mut Call<'_>, work: &Work) -> Outcome {
     let catalog = call.db.catalog();
     let has_turn = |listed: &&Listed| catalog.builds.turn.is_none_or(|turn| turn == listed.number);
-    if let Some(listed) = catalog.unbuilt().find(has_turn) {
-        call.db.build_index(listed, work)?;
+    match catalog.unfinished(call.db.level()).find(has_turn) {
+        Some(listed) if listed.is_built => call.db.convert_index(listed, work)?,
+        Some(listed) => call.db.build_index(listed, work)?,
+        None => {}
     }
     Ok(Reply::Ok)
 }

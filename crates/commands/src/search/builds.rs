@@ -1,13 +1,15 @@
-//! Decides which index gets the next step of its build, and remembers why steps fail.
+//! Decides which index gets the next step of its build or conversion, and remembers failures.
 //!
 //! A step that fails stores nothing, so this state is in the memory of the sequencer.
 //!
 //! **Invariants**
 //!
-//! 1. The unbuilt indexes take turns, so neither a large nor a failing one holds up another.
+//! 1. The unfinished indexes take turns, so neither a large nor a failing one holds up another.
 //! 2. An index pauses after a failed step. The error is kept until a step succeeds.
 
 use std::collections::BTreeMap;
+
+use mds_types::FeatureLevel;
 
 use super::Catalog;
 
@@ -44,14 +46,17 @@ impl Failure {
 }
 
 impl Builds {
-    /// Gives the turn to the next index. False if all are built or pause.
-    pub fn choose_turn(&mut self, catalog: &Catalog, now_ns: u64) -> bool {
+    /// Gives the turn to the next index. False if all are finished or pause.
+    pub fn choose_turn(&mut self, catalog: &Catalog, level: FeatureLevel, now_ns: u64) -> bool {
         let is_due = |number: &u16| {
             self.failures
                 .get_mut(number)
                 .is_none_or(|failure| failure.is_due(now_ns))
         };
-        let due = catalog.unbuilt().map(|listed| listed.number).filter(is_due);
+        let due = catalog
+            .unfinished(level)
+            .map(|listed| listed.number)
+            .filter(is_due);
         self.turn = due.min_by_key(|number| (*number <= self.previous, *number));
         self.turn.is_some()
     }
@@ -73,10 +78,13 @@ impl Builds {
         }
     }
 
-    /// Forgets the indexes that are built or dropped.
-    pub fn retain_unbuilt(&mut self, catalog: &Catalog) {
-        self.failures
-            .retain(|number, _| catalog.unbuilt().any(|listed| listed.number == *number));
+    /// Forgets the indexes that are finished or dropped.
+    pub fn retain_unfinished(&mut self, catalog: &Catalog) {
+        self.failures.retain(|number, _| {
+            catalog
+                .unfinished(FeatureLevel::KNOWN)
+                .any(|listed| listed.number == *number)
+        });
     }
 
     /// The error of a build whose steps keep failing.

@@ -2,15 +2,17 @@
 //!
 //! ```text
 //! key      00 p { i x } | 26 zero bytes | number 2       the catalog is 0, an index 1 to 256
-//! record   0 | format 1 | (number | is built 1 | count | argument of FT.CREATE ...) ...
+//! record   0 | format 1 | (number | flags 1 | count | argument of FT.CREATE ...) ...
 //! ```
+//!
+//! Format 1 has only the flag for a built index. Format 2 is written once an index has another.
 //!
 //! The keys have the form of page names, which access control and imports already reserve.
 
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use mds_types::{Body, Collection};
+use mds_types::{Body, Collection, FeatureLevel};
 
 use super::{Builds, Definition};
 use crate::Refusal;
@@ -22,7 +24,11 @@ pub const CATALOG_KEY: &[u8] = b"\0p{ix}\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0
 const KEY_PREFIX: &[u8] = CATALOG_KEY.split_at(CATALOG_KEY.len() - size_of::<u16>()).0;
 
 /// The mark of a collection without pages, and the format.
-const HEADER: [u8; 2] = [0, 1];
+const HEADER_1: [u8; 2] = [0, 1];
+const HEADER_2: [u8; 2] = [0, 2];
+
+const BUILT: u8 = 1;
+const CONVERTED: u8 = 2;
 
 const INDEXES_MAX: u16 = 256;
 
@@ -47,10 +53,24 @@ pub(super) struct Listed {
     pub(super) number: u16,
     /// False until all documents that are older than the index have been added.
     pub(super) is_built: bool,
+    /// No code of a vector is left to [convert](super::convert).
+    pub(super) is_converted: bool,
     pub(super) definition: Arc<Definition>,
 }
 
 impl Listed {
+    /// Whether it has to be built, or can be converted at this level.
+    fn is_unfinished(&self, level: FeatureLevel) -> bool {
+        let has_vectors = || {
+            self.definition
+                .fields
+                .iter()
+                .any(|field| field.space().is_some())
+        };
+        !self.is_built
+            || !self.is_converted && level >= FeatureLevel::VECTOR_OUTLIERS && has_vectors()
+    }
+
     /// The key of the index's record.
     pub(super) fn key(&self) -> Bytes {
         [KEY_PREFIX, &self.number.to_be_bytes()].concat().into()
@@ -65,11 +85,14 @@ impl Catalog {
         };
         // The record may share the memory of a whole batch.
         let record = Bytes::copy_from_slice(record);
-        let mut rest = record.slice_ref(record.strip_prefix(&HEADER)?);
+        let content = record
+            .strip_prefix(&HEADER_1)
+            .or(record.strip_prefix(&HEADER_2))?;
+        let mut rest = record.slice_ref(content);
         let mut listed = Vec::new();
         while !rest.is_empty() {
             let number = take_number(&mut rest)?.try_into().ok()?;
-            let is_built = rest.try_get_u8().ok()? != 0;
+            let flags = rest.try_get_u8().ok()?;
             let count = take_number(&mut rest)?;
             let words: Vec<Bytes> = (0..count)
                 .map(|_| take_part(&mut rest))
@@ -77,7 +100,8 @@ impl Catalog {
             let definition = Arc::new(Definition::parse(&words).ok()?);
             listed.push(Listed {
                 number,
-                is_built,
+                is_built: flags & BUILT != 0,
+                is_converted: flags & CONVERTED != 0,
                 definition,
             });
         }
@@ -89,10 +113,14 @@ impl Catalog {
     }
 
     pub(super) fn new(listed: Vec<Listed>) -> Catalog {
-        let mut record = BytesMut::from(&HEADER[..]);
+        let has_converted = listed.iter().any(|index| index.is_converted);
+        let header = if has_converted { HEADER_2 } else { HEADER_1 };
+        let mut record = BytesMut::from(&header[..]);
         for index in &listed {
             put_number(&mut record, index.number.into());
-            record.put_u8(index.is_built.into());
+            record.put_u8(
+                BUILT * u8::from(index.is_built) + CONVERTED * u8::from(index.is_converted),
+            );
             put_number(&mut record, index.definition.arguments.len() as u64);
             for argument in &index.definition.arguments {
                 put_part(&mut record, argument);
@@ -120,13 +148,20 @@ impl Catalog {
         self.definitions().any(|definition| definition.covers(key))
     }
 
-    /// Whether an index needs a further [step](super::BUILD_STEP).
+    /// Whether an index lacks some of the documents that are older than it.
     pub fn is_building(&self) -> bool {
-        self.unbuilt().next().is_some()
+        self.listed.iter().any(|index| !index.is_built)
     }
 
-    pub(super) fn unbuilt(&self) -> impl Iterator<Item = &Listed> {
-        self.listed.iter().filter(|index| !index.is_built)
+    /// Whether an index needs a further [step](super::BUILD_STEP) at this level.
+    pub fn needs_steps(&self, level: FeatureLevel) -> bool {
+        self.unfinished(level).next().is_some()
+    }
+
+    pub(super) fn unfinished(&self, level: FeatureLevel) -> impl Iterator<Item = &Listed> {
+        self.listed
+            .iter()
+            .filter(move |index| index.is_unfinished(level))
     }
 
     pub(super) fn find(&self, name: &[u8]) -> Option<&Listed> {

@@ -1,4 +1,6 @@
 //! A hash or a JSON document, as the values of its fields.
+//!
+//! A field may have millions of values, so they are visited one at a time.
 
 use bytes::Bytes;
 use mds_types::Collection;
@@ -24,10 +26,10 @@ enum Content {
     Json(Outline),
 }
 
-/// What a document has at one place.
-enum Values<'a> {
-    Hash(Option<Bytes>),
-    Json(Vec<Text<'a>>),
+/// One value of a document.
+enum Value<'a> {
+    Hash(Bytes),
+    Json(Text<'a>),
 }
 
 impl WorkingSet {
@@ -55,12 +57,10 @@ impl WorkingSet {
     }
 }
 
-/// The matches of a path with arrays replaced by their elements, and without nulls.
-fn scalars(matches: Vec<Text<'_>>) -> impl Iterator<Item = Text<'_>> {
-    let all = matches.into_iter().flat_map(|value| {
-        let itself = (value.kind() != Type::Array).then_some(value);
-        value.elements().chain(itself)
-    });
+/// The elements of an array, or any other value itself, without nulls.
+fn scalars(value: Text<'_>) -> impl Iterator<Item = Text<'_>> {
+    let itself = (value.kind() != Type::Array).then_some(value);
+    let all = value.elements().chain(itself);
     all.filter(|value| value.kind() != Type::Null)
 }
 
@@ -88,38 +88,46 @@ impl Document {
         }
     }
 
-    fn values(&self, source: &Locator, work: &Work) -> Result<Values<'_>, Refusal> {
+    fn for_each<'a>(
+        &'a self,
+        source: &Locator,
+        work: &Work,
+        mut visit: impl FnMut(Value<'a>) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
         match (&self.content, &source.path) {
-            (Content::Hash(hash), _) => {
-                let value = hash.get(&source.identifier);
-                work.spend(value.as_ref().map_or(0, Bytes::len))?;
-                Ok(Values::Hash(value))
-            }
-            (Content::Json(document), Some(path)) => {
-                let matches = path.select(document, work)?;
-                let values = Vec::from_iter(matches.iter().map(|found| found.value));
-                work.spend(
-                    values
-                        .iter()
-                        .map(|value| value.0.len() / SCANNED_PER_WORK)
-                        .sum(),
-                )?;
-                Ok(Values::Json(values))
-            }
-            (Content::Json(_), None) => Ok(Values::Json(Vec::new())),
+            (Content::Hash(hash), _) => hash.get(&source.identifier).map_or(Ok(()), |value| {
+                work.spend(value.len())?;
+                visit(Value::Hash(value))
+            }),
+            (Content::Json(document), Some(path)) => path.for_each(document, work, |value| {
+                work.spend(value.0.len() / SCANNED_PER_WORK)?;
+                visit(Value::Json(value))
+            }),
+            (Content::Json(_), None) => Ok(()),
         }
     }
 
-    pub(super) fn lacks(&self, field: &Field, work: &Work) -> Result<bool, Refusal> {
-        Ok(match self.values(&field.source, work)? {
-            Values::Hash(value) => value.is_none(),
-            Values::Json(matches) => matches.is_empty(),
-        })
+    fn first(&self, source: &Locator, work: &Work) -> Result<Option<Value<'_>>, Refusal> {
+        let mut first = None;
+        self.for_each(source, work, |value| {
+            first.get_or_insert(value);
+            Ok(())
+        })?;
+        Ok(first)
     }
 
-    /// The values of a tag field or a text field.
-    pub(super) fn strings(&self, field: &Field, work: &Work) -> Result<Vec<Bytes>, Refusal> {
-        let string_of = |value: Text<'_>| {
+    pub(super) fn lacks(&self, field: &Field, work: &Work) -> Result<bool, Refusal> {
+        Ok(self.first(&field.source, work)?.is_none())
+    }
+
+    /// Visits the values of a tag field or a text field, and returns the first.
+    pub(super) fn strings(
+        &self,
+        field: &Field,
+        work: &Work,
+        mut visit: impl FnMut(&Bytes) -> Result<(), Refusal>,
+    ) -> Result<Option<Bytes>, Refusal> {
+        let string_of = |value: Text<'_>| -> Result<Bytes, Refusal> {
             let string = match (value.kind(), &field.kind) {
                 (Type::Boolean, Kind::Tag { .. }) => value.0.into(),
                 _ => value.as_string().ok_or_else(|| wrong_type(value))?,
@@ -127,24 +135,41 @@ impl Document {
             work.spend(string.len() + size_of::<Bytes>())?;
             Ok(string.into_owned().into())
         };
-        match self.values(&field.source, work)? {
-            Values::Hash(value) => Ok(Vec::from_iter(value)),
-            Values::Json(matches) => scalars(matches).map(string_of).collect(),
-        }
+        let mut first = None;
+        let mut take = |string: Bytes| {
+            visit(&string)?;
+            first.get_or_insert(string);
+            Ok(())
+        };
+        self.for_each(&field.source, work, |value| match value {
+            Value::Hash(string) => take(string),
+            Value::Json(value) => scalars(value).try_for_each(|scalar| take(string_of(scalar)?)),
+        })?;
+        Ok(first)
     }
 
-    pub(super) fn numbers(&self, field: &Field, work: &Work) -> Result<Vec<f64>, Refusal> {
-        let number_of = |value: Text<'_>| {
-            work.spend(size_of::<f64>())?;
-            value.as_f64().ok_or_else(|| wrong_type(value))
+    /// Visits the values of a numeric field, and returns the first.
+    pub(super) fn numbers(
+        &self,
+        field: &Field,
+        work: &Work,
+        mut visit: impl FnMut(f64) -> Result<(), Refusal>,
+    ) -> Result<Option<f64>, Refusal> {
+        let mut first = None;
+        let mut take = |number: f64| {
+            first.get_or_insert(number);
+            visit(number)
         };
-        match self.values(&field.source, work)? {
-            Values::Hash(None) => Ok(Vec::new()),
-            Values::Hash(Some(text)) => Ok(vec![
-                parse_double(text.trim_ascii_start()).ok_or("invalid numeric value")?,
-            ]),
-            Values::Json(matches) => scalars(matches).map(number_of).collect(),
-        }
+        self.for_each(&field.source, work, |value| match value {
+            Value::Hash(text) => {
+                take(parse_double(text.trim_ascii_start()).ok_or("invalid numeric value")?)
+            }
+            Value::Json(value) => scalars(value).try_for_each(|scalar| {
+                work.spend(size_of::<f64>())?;
+                take(scalar.as_f64().ok_or_else(|| wrong_type(scalar))?)
+            }),
+        })?;
+        Ok(first)
     }
 
     pub(super) fn vectors(
@@ -163,15 +188,16 @@ impl Document {
                 .map(|element| element.as_f64().unwrap_or(f64::NAN) as f32);
             Ok(space.check(components.collect())?)
         };
-        match self.values(&field.source, work)? {
-            Values::Hash(None) => Ok(Vec::new()),
-            Values::Hash(Some(blob)) => Ok(vec![space.decode(&blob)?]),
-            Values::Json(matches) => matches
-                .into_iter()
-                .filter(|value| value.kind() != Type::Null)
-                .map(vector_of)
-                .collect(),
-        }
+        let mut vectors = Vec::new();
+        self.for_each(&field.source, work, |value| {
+            match value {
+                Value::Hash(blob) => vectors.push(space.decode(&blob)?),
+                Value::Json(value) if value.kind() == Type::Null => {}
+                Value::Json(value) => vectors.push(vector_of(value)?),
+            }
+            Ok(())
+        })?;
+        Ok(vectors)
     }
 
     /// The first value at a path, if it is a number or a boolean.
@@ -180,22 +206,18 @@ impl Document {
         source: &Locator,
         work: &Work,
     ) -> Result<Option<f64>, Refusal> {
-        let Values::Json(matches) = self.values(source, work)? else {
+        let Some(Value::Json(value)) = self.first(source, work)? else {
             return Ok(None);
         };
-        Ok(matches
-            .first()
-            .and_then(|value| value.as_f64().or(value.as_bool().map(f64::from))))
+        Ok(value.as_f64().or(value.as_bool().map(f64::from)))
     }
 
     /// The first value at a place, as `RETURN` shows it.
     pub(super) fn returned(&self, source: &Locator, work: &Work) -> Result<Option<Reply>, Refusal> {
-        let matches = match self.values(source, work)? {
-            Values::Hash(value) => return Ok(value.map(Reply::Bulk)),
-            Values::Json(matches) => matches,
-        };
-        let (Some(value), Content::Json(document)) = (matches.first(), &self.content) else {
-            return Ok(None);
+        let (value, document) = match (self.first(source, work)?, &self.content) {
+            (Some(Value::Json(value)), Content::Json(document)) => (value, document),
+            (Some(Value::Hash(value)), _) => return Ok(Some(Reply::Bulk(value))),
+            _ => return Ok(None),
         };
         let text: Bytes = match value.kind() {
             Type::Null => return Ok(Some(Reply::Nil)),

@@ -27,8 +27,8 @@ const LISTING_BYTES: usize = 1024 * 1024;
 
 /// A step ends after so many listings, or once it has added so many documents or bytes.
 const STEP_LISTINGS_MAX: usize = 16;
-const STEP_DOCUMENTS: usize = 128;
-const STEP_BYTES: usize = 2 * 1024 * 1024;
+pub(super) const STEP_DOCUMENTS: usize = 128;
+pub(super) const STEP_BYTES: usize = 2 * 1024 * 1024;
 
 /// A byte of a row counts so many times, because each of its terms is also inserted into a tree.
 const ROW_WEIGHT: usize = 16;
@@ -153,6 +153,13 @@ impl WorkingSet {
         row_bytes
     }
 
+    /// Indexes a stored document, and returns what that counts towards [`STEP_BYTES`].
+    pub(super) fn index_in_step(&mut self, listed: &Listed, key: &Bytes) -> usize {
+        let document = self.document(key, 0);
+        let row_bytes = self.update_index(listed, key, document.as_ref());
+        ROW_WEIGHT * row_bytes + document.map_or(0, |document| document.record_bytes)
+    }
+
     pub(super) fn index(&mut self, listed: &Listed) -> Result<&Index, Refusal> {
         self.see(&listed.key()).ok().flatten().ok_or(DAMAGED.into())
     }
@@ -179,11 +186,7 @@ impl WorkingSet {
                     break;
                 }
                 added += 1;
-                let document = self.document(key, 0);
-                bytes += document
-                    .as_ref()
-                    .map_or(0, |document| document.record_bytes);
-                bytes += ROW_WEIGHT * self.update_index(listed, key, document.as_ref());
+                bytes += self.index_in_step(listed, key);
             }
             from = page
                 .next

@@ -9,6 +9,7 @@
 //! | `document.rs`, `text.rs`, `vector.rs` | the values of fields, their words, and 8-bit codes |
 //! | `index/` | the stored trees, and the entries of one document |
 //! | `maintain.rs`, `builds.rs` | updating indexes with each write, and building new ones |
+//! | `convert.rs` | converting the codes of vectors that an older release has stored |
 //! | `query/` | parsing and evaluating queries |
 //! | `admin.rs`, `info.rs`, `results.rs`, `aggregate/` | the commands |
 //! | `rights.rs` | the key patterns of ACL users |
@@ -17,7 +18,8 @@
 //! **Invariants**
 //!
 //! 1. The entries of a document are a function of its record and the definition, not of the time.
-//!    Only the form of a vector's code depends on the feature level at which it was written.
+//!    Only the form of a vector's code and of a wide field depend on the feature level and the free
+//!    memory, and neither changes a result.
 //! 2. An execution that changes a record changes these entries too, so both are in one batch.
 //! 3. A query sees all earlier writes, and nothing that has expired.
 //! 4. A query is complete or fails. That includes an index that is still being built, documents
@@ -29,6 +31,7 @@ mod aggregate;
 mod arguments;
 mod builds;
 mod catalog;
+mod convert;
 mod definition;
 mod document;
 pub(crate) mod index;

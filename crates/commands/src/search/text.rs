@@ -113,6 +113,16 @@ impl Stems {
 pub(super) struct Words(String);
 
 impl Words {
+    /// A phrase of these words, which are in lower case.
+    pub(super) fn of(words: &[String]) -> Words {
+        let mut all = String::from(BOUNDARY);
+        for word in words {
+            all.push_str(word);
+            all.push(BOUNDARY);
+        }
+        Words(all)
+    }
+
     /// A backslash makes the separator behind it part of a word.
     pub(super) fn add(&mut self, text: &[u8], stop_words: &StopWords) {
         let words = &mut self.0;

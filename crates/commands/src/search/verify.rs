@@ -12,7 +12,8 @@ use crate::work::WORK_BYTES_MAX;
 
 impl WorkingSet {
     /// Checks all indexes of the source's catalog, and returns the number of their documents.
-    /// `keys` are all keys of the database, including those that have expired.
+    /// `keys` are all keys of the database, including those that have expired. A wide field counts
+    /// as a difference.
     ///
     /// # Errors
     /// The first difference.

@@ -1,4 +1,4 @@
-//! Adds existing documents to new search indexes, in steps between the commands of clients.
+//! Builds new search indexes and converts old ones, in steps between the commands of clients.
 //!
 //! The sequencer's node submits each step as an ordinary command. Steps are idempotent, so one that
 //! fails or is lost is only submitted again. [`Builds`] chooses the index, and commands learn of
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use mds_commands::Reply;
 use mds_commands::search::{BUILD_STEP, Builds, CATALOG_KEY};
 use mds_exec::Program;
+use mds_types::FeatureLevel;
 use mds_types::database::key_in;
 
 use super::mailbox::{Output, Scope};
@@ -49,12 +50,15 @@ impl Term {
     /// Asks for a step if one is due. Returns the time of the next one.
     pub(super) fn continue_builds(&mut self, cx: &mut Scope<'_>) -> Option<u64> {
         let catalog = match &mut self.indexes {
-            Indexes::Listed(catalog) if catalog.is_building() => catalog,
+            Indexes::Listed(catalog) if catalog.needs_steps(cx.view.level) => catalog,
             _ => return None,
         };
         if cx.now.mono_ns >= self.build_step_ns {
             self.build_step_ns = cx.now.mono_ns + RETRY_NS;
-            if self.builds.choose_turn(catalog, cx.now.mono_ns) {
+            if self
+                .builds
+                .choose_turn(catalog, cx.view.level, cx.now.mono_ns)
+            {
                 cx.output(Output::BuildStep);
             }
         }
@@ -69,7 +73,7 @@ impl Term {
         let Some(catalog) = self
             .indexes
             .catalog()
-            .filter(|catalog| catalog.is_building())
+            .filter(|catalog| catalog.needs_steps(FeatureLevel::KNOWN))
         else {
             self.builds = Builds::default();
             self.build_step_ns = 0;
@@ -81,7 +85,7 @@ impl Term {
             self.builds.note_step(catalog, outcome_of(step));
             self.build_step_ns = 0;
         }
-        self.builds.retain_unbuilt(catalog);
+        self.builds.retain_unfinished(catalog);
         if let Some(reason) = self.builds.stall().filter(|_| !was_stalled) {
             tracing::warn!(reason, "the build of a search index is stalled");
         }

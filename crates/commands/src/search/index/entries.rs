@@ -1,4 +1,8 @@
 //! Computes the entries that a document has in an index.
+//!
+//! A posting needs far more memory than its value, so a node can store documents whose postings it
+//! could not write. A tag or numeric field with that many values is *wide*: only its first value
+//! gets a posting, and a query reads the others from the document.
 
 use bytes::{Bytes, BytesMut};
 use mds_types::FeatureLevel;
@@ -15,6 +19,13 @@ use crate::work::Work;
 
 /// What a term counts for, in bytes of [`Work`].
 const TERM_BYTES: usize = 128;
+
+/// The spare memory for each posting of a field. A posting takes about a quarter of it. The rest is
+/// for other fields, and for deleting the document when less is free.
+const MEMORY_PER_POSTING: usize = 1024;
+
+/// The spare memory is measured each time a field has got so many more postings.
+const POSTINGS_PER_MEASUREMENT: usize = 1024;
 
 pub(in crate::search) struct Entries {
     /// Its encoded [row](super::row).
@@ -68,6 +79,17 @@ impl Field {
         })
     }
 
+    /// The terms of the tags in a value.
+    pub(in crate::search) fn tag_terms(&self, value: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        self.tags_in(value)
+            .filter(|tag| !tag.is_empty() || self.has(Flag::IndexEmpty))
+            .map(|tag| Class::Value.string(self.id, &tag))
+    }
+
+    pub(in crate::search) fn number_term(&self, number: f64) -> Vec<u8> {
+        Class::Value.integer(self.id, ordered(number))
+    }
+
     /// A tag as it is stored.
     pub(in crate::search) fn normalised_tag(&self, tag: &[u8]) -> Vec<u8> {
         if self.has(Flag::CaseSensitive) {
@@ -98,6 +120,8 @@ impl Entries {
             level,
             work,
             terms: Vec::new(),
+            field_start: 0,
+            is_wide: false,
             columns: BytesMut::new(),
             codes: vec![Vec::new(); definition.fields.len()],
         };
@@ -131,12 +155,18 @@ struct Builder<'a> {
     level: FeatureLevel,
     work: &'a Work,
     terms: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The position of the first term of the current field.
+    field_start: usize,
+    /// The current field is wide.
+    is_wide: bool,
     columns: BytesMut,
     codes: Vec<Vec<u8>>,
 }
 
 impl Builder<'_> {
     fn add_field(&mut self, field: &Field) -> Result<(), Refusal> {
+        self.field_start = self.terms.len();
+        self.is_wide = false;
         match field.kind {
             Kind::Tag { .. } => self.add_tags(field)?,
             Kind::Text { .. } => self.add_texts(field)?,
@@ -161,13 +191,29 @@ impl Builder<'_> {
         self.work.spend(TERM_BYTES)
     }
 
+    /// Adds the term of a tag or a number, unless the field is wide.
+    fn add_value(&mut self, field: &Field, term: Vec<u8>) -> Result<(), Refusal> {
+        if self.is_wide {
+            return Ok(());
+        }
+        let count = self.terms.len() - self.field_start + 1;
+        self.is_wide = count.is_multiple_of(POSTINGS_PER_MEASUREMENT)
+            && self.level >= FeatureLevel::WIDE_FIELDS
+            && count > self.work.spare_memory() / MEMORY_PER_POSTING;
+        if self.is_wide {
+            self.terms.truncate(self.field_start + 1);
+            return self.add_term(field, Class::Wide.term(field.id), Vec::new());
+        }
+        self.add_term(field, term, Vec::new())
+    }
+
     fn add_column(&mut self, word_count: usize, first: &[&[u8]]) {
         put_number(&mut self.columns, word_count as u64);
         put_part(&mut self.columns, &first.concat());
     }
 
-    fn add_string_column(&mut self, word_count: usize, strings: &[Bytes]) {
-        match strings.first() {
+    fn add_string_column(&mut self, word_count: usize, first: Option<&Bytes>) {
+        match first {
             None => self.add_column(word_count, &[]),
             Some(first) if first.len() > SHORT_BYTES_MAX => {
                 self.add_column(word_count, &[&[LONG_STRING]])
@@ -177,45 +223,46 @@ impl Builder<'_> {
     }
 
     fn add_numbers(&mut self, field: &Field) -> Result<(), Refusal> {
-        let numbers = self.document.numbers(field, self.work)?;
-        match numbers.first() {
+        let first = self.document.numbers(field, self.work, |number| {
+            self.add_value(field, field.number_term(number))
+        })?;
+        match first {
             Some(first) => self.add_column(0, &[&[NUMBER], &first.to_le_bytes()]),
             None => self.add_column(0, &[]),
-        }
-        for number in numbers {
-            self.add_term(
-                field,
-                Class::Value.integer(field.id, ordered(number)),
-                Vec::new(),
-            )?;
         }
         Ok(())
     }
 
     fn add_tags(&mut self, field: &Field) -> Result<(), Refusal> {
-        let strings = self.document.strings(field, self.work)?;
-        self.add_string_column(0, &strings);
-        for tag in strings.iter().flat_map(|string| field.tags_in(string)) {
-            if !tag.is_empty() || field.has(Flag::IndexEmpty) {
-                self.add_term(field, Class::Value.string(field.id, &tag), Vec::new())?;
-            }
-        }
+        let first = self.document.strings(field, self.work, |string| {
+            field
+                .tag_terms(string)
+                .try_for_each(|term| self.add_value(field, term))
+        })?;
+        self.add_string_column(0, first.as_ref());
         Ok(())
     }
 
     fn add_texts(&mut self, field: &Field) -> Result<(), Refusal> {
-        let texts = self.document.strings(field, self.work)?;
-        let word_count = texts.iter().map(|text| count_words(text)).sum();
-        self.add_string_column(word_count, &texts);
-        if field.has(Flag::IndexEmpty) && texts.iter().any(Bytes::is_empty) {
+        let mut words = Words::default();
+        let mut word_count = 0;
+        let mut bytes = 0;
+        let mut has_empty = false;
+        let first = self.document.strings(field, self.work, |text| {
+            word_count += count_words(text);
+            bytes += text.len();
+            has_empty |= text.is_empty();
+            if bytes <= SHORT_BYTES_MAX {
+                words.add(text, &self.definition.stop_words);
+            }
+            Ok(())
+        })?;
+        self.add_string_column(word_count, first.as_ref());
+        if has_empty && field.has(Flag::IndexEmpty) {
             self.add_term(field, Class::Value.string(field.id, b""), Vec::new())?;
         }
-        if texts.iter().map(Bytes::len).sum::<usize>() > SHORT_BYTES_MAX {
+        if bytes > SHORT_BYTES_MAX {
             return self.add_term(field, Class::Long.term(field.id), Vec::new());
-        }
-        let mut words = Words::default();
-        for text in &texts {
-            words.add(text, &self.definition.stop_words);
         }
         let mut terms = Vec::new();
         for word in words.iter() {

@@ -43,7 +43,7 @@ pub(crate) struct Index {
     pub(super) vectors: Tree<Appended>,
     pub(super) next_number: u64,
     /// While it is being built, the documents from this key on may be missing. Afterwards it is
-    /// empty, until `FT.DROPINDEX DD` begins.
+    /// empty, until a [conversion](super::convert) or `FT.DROPINDEX DD` begins.
     pub(super) cursor: Bytes,
     /// For each field, the words in all documents.
     pub(super) word_counts: Vec<u64>,

@@ -59,7 +59,7 @@ pub(super) fn encode<T: AsRef<[u8]> + Ord>(
 }
 
 impl Row {
-    pub(super) fn of(mut bytes: Bytes) -> Option<Row> {
+    pub(crate) fn of(mut bytes: Bytes) -> Option<Row> {
         Some(Row {
             key: take_part(&mut bytes)?,
             columns: take_part(&mut bytes)?,

@@ -36,6 +36,8 @@ pub(crate) enum Class {
     Failed = 6,
     /// Not a posting: it maps a key to its document number.
     Name = 7,
+    /// The field is [wide](super::entries): only its first value has a posting.
+    Wide = 8,
 }
 
 impl Class {

@@ -98,7 +98,9 @@ impl Evaluator<'_, '_> {
             Node::All(parts) => costs(parts)?.into_iter().min().unwrap_or(usize::MAX),
             Node::Any(parts) => costs(parts)?.into_iter().fold(0, usize::saturating_add),
             Node::Weighted(_, inner) => self.cost(inner)?,
-            Node::Terms(terms) | Node::TagFragment(.., terms) => self.view.count_postings(terms)?,
+            Node::Terms(terms) | Node::Values(_, terms) | Node::TagFragment(.., terms) => {
+                self.view.count_postings(terms)?
+            }
             Node::Text(clause) => {
                 self.count_short(clause)?
                     + POSTINGS_PER_TEXT * self.view.count_postings(&clause.long)?
@@ -147,6 +149,7 @@ impl Evaluator<'_, '_> {
             Node::Optional(inner) => self.evaluate(inner, within, weight).map(|_| within.clone()),
             Node::Weighted(factor, inner) => self.evaluate(inner, within, weight * factor),
             Node::Terms(terms) => self.view.having(terms, within),
+            Node::Values(field, terms) => self.view.having_value(field, terms, within),
             Node::TagFragment(field, fragment, terms) => {
                 self.tag_fragment(field, fragment, terms, within)
             }
@@ -178,27 +181,25 @@ impl Evaluator<'_, '_> {
     ) -> Result<Matches, Refusal> {
         let view = &mut *self.view;
         let mut found = Vec::new();
-        let mut with_long_tags = Vec::new();
+        let mut to_read = view.wide(field, within)?;
         view.postings(
             terms,
             within,
             &mut |number, term, _| match string_in(term) {
                 Some(tag) => found.extend(fragment.is_in(&tag).then_some(number)),
-                None => with_long_tags.push(number),
+                None => to_read.push(number),
             },
         )?;
-        for number in with_long_tags {
+        for number in to_read {
             let Some(document) = view.document(&view.row(number)?)? else {
                 continue;
             };
-            let values = document.strings(field, view.work)?;
-            if values
-                .iter()
-                .flat_map(|value| field.tags_in(value))
-                .any(|tag| fragment.is_in(&tag))
-            {
-                found.push(number);
-            }
+            let mut is_match = false;
+            document.strings(field, view.work, |value| {
+                is_match |= field.tags_in(value).any(|tag| fragment.is_in(&tag));
+                Ok(())
+            })?;
+            found.extend(is_match.then_some(number));
         }
         Ok(Matches::of(found))
     }
@@ -256,10 +257,11 @@ impl Evaluator<'_, '_> {
         if *word_count == 0
             && let Some(document) = view.document(&view.row(number)?)?
         {
-            for text in document.strings(clause.field, view.work)? {
-                words.add(&text, &view.definition.stop_words);
-                *word_count += count_words(&text);
-            }
+            document.strings(clause.field, view.work, |text| {
+                words.add(text, &view.definition.stop_words);
+                *word_count += count_words(text);
+                Ok(())
+            })?;
         }
         let stems = (!clause.field.has(Flag::NoStem)).then_some(&mut self.stems);
         let count = clause.pattern.count_in(words, stems, view.work)?;

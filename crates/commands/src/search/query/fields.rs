@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::parse::{NO_EMPTY, Parser, check_prefix, literal};
+use super::tokens::Dialect;
 use super::{Node, RESULTS_MAX, Terms, VectorClause};
 use crate::scanner::{Comparison, unescaped};
 use crate::search::definition::{Field, Flag, Kind};
@@ -37,7 +38,7 @@ fn number(text: &[u8]) -> Result<f64, Refusal> {
 
 /// The documents with a number in one of these ranges of [`ordered`] numbers.
 fn numbers<'a>(
-    field: &Field,
+    field: &'a Field,
     ranges: impl IntoIterator<Item = Range<u64>>,
 ) -> Result<Node<'a>, Refusal> {
     let Kind::Numeric = field.kind else {
@@ -46,11 +47,11 @@ fn numbers<'a>(
     let ranges = ranges
         .into_iter()
         .map(|range| Class::Value.integers(field.id, range));
-    Ok(Node::Terms(Terms::of(ranges.collect())))
+    Ok(Node::Values(field, Terms::of(ranges.collect())))
 }
 
 /// A `(` before a bound excludes it.
-pub(super) fn between<'a>(field: &Field, min: &[u8], max: &[u8]) -> Result<Node<'a>, Refusal> {
+pub(super) fn between<'a>(field: &'a Field, min: &[u8], max: &[u8]) -> Result<Node<'a>, Refusal> {
     let start = match min.strip_prefix(b"(") {
         Some(excluded) => ordered(number(excluded)?) + 1,
         None => ordered(number(min)?),
@@ -121,7 +122,7 @@ impl<'a> Parser<'a> {
         self.input.expect("}")?;
         ranges.sort_unstable_by(|left, right| left.start.cmp(&right.start));
         ranges.dedup();
-        clauses.push(Node::Terms(Terms::of(ranges)));
+        clauses.push(Node::Values(field, Terms::of(ranges)));
         Ok(Node::Any(clauses))
     }
 
@@ -129,7 +130,11 @@ impl<'a> Parser<'a> {
         if let Some(value) = self.parameter()? {
             return Ok(literal(value));
         }
+        let has_apostrophe = self.input.rest.trim_start().starts_with('\'');
         if let Some(quoted) = self.input.quoted()? {
+            if has_apostrophe && self.options.dialect == Dialect::One {
+                self.check_escapes(quoted)?;
+            }
             return Ok(unescaped(quoted).into_bytes());
         }
         if self.input.take("w'") {
@@ -149,13 +154,28 @@ impl<'a> Parser<'a> {
         if length == 0 {
             return Err(self.input.expected("a tag"));
         }
+        self.check_escapes(&start[..length])?;
         Ok(unescaped(&start[..length]).into_bytes())
+    }
+
+    /// Refuses a tag that Redis would take for another: it joins the words by single spaces.
+    fn check_escapes(&self, tag: &str) -> Result<(), Refusal> {
+        let words = self.options.dialect.plain_words(tag).unwrap_or_default();
+        if words.is_empty() || words.join(" ") == tag {
+            return Ok(());
+        }
+        let tag = shown(tag.as_bytes());
+        Err(format!(
+            "ERR Syntax error: the tag `{tag}` needs a backslash before each punctuation mark \
+             and space"
+        )
+        .into())
     }
 
     /// What follows `@field >=` and the like.
     pub(super) fn compared(
         &mut self,
-        field: &Field,
+        field: &'a Field,
         comparison: Comparison,
     ) -> Result<Node<'a>, Refusal> {
         let value = ordered(number(self.value()?)?);

@@ -9,6 +9,7 @@ pub(super) mod options;
 mod parse;
 mod tokens;
 pub(super) mod view;
+mod wide;
 
 use std::cell::OnceCell;
 use std::ops::Range;
@@ -39,6 +40,8 @@ enum Node<'a> {
     Optional(Box<Node<'a>>),
     Weighted(f64, Box<Node<'a>>),
     Terms(Terms),
+    /// Tags or numbers of a field.
+    Values(&'a Field, Terms),
     /// A part of a tag, with all terms of its field.
     TagFragment(&'a Field, Fragment, Terms),
     Text(TextClause<'a>),
@@ -56,6 +59,12 @@ struct Terms {
 impl Terms {
     fn of_field(field: &Field) -> Terms {
         Terms::of(vec![starting_with(Class::Value.term(field.id))])
+    }
+
+    fn contains(&self, term: &[u8]) -> bool {
+        self.ranges
+            .iter()
+            .any(|range| (&range.start[..]..&range.end[..]).contains(&term))
     }
 
     fn of(ranges: Vec<Range<Vec<u8>>>) -> Terms {

@@ -50,11 +50,13 @@ type Scope<'s, 'a> = &'s [&'a Field];
 pub(super) struct Parser<'a> {
     pub(super) input: Scanner<'a>,
     definition: &'a Definition,
-    options: &'a QueryOptions<'a>,
+    pub(super) options: &'a QueryOptions<'a>,
     work: &'a Work,
     /// Words are not stemmed here. As in Redis, that includes `-`, `~` and the filter of `KNN`.
     is_verbatim: bool,
     has_stemmed: bool,
+    /// How often the query has named a field so far.
+    fields_named: usize,
 }
 
 pub(super) fn parse<'a>(
@@ -72,6 +74,7 @@ pub(super) fn parse<'a>(
         work,
         is_verbatim: options.is_verbatim,
         has_stemmed: false,
+        fields_named: 0,
     };
     let start = parser.input.rest;
     let mut filter = parser.filter()?;
@@ -83,7 +86,9 @@ pub(super) fn parse<'a>(
         filter = parser.filter()?;
         parser.input.expect("=>")?;
     }
-    let mut filters = vec![filter];
+    // Stop words alone match nothing, but do not restrict `KNN`.
+    let nothing = (!has_knn).then(|| Node::Any(Vec::new()));
+    let mut filters = Vec::from_iter(filter.or(nothing));
     let nearest = has_knn.then(|| parser.nearest()).transpose()?;
     parser.input.expect_end()?;
     for [name, min, max] in &options.ranges {
@@ -131,12 +136,11 @@ pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Refusal> {
 }
 
 impl<'a> Parser<'a> {
-    fn filter(&mut self) -> Result<Node<'a>, Refusal> {
-        let nothing = Node::Any(Vec::new());
+    fn filter(&mut self) -> Parsed<'a> {
         if self.peek() == Token::End && self.input.rest.is_empty() {
-            return Ok(nothing);
+            return Ok(None);
         }
-        Ok(self.group(&[])?.unwrap_or(nothing))
+        self.group(&[])
     }
 
     /// Skips the separators before the next token.
@@ -151,14 +155,38 @@ impl<'a> Parser<'a> {
         self.peek() == token && self.input.next_char().is_some()
     }
 
+    /// As in Redis' dialect 2, `x | y | z @field:...` means `(x | y | z) @field:...`, although the
+    /// field of `x | y @field:...` belongs to `y`.
     fn group(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
-        self.union(|parser| parser.sequence(scope, Operator::Group))
+        let fields_before = self.fields_named;
+        let mut alternatives = Vec::new();
+        for position in 0.. {
+            let operator = if position >= 2 && self.fields_named == fields_before {
+                Operator::TextUnion
+            } else {
+                Operator::Group
+            };
+            let mut alternative = self.sequence(scope, operator)?;
+            if self.peek() == Token::At {
+                if self.fields_named == fields_before {
+                    alternatives.extend(alternative);
+                    alternative = joined(std::mem::take(&mut alternatives), Node::Any);
+                }
+                let rest = self.sequence(scope, Operator::Group)?;
+                alternative = joined(alternative.into_iter().chain(rest).collect(), Node::All);
+            }
+            alternatives.extend(alternative);
+            if !self.take(Token::Bar) {
+                break;
+            }
+        }
+        Ok(joined(alternatives, Node::Any))
     }
 
-    fn union(&mut self, alternative: impl Fn(&mut Self) -> Parsed<'a>) -> Parsed<'a> {
-        let mut alternatives = Vec::from_iter(alternative(self)?);
+    fn union(&mut self, scope: Scope<'_, 'a>) -> Parsed<'a> {
+        let mut alternatives = Vec::from_iter(self.factor(scope)?);
         while self.take(Token::Bar) {
-            alternatives.extend(alternative(self)?);
+            alternatives.extend(self.factor(scope)?);
         }
         Ok(joined(alternatives, Node::Any))
     }
@@ -168,7 +196,7 @@ impl<'a> Parser<'a> {
         let mut parts = Vec::new();
         loop {
             let part = match dialect {
-                Dialect::One => self.union(|parser| parser.factor(scope))?,
+                Dialect::One => self.union(scope)?,
                 Dialect::Two => self.factor(scope)?,
             };
             match part {
@@ -310,6 +338,7 @@ impl<'a> Parser<'a> {
 
     pub(super) fn field(&mut self) -> Result<&'a Field, Refusal> {
         self.input.expect("@")?;
+        self.fields_named += 1;
         let name = self.word();
         self.field_named(name.as_bytes())
     }
@@ -402,8 +431,15 @@ impl<'a> Parser<'a> {
             check_prefix(prefix.as_bytes())?;
             return self.text(scope, &Pattern::Prefix(prefix));
         }
-        let mut words = Words::default();
-        words.add(text.as_bytes(), &self.definition.stop_words);
+        let dialect = self.options.dialect;
+        let words = dialect
+            .phrase_words(text)
+            .into_iter()
+            .map(|word| lowercase(&String::from_utf8_lossy(&literal(word.as_bytes()))));
+        // Dialect 2 looks for the stop words too, which no document has.
+        let is_kept =
+            |word: &String| dialect == Dialect::Two || !self.definition.stop_words.contains(word);
+        let words = Words::of(&Vec::from_iter(words.filter(is_kept)));
         let pattern = match words.iter().count() {
             // Leaving it out would widen the query.
             0 => return Ok(Some(Node::Any(Vec::new()))),

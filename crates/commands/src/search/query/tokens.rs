@@ -24,6 +24,8 @@ pub(super) enum Token {
     Minus,
     Tilde,
     Bar,
+    /// The `@` before the name of a field.
+    At,
     /// `)`, `=>`, or the end of the query.
     End,
     Other,
@@ -34,6 +36,8 @@ pub(super) enum Token {
 pub(super) enum Operator {
     /// Parentheses, an alternative of dialect 2, or the whole query.
     Group,
+    /// The third or a later alternative of dialect 2, if none before it names a field.
+    TextUnion,
     Not,
     Optional,
     Field,
@@ -45,6 +49,7 @@ impl Dialect {
         match (self, operator) {
             _ if matches!(next, Token::End | Token::Bar) => false,
             (_, Operator::Group) => true,
+            (_, Operator::TextUnion) => next != Token::At,
             (Dialect::One, Operator::Not) => {
                 !matches!(next, Token::Minus | Token::Tilde | Token::Quote)
             }
@@ -83,9 +88,40 @@ impl Dialect {
             [b'-', ..] => Token::Minus,
             [b'~', ..] => Token::Tilde,
             [b'|', ..] => Token::Bar,
-            [first, ..] if b"$%(:;@[]{}".contains(first) => Token::Other,
+            [b'@', ..] => Token::At,
+            [first, ..] if b"$%(:;[]{}".contains(first) => Token::Other,
             _ => return None,
         })
+    }
+
+    /// The words and numbers of a text, with their escapes. `None` if it has other tokens.
+    pub(super) fn plain_words(self, mut text: &str) -> Option<Vec<&str>> {
+        let mut words = Vec::new();
+        loop {
+            let (word, rest) = match self.next_token(text) {
+                (_, "") => return Some(words),
+                (Token::Word | Token::Number, start) => self.split_word(start),
+                _ => return None,
+            };
+            words.push(word);
+            text = rest;
+        }
+    }
+
+    /// The words of a phrase, with their escapes. Dialect 1 reads a number as it does elsewhere.
+    pub(super) fn phrase_words(self, text: &str) -> Vec<&str> {
+        if self == Dialect::One
+            && let Some(words) = self.plain_words(text)
+        {
+            return words;
+        }
+        let mut is_escaped = false;
+        let ends_word = |letter: char| {
+            let was_escaped = is_escaped;
+            is_escaped = !was_escaped && letter == '\\';
+            !was_escaped && !is_escaped && letter != '$' && is_separator(letter)
+        };
+        Vec::from_iter(text.split(ends_word).filter(|word| !word.is_empty()))
     }
 
     /// The longest word or number at the start of a text, with its escapes, and the rest.

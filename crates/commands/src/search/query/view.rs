@@ -3,7 +3,7 @@
 //! Expired keys stay in the index until garbage collection deletes them, so the view leaves them
 //! out. A hash with an expired field is indexed again, in the view's own copy.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -47,6 +47,8 @@ pub(in crate::search) struct View<'a> {
     is_incomplete: Cell<bool>,
     /// The first rows that it has read. A selective query needs each for several of its steps.
     rows: RefCell<FxHashMap<u64, Row>>,
+    /// Whether any document has a wide field, once that was looked up.
+    pub(super) has_wide_fields: OnceCell<bool>,
 }
 
 /// A value to sort or group by.
@@ -123,6 +125,7 @@ impl<'a> View<'a> {
             work,
             is_incomplete: Cell::new(false),
             rows: RefCell::default(),
+            has_wide_fields: OnceCell::new(),
         };
         let expiries_and_failures = Class::Expiry.term(0)..Class::Failed.term(1);
         if view.places(&expiries_and_failures)?.is_empty() {
@@ -221,7 +224,7 @@ impl<'a> View<'a> {
             First::Number(number) => return Ok(Some(Scalar::Number(number))),
             First::String(string) => Some(string),
             First::LongString => match self.document(row)? {
-                Some(document) => document.strings(field, self.work)?.into_iter().next(),
+                Some(document) => document.strings(field, self.work, |_| Ok(()))?,
                 None => None,
             },
         };
@@ -271,11 +274,7 @@ impl<'a> View<'a> {
             for number in numbers {
                 for (term, value) in self.row(*number)?.terms() {
                     self.work.spend(POSTING_BYTES / 4 * terms.ranges.len())?;
-                    if terms
-                        .ranges
-                        .iter()
-                        .any(|range| (&range.start[..]..&range.end[..]).contains(&term))
-                    {
+                    if terms.contains(term) {
                         visit(*number, term, Occurrences::of(value));
                     }
                 }

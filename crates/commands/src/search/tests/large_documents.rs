@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use mds_types::FeatureLevel;
+
 use super::{Database, words};
 use crate::{PageCache, Reply};
 
@@ -103,14 +105,68 @@ fn the_documents_of_the_results_may_exceed_the_work_of_a_query() {
     database.execute(|db| {
         // The copies share their memory.
         let value = db.value(&"k".into()).cloned();
-        for number in 1..1_500 {
+        for number in 1..3_500 {
             db.replace(&format!("k{number}").into(), value.clone());
         }
     });
-    for options in ["RETURN 1 id LIMIT 0 1500", "LIMIT 0 600"] {
+    for options in ["RETURN 1 id LIMIT 0 3500", "LIMIT 0 2000"] {
         let reply = database.run(&words(&format!("FT.SEARCH i * {options}")));
         assert!(matches!(reply, Reply::Shaped(..)), "{options}");
     }
-    let reply = database.run(&words("FT.SEARCH i * LIMIT 0 1500"));
-    assert!(matches!(reply, Reply::Error(why) if why.contains("1024 MiB")));
+    let reply = database.run(&words("FT.SEARCH i * LIMIT 0 3500"));
+    assert!(matches!(reply, Reply::Error(why) if why.contains("3584 MiB")));
+}
+
+/// Stores a document with so many tags and numbers while little memory is free, and a small one.
+fn with_many_values(count: usize, level: FeatureLevel) -> Database {
+    let mut database = Database {
+        level: Some(level),
+        ..Database::default()
+    };
+    database.ask("FT.CREATE i ON JSON SCHEMA $.g[*] AS g TAG $.n AS n NUMERIC");
+    let numbers = Vec::from_iter(0..count);
+    let tags = Vec::from_iter(numbers.iter().map(|number| format!("T{number}")));
+    database.execute(|db| {
+        db.limit_memory(&PageCache::new(0).with_free_memory(Arc::new(|| 2_000_000)));
+        let set = format!(r#"JSON.SET k $ `{{"g":{tags:?},"n":{numbers:?}}}`"#);
+        db.run(&words(&set)).unwrap();
+    });
+    database.ask(r#"JSON.SET small $ {"g":["t5"],"n":5}"#);
+    database
+}
+
+fn postings_of(database: &mut Database) -> usize {
+    database.execute(|db| {
+        let listed = db.listed(b"i").unwrap().unwrap();
+        db.index(&listed).unwrap().terms.len()
+    })
+}
+
+#[test]
+fn values_whose_postings_would_not_fit_into_memory_are_found_in_the_document() {
+    let mut databases = [
+        with_many_values(1_500, FeatureLevel::KNOWN),
+        with_many_values(15_000, FeatureLevel::KNOWN),
+        with_many_values(1_500, FeatureLevel::JSON_AND_SEARCH),
+    ];
+    assert_eq!(databases.each_mut().map(postings_of), [8, 8, 3_004]);
+    for database in &mut databases {
+        for (query, expected) in [
+            ("@g:{t5}", "[2 k small]"),
+            ("@g:{t0}", "[1 k]"),
+            ("@g:{x}", "[0]"),
+            ("`@g:{t149*} @g:{*499} @n:[1499 1499]`", "[1 k]"),
+            ("`-@n:[6 7]`", "[1 small]"),
+            ("`@n:[0.1 0.9]`", "[0]"),
+            ("* SORTBY n LIMIT 0 1", "[2 k]"),
+        ] {
+            assert_eq!(
+                database.ask(&format!("FT.SEARCH i {query} NOCONTENT")),
+                expected,
+                "{query}"
+            );
+        }
+        database.ask("DEL k");
+        assert_eq!(database.verify(), Ok(1));
+    }
 }

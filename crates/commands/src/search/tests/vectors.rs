@@ -5,6 +5,8 @@ use mds_types::FeatureLevel;
 use mds_types::random::SplitMix64;
 
 use super::{Database, words};
+use crate::Source;
+use crate::search::BUILD_STEP;
 use crate::search::vector::{DIMENSIONS_MAX, Metric, Probe, integer_dot, portable_dot, put_code};
 use crate::tests::show;
 
@@ -97,6 +99,70 @@ fn a_large_component_does_not_make_a_query_read_most_documents() {
         assert_eq!(old.0, new.0);
         assert!(3 * new.1 < old.1, "{old:?} {new:?}");
     }
+}
+
+#[test]
+fn an_older_index_is_converted_in_steps_and_answers_meanwhile() {
+    let random = &mut SplitMix64::new(4);
+    let mut with_vector = |command: &str| {
+        let mut vector = vector(random, 64, 0.0, 1.0);
+        vector[7] = -40.0;
+        [words(command), vec![blob(&vector)]].concat()
+    };
+    let query = with_vector("FT.SEARCH i `*=>[KNN 3 @v $v]` NOCONTENT PARAMS 2 v");
+    let writes = Vec::from_iter((0..300).map(|number| with_vector(&format!("HSET {number} v"))));
+    let [mut old, mut new] = [FeatureLevel::JSON_AND_SEARCH, FeatureLevel::KNOWN].map(|level| {
+        let mut database = Database {
+            level: Some(level),
+            ..Database::default()
+        };
+        database.ask("FT.CREATE i SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 64 DISTANCE_METRIC L2");
+        database.execute(|db| {
+            for write in &writes {
+                db.run(write).unwrap();
+            }
+        });
+        assert!(!database.records.catalog().unwrap().needs_steps(level));
+        database
+    });
+    assert!(
+        old.records
+            .catalog()
+            .unwrap()
+            .record
+            .starts_with(&[0, 1, 1, 1])
+    );
+    old.level = None;
+    assert_ne!(codes_of(&mut old), codes_of(&mut new));
+    // The first deletion is that of the document at the cursor.
+    for deleted in [172, 299, 0, 1] {
+        assert!(
+            old.records
+                .catalog()
+                .unwrap()
+                .needs_steps(FeatureLevel::KNOWN)
+        );
+        assert_eq!(old.ask(BUILD_STEP), "OK");
+        for command in [&words(&format!("DEL {deleted}")), &query] {
+            assert_eq!(old.run(command), new.run(command));
+        }
+    }
+    assert!(
+        !old.records
+            .catalog()
+            .unwrap()
+            .needs_steps(FeatureLevel::KNOWN)
+    );
+    assert_eq!(codes_of(&mut old), codes_of(&mut new));
+    assert_eq!(old.verify(), Ok(296));
+}
+
+fn codes_of(database: &mut Database) -> Vec<Bytes> {
+    database.execute(|db| {
+        let listed = db.listed(b"i").unwrap().unwrap();
+        let vectors = &db.index(&listed).unwrap().vectors;
+        vectors.iter().map(|pair| pair.value.clone()).collect()
+    })
 }
 
 #[test]

@@ -38,8 +38,6 @@ pub(super) enum Selector {
     Wildcard,
     /// It tests the children of an array or an object, and any other value itself.
     Filter(Condition<Operand>),
-    /// A filter behind another. As in Redis, it tests the same values again.
-    Test(Condition<Operand>),
 }
 
 impl Selector {
@@ -133,7 +131,7 @@ struct Parser {
 
 impl Parser {
     fn segments(&mut self, input: &mut Scanner<'_>) -> Result<Vec<Segment>, Refusal> {
-        let mut segments = Vec::<Segment>::new();
+        let mut segments = Vec::new();
         loop {
             let is_recursive = input.take("..");
             if !is_recursive && !input.take(".") && input.peek() != Some('[') {
@@ -145,18 +143,7 @@ impl Parser {
                     format!("ERR a JSON path may have at most {SEGMENTS_MAX} segments").into(),
                 );
             }
-            let mut selectors = self.selectors(input)?;
-            let previous = segments
-                .last()
-                .filter(|_| !is_recursive)
-                .map(|last| &last.selectors[..]);
-            if let (
-                Some([Selector::Filter(_) | Selector::Test(_)]),
-                [Selector::Filter(condition)],
-            ) = (previous, &selectors[..])
-            {
-                selectors = vec![Selector::Test(condition.clone())];
-            }
+            let selectors = self.selectors(input)?;
             segments.push(Segment {
                 is_recursive,
                 selectors,

@@ -32,12 +32,21 @@ impl Path {
         document: &'a Outline,
         work: &Work,
     ) -> Result<Vec<Match<'a>>, Refusal> {
-        let walk = Walk {
-            document,
-            work,
-            absolute_operands: RefCell::default(),
+        Walk::new(document, work).select(&self.segments, document.root())
+    }
+
+    /// Visits its matches in that order, without keeping them.
+    pub(crate) fn for_each<'a>(
+        &self,
+        document: &'a Outline,
+        work: &Work,
+        mut visit: impl FnMut(Text<'a>) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let mut progress = Progress {
+            on_match: &mut |value, _| visit(value),
+            positions: Vec::new(),
         };
-        walk.select(&self.segments, document.root())
+        Walk::new(document, work).visit(&self.segments, document.root(), &mut progress)
     }
 }
 
@@ -48,10 +57,12 @@ struct Walk<'a, 'w> {
     absolute_operands: RefCell<FxHashMap<*const Segment, Option<Text<'a>>>>,
 }
 
-/// The matches so far, and the way to the value that is being visited.
-#[derive(Default)]
-struct Progress<'a> {
-    matches: Vec<Match<'a>>,
+/// Takes a match and its positions.
+type OnMatch<'a, 'm> = &'m mut dyn FnMut(Text<'a>, &[usize]) -> Result<(), Refusal>;
+
+/// Where the matches go, and the way to the value that is being visited.
+struct Progress<'a, 'm> {
+    on_match: OnMatch<'a, 'm>,
     positions: Vec<usize>,
 }
 
@@ -71,25 +82,39 @@ fn position_in(elements: &Children<'_, '_>, index: i64) -> Result<Option<usize>,
     Ok(usize::try_from(base as i64 + index).ok())
 }
 
-impl<'a> Walk<'a, '_> {
+impl<'a, 'w> Walk<'a, 'w> {
+    fn new(document: &'a Outline, work: &'w Work) -> Self {
+        Walk {
+            document,
+            work,
+            absolute_operands: RefCell::default(),
+        }
+    }
+
     fn select(&self, segments: &[Segment], value: Text<'a>) -> Result<Vec<Match<'a>>, Refusal> {
-        let mut progress = Progress::default();
+        let mut matches = Vec::new();
+        let mut progress = Progress {
+            on_match: &mut |value, positions| {
+                let positions = positions.to_vec();
+                matches.push(Match { value, positions });
+                Ok(())
+            },
+            positions: Vec::new(),
+        };
         self.visit(segments, value, &mut progress)?;
-        Ok(progress.matches)
+        Ok(matches)
     }
 
     fn visit(
         &self,
         segments: &[Segment],
         value: Text<'a>,
-        progress: &mut Progress<'a>,
+        progress: &mut Progress<'a, '_>,
     ) -> Result<(), Refusal> {
         let Some((segment, rest)) = segments.split_first() else {
-            let positions = progress.positions.clone();
             self.work
-                .spend(MATCH_BYTES + VISIT_BYTES * positions.len())?;
-            progress.matches.push(Match { value, positions });
-            return Ok(());
+                .spend(MATCH_BYTES + VISIT_BYTES * progress.positions.len())?;
+            return (progress.on_match)(value, &progress.positions);
         };
         // The walk through all descendants is a loop, so the stack grows only with the path.
         let mut ancestors = Vec::new();
@@ -131,7 +156,7 @@ impl<'a> Walk<'a, '_> {
         selector: &Selector,
         children: &Children<'a, '_>,
         rest: &[Segment],
-        progress: &mut Progress<'a>,
+        progress: &mut Progress<'a, '_>,
     ) -> Result<(), Refusal> {
         self.work.spend(VISIT_BYTES)?;
         let parent = children.parent;
@@ -147,9 +172,7 @@ impl<'a> Walk<'a, '_> {
             (Selector::Wildcard | Selector::Filter(_), Type::Array | Type::Object) => {
                 (0..usize::MAX).step_by(1)
             }
-            (Selector::Test(condition) | Selector::Filter(condition), _)
-                if self.holds(condition, parent)? =>
-            {
+            (Selector::Filter(condition), _) if self.holds(condition, parent)? => {
                 return self.visit(rest, parent, progress);
             }
             _ => return Ok(()),
