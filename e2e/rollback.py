@@ -4,8 +4,8 @@
     python3 e2e/rollback.py OLD NEW [--seconds 8]
 
 OLD and NEW are binaries `mydatastore`; NEW has to support a higher feature level. The steps are those of
-docs/upgrades.md, one node at a time: upgrade with `feature_level_max` at the level in force, roll back, upgrade
-again, remove the setting. Clients write and read all the time, as in upgrade.py, and after each step collections,
+docs/upgrades.md, one node at a time: hold the level, upgrade, roll back, upgrade
+again, release the level. Clients write and read all the time, as in upgrade.py, and after each step collections,
 transactions and expiries are written and all earlier ones are read. In the end the level has risen, and OLD is
 refused. Needs nothing but Python.
 """
@@ -74,14 +74,17 @@ def wrong_after(node: Node, steps: int) -> list[str]:
     return [f"{words} is {read} at node-{node.number}, not {reply}" for words, read, reply in found if read != reply]
 
 
-def roll(nodes: list[Node], binary: Path, level_max: int | None) -> None:
+def command(binary: Path, node: Node, *words: str) -> None:
+    address = f"127.0.0.1:{node.http_port}"
+    subprocess.run([str(binary), *words, "--node", address], check=True, stdout=subprocess.DEVNULL)
+
+
+def roll(nodes: list[Node], binary: Path, command_line: Path) -> None:
     """Restarts one node after the other."""
-    os.environ.pop(SETTING, None)
-    if level_max is not None:
-        os.environ[SETTING] = str(level_max)
     for node in nodes:
         node.stop()
         node.start(binary)
+        command(command_line, node, "status", "--wait", "--timeout", "2m")
         wait_for(f"node-{node.number} is back and has all writes", lambda: settled(nodes))
 
 
@@ -103,19 +106,17 @@ def try_all(nodes: list[Node], old: Path, new: Path, load_s: float, is_over: thr
         client.start()
     write_step(nodes[0], 0)
     failures: list[str] = []
-    steps = [
-        ("upgraded", new, held),
-        ("rolled back", old, held),
-        ("upgraded again", new, held),
-        ("released", new, None),
-    ]
-    for step, (what, binary, level_max) in enumerate(steps, start=1):
-        roll(nodes, binary, level_max)
-        if level_max is None:
+    command(new, nodes[0], "level", "hold")
+    steps = [("upgraded", new), ("rolled back", old), ("upgraded again", new), ("released", None)]
+    for step, (what, binary) in enumerate(steps, start=1):
+        if binary is not None:
+            roll(nodes, binary, command_line=new)
+        else:
+            command(new, nodes[0], "level", "release")
             wait_for("the level rises (does NEW support a higher one?)", lambda: min(levels(nodes)) > held)
         write_step(nodes[step % NODES], step)
         time.sleep(max(load_s, OFFER_S))
-        if level_max is not None and levels(nodes) != {held}:
+        if binary is not None and levels(nodes) != {held}:
             failures.append(f"{what}: the level is {levels(nodes)}, not {held}")
         failures += [f"{what}: {wrong}" for node in nodes for wrong in wrong_after(node, step + 1)]
         print(f"{what}: feature level {max(levels(nodes))}", flush=True)

@@ -20,9 +20,11 @@
 mod backlog;
 mod cluster;
 mod databases;
+mod epoch_times;
 mod findings;
 mod health;
 mod layout;
+mod readings;
 mod regions;
 mod report;
 mod restart;
@@ -40,11 +42,13 @@ pub use backlog::{BacklogReading, BacklogTrend, CompactionReport};
 pub use databases::{
     DatabaseOutlook, DatabaseReport, database_names, databases_after_loss, inconsistent_without,
 };
+pub use epoch_times::EpochTimes;
 pub use health::{
     Advice, DataLoss, Finding, Health, Level, NodeHealth, NodeState, Operation, Partitions,
     RegionHealth, RegionLag, RegionLoss, Restart, RestartAnswer,
 };
 pub use layout::Layout;
+pub use readings::{CoreReadings, ShellReadings, readiness_text};
 pub use report::{Answer, CopyProgress, Disk, LinkState, RedisReplica, Report};
 pub use words::shell_word;
 

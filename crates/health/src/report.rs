@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backlog::CompactionReport;
 use crate::databases::DatabaseReport;
+use crate::words::counted;
 
 /// The result of asking one node for its report.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,6 +52,9 @@ pub enum LinkState {
 pub struct CopyProgress {
     /// The bytes that have come since the ring change or the node started.
     pub bytes: u64,
+    /// Pages of further replicas that a refill has checked for recent writes. They add few bytes.
+    #[serde(default)]
+    pub checked_pages: u64,
     /// An estimate of the bytes that are left.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_left: Option<u64>,
@@ -62,6 +66,10 @@ pub struct CopyProgress {
 impl std::fmt::Display for CopyProgress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} done", mds_units::size_text(self.bytes))?;
+        if self.checked_pages > 0 {
+            let pages = counted(self.checked_pages, "page");
+            write!(f, ", {pages} of other replicas checked")?;
+        }
         let size = self.bytes_left.map(mds_units::size_text);
         let time = self
             .seconds_left

@@ -168,7 +168,7 @@ async fn who(app: &App, headers: &HeaderMap, peer: Option<&Peer>) -> Result<Arc<
     let view = app.database.view();
     let given = headers.get(AUTHORIZATION);
     // Until there are users, such a header was meant for somebody on the way.
-    let given = given.filter(|_| !view.access.users.is_empty());
+    let given = given.filter(|_| view.access.has_users());
     let Some(given) = given else {
         let users = users_of(&view);
         let subject = peer.and_then(|peer| peer.subject.as_ref());

@@ -9,7 +9,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use mds_cluster::{ClusterView, MemberStage, MemberState, RaftRole};
-use mds_node::{Condition, Trouble};
+use mds_node::Trouble;
 use mds_protocol::Placement;
 use mds_types::{ClusterConfig, NodeId, PartitionId, Topology};
 
@@ -87,18 +87,8 @@ pub(super) async fn ready(State(app): Shared, RawQuery(query): RawQuery) -> Resp
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    let reason = reason(&app.database.view(), &condition);
+    let reason = mds_health::readiness_text(&app.database.view(), &condition);
     (status, format!("{reason}\n")).into_response()
-}
-
-/// Whether the node serves as it should, and why (not), in words.
-pub(super) fn reason(view: &ClusterView, condition: &Condition) -> String {
-    match (&view.standing, condition.troubles.is_empty()) {
-        (MemberState::Waiting, true) => {
-            "ready: coordinates requests, but holds no data until it joins the ring".to_owned()
-        }
-        _ => condition.to_string(),
-    }
 }
 
 pub(super) async fn status(State(app): Shared) -> Response {
@@ -108,7 +98,7 @@ pub(super) async fn status(State(app): Shared) -> Response {
         node: member(&view, view.me),
         standing: standing_word(&view.standing).to_owned(),
         ready: condition.is_ready(),
-        reason: reason(&view, &condition),
+        reason: mds_health::readiness_text(&view, &condition),
         cluster: view.cluster.to_string(),
         config: view.config.as_ref().map(cluster_config),
         epoch: view.epoch.0,

@@ -30,6 +30,7 @@ mod workloads;
 mod world;
 
 pub use checks::checkers;
+pub use checks::exemptions::{Exemption, ExemptionTally};
 pub use checks::oracle::Violation;
 pub use coverage::Coverage;
 pub use runs::recipes::Destroyed;

@@ -466,7 +466,13 @@ fn run_many(start: u64, seeds: u64, jobs: Option<NonZeroUsize>, cluster: &Cluste
     print_counts("faults", &coverage.faults.0);
     print_counts("reached", &coverage.reached.0);
     let unmet = (settings.swarm).map_or(0, |swarm| print_pairs(&coverage.pairs, swarm));
+    print!("{}", coverage.exemptions);
+    let overused = coverage.exemptions.overused();
+    if !overused.is_empty() {
+        println!("the batch fails, because too many runs have used {overused:?}");
+    }
     conclude(seeds, failed, &coverage.missing(settings), SEEDS_MIN)
+        && overused.is_empty()
         && (unmet == 0 || seeds < PAIRS_SEEDS_MIN)
 }
 
@@ -671,6 +677,7 @@ fn print_summary(report: &Report) {
     print_counts("operations", &report.endings);
     print_counts("faults", &report.faults.0);
     print_counts("reached", &report.reached.0);
+    println!("exemptions: {:?}", report.exemptions);
     if report.violations.is_empty() {
         println!("all invariants held");
     }

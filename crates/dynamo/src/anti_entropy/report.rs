@@ -44,6 +44,9 @@ pub struct Copying {
     pub records: u64,
     /// Bytes of these.
     pub bytes: u64,
+    /// Pages that further sources of a refill have read. They add few bytes, because only their
+    /// unsettled records are sent.
+    pub checked_pages: u64,
     /// An estimate of the bytes that are still to be read, once the sources have told.
     pub bytes_left: Option<u64>,
     /// The time for those at the rate so far.
@@ -147,6 +150,7 @@ impl AntiEntropy {
         figures.copying = Copying {
             records: stats.streamed - records,
             bytes: stats.streamed_bytes - bytes,
+            checked_pages: self.streams.checked_pages,
             bytes_left: estimate.bytes,
             seconds_left: estimate.seconds,
             ..copying

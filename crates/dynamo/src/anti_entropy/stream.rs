@@ -106,6 +106,8 @@ pub(super) struct Streams {
     windows: BTreeMap<NodeId, Window>,
     runs: Runs,
     pub(super) progress: Progress,
+    /// See [`super::Copying::checked_pages`].
+    pub(super) checked_pages: u64,
     /// When partitions may be looked at again: after a failure, or when the ledger should know.
     not_before_ns: BTreeMap<PartitionId, u64>,
     pub(super) fences: Fences,
@@ -309,6 +311,7 @@ impl AntiEntropy {
         self.drop_copies(|partition, copy| watermark_of(ledger, partition) != Some(copy.watermark));
         if self.streams.copies.is_empty() {
             self.streams.windows.clear();
+            self.streams.checked_pages = 0;
         }
     }
 

@@ -32,7 +32,7 @@ pub(super) fn not_running(cluster: &Cluster) -> Option<Draft> {
                  level {level}."
             ))
             .remedy("finish the upgrade")
-            .advise("Upgrade all nodes, and remove `feature_level_max`.")
+            .advise("Upgrade all nodes, and stop holding the feature level.")
             .command(
                 "Until then, take backups on a schedule:",
                 &format!("backup create {}", shell_word(&location)),

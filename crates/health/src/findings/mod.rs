@@ -4,6 +4,7 @@ mod agreement;
 mod backups;
 mod compaction;
 mod databases;
+mod feature_level;
 mod hosts;
 mod indexes;
 mod loading;
@@ -151,6 +152,7 @@ pub(crate) fn of(
         redundancy::weak_quorums,
         loading::closed_keyspaces,
         indexes::stalled_builds,
+        feature_level::held,
         backups::not_running,
         redis_replica::link,
         hosts::listed_host_missing,

@@ -1,22 +1,16 @@
 //! How far a replica is with its epochs: from its ledger, for people and metrics.
 //!
 //! The ledger knows partitions, of which there may be 16,384; here they are counted, epoch by
-//! epoch, and only the latest epochs are told of. Neither the ledger nor Raft knows the time of
-//! day, so each node notes by its own clock when it saw an epoch begin. What began before this
-//! start of the node has no time.
+//! epoch, and only the latest epochs are told of.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use mds_node::CLOSED_BEHIND;
+use mds_health::EpochTimes;
 use mds_storage::RunInfo;
 use mds_storage::store::{Ledger, PartitionLedger, PartitionState};
 use mds_types::{Epoch, NodeId};
 
 use crate::bodies::PartitionCountsBody;
-
-/// Epochs whose beginning is remembered.
-const TIMES_MAX: usize = 1_024;
 
 /// How far one replica is with its epochs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -106,10 +100,8 @@ pub(super) fn report(
         let of_epoch = runs.iter().filter(|info| info.epoch == counts.epoch);
         counts.index_bytes = of_epoch.map(|info| info.bytes).sum();
     }
-    if report.lag_epochs() > 0 {
-        let since_ms = times.closed_by_ms(report.oldest_unverified());
-        report.lag_ms = since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
-    }
+    let settled = report.settled.unwrap_or(ledger.closed);
+    report.lag_ms = times.lag_ms(settled, ledger.closed, now_ms);
     report
 }
 
@@ -154,60 +146,10 @@ fn count<'a>(
     }
 }
 
-/// When epochs were seen to begin, by this node's clock.
-#[derive(Clone, Default)]
-pub(super) struct EpochTimes(Arc<Mutex<Seen>>);
-
-#[derive(Default)]
-struct Seen {
-    /// The first epoch that was seen, and when.
-    first: Option<(Epoch, u64)>,
-    /// At most [`TIMES_MAX`].
-    began_ms: BTreeMap<Epoch, u64>,
-}
-
-impl EpochTimes {
-    pub(super) fn note(&self, epoch: Epoch, now_ms: u64) {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((first, _)) = seen.first else {
-            // It may have begun long ago.
-            seen.first = (epoch > Epoch(0)).then_some((epoch, now_ms));
-            return;
-        };
-        let last = seen.began_ms.last_key_value().map_or(first, |(it, _)| *it);
-        let next = epoch.0.saturating_sub(TIMES_MAX as u64).max(last.0) + 1;
-        seen.began_ms
-            .extend((next..=epoch.0).map(|began| (Epoch(began), now_ms)));
-        while seen.began_ms.len() > TIMES_MAX {
-            seen.began_ms.pop_first();
-        }
-    }
-
-    fn began_ms(&self, epoch: Epoch) -> Option<u64> {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.began_ms.get(&epoch).copied()
-    }
-
-    /// An epoch is closed when the one that is so far ahead of it begins.
-    fn closed_ms(&self, epoch: Epoch) -> Option<u64> {
-        self.began_ms(Epoch(epoch.0.saturating_add(CLOSED_BEHIND)))
-    }
-
-    /// The earliest time at which an epoch is known to have been closed. `None` if it has closed
-    /// just now: the ledger may show that before the view does.
-    fn closed_by_ms(&self, epoch: Epoch) -> Option<u64> {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let closer = Epoch(epoch.0.saturating_add(CLOSED_BEHIND));
-        let (first, since_ms) = seen.first?;
-        match closer <= first {
-            true => Some(since_ms),
-            false => seen.began_ms.range(closer..).next().map(|(_, at)| *at),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use mds_node::CLOSED_BEHIND;
+
     use super::*;
 
     fn entry(settled: u64, collected: u64, state: PartitionState) -> PartitionLedger {
@@ -265,7 +207,7 @@ mod tests {
 
     #[test]
     fn an_epoch_that_the_ledger_has_closed_before_the_view_has_no_lag() {
-        let times = EpochTimes::default();
+        let mut times = EpochTimes::default();
         times.note(Epoch(1), 100);
         times.note(Epoch(CLOSED_BEHIND), 200);
         let mut ledger = Ledger::new(4);
@@ -276,21 +218,25 @@ mod tests {
 
     #[test]
     fn the_lag_counts_from_when_the_epoch_was_closed_or_from_the_start() {
-        let times = EpochTimes::default();
+        let mut times = EpochTimes::default();
         let ledger = |closed| {
             let mut ledger = Ledger::new(4);
             ledger.closed = Epoch(closed);
             ledger
         };
-        let lag_ms = |closed, now_ms| {
+        let lag_ms = |times: &EpochTimes, closed, now_ms| {
             let epoch = Epoch(closed + CLOSED_BEHIND);
-            report(&ledger(closed), epoch, &[], &times, now_ms, 9).lag_ms
+            report(&ledger(closed), epoch, &[], times, now_ms, 9).lag_ms
         };
-        assert_eq!(lag_ms(0, 99), 0);
+        assert_eq!(lag_ms(&times, 0, 99), 0);
         times.note(Epoch(0), 100);
         times.note(Epoch(3), 200);
-        assert_eq!(lag_ms(1, 250), 50, "closed at some time before the start");
-        let times = EpochTimes::default();
+        assert_eq!(
+            lag_ms(&times, 1, 250),
+            50,
+            "closed at some time before the start"
+        );
+        let mut times = EpochTimes::default();
         times.note(Epoch(2), 100);
         times.note(Epoch(3), 200);
         times.note(Epoch(5), 400);
@@ -304,16 +250,5 @@ mod tests {
         };
         assert_eq!(at(0), (Some(400), None));
         assert_eq!(at(2), (Some(200), Some(400)), "epoch 3");
-    }
-
-    #[test]
-    fn times_are_bounded() {
-        let times = EpochTimes::default();
-        times.note(Epoch(1), 1);
-        times.note(Epoch(1_000_000), 2);
-        times.note(Epoch(1_000_001), 3);
-        assert_eq!(times.0.lock().unwrap().began_ms.len(), TIMES_MAX);
-        assert_eq!(times.began_ms(Epoch(1_000_001)), Some(3));
-        assert_eq!(times.began_ms(Epoch(5)), None);
     }
 }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use mds_cluster::force_new_cluster::Outlook;
 use mds_cluster::state::Blocker;
 use mds_cluster::{ClusterView, RingRequest, TransitionView};
+use mds_health::{Report, ShellReadings};
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::epoch_set::EpochSet;
@@ -76,8 +77,8 @@ pub trait Database: Send + Sync + 'static {
     /// given, says what that would come to.
     fn reform(&self, lost: Option<BTreeSet<NodeId>>) -> Answer<'_, Result<Reformed, AdminError>>;
 
-    /// What this replica holds of the numbered databases. None until the store is open.
-    fn databases(&self) -> Option<Vec<mds_health::DatabaseReport>>;
+    /// This node's input to the cluster's health. `front` has what only the front-end knows.
+    fn report(&self, front: ShellReadings) -> Report;
 
     /// Since when the present stage has waited for this, as far as this node has seen: milliseconds
     /// since 1970. None: it does not wait for it, or has only just begun to.
@@ -105,29 +106,6 @@ pub trait Database: Send + Sync + 'static {
 
     /// Whom this node cannot ask, and since when, milliseconds since 1970.
     fn away(&self) -> Vec<(NodeId, u64)>;
-
-    /// Members at whose address a node of another cluster answers.
-    fn foreign_peers(&self) -> Vec<NodeId> {
-        Vec::new()
-    }
-
-    /// A sentence for each host of `--join` that is no member.
-    fn missing_hosts(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// The peers to which this node has a working connection.
-    fn usable_peers(&self) -> Vec<NodeId>;
-
-    /// An index of Raft's log that this node had applied 5 to 10 s ago.
-    fn raft_overdue(&self) -> u64 {
-        0
-    }
-
-    /// The peers whose answers have been stalling for seconds.
-    fn unstable_peers(&self) -> Vec<NodeId> {
-        Vec::new()
-    }
 
     /// Whether all ports for Redis clients have been opened.
     fn has_open_ports(&self) -> bool {

@@ -1,12 +1,13 @@
 //! The running node as the database behind the HTTP front-end.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mds_cluster::state::Blocker;
 use mds_cluster::{AdminReply, AdminRequest};
 use mds_cluster::{ClusterView, MemberState, RingRequest, TransitionView};
+use mds_health::{CoreReadings, EpochTimes, Report, ShellReadings};
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Outcome, Request, RequestError};
 use mds_node::epoch_set::EpochSet;
@@ -19,7 +20,7 @@ use mds_types::{Epoch, NodeId, PartitionId, RequestId};
 use tokio::sync::Notify;
 
 use super::blockers::BlockedSince;
-use super::epochs::{EpochTimes, EpochsReport};
+use super::epochs::EpochsReport;
 use super::samples::node_samples;
 use super::{AdminError, Answer, Database, Init, PartitionDigest, Reformed, Sample, epochs};
 
@@ -37,7 +38,7 @@ pub const RESTARTING_FOR_INIT: &str =
 pub struct RunningNode {
     handle: NodeHandle,
     blocked_since: BlockedSince,
-    epoch_times: EpochTimes,
+    epoch_times: Arc<Mutex<EpochTimes>>,
     restart_for_init: Option<Arc<Notify>>,
     keyring: Option<Arc<Keyring>>,
 }
@@ -46,7 +47,8 @@ impl RunningNode {
     /// The node behind this handle. Needs a runtime, on which the node is followed as long as it
     /// runs.
     pub fn new(handle: NodeHandle, keyring: Option<Arc<Keyring>>) -> RunningNode {
-        let (blocked_since, epoch_times) = (BlockedSince::default(), EpochTimes::default());
+        let blocked_since = BlockedSince::default();
+        let epoch_times = Arc::<Mutex<EpochTimes>>::default();
         let following = follow(handle.clone(), blocked_since.clone(), epoch_times.clone());
         drop(tokio::spawn(following));
         RunningNode {
@@ -172,17 +174,31 @@ impl Database for RunningNode {
         })
     }
 
-    fn databases(&self) -> Option<Vec<mds_health::DatabaseReport>> {
-        let states = self.handle.databases()?.into_iter();
-        let reports = states.map(|state| mds_health::DatabaseReport {
-            database: state.database,
-            consistent: state.is_consistent,
-            ballot: state.ballot,
-            origin: state.last.origin,
-            batch: state.last.number,
-            written_ms: state.top.physical_us() / 1_000,
-        });
-        Some(reports.collect())
+    fn report(&self, front: ShellReadings) -> Report {
+        let handle = &self.handle;
+        let ledger = handle.ledger();
+        let core = CoreReadings {
+            view: &handle.view(),
+            condition: handle.condition(),
+            stats: handle.stats().core,
+            copying: handle.sync().copying,
+            usable_peers: handle.usable_peers(),
+            unstable_peers: handle.unstable_peers(),
+            round_trips: handle.round_trips(),
+            hints: handle.hints(),
+            raft_overdue: handle.raft_overdue(),
+            ledger: ledger.as_deref(),
+            databases: handle.databases(),
+            epoch_times: &locked(&self.epoch_times),
+            now_ms: mds_runtime::now().wall_ms(),
+        };
+        let shell = ShellReadings {
+            foreign: handle.foreign_peers(),
+            missing_hosts: handle.introductions().missing_hosts(),
+            certificate_expiry_seconds: self.keyring.as_deref().and_then(Keyring::expiry_seconds),
+            ..front
+        };
+        Report::new(core, shell)
     }
 
     fn blocked_since_ms(&self, blocker: &Blocker) -> Option<u64> {
@@ -193,7 +209,8 @@ impl Database for RunningNode {
         let ledger = self.handle.ledger()?;
         let (epoch, runs) = (self.handle.view().epoch, self.handle.runs());
         let now_ms = mds_runtime::now().wall_ms();
-        let report = epochs::report(&ledger, epoch, &runs, &self.epoch_times, now_ms, limit);
+        let times = locked(&self.epoch_times);
+        let report = epochs::report(&ledger, epoch, &runs, &times, now_ms, limit);
         Some(report.waiting_for(self.handle.sync().blocked))
     }
 
@@ -230,26 +247,6 @@ impl Database for RunningNode {
 
     fn away(&self) -> Vec<(NodeId, u64)> {
         self.handle.away()
-    }
-
-    fn foreign_peers(&self) -> Vec<NodeId> {
-        self.handle.foreign_peers()
-    }
-
-    fn missing_hosts(&self) -> Vec<String> {
-        self.handle.introductions().missing_hosts()
-    }
-
-    fn usable_peers(&self) -> Vec<NodeId> {
-        self.handle.usable_peers()
-    }
-
-    fn raft_overdue(&self) -> u64 {
-        self.handle.raft_overdue()
-    }
-
-    fn unstable_peers(&self) -> Vec<NodeId> {
-        self.handle.unstable_peers()
     }
 
     fn has_open_ports(&self) -> bool {
@@ -291,15 +288,23 @@ impl Database for RunningNode {
 }
 
 /// Notes when blockers and epochs appear in a node's view, for as long as the node runs.
-async fn follow(mut handle: NodeHandle, blocked_since: BlockedSince, epoch_times: EpochTimes) {
+async fn follow(
+    mut handle: NodeHandle,
+    blocked_since: BlockedSince,
+    epoch_times: Arc<Mutex<EpochTimes>>,
+) {
     loop {
         let (view, now_ms) = (handle.view(), mds_runtime::now().wall_ms());
         blocked_since.note(&view.transition, now_ms);
-        epoch_times.note(view.epoch, now_ms);
+        locked(&epoch_times).note(view.epoch, now_ms);
         if !handle.view_changed().await {
             return;
         }
     }
+}
+
+fn locked(times: &Mutex<EpochTimes>) -> MutexGuard<'_, EpochTimes> {
+    times.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs a read of the store on a thread that may block.

@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use mds_cluster::force_new_cluster::{NamedNode, Outlook, Survivor};
 use mds_cluster::state::{Blocker, Quorums};
 use mds_cluster::{ClusterView, MemberState, RequestFate, RingRequest, TransitionView};
+use mds_health::{CoreReadings, EpochTimes, Report, ShellReadings};
 use mds_node::activity::{Activity, Topic};
 use mds_node::api::{Described, Holding, Op, Outcome, Request, RequestError, StatusPoll};
 use mds_node::epoch_set::EpochSet;
@@ -20,7 +21,7 @@ use mds_protocol::Placement;
 use mds_runtime::{
     Count, CountScope, Inquiries, NodeStats, Pipeline, PipelineOutput, Recount, users_of,
 };
-use mds_storage::store::StoreStats;
+use mds_storage::store::{Ledger, StoreStats};
 use mds_testdb::MemoryDatabase;
 use mds_types::{
     Body, ClusterId, Epoch, Hlc, MemberInfo, NodeId, PartitionId, RequestId, RingStage,
@@ -224,6 +225,19 @@ impl FakeDatabase {
 }
 
 impl State {
+    fn stats(&self) -> CoreStats {
+        let mut core = CoreStats::default();
+        core.puts.ok = self.db.written.len() as u64;
+        core.disk = Some(mds_storage::space::DiskSpace {
+            free_bytes: 60 << 30,
+            total_bytes: 100 << 30,
+            reserve_bytes: 2 << 30,
+            level: mds_storage::space::DiskLevel::Ample,
+        });
+        core.hints_oldest_ms = self.hints.first().map_or(0, |_| 1_000);
+        core
+    }
+
     /// The version of the next write. Versions count the writes.
     fn next_version(&self) -> Version {
         Version {
@@ -445,8 +459,31 @@ impl Database for FakeDatabase {
         Box::pin(std::future::ready(answer))
     }
 
-    fn databases(&self) -> Option<Vec<mds_health::DatabaseReport>> {
-        Some(self.state.lock().unwrap().databases.clone())
+    fn report(&self, front: ShellReadings) -> Report {
+        let condition = self.condition();
+        let state = self.state.lock().unwrap();
+        let is_usable = |node: &NodeId| state.away.iter().all(|(away, _)| away != node);
+        let members = state.view.members.keys().copied();
+        let ledger = state.epochs.as_ref().map(|_| Ledger::new(16));
+        let core = CoreReadings {
+            view: &state.view,
+            condition,
+            stats: state.stats(),
+            copying: state.copying,
+            usable_peers: members.filter(is_usable).collect(),
+            unstable_peers: Vec::new(),
+            round_trips: Vec::new(),
+            hints: state.hints.clone(),
+            raft_overdue: 0,
+            ledger: ledger.as_ref(),
+            databases: Some(Vec::new()),
+            epoch_times: &EpochTimes::default(),
+            now_ms: 0,
+        };
+        Report {
+            databases: state.databases.clone(),
+            ..Report::new(core, front)
+        }
     }
 
     fn blocked_since_ms(&self, _: &Blocker) -> Option<u64> {
@@ -495,13 +532,6 @@ impl Database for FakeDatabase {
         self.state.lock().unwrap().away.clone()
     }
 
-    fn usable_peers(&self) -> Vec<NodeId> {
-        let state = self.state.lock().unwrap();
-        let is_away = |node: &NodeId| state.away.iter().any(|(away, _)| away == node);
-        let members = state.view.members.keys().copied();
-        members.filter(|node| !is_away(node)).collect()
-    }
-
     fn inquiries(&self) -> Option<Inquiries> {
         None
     }
@@ -512,6 +542,7 @@ impl Database for FakeDatabase {
             Topic::HotKeys => Activity::HotKeys(Default::default()),
             Topic::Latencies => Activity::Latencies(Default::default()),
             Topic::Clients => Activity::Clients(Default::default()),
+            Topic::RedisServers => Activity::RedisServers(Default::default()),
         });
         Box::pin(std::future::ready(Some(activity)))
     }
@@ -527,16 +558,8 @@ impl Database for FakeDatabase {
     }
 
     fn samples(&self) -> Vec<Sample> {
-        let mut core = CoreStats::default();
-        core.puts.ok = self.state.lock().unwrap().db.written.len() as u64;
-        core.disk = Some(mds_storage::space::DiskSpace {
-            free_bytes: 60 << 30,
-            total_bytes: 100 << 30,
-            reserve_bytes: 2 << 30,
-            level: mds_storage::space::DiskLevel::Ample,
-        });
         let stats = NodeStats {
-            core,
+            core: self.state.lock().unwrap().stats(),
             store: Some(StoreStats::default()),
             logins_failed: 0,
             clients: 3,

@@ -122,6 +122,17 @@ fn a_node_that_lacks_an_overdue_entry_of_raft_is_found() {
 }
 
 #[test]
+fn a_held_feature_level_is_a_note_and_asks_for_no_password() {
+    let served = cluster(&older_portrait());
+    let path = format!("/v1/users/{}", mds_cluster::state::LEVEL_HOLD_USER);
+    assert_eq!(served.call("PUT", &path, &[], br#"["off"]"#).status, 200);
+    assert_eq!(kinds(&served), "well level_held");
+    let for_a_proxy = [("authorization", "Bearer token")];
+    assert_eq!(served.call("DELETE", &path, &for_a_proxy, b"").status, 200);
+    assert_eq!(kinds(&served), "well");
+}
+
+#[test]
 fn each_request_asks_all_nodes_again() {
     let served = cluster(&older_portrait());
     assert_eq!(kinds(&served), "well");

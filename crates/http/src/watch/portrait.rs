@@ -3,17 +3,23 @@
 //! It is made of the documents that `/v1/status`, `/v1/epochs` and `/v1/transition` answer, less
 //! what changes all the time and what nobody looks at every second: a cluster at rest has nothing
 //! new to say.
+//!
+//! Health is assessed from the typed [`Report`] in the field [`REPORT`]. The other fields are for
+//! the readers of `/v1/watch`, and for nodes of releases up to 0.5.0.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use mds_cluster::ClusterView;
+use mds_health::{Report, ShellReadings};
 use mds_types::NodeId;
 use serde_json::{Value, json};
 
 use super::patch::without_nulls;
 use super::times::Times;
 use crate::{App, admin, epochs, transition};
+
+/// The field with the node's report. Only nodes see it.
+pub(super) const REPORT: &str = "report";
 
 /// Epochs that are told of.
 const EPOCHS: usize = 8;
@@ -62,13 +68,10 @@ const MEMORY_USED: &str = "memory_used_bytes";
 
 /// Describes this node. `times` remembers the looks before.
 pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
-    let (view, condition) = (app.database.view(), app.database.condition());
+    let view = app.database.view();
+    let report = own_report(app);
     let samples = app.database.samples();
     let mut numbers = admin::numbers(&samples);
-    // It is zero without a certificate.
-    let expiry_seconds = numbers.get("certificate_expiry_timestamp_seconds");
-    let has_expired_certificate =
-        expiry_seconds.is_some_and(|seconds| *seconds > 0.0 && *seconds * 1e3 < now_ms as f64);
     numbers.retain(|name, number| {
         let name = name.split(' ').next().unwrap_or_default();
         if name == CLOCK {
@@ -95,14 +98,12 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
             .for_each(|epoch| epoch.index_bytes = 0);
         epochs
     });
-    let usable = app.database.usable_peers();
-    let members = view.members.keys();
-    let unreachable = members.filter(|node| **node != view.me && !usable.contains(node));
+    let ids = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(ToString::to_string));
     without_nulls(json!({
         "status": {
             "standing": admin::standing_word(&view.standing),
-            "ready": condition.is_ready(),
-            "reason": admin::reason(&view, &condition),
+            "ready": report.ready,
+            "reason": report.reason,
             "epoch": view.epoch.0,
             "ring_version": view.topology.version.0,
             "raft": {
@@ -110,7 +111,7 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
                 "leader": view.raft.leader.map(|node| node.to_string()),
                 "term": view.raft.term,
                 "applied": view.raft.applied,
-                "overdue": app.database.raft_overdue(),
+                "overdue": report.raft_overdue,
                 "voters": view.raft.voters.iter().map(ToString::to_string).collect::<Vec<_>>(),
             },
             "boot": view.my_boot,
@@ -119,43 +120,44 @@ pub(super) fn portrait(app: &App, times: &mut Times, now_ms: u64) -> Value {
             "numbers": numbers,
         },
         "epochs": epochs,
-        "databases": app.database.databases(),
+        "databases": (!report.omits_databases).then_some(&report.databases),
         "transition": transition::body(app, &view, &view.transition),
         "times": times.look(now_ms, &samples),
-        "foreign": Vec::from_iter(app.database.foreign_peers().iter().map(ToString::to_string)),
-        "missing_hosts": app.database.missing_hosts(),
-        "has_expired_certificate": has_expired_certificate.then_some(true),
-        "settings": compared_settings(app),
-        "backup": app.expected_backup(),
-        "redis_replica": app.replica_link.shown(),
+        "foreign": ids(&report.foreign),
+        "missing_hosts": report.missing_hosts,
+        "has_expired_certificate": report.has_expired_certificate.then_some(true),
+        "settings": report.settings,
+        "backup": report.backup,
+        "redis_replica": report.redis_replica,
         "compaction": app.compaction.shown(),
-        "hints": hints(app, |node| name(&view, node)),
-        "hints_by_id": hints(app, |node| node.to_string()),
-        "unreachable": unreachable.map(ToString::to_string).collect::<Vec<_>>(),
-        "unstable": Vec::from_iter(app.database.unstable_peers().iter().map(ToString::to_string)),
-        "round_trips_ms": round_trips_ms(app.database.round_trips()),
+        "hints": keyed(&report.hints, |node| name(&view, node)),
+        "hints_by_id": keyed(&report.hints, |node| node.to_string()),
+        "unreachable": ids(&report.unreachable),
+        "unstable": ids(&report.unstable),
+        "round_trips_ms": keyed(&report.round_trips_ms, |node| node.to_string()),
+        REPORT: report,
     }))
 }
 
-/// Whole milliseconds by node id. Finer ones would differ at each look.
-fn round_trips_ms(round_trips: Vec<(NodeId, Duration)>) -> BTreeMap<String, u64> {
-    let whole = |(node, took): (NodeId, Duration)| (node.to_string(), took.as_millis() as u64);
-    round_trips.into_iter().map(whole).collect()
+fn own_report(app: &App) -> Report {
+    let settings = (app.settings.fields.iter())
+        .filter(|field| Report::COMPARED_SETTINGS.contains(&field.name.as_str()))
+        .map(|field| (field.name.clone(), field.value.clone()));
+    app.database.report(ShellReadings {
+        single: app.settings.single_addr.clone(),
+        settings: settings.collect(),
+        backup: app.expected_backup().map(str::to_owned),
+        redis_replica: app.replica_link.shown(),
+        compaction: app.compaction.shown().unwrap_or_default(),
+        ..ShellReadings::default()
+    })
 }
 
-fn compared_settings(app: &App) -> BTreeMap<&str, &str> {
-    let fields = app.settings.fields.iter();
-    let fields = fields.map(|field| (field.name.as_str(), field.value.as_str()));
-    fields
-        .filter(|(name, _)| mds_health::Report::COMPARED_SETTINGS.contains(name))
+fn keyed(numbers: &[(NodeId, u64)], key: impl Fn(NodeId) -> String) -> BTreeMap<String, u64> {
+    let numbers = numbers.iter();
+    numbers
+        .map(|(node, number)| (key(*node), *number))
         .collect()
-}
-
-/// How many hints this node keeps for whom.
-fn hints(app: &App, key: impl Fn(NodeId) -> String) -> BTreeMap<String, u64> {
-    let hints = app.database.hints().into_iter();
-    let hints = hints.filter(|(_, count)| *count > 0);
-    hints.map(|(node, count)| (key(node), count)).collect()
 }
 
 /// What a node is called; its id, if nobody has heard its name.

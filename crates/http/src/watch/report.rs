@@ -1,18 +1,24 @@
-//! Reads from a portrait what the cluster's health depends on.
+//! Takes a node's report from its portrait.
 //!
-//! Nodes of older versions send portraits too. Theirs lack `unreachable`, `unstable`,
-//! `hints_by_id`, `round_trips_ms`, `databases`, `scrub_undecided`, `compaction`, the indexes of
-//! Raft and the numbers about the disk.
+//! Releases up to 0.5.0 send no typed report, so theirs is put together from the other fields. A
+//! new field of [`Report`] needs only `#[serde(default)]`, and nothing here.
 
 use mds_cluster::ClusterView;
 use mds_health::{Disk, Report};
 use mds_types::NodeId;
 use serde_json::Value;
 
-use super::portrait::name;
+use super::portrait::{REPORT, name};
 
-/// None: it is not a portrait.
-pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
+/// Removes the report from a portrait. `None` if this version does not understand it.
+pub(super) fn take_report(view: &ClusterView, portrait: &mut Value) -> Option<Report> {
+    match portrait.as_object_mut()?.remove(REPORT) {
+        Some(report) => serde_json::from_value(report).ok(),
+        None => of_older_release(view, portrait),
+    }
+}
+
+fn of_older_release(view: &ClusterView, portrait: &Value) -> Option<Report> {
     let (status, epochs) = (&portrait["status"], &portrait["epochs"]);
     let numbers = &status["numbers"];
     // Numbers that are zero are left out.
@@ -28,7 +34,6 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
     let clock_ahead_s = numbers["clock_ahead_seconds"].as_f64().unwrap_or(0.0);
     let undecided = whole(&numbers["scrub_undecided"]);
     let lag_s = numbers["sequencer_lag_seconds"].as_f64().unwrap_or(0.0);
-    let hints_oldest_s = numbers["hints_oldest_timestamp_seconds"].as_f64();
     let databases = serde_json::from_value(portrait["databases"].clone()).ok();
     Some(Report {
         ready: status["ready"].as_bool()?,
@@ -51,7 +56,6 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
         backup: portrait["backup"].as_str().map(str::to_owned),
         redis_replica: serde_json::from_value(portrait["redis_replica"].clone()).ok(),
         hints: hints(view, portrait),
-        hints_oldest_ms: (hints_oldest_s.unwrap_or(0.0) * 1e3).round() as u64,
         partitions_held: whole(&epochs["partitions"]["held"]),
         partitions_to_copy: whole(&portrait["transition"]["copying"]["left"]),
         copying: serde_json::from_value(portrait["transition"]["copying"].clone())
@@ -79,6 +83,7 @@ pub(super) fn report(view: &ClusterView, portrait: &Value) -> Option<Report> {
                 total_bytes,
                 reserve_bytes: whole(&numbers["disk_reserve_bytes"]),
             }),
+        ..Report::default()
     })
 }
 

@@ -10,7 +10,7 @@ use mds_types::NodeId;
 use serde_json::Value;
 
 use super::patch::without_nulls;
-use super::report::report;
+use super::report::take_report;
 use crate::App;
 
 /// Moments that are no further apart are one, milliseconds.
@@ -57,7 +57,7 @@ impl Said {
         }
         Said {
             mark,
-            report: report(view, &portrait).map(Arc::new),
+            report: take_report(view, &mut portrait).map(Arc::new),
             portrait: Arc::new(portrait),
         }
     }

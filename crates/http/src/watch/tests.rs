@@ -74,6 +74,21 @@ fn says(epoch: u64) -> Described {
 }
 
 #[tokio::test]
+async fn a_peer_gets_the_typed_report_and_an_older_release_its_fields() {
+    let database = FakeDatabase::new();
+    database.set_hints(vec![(NodeId(3), 412)]);
+    database.set_away(vec![(NodeId(3), 1)]);
+    let app = front(&database);
+    let mut portrait = app.watch.portrait(&app, 1_000);
+    let mut expected = database.report(Default::default());
+    assert_eq!(expected.hints_oldest_ms, 1_000);
+    let mut take = || report::take_report(&database.view(), &mut portrait).unwrap();
+    assert_eq!(take(), expected);
+    expected.hints_oldest_ms = 0;
+    assert_eq!(take(), expected);
+}
+
+#[tokio::test]
 async fn the_document_comes_whole_and_then_what_changes() {
     let database = FakeDatabase::new();
     database.set_said(vec![

@@ -154,6 +154,16 @@ fn a_distant_copy_reaches_the_configured_rate_and_knows_its_end() {
 }
 
 #[test]
+fn a_refill_shows_progress_while_its_second_source_sends_no_records() {
+    let mut trio = wiped(3_000, FeatureLevel(14), SMALL);
+    trio.move_third_away(70);
+    trio.enter(5);
+    trio.ms_until(|trio| trio.node(3).core.sync_report().copying.checked_pages > 0);
+    assert_eq!(trio.sync_stats(3).streamed, 3_000);
+    assert!(!trio.is_whole(3));
+}
+
+#[test]
 fn requests_pass_a_copy_on_a_thin_link() {
     let mut trio = wiped(6_000, FeatureLevel::BULK_COPIES, CopyConfig::default());
     trio.move_third_away(70);

@@ -20,6 +20,10 @@ pub const USER_BYTES_MAX: usize = 16 * 1024;
 /// What a change is answered that names another line than there is.
 pub const USER_CHANGED: &str = "the user has been changed meanwhile";
 
+/// The feature level does not rise while this user exists. A hold has to be stored by the release
+/// from before an upgrade, and survive a rollback. Those releases store users, but no new field.
+pub const LEVEL_HOLD_USER: &str = "mydatastore-level-hold";
+
 /// Who may log in.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Access {
@@ -31,6 +35,16 @@ pub struct Access {
 }
 
 impl Access {
+    /// Whether an administrator holds the feature level.
+    pub fn holds_level(&self) -> bool {
+        self.users.contains_key(LEVEL_HOLD_USER)
+    }
+
+    /// Whether any user other than [`LEVEL_HOLD_USER`] is stored.
+    pub fn has_users(&self) -> bool {
+        self.users.keys().any(|name| name != LEVEL_HOLD_USER)
+    }
+
     /// Whether there is anything to remember.
     pub(super) fn is_default(&self) -> bool {
         *self == Access::default()

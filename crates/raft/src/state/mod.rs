@@ -46,7 +46,9 @@ use mds_types::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use access::{Access, USER_BYTES_MAX, USER_CHANGED, USER_NAME_BYTES_MAX, USERS_MAX};
+pub use access::{
+    Access, LEVEL_HOLD_USER, USER_BYTES_MAX, USER_CHANGED, USER_NAME_BYTES_MAX, USERS_MAX,
+};
 pub use backup::LastBackup;
 pub use command::{Command, NewMember, Response, RingChange};
 pub use encoding::{StateDecodeError, encoded};

@@ -7,7 +7,7 @@ use super::Cli;
 /// Each task, and the names of its commands.
 #[rustfmt::skip]
 const TASKS: [(&str, &str); 10] = [
-    ("Run a node",               "start token haproxy serve init config healthcheck"),
+    ("Run a node",               "start token haproxy serve init config healthcheck level"),
     ("Read and write keys",      "get put set del incr scan redis ping"),
     ("Monitor a cluster",        "status database hotkeys bigkeys slowlog clients disk profile"),
     ("Back up and move data",    "backup import export handover"),

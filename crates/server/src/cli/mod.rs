@@ -20,6 +20,7 @@ mod healthcheck;
 mod help;
 mod incr;
 mod keyspace;
+mod level;
 mod manual;
 mod members;
 mod options;
@@ -123,7 +124,16 @@ queries the node's HTTP address and needs neither a shell nor curl.")]
     /// Run a local test cluster of real processes, and inject failures
     Lab(LabArgs),
     /// Show the cluster's health and its members
+    #[command(after_help = "\
+Examples:
+  mydatastore status --check                         for a monitor
+  mydatastore status --wait db2                      before you restart db2
+
+Exit codes with --check: 0 all is well, 1 warning, 3 critical or unknown. With --wait: 0 a restart \
+is safe, 1 it is not, 3 health is unknown. Otherwise the exit code does not depend on health.")]
     Status(status::StatusArgs),
+    /// Hold the feature level before an upgrade, or release it
+    Level(level::LevelArgs),
     /// Show the ring: members, their share of the data, and replica sets
     Ring(cluster::RingArgs),
     /// Read a key and write its raw value to standard output
@@ -535,6 +545,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Healthcheck(args) => healthcheck::healthcheck(&args)?,
         Command::Lab(args) => crate::lab::main(&args)?,
         Command::Status(args) => status::status(&args)?,
+        Command::Level(args) => level::level(&args)?,
         Command::Ring(args) => cluster::ring(&args)?,
         Command::Get(args) => data::get(&args)?,
         Command::Put(args) => data::put(&args)?,

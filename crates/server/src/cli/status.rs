@@ -1,6 +1,8 @@
 //! `status`: the cluster's health as a node assesses it, and the members as that node knows them.
 
-use std::time::Duration;
+mod verdict;
+
+use std::time::{Duration, Instant};
 
 use mds_health::{Finding, Health, Level, NodeState, RestartAnswer};
 use serde::Serialize;
@@ -8,11 +10,15 @@ use serde::Serialize;
 use super::NodeArgs;
 use super::cluster::agreed;
 use crate::client::{Call, Client};
+use crate::config::units;
 use crate::http::bodies::{MemberBody, StatusBody};
 use crate::output::{self, Failure, good_or_bad};
 
 /// How long another member has to answer, if the node that was asked cannot assess health.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The pause between two assessments of `--wait`.
+const WAIT_PAUSE: Duration = Duration::from_millis(500);
 
 /// What `status --json` prints.
 #[derive(Serialize)]
@@ -28,23 +34,86 @@ pub(super) struct StatusArgs {
     /// Show all columns, even if the terminal is too narrow for them
     #[arg(long, conflicts_with = "json")]
     wide: bool,
+    /// Give the cluster's health as the exit code
+    #[arg(long, conflicts_with = "wait")]
+    check: bool,
+    /// Wait until this node may be restarted; without a name or ID, until any node may
+    #[arg(long, value_name = "NODE")]
+    wait: Option<Option<String>>,
+    /// The longest wait, in milliseconds or with a unit, such as `10m`
+    #[arg(long, value_name = "TIME", default_value = "10m", requires = "wait")]
+    #[arg(value_parser = units::within::<u64>(units::milliseconds, 0, u64::MAX))]
+    timeout: u64,
     #[command(flatten)]
     node: NodeArgs,
 }
 
-pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<(), Failure> {
-    let client = args.client()?;
+pub(super) fn status(args: &StatusArgs) -> Result<(), Failure> {
+    let client = args.node.client()?;
+    if let Some(name) = &args.wait {
+        return wait(args, &client, name.as_deref());
+    }
     let status: StatusBody = client.get("/v1/status")?;
     let health = health(&client, &status);
-    if args.json {
-        let (status, health) = (&status, health.as_ref().ok());
+    show(args, &status, health.as_ref())?;
+    if args.check {
+        verdict::check(&health.map_err(unknown_health)?)?;
+    }
+    Ok(())
+}
+
+fn unknown_health(why: String) -> Failure {
+    Failure::unavailable(format!("health is unknown: {why}"))
+}
+
+/// Shows the status once a restart is safe.
+fn wait(args: &StatusArgs, client: &Client, name: Option<&str>) -> Result<(), Failure> {
+    let began = Instant::now();
+    let mut last_note = String::new();
+    loop {
+        let failure = match poll(client)? {
+            Ok((status, health)) => match verdict::obstacle(&health.nodes, name)? {
+                Some(why) => Failure::not_found(why),
+                None => return show(args, &status, Ok(&health)),
+            },
+            Err(why) => unknown_health(why),
+        };
+        if began.elapsed() >= Duration::from_millis(args.timeout) {
+            return Err(failure);
+        }
+        let note = format!("waiting: {failure}");
+        if note != last_note {
+            output::aside(&note);
+            last_note = note;
+        }
+        std::thread::sleep(WAIT_PAUSE);
+    }
+}
+
+/// Asks once. The inner error may pass, as when the node is restarting. The outer one is final.
+fn poll(client: &Client) -> Result<Result<(StatusBody, Health), String>, Failure> {
+    let status: StatusBody = match client.call(&Call::get("/v1/status")) {
+        Ok(reply) if reply.status.is_server_error() => return Ok(Err(reply.error().error)),
+        Ok(reply) => reply.success()?.json()?,
+        Err(error) => return Ok(Err(error.to_string())),
+    };
+    Ok(health(client, &status).map(|health| (status, health)))
+}
+
+fn show(
+    args: &StatusArgs,
+    status: &StatusBody,
+    health: Result<&Health, &String>,
+) -> Result<(), Failure> {
+    if args.node.json {
+        let health = health.ok();
         return output::json(&Document { status, health });
     }
     output::line(match &health {
         Ok(health) => good_or_bad(health.level == Level::Well, &health.summary),
         Err(why) => good_or_bad(false, &format!("health is unknown: {why}")),
     })?;
-    output::line(format!("cluster  {}  {}", status.cluster, agreed(&status)))?;
+    output::line(format!("cluster  {}  {}", status.cluster, agreed(status)))?;
     output::line(format!(
         "node     {} ({}), {}",
         status.node.name,
@@ -89,11 +158,11 @@ pub(super) fn status(StatusArgs { wide, node: args }: &StatusArgs) -> Result<(),
     let mut members = Vec::from_iter(&status.members);
     members.sort_by_key(|member| (&member.region, output::name_order(&member.name)));
     let rows = members.into_iter().map(|member| {
-        let mut row = row(&status, health.as_ref(), member);
+        let mut row = row(status, health, member);
         row.splice(1..1, has_regions.then(|| member.region.clone()));
         row
     });
-    let width = output::columns().filter(|_| !wide);
+    let width = output::columns().filter(|_| !args.wide);
     output::fitted_to(width, &heads, rows.collect())?;
     super::regions::show(health.as_ref().map_or(&[][..], |it| &it.regions), width)?;
     for finding in health.iter().flat_map(|health| &health.findings) {

@@ -63,7 +63,7 @@ pub(super) fn user(args: &UserArgs) -> Result<(), Failure> {
     }
 }
 
-fn path(name: &str) -> String {
+pub(super) fn path(name: &str) -> String {
     format!("/v1/users/{}", percent_encode(name.as_bytes()))
 }
 

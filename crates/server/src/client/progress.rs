@@ -270,6 +270,7 @@ pub(crate) fn missing(blocker: &BlockerBody, left_s: Option<u64>) -> String {
             bytes: copying.bytes,
             bytes_left: copying.bytes_left,
             seconds_left: copying.seconds_left.or(left_s),
+            ..Default::default()
         };
         return format!(
             "copying: {} of {} partitions left, {progress}",

@@ -1,6 +1,7 @@
 //! What a batch of runs has to have been through to count: a fault that never happened has tested
 //! nothing, and a state that was never reached was not examined.
 
+use crate::checks::exemptions::ExemptionTally;
 use crate::runs::run::{Report, Settings};
 use crate::runs::swarm::Pairs;
 use crate::world::deployment::Trial;
@@ -264,6 +265,8 @@ pub struct Coverage {
     pub reached: Counts,
     /// The features that have met.
     pub pairs: Pairs,
+    /// The exemptions that the checks have used.
+    pub exemptions: ExemptionTally,
 }
 
 impl Coverage {
@@ -271,6 +274,7 @@ impl Coverage {
     pub fn add(&mut self, report: &Report) {
         self.faults.add_all(&report.faults);
         self.reached.add_all(&report.reached);
+        self.exemptions.add(report.seed, &report.exemptions);
         self.pairs.add(Features::of_run(report));
     }
 

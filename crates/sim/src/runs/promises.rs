@@ -6,6 +6,7 @@ use mds_types::database::database_of;
 use mds_types::slot::partition_of;
 use mds_types::{Body, Epoch, NodeId, PartitionId, Record};
 
+use crate::checks::exemptions::Exemption;
 use crate::checks::oracle::quorums_are_held::{Told, rings_of};
 use crate::checks::oracle::settles_in_time::Settled;
 use crate::checks::oracle::{quorums_are_held, settles_in_time};
@@ -118,8 +119,11 @@ impl World {
                         && !may_have_gone(other)
                 })
             };
-            let is_overdue = |record: &&Record| may_have_gone(record) && !is_held_back(record);
-            let left = records.iter().find(is_overdue)?;
+            let exemptions = &self.env.watch.exemptions;
+            let left = records.iter().find(|record| {
+                may_have_gone(record)
+                    && !exemptions.grant_if(Exemption::TombstoneHeldBack, is_held_back(record))
+            })?;
             let key = &left.key;
             let version = left.version;
             let epoch = left.epoch;

@@ -9,6 +9,7 @@ use mds_types::limits::CLOCK_SKEW_US_MAX;
 use mds_types::{Collection, FeatureLevel, Quorum};
 
 use super::progress::{self, Keyspace};
+use crate::checks::exemptions::Exemption;
 use crate::checks::true_time::wall_error_us_max;
 use crate::random::Random;
 use crate::runs::World;
@@ -308,7 +309,10 @@ fn judge(group: &Group, env: &mut Env) {
     match (check(&group.operations, rules), group.port) {
         (Verdict::Serializable, Port::Cluster) => env.reached.count("Cluster port serializable"),
         (Verdict::Serializable, Port::Single) => env.reached.count("single port serializable"),
-        (Verdict::Undecided, _) => env.reached.count("history undecided"),
+        (Verdict::Undecided, _) => {
+            env.reached.count("history undecided");
+            env.watch.exemptions.grant(Exemption::UndecidedHistory);
+        }
         (Verdict::NotSerializable(stuck), _) => {
             let (keys, stuck) = (group.keys.join(" "), stuck.join("\n    "));
             let detail = format!("on {keys}, no serial order explains any of:\n    {stuck}");

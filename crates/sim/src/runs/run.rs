@@ -18,6 +18,7 @@ use std::sync::Once;
 use mds_cluster::{MemberStage, MemberState};
 use mds_types::{FeatureLevel, NodeId};
 
+use crate::checks::exemptions::Exemption;
 use crate::checks::oracle::Violation;
 use crate::random::Random;
 use crate::runs::programs::{archive, redis_replica, stray_writes};
@@ -292,6 +293,8 @@ pub struct Report {
     pub faults: Counts,
     /// What the nodes came to do, by name.
     pub reached: Counts,
+    /// How often each exemption of the checks was used.
+    pub exemptions: BTreeMap<Exemption, u64>,
     /// How long the run lasted, nanoseconds of simulated time.
     pub sim_ns: u64,
     /// Large faults in the schedule, whether they happened or not.
@@ -745,6 +748,7 @@ fn report(seed: u64, mut world: World) -> Report {
         acknowledged: world.clients.acknowledged(),
         faults: world.env.counts,
         reached: world.env.reached,
+        exemptions: world.env.watch.exemptions.uses(),
         sim_ns: world.env.now_ns,
         scheduled: world.scheduled,
         violations: world.env.violations,

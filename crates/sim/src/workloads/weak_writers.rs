@@ -19,6 +19,7 @@ use mds_exec::Program;
 use mds_node::api::{Op, Outcome, RequestOptions};
 use mds_types::{Quorum, Version};
 
+use crate::checks::exemptions::Exemption;
 use crate::checks::keys::WEAK_PREFIX;
 use crate::checks::true_time::true_wall_us;
 use crate::random::Random;
@@ -220,7 +221,12 @@ impl WeakWriters {
     fn check(&self, index: usize, value: Option<&Bytes>, invariant: &'static str, env: &mut Env) {
         let writer = &self.writers[index];
         let may_have_lost_copies = env.watch.has_lost_a_replica() || env.repairs.are_drawn;
-        if may_have_lost_copies || writer.may_have(value) {
+        if writer.may_have(value)
+            || env
+                .watch
+                .exemptions
+                .grant_if(Exemption::WeakWriteLost, may_have_lost_copies)
+        {
             return;
         }
         let current: Vec<&Action> = writer.current_writes().collect();

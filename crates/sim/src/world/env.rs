@@ -137,6 +137,8 @@ pub(crate) struct Env {
     pub(crate) repairs: crate::world::repairs::Repairs,
     /// The timers of this machine's data thread do not fire before this time.
     pub(crate) late_timers: (usize, u64),
+    /// The setting `backup` of all nodes.
+    pub(crate) backup_setting: Option<&'static str>,
     /// The latest survey of members, until it is taken.
     pub(crate) surveyed: Option<Surveyed>,
     /// Takes down what happens, for programs. Most runs have none.

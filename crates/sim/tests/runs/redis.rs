@@ -13,6 +13,7 @@ fn redis_clients_see_serializable_histories_under_faults() {
         coverage.add(&report);
     });
     assert_eq!(coverage.missing(&settings), [""; 0]);
+    assert_eq!(coverage.exemptions.overused(), []);
     let count = |name| coverage.reached.0.get(name).copied().unwrap_or(0);
     let decided = count("Cluster port serializable") + count("single port serializable");
     assert!(count("history undecided") * 50 < decided);

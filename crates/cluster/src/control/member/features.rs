@@ -12,6 +12,8 @@
 //!    being removed as dead, do not count: their removal may need a new feature.
 //! 3. A member that holds the level back only offers less. It still takes part at any level that it
 //!    supports, and the level never falls.
+//! 4. No leader proposes a level while the cluster's state holds it. Members go on reporting, so
+//!    the level rises as soon as it is released.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +62,7 @@ impl FeatureLevels {
 
     /// The highest level that all members offer.
     pub(crate) fn of_all(&self, me: NodeId, state: &ClusterState) -> FeatureLevel {
-        if self.offered <= state.level {
+        if self.offered <= state.level || state.access.holds_level() {
             return state.level;
         }
         let members = state.members.iter();

@@ -4,6 +4,8 @@ use mds_types::FeatureLevel;
 use mds_types::sweep;
 
 use super::sim::{SECOND, World, born};
+use crate::RingRequest;
+use crate::state::LEVEL_HOLD_USER;
 use crate::view::MemberState;
 
 /// A level that is known so many levels after this version.
@@ -98,6 +100,28 @@ fn one_member_holds_the_level_so_that_all_can_go_back_until_it_lets_go() {
             assert!(all_have(&world, level), "holder {holder}");
         }
     }
+}
+
+#[test]
+fn a_stored_hold_outlasts_a_rollback_and_its_release_needs_no_restart() {
+    let change = |was: Option<&str>, becomes: Option<&str>| RingRequest::SetUser {
+        name: LEVEL_HOLD_USER.to_owned(),
+        was: was.map(str::to_owned),
+        becomes: becomes.map(str::to_owned),
+    };
+    let mut world = born(725, 3);
+    world.run_until(15 * SECOND, |world| all_have(world, 0));
+    world.ask(0, 1, change(None, Some("off")));
+    world.run_until(15 * SECOND, |world| world.view(0).access.holds_level());
+    for knows in [1, 0, 1] {
+        for node in 0..3 {
+            upgrade(&mut world, node, knows);
+            world.run_for(15 * SECOND);
+        }
+        assert!(all_have(&world, 0) && world.standing_is(&MemberState::Active, &[0, 1, 2]));
+    }
+    world.ask(0, 2, change(Some("off"), None));
+    world.run_until(2 * SECOND, |world| all_have(world, 1));
 }
 
 #[test]

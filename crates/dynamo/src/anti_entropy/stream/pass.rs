@@ -282,6 +282,7 @@ impl AntiEntropy {
         streams
             .progress
             .note_page(partition, reply, page.plain_bytes, now_ns);
+        streams.checked_pages += u64::from(pass.span.skips_settled);
         self.stats.streamed += page.records.len() as u64;
         self.stats.streamed_bytes += page.plain_bytes as u64;
         pass.arrived.push_back(Arrived {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use mds_types::{Record, Version};
 
 use super::Broken;
+use crate::checks::exemptions::{Exemption, Exemptions};
 use crate::checks::history::{Ending, History};
 
 const INVARIANT: &str = "no acknowledged write is lost";
@@ -18,6 +19,7 @@ pub(super) fn check(
     replicas: &[Vec<Record>],
     history: &History,
     lost: impl Fn(&Bytes) -> usize,
+    exemptions: &Exemptions,
 ) -> Vec<Broken> {
     let versions: Vec<BTreeMap<&Bytes, Version>> = replicas
         .iter()
@@ -39,7 +41,10 @@ pub(super) fn check(
                 .is_some_and(|&held| held >= version)
         };
         let holders = versions.iter().filter(has).count();
-        if holders + lost(&operation.key) < usize::from(operation.write_quorum) {
+        let missing = usize::from(operation.write_quorum).saturating_sub(holders);
+        if missing > 0
+            && !exemptions.grant_if(Exemption::ReplicaLost, missing <= lost(&operation.key))
+        {
             let (key, w) = (&operation.key, operation.write_quorum);
             let detail = format!(
                 "write #{number} of {key:?} at {version} was acknowledged with W = {w}, but \
@@ -65,7 +70,7 @@ mod tests {
         let newer = vec![record(1, 6)];
         let check = |replicas: &[&Vec<Record>], lost| {
             let replicas: Vec<_> = replicas.iter().map(|&replica| replica.clone()).collect();
-            check(&replicas, &history, |_| lost).len()
+            check(&replicas, &history, |_| lost, &Exemptions::default()).len()
         };
         assert_eq!(check(&[&same, &newer, &old], 0), 0);
         assert_eq!(check(&[&same, &old, &old], 0), 1);

@@ -9,6 +9,7 @@
 use mds_types::{Body, Record};
 
 use super::{Broken, Watch};
+use crate::checks::exemptions::Exemption;
 use crate::checks::history::{Ending, History};
 use crate::checks::true_time::{true_wall_us, wall_error_us_max};
 
@@ -40,20 +41,23 @@ pub(super) fn check(history: &History, watch: &Watch) -> Vec<Broken> {
         else {
             continue;
         };
+        let is_exempt = || {
+            watch
+                .exemptions
+                .grant_if(Exemption::WrongClock, !read.is_clock_trusted)
+        };
         let what = match watch.record(&read.key, *version) {
             None => "which no replica ever showed",
             Some(record) => match (value, &record.body) {
                 (Some(_), Body::Tombstone) => "a value, but that version is a deletion",
                 (Some(shown), Body::Value(held)) if shown != held => "another value",
-                (Some(_), _) if read.is_clock_trusted && !can_be_seen(record, read.invoked_ns) => {
+                (Some(_), _) if !can_be_seen(record, read.invoked_ns) && !is_exempt() => {
                     "a value that had expired"
                 }
                 (None, Body::Value(_)) if record.expires_at_ms.is_none() => {
                     "nothing, but that version is a value that does not expire"
                 }
-                (None, Body::Value(_))
-                    if read.is_clock_trusted && !can_be_missed(record, returned_ns) =>
-                {
+                (None, Body::Value(_)) if !can_be_missed(record, returned_ns) && !is_exempt() => {
                     "nothing, but that version had not expired yet"
                 }
                 _ => continue,

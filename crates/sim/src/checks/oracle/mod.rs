@@ -57,6 +57,7 @@ use mds_types::{
     ClusterConfig, Epoch, Kind, NodeId, Record, RingStage, RingUse, TopologyVersion, Version,
 };
 
+use crate::checks::exemptions::{Exemption, Exemptions};
 use crate::checks::history::{Ending, History};
 use agreed_only_grows::AgreedOnlyGrows;
 use agreed_rings::AgreedRings;
@@ -105,6 +106,7 @@ pub(crate) type Broken = (&'static str, String);
 /// What is watched at every step.
 #[derive(Default)]
 pub(crate) struct Watch {
+    pub(crate) exemptions: Exemptions,
     versions: VersionsGrow,
     records: OneRecordPerVersion,
     writes: OneVersionPerWrite,
@@ -159,9 +161,16 @@ impl Watch {
         let is_known = self.versions.of(node, &record.key) == Some(record.version);
         let broken = self.visible(node, record)?;
         let is_left_over = broken.0 == collected_stays_gone::INVARIANT
-            && (!self.is_replica(node, &record.key, ledger)
+            && (self.is_former_replica(node, &record.key, ledger)
                 || is_known && self.is_behind_since_left_out(node, &record.key, ledger));
         (!is_left_over).then_some(broken)
+    }
+
+    fn is_former_replica(&self, node: usize, key: &[u8], ledger: &Ledger) -> bool {
+        self.exemptions.grant_if(
+            Exemption::FormerReplica,
+            !self.is_replica(node, key, ledger),
+        )
     }
 
     /// Whether a machine's node is a replica of a key by the latest agreed rings, with what its
@@ -190,7 +199,9 @@ impl Watch {
         settled: Epoch,
         others_settled: Epoch,
     ) -> bool {
-        self.left_out.contains(&node) && settled < others_settled
+        let is_behind = self.left_out.contains(&node) && settled < others_settled;
+        self.exemptions
+            .grant_if(Exemption::ExcludedReplica, is_behind)
     }
 
     /// How many members changes of the ring did not wait for: each may have been one of those that
@@ -297,7 +308,10 @@ impl Watch {
     /// Whether a record may be collected by somebody whose clock is right.
     pub(crate) fn is_dead(&self, record: &Record, now_ns: u64) -> bool {
         let is_disputed = self.is_time_disputed && record.expires_at_ms.is_some();
-        is_disputed || expires_in_time::can_be_missed(record, now_ns)
+        expires_in_time::can_be_missed(record, now_ns)
+            || self
+                .exemptions
+                .grant_if(Exemption::DisputedTime, is_disputed)
     }
 
     /// What the replicas would hold, had they collected nothing.
@@ -518,7 +532,7 @@ impl Watch {
                 // Who is no replica any more keeps what it held until the ring is at rest, and is
                 // not asked. It may be behind what the replicas have collected since.
                 let is_left_over = broken.0 == collected_stays_gone::INVARIANT
-                    && (!self.is_replica(node, &record.key, ledger)
+                    && (self.is_former_replica(node, &record.key, ledger)
                         || self.is_behind_since_left_out(node, &record.key, ledger));
                 (!is_left_over).then_some(broken)
             }))
@@ -535,18 +549,33 @@ pub(crate) fn examine(
     config: &ClusterConfig,
     lost: impl Fn(&Bytes) -> usize,
 ) -> Vec<Broken> {
+    let replicas = watch.as_if_kept(replicas, config.partition_count);
+    let history = watch.with_collected(history);
+    let check = |history: &History| check_history(&replicas, history, watch, config, &lost);
+    if check(&history).is_empty() {
+        return Vec::new();
+    }
+    let broken = check(&watch.without_lone_copies(history));
+    watch
+        .exemptions
+        .grant_if(Exemption::LoneCopyLost, broken.is_empty());
+    broken
+}
+
+fn check_history(
+    replicas: &[Vec<Record>],
+    history: &History,
+    watch: &Watch,
+    config: &ClusterConfig,
+    lost: impl Fn(&Bytes) -> usize,
+) -> Vec<Broken> {
     let n = config.replicas;
-    let (replicas, history) = (
-        &watch.as_if_kept(replicas, config.partition_count)[..],
-        &watch.without_lone_copies(watch.with_collected(history)),
-    );
-    let mut broken = Vec::new();
     let gone = |key: &Bytes| lost(key) + watch.left_out();
-    broken.extend(acknowledged_is_durable::check(replicas, history, gone));
+    let mut broken = acknowledged_is_durable::check(replicas, history, gone, &watch.exemptions);
     broken.extend(nothing_invented::check(replicas, history));
     broken.extend(failed_means_nothing::check(replicas, history));
     broken.extend(stamps_grow::check(history));
-    broken.extend(overwrites_come_later::check(history, n));
+    broken.extend(overwrites_come_later::check(history, n, &watch.exemptions));
     broken.extend(regular_reads::check(history, n));
     broken.extend(monotonic_reads::check(history, n));
     broken.extend(regional_reads::check(history));

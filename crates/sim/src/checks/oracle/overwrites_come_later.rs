@@ -12,6 +12,7 @@ use bytes::Bytes;
 use mds_types::Version;
 
 use super::Broken;
+use crate::checks::exemptions::{Exemption, Exemptions};
 use crate::checks::history::{Ending, History, Operation};
 
 const INVARIANT: &str = "an acknowledged overwrite has a later version than the value it replaces";
@@ -24,7 +25,7 @@ const APART_US_MAX: u64 = 1_700_000;
 /// With a clock that is wrong by less than the bound it may be further behind, by the bound.
 const APART_UNTRUSTED_US_MAX: u64 = 6_700_000;
 
-pub(super) fn check(history: &History, n: u8) -> Vec<Broken> {
+pub(super) fn check(history: &History, n: u8, exemptions: &Exemptions) -> Vec<Broken> {
     let mut by_key: BTreeMap<&Bytes, Vec<(usize, &Operation, Version)>> = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate() {
         if let Ending::Written { version } = operation.ending {
@@ -44,14 +45,13 @@ pub(super) fn check(history: &History, n: u8) -> Vec<Broken> {
                 continue;
             };
             let lasted_ns = write.returned_ns.unwrap_or(u64::MAX) - write.invoked_ns;
-            let apart_us = match (write.is_time_agreed, write.is_clock_trusted) {
-                (true, true) => APART_US_MAX,
-                (true, false) => APART_UNTRUSTED_US_MAX,
-                // The few that were right did not know it at once.
-                (false, _) => continue,
-            };
-            let latest_us = version.hlc.physical_us() + apart_us + lasted_ns / 1_000 * 101 / 100;
-            if before.hlc.physical_us() > latest_us {
+            let latest_us = version.hlc.physical_us() + lasted_ns / 1_000 * 101 / 100;
+            let apart_us = before.hlc.physical_us().saturating_sub(latest_us);
+            let is_within_error = !write.is_clock_trusted && apart_us <= APART_UNTRUSTED_US_MAX;
+            if apart_us > APART_US_MAX
+                && !exemptions.grant_if(Exemption::DisputedTime, !write.is_time_agreed)
+                && !exemptions.grant_if(Exemption::WrongClock, is_within_error)
+            {
                 let detail = format!(
                     "write #{number} of {:?} was acknowledged at {version}, but #{by} was \
                      acknowledged earlier, at {before}",
@@ -83,11 +83,11 @@ mod tests {
         put(&mut history, 1, 2, stamped(98_900));
         put(&mut history, 1, 1, stamped(50_000));
         assert_eq!(
-            check(&history, 3),
+            check(&history, 3, &Exemptions::default()),
             [],
             "clocks differ a little, and W=1 meets nothing"
         );
         put(&mut history, 1, 2, stamped(70_000));
-        assert_eq!(check(&history, 3).len(), 1);
+        assert_eq!(check(&history, 3, &Exemptions::default()).len(), 1);
     }
 }

@@ -15,6 +15,7 @@ use mds_types::{ClusterConfig, PartitionId, Version};
 
 use super::expires_in_time::can_be_seen;
 use super::{Broken, Watch};
+use crate::checks::exemptions::Exemption;
 use crate::checks::history::{Ending, History, Operation, Page};
 
 const INVARIANT: &str = "a scan page matches reads of its keys";
@@ -94,7 +95,10 @@ fn shown_is_true(page: &Page, watch: &Watch) -> Result<(), String> {
         }
         // A wrong clock may take an expired value for a live one, but not a deletion.
         if record.value().is_none()
-            || (page.is_clock_trusted && !can_be_seen(record, page.invoked_ns))
+            || (!can_be_seen(record, page.invoked_ns)
+                && !watch
+                    .exemptions
+                    .grant_if(Exemption::WrongClock, !page.is_clock_trusted))
         {
             return Err(format!("{key:?} at {version} was deleted or had expired"));
         }
@@ -134,9 +138,13 @@ fn nothing_is_missed(
                 ));
             }
             None => {
-                let is_excused = |record| !page.is_clock_trusted && is_expiring(record);
-                let mut later = watch.records_from(key, bound);
-                if !later.any(|r| watch.is_dead(r, page.returned_ns) || is_excused(r)) {
+                let later = || watch.records_from(key, bound);
+                let may_misjudge = !page.is_clock_trusted && later().any(is_expiring);
+                if !later().any(|record| watch.is_dead(record, page.returned_ns))
+                    && !watch
+                        .exemptions
+                        .grant_if(Exemption::WrongClock, may_misjudge)
+                {
                     return Err(format!(
                         "{key:?} is missing, but {bound} was settled before"
                     ));

@@ -14,6 +14,7 @@ use mds_node::{
     CoreConfig, CoreStats, GcConfig, HINT_BACKLOG_BYTES_MAX, LINK_BACKLOG_BYTES_MAX, LayerConfig,
     STORE_BACKLOG_MAX,
 };
+use mds_storage::store::{Ledger, PartitionState};
 use mds_types::database::DATABASE_COUNT;
 use mds_types::limits::KEY_BYTES_MAX;
 
@@ -32,6 +33,9 @@ const SCRUB_INTERVAL_MS: u64 = 1_500;
 
 /// Deliveries of hints come on top of what clients asked: one for each other node, at most.
 const DELIVERIES_MAX: u64 = 8;
+
+/// The copy of a partition requests so many pages ahead, at most.
+const COPY_REQUESTS_MAX: u64 = 128;
 
 /// What a record has besides its key and value, bytes; and some to spare.
 const RECORD_HEADER_BYTES: usize = 64;
@@ -87,7 +91,7 @@ pub(crate) fn with_small_backlog() -> Memory {
 }
 
 /// Looks at what waits in a node.
-pub(crate) fn check(node: usize, stats: &CoreStats) -> Option<Broken> {
+pub(crate) fn check(node: usize, stats: &CoreStats, ledger: Option<&Ledger>) -> Option<Broken> {
     let pending_max = PENDING_MAX as u64 + DELIVERIES_MAX;
     // A write is admitted by its value; what is kept of it is a little longer.
     let pending_bytes_max = PENDING_BYTES_MAX + KEY_BYTES_MAX + RECORD_HEADER_BYTES;
@@ -95,9 +99,13 @@ pub(crate) fn check(node: usize, stats: &CoreStats) -> Option<Broken> {
     let link_bytes_max = 2 * LINK_BACKLOG_BYTES_MAX as u64;
     // A replica may also be asking for one empty batch of each database.
     let operations_max = pending_max + u64::from(DATABASE_COUNT);
+    let partitions = ledger.into_iter().flat_map(Ledger::partitions);
+    let copies =
+        partitions.filter(|(_, entry)| matches!(entry.state, PartitionState::Streaming { .. }));
+    let repairs_max = pending_max + copies.count() as u64 * COPY_REQUESTS_MAX;
     let gauges = [
         ("operations", stats.pending, operations_max),
-        ("repair requests", stats.pending_repairs, pending_max),
+        ("repair requests", stats.pending_repairs, repairs_max),
         (
             "bytes of writes",
             stats.pending_bytes,
@@ -127,14 +135,14 @@ mod tests {
     #[test]
     fn a_queue_beyond_its_limit_is_seen() {
         let mut stats = CoreStats::default();
-        assert_eq!(check(0, &stats), None);
+        assert_eq!(check(0, &stats, None), None);
         stats.pending = PENDING_MAX as u64;
-        assert_eq!(check(0, &stats), None);
+        assert_eq!(check(0, &stats, None), None);
         stats.pending = 2 * PENDING_MAX as u64;
-        let (_, detail) = check(0, &stats).unwrap();
+        let (_, detail) = check(0, &stats, None).unwrap();
         assert_eq!(detail, "node 1 queues 64 operations; the limit is 56");
         stats.pending = 0;
         stats.link_backlog_bytes = u64::MAX;
-        assert!(check(0, &stats).is_some());
+        assert!(check(0, &stats, None).is_some());
     }
 }

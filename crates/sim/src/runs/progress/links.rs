@@ -87,7 +87,7 @@ fn suffer_loss(world: &mut World, random: &mut Random) {
     let may_serve = matches!(fault, LinkFault::Lossy(..HOPELESS_PPM));
     for node in (0..world.machines.len()).filter(|node| *node != sick || !may_serve) {
         let process = world.machines[node].process.as_ref();
-        let report = process.map(|process| process.report(world.env.now_ns));
+        let report = process.map(|process| process.report(&world.env));
         if let Some(report) = report.filter(|report| report.ready == (node == sick)) {
             let detail = format!("node {} is {}", node + 1, report.reason);
             world.violated_progress(READY, &detail);

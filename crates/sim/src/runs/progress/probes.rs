@@ -7,6 +7,7 @@
 
 use super::sessions::{Keyspace, Sessions};
 use super::{cache, contents};
+use crate::checks::exemptions::Exemption;
 use crate::random::Random;
 use crate::workloads::redis::reply::Reply;
 use crate::world::connection::ClientInput;
@@ -129,14 +130,7 @@ impl Probes {
             self.add(node, Some(cache::DATABASE), role, Demand::Nothing, env);
         }
         if deployment.has_unequal_limits() && deployment.limits(node).accept_oversized() {
-            let mut keyspaces = Vec::from_iter(DATABASES.map(Some).into_iter().chain([None]));
-            // With the simulator's short queues, a node reads from no client while two oversized
-            // values are in flight. Between regions each takes a second, so four writers would
-            // keep the other clients waiting for longer than their patience.
-            if env.layout.is_some() {
-                keyspaces = vec![keyspaces[node % keyspaces.len()]];
-            }
-            for keyspace in keyspaces {
+            for keyspace in DATABASES.map(Some).into_iter().chain([None]) {
                 self.add(node, keyspace, Role::OversizedWriter, Demand::Nothing, env);
             }
         }
@@ -351,9 +345,13 @@ impl Probes {
         let has_lost_its_proposer = probe.keyspace.is_none()
             && failure.starts_with("UNKNOWN")
             && env.last_death_ns + PAUSE_NS.0 >= pipeline.sent_ns;
-        match pipeline.is_demanded && !has_lost_its_proposer {
-            true => env.violated(SERVED, format!("{text} ({})", self.context)),
-            false => env.line(|| text),
+        let exemptions = &env.watch.exemptions;
+        if pipeline.is_demanded
+            && !exemptions.grant_if(Exemption::ProposerDied, has_lost_its_proposer)
+        {
+            env.violated(SERVED, format!("{text} ({})", self.context));
+        } else {
+            env.line(|| text);
         }
     }
 }

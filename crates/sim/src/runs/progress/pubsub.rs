@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mds_types::FeatureLevel;
 
 use super::sessions::{Keyspace, Sessions};
+use crate::checks::exemptions::Exemption;
 use crate::random::Random;
 use crate::runs::World;
 use crate::workloads::redis::reply::Reply;
@@ -242,7 +243,7 @@ impl PubSub {
                     env.line(|| format!("the subscriber of node {node} gets {id:?}"));
                     env.reached.count("message received");
                     let is_repeated = subscription.received.contains(&id);
-                    let is_late = is_promised(env) && subscription.latest(id.0) > Some(id.1);
+                    let is_late = subscription.latest(id.0) > Some(id.1) && !is_exempt(env);
                     let sent = self.messages.get(&id);
                     if is_repeated || sent.is_none_or(|sent| is_late && sent.is_acknowledged) {
                         env.violated(IN_ORDER, format!("message {id:?} on node {node}"));
@@ -273,13 +274,19 @@ fn is_promised(env: &Env) -> bool {
     !env.begins_below(FeatureLevel::NUMBERED_MESSAGES)
 }
 
+fn is_exempt(env: &Env) -> bool {
+    env.watch
+        .exemptions
+        .grant_if(Exemption::UnnumberedMessages, !is_promised(env))
+}
+
 fn check_none_skipped(
     subscription: &Subscription,
     messages: &BTreeMap<MessageId, Message>,
     node: usize,
     env: &mut Env,
 ) {
-    if let Some(id) = subscription.skipped(messages).filter(|_| is_promised(env)) {
+    if let Some(id) = subscription.skipped(messages).filter(|_| !is_exempt(env)) {
         let detail = format!("node {} has skipped message {id:?}", node + 1);
         env.violated(COMPLETE, detail);
     }
@@ -290,7 +297,9 @@ fn undelivered(world: &World) -> Option<String> {
     let pubsub = &world.pubsub;
     let has_survived = |message: &Message| {
         let died_ns = world.env.deaths_ns.get(&message.node);
-        died_ns.is_none_or(|died_ns| *died_ns < message.sent_ns)
+        let has_died = died_ns.is_some_and(|died_ns| *died_ns >= message.sent_ns);
+        let exemptions = &world.env.watch.exemptions;
+        !exemptions.grant_if(Exemption::PublisherDied, has_died)
     };
     pubsub.subscriptions().find_map(|(node, subscription)| {
         let mut messages = pubsub.messages.iter();

@@ -10,6 +10,7 @@
 use super::WAIT_NS_MAX;
 use super::probes::DATABASES;
 use super::sessions::{ask, connect, connect_beside, insist};
+use crate::checks::exemptions::Exemption;
 use crate::random::Random;
 use crate::runs::World;
 use crate::workloads::redis::reply::Reply;
@@ -76,7 +77,8 @@ pub(super) fn check_workers(world: &mut World, random: &mut Random) {
         world.probes.sessions.replies(staying),
         Some([Reply::Error(error)]) if error.starts_with("UNKNOWN")
     );
-    if !(is_woken || may_time_out && has_timed_out) {
+    let exemptions = &world.env.watch.exemptions;
+    if !is_woken && !exemptions.grant_if(Exemption::ShortEpochs, may_time_out && has_timed_out) {
         let replies = world.probes.sessions.take_replies(staying);
         let detail = format!("{block} got {replies:?} after another one and {behind:?} had left");
         world.violated_progress(WOKEN, &detail);

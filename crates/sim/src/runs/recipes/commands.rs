@@ -72,7 +72,7 @@ pub(super) fn recover(world: &mut World, disaster: &Disaster, random: &mut Rando
 
 /// The databases that `status` and `reform` name. The administrator goes on all the same.
 fn inconsistent_databases(world: &World) -> Vec<u8> {
-    let report = |process: &Process| process.report(world.env.now_ns);
+    let report = |process: &Process| process.report(&world.env);
     let reports: Vec<_> = world.processes().map(report).collect();
     let survivors: Vec<_> = reports.iter().map(Some).collect();
     let outlooks = mds_health::databases_after_loss(&survivors).into_iter();

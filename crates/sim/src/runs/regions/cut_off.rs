@@ -14,6 +14,7 @@ use std::cell::RefCell;
 use mds_node::CLOSED_BEHIND;
 
 use super::{restarts, voters};
+use crate::checks::exemptions::Exemption;
 use crate::checks::history::{Ending, Operation};
 use crate::random::Random;
 use crate::runs::World;
@@ -84,9 +85,10 @@ pub(crate) fn suffer(world: &mut World, random: &Random, layout: &Layout) {
     }
 }
 
-/// Runs the world. Returns the times at which a node knew of an epoch that closes its neighbour's.
-fn run_noting_lags(world: &mut World, layout: &Layout, for_ns: u64) -> Vec<u64> {
-    let lags = RefCell::new(Vec::new());
+/// Runs the world. Returns, for each region, the times at which one of its nodes knew of an epoch
+/// that closes its neighbour's.
+fn run_noting_lags(world: &mut World, layout: &Layout, for_ns: u64) -> Vec<Vec<u64>> {
+    let lags = RefCell::new(vec![Vec::new(); layout.regions().len()]);
     world.run(world.env.now_ns + for_ns, |world| {
         let has_lag = |region: usize| {
             let processes = layout.nodes_of(region);
@@ -94,8 +96,8 @@ fn run_noting_lags(world: &mut World, layout: &Layout, for_ns: u64) -> Vec<u64> 
             let epochs = processes.map(|process| process.view().epoch.0);
             epochs.clone().min().map(|oldest| oldest + CLOSED_BEHIND) <= epochs.max()
         };
-        if layout.regions().any(has_lag) {
-            lags.borrow_mut().push(world.env.now_ns);
+        for region in layout.regions().filter(|region| has_lag(*region)) {
+            lags.borrow_mut()[region].push(world.env.now_ns);
         }
         false
     });
@@ -188,18 +190,22 @@ fn check_silent_relay(world: &mut World, layout: &Layout, region: usize) {
 
 /// Invariant 3, for the operations from this number on. In a region without replicas, `local` is a
 /// majority of all.
-fn check_served(world: &mut World, layout: &Layout, first: usize, lags_ns: &[u64]) {
+fn check_served(world: &mut World, layout: &Layout, first: usize, lags_ns: &[Vec<u64>]) {
     let operations = world.clients.history.operations.iter().enumerate();
     for (number, operation) in operations.skip(first) {
-        let has_replicas = (operation.regional).is_some_and(|it| layout.replicas_of(it.region) > 0);
-        if !has_replicas || !is_local_key(&operation.key) {
+        let Some(region) = operation.regional.map(|regional| regional.region) else {
+            continue;
+        };
+        if layout.replicas_of(region) == 0 || !is_local_key(&operation.key) {
             continue;
         }
         let took_ns = operation.returned_ns.unwrap_or(world.env.now_ns) - operation.invoked_ns;
         let lasted = operation.invoked_ns..=operation.invoked_ns + took_ns;
+        let has_lagged = || lags_ns[region].iter().any(|at_ns| lasted.contains(at_ns));
+        let exemptions = &world.env.watch.exemptions;
         let has_failed = operation.ending != Ending::Pending
             && !is_served_at_once(operation)
-            && !lags_ns.iter().any(|at_ns| lasted.contains(at_ns));
+            && !exemptions.grant_if(Exemption::EpochLag, has_lagged());
         if has_failed || took_ns > LOCAL_NS_MAX {
             let detail = format!("#{number} took {took_ns} ns: {operation:?}");
             return world.env.violated(REGIONS_SERVE, detail);

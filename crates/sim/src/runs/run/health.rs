@@ -25,6 +25,7 @@ use mds_health::{Answer, Health, Layout, Level, RestartAnswer, assess};
 use mds_node::api::{Described, Op, Request, RequestOptions, StatusPoll};
 use mds_types::{FeatureLevel, NodeId};
 
+use crate::checks::exemptions::Exemption;
 use crate::runs::{PLAY_CLIENTS, World};
 use crate::world::event::{Asker, Event};
 use crate::world::faults::{MILLISECOND_NS, SECOND_NS};
@@ -142,7 +143,11 @@ fn is_justified(world: &World, evident: &Evident, kind: &str) -> bool {
         // It lasts until the next start, also if a full repair has replaced a damaged run file.
         "damage" => world.env.repairs.node.is_some() && !world.env.repairs.is_salvaged,
         // In some runs no administrator replaces a lost disk.
-        _ => evident.against_well(&view).is_some(),
+        _ => {
+            let has_defect = evident.against_well(&view).is_some();
+            let exemptions = &world.env.watch.exemptions;
+            exemptions.grant_if(Exemption::LastingDefect, has_defect)
+        }
     }
 }
 
@@ -171,7 +176,7 @@ fn checked(world: &mut World, truth: &RefCell<Truth>, machine: usize) -> Option<
         return None;
     }
     let mut answers: BTreeMap<NodeId, Answer> = described.into_iter().map(answer).collect();
-    let own = Arc::new(process.report(world.env.now_ns));
+    let own = Arc::new(process.report(&world.env));
     answers.insert(process.node_id(), Answer::Report(own));
     let view = process.view();
     let now_ms = process.wall_us(world.env.now_ns) / 1_000;

@@ -17,6 +17,7 @@ use super::model::Rules;
 use super::reply::Reply;
 use super::search::{Verdict, check};
 use super::workload::read_all;
+use crate::checks::exemptions::Exemption;
 use crate::workloads::backups::Backup;
 use crate::world::connection::Port;
 use crate::world::env::Env;
@@ -59,7 +60,7 @@ fn judge_one(group: &Group, backup: &Backup, rules: Rules, env: &mut Env) {
     let is_open = |it: &&Operation| it.ending == Ending::Unknown && !it.request.is_read();
     let unanswered = history.iter().filter(is_open).count();
     if unanswered > UNANSWERED_MAX {
-        return env.reached.count("backup undecided");
+        return env.watch.exemptions.grant(Exemption::UndecidedBackup);
     }
     let request = read_all(group);
     let replies = request.commands().iter().map(|it| run(group, backup, it));
@@ -72,7 +73,7 @@ fn judge_one(group: &Group, backup: &Backup, rules: Rules, env: &mut Env) {
     match check(&history, rules) {
         Verdict::Serializable if unanswered > 0 => env.reached.count("backup amid writes checked"),
         Verdict::Serializable => env.reached.count("backup at rest checked"),
-        Verdict::Undecided => env.reached.count("backup undecided"),
+        Verdict::Undecided => env.watch.exemptions.grant(Exemption::UndecidedBackup),
         Verdict::NotSerializable(stuck) => {
             let (keys, stuck) = (group.keys.join(" "), stuck.join("\n    "));
             let detail = format!("on {keys}, no serial order explains any of:\n    {stuck}");

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use mds_cluster::{
     AdminRequest, ClusterView, Control, MemberStage, MemberState, MemberView, RaftRole, RequestFate,
 };
+use mds_health::EpochTimes;
 use mds_node::RingReport;
 use mds_types::{NodeId, TopologyVersion};
 
@@ -31,6 +32,7 @@ pub(super) struct ControlLane {
     pub(super) control: Control,
     /// As it was last shown to the other threads.
     shown: Arc<ClusterView>,
+    pub(super) epoch_times: EpochTimes,
     inbox: VecDeque<ControlInput>,
     is_syncing: bool,
     is_turn_due: bool,
@@ -44,6 +46,7 @@ impl ControlLane {
         ControlLane {
             shown: control.view().clone(),
             control,
+            epoch_times: EpochTimes::default(),
             inbox: VecDeque::new(),
             is_syncing: false,
             is_turn_due: true,
@@ -233,6 +236,8 @@ impl Process {
     }
 
     fn show_view(&mut self, view: Arc<ClusterView>, env: &mut Env) {
+        let now_ms = self.wall_us(env.now_ns) / 1_000;
+        self.control.epoch_times.note(view.epoch, now_ms);
         let before = std::mem::replace(&mut self.control.shown, view.clone());
         let is_copy = self.origin == Origin::Copy;
         if let Some(broken) = env.watch.view(self.name(), is_copy, &view) {

@@ -18,6 +18,7 @@ use mds_disk::{Disk, FaultyDisk, datadir};
 use mds_storage::engine::{Engine, MemoryEngine};
 
 use super::{Machine, Origin, Process};
+use crate::checks::exemptions::Exemption;
 use crate::checks::oracle::SHOWN_BEFORE;
 use crate::world::env::Env;
 
@@ -198,7 +199,11 @@ impl Machine {
             },
         };
         let is_cut = !broken.is_empty() && broken.iter().all(|(name, _)| *name == SHOWN_BEFORE);
-        let is_excused = is_cut && rot.may_be_cut();
+        let is_excused = is_cut
+            && env
+                .watch
+                .exemptions
+                .grant_if(Exemption::TornTail, rot.may_be_cut());
         if !(broken.is_empty() || is_excused) {
             for (invariant, detail) in broken {
                 env.violated(invariant, format!("after bit rot in {path}: {detail}"));

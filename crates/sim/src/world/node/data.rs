@@ -127,6 +127,7 @@ impl Process {
             name,
             now,
             view: self.control.view(),
+            epoch_times: &self.control.epoch_times,
             reader: self.store.as_ref().map(|store| &store.reader),
             calls: &mut self.data.calls,
             front: &mut self.front.front,
@@ -196,7 +197,10 @@ impl Process {
         let stats = self.data.core.stats();
         let trial = env.deployment.as_ref().map(|it| it.trial);
         let has_small_limits = trial != Some(Trial::OneSickNode) && env.tuning.is_none();
-        if has_small_limits && let Some(broken) = queues_are_bounded::check(self.node, &stats) {
+        if has_small_limits
+            && let Some(broken) =
+                queues_are_bounded::check(self.node, &stats, self.ledger().as_deref())
+        {
             env.violated(broken.0, broken.1);
         }
         if stats.sequencer_count_corrections > 0 {

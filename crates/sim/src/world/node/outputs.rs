@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use mds_cluster::ClusterView;
+use mds_health::EpochTimes;
 use mds_node::api::{FRONT_RESP, MachineTime, Now, Outcome, RequestError, Tag};
 use mds_node::front::{ChangeReport, Frontend};
 use mds_node::snapshot::SnapshotOutcome;
@@ -30,6 +31,7 @@ pub(super) struct Outputs<'a> {
     pub(super) name: (usize, u64),
     pub(super) now: MachineTime,
     pub(super) view: Arc<ClusterView>,
+    pub(super) epoch_times: &'a EpochTimes,
     pub(super) reader: Option<&'a StoreReader>,
     pub(super) calls: &'a mut BTreeMap<u64, Call>,
     pub(super) front: &'a mut RespFront,
@@ -172,7 +174,14 @@ impl Driver for Outputs<'_> {
     }
 
     fn describe(&mut self, core: &mut Node, inquiries: Vec<Inquiry>) {
-        let report = super::report::report(core, &self.view, self.reader, self.now);
+        let report = super::report::report(
+            core,
+            &self.view,
+            self.epoch_times,
+            self.reader,
+            self.now,
+            self.env,
+        );
         let text = serde_json::to_vec(&report).unwrap_or_default();
         for inquiry in inquiries {
             core.describe(inquiry, text.clone().into());

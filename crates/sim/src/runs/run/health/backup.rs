@@ -1,4 +1,4 @@
-//! **A continuous backup that has stalled is reported.**
+//! **A continuous backup that has stalled, or has never run, is reported.**
 //!
 //! The follower here only reports, as `PUT /v1/backup/follower` does. Its last delta is about a
 //! minute older than the run, so that the run need not wait for the threshold. It goes on
@@ -6,7 +6,7 @@
 
 use mds_cluster::state::Follower;
 use mds_cluster::{AdminRequest, RingRequest};
-use mds_health::Health;
+use mds_health::{Health, Level};
 use mds_types::RequestId;
 
 use super::{Truth, checked};
@@ -50,6 +50,7 @@ fn knows(process: &Process) -> bool {
 
 pub(crate) fn stall(world: &mut World, random: &Random) {
     let mut random = random.part("stalled backup", 0);
+    world.env.backup_setting = Some(LOCATION);
     world.stalled_backup = Some(StalledBackup {
         stored_ms: true_wall_ms(world) - random.between(AGE_MS.0, AGE_MS.1),
         dies: random.below(2) == 0,
@@ -94,9 +95,9 @@ fn ask(world: &mut World, node: usize, ask: RingRequest) {
     }
 }
 
-fn names_backup(health: &Health) -> bool {
+fn finds(health: &Health, kind: &str) -> bool {
     let mut findings = health.findings.iter();
-    findings.any(|finding| finding.kind == "backup_lag")
+    findings.any(|finding| finding.kind == kind)
 }
 
 /// Checks the assessment that the node on this machine has just made. The lag is measured by the
@@ -107,7 +108,12 @@ pub(super) fn judge(world: &mut World, machine: usize, health: &Health) {
     };
     let lag_ms = true_wall_ms(world) - backup.stored_ms;
     let is_known = world.machines[machine].process.as_ref().is_some_and(knows);
-    if names_backup(health) {
+    if finds(health, "backup_not_running") {
+        world.env.reached.count("health: missing backup reported");
+    } else if !is_known && health.level == Level::Well {
+        let detail = format!("node {} hides that its backup has never run", machine + 1);
+        world.env.violated(REPORTED, detail);
+    } else if finds(health, "backup_lag") {
         world.env.reached.count("health: stalled backup reported");
     } else if is_known && lag_ms > LAG_MS_MAX && world.env.wrong_clocks.is_empty() {
         let detail = format!("node {} hides a lag of {lag_ms} ms", machine + 1);
@@ -125,7 +131,7 @@ pub(crate) fn check_reported(world: &mut World) {
     for machine in 0..world.machines.len() {
         while world.env.violations.is_empty() && !world.machines[machine].is_bare {
             let assessed = checked(world, &truth, machine);
-            if assessed.is_some_and(|(health, _)| names_backup(&health)) {
+            if assessed.is_some_and(|(health, _)| finds(&health, "backup_lag")) {
                 break;
             }
             if world.env.now_ns >= until_ns {
@@ -134,6 +140,7 @@ pub(crate) fn check_reported(world: &mut World) {
             }
         }
     }
+    world.env.backup_setting = None;
     world.stalled_backup = None;
     forget_all(world);
 }
