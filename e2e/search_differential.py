@@ -51,6 +51,8 @@ ALL_WORDS = " ".join([*WORDS, *TYPED, "end"])
 REFUSALS = ["is ambiguous in DIALECT 1", "within the clause of another", "needs a backslash"]
 # RediSearch 2.10 loses the alternatives after a stop word, as in `x|of|y`.
 STOP_WORD_IN_UNION = re.compile(r"\b(the|of)\W*\|")
+# In a phrase, it misses a word with an escape, and may take a repeated word for a single one.
+MISREAD_IN_PHRASE = re.compile(r"\\|\b(\w+)\b.*\b\1\b", re.IGNORECASE)
 TAGS = ["red", "Red", "reddish", "new york", "a-b", "x@y.z", "7", "the", "über", "user-1", "new.york", "red!", "3.5"]
 SCHEMA = {
     "t": "TEXT",
@@ -137,7 +139,10 @@ class Generator(random.Random):
     def typed(self) -> str:
         words = [self.choice(self.choice([WORDS, TYPED])) for _ in range(self.randint(1, 3))]
         text = self.choice([" ", " ", ", ", "|", " -"]).join(words)
-        return self.choice(["{}", "{}", "({})", "'{}'", '"{}"', "{} ru*", "{} *ing"]).format(text)
+        forms = ["{}", "{}", "({})", "'{}'", "{} ru*", "{} *ing"]
+        if not MISREAD_IN_PHRASE.search(text):
+            forms.append('"{}"')
+        return self.choice(forms).format(text)
 
     def clause(self) -> str:
         first, second = self.sample([word for word in WORDS if word not in ("the", "of")], 2)

@@ -15,6 +15,16 @@ pub(super) const COUNTED_BYTES_MAX: usize = 128 * MIB;
 const REPLY_BYTES_MAX: usize = 2048 * MIB;
 const _: () = assert!(REPLY_BYTES_MAX < crate::wire::MESSAGE_BYTES_MAX);
 
+/// The free memory that a finished reply needs. On its way to another node it is copied twice, and
+/// the node's reserve may not hold the second copy of the longest ones.
+pub(super) fn memory_to_send(reply_bytes: usize) -> usize {
+    if reply_bytes > COMMAND_BYTES_MAX {
+        2 * reply_bytes
+    } else {
+        reply_bytes
+    }
+}
+
 /// Limits in bytes.
 pub(super) struct Limits {
     pub command: usize,
