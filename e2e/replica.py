@@ -7,6 +7,8 @@
 2. Clients send random commands of all types, while the two nodes without the link are killed in turn. Whenever the
    clients pause and the offsets are equal, the replica has to read the same. It must get only one full copy.
 3. `handover` is interrupted later and later, until it succeeds. Each time exactly one side has to accept writes.
+4. A single node returns after a crash, a restore, with an older directory, and empty. Only after the crash may it
+   overwrite its replica unasked.
 
 A seed fixes the commands, but not their timing.
 """
@@ -17,6 +19,7 @@ import argparse
 import contextlib
 import itertools
 import random
+import shutil
 import signal
 import subprocess
 import sys
@@ -193,6 +196,40 @@ def notice_a_dropped_transaction(options: argparse.Namespace, node: Node) -> Non
         wait("the node notices the dropped transaction", lambda: "dropped a transaction" in node.log.read_text())
 
 
+def keep_the_last_copy(options: argparse.Namespace, stack: contextlib.ExitStack) -> None:
+    home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    (node,) = start_cluster(options.binary.resolve(), home, options.port, 1, [], stack)
+    replica = start_replica(options.server, options.port - 1, node, [], stack)
+
+    def replicate(value: str) -> None:
+        node.await_write()
+        with contextlib.closing(Client(node.port)) as client:
+            client.pipeline([("SET", "last", value)])
+        wait(f"the replica has `{value}`", lambda: replica.pipeline([("GET", "last")]) == [value])
+
+    def expect_refusal(words: str, value: str) -> None:
+        wait(f"health says `{words}`", lambda: words in str(node.get("/v1/health")))
+        if replica.pipeline([("GET", "last")]) != [value]:
+            sys.exit(f"FAILED: the replica has lost `{value}`")
+        replica.pipeline([("REPLICAOF", "NO", "ONE"), ("REPLICAOF", "127.0.0.1", node.port)])
+
+    node.cli("backup", "create", str(home / "backup"))
+    node.stop()
+    shutil.copytree(node.directory, home / "older")
+    node.process = node.spawn()
+    replicate("after the crash")
+    node.cli("backup", "restore", str(home / "backup"), "--replace")
+    expect_refusal("before a restore", "after the crash")
+    (home / "empty").mkdir()
+    for directory, words in (("older", "a later state"), ("empty", "another cluster")):
+        replicate(directory)
+        node.stop()
+        shutil.rmtree(node.directory)
+        (home / directory).rename(node.directory)
+        node.process = node.spawn()
+        expect_refusal(words, directory)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
@@ -214,6 +251,8 @@ def main() -> int:
         ends = [line for line in nodes[0].log.read_text().splitlines() if "Redis replica has ended" in line]
         if ends:
             sys.exit(f"FAILED: the replica has needed more than one copy: {ends}")
+    with contextlib.ExitStack() as stack:
+        keep_the_last_copy(options, stack)
     print(f"equal after {trial.commands} commands, {kills} kills and {interrupts} interrupted handovers")
     return 0
 

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [seeds, fuzz, soak, upgrade, advisories]
+        job: [seeds, fuzz, soak, upgrade, sentinels, advisories]
     steps:
       - uses: actions/checkout@v6
         with:
@@ -24,6 +24,10 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
+        with:
+          packages: ${{ matrix.job == 'sentinels' && 'redis-server' || '' }}
+      - if: matrix.job == 'sentinels'
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/nightly ${{ matrix.job }}
       - if: failure() && matrix.job == 'fuzz'
         uses: actions/upload-artifact@v7

@@ -62,6 +62,10 @@ pub struct ShellReadings {
     pub backup: Option<String>,
     /// See [`Report::redis_replica`].
     pub redis_replica: Option<RedisReplica>,
+    /// See [`Report::redis_sentinels`].
+    pub redis_sentinels: Vec<String>,
+    /// See [`Report::refused_replicas`].
+    pub refused_replicas: Vec<(String, String)>,
     /// See [`Report::compaction`].
     pub compaction: CompactionReport,
     /// See [`Report::foreign`].
@@ -148,6 +152,8 @@ impl Report {
             settings: shell.settings,
             backup: shell.backup,
             redis_replica: shell.redis_replica,
+            redis_sentinels: shell.redis_sentinels,
+            refused_replicas: shell.refused_replicas,
             compaction: shell.compaction,
             foreign: shell.foreign,
             missing_hosts: shell.missing_hosts,

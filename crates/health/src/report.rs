@@ -130,6 +130,12 @@ pub struct Report {
     /// Its latest link to a Redis replica, if that is recent.
     #[serde(default)]
     pub redis_replica: Option<RedisReplica>,
+    /// The hosts of the Redis Sentinels that monitor it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub redis_sentinels: Vec<String>,
+    /// The address of each Redis replica that it keeps refusing, and the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused_replicas: Vec<(String, String)>,
     /// The number of hints that it stores for each node.
     pub hints: Vec<(NodeId, u64)>,
     /// The time of the oldest of them, milliseconds since 1970. Zero if that is unknown.

@@ -2,6 +2,7 @@
 //! nodes.
 
 mod backlog;
+mod redis;
 mod regions;
 
 use std::sync::Arc;

@@ -196,6 +196,16 @@ impl RdbOptions {
     pub fn is_server(&self) -> bool {
         self.listening_port.is_some() && self.has_psync2
     }
+
+    /// The error code that refuses its request. After `ERR`, a server would try `SYNC`, and might
+    /// forget the replication ID that protects its data.
+    pub fn refusal_code(&self) -> &'static str {
+        if self.is_server() {
+            "NOMASTERLINK"
+        } else {
+            "ERR"
+        }
+    }
 }
 
 /// What `SYNC` or `PSYNC` asks of the shell.
@@ -205,6 +215,8 @@ pub struct RdbRequest {
     pub options: RdbOptions,
     /// The stream that follows the file, if the client is a replica.
     pub link: Option<ReplicaLink>,
+    /// The replication ID that a replica has had so far, and its offset in that stream.
+    pub former_stream: Option<(String, u64)>,
 }
 
 /// What the front-end tells the link of a replica.

@@ -14,6 +14,7 @@
 //!    replica has refused it. So both sides are never writable together.
 //! 3. A handover that fails or is interrupted before the promotion lifts its fence.
 
+use bytes::Bytes;
 use mds_types::database::{DATABASE_COUNT, HANDOVER_NOTE_PREFIX};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,27 @@ const WAIT_MS_MAX: u64 = 30_000;
 const SAMPLE_KEYS: usize = 100;
 
 const STAYS_CLOSED: &str = "\nThe databases stay closed: run the same command again.";
+
+/// It follows each error that an outage of the cluster can cause.
+pub const IF_CLUSTER_IS_DOWN: &str = "
+If the cluster is down or has lost its data, the replica may have the last copy. To promote it by \
+hand, stop all nodes, and send it:
+  REPLICAOF NO ONE
+  CONFIG SET min-replicas-to-write 0
+  CONFIG REWRITE
+  SAVE
+It lacks the writes since its link ended, and about a second before that.";
+
+/// Which keys are compared while the databases are closed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Comparison {
+    /// All keys if the replica may lack some, and otherwise a sample.
+    AsNeeded,
+    /// A sample.
+    Sample,
+    /// All keys.
+    All,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -111,6 +133,8 @@ pub enum Outcome {
         report: Report,
         /// The time in which this command has kept both sides from taking writes.
         pause_ms: u64,
+        /// A sentence for each kind of data that the replica does not have.
+        left_behind: Vec<String>,
     },
     /// An earlier one has.
     PromotedEarlier,
@@ -128,8 +152,14 @@ pub struct Handover<'a> {
     pub replica: &'a mut Master,
     /// Its URL, without a login.
     pub target: String,
-    /// Whether all keys are compared. Otherwise a sample is, unless the replica may lack keys.
-    pub compares_all: bool,
+    /// Which keys are compared.
+    pub comparison: Comparison,
+    /// The names of the cluster's users.
+    pub users: Vec<String>,
+    /// The number of Sentinels that monitor a node.
+    pub sentinel_count: u64,
+    /// Tells the user something before the databases close.
+    pub announce: &'a dyn Fn(&str),
     /// A random number.
     pub seed: u64,
 }
@@ -149,12 +179,19 @@ impl Handover<'_> {
             Some(fence) => fence.clone(),
             None => self.prepare()?,
         };
+        let left_behind = self.check_sentinels().and_then(|()| self.left_behind());
+        let left_behind =
+            left_behind.map_err(|error| self.undo(&fence.at(Stage::Fenced), error))?;
         let began_ms = self.cluster.now_ms();
         let compared = self.fence_and_compare(earlier.as_ref(), &fence);
         let report = compared.map_err(|error| self.undo(&fence.at(Stage::Fenced), error))?;
         self.promote(&fence)?;
         let pause_ms = self.cluster.now_ms().saturating_sub(began_ms);
-        Ok(Outcome::Promoted { report, pause_ms })
+        Ok(Outcome::Promoted {
+            report,
+            pause_ms,
+            left_behind,
+        })
     }
 
     /// Whether the command that has raised this fence has promoted the replica.
@@ -175,8 +212,8 @@ impl Handover<'_> {
             }
             Stage::Promoted if replica.is_master => Ok(true),
             Stage::Promoted => refuse(format!(
-                "{target} was promoted, and is a replica again: send it REPLICAOF NO ONE, and \
-                 remove `replicaof` from its configuration"
+                "{target} was promoted, and is a replica again: stop its Sentinels, send it \
+                 REPLICAOF NO ONE, and remove `replicaof` from its configuration"
             )),
             Stage::Fenced | Stage::Promoting => refuse(format!(
                 "{target} is a master, but was restarted or promoted by hand, so it may lack \
@@ -199,6 +236,53 @@ impl Handover<'_> {
         })
     }
 
+    /// A Sentinel knows a node as the master, so it would demote the promoted server.
+    fn check_sentinels(&mut self) -> Result<()> {
+        let hosts = self.replica.sentinels()?.unwrap_or_default();
+        let found = if !hosts.is_empty() {
+            format!("Sentinels on {} monitor {}", hosts.join(", "), self.target)
+        } else if self.sentinel_count > 0 {
+            "Sentinels, which `mydatastore status` names, monitor this cluster".to_owned()
+        } else {
+            return Ok(());
+        };
+        refuse(format!(
+            "{found}, and would make the promoted server a replica again. Stop them, or send each \
+             SENTINEL REMOVE with the master's name. After the handover, let them monitor the \
+             promoted server"
+        ))
+    }
+
+    /// Names what the link does not replicate.
+    fn left_behind(&mut self) -> Result<Vec<String>> {
+        let mut sentences = Vec::new();
+        let records = Live {
+            cluster: self.cluster,
+            load: None,
+            partition_count: self.cluster.state()?.partition_count,
+        };
+        if has_prefix(&records, (None, &Bytes::new()), self.cluster.now_ms())? {
+            sentences.push(
+                "The keys of the Cluster port stay here, and are still served: `mydatastore export \
+                 --db cluster` copies them."
+                    .to_owned(),
+            );
+        }
+        let present = self.replica.users()?;
+        let lacks = present.as_ref().map_or("may lack", |_| "lacks");
+        let present = present.unwrap_or_else(|| vec!["default".to_owned()]);
+        let mut missing = self.users.clone();
+        missing.retain(|name| !present.contains(name));
+        if !missing.is_empty() {
+            sentences.push(format!(
+                "{} {lacks} these users: {}. Create them there with ACL SETUSER.",
+                self.target,
+                missing.join(", ")
+            ));
+        }
+        Ok(sentences)
+    }
+
     /// Waits until the replica has every write that was acknowledged before. Returns the ID of its
     /// stream.
     fn catch_up(&mut self) -> Result<String> {
@@ -216,7 +300,7 @@ impl Handover<'_> {
             }
         }
         Err(Error::Unavailable(format!(
-            "{} has not caught up within {} s: see `mydatastore status`",
+            "{} has not caught up within {} s: see `mydatastore status`{IF_CLUSTER_IS_DOWN}",
             self.target,
             WAIT_MS_MAX / 1_000
         )))
@@ -226,7 +310,10 @@ impl Handover<'_> {
         let why = if replica.is_master {
             "is no replica: send it REPLICAOF with the address of a node"
         } else if !replica.is_link_up {
-            "has no link yet, or is loading its copy: see `mydatastore status`, and its log"
+            &format!(
+                "has no link, or is loading its copy: see `mydatastore status`, and its \
+                 log{IF_CLUSTER_IS_DOWN}"
+            )
         } else if replica.ids[0] != id {
             "does not follow this cluster"
         } else if !replica.is_read_only {
@@ -281,10 +368,14 @@ impl Handover<'_> {
         Ok(errors.saturating_add(evictions))
     }
 
-    /// Its counter of evictions may have been reset.
-    fn may_have_evicted(&mut self) -> Result<bool> {
+    /// Whether all keys have to be compared although the user has not asked for that.
+    fn needs_full_comparison(&mut self) -> Result<bool> {
+        if self.comparison != Comparison::AsNeeded {
+            return Ok(false);
+        }
+        // Its counter of evictions may have been reset.
         let setting = self.replica.setting("replica-ignore-maxmemory")?;
-        Ok(setting.is_some_and(|value| value == "no"))
+        Ok(setting.is_some_and(|value| value == "no") || self.losses()? > 0)
     }
 
     /// The link sends only the indexes that a replica may be able to hold.
@@ -348,6 +439,14 @@ impl Handover<'_> {
     fn fence_and_compare(&mut self, earlier: Option<&Fence>, fence: &Fence) -> Result<Report> {
         self.check_memory()?;
         self.check_persistence()?;
+        if self.needs_full_comparison()? {
+            (self.announce)(&format!(
+                "{} may have evicted keys or failed to run commands, so all keys are compared \
+                 while the databases are closed. If that happened before it became a replica, \
+                 press Ctrl-C and add --sample",
+                self.target
+            ));
+        }
         fence::allow_writes_after_promotion(self.replica)?;
         if earlier.is_none() {
             change(self.cluster, None, Some(fence))?;
@@ -369,10 +468,10 @@ impl Handover<'_> {
         }
         self.check_indexes(&records)?;
         let losses = self.losses()?;
-        let may_lack_keys = losses > 0 || self.may_have_evicted()?;
+        let compares_all = self.comparison == Comparison::All || self.needs_full_comparison()?;
         let replicas = std::slice::from_mut(self.replica);
         let mut verifier = Verifier::new(records, None, Rules::default(), replicas);
-        if self.compares_all || may_lack_keys {
+        if compares_all {
             verifier.compare_all(&mut |_| ())?;
         } else {
             verifier.compare_sample(SAMPLE_KEYS)?;
@@ -458,9 +557,9 @@ pub fn abort(cluster: &dyn Cluster, is_forced: bool) -> Result<Option<String>> {
         };
         return refuse(format!(
             "{target} {promoted}, and this cluster lacks whatever was written there since. Add \
-             --force to open the databases even so: both sides then accept writes. If that server \
-             has `replicaof` in its configuration, remove that first, or it replaces its data with \
-             the older data of this cluster"
+             --force to open the databases even so: both sides then accept writes. First stop the \
+             Sentinels of that server, make sure that it is a master, and remove `replicaof` from \
+             its configuration. Otherwise it replaces its data with the older data of this cluster"
         ));
     }
     change(cluster, Some(&fence), None)?;

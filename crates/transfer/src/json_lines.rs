@@ -11,7 +11,7 @@ use std::io::{BufRead, Read};
 
 use bytes::Bytes;
 use mds_commands::{double_text, parse_double};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -80,7 +80,7 @@ fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result
     if !text.starts_with(b"{") {
         return bad_input(r#"each line must be one object, such as {"key":"k","value":"v"}"#);
     }
-    let line: Line = serde_json::from_slice(text).map_err(|error| {
+    let mut line: Line = serde_json::from_slice(text).map_err(|error| {
         let why = error
             .to_string()
             .replace(" at line 1 column ", " at column ");
@@ -96,8 +96,10 @@ fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result
         "hash" => Kind::ExpiringHash,
         "zset" => Kind::SortedSet,
         "stream" => Kind::Stream,
-        JSON if line.more || !line.value.is_string() => {
-            return bad_input("a JSON document takes one line, with its text as a string");
+        JSON if line.more => return bad_input("a JSON document takes one line"),
+        JSON if !line.value.is_string() => {
+            line.value = text_of_value(text).into();
+            Kind::Json
         }
         JSON => Kind::Json,
         INDEX if open.is_none() => return sink.index(&index_in(line)?),
@@ -132,6 +134,25 @@ fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result
     match line.more {
         true => Ok(()),
         false => sink.end(),
+    }
+}
+
+/// The text of the member `value` in a valid line. A [`Value`] would sort a document's members.
+fn text_of_value(line: &[u8]) -> Option<&str> {
+    /// Skips one of `{:,`, and splits the next name or value off.
+    fn next<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+        *rest = rest.trim_ascii_start().get(1..)?;
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        rest.split_off(..values.byte_offset())
+    }
+    let mut rest = line;
+    loop {
+        let name: String = serde_json::from_slice(next(&mut rest)?).ok()?;
+        let value = next(&mut rest)?;
+        if name == "value" {
+            return str::from_utf8(value).ok();
+        }
     }
 }
 

@@ -11,6 +11,7 @@
 //! | [`redis`] | a running Redis: as a source, as a master, as a target |
 //! | `import/` | keys and replayed commands become the commands of a load |
 //! | `loader.rs`, `session.rs` | those commands take effect exactly once, in closed keyspaces |
+//! | [`reread`] | following a master by its stream, and reading changed documents again |
 //! | [`rescan`] | following a master by its keyspace notifications |
 //! | [`export`], `pinned.rs` | stored records, or those of a cut, become keys in pieces |
 //! | [`verify`], [`cutover`], [`fence`] | comparing with the source, and the cut-over |
@@ -46,6 +47,7 @@ mod output;
 mod pinned;
 pub mod rdb;
 pub mod redis;
+pub mod reread;
 pub mod rescan;
 mod session;
 #[cfg(test)]

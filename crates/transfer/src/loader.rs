@@ -174,6 +174,14 @@ impl<'a> Loader<'a> {
         self.transaction = Some(number);
     }
 
+    /// Begins a transaction whose commands another run would not repeat. It follows all that this
+    /// run and earlier ones have pushed under this number, so no marker has passed it.
+    pub(crate) fn begin_unrepeatable(&mut self, number: u64, run: u16) {
+        let first = u128::from(number) << 64 | u128::from(run) << 48;
+        self.position = self.position.max(first);
+        self.transaction = Some(self.position as u64);
+    }
+
     /// Leaves room for any number of commands, so that the following ones keep their positions
     /// however many were pushed before.
     pub(crate) fn skip_ahead(&mut self) {

@@ -35,7 +35,7 @@ use crate::value::Text;
 use crate::wire::{Change, Load};
 use crate::{
     Cluster, Error, Keyspace, Live, Loader, Mapping, Prefixes, Result, Rules, Skip, indexes_of,
-    keyspace_name,
+    keyspace_name, reread,
 };
 
 /// The markers from this number on hold the checkpoints of the links.
@@ -112,10 +112,13 @@ pub struct FollowOptions {
     pub masters: u16,
     /// Whether a forced finish has asked it to stop.
     pub is_detached: bool,
+    /// The number of its runs that have [read documents again](crate::reread).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rereading_runs: Option<u16>,
 }
 
 /// How much of a master's replication stream has taken effect.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Checkpoint {
     /// The offset behind the last command, or without a stream the last barrier.
     pub offset: u64,
@@ -157,6 +160,9 @@ pub struct Note {
     /// The keys that a restore leaves as they are, once it has counted them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<Skipped>,
+    /// Whether it may delete all keys that its keyspaces have had.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    replaces_all: bool,
     /// The stage.
     pub stage: Stage,
     /// The masters that are followed. It is empty until all their keys have been loaded.
@@ -181,6 +187,11 @@ impl Note {
             skip: self.follow.skip.clone(),
             ..Rules::default()
         }
+    }
+
+    /// Whether the load with this note has begun to replace whole keyspaces.
+    pub fn is_replacing(text: &str) -> bool {
+        Note::parse(text).is_ok_and(|note| note.replaces_all && note.stage != Stage::Closed)
     }
 
     /// A version without scopes must not understand a restore: its abort would delete all keys.
@@ -353,6 +364,7 @@ impl<'a> Session<'a> {
             mapping: plan.mapping,
             scope: plan.scope.clone(),
             skipped: None,
+            replaces_all: plan.replaces && prefix_of(plan.scope.as_ref()).is_empty(),
             stage: Stage::Closed,
             links: Vec::new(),
             loaders: 0,
@@ -589,16 +601,24 @@ impl<'a> Session<'a> {
     /// # Errors
     /// As [`Session::restart`].
     pub fn is_at_checkpoints(&self) -> Result<bool> {
-        let (loader, lanes) = (self.loader(0, 1), self.all_lanes(std::iter::empty()));
         for link in 0..self.note.loaders {
             let offset = self.checkpoint(link)?.map_or(0, |it| it.offset);
-            for lane in lanes.iter().filter(|(.., number)| *number == link) {
-                if loader.read_marker(*lane)? >> 64 > offset.into() {
-                    return Ok(false);
-                }
+            if self.last_loaded(link)? > reread::number_behind(offset) {
+                return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    /// The highest number of a master's commands that has taken effect.
+    pub(crate) fn last_loaded(&self, link: u16) -> Result<u64> {
+        let loader = self.loader(0, 1);
+        let lanes = self.all_lanes(std::iter::empty());
+        let mut last = 0;
+        for lane in lanes.into_iter().filter(|(.., number)| *number == link) {
+            last = last.max(loader.read_marker(lane)?);
+        }
+        Ok((last >> 64) as u64)
     }
 
     /// Flushes a master's loader, and records its checkpoint.

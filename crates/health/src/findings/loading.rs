@@ -1,7 +1,8 @@
 //! The finding about keyspaces that an import, a restore or a handover has closed.
 
-use mds_types::database::DATABASE_COUNT;
+use mds_types::database::{DATABASE_COUNT, HANDOVER_NOTE_PREFIX};
 use mds_types::planted;
+use serde::Deserialize;
 
 use super::Draft;
 use crate::cluster::Cluster;
@@ -11,8 +12,8 @@ use crate::words::list;
 /// A load never ends by itself, so one whose command has died fails requests until a person acts.
 pub(super) fn closed_keyspaces(cluster: &Cluster) -> Option<Draft> {
     let load = cluster.view.load.as_ref()?;
-    if load.is_handover() {
-        return Some(handed_over());
+    if let Some(note) = load.note.strip_prefix(HANDOVER_NOTE_PREFIX) {
+        return Some(handed_over(note));
     }
     let databases = (0..DATABASE_COUNT).filter(|number| load.includes(Some(*number)));
     let numbers: Vec<String> = databases.map(|number| number.to_string()).collect();
@@ -47,12 +48,34 @@ pub(super) fn closed_keyspaces(cluster: &Cluster) -> Option<Draft> {
     Some(draft)
 }
 
-fn handed_over() -> Draft {
-    let clause = "a handover to Redis has closed the databases";
-    Draft::new("handover", Level::Warning, clause)
-        .why("Requests for their keys get LOADING. The data is kept, and backups include it.")
-        .remedy("finish or abort it, unless it has succeeded")
-        .advise("If `mydatastore handover` has succeeded, point the clients at that server.")
-        .advise("If it has died, run the same command again.")
-        .command("To open the databases again:", "handover --abort")
+/// A part of what `mydatastore handover` stores.
+#[derive(Deserialize)]
+struct HandoverNote {
+    stage: String,
+    target: String,
+}
+
+fn handed_over(note: &str) -> Draft {
+    let note: Option<HandoverNote> = serde_json::from_str(note).ok();
+    let target = note.as_ref().map_or("Redis", |note| &note.target);
+    let draft = |clause: String| {
+        Draft::new("handover", Level::Warning, clause)
+            .why("Requests for their keys get LOADING. The data is kept, and backups include it.")
+    };
+    let unfinished = draft(format!(
+        "an unfinished handover to {target} has closed the databases"
+    ))
+    .solve(
+        "If its command has died, run it again:",
+        &format!("handover {target}"),
+    );
+    match note.as_ref().map(|note| note.stage.as_str()) {
+        Some("promoted") => draft(format!(
+            "a handover to {target} has succeeded, and the databases are closed"
+        ))
+        .remedy("point the clients there")
+        .advise("Point the clients at that server. This cluster can then be stopped."),
+        Some("promoting") => unfinished.advise("That server may accept writes already."),
+        _ => unfinished.command("To open the databases again:", "handover --abort"),
+    }
 }

@@ -10,6 +10,7 @@ mod indexes;
 mod loading;
 mod nodes;
 mod redis_replica;
+mod redis_servers;
 mod redundancy;
 mod regions;
 mod repairs;
@@ -154,6 +155,8 @@ pub(crate) fn of(
         indexes::stalled_builds,
         feature_level::held,
         backups::not_running,
+        redis_servers::sentinels,
+        redis_servers::refused_replicas,
         redis_replica::link,
         hosts::listed_host_missing,
         hosts::loopback_only,

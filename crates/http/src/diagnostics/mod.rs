@@ -135,6 +135,7 @@ async fn own_answer(app: &App, question: Question) -> Option<Bytes> {
         Activity::HotKeys(keys) => encoded(&hot_keys::Report::of(&keys)),
         Activity::Latencies(latencies) => encoded(&slow_log::Report::of(&latencies)),
         Activity::Clients(clients) => encoded(&clients::Report::of(clients)),
+        Activity::RedisServers(_) => None,
     }
 }
 

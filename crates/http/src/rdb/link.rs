@@ -14,10 +14,10 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mds_node::front::{LinkEvent, LinkReport, RdbOptions};
+use mds_node::front::{LinkEvent, LinkReport, RdbOptions, RdbRequest};
 use mds_node::wire::ReplicaLink;
 use mds_runtime::RdbCall;
-use mds_transfer::feed::{Abilities, Feed, PING, Progress, SILENCE_MS_MAX, Written};
+use mds_transfer::feed::{Abilities, Feed, History, PING, Progress, SILENCE_MS_MAX, Written};
 use mds_transfer::rdb::{Layout, Streamed, Writer};
 use mds_transfer::{Destination, Error, Result};
 use mds_types::database::DATABASE_COUNT;
@@ -26,6 +26,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+use super::history::{HistoryFile, origin_of};
 use super::snapshots::{NodeSnapshots, stopped};
 use super::spool::{Spool, spare_disk_bytes};
 use super::{Pieces, file, send_content, send_error};
@@ -43,8 +44,8 @@ const FAILING_MAX: Duration = Duration::from_secs(60);
 /// because each attempt may read all data.
 const FAILED_COPY_PAUSE: Duration = Duration::from_secs(2);
 
-/// As in Redis, whose replicas expect that.
-const PING_EVERY: Duration = Duration::from_secs(10);
+/// A replica asks for a new copy after a silence of its `repl-timeout`, which may be a few seconds.
+const PING_EVERY: Duration = Duration::from_secs(1);
 
 /// A replica may take this long for each byte of its copy, besides [`SILENCE_MS_MAX`].
 const LOADING_NS_PER_BYTE: u64 = 1_000;
@@ -62,9 +63,10 @@ const SECOND_PASS_FACTOR: u32 = 4;
 struct Link {
     app: Arc<App>,
     data_dir: PathBuf,
+    history: Arc<HistoryFile>,
     pieces: Pieces,
     reports: watch::Sender<LinkReport>,
-    /// The link as the front-end has described it.
+    /// The link as it was when it began.
     described: ReplicaLink,
     began: Instant,
     state: Mutex<State>,
@@ -83,20 +85,56 @@ struct State {
     may_lack_modules: bool,
 }
 
+/// Refuses a replica whose data must stay, or which has just failed to load a copy.
+fn admit(app: &App, history: History, request: &RdbRequest, replica: &str) -> Result<()> {
+    let here = origin_of(&app.database.view());
+    if let Some((id, offset)) = &request.former_stream
+        && let Some(divergence) = history.divergence(here, id, *offset)
+    {
+        let why = format!(
+            "the replica may have the last copy of its data, because {divergence}. To keep that \
+             data, send it REPLICAOF NO ONE. To discard it, then send it REPLICAOF again"
+        );
+        app.replica_link.on_refusal(replica, &why);
+        return Err(Error::Refused(why));
+    }
+    if app.replica_link.must_pause(replica) {
+        let why = "the replica has not loaded its last copy, and gets the next after a pause";
+        return Err(Error::Unavailable(why.to_owned()));
+    }
+    Ok(())
+}
+
 /// Serves a replica until it goes, or until it needs another copy.
-pub(super) async fn serve(app: Arc<App>, call: RdbCall, data_dir: PathBuf) {
-    let described = call.request.link.unwrap_or_default();
+pub(super) async fn serve(
+    app: Arc<App>,
+    call: RdbCall,
+    history: Arc<HistoryFile>,
+    data_dir: PathBuf,
+) {
+    let options = call.request.options;
+    let mut described = call.request.link.clone().unwrap_or_default();
     let replica = format!("{}:{}", described.host, described.port);
-    tracing::info!(replica, "sending a full copy to a Redis replica");
     let may_lack_modules = app.replica_link.is_doubted(&replica);
+    let so_far = history.get().await;
+    if let Err(error) = admit(&app, so_far, &call.request, &replica) {
+        if may_lack_modules {
+            app.replica_link.doubt(replica);
+        }
+        return send_error(&call.pieces, options, &error).await;
+    }
+    described.id = origin_of(&app.database.view()).replication_id(&described.id);
+    described.offset = described.offset.max(so_far.next_offset());
+    tracing::info!(replica, "sending a full copy to a Redis replica");
     let link = Link {
         app,
         data_dir,
+        history,
         pieces: call.pieces,
         reports: call.reports,
         began: Instant::now(),
         state: Mutex::new(State {
-            progress: Progress::new(described.offset, call.request.options.is_server()),
+            progress: Progress::new(described.offset, options.is_server()),
             wanted: 0,
             answered: 0,
             has_replied: false,
@@ -105,13 +143,14 @@ pub(super) async fn serve(app: Arc<App>, call: RdbCall, data_dir: PathBuf) {
         described,
         has_news: Notify::new(),
     };
-    let ended = link.run(call.request.options, call.events).await;
+    let ended = link.run(options, call.events).await;
     let is_online = link.state().progress.silence_ms(0).is_some();
     let why = match &ended {
         _ if link.pieces.is_closed() && is_online => None,
         _ if link.pieces.is_closed() => Some(
             "the replica has closed the connection before it had loaded its copy: see its log. \
-             A copy with JSON documents needs the JSON module"
+             A copy needs `databases 16`, Redis 7 for streams and function libraries, and the JSON \
+             module for documents"
                 .to_owned(),
         ),
         Error::Refused(why) if may_lack_modules => Some(format!(
@@ -127,10 +166,13 @@ pub(super) async fn serve(app: Arc<App>, call: RdbCall, data_dir: PathBuf) {
     if link.state().may_lack_modules {
         link.app.replica_link.doubt(replica.clone());
     }
+    if options.is_server() && link.state().has_replied && !is_online {
+        link.app.replica_link.on_failed_copy(&replica);
+    }
     link.app.replica_link.on_end(replica, why);
     if !link.state().has_replied {
         let _ = timeout(FAILED_COPY_PAUSE, link.pieces.closed()).await;
-        send_error(&link.pieces, &ended).await;
+        send_error(&link.pieces, options, &ended).await;
     }
 }
 
@@ -184,6 +226,14 @@ impl Link {
         self.reports.send_replace(LinkReport { link, answered });
     }
 
+    /// It has to precede sending the bytes that lead to the stream's offset.
+    async fn record_offset(&self) {
+        let offset = self.state().progress.offset();
+        self.history
+            .update(|history| history.before_sending(offset))
+            .await;
+    }
+
     async fn send(&self, bytes: &[u8]) -> Result<()> {
         self.pieces.send(bytes.into()).await.map_err(|_| stopped())
     }
@@ -227,6 +277,7 @@ impl Link {
     async fn send_copy(&self, snapshots: &Arc<NodeSnapshots>, options: RdbOptions) -> Result<Feed> {
         let mut abilities = Abilities::of(options.valkey_version, options.is_redis_8);
         abilities.has_modules &= !self.state().may_lack_modules;
+        abilities.has_multi_key_delete = options.is_server();
         let snapshots = snapshots.clone();
         let measured = file::measure(&self.pieces, move || {
             let mut writer = copy_writer(Layout::default(), abilities);
@@ -240,6 +291,7 @@ impl Link {
         });
         let (snapshots, mut feed, layout) = measured.await?;
         let bytes = layout.file_bytes();
+        self.record_offset().await;
         self.state().has_replied = true;
         let ReplicaLink { id, offset, .. } = &self.described;
         self.send(format!("+FULLRESYNC {id} {offset}\r\n").as_bytes())
@@ -292,6 +344,7 @@ impl Link {
             self.publish();
             if written.bytes > 0 {
                 self.app.replica_link.on_transaction(written);
+                self.record_offset().await;
                 send_content(&self.pieces, transaction).await?;
                 ping_due = Instant::now() + PING_EVERY;
             }
@@ -346,6 +399,7 @@ impl Link {
         loop {
             if Instant::now() >= *ping_due {
                 self.state().progress.on_ping(PING.len() as u64);
+                self.record_offset().await;
                 self.send(PING).await?;
                 *ping_due = Instant::now() + PING_EVERY;
             }

@@ -9,6 +9,7 @@
 //! | `snapshots.rs` | this node's snapshots, for a thread that may block |
 //! | `file.rs` | sending the file |
 //! | `link.rs`, `spool.rs` | the stream that follows the file, for a replica |
+//! | `history.rs` | the file that tells which replicas may get a copy |
 //! | `status.rs` | that link in health and metrics |
 //!
 //! **Invariants**
@@ -17,6 +18,7 @@
 //! 2. The work ends, and its snapshots are released, when the client has gone.
 
 mod file;
+mod history;
 mod link;
 mod snapshots;
 mod spool;
@@ -28,7 +30,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use mds_node::front::RdbOptions;
-use mds_runtime::{RdbCall, RdbCalls};
+use mds_runtime::{NodeHandle, RdbCall};
 use mds_transfer::backup::Cuts;
 use mds_transfer::cut::{Cut, Wanted};
 use mds_transfer::export::{Export, check_open};
@@ -38,6 +40,7 @@ use mds_types::FeatureLevel;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_blocking;
 
+use self::history::HistoryFile;
 use self::snapshots::{NodeSnapshots, stopped};
 use super::App;
 
@@ -48,12 +51,18 @@ const BUSY: &str = "this node is already sending an RDB file: try again later, o
 type Pieces = mpsc::Sender<BytesMut>;
 
 /// Serves the requests for RDB files until the node stops.
-pub async fn serve(app: Arc<App>, mut calls: RdbCalls, data_dir: PathBuf) {
+pub async fn serve(app: Arc<App>, node: NodeHandle, data_dir: PathBuf) {
+    let Some(mut calls) = node.rdb_calls() else {
+        return;
+    };
+    let history = Arc::new(HistoryFile::open(&data_dir));
+    tokio::spawn(history.clone().record_replacements(node));
+    tokio::spawn(status::watch_servers(app.clone()));
     let turn = Arc::new(Semaphore::new(1));
     while let Some(call) = calls.recv().await {
         let app = app.clone();
         if call.request.link.is_some() {
-            tokio::spawn(link::serve(app, call, data_dir.clone()));
+            tokio::spawn(link::serve(app, call, history.clone(), data_dir.clone()));
             continue;
         }
         let permit = turn.clone().try_acquire_owned();
@@ -64,7 +73,7 @@ pub async fn serve(app: Arc<App>, mut calls: RdbCalls, data_dir: PathBuf) {
             };
             if let Err(error) = sent {
                 tracing::warn!(%error, "no RDB file was sent");
-                send_error(&call.pieces, &error).await;
+                send_error(&call.pieces, call.request.options, &error).await;
             }
         });
     }
@@ -127,9 +136,10 @@ fn export(
     Ok(export.run(sink, &mut |_| ())?.indexes_left_out)
 }
 
-async fn send_error(pieces: &Pieces, error: &Error) {
+async fn send_error(pieces: &Pieces, options: RdbOptions, error: &Error) {
+    let code = options.refusal_code();
     let why = error.to_string().replace(['\r', '\n'], " ");
-    let _ = pieces.send(format!("-ERR {why}\r\n")[..].into()).await;
+    let _ = pieces.send(format!("-{code} {why}\r\n")[..].into()).await;
 }
 
 /// Returns when the client has taken all but the last piece.

@@ -1,15 +1,18 @@
 //! This node's link to a Redis replica, as health and the metrics show it.
 
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use mds_health::{LinkState, RedisReplica};
+use mds_node::activity::{Activity, RedisServers, Topic};
 use mds_node::wire::ReplicaLink;
 use mds_transfer::feed::Written;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+
+use crate::App;
 
 /// For how long a link that has failed is shown, unless a new one works. A replica keeps trying.
 const FAILURE_SHOWN: Duration = Duration::from_secs(60);
@@ -20,11 +23,51 @@ const END_SHOWN: Duration = Duration::from_secs(60 * 60);
 /// A replica that has stayed away for so long may have been restarted with other modules.
 const DOUBT_KEPT: Duration = Duration::from_secs(10);
 
+/// A refused replica asks again each second, so after this time it has gone.
+const REFUSAL_SHOWN: Duration = Duration::from_secs(5);
+
+/// The pause after a copy that a replica has not loaded. It doubles with each further one.
+const COPY_PAUSE_MIN: Duration = Duration::from_secs(1);
+const COPY_PAUSE_MAX: Duration = Duration::from_secs(50);
+
+/// How often the front-end is asked for its Sentinels and refused replicas.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+struct Refusal {
+    replica: String,
+    why: String,
+    at: Instant,
+}
+
+struct FailedCopy {
+    replica: String,
+    pause: Duration,
+    at: Instant,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Keeps [`LinkStatus::servers`] up to date.
+pub(super) async fn watch_servers(app: Arc<App>) {
+    loop {
+        tokio::time::sleep(ASK_EVERY).await;
+        let activity = app.database.activity(Topic::RedisServers).await;
+        if let Some(Activity::RedisServers(servers)) = activity {
+            *lock(&app.replica_link.servers) = servers;
+        }
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct LinkStatus {
     latest: Mutex<Option<(RedisReplica, Instant)>>,
     /// The address of a replica that has dropped a transaction, and the end of its last link.
     doubted: Mutex<Option<(String, Instant)>>,
+    servers: Mutex<RedisServers>,
+    refusal: Mutex<Option<Refusal>>,
+    failed_copy: Mutex<Option<FailedCopy>>,
     is_up: Gauge,
     lag_seconds: Gauge<f64, AtomicU64>,
     copies: Counter,
@@ -48,7 +91,7 @@ impl LinkStatus {
     }
 
     fn latest(&self) -> MutexGuard<'_, Option<(RedisReplica, Instant)>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.latest)
     }
 
     pub(crate) fn shown(&self) -> Option<RedisReplica> {
@@ -59,7 +102,53 @@ impl LinkStatus {
         (since.elapsed() < END_SHOWN).then_some(replica)
     }
 
+    /// The Sentinels, and the replicas that the front-end or a link has refused.
+    pub(crate) fn servers(&self) -> RedisServers {
+        let mut servers = lock(&self.servers).clone();
+        if let Some(Refusal { replica, why, at }) = &*lock(&self.refusal)
+            && at.elapsed() < REFUSAL_SHOWN
+        {
+            servers
+                .refused_replicas
+                .push((replica.clone(), why.clone()));
+        }
+        servers
+    }
+
+    pub(super) fn on_refusal(&self, replica: &str, why: &str) {
+        let earlier = lock(&self.refusal).replace(Refusal {
+            replica: replica.to_owned(),
+            why: why.to_owned(),
+            at: Instant::now(),
+        });
+        if earlier.is_none_or(|earlier| earlier.at.elapsed() >= REFUSAL_SHOWN) {
+            tracing::warn!(replica, why, "a Redis replica was refused");
+        }
+    }
+
+    pub(super) fn on_failed_copy(&self, replica: &str) {
+        let mut failed = lock(&self.failed_copy);
+        let earlier = failed.take().filter(|earlier| earlier.replica == replica);
+        *failed = Some(FailedCopy {
+            replica: replica.to_owned(),
+            pause: earlier.map_or(COPY_PAUSE_MIN, |earlier| {
+                COPY_PAUSE_MAX.min(2 * earlier.pause)
+            }),
+            at: Instant::now(),
+        });
+    }
+
+    pub(super) fn must_pause(&self, replica: &str) -> bool {
+        lock(&self.failed_copy)
+            .as_ref()
+            .is_some_and(|failed| failed.replica == replica && failed.at.elapsed() < failed.pause)
+    }
+
     pub(super) fn on_progress(&self, link: &ReplicaLink) {
+        if link.is_online {
+            *lock(&self.failed_copy) = None;
+            *lock(&self.refusal) = None;
+        }
         self.is_up.set(link.is_online.into());
         self.lag_seconds.set(link.lag_ms as f64 / 1e3);
         let shown = self.shown().map(|replica| replica.state);
@@ -76,12 +165,11 @@ impl LinkStatus {
 
     /// Notes that a replica may lack the JSON module. A copy with a document would make it exit.
     pub(super) fn doubt(&self, address: String) {
-        *self.doubted.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((address, Instant::now()));
+        *lock(&self.doubted) = Some((address, Instant::now()));
     }
 
     pub(super) fn is_doubted(&self, address: &str) -> bool {
-        let doubted = self.doubted.lock().unwrap_or_else(PoisonError::into_inner);
+        let doubted = lock(&self.doubted);
         doubted
             .as_ref()
             .is_some_and(|(own, since)| own == address && since.elapsed() < DOUBT_KEPT)

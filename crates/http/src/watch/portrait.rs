@@ -143,11 +143,14 @@ fn own_report(app: &App) -> Report {
     let settings = (app.settings.fields.iter())
         .filter(|field| Report::COMPARED_SETTINGS.contains(&field.name.as_str()))
         .map(|field| (field.name.clone(), field.value.clone()));
+    let servers = app.replica_link.servers();
     app.database.report(ShellReadings {
         single: app.settings.single_addr.clone(),
         settings: settings.collect(),
         backup: app.expected_backup().map(str::to_owned),
         redis_replica: app.replica_link.shown(),
+        redis_sentinels: servers.sentinels,
+        refused_replicas: servers.refused_replicas,
         compaction: app.compaction.shown().unwrap_or_default(),
         ..ShellReadings::default()
     })

@@ -30,6 +30,8 @@ pub enum Topic {
     Latencies,
     /// See [`Clients`].
     Clients,
+    /// See [`RedisServers`].
+    RedisServers,
 }
 
 /// The report on a [`Topic`].
@@ -39,6 +41,16 @@ pub enum Activity {
     HotKeys(HotKeys),
     Latencies(Latencies),
     Clients(Clients),
+    RedisServers(RedisServers),
+}
+
+/// The Redis servers that take this node for their master, apart from the replica that it feeds.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct RedisServers {
+    /// The hosts of the Sentinels that monitor it.
+    pub sentinels: Vec<String>,
+    /// The address of each replica whose `PSYNC` it keeps refusing, and the reason.
+    pub refused_replicas: Vec<(String, String)>,
 }
 
 /// A key as the application named it. Its size is bounded.

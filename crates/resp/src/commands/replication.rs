@@ -29,7 +29,7 @@ const CONFINED_USER: &str = "NOPERM PSYNC sends all keys, so its user must not b
 
 /// After a restart, a promoted replica may follow its old configuration. A copy would then replace
 /// its newer data.
-const HANDED_OVER: &str = "ERR a handover has closed the databases of this cluster, so they may be \
+const HANDED_OVER: &str = "a handover has closed the databases of this cluster, so they may be \
     outdated: no replica gets a copy";
 
 /// A replica cannot make a stream begin at a higher offset, so that sums do not overflow.
@@ -88,8 +88,11 @@ pub(super) fn sync(call: &mut Call<'_>) -> Planned {
     }
     check_connection(call, "SYNC")?;
     acl::audit(call, "SYNC");
-    let link = None;
-    Ok(Action::SendRdb(Box::new(RdbRequest { options, link })))
+    Ok(Action::SendRdb(Box::new(RdbRequest {
+        options,
+        link: None,
+        former_stream: None,
+    })))
 }
 
 pub(super) fn psync(call: &mut Call<'_>) -> Planned {
@@ -97,33 +100,53 @@ pub(super) fn psync(call: &mut Call<'_>) -> Planned {
         return Err(CONFINED_USER.into());
     }
     check_connection(call, "PSYNC")?;
-    if call.view.load.iter().any(|load| load.is_handover()) {
-        return Err(HANDED_OVER.into());
-    }
     // It would otherwise wait for its earlier commands, and another replica could come between.
     if !call.conn.hazards.allows_everything() {
         return Err("ERR PSYNC is invalid with pending output".into());
     }
-    if let Some(ReplicaLink { host, port, .. }) = call.shared.replica_links.current(call.core) {
-        return Err(format!(
-            "ERR the cluster has a replica already, at {host}:{port}: further ones can follow that"
-        )
-        .into());
+    let options = call.conn.client.rdb_options;
+    let host = host_and_port(&call.conn.peer).0.to_owned();
+    let port = options.listening_port.unwrap_or(0).into();
+    let replica = format!("{host}:{port}");
+    if let Some(why) = reason_to_refuse(call) {
+        let error = format!("{} {why}", options.refusal_code());
+        call.shared
+            .replica_links
+            .refused
+            .add(call.now, replica, why);
+        return Err(error.into());
     }
+    call.shared.replica_links.refused.remove(&replica);
     // The stream begins beyond the replica's own offset, which must not look like that of the copy.
     let own_offset = u64::try_from(call.integer(2)?).unwrap_or(0);
     let random = &mut call.shared.random;
     let id = [(); 3].map(|()| format!("{:016x}", random.below(u64::MAX)));
-    let options = call.conn.client.rdb_options;
     let link = Some(ReplicaLink {
         id: id.concat()[..40].to_owned(),
-        host: host_and_port(&call.conn.peer).0.to_owned(),
-        port: options.listening_port.unwrap_or(0).into(),
+        host,
+        port,
         offset: own_offset.clamp(1, FIRST_OFFSET_MAX) + 1,
         ..ReplicaLink::default()
     });
     acl::audit(call, "PSYNC");
-    Ok(Action::SendRdb(Box::new(RdbRequest { options, link })))
+    // `PSYNC` names the first byte that the replica lacks.
+    let former_stream = Some((shown(call.arg(1)), own_offset.saturating_sub(1)));
+    Ok(Action::SendRdb(Box::new(RdbRequest {
+        options,
+        link,
+        former_stream,
+    })))
+}
+
+/// Why the cluster takes no replica at present.
+fn reason_to_refuse(call: &Call<'_>) -> Option<String> {
+    if call.view.load.iter().any(|load| load.is_handover()) {
+        return Some(HANDED_OVER.to_owned());
+    }
+    let ReplicaLink { host, port, .. } = call.shared.replica_links.current(call.core)?;
+    Some(format!(
+        "the cluster has a replica already, at {host}:{port}: further ones can follow that"
+    ))
 }
 
 /// Whether the shell can take a connection over.

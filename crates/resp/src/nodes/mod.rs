@@ -2,6 +2,7 @@
 
 pub(crate) mod failover;
 pub(crate) mod nearest;
+mod redis_servers;
 pub(crate) mod replica_link;
 pub(crate) mod routing;
 pub(crate) mod sync;

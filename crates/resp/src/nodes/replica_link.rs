@@ -17,6 +17,7 @@ use mds_node::front::{LinkEvent, LinkReport};
 use mds_node::wire::{News, OffsetQuestion, ReplicaLink};
 use mds_types::NodeId;
 
+use super::redis_servers::RefusedReplicas;
 use crate::commands::OffsetReply;
 use crate::front::RespFront;
 use crate::pipeline::answer::Answer;
@@ -75,6 +76,7 @@ pub(crate) struct ReplicaLinks {
     last_question: u64,
     waiting: VecDeque<Waiting>,
     pub(crate) events: Vec<(u64, LinkEvent)>,
+    pub(crate) refused: RefusedReplicas,
 }
 
 impl ReplicaLinks {

@@ -124,6 +124,14 @@ impl Subscriptions {
         self.listeners.get(&name).map_or(0, BTreeSet::len)
     }
 
+    /// The connections that have subscribed to a channel.
+    pub(crate) fn subscribers(&self, channel: Bytes) -> impl Iterator<Item = &u64> {
+        self.listeners
+            .get(&(SubscriptionKind::Channel, channel))
+            .into_iter()
+            .flatten()
+    }
+
     /// What is listened to in this way.
     pub(crate) fn names(&self, kind: SubscriptionKind) -> impl Iterator<Item = &Bytes> {
         let all = self.listeners.range((kind, Bytes::new())..);

@@ -81,6 +81,7 @@ impl RespFront {
             Topic::HotKeys => Activity::HotKeys(self.shared.stats.hot_keys.report(now)),
             Topic::Latencies => Activity::Latencies(self.latencies()),
             Topic::Clients => Activity::Clients(self.clients(now)),
+            Topic::RedisServers => Activity::RedisServers(self.redis_servers(now)),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Who gets an RDB file from `SYNC` and a stream from `PSYNC`, and the offsets that clients see.
 
+use mds_node::activity::RedisServers;
 use mds_node::front::{Endpoint, LinkEvent, LinkReport};
 use mds_node::wire::{News, ReplicaLink};
 use mds_types::NodeId;
@@ -174,4 +175,30 @@ fn a_link_that_has_ended_or_does_not_answer_shows_an_offset_that_no_replica_has(
     client.front.on_news(NodeId(2), restarted);
     let info = client.text("INFO replication");
     assert!(info.contains("connected_slaves:0") && info.contains(&unreached));
+}
+
+#[test]
+fn sentinels_and_refused_replicas_are_reported_while_they_are_there() {
+    let mut client = Client::single();
+    let news = News {
+        replica_link: Some(online_link(700)),
+        ..News::default()
+    };
+    client.front.on_news(NodeId(2), news);
+    let (replies, _) = psync(&mut client, "REPLCONF capa psync2");
+    assert!(
+        replies.contains("-NOMASTERLINK the cluster has"),
+        "{replies}"
+    );
+    client.text("SUBSCRIBE __sentinel__:hello");
+    let servers = client.front.redis_servers(client.now);
+    assert_eq!(servers.sentinels.len(), 1);
+    assert!(servers.refused_replicas[0].0.ends_with(":6390"));
+
+    client.front.close(CONN);
+    let later = Now {
+        mono_ns: u64::MAX / 2,
+        ..Now::default()
+    };
+    assert_eq!(client.front.redis_servers(later), RedisServers::default());
 }

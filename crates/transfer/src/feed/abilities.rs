@@ -20,6 +20,8 @@ pub struct Abilities {
     /// JSON and search, which Redis 8 comes with. A build without them drops a transaction that
     /// needs them, which ends the link, and cannot load such a copy.
     pub has_modules: bool,
+    /// False for a tool, which may pass each command on to a Redis Cluster.
+    pub has_multi_key_delete: bool,
     /// Its Lua has the name `server`.
     is_valkey: bool,
 }
@@ -46,6 +48,7 @@ impl Abilities {
             field_expiry,
             new_streams,
             has_modules: is_redis_8 && valkey_version.is_none(),
+            has_multi_key_delete: true,
             is_valkey: valkey_version.is_some(),
         }
     }

@@ -13,6 +13,7 @@ use mds_types::{Body, Record, planted};
 use super::abilities::{Abilities, Checked};
 use super::writer::TransactionWriter;
 use crate::builder::Command;
+use crate::builder::WORDS_MAX;
 use crate::changes::{ChangeReader, PartitionRead, Visitor};
 use crate::error::refuse;
 use crate::export::Reader;
@@ -141,8 +142,15 @@ impl<'a, 'w> ChangedKeys<'a, 'w> {
                 names.push(client_key(&record.key));
             }
         }
+        let keys_max = if self.abilities.has_multi_key_delete {
+            WORDS_MAX
+        } else {
+            1
+        };
         for (database, names) in databases {
-            self.writer.delete(database, &names)?;
+            for names in names.chunks(keys_max) {
+                self.writer.delete(database, names)?;
+            }
         }
         Ok(())
     }

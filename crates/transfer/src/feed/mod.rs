@@ -7,6 +7,7 @@
 //! | Module | Content |
 //! |---|---|
 //! | `abilities.rs` | what a replica is known to understand |
+//! | `history.rs` | whether a copy may replace the data of a replica |
 //! | `keys.rs` | the changed keys of a partition become commands |
 //! | `writer.rs` | those commands become a transaction |
 //! | `progress.rs` | offsets, acknowledgements and lag |
@@ -23,6 +24,7 @@
 //!    them, and Redis has none in other databases. A handover checks that none is missing.
 
 mod abilities;
+mod history;
 mod keys;
 mod model;
 mod progress;
@@ -39,6 +41,7 @@ use mds_types::slot::partition_of;
 
 pub use self::abilities::Abilities;
 use self::abilities::Checked;
+pub use self::history::{Divergence, History, Origin};
 use self::keys::{ChangedKeys, database_of_key};
 pub use self::model::Model;
 pub use self::progress::{Progress, SILENCE_MS_MAX};

@@ -14,7 +14,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 
-use crate::builder::{Builder, Command, WORDS_MAX, word};
+use crate::builder::{Builder, Command, word};
 use crate::error::{refuse, shown};
 use crate::rdb::DumpWriter;
 use crate::{Index, Key, Kind, Piece, Result, Sink};
@@ -104,11 +104,8 @@ impl<'a> TransactionWriter<'a> {
     }
 
     pub(super) fn delete(&mut self, database: u64, keys: &[Bytes]) -> Result<()> {
-        for keys in keys.chunks(WORDS_MAX) {
-            self.select(database)?;
-            self.command(&[&["DEL".into()], keys].concat())?;
-        }
-        Ok(())
+        self.select(database)?;
+        self.command(&[&["DEL".into()], keys].concat())
     }
 
     pub(super) fn change_indexes(&mut self, old: &[Index], new: &[Index]) -> Result<()> {

@@ -11,6 +11,7 @@
 mod indexes;
 mod replay;
 mod rules;
+mod stale;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,8 @@ use mds_exec::Libraries;
 use mds_types::limits::VALUE_BYTES_MAX;
 
 pub use self::rules::{Mapping, Prefixes, Rules};
+pub(crate) use self::stale::SourceKey;
+use self::stale::StaleKeys;
 use crate::builder::{Builder, Command};
 use crate::error::{bad_input, refuse, shown};
 use crate::value::{Id, check_state};
@@ -97,6 +100,7 @@ pub struct Importer<'a> {
     number: u64,
     /// Whether the keyspaces also hold the keys of an earlier source.
     is_merging: bool,
+    pub(crate) stale: StaleKeys,
     /// The source has described its indexes, so those in its RDB data are not lost.
     pub knows_indexes: bool,
 }
@@ -113,6 +117,7 @@ impl<'a> Importer<'a> {
             database: 0,
             number: 0,
             is_merging: false,
+            stale: StaleKeys::default(),
             knows_indexes: false,
         }
     }

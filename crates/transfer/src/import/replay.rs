@@ -25,10 +25,10 @@ use crate::{Error, Keyspace, Obstacle, Records, Result, Sink, Skip, Transaction,
 
 const AMBIGUOUS_PATH: &str = "has a path with several possible matches, an index below -1, a \
     backslash or a name that begins with a space, and may change other values here than in Redis: \
-    import an RDB file, or follow with --scan";
+    import an RDB file, or follow the server as a user who may run DUMP";
 
 const REPEATED_KEY: &str = "names it twice, and may change other values here than in Redis: \
-    import an RDB file, or follow with --scan";
+    import an RDB file, or follow the server as a user who may run DUMP";
 
 fn number(words: &[Bytes], at: usize) -> Result<u64> {
     match integer(words.arg(at)).and_then(|it| it.try_into().ok()) {
@@ -41,7 +41,7 @@ fn number(words: &[Bytes], at: usize) -> Result<u64> {
 }
 
 /// The position of an option behind the first three words.
-fn option(words: &[Bytes], name: &str) -> Option<usize> {
+pub(super) fn option(words: &[Bytes], name: &str) -> Option<usize> {
     (3..words.len()).find(|at| words[*at].eq_ignore_ascii_case(name.as_bytes()))
 }
 
@@ -104,6 +104,9 @@ impl Importer<'_> {
             b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" => return Ok(()),
             b"SELECT" => return number(&words, 1).map(|database| self.select(database)),
             _ => self.survey.commands += 1,
+        }
+        if self.defer(&name, &words)? {
+            return Ok(());
         }
         match (&name[..], words.len()) {
             (b"FLUSHALL" | b"FLUSHDB", _) if self.is_merging => self.cannot_replay(

@@ -18,6 +18,9 @@ use crate::output::{Destination, Output, Storage};
 use crate::value::Id;
 use crate::{Key, Kind, Piece, Result, Sink};
 
+/// The version of Redis 6, which holds the five basic types.
+const BASIC_VERSION: u16 = 9;
+
 /// The bytes at which a node of a stream is full, as in Redis.
 const NODE_BYTES: usize = 4 * 1024;
 
@@ -57,12 +60,12 @@ impl Value {
         to: Dialect,
     ) -> Self {
         let (form, version) = match (kind, to) {
-            (Kind::String, _) => (form::STRING, COMMON_VERSION),
+            (Kind::String, _) => (form::STRING, BASIC_VERSION),
             (Kind::Json, _) => (form::MODULE, COMMON_VERSION),
-            (Kind::List, _) => (form::LIST, COMMON_VERSION),
-            (Kind::Set, _) => (form::SET, COMMON_VERSION),
-            (Kind::Hash, _) => (form::HASH, COMMON_VERSION),
-            (Kind::SortedSet, _) => (form::SORTED_SET, COMMON_VERSION),
+            (Kind::List, _) => (form::LIST, BASIC_VERSION),
+            (Kind::Set, _) => (form::SET, BASIC_VERSION),
+            (Kind::Hash, _) => (form::HASH, BASIC_VERSION),
+            (Kind::SortedSet, _) => (form::SORTED_SET, BASIC_VERSION),
             (Kind::Stream, _) => (form::STREAM_COUNTED, COMMON_VERSION),
             (Kind::ExpiringHash, Dialect::Redis) => (form::HASH_WITH_EXPIRY, FIELD_EXPIRY_VERSION),
             (Kind::ExpiringHash, Dialect::Valkey) => {
@@ -189,11 +192,11 @@ impl<F: Destination> Writer<F> {
     /// Writes into an empty file.
     pub fn new(file: F, dialect: Dialect) -> Writer<F> {
         let mut out = Output::new(file);
-        out.buffer.extend(header(COMMON_VERSION).bytes());
+        out.buffer.extend(header(BASIC_VERSION).bytes());
         Writer {
             out,
             dialect,
-            version: COMMON_VERSION,
+            version: BASIC_VERSION,
             database: None,
             has_json: false,
             open: None,
@@ -211,6 +214,7 @@ impl<F: Destination> Writer<F> {
     /// The servers that can load what has been written.
     pub fn readers(&self) -> &'static str {
         match self.version {
+            BASIC_VERSION => "Redis 6.2 and later, and Valkey",
             COMMON_VERSION => "Redis 7.0 and later, and Valkey",
             FIELD_EXPIRY_VERSION => "Redis 7.4 and later",
             NEW_STREAMS_VERSION => "Redis 8.8 and later",
@@ -286,6 +290,7 @@ impl<F: Destination> Sink for Writer<F> {
     }
 
     fn library(&mut self, text: Bytes) -> Result<()> {
+        self.version = self.version.max(COMMON_VERSION);
         self.out.buffer.push(code::LIBRARY);
         put_string(&mut self.out.buffer, &text);
         Ok(self.out.spill()?)

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -81,6 +82,19 @@ impl Replication {
 pub(crate) struct Dump {
     pub(crate) payload: Bytes,
     pub(crate) expires_at_ms: Option<u64>,
+}
+
+impl Dump {
+    /// From the replies to `DUMP`, and to a command whose time counts from `origin_ms`.
+    fn of(replies: &[Reply], origin_ms: u64) -> Option<Dump> {
+        let [Reply::Text(payload), Reply::Integer(ms @ -1..)] = replies else {
+            return None;
+        };
+        Some(Dump {
+            payload: payload.clone(),
+            expires_at_ms: u64::try_from(*ms).ok().map(|ms| origin_ms + ms),
+        })
+    }
 }
 
 /// The server at an address, or all masters of its Redis Cluster in the order of their slots.
@@ -226,7 +240,7 @@ impl Master {
     }
 
     /// Runs commands that are safe to repeat, in a pipeline. A reply may be an error.
-    fn try_all<T: AsRef<[u8]>, const N: usize>(
+    pub(super) fn try_all<T: AsRef<[u8]>, const N: usize>(
         &mut self,
         commands: &[[T; N]],
     ) -> Result<Vec<Reply>> {
@@ -333,6 +347,78 @@ impl Master {
         Ok(replies.into_iter().map(size).collect())
     }
 
+    /// Divides keys into the groups whose dumps are requested together.
+    fn groups<'k>(&mut self, keys: &'k [Bytes]) -> Result<Vec<Vec<&'k Bytes>>> {
+        let mut sized = keys.iter().zip(self.sizes(keys)?).peekable();
+        let mut groups = Vec::new();
+        while sized.peek().is_some() {
+            let mut group = Vec::new();
+            let mut room = DUMP_BYTES_MAX;
+            while let Some((key, size)) = sized.next_if(|(_, size)| *size <= room) {
+                group.push(key);
+                room -= size;
+            }
+            groups.push(group);
+        }
+        Ok(groups)
+    }
+
+    /// Whether the user may read the dump and the expiry of any key.
+    ///
+    /// # Errors
+    /// The connection has failed.
+    pub fn allows_dumps(&mut self) -> Result<bool> {
+        let expiry = if self.has_exact_expiry()? {
+            "PEXPIRETIME"
+        } else {
+            "PTTL"
+        };
+        let key = "mydatastore-import-probe";
+        let replies = self.try_all(&[["DUMP", key], [expiry, key]])?;
+        // A redirection comes only after the check of the rights.
+        let is_forbidden = |reply: &Reply| match reply {
+            Reply::Error(why) => why.starts_with("NOPERM") || why.starts_with("ERR"),
+            _ => false,
+        };
+        Ok(!replies.iter().any(is_forbidden))
+    }
+
+    /// As [`Master::dump`], with the offsets of this stream just before and after each read.
+    pub(crate) fn dump_at_offsets(
+        &mut self,
+        keys: &[Bytes],
+        replication_id: &str,
+        clock: &dyn Fn() -> u64,
+        mut take: impl FnMut(&Bytes, Option<Dump>, RangeInclusive<u64>) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>> {
+        let is_exact = self.has_exact_expiry()?;
+        let expiry: &[u8] = if is_exact { b"PEXPIRETIME" } else { b"PTTL" };
+        let info: [&[u8]; 2] = [b"INFO", b"replication"];
+        let offset_in = |reply: &Reply| {
+            let replication = Replication::parse(&reply.text());
+            if replication.ids[0] != replication_id {
+                return refuse("the source has another replication ID than the import's stream");
+            }
+            Ok(replication.offset)
+        };
+        for keys in self.groups(keys)? {
+            let reads = keys
+                .iter()
+                .flat_map(|key| [[b"DUMP", &key[..]], [expiry, key], info]);
+            let replies = self.call_all([info].into_iter().chain(reads))?;
+            let origin_ms = if is_exact { 0 } else { clock() };
+            let mut before = offset_in(&replies[0])?;
+            for (key, replies) in keys.into_iter().zip(replies[1..].chunks(3)) {
+                let after = offset_in(&replies[2])?;
+                if take(key, Dump::of(&replies[..2], origin_ms), before..=after).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+                before = after;
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
     /// Hands the dumps of these keys to `take`, one at a time.
     pub(crate) fn dump(
         &mut self,
@@ -342,27 +428,14 @@ impl Master {
     ) -> Result<()> {
         let is_exact = self.has_exact_expiry()?;
         let expiry: &[u8] = if is_exact { b"PEXPIRETIME" } else { b"PTTL" };
-        let mut sized = keys.iter().zip(self.sizes(keys)?).peekable();
-        while sized.peek().is_some() {
-            let (mut keys, mut room) = (Vec::new(), DUMP_BYTES_MAX);
-            while let Some((key, size)) = sized.next_if(|(_, size)| *size <= room) {
-                keys.push(key);
-                room -= size;
-            }
+        for keys in self.groups(keys)? {
             let commands = keys
                 .iter()
                 .flat_map(|key| [[b"DUMP", &key[..]], [expiry, key]]);
             let replies = self.call_all(commands)?;
             let origin_ms = if is_exact { 0 } else { clock() };
             for (key, replies) in keys.into_iter().zip(replies.chunks(2)) {
-                let dump = match replies {
-                    [Reply::Text(payload), Reply::Integer(ms @ -1..)] => Some(Dump {
-                        payload: payload.clone(),
-                        expires_at_ms: u64::try_from(*ms).ok().map(|ms| origin_ms + ms),
-                    }),
-                    _ => None,
-                };
-                take(key, dump)?;
+                take(key, Dump::of(replies, origin_ms))?;
             }
         }
         Ok(())

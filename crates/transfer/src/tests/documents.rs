@@ -155,3 +155,10 @@ fn a_skipped_repetition_in_json_mset_leaves_out_no_other_key() {
     let expected = Fake::with_search("JSON.SET a $ 1;JSON.SET b $ 3");
     assert_eq!(content(&target), content(&expected));
 }
+
+#[test]
+fn a_document_in_json_lines_may_be_an_object_and_keeps_its_order() {
+    let line = br#"{ "db":0,"key":"value", "value" : {"z":1.0, "a":[]} ,"type":"json"}"#;
+    let document = imported(line).ask(Some(0), "JSON.GET value");
+    assert_eq!(document, Reply::text(r#"{"z":1.0,"a":[]}"#));
+}

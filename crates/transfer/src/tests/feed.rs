@@ -546,3 +546,21 @@ fn only_redis_8_gets_documents_and_indexes() {
         assert_eq!(Vec::from_iter(indexes), node.cluster.indexes(0));
     }
 }
+
+#[test]
+fn a_tool_gets_one_key_in_each_delete() {
+    for (has_multi_key_delete, expected) in [(true, 1), (false, 2)] {
+        let node = Node::default();
+        let mut abilities = Abilities::of(None, false);
+        abilities.has_multi_key_delete = has_multi_key_delete;
+        let mut link = Link::to(&node, abilities).unwrap();
+        node.run(0, "HSET a f v");
+        node.run(0, "HSET b f v");
+        let mut stream = Vec::new();
+        link.feed.step(&node, &mut stream).unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&stream).matches("DEL").count(),
+            expected
+        );
+    }
+}

@@ -190,6 +190,11 @@ fn exported_files_hold_all_that_was_there() {
     );
     let string = format!("SET long {}", "0123456789".repeat(5_000));
     for (commands, dialect, header) in [
+        (
+            "SET k v;RPUSH l e;SADD s e;HSET h f v;ZADD z 1 e",
+            Dialect::Redis,
+            "REDIS0009",
+        ),
         (COMMANDS, Dialect::Valkey, "REDIS0010"),
         (
             &[&long_values(), NEWER].join(";"),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use mds_types::random::SplitMix64;
 
 use super::fake::Fake;
-use crate::handover::{Handover, Outcome, abort};
+use crate::handover::{Comparison, Handover, Outcome, abort};
 use crate::redis::{Connect, Connection, Replication, masters, read_command};
 use crate::{Error, Result, Session};
 
@@ -21,6 +21,7 @@ struct Redis {
     refuses_promotion: bool,
     ignores_maxmemory: bool,
     save_points: &'static str,
+    clients: &'static str,
     /// Its reply to `INFO memory`, `INFO stats` and `INFO persistence`.
     figures: &'static str,
     /// What that becomes once the comparison has begun.
@@ -39,6 +40,7 @@ impl Default for Redis {
             refuses_promotion: false,
             ignores_maxmemory: true,
             save_points: "3600 1",
+            clients: "",
             figures: "",
             figures_when_compared: None,
             faults: None,
@@ -81,6 +83,7 @@ impl Redis {
                 self.is_master = true;
                 text("OK")
             }
+            ["CLIENT", "LIST", ..] => text(self.clients),
             ["SELECT", _] => text("OK"),
             ["EXISTS", _] => ":0\r\n".to_owned(),
             ["DUMP", _] => "$-1\r\n".to_owned(),
@@ -135,6 +138,8 @@ struct Sides {
     cluster: Fake,
     redis: Arc<Mutex<Redis>>,
     is_interrupted: Cell<bool>,
+    is_announced_while_open: Cell<bool>,
+    sentinel_count: u64,
 }
 
 impl Sides {
@@ -169,7 +174,10 @@ impl Sides {
             confirm: &confirm,
             replica: &mut masters(&connect, "old:6379")?.remove(0),
             target: "redis://old:6379".to_owned(),
-            compares_all: false,
+            comparison: Comparison::AsNeeded,
+            users: vec!["default".to_owned(), "shop".to_owned()],
+            sentinel_count: self.sentinel_count,
+            announce: &|_| self.is_announced_while_open.set(self.is_cluster_writable()),
             seed: 1,
         };
         handover.run()
@@ -212,7 +220,11 @@ fn a_handover_lifts_the_fence_of_an_import_and_only_force_undoes_it() {
 #[test]
 fn a_handover_that_is_refused_or_interrupted_leaves_the_cluster_writable() {
     type Change = fn(&mut Redis);
-    let changes: [(Change, &str); 7] = [
+    let changes: [(Change, &str); 8] = [
+        (
+            |redis| redis.clients = "id=4 addr=db2:5000 name=sentinel-0a-pubsub",
+            "Sentinels on db2 ",
+        ),
         (
             |redis| redis.figures = "rdb_last_bgsave_status:err",
             "BGSAVE",
@@ -254,6 +266,7 @@ fn a_replica_that_may_have_had_errors_or_evictions_is_compared_in_full() {
             sides.cluster.ask(Some(0), &command);
         }
         sides.assert_refused("differs in 20 keys");
+        assert!(sides.is_announced_while_open.get());
     }
 }
 
@@ -301,4 +314,24 @@ fn under_faults_both_sides_are_never_writable_and_repeating_the_command_ends_it(
         }
         assert!(sides.is_promoted() && !sides.is_cluster_writable());
     }
+}
+
+#[test]
+fn a_sentinel_that_monitors_only_the_cluster_stops_a_handover() {
+    let sides = Sides {
+        sentinel_count: 1,
+        ..Sides::default()
+    };
+    sides.assert_refused("monitor this cluster");
+}
+
+#[test]
+fn a_handover_names_the_keys_and_the_users_that_stay_behind() {
+    let sides = Sides::default();
+    sides.cluster.ask(None, "SET cart v");
+    let Ok(Outcome::Promoted { left_behind, .. }) = sides.hand_over() else {
+        panic!("not promoted");
+    };
+    assert!(left_behind[0].contains("Cluster port"));
+    assert!(left_behind[1].contains("users: shop."));
 }

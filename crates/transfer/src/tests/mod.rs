@@ -9,6 +9,7 @@ mod handover;
 mod large;
 mod loads;
 mod replicas;
+mod rereads;
 
 use std::collections::BTreeMap;
 use std::io::Cursor;

@@ -39,7 +39,7 @@ impl<F> Read for Scripted<F> {
     }
 }
 
-fn scripted(answer: impl FnMut(&[&str]) -> Vec<u8> + Send + 'static) -> Connection {
+pub(super) fn scripted(answer: impl FnMut(&[&str]) -> Vec<u8> + Send + 'static) -> Connection {
     Connection::new(
         "old:1".to_owned(),
         Box::new(Scripted(answer, VecDeque::new())),
@@ -393,4 +393,15 @@ fn a_database_is_between_two_transactions_whenever_its_follower_dies() {
         assert_eq!(cluster.ask(Some(0), "GET a"), cluster.ask(Some(0), "GET b"));
     }
     assert_eq!(session.is_at_checkpoints(), Ok(false));
+}
+
+#[test]
+fn a_cut_over_names_the_replicas_of_its_source_but_not_the_import() {
+    let source = source();
+    *source.info.lock().unwrap() = "slave0:ip=db2,port=6379,lag=0\nslave1:ip=db1,port=0,lag=0";
+    let mut master = connect(&source).remove(0);
+    let warnings = master.cut_over_warnings().unwrap();
+    assert!(warnings[0].starts_with("Sentinels may monitor"));
+    assert!(warnings[1].contains("replicas at db2:6379. "));
+    assert_eq!(master.is_followed_by_tool(), Ok(true));
 }

@@ -17,6 +17,7 @@ use mds_transfer::{
 };
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::follow::describe_source;
 use super::inputs::{self, Input, Shard};
 use super::node::{Node, now_ms};
 use super::progress::Metered;
@@ -169,6 +170,7 @@ fn take_snapshots(
     path_of: &dyn Fn(usize) -> PathBuf,
 ) -> Result<()> {
     let mut masters = server.masters()?;
+    describe_source(&mut masters)?;
     for (number, master) in masters.iter_mut().enumerate() {
         let address = master.connection.address.clone();
         store_snapshot(&path_of(number), &address, |out| {

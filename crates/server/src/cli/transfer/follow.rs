@@ -12,6 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 use mds_transfer::redis::Master;
 use mds_transfer::{
@@ -20,6 +21,7 @@ use mds_transfer::{
 use serde_json::json;
 
 use super::ImportArgs;
+use super::documents::DocumentReader;
 use super::files::unfinished;
 use super::follower::{End, Follower, Never, Source, TICK};
 use super::progress::Progress;
@@ -29,6 +31,10 @@ use crate::output::{self, Failure};
 
 /// How often one command starts over.
 const RESTARTS_MAX: u32 = 3;
+
+/// How long `import finish` waits for this command to end, and how often it looks.
+const END_WAIT_MAX: Duration = Duration::from_secs(10);
+const END_POLL: Duration = Duration::from_millis(20);
 
 pub(super) const FORCE_ADVICE: &str = "\nIf the source is lost, `mydatastore import finish \
     --force` opens the copy as it was last received.";
@@ -54,15 +60,48 @@ pub(super) fn lock_spool(note: &Note) -> Option<Result<Directory>> {
     (!is_absent).then(|| Directory::lock(spool, &name))
 }
 
+/// Waits until the command that has followed as a replica has noticed the cut-over. Until then it
+/// would take a node at the address of its source for that source.
+pub(super) fn await_end(note: &Note, masters: &mut [Master]) {
+    let began = Instant::now();
+    let mut is_running = || match lock_spool(note) {
+        Some(Ok(spool)) => {
+            spool.remove();
+            false
+        }
+        Some(Err(Error::Refused(_))) => true,
+        // It has removed its spool, or runs on another machine or as another user.
+        _ => masters
+            .iter_mut()
+            .any(|master| master.is_followed_by_tool() == Ok(true)),
+    };
+    while note.follow.spool.is_some() && is_running() {
+        if began.elapsed() > END_WAIT_MAX {
+            return output::note("if `import --follow` is still running, end it with Ctrl-C");
+        }
+        std::thread::sleep(END_POLL);
+    }
+}
+
+/// Says what the user has to know of a source before the cut-over.
+pub(super) fn describe_source(masters: &mut [Master]) -> Result<()> {
+    if let Some(master) = masters.first_mut() {
+        output::note(master.way_back()?);
+        master.cut_over_warnings()?.iter().for_each(output::note);
+    }
+    Ok(())
+}
+
 pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Failure> {
     let (node, name) = (args.connect()?, server.name());
     let mut rules = args.rules(Some(server))?;
     rules.limit_to(&node.state()?);
-    let masters = server.masters()?;
+    let mut masters = server.masters()?;
+    describe_source(&mut masters)?;
     let directory = Directory::lock(&args.spool, &spool_name(&name))?;
     let plan = args.plan(
         name.clone(),
-        format!("{COMMANDS_FORMAT} follow {name}"),
+        format!("{COMMANDS_FORMAT} follow and reread {name}"),
         &rules,
     );
     let mut session = match Session::begin(&node, &plan) {
@@ -121,6 +160,7 @@ pub(super) fn record_options(
     rules: &Rules,
     spool: Option<&Path>,
     masters: usize,
+    rereading_runs: Option<u16>,
 ) -> Result<()> {
     let spool = spool.map(std::path::absolute).transpose()?;
     let options = FollowOptions {
@@ -129,6 +169,7 @@ pub(super) fn record_options(
         spool: spool.map(|it| it.display().to_string()),
         masters: masters as u16,
         is_detached: false,
+        rereading_runs,
     };
     session.amend(|note| note.follow = options.clone())
 }
@@ -152,7 +193,22 @@ impl Import<'_> {
         if session.note().stage == Stage::Loaded {
             return Ok(session.clone().finish(&[], &mut [])?);
         }
-        record_options(session, self.rules, Some(&self.args.spool), masters.len())?;
+        let mut allows_dumps = true;
+        for master in &mut masters {
+            allows_dumps &= master.allows_dumps()?;
+        }
+        // Only reads can make up for the writes that an earlier run has not replayed.
+        let runs = match session.note().follow.rereading_runs {
+            Some(earlier) => Some(earlier.saturating_add(1)),
+            None => allows_dumps.then_some(1),
+        };
+        record_options(
+            session,
+            self.rules,
+            Some(&self.args.spool),
+            masters.len(),
+            runs,
+        )?;
         let mut restarts = u32::from(self.args.start_over && session.is_resumed);
         loop {
             match self.follow(session, &mut masters, restarts) {
@@ -192,10 +248,14 @@ impl Import<'_> {
                 self.directory
                     .retain(|path| followers.iter().any(|it| it.directory == path))?;
                 session.expect_loaders(followers.len() as u16)?;
-                for follower in followers {
+                for (follower, master) in followers.iter().zip(&*masters) {
                     let (ended, session) = (ended.clone(), session.clone());
+                    let address = master.connection.address.clone();
                     scope.spawn(move || {
-                        if let Err(error) = follower.load(&session, self.rules, followers.len()) {
+                        let reader = Some(DocumentReader::new(self.server, address));
+                        if let Err(error) =
+                            follower.load(&session, self.rules, followers.len(), reader)
+                        {
                             let _ = ended.send(Err(error.into()));
                             followers.iter().for_each(|it| it.loading.request());
                         }

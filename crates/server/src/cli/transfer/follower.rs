@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use mds_disk::atomic_file;
 use mds_transfer::redis::{Synced, read_indexes, receive_snapshot, receive_stream, sync};
+use mds_transfer::reread::Replayer;
 use mds_transfer::{
     Checkpoint, Error, Importer, Link, Result, Rules, Session, Sink, Slots, Survey, Transaction,
     json_lines,
@@ -26,6 +27,7 @@ use mds_transfer::{
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::documents::DocumentReader;
 use super::files::{Files, forbidden, store_indexes, store_snapshot};
 use super::node::back_off;
 use super::redis::{SILENCE_MAX, Server};
@@ -280,13 +282,20 @@ impl Follower {
         Err(error.into())
     }
 
-    /// Loads until it is closed, and has loaded the last whole transaction.
-    pub(super) fn load(&self, session: &Session<'_>, rules: &Rules, count: usize) -> Result<()> {
+    /// Loads until it is closed, and has loaded the last whole transaction. Returns a warning if
+    /// documents are left that could not be read.
+    pub(super) fn load(
+        &self,
+        session: &Session<'_>,
+        rules: &Rules,
+        count: usize,
+        reader: Option<DocumentReader<'_>>,
+    ) -> Result<Option<String>> {
         while self.link().is_none() && !self.is_closed.load(SeqCst) {
             std::thread::sleep(CHECKPOINT_IDLE);
         }
         let Some((origin, stream)) = self.origin().clone().zip(self.stream.get()) else {
-            return Ok(());
+            return Ok(None);
         };
         let (source, slots) = (&session.note().source, origin.link.slots);
         let rules = Rules {
@@ -307,11 +316,40 @@ impl Follower {
                 output::note(format!("a snapshot of {source} has {content}{left_out}"));
             }
         }
-        let (mut offset, mut reported) = (origin.offset, importer.survey.clone());
-        let mut input = BufReader::with_capacity(64 * 1024, stream.reader(offset));
+        let mut replayer = Replayer::new(session, importer, origin.offset);
+        if reader.is_none() {
+            replayer.without_source(session, self.number)?;
+        }
+        match (
+            self.load_stream(session, stream, &mut replayer, reader),
+            replayer.warning(),
+        ) {
+            (Err(error), Some(warning)) => Err(error.followed_by(&format!("\n{warning}"))),
+            (loaded, warning) => loaded.map(|()| warning),
+        }
+    }
+
+    fn replication_id(&self) -> String {
+        self.link()
+            .and_then(|link| link.replication_id)
+            .unwrap_or_default()
+    }
+
+    fn load_stream(
+        &self,
+        session: &Session<'_>,
+        stream: &Stream,
+        replayer: &mut Replayer<'_>,
+        mut reader: Option<DocumentReader<'_>>,
+    ) -> Result<()> {
+        let source = &session.note().source;
+        let is_current_id = |id: &str| id == self.replication_id();
+        let mut reported = replayer.importer.survey.clone();
+        let mut input = BufReader::with_capacity(64 * 1024, stream.reader(replayer.offset()));
         let (mut saved, mut saved_at) = (None, Instant::now());
         loop {
             self.loading.check()?;
+            let offset = replayer.offset();
             let is_idle = !self.is_closed.load(SeqCst) && stream.end() == offset;
             let interval = if is_idle {
                 CHECKPOINT_IDLE
@@ -319,10 +357,15 @@ impl Follower {
                 CHECKPOINT_BUSY
             };
             if saved.is_none() || saved != Some(offset) && saved_at.elapsed() >= interval {
-                self.save(session, &mut importer, offset)?;
-                stream.trim(offset).map_err(in_file(&self.directory))?;
-                (saved, saved_at) = (Some(offset), Instant::now());
-                report_obstacles(&importer.survey, &mut reported);
+                if let Some(reader) = reader.as_mut().filter(|_| !self.is_closed.load(SeqCst)) {
+                    reader.read(replayer, &self.replication_id());
+                }
+                replayer.load_reached(is_current_id)?;
+                let durable = self.save(session, replayer)?;
+                stream.trim(durable).map_err(in_file(&self.directory))?;
+                saved = Some(durable);
+                saved_at = Instant::now();
+                report_obstacles(&replayer.importer.survey, &mut reported);
             }
             if is_idle {
                 let is_saved = saved == Some(offset);
@@ -331,16 +374,15 @@ impl Follower {
             }
             let at = |error: Error| error.at(format!("the stream of {source} from {offset}"));
             let Some(transaction) = Transaction::read(&mut input, offset).map_err(at)? else {
-                return self.save(session, &mut importer, offset);
+                return self.save(session, replayer).map(drop);
             };
             let mut names = transaction.commands.iter().map(|(_, words)| &words[0]);
             let changes_libraries = names.any(|it| it.eq_ignore_ascii_case(b"FUNCTION"));
-            let end = transaction.end;
-            importer.replay_transaction(transaction).map_err(at)?;
+            replayer.replay(transaction).map_err(at)?;
             if changes_libraries {
-                self.store_libraries(&importer.survey)?;
+                self.store_libraries(&replayer.importer.survey)?;
             }
-            offset = end;
+            replayer.load_reached(is_current_id)?;
         }
     }
 
@@ -379,16 +421,17 @@ impl Follower {
         })
     }
 
-    fn save(&self, session: &Session<'_>, importer: &mut Importer<'_>, offset: u64) -> Result<()> {
-        let database = importer.selected();
-        if let Some(loader) = importer.loader() {
-            session.save(self.number, loader, Checkpoint { offset, database })?;
+    /// Records a checkpoint, and returns its offset.
+    fn save(&self, session: &Session<'_>, replayer: &mut Replayer<'_>) -> Result<u64> {
+        let checkpoint = replayer.checkpoint();
+        if let Some(loader) = replayer.importer.loader() {
+            session.save(self.number, loader, checkpoint)?;
         }
-        self.loaded.store(offset, SeqCst);
+        self.loaded.store(checkpoint.offset, SeqCst);
         if !self.has_checkpoint.swap(true, SeqCst) && self.snapshot().exists() {
             fs::remove_file(self.snapshot()).map_err(in_file(&self.directory))?;
         }
-        Ok(())
+        Ok(checkpoint.offset)
     }
 }
 

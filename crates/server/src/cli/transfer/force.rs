@@ -20,6 +20,7 @@ const UNEVEN: &str = "The import stopped between two checkpoints. Its last trans
     incomplete if they are large, or span several databases or partitions.";
 const SCANNED: &str = "With --scan each key is as it was last read, so transactions may be \
     incomplete.";
+const UNREAD: &str = "JSON documents, if there are any, may lack their last partial writes.";
 const NO_LIBRARIES: &str = "Function libraries were not copied: load them again if you use any.";
 
 fn incomplete(session: &Session<'_>) -> Error {
@@ -53,6 +54,9 @@ pub(super) fn finish(mut session: Session<'_>) -> Result<Vec<String>> {
         Some(link) if link.replication_id.is_none() => warnings.push(SCANNED.to_owned()),
         Some(_) if !session.is_at_checkpoints()? => warnings.push(UNEVEN.to_owned()),
         Some(_) => {}
+    }
+    if spool.is_none() && session.note().follow.rereading_runs.is_some() {
+        warnings.push(UNREAD.to_owned());
     }
     warnings.extend(libraries.is_none().then(|| NO_LIBRARIES.to_owned()));
     session.finish(&libraries.unwrap_or_default(), &mut [])?;
@@ -104,12 +108,12 @@ fn load_rest(
     rules.limit_to(&session.records().cluster.state()?);
     for follower in &followers {
         follower.close();
-        match follower.load(session, &rules, followers.len()) {
+        match follower.load(session, &rules, followers.len(), None) {
             Err(Error::Refused(why) | Error::Input(why)) if follower.lag().is_some() => {
                 let path = follower.directory.display();
                 warnings.push(format!("The rest of the stream stays in {path}: {why}"));
             }
-            outcome => outcome?,
+            outcome => warnings.extend(outcome?),
         }
         libraries = libraries.or(follower.libraries()?);
     }

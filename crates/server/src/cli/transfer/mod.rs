@@ -5,6 +5,7 @@
 //! | `args.rs` | the command line of `import` |
 //! | `inputs.rs`, `files.rs` | finding and importing files, and snapshots of a running Redis |
 //! | `follow.rs`, `follower.rs`, `spool.rs` | following a running Redis as its replica |
+//! | `documents.rs` | reading changed JSON documents from it |
 //! | `rescan.rs` | following a running Redis that forbids `PSYNC` |
 //! | `steps.rs`, `force.rs` | `import status`, `verify`, `finish` and `abort`; `finish --force` |
 //! | `backup/` | `backup` |
@@ -15,6 +16,7 @@
 
 mod args;
 pub(super) mod backup;
+mod documents;
 mod export;
 mod files;
 mod follow;

@@ -15,7 +15,9 @@ use mds_transfer::rescan::Rescan;
 use mds_transfer::{COMMANDS_FORMAT, Cluster, Error, Link, Result, Rules, Session, Stage, Survey};
 
 use super::ImportArgs;
-use super::follow::{may_have_lost_data, record_options, report_end, say_following, stopped};
+use super::follow::{
+    describe_source, may_have_lost_data, record_options, report_end, say_following, stopped,
+};
 use super::follower::{Stop, TICK, report_obstacles};
 use super::node::back_off;
 use super::progress::Progress;
@@ -58,6 +60,7 @@ pub(super) fn import(args: &ImportArgs, server: &Server) -> Result<ExitCode, Fai
         // A user who may not subscribe learns of it before any database is closed.
         Notifications::new(0, 0).subscribe(&mut server.connect(&address)?.0)?;
     }
+    describe_source(&mut masters)?;
     let fingerprint = format!("{COMMANDS_FORMAT} follow by scan {name}");
     let mut session = Session::begin(&node, &args.plan(name.clone(), fingerprint, &rules))?;
     let ended = match session.note().stage {
@@ -92,7 +95,7 @@ fn follow(
     masters: Vec<Master>,
     rules: &Rules,
 ) -> Result<Infallible> {
-    record_options(session, rules, None, masters.len())?;
+    record_options(session, rules, None, masters.len(), None)?;
     session.expect_loaders(masters.len() as u16)?;
     session.take_over()?;
     let link = |master: &Master| Link {

@@ -7,7 +7,7 @@ use mds_transfer::{Session, Stage, cutover, fence};
 use serde_json::json;
 
 use super::args::{AbortArgs, FinishArgs, VerifyArgs};
-use super::follow::{FORCE_ADVICE, lock_spool};
+use super::follow::{FORCE_ADVICE, await_end, lock_spool};
 use super::force;
 use super::node::Node;
 use super::progress::Progress;
@@ -172,6 +172,11 @@ pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
         fences: args.fence,
         compares_all: args.verify,
     };
+    let mut warnings = Vec::new();
+    for master in &mut masters {
+        warnings.extend(master.cut_over_warnings()?);
+    }
+    let note = session.note().clone();
     node.allow_interrupt();
     let done = cutover::finish(session, &mut masters, options, &|| node.end_interrupts())?;
     let (equal, pause_ms) = (
@@ -182,6 +187,11 @@ pub(super) fn finish(args: &FinishArgs) -> Result<(), Failure> {
         "opened {opened} in {pause_ms} ms; {equal} compared and equal. Point the clients here."
     );
     text += &fence::advice(&done.fences);
-    let document = json!({ "finished": true, "pause_ms": pause_ms, "compared": done.report });
-    output::json_or_line(args.node.json, &document, &text)
+    text.extend(warnings.iter().map(|warning| format!("\n{warning}")));
+    let document = json!({
+        "finished": true, "pause_ms": pause_ms, "compared": done.report, "warnings": warnings,
+    });
+    output::json_or_line(args.node.json, &document, &text)?;
+    await_end(&note, &mut masters);
+    Ok(())
 }

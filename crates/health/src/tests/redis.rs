@@ -1,0 +1,33 @@
+//! The Redis servers around a cluster.
+
+use mds_types::database::HANDOVER_NOTE_PREFIX;
+
+use super::*;
+
+#[test]
+fn sentinels_and_refused_replicas_are_named_in_warnings() {
+    let scene = Scene::three()
+        .says(1, |report| report.redis_sentinels = vec!["db3".into()])
+        .says(2, |report| {
+            report.redis_sentinels = vec!["db2".into(), "db3".into()];
+            report.refused_replicas = vec![("db2:6379".into(), "a reason".into())];
+        });
+    assert_eq!(scene.kinds(), ["redis_sentinel", "redis_replica_refused"]);
+    assert!(scene.summary().contains("Sentinel on db2 and db3;"));
+    assert_eq!(scene.health().findings[1].why, "db2:6379: a reason.");
+}
+
+#[test]
+fn the_advice_on_a_handover_follows_its_stage() {
+    for (stage, command_count) in [("fenced", 2), ("promoting", 1), ("promoted", 0)] {
+        let mut scene = Scene::three();
+        scene.view.load = Some(Load {
+            id: 1,
+            databases: u16::MAX,
+            has_cluster_keys: false,
+            note: format!(r#"{HANDOVER_NOTE_PREFIX}{{"stage":"{stage}","target":"redis://old"}}"#),
+        });
+        assert!(scene.summary().contains("handover to redis://old has"));
+        assert_eq!(scene.commands().len(), command_count);
+    }
+}
