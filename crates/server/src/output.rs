@@ -79,6 +79,11 @@ pub(crate) fn note(text: impl fmt::Display) {
     let _ = writeln!(std::io::stderr(), "note: {}", harmless(&text.to_string()));
 }
 
+/// Prints a warning to standard error.
+pub(crate) fn warn(text: impl fmt::Display) {
+    aside(format!("warning: {text}"));
+}
+
 /// Prints lines to standard error, so that standard output has only the result.
 pub(crate) fn aside(text: impl fmt::Display) {
     let text = text.to_string();

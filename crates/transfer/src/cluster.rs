@@ -74,8 +74,8 @@ pub trait Cluster: Sync {
     fn install_library(&self, text: &[u8]) -> Result<()>;
 
     /// Runs `FUNCTION LOAD`. Returns Redis' error if the name of the library or of one of its
-    /// functions is taken.
-    fn add_library(&self, text: &[u8]) -> Result<Option<String>>;
+    /// functions is taken. With `replaces`, only the functions of other libraries count.
+    fn add_library(&self, text: &[u8], replaces: bool) -> Result<Option<String>>;
 
     /// Waits before the next of consecutive attempts, or gives up with this reason.
     fn back_off(&self, attempt: u32, why: &str) -> Result<()>;

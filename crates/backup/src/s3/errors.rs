@@ -54,22 +54,32 @@ pub(super) fn may_hide_absence(error: &str) -> bool {
     field(error, "Code") == Some("AccessDenied")
 }
 
+fn status(error: &str) -> Option<u16> {
+    // S3 answers a request to the wrong region with a 301 that names no other address.
+    if error.contains("redirect without LOCATION") {
+        return Some(301);
+    }
+    error.split_once("status code: ")?.1.get(..3)?.parse().ok()
+}
+
 pub(super) fn cause(error: &str) -> Cause {
-    let status = error.split_once("status code: ");
-    let status = status.and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok());
-    match (status, field(error, "Code")) {
+    match (status(error), field(error, "Code")) {
         (Some(404), Some("NoSuchKey")) => Cause::Absent,
         (_, Some("InvalidObjectState")) => Cause::Archived,
         (Some(416), _) => Cause::BeyondEnd,
         (Some(408 | 429), _) => Cause::Transient,
         (_, Some(code)) if OUTDATED.contains(&code) => Cause::Transient,
-        (Some(400..500), _) => Cause::Denied,
+        (Some(301 | 308 | 400..500), _) => Cause::Denied,
         _ => Cause::Transient,
     }
 }
 
 /// The code and the message in a server's error, or else the whole error.
 pub(super) fn reason(error: &str) -> String {
+    if matches!(status(error), Some(301 | 302 | 307 | 308)) {
+        let why = "the server redirects the request: check AWS_REGION and AWS_ENDPOINT_URL";
+        return why.to_owned();
+    }
     let reason = match (field(error, "Code"), field(error, "Message")) {
         (Some(code), Some(message)) => format!("{code}: {message}"),
         _ => error.to_owned(),

@@ -77,6 +77,16 @@ fn errors_are_told_apart_and_transient_ones_are_retried() {
 }
 
 #[test]
+fn a_wrong_region_is_final_and_names_its_variable() {
+    let (bucket, _) = served(|_| (301, "<Code>PermanentRedirect</Code>".to_owned()));
+    let listed = bucket.list("backups");
+    assert!(
+        matches!(&listed, Err(Error::Refused(why)) if why.contains("AWS_REGION")),
+        "{listed:?}"
+    );
+}
+
+#[test]
 fn a_denied_read_of_a_file_that_is_not_listed_means_that_it_is_absent() {
     let listing = "<ListBucketResult><Contents><Key>there</Key><Size>1</Size>\
                    <LastModified>2026-12-26T10:00:00.000Z</LastModified></Contents>\

@@ -5,6 +5,7 @@ use mds_mutations::{Mutation, assert_noticed};
 use mds_storage::store::Settlement;
 use mds_types::changes::{ChangePage, Frontier, absent};
 use mds_types::database::{client_key, key_in};
+use mds_types::flush::FlushCommand;
 use mds_types::{Collection, Record, RingStage};
 
 use super::collections::{fill, knowing_all};
@@ -235,6 +236,28 @@ fn a_flush_that_is_committed_and_still_pending_is_in_a_cut() {
         let cases = (0..8).flat_map(|steps| (1..=3).map(move |frozen| (steps, frozen)));
         cases.filter(is_back).count()
     });
+}
+
+#[test]
+fn a_cut_has_the_id_of_the_last_flush_and_the_records_of_its_batch() {
+    let mut trio = knowing_all();
+    let keys = [key_in(0, b"old"), key_in(0, b"new")];
+    ask(&mut trio, 1, transaction(&keys, "SET old v")).unwrap();
+    let mut last_command = None;
+    for node in 1..=3 {
+        let flush = Op::Flush {
+            database: 1,
+            flushall: Some(node),
+        };
+        ask(&mut trio, node, flush).unwrap();
+        ask(&mut trio, node, transaction(&keys, "FLUSHDB;SET new v")).unwrap();
+        assert_eq!(backup(&mut trio, node), ["new=v"]);
+        ask(&mut trio, node, transaction(&keys, "SET old v")).unwrap();
+        let records = take(&mut trio, node).unwrap().flush_records;
+        assert_eq!(records[&1].command, FlushCommand::of_all(node));
+        let command = records[&0].command;
+        assert_ne!(last_command.replace(command), Some(command));
+    }
 }
 
 #[test]

@@ -330,9 +330,10 @@ pub(crate) fn read(path: &PathBuf) -> Result<String, Failure> {
 pub(crate) fn first_line(path: &PathBuf) -> Result<String, Failure> {
     match read(path)?.lines().next() {
         Some(line) if !line.is_empty() => {
-            if line.trim() != line {
-                output::note(format!(
-                    "the password in {} begins or ends with a space, which counts as part of it",
+            if line.trim() != line || line.contains('\r') {
+                output::warn(format!(
+                    "the password in {} begins or ends with a space, or has a carriage return, \
+                     which counts as part of it",
                     path.display()
                 ));
             }

@@ -614,8 +614,13 @@ fn a_continuous_backup_undoes_a_flush_and_outlives_its_node() {
         client.call(&["SET", "k", value]).unwrap();
         await_words("cat b k", value);
     }
-    client.call(&["FLUSHALL"]).unwrap();
+    // A transaction flushes its own database first, and all parts need one ID.
+    for command in ["MULTI", "FLUSHALL", "EXEC"] {
+        client.call(&[command]).unwrap();
+    }
     await_words("list b", "flush of database 0");
+    let listing: serde_json::Value = serde_json::from_str(&backup("list b --json")).unwrap();
+    assert_eq!(listing["events"][0]["flush"]["scope"], "all");
     let history: serde_json::Value = serde_json::from_str(&backup("history b k --json")).unwrap();
     let values = [0, 1, 2].map(|at| history["changes"][at]["value"].as_str());
     assert_eq!(values, [None, Some("second"), Some("first")]);

@@ -5,7 +5,7 @@
 //! 1. The instant belongs to the target's own lineage if that has ever had data, unless the user
 //!    names another. Among foreign lineages none is guessed.
 //! 2. A choice without a doubt has the state that was asked for. The exception is a scheduled
-//!    backup, which stands for all the time until the next.
+//!    backup or a base whose deltas have expired, which stands for the time until the next.
 //! 3. Each alternative of a refusal leads to the instant that it describes.
 //! 4. Pruning never turns a wish for one lineage into a choice of another.
 
@@ -321,7 +321,7 @@ impl<'a> Chooser<'a> {
         let (chosen, doubt) = match exact {
             Some(_) if !last.entry.is_continuous() || self.has_second(last, at_ms) => (last, None),
             Some(exact) => (exact, None),
-            None if !last.entry.is_continuous() => {
+            None if !last.entry.is_continuous() || self.is_before_deltas(last, at_ms) => {
                 let doubt = self.disputed(last, at_ms);
                 let doubt = doubt.or_else(|| self.stored_later(last, at_ms));
                 (last, doubt.or_else(|| self.misdated_successor(last, at_ms)))
@@ -332,6 +332,15 @@ impl<'a> Chooser<'a> {
             asked_ms: Some(at_ms),
             ..self.choice(chosen, at_ms, doubt)
         })
+    }
+
+    /// Whether a time lies between two bases, and before the oldest delta. `last` is its instant.
+    fn is_before_deltas(&self, last: Instant<'_>, at_ms: u64) -> bool {
+        let entries = || self.lineage.entries.iter().map(|(_, entry)| entry);
+        let has_successor =
+            entries().any(|entry| entry.is_continuous() && entry.id() > last.entry.id());
+        let follows_deltas = entries().any(|entry| entry.has_deltas() && entry.last_ms() <= at_ms);
+        !last.entry.has_deltas() && has_successor && !follows_deltas
     }
 
     fn nothing_as_old(&self, at_ms: u64) -> Refusal {

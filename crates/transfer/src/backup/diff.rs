@@ -6,6 +6,8 @@
 //!
 //! **Invariant**: the backup with the difference applied equals a full read of the snapshot.
 
+use std::collections::BTreeMap;
+
 use mds_commands::{flush_marker_key, is_marker};
 use mds_types::changes::{absent, is_absent};
 use mds_types::database::client_key;
@@ -99,13 +101,17 @@ impl<'a> Differ<'a> {
         let flushes = part.tracking.iter();
         let flushes = flushes.flat_map(|tracking| tracking.flushes.clone());
         let cluster_port_flush = found.cluster_port_flush.map(|stamp| (CLUSTER_PORT, stamp));
+        let flushes = BTreeMap::from_iter(flushes.chain(cluster_port_flush));
+        let mut flush_records = self.cut.flush_records.clone();
+        flush_records.retain(|database, _| flushes.contains_key(database));
         let is_counted = found.is_full_read && !is_rest;
         let state = Partition {
             taken_at_ms: at_ms,
             keys: tally.keys(),
             record_bytes: tally.record_bytes(),
             is_estimated: !is_counted && !tally.is_whole(at_ms),
-            flushes: flushes.chain(cluster_port_flush).collect(),
+            flushes,
+            flush_records,
             tally,
             ..Partition::default()
         };

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use mds_commands::flush_marker_key;
 use mds_types::Hlc;
 use mds_types::changes::is_absent;
+use mds_types::flush::{FlushCommand, FlushRecord, FlushScope};
 use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
 
 use super::Cuts;
-use super::flush_times::{FLUSHALL_MS_MAX, FlushTimes, Flushall};
-use super::lineage::Seen;
+use super::flush_guess::{FlushTimes, Flushall, complete_flushall};
 use super::manifest::{all_keyspaces, gap_of, name_of};
 use crate::cut::{Cut, Query};
 use crate::value::Text;
@@ -28,9 +28,6 @@ pub(super) const LOST_KEYS_MIN: u64 = 100;
 /// The latest events of each kind that a chain remembers. The last one of a keyspace stays.
 const EVENTS_MAX: usize = 64;
 
-/// A user may think of flushes within this time as one, whether or not they were one command.
-const TOGETHER_MS_MAX: u64 = 5_000;
-
 /// Something that a user may want to undo, or has to know before a restore.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Event {
@@ -47,9 +44,40 @@ pub struct Event {
     /// The time of a flush. Format 2 does not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flushed_ms: Option<u64>,
-    /// How far the `FLUSHALL` of this flush had come when it was seen, or within a second.
+    /// For a flush without an ID, how far its `FLUSHALL` had come within a second of `at_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flushall: Option<Flushall>,
+    /// The flush, if it has an ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flush: Option<LastFlush>,
+    /// With `flush`, the last one that the database had at `before_ms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_flush: Option<LastFlush>,
+}
+
+/// The last flush of a keyspace at some instant.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LastFlush {
+    /// Its hybrid timestamp.
+    pub(super) stamp: u64,
+    /// `None` for the Cluster port, and below feature level 15.
+    #[serde(flatten)]
+    pub(super) record: Option<FlushRecord>,
+}
+
+impl LastFlush {
+    pub(super) fn command(self) -> Option<FlushCommand> {
+        Some(self.record?.command)
+    }
+
+    pub(super) fn scope(self) -> Option<FlushScope> {
+        Some(self.command()?.scope)
+    }
+
+    pub(super) fn time_ms(self) -> u64 {
+        self.record
+            .map_or(Hlc(self.stamp).physical_us() / 1_000, |record| record.at_ms)
+    }
 }
 
 /// The kinds of [`Event`].
@@ -71,6 +99,9 @@ pub struct Outline {
     pub(super) keys: BTreeMap<String, u64>,
     pub(super) is_estimated: bool,
     pub(super) flushes: BTreeMap<u8, u64>,
+    /// The records of those among them that have an ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) flush_records: BTreeMap<u8, FlushRecord>,
     pub(super) gaps: Vec<String>,
     /// See [`Manifest::closed_prefixes`](super::Manifest::closed_prefixes).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -93,17 +124,27 @@ impl Outline {
                 .map(|(keyspace, count)| (name_of(*keyspace), *count))
                 .collect(),
             flushes,
+            flush_records: cut.flush_records.clone(),
             gaps: cut.closed().into_iter().map(gap_of).collect(),
             ..Outline::default()
         })
     }
 
-    /// The time of the last flush of each keyspace that has had one.
-    pub(super) fn flush_times(&self) -> impl Iterator<Item = (Keyspace, u64)> {
-        self.flushes.iter().map(|(&number, &stamp)| {
-            let keyspace = (number != CLUSTER_PORT).then_some(number);
-            (keyspace, Hlc(stamp).physical_us() / 1_000)
+    pub(super) fn last_flush(&self, keyspace: Keyspace) -> Option<LastFlush> {
+        let number = keyspace.unwrap_or(CLUSTER_PORT);
+        Some(LastFlush {
+            stamp: *self.flushes.get(&number)?,
+            record: self.flush_records.get(&number).copied(),
         })
+    }
+
+    /// The last flushes of these keyspaces, or of all if none is named.
+    pub(super) fn last_flushes(&self, named: &[Keyspace]) -> BTreeMap<Keyspace, LastFlush> {
+        let wanted =
+            all_keyspaces().filter(|keyspace| named.is_empty() || named.contains(keyspace));
+        wanted
+            .filter_map(|keyspace| Some((keyspace, self.last_flush(keyspace)?)))
+            .collect()
     }
 
     pub(super) fn keys_of(&self, keyspace: Keyspace) -> u64 {
@@ -154,7 +195,10 @@ impl Watch {
     }
 
     pub(super) fn see(&mut self, now: &Outline) {
-        self.complete_flushall(now);
+        let of_last = self.events.iter_mut().rev();
+        for event in of_last.take_while(|event| event.at_ms == self.last.at_ms) {
+            complete_flushall(event, now);
+        }
         for keyspace in all_keyspaces() {
             if let Some(event) = self.event_in(keyspace, now) {
                 self.add(event);
@@ -163,29 +207,11 @@ impl Watch {
         self.last = now.clone();
     }
 
-    /// The last instant may have fallen into a quick `FLUSHALL`, which this one shows complete.
-    fn complete_flushall(&mut self, now: &Outline) {
-        let of_last = self.events.iter_mut().rev();
-        for event in of_last.take_while(|event| event.at_ms == self.last.at_ms) {
-            let Some(flushed_ms) = event.flushed_ms else {
-                continue;
-            };
-            let times = FlushTimes::of(Some(now));
-            let is_quick = times.databases_since(flushed_ms.saturating_add(FLUSHALL_MS_MAX)) == 0;
-            if is_quick
-                && times.get(event.database) == Some(flushed_ms)
-                && times.is_covered_by_flushall(event.database, flushed_ms)
-            {
-                event.flushall = Some(Flushall::Complete);
-            }
-        }
-    }
-
     fn event_in(&mut self, database: Keyspace, now: &Outline) -> Option<Event> {
         let both = [&self.last, now];
         let keys = both.map(|outline| outline.keys_of(database));
         let is_closed = both.map(|it| it.gaps.contains(&gap_of(database)));
-        let flushes = both.map(|outline| outline.flushes.get(&database.unwrap_or(CLUSTER_PORT)));
+        let previous = self.last.last_flush(database);
         let event = |kind, (before_ms, before)| Event {
             kind,
             database,
@@ -194,6 +220,8 @@ impl Watch {
             keys: [before, keys[1]],
             flushed_ms: None,
             flushall: None,
+            flush: None,
+            previous_flush: None,
         };
         let (peaks, last) = (
             self.peaks.entry(database).or_default(),
@@ -203,20 +231,25 @@ impl Watch {
             peaks.clear();
             return Some(event(EventKind::Gap, last));
         }
-        let flushed_ms = flushes[1].map(|stamp| Hlc(*stamp).physical_us() / 1_000);
-        // A backup of format 1 names no flushes, so their time has to tell.
-        let is_new = flushes[0].is_some()
-            || flushed_ms.is_some_and(|ms| ms + WINDOW_MS >= last.0.min(now.at_ms));
-        if flushes[0] < flushes[1] && is_new {
+        let is_new = |flush: &LastFlush| match previous {
+            // A takeover gives a pending flush a later timestamp.
+            Some(previous) if flush.record.is_some() && flush.record == previous.record => false,
+            Some(previous) => previous.stamp < flush.stamp,
+            // A backup of format 1 names no flushes, so their time has to tell.
+            None => flush.record.is_some() || flush.time_ms() + WINDOW_MS >= last.0.min(now.at_ms),
+        };
+        if let Some(flush) = now.last_flush(database).filter(is_new) {
             peaks.clear();
+            let mut event = event(EventKind::Flush, last);
+            event.flushed_ms = Some(flush.time_ms());
+            if flush.record.is_some() {
+                event.flush = Some(flush);
+                event.previous_flush = previous;
+            } else {
+                event.flushall = FlushTimes::of(Some(now)).flushall_at(database, flush.time_ms());
+            }
             let may_have_had_keys = self.last.keys.contains_key(&name_of(database));
-            let times = FlushTimes::of(Some(now));
-            let flushall = flushed_ms.and_then(|at_ms| times.flushall_at(database, at_ms));
-            return may_have_had_keys.then(|| Event {
-                flushed_ms,
-                flushall,
-                ..event(EventKind::Flush, last)
-            });
+            return may_have_had_keys.then_some(event);
         }
         peaks.retain(|(at_ms, count)| {
             now.at_ms.saturating_sub(*at_ms) <= WINDOW_MS && *count > keys[0]
@@ -266,79 +299,30 @@ impl Event {
         self.flushed_ms.unwrap_or(self.before_ms)
     }
 
+    pub(super) fn command(&self) -> Option<FlushCommand> {
+        self.flush?.command()
+    }
+
     fn is_like(&self, other: &Event) -> bool {
         (self.kind, self.database) == (other.kind, other.database)
     }
 
     /// Whether two chains that overlap have seen the same thing.
     pub(super) fn repeats(&self, other: &Event) -> bool {
-        self.is_like(other) && self.before_ms < other.at_ms && other.before_ms < self.at_ms
+        let is_same = match self.command().zip(other.command()) {
+            Some((own, others)) => own == others,
+            None => self.before_ms < other.at_ms && other.before_ms < self.at_ms,
+        };
+        self.is_like(other) && is_same
     }
-}
-
-/// A flush with those of other databases just before it, which may be parts of one `FLUSHALL`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Flush {
-    pub(super) era: u32,
-    /// The last instant before it.
-    pub(super) before_ms: u64,
-    pub(super) flushed_ms: u64,
-    /// It had ended by this time.
-    pub(super) end_ms: u64,
-    /// The instant that has shown it.
-    pub(super) seen_ms: u64,
-    /// The keys of its keyspaces at the last instant before it.
-    pub(super) keys: u64,
-    /// Whether it has ended with a `FLUSHALL`.
-    pub(super) is_flushall: bool,
-    pub(super) keyspaces: Vec<Keyspace>,
-}
-
-/// The latest flush among these events.
-pub(super) fn last_flush(events: &[Seen]) -> Option<Flush> {
-    let time_of = Event::time_ms;
-    let flushes = events
-        .iter()
-        .filter(|seen| seen.event.kind == EventKind::Flush);
-    let mut flushes = Vec::from_iter(flushes);
-    flushes.sort_by_key(|seen| (seen.era, time_of(&seen.event)));
-    let Seen { era, event: last } = flushes.last()?;
-    flushes.retain(|seen| seen.era == *era);
-    let mut together = BTreeMap::from_iter(
-        flushes
-            .iter()
-            .map(|seen| (seen.event.database, &seen.event)),
-    );
-    let is_flushall = last.flushall == Some(Flushall::Complete);
-    let together_ms = if is_flushall {
-        FLUSHALL_MS_MAX
-    } else {
-        TOGETHER_MS_MAX
-    };
-    together.retain(|database, event| {
-        // If the clock was set back, an event ends before it begins.
-        database.is_some() == last.database.is_some()
-            && event.at_ms.max(event.before_ms) >= last.before_ms
-            && time_of(last) - time_of(event) <= together_ms
-    });
-    Some(Flush {
-        era: *era,
-        before_ms: together.values().map(|event| event.before_ms).min()?,
-        flushed_ms: together.values().map(|event| time_of(event)).min()?,
-        end_ms: match (last.database, last.flushed_ms) {
-            (Some(_), Some(flushed_ms)) => flushed_ms,
-            _ => last.at_ms,
-        },
-        seen_ms: last.at_ms,
-        keys: together.values().map(|event| event.keys[0]).sum(),
-        is_flushall,
-        keyspaces: together.into_keys().collect(),
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::before_flush::Flush;
+    use crate::backup::flush_guess::last_flush;
+    use crate::backup::lineage::Seen;
 
     /// Each second has the number of keys and the last flush of databases 0 and 1.
     fn events(seconds: impl IntoIterator<Item = [(u64, u64); 2]>) -> Vec<Event> {
@@ -401,7 +385,11 @@ mod tests {
     }
 
     fn last_of(events: Vec<Event>) -> Flush {
-        let seen = events.into_iter().map(|event| Seen { era: 0, event });
+        let seen = events.into_iter().map(|event| Seen {
+            era: 0,
+            backup: String::new(),
+            event,
+        });
         last_flush(&Vec::from_iter(seen)).unwrap()
     }
 

@@ -67,10 +67,11 @@ impl Instant<'_> {
     }
 }
 
-/// An event, with the era of the last instant before it.
+/// An event, with the era and the backup of the last instant before it.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     pub(super) era: u32,
+    pub(super) backup: String,
     pub(super) event: Event,
 }
 
@@ -168,6 +169,12 @@ impl<'a> Lineage<'a> {
         latest(self.candidates(at_ms))
     }
 
+    /// The last instant before an event.
+    pub(super) fn instant_before(&self, seen: &Seen) -> Option<Instant<'a>> {
+        let mut instants = self.candidates(seen.event.before_ms);
+        instants.find(|instant| instant.entry.id() == seen.backup)
+    }
+
     /// The times in which any second can be restored.
     pub(super) fn spans(&self) -> Vec<Span> {
         let mut pieces = Vec::new();
@@ -206,13 +213,17 @@ impl<'a> Lineage<'a> {
     /// also those since its last instant.
     pub(super) fn events(&self, present: Option<&Outline>) -> Vec<Seen> {
         let mut all = Vec::<Seen>::new();
-        let mut add = |era: u32, events: &[Event]| {
+        let mut add = |era: u32, entry: &Entry, events: &[Event]| {
             let is_new = |event: &&Event| {
                 let mut known = all.iter().filter(|seen| seen.era == era);
                 !known.any(|seen| seen.event.repeats(event))
             };
             let new = Vec::from_iter(events.iter().filter(is_new).cloned());
-            all.extend(new.into_iter().map(|event| Seen { era, event }));
+            all.extend(new.into_iter().map(|event| Seen {
+                era,
+                backup: entry.id().to_owned(),
+                event,
+            }));
         };
         let mut last: Option<Instant<'a>> = None;
         for &(era, entry) in &self.entries {
@@ -225,9 +236,13 @@ impl<'a> Lineage<'a> {
             if let Some(last) = last
                 && (last.era < era || !last.entry.has_deltas() || last.at_ms < begin.at_ms)
             {
-                add(last.era, &between(&last.entry.last, &entry.base));
+                add(
+                    last.era,
+                    last.entry,
+                    &between(&last.entry.last, &entry.base),
+                );
             }
-            add(era, &entry.events);
+            add(era, entry, &entry.events);
             let end = Instant {
                 at_ms: entry.last.at_ms,
                 ..begin
@@ -235,7 +250,7 @@ impl<'a> Lineage<'a> {
             last = latest(last.into_iter().chain([end]));
         }
         if let (Some(last), Some(present)) = (last, present) {
-            add(last.era, &between(&last.entry.last, present));
+            add(last.era, last.entry, &between(&last.entry.last, present));
         }
         all
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, NaiveDateTime};
 use mds_types::database::DATABASE_COUNT;
+use mds_types::flush::FlushRecord;
 use mds_types::limits::SLOT_COUNT;
 use serde::{Deserialize, Serialize};
 
@@ -82,6 +83,9 @@ pub(super) struct Partition {
     /// [`CLUSTER_PORT`](super::events::CLUSTER_PORT).
     #[serde(default)]
     pub(super) flushes: BTreeMap<u8, u64>,
+    /// The records of those among them that have an ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) flush_records: BTreeMap<u8, FlushRecord>,
     #[serde(default)]
     pub(super) tally: Tally,
     /// It belongs to exactly these layers.
@@ -177,6 +181,7 @@ impl Partition {
         self.partial_mark = state.partial_mark;
         self.tally = state.tally;
         self.flushes = state.flushes;
+        self.flush_records = state.flush_records;
     }
 
     pub(super) fn forget_marks(&mut self) {
@@ -218,6 +223,7 @@ pub(super) fn outline_of(partitions: &[Partition], at_ms: u64, gaps: Vec<String>
             *total = total.saturating_add(*count);
         }
         outline.flushes.extend(&partition.flushes);
+        outline.flush_records.extend(&partition.flush_records);
         outline.is_estimated |= partition.is_estimated;
     }
     outline

@@ -74,7 +74,8 @@ pub struct Restore {
     pub prefix: Bytes,
     /// What happens to the target's keys with that prefix.
     pub existing: Existing,
-    /// Whether the function libraries are restored.
+    /// Whether the function libraries are restored. With [`Existing::Deleted`] they replace those
+    /// of the same names.
     pub has_libraries: bool,
     /// How the user has named the instant, such as `--at 10m ago`. The same words resume the
     /// restore, although they may mean another instant by then.
@@ -298,11 +299,7 @@ impl Prepared<'_, '_> {
             let loader = self.load(&session, host, &mut restored)?;
             self.count_indexes(&session, &mut restored)?;
             hooks.before_opening()?;
-            for text in &self.libraries {
-                restored
-                    .library_conflicts
-                    .extend(cluster.add_library(text)?);
-            }
+            restored.library_conflicts = self.load_libraries(cluster)?;
             restored.libraries -= restored.library_conflicts.len();
             session.finish(&[], &mut [loader])?;
         }
@@ -312,6 +309,26 @@ impl Prepared<'_, '_> {
         }
         restored.expired = restored.expired.saturating_sub(restored.skipped.expired);
         Ok(restored)
+    }
+
+    /// Returns the reason for each library that is left out. A function may have moved between two
+    /// libraries, so one that conflicts is tried again after the others.
+    fn load_libraries(&self, cluster: &dyn Cluster) -> Result<Vec<String>> {
+        let replaces = self.options.existing == Existing::Deleted;
+        let mut waiting = Vec::from_iter(&self.libraries);
+        loop {
+            let tried = std::mem::take(&mut waiting);
+            let mut conflicts = Vec::new();
+            for &text in &tried {
+                if let Some(why) = cluster.add_library(text, replaces)? {
+                    conflicts.push(why);
+                    waiting.push(text);
+                }
+            }
+            if waiting.len() == tried.len() {
+                return Ok(conflicts);
+            }
+        }
     }
 
     /// Compares the indexes of the backup with those that the target has after the load.

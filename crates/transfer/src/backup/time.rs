@@ -1,6 +1,9 @@
 //! Instants as people type and read them.
 
-use chrono::{DateTime, Days, FixedOffset, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use chrono::{
+    DateTime, Datelike, Days, FixedOffset, Month, NaiveDate, NaiveDateTime, NaiveTime, TimeZone,
+    Weekday,
+};
 
 const EXAMPLES: &str = "expected a time such as `2026-12-28 14:05`, `2026-12-28T13:05:09Z`, \
                         `14:05:09 +01:00`, `yesterday 23:00` or `10m ago`";
@@ -20,7 +23,7 @@ pub fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<u64, St
     if text.contains("ago") && words.any(|word| word == "M") {
         return Err("`M` may mean minutes or months: write `min`, or `30d` for a month".to_owned());
     }
-    let text = text.trim().to_ascii_lowercase();
+    let text = without_names(&text.to_ascii_lowercase(), now.date_naive()).ok_or(EXAMPLES)?;
     let now_ms = now.timestamp_millis();
     let ms = match (
         text.strip_suffix("ago"),
@@ -45,6 +48,36 @@ pub fn depends_on_zone(text: &str) -> bool {
         parse(text, &noon.with_timezone(&zone)).ok()
     };
     in_zone(0) != in_zone(1)
+}
+
+/// Drops a weekday, and puts a date with a month's name first, in digits. `date`, `journalctl` and
+/// `systemctl status` print such times. Without a year, the month is the last one of that name.
+fn without_names(text: &str, today: NaiveDate) -> Option<String> {
+    let mut words = Vec::from_iter(text.split_whitespace());
+    let weekday = take_word(&mut words, |word| word.parse::<Weekday>().ok());
+    let date = if let Some(month) = take_word(&mut words, |word| word.parse::<Month>().ok()) {
+        let month = month.number_from_month();
+        let number = |word: &str| word.parse::<u16>().ok().filter(|_| !word.starts_with('+'));
+        let day = take_word(&mut words, number)?;
+        let last_year = today.year() - i32::from(month > today.month());
+        let year = take_word(&mut words, number).map_or(last_year, i32::from);
+        NaiveDate::from_ymd_opt(year, month, day.into())?
+    } else if weekday.is_some() {
+        take_word(&mut words, |word| word.parse::<NaiveDate>().ok())?
+    } else {
+        return Some(words.join(" "));
+    };
+    let is_consistent = weekday.is_none_or(|weekday| weekday == date.weekday());
+    is_consistent.then(|| format!("{date} {}", words.join(" ")))
+}
+
+/// Removes the first word that `read` accepts.
+fn take_word<T>(words: &mut Vec<&str>, read: impl Fn(&str) -> Option<T>) -> Option<T> {
+    let mut numbered = words.iter().enumerate();
+    let (index, value) =
+        numbered.find_map(|(index, word)| Some((index, read(word.trim_end_matches(','))?)))?;
+    words.remove(index);
+    Some(value)
 }
 
 /// Unix time in seconds or milliseconds. A fraction of a millisecond is dropped.
@@ -153,6 +186,14 @@ mod tests {
                 "2026-12-28T13:05:09.250Z|2026-12-28 18:35:09,25 +0530",
                 "28T13:05:09.250",
             ),
+            (
+                "Mon Dec 28 13:05:09 UTC 2026|Dec 28 14:05:09|Mon 2026-12-28 13:05:09 UTC",
+                "28T13:05:09.000",
+            ),
+            (
+                "Mon Dec  7 01:05:09 PM UTC 2026|Mon, 07 Dec 2026 15:05:09 +0200",
+                "07T13:05:09.000",
+            ),
             ("1798463109.25|1798463109.2509", "28T13:05:09.250"),
             ("2026-12-28|today|yesterday 23:00z", "27T23:00:00.000"),
         ] {
@@ -169,6 +210,11 @@ mod tests {
         {
             assert!(parse(text, &now).is_err(), "{text}");
         }
+        for text in "monday 14:05|Tue 2026-12-28 14:05|Feb 30 14:05|Dec 14:05".split('|') {
+            assert!(parse(text, &now).is_err(), "{text}");
+        }
+        let in_january = now + Days::new(7);
+        assert_eq!(parse("Dec 28 15:00", &in_january), parse("now", &now));
         let texts = ["12:00", "2026-07-01", "12:00Z", "10m ago", "1798463100"];
         assert_eq!(
             texts.map(depends_on_zone),

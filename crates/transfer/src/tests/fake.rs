@@ -342,9 +342,12 @@ impl Cluster for Fake {
         Ok(())
     }
 
-    fn add_library(&self, text: &[u8]) -> Result<Option<String>> {
+    fn add_library(&self, text: &[u8], replaces: bool) -> Result<Option<String>> {
         let first_line = |text: &[u8]| text.split(|byte| *byte == b'\n').next().map(Vec::from);
         let is_same = |own: &Bytes| first_line(own) == first_line(text);
+        if replaces {
+            self.lock().libraries.retain(|own| !is_same(own));
+        }
         if self.lock().libraries.iter().any(is_same) {
             return Ok(Some("Library already exists".to_owned()));
         }

@@ -240,7 +240,7 @@ impl Cluster for Nodes {
         Ok(vec![None; keys.len()])
     }
 
-    fn add_library(&self, _: &[u8]) -> Result<Option<String>> {
+    fn add_library(&self, _: &[u8], _: bool) -> Result<Option<String>> {
         unreachable!("no source here has a library")
     }
 

@@ -137,12 +137,23 @@ impl Node {
         reply.json().map_err(|_| strange("a cluster's settings"))
     }
 
-    /// What `INFO replication` says on the single-Redis port.
-    pub(super) fn replication(&self) -> Result<Replication> {
-        let body = json!({ "commands": [["INFO", "replication"]] }).to_string();
+    /// The reply to a command on the single-Redis port.
+    fn command(&self, words: &[&str]) -> Result<Value> {
+        let body = json!({ "commands": [words] }).to_string();
         let body = self.post("/v1/commands?db=0".to_owned(), body.as_bytes())?;
         let body: Value = serde_json::from_slice(&body).map_err(|_| strange("JSON"))?;
-        let reply = &body["replies"][0];
+        Ok(body["replies"][0].clone())
+    }
+
+    /// The number of Redis Sentinels that monitor any node.
+    pub(super) fn sentinel_count(&self) -> Result<u64> {
+        let reply = self.command(&["PUBSUB", "NUMSUB", "__sentinel__:hello"])?;
+        Ok(reply[1].as_u64().unwrap_or(0))
+    }
+
+    /// What `INFO replication` says on the single-Redis port.
+    pub(super) fn replication(&self) -> Result<Replication> {
+        let reply = self.command(&["INFO", "replication"])?;
         match reply.as_str() {
             Some(text) => Ok(Replication::parse(text.as_bytes())),
             None => Err(Error::Refused(format!(
@@ -241,8 +252,8 @@ impl Cluster for Node {
         error.map_or(Ok(()), |why| Err(library_not_loaded(&why)))
     }
 
-    fn add_library(&self, text: &[u8]) -> Result<Option<String>> {
-        match self.load_library(&[], text)? {
+    fn add_library(&self, text: &[u8], replaces: bool) -> Result<Option<String>> {
+        match self.load_library(replaces.then_some("REPLACE").as_slice(), text)? {
             Some(why) if !why.ends_with(" already exists") => Err(library_not_loaded(&why)),
             error => Ok(error.map(|why| why.trim_start_matches("ERR ").to_owned())),
         }

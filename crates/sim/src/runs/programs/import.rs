@@ -427,7 +427,7 @@ impl Cluster for Import<'_> {
         keys.iter().map(|key| self.catalog(key, load)).collect()
     }
 
-    fn add_library(&self, text: &[u8]) -> Result<Option<String>> {
+    fn add_library(&self, text: &[u8], _: bool) -> Result<Option<String>> {
         self.install_library(text).map(|()| None)
     }
 

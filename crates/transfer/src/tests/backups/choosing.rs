@@ -1,5 +1,7 @@
 //! Instants that look right, and are not: other flushes, and chains that have ended.
 
+mod flush_ids;
+
 use std::collections::BTreeSet;
 
 use mds_types::Hlc;
@@ -327,6 +329,32 @@ fn only_a_delta_shows_that_a_chain_has_an_idle_second() {
         assert!(scene.tracker.step(&mut chain, None).unwrap() <= due_ms);
     }
     assert!(scene.choose(Which::At(at_ms), &[]).is_ok());
+}
+
+#[test]
+fn a_time_before_the_oldest_delta_takes_the_base_before_it() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    let bases = [1, 2, 3].map(|count| {
+        let mut chain = scene.tracker.chain(None);
+        scene.fill(0, count);
+        let at_ms = scene.tracker.step(&mut chain, None).unwrap();
+        store.pause(60 * MINUTE_MS);
+        (chain.base().id.clone(), Which::At(at_ms + MINUTE_MS))
+    });
+    let taken_without_deltas_of = |index: usize| {
+        let folder = format!("deltas/{}", bases[index].0);
+        store
+            .files
+            .borrow_mut()
+            .retain(|name, _| !name.starts_with(&folder));
+        bases
+            .clone()
+            .map(|(id, later)| scene.choose(later, &[]) == Ok(id))
+    };
+    // Deltas that are missing after older ones have not expired.
+    assert_eq!(taken_without_deltas_of(1), [false; 3]);
+    assert_eq!(taken_without_deltas_of(0), [true, true, false]);
 }
 
 #[test]

@@ -279,15 +279,17 @@ fn backups_of_format_1_are_read_and_restored() {
         store.load(&options, &contents, &target).unwrap();
         assert_eq!(content(&target), expected_content);
         assert_eq!(target.lock().libraries.len(), 1);
-        let again = Restore {
-            existing: Existing::Deleted,
-            ..options
-        };
-        let restored = store.load(&again, &contents, &target).unwrap();
-        assert_eq!(
-            (restored.libraries, restored.library_conflicts.len()),
-            (0, 1)
-        );
+        for (existing, expected) in [(Existing::Kept, (0, 1)), (Existing::Deleted, (1, 0))] {
+            let again = Restore {
+                existing,
+                ..options.clone()
+            };
+            let restored = store.load(&again, &contents, &target).unwrap();
+            assert_eq!(
+                (restored.libraries, restored.library_conflicts.len()),
+                expected
+            );
+        }
         assert_eq!(target.lock().libraries.len(), 1);
         let mut writer = json_lines::Writer::new(Cursor::new(Vec::new()));
         let name = Bytes::from("long:list");

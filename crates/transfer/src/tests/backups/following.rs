@@ -1,6 +1,7 @@
 //! Increments from listed changes, and chains of deltas.
 
 use mds_types::changes::{Change, Frontier, absent};
+use mds_types::flush::FlushRecord;
 use mds_types::random::SplitMix64;
 use mds_types::sweep;
 use mds_types::{Epoch, Version};
@@ -30,6 +31,7 @@ pub(super) struct Tracker<'a> {
     records_read: Cell<usize>,
     /// The timestamp of the last flush of each database.
     pub(super) flushes: RefCell<BTreeMap<u8, u64>>,
+    pub(super) flush_records: RefCell<BTreeMap<u8, FlushRecord>>,
     /// How far its clock is behind that of the command.
     pub(super) behind_ms: Cell<u64>,
 }
@@ -45,6 +47,7 @@ impl<'a> Tracker<'a> {
             copies: 1,
             records_read,
             flushes: RefCell::default(),
+            flush_records: RefCell::default(),
             behind_ms: Cell::new(0),
         }
     }
@@ -136,6 +139,7 @@ impl Cuts for Tracker<'_> {
         });
         Ok(Cut {
             at_ms: self.store.now_ms() - self.behind_ms.get(),
+            flush_records: self.flush_records.borrow().clone(),
             ..cut
         })
     }

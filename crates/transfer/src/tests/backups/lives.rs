@@ -6,6 +6,7 @@
 use mds_mutations::{Mutation, assert_each_noticed};
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::database::key_in;
+use mds_types::flush::{FlushCommand, FlushRecord};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Epoch, Hlc, sweep};
 
@@ -42,6 +43,7 @@ struct Model<'a> {
     periods: RefCell<Vec<Period>>,
     /// The true time and the shown time of its last flush.
     flushed: Cell<Option<(u64, u64)>>,
+    has_flush_ids: bool,
     /// The true time of the last instant that was stored.
     stored_ms: Cell<u64>,
     chain: RefCell<Option<Chain>>,
@@ -102,6 +104,11 @@ impl Cuts for Model<'_> {
         // A hybrid timestamp never goes back, but here it has to tell the flush's time too.
         let flush = self.flushed.get().map(|(_, shown_ms)| shown_ms);
         let flush = flush.map(|ms| (0, Hlc::from_physical_us(ms * 1_000).0));
+        let recorded = self.flushed.get().filter(|_| self.has_flush_ids);
+        let record = recorded.map(|(true_ms, at_ms)| {
+            let command = FlushCommand::of_all(true_ms);
+            (0, FlushRecord { command, at_ms })
+        });
         let tracking = Tracking {
             flushes: flush.into_iter().collect(),
             ..Tracking::default()
@@ -118,7 +125,7 @@ impl Cuts for Model<'_> {
             missing: Vec::new(),
             loading_databases: Vec::new(),
             loading_cluster_keys: false,
-            flush_records: BTreeMap::new(),
+            flush_records: record.into_iter().collect(),
             loading_prefixes: Vec::new(),
         })
     }
@@ -153,6 +160,7 @@ struct Life<'a> {
     random: RefCell<SplitMix64>,
     true_ms: &'a Cell<u64>,
     store: Memory,
+    has_flush_ids: bool,
     /// All that there have been. The last two are running.
     clusters: Vec<Model<'a>>,
     wrong: RefCell<Vec<String>>,
@@ -207,6 +215,7 @@ impl<'a> Life<'a> {
             true_ms: self.true_ms,
             periods: RefCell::new(vec![period]),
             flushed: Cell::new(None),
+            has_flush_ids: self.has_flush_ids,
             stored_ms: Cell::new(0),
             chain: RefCell::new(None),
         });
@@ -489,8 +498,10 @@ impl<'a> Life<'a> {
             });
         };
         self.reach("instant restored");
-        // A scheduled backup stands for the time until the next.
-        let from_ms = if manifest.is_continuous() || is_listed {
+        // A scheduled backup stands for the time until the next, and so does an old base.
+        let deltas = self.store.list(&format!("deltas/{}", manifest.id)).unwrap();
+        let has_deltas = manifest.id.contains('@') || !deltas.is_empty();
+        let from_ms = if has_deltas || is_listed {
             at_ms - STALE_MS_MAX
         } else {
             0
@@ -552,6 +563,7 @@ fn wrong_in(seeds: Range<u64>, reached: &RefCell<BTreeMap<&'static str, u32>>) -
             random: RefCell::new(SplitMix64::new(seed)),
             true_ms: &true_ms,
             store: Memory::default(),
+            has_flush_ids: seed % 2 == 0,
             clusters: Vec::new(),
             wrong: RefCell::default(),
             reached,

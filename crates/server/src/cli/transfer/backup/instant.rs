@@ -1,5 +1,6 @@
 //! Reading and showing times, and the options that choose an instant.
 
+use std::ffi::CStr;
 use std::path::Path;
 
 use chrono::{DateTime, Local};
@@ -42,7 +43,7 @@ pub(super) fn parse(text: &str) -> Result<At, String> {
              the time, such as `Z` or `+01:00`"
         ));
     }
-    let ms = time::parse(text, &Local::now())?;
+    let ms = time::parse(text, &Local::now()).or_else(|why| in_own_zone(text).ok_or(why))?;
     if ms > now_ms() + AHEAD_MS_MAX {
         let time = local(ms);
         return Err(format!(
@@ -53,6 +54,29 @@ pub(super) fn parse(text: &str) -> Result<At, String> {
         text: text.to_owned(),
         ms,
     })
+}
+
+/// Reads a time with the abbreviation of the machine's zone, such as `CET`. Others are ambiguous.
+fn in_own_zone(text: &str) -> Option<u64> {
+    text.split_whitespace().find_map(|word| {
+        let ms = time::parse(&text.replace(word, ""), &Local::now()).ok()?;
+        (zone_abbreviation(ms)? == word).then_some(ms)
+    })
+}
+
+fn zone_abbreviation(at_ms: u64) -> Option<String> {
+    let seconds = (at_ms / 1_000).try_into().ok()?;
+    // SAFETY: zeros are a valid `tm`, and `localtime_r` writes only to that. A `tm_zone` that it
+    // has set is a C string that stays valid, because this process does not change its zone.
+    unsafe {
+        let mut fields: libc::tm = std::mem::zeroed();
+        libc::localtime_r(&raw const seconds, &raw mut fields);
+        (!fields.tm_zone.is_null()).then(|| {
+            CStr::from_ptr(fields.tm_zone)
+                .to_string_lossy()
+                .into_owned()
+        })
+    }
 }
 
 /// Whether a value of `TZ` names a file, or is a POSIX rule. The library takes any other for the

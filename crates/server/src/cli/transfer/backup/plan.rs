@@ -98,8 +98,7 @@ impl Plan {
         match (&self.way_back, &self.way_back_error) {
             (Some(location), None) => Some(format!("{location} gets the present state first")),
             (Some(location), Some(error)) => Some(format!(
-                "none yet: the restore waits for {location}, and refuses if that backup keeps \
-                 failing: {error}"
+                "none if the backup in {location} keeps failing: {error}"
             )),
             (None, _) if deletes => Some(
                 "none: the deleted keys are lost. To keep them, first run `mydatastore backup \
@@ -174,10 +173,11 @@ impl Plan {
         }
         if self.libraries > 0 {
             let libraries = counted(self.libraries as u64, "library", "libraries");
-            add(
-                "functions",
-                format!("load {libraries}, except those whose names are taken"),
-            );
+            let taken = match self.existing {
+                Existing::Deleted => "replacing those of the same names",
+                Existing::Kept | Existing::Refused => "except those whose names are taken",
+            };
+            add("functions", format!("load {libraries}, {taken}"));
         }
         if let Some(text) = self.way_back_text() {
             add("way back", text);

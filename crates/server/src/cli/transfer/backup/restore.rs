@@ -253,6 +253,12 @@ impl Command<'_> {
             let resumed = self.resumed.as_ref();
             let named = Vec::from_iter(options.keyspaces.keys().copied());
             options.keep_to(resumed.map_or(&choice.flushed, |resumed| &resumed.keyspaces));
+            if !choice.left_out.is_empty() && choice.doubt.is_none() {
+                let names = keyspaces(choice.left_out.iter().copied());
+                output::note(format!(
+                    "that flush has also emptied {names}, which --db leaves out of this restore"
+                ));
+            }
             for keyspace in named {
                 if !options.keyspaces.contains_key(&keyspace) && choice.doubt.is_none() {
                     let name = keyspaces([keyspace]);
@@ -312,6 +318,7 @@ impl Command<'_> {
             cluster: &self.target.cluster,
             follower: follower.clone(),
             began_ms: Cell::new(0),
+            is_given_up: Cell::new(false),
             location: Some(&self.location).filter(|ours| ours.is_named(&follower.location)),
         })
     }
@@ -388,7 +395,9 @@ impl Steps<'_> {
         let Some(way_back) = &self.way_back else {
             return Ok(None);
         };
-        let arguments = way_back.secure(&self.options.prefix)?;
+        let Some(arguments) = way_back.secure(&self.options.prefix)? else {
+            return Ok(None);
+        };
         // The user needs it most if this command does not come to its end.
         let command = self.command.undo_command(&arguments);
         output::note(format!(
