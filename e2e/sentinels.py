@@ -3,9 +3,9 @@
 
     python3 e2e/sentinels.py target/release/mydatastore
 
-BullMQ runs through the Sentinels' addresses all the time, without a restart, and must lose no job. The commands are those
-of the guide. This script stands in for apt, ssh and systemd, which three_hosts.py covers. It needs redis-server and
-redis-cli 7.0 or later, BullMQ in NODE_PATH, and what hosts.py needs.
+BullMQ runs through the Sentinels' addresses all the time, without a restart, and must lose no job. The commands are
+those of the guide. This script stands in for apt, ssh and systemd, which three_hosts.py covers. It needs redis-server
+and redis-cli 7.0 or later, BullMQ in NODE_PATH, and what hosts.py needs.
 """
 
 from __future__ import annotations
