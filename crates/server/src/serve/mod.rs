@@ -235,9 +235,11 @@ fn run(effective: Effective, roams: bool, startup: Option<Startup>) -> Result<En
             ..effective.into()
         },
     );
-    if let Some(calls) = handle.rdb_calls() {
-        runtime.spawn(mds_http::rdb::serve(app.clone(), calls, data_dir.clone()));
-    }
+    runtime.spawn(mds_http::rdb::serve(
+        app.clone(),
+        handle.clone(),
+        data_dir.clone(),
+    ));
     runtime.spawn(mds_http::history::record(
         app.clone(),
         handle.clone(),
