@@ -2,4 +2,5 @@
 
 pub(crate) mod memory;
 pub(crate) mod output;
+mod passing_queue;
 pub(crate) mod throttle;

@@ -22,6 +22,7 @@
 //! 3. A request waits only while others are in flight, and the queues take turns.
 //! 4. While a queue is long, its connections have one command in progress each. That bounds it.
 //! 5. A client that waits for a key takes no room.
+//! 6. A short sole command waits only while the reserve is full.
 
 use std::collections::VecDeque;
 
@@ -30,6 +31,7 @@ use mds_node::memory::LARGE_BYTES;
 use mds_node::{WINDOW_BYTES_MIN, Window};
 use mds_types::database::{DATABASE_COUNT, database_of};
 
+use super::passing_queue::{Lane, PassingQueue};
 use crate::connection::Conn;
 use crate::slab::Key;
 
@@ -48,7 +50,7 @@ const SCRIPT_BYTES_MIN: usize = WINDOW_BYTES_MIN / 16;
 
 #[derive(Debug, Default)]
 struct Queue {
-    requests: VecDeque<(Key, Request, Cost)>,
+    requests: PassingQueue<(Key, Request, Cost)>,
     waiting: Load,
     in_flight: Load,
     window: Window,
@@ -91,6 +93,8 @@ pub(crate) struct Throttle {
     queues: [Queue; QUEUES],
     /// The queues that are not empty, in the order of their turns.
     turns: VecDeque<usize>,
+    /// The number of requests that have had to wait.
+    arrivals: u64,
     /// The connections that pipeline.
     pipelines: usize,
 }
@@ -155,7 +159,7 @@ impl Throttle {
         &mut self,
         now: Now,
         (pending, request): (Key, Request),
-        is_alone: impl FnOnce() -> bool,
+        is_alone: impl Fn() -> bool,
         core: &mut dyn Submit,
     ) {
         if matches!(request.op, Op::Await { .. }) {
@@ -170,7 +174,15 @@ impl Throttle {
                 self.turns.extend(is_first.then_some(cost.queue));
                 let queue = &mut self.queues[cost.queue];
                 queue.waiting.add(cost.load);
-                queue.requests.push_back((pending, request, cost));
+                let lane = if cost.load.bytes <= SHORT_BYTES && is_alone() {
+                    Lane::Passing
+                } else {
+                    Lane::InOrder
+                };
+                self.arrivals += 1;
+                queue
+                    .requests
+                    .push(lane, self.arrivals, (pending, request, cost));
             }
         }
     }
@@ -194,27 +206,39 @@ impl Throttle {
                 window.acknowledge(cost.window_bytes, permit.started_ns, now.mono_ns, target_ns);
             }
         }
-        while let Some((request, permit)) = self.next(now) {
+        while let Some((request, permit)) = self.next(now).or_else(|| self.next_passing(now)) {
             self.start(now, request, permit, core);
         }
     }
 
     /// The first request of the next queue that has room.
     fn next(&mut self, now: Now) -> Option<((Key, Request), Permit)> {
-        let (turn, permit) = self.turns.iter().enumerate().find_map(|(turn, &queue)| {
-            let (.., cost) = self.queues[queue].requests.front()?;
-            Some((turn, self.permit(now, *cost)?))
+        let (turn, lane, permit) = self.turns.iter().enumerate().find_map(|(turn, &queue)| {
+            let (lane, (.., cost)) = self.queues[queue].requests.front()?;
+            Some((turn, lane, self.permit(now, *cost)?))
         })?;
         self.turns.remove(turn);
-        let queue = &mut self.queues[permit.cost.queue];
-        let (pending, request, cost) = queue.requests.pop_front()?;
+        self.turns.push_back(permit.cost.queue);
+        Some((self.dequeue(permit.cost.queue, lane)?, permit))
+    }
+
+    /// The oldest short sole command, if the reserve has room. Its queue keeps its turn.
+    fn next_passing(&mut self, now: Now) -> Option<((Key, Request), Permit)> {
+        let queues = self.turns.iter().map(|&queue| &self.queues[queue].requests);
+        let fronts = queues.filter_map(|requests| requests.front_of(Lane::Passing));
+        let (_, (.., cost)) = fronts.min_by_key(|(arrival, _)| *arrival)?;
+        let permit = self.reserve(now, *cost)?;
+        Some((self.dequeue(permit.cost.queue, Lane::Passing)?, permit))
+    }
+
+    fn dequeue(&mut self, index: usize, lane: Lane) -> Option<(Key, Request)> {
+        let queue = &mut self.queues[index];
+        let (pending, request, cost) = queue.requests.pop(lane)?;
         queue.waiting.remove(cost.load);
         if queue.requests.is_empty() {
-            queue.requests = VecDeque::new();
-        } else {
-            self.turns.push_back(cost.queue);
+            self.turns.retain(|turn| *turn != index);
         }
-        Some(((pending, request), permit))
+        Some((pending, request))
     }
 
     /// Whether a queue has less in flight than its window and so many bytes more.

@@ -134,13 +134,35 @@ fn single_commands_of_a_busy_database_do_not_starve_a_pipeline_in_another() {
     for _ in 0..400 {
         client.connect(true, "SET k v\r\n");
     }
-    let pipeline = lines(8, |key| format!("SET {key} v"));
+    let pipeline = lines(20, |key| format!("SET {key} v"));
     let other = client.connect(true, &format!("SELECT 1\r\n{pipeline}"));
-    for _ in 0..250 {
+    // The core answers in order, so a round trip lasts for all requests in flight. A database is
+    // entitled to a 17th of the capacity, which is four commands in each round trip.
+    let round_trip = 2 * (68 + 4);
+    for _ in 0..20 / 4 * round_trip {
         assert!(client.answer_one(0));
-        assert!(client.core.waiting.len() < 2 * (68 + 4));
+        client.connect(true, "SET k v\r\n");
+        assert!(client.core.waiting.len() < round_trip);
     }
-    assert_eq!(client.output_of(other), "+OK\r\n".repeat(9));
+    assert_eq!(client.output_of(other), "+OK\r\n".repeat(21));
+}
+
+#[test]
+fn a_single_command_that_found_the_reserve_full_does_not_wait_for_large_values() {
+    let mut client = Client::with_window(2, 16_000);
+    let value = "v".repeat(20_000);
+    for _ in 0..3 {
+        client.connect(true, &format!("SET large {value}\r\n"));
+    }
+    // The first value is never answered, so the others keep waiting.
+    assert_eq!(client.core.waiting.len(), 1);
+    client.core.waiting.clear();
+    let readers = [(); 5].map(|()| client.connect(true, "GET k\r\n"));
+    assert_eq!(client.core.waiting.len(), 2);
+    client.answer_all();
+    for reader in readers {
+        assert_eq!(client.output_of(reader), "$-1\r\n");
+    }
 }
 
 #[test]
