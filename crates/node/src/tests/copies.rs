@@ -158,8 +158,11 @@ fn a_refill_shows_progress_while_its_second_source_sends_no_records() {
     let mut trio = wiped(3_000, FeatureLevel(14), SMALL);
     trio.move_third_away(70);
     trio.enter(5);
-    trio.ms_until(|trio| trio.node(3).core.sync_report().copying.checked_pages > 0);
-    assert_eq!(trio.sync_stats(3).streamed, 3_000);
+    let copying = |trio: &mut Trio| trio.node(3).core.sync_report().copying;
+    trio.ms_until(|trio| copying(trio).records == 3_000);
+    let before = copying(&mut trio);
+    trio.ms_until(|trio| copying(trio).checked_pages > before.checked_pages);
+    assert_eq!(copying(&mut trio).bytes, before.bytes);
     assert!(!trio.is_whole(3));
 }
 

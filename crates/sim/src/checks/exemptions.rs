@@ -4,7 +4,7 @@
 //!
 //! **Invariants**
 //!
-//! 1. A check asks for an exemption only for something that it would not accept otherwise.
+//! 1. A use is a comparison that has failed or was left out, and not the fault that explains it.
 //! 2. Counting changes nothing in a run.
 
 use std::cell::RefCell;
@@ -58,22 +58,23 @@ impl Exemption {
     fn percent_max(self) -> u64 {
         match self {
             Self::ShortEpochs => 5,
+            // A fault has to meet a certain request.
             Self::LoneCopyLost
             | Self::ReplicaLost
             | Self::WeakWriteLost
             | Self::FormerReplica
-            | Self::ExcludedReplica
             | Self::TornTail
-            | Self::WrongClock
             | Self::TombstoneHeldBack
             | Self::ProposerDied
+            | Self::EpochLag
+            | Self::UndecidedHistory => 10,
+            // A fault is often enough.
+            Self::ExcludedReplica
+            | Self::WrongClock
             | Self::PublisherDied
-            | Self::UnnumberedMessages
-            | Self::EpochLag => 10,
-            Self::DisputedTime
-            | Self::UndecidedHistory
-            | Self::UndecidedBackup
-            | Self::LastingDefect => 30,
+            | Self::UnnumberedMessages => 30,
+            // Some presets need these in a sixth to a third of their runs.
+            Self::DisputedTime | Self::LastingDefect | Self::UndecidedBackup => 60,
         }
     }
 }

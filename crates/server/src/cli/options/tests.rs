@@ -27,6 +27,8 @@ const COMMANDS: &[(&str, &str, &[&str])] = &[
     ("lab heal-region", "eu", &[]),
     ("lab status", "", &LOGIN),
     ("status", "", &LOGIN),
+    ("level hold", "", &LOGIN),
+    ("level release", "", &LOGIN),
     ("ring", "", &LOGIN),
     ("get", "k", &LOGIN),
     ("put", "k v", &LOGIN),
