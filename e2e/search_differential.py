@@ -48,7 +48,7 @@ TYPED = [
     *["$4", "#tea", "42%", "tea:green"],
 ]
 ALL_WORDS = " ".join([*WORDS, *TYPED, "end"])
-REFUSALS = ["is ambiguous in DIALECT 1", "within the clause of another", "needs a backslash"]
+REFUSALS = ["is ambiguous in DIALECT 1", "within the clause of another", "needs a backslash", "fuzzy search"]
 # RediSearch 2.10 loses the alternatives after a stop word, as in `x|of|y`.
 STOP_WORD_IN_UNION = re.compile(r"\b(the|of)\W*\|")
 # In a phrase, it misses a word with an escape, and may take a repeated word for a single one.
