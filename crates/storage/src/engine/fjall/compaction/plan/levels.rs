@@ -68,7 +68,6 @@ impl Shape {
 
     /// Moves a run of level 0, or one of its tables, if that is large and overlaps nothing older.
     fn move_disjoint_tables(&self) -> Option<Work> {
-        let bytes_min = LARGE_TABLE_BYTES.max(self.table_bytes() / 8);
         let tables = (LEVEL_0..self.runs.len()).find_map(|run| {
             let is_disjoint = |table: &TableShape| {
                 let overlap = |older| self.overlap(older, &table.first_key, &table.last_key);
@@ -76,7 +75,7 @@ impl Shape {
             };
             let whole = &self.runs[run][..];
             let mut parts = std::iter::once(whole).chain(whole.chunks(1));
-            parts.find(|part| bytes_of(*part) >= bytes_min && part.iter().all(is_disjoint))
+            parts.find(|part| bytes_of(*part) >= LARGE_TABLE_BYTES && part.iter().all(is_disjoint))
         })?;
         let step = Step::moving(tables, 0);
         let is_possible = !self.runs[0].is_empty() && self.allows(&step);

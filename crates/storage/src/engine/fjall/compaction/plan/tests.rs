@@ -100,6 +100,16 @@ fn only_a_job_that_would_be_stalled_uses_the_reserve() {
 }
 
 #[test]
+fn the_sorted_flush_of_a_small_memtable_is_moved_in_a_tree_of_any_size() {
+    for tables in [16, 160] {
+        let mut shape = settled(tables);
+        shape.runs.push(vec![table(1_000, 50_000..50_100, 3 << 20)]);
+        let step = shape.level_0_work().step.unwrap();
+        assert_eq!(step.action, Action::Move { run: 0 });
+    }
+}
+
+#[test]
 fn with_little_room_a_run_is_not_merged_into_the_whole_last_level() {
     let mut shape = settled(100);
     add_flushes(&mut shape, 8);
