@@ -107,6 +107,9 @@ pub struct RequestOptions {
     /// The expiry of its `Put` was given as a duration. The time that the write waits at a
     /// sequencer is added to it.
     pub has_ttl: bool,
+    /// The ID of its client's connection, or 0. A sequencer may answer a read with an ID before the
+    /// earlier writes of other connections.
+    pub connection: u64,
 }
 
 /// The retry token of a write. It has more than the version: with another epoch or value, the same

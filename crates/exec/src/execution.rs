@@ -93,6 +93,8 @@ pub struct Effects {
     pub pages_wanted: Vec<Bytes>,
     /// The number of pages that count towards the limit of the execution.
     pub pages_lent: usize,
+    /// See [`Execution::has_run_long`].
+    pub has_run_long: bool,
     /// A page does not match the link to it.
     pub is_torn: bool,
     /// The programs were stopped for lack of memory. Nothing else here is valid.
@@ -218,6 +220,7 @@ impl<'a> Execution<'a> {
             missing: db.missing().iter().map(stored_key).collect(),
             pages_wanted: db.pages_wanted().iter().map(stored_key).collect(),
             pages_lent: db.pages_lent(),
+            has_run_long: self.has_run_long,
             is_torn: db.is_torn(),
             is_out_of_memory: db.is_out_of_memory(),
             names_trees: db.names_trees(),

@@ -205,6 +205,20 @@ impl Program {
         }
     }
 
+    /// Whether its reply certainly depends only on the keys that it names.
+    pub fn keeps_to_named_keys(&self) -> bool {
+        match &self.kind {
+            Kind::Command(spec) => {
+                let row = self.words.get(1).map_or(*spec, |word| spec.resolve(word));
+                !self.finds_keys()
+                    && row.takes(self.words.len())
+                    && row.keys.of(&self.words).next().is_some()
+            }
+            Kind::Transaction(transaction) => transaction.keeps_to_named_keys(),
+            _ => false,
+        }
+    }
+
     /// What its scripts may ask a front-end.
     pub fn needs(&self) -> Needs {
         match &self.kind {

@@ -233,6 +233,11 @@ impl Transaction {
         self.with_each_text_once().any(Program::finds_keys)
     }
 
+    /// See [`Program::keeps_to_named_keys`].
+    pub(crate) fn keeps_to_named_keys(&self) -> bool {
+        !self.is_watching() && self.commands.iter().all(Program::keeps_to_named_keys)
+    }
+
     /// What its scripts may ask a front-end.
     pub(crate) fn needs(&self) -> Needs {
         let needs = self.with_each_text_once().map(Program::needs);

@@ -115,11 +115,12 @@ impl Node {
         self.core.on_link_closed(&mut self.layers, now, link);
     }
 
-    /// The store has carried out a batch.
-    pub fn on_store_done(&mut self, now: MachineTime, mut done: StoreDone) {
+    /// The result of [`sync_mark`](crate::store_io::sync_mark), if the driver has taken the clock's
+    /// upper bound out of its batch. That is no sign of the store's progress.
+    pub fn on_mark_synced(&mut self, now: MachineTime, done: &StoreDone) {
         let Node { core, layers } = self;
         let now = core.time.corrected(now);
-        core.on_mark_done(now, &done);
+        core.on_mark_done(now, done);
         if done.mark.is_some() {
             layers.sequencers.wake();
             layers.retry_unstamped(core, now);
@@ -127,6 +128,13 @@ impl Node {
         if done.mark_refused {
             layers.refuse_unstamped(core, now, u64::MAX);
         }
+    }
+
+    /// The store has carried out a batch.
+    pub fn on_store_done(&mut self, now: MachineTime, mut done: StoreDone) {
+        self.on_mark_synced(now, &done);
+        let Node { core, layers } = self;
+        let now = core.time.corrected(now);
         core.on_store_status(now, &mut done);
         if let Some(ledger) = &done.ledger {
             layers.sequencers.on_ledger(ledger.clone());

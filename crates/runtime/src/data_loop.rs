@@ -32,7 +32,7 @@ use mds_node::{
 use mds_protocol::Placement;
 use mds_storage::store::{Ledger, StoreReader};
 use mds_tls::Tls;
-use mds_types::NodeId;
+use mds_types::{Hlc, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
@@ -91,6 +91,7 @@ pub(super) struct Opening {
 pub(super) struct AttachedStore {
     pub(super) reader: StoreReader,
     pub(super) batches: Sender<StoreBatch>,
+    pub(super) marks: Sender<Hlc>,
     pub(super) ledger: Arc<Ledger>,
     pub(super) hints_pending: Vec<(NodeId, u64)>,
 }
@@ -99,6 +100,7 @@ pub(super) struct AttachedStore {
 pub(super) struct OpenStore {
     pub(super) reader: StoreReader,
     pub(super) batches: Sender<StoreBatch>,
+    pub(super) marks: Sender<Hlc>,
     pub(super) reads: ReadThreads,
 }
 
@@ -310,7 +312,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
     // nobody reads from it any more.
     let store = shared.store.borrow_mut().take();
     if let Some(store) = store {
-        drop(store.batches);
+        drop((store.batches, store.marks));
         store.reads.stop();
     }
     Ok(())
@@ -605,6 +607,7 @@ async fn attach_task(shared: Rc<DataLoop>, store: oneshot::Receiver<Opening>) {
             *shared.store.borrow_mut() = Some(OpenStore {
                 reader: store.reader,
                 batches: store.batches,
+                marks: store.marks,
                 reads,
             });
         }
@@ -617,6 +620,13 @@ async fn attach_task(shared: Rc<DataLoop>, store: oneshot::Receiver<Opening>) {
 async fn store_task(shared: Rc<DataLoop>, store_done: Arc<DoneQueue>) {
     loop {
         store_done.notify.notified().await;
+        let mark = store_done.mark.lock().take();
+        if let Some(done) = mark {
+            shared
+                .core
+                .borrow_mut()
+                .on_mark_synced(clock::machine(), &done);
+        }
         for done in store_done.take() {
             shared
                 .core

@@ -82,8 +82,7 @@ pub(super) fn open_directory(config: &NodeConfig) -> Result<Opened, NodeError> {
 pub(super) struct StoreOpener {
     pub(super) root: PathBuf,
     pub(super) engine: String,
-    pub(super) engine_cache_bytes: u64,
-    pub(super) engine_pinned_bytes: u64,
+    pub(super) engine_options: EngineOptions,
     pub(super) options: StoreOptions,
     pub(super) disk_reserve_bytes: u64,
     pub(super) hints: HintLimits,
@@ -108,9 +107,8 @@ impl StoreOpener {
             .parse::<EngineKind>()
             .map_err(|error| NodeError(error.to_string()))?;
         let options = EngineOptions {
-            cache_bytes: self.engine_cache_bytes,
-            pinned_bytes: self.engine_pinned_bytes,
             reserve,
+            ..self.engine_options
         };
         let engines = EnginesOnDisk {
             root: self.root.clone(),
@@ -150,19 +148,23 @@ impl StoreOpener {
         };
         let hints = HintStore::open(self.disk.clone(), self.hints)
             .map_err(|error| NodeError::new(at("cannot open the hints in"), error))?;
+        let (marks, mark_thread) = crate::mark_thread::spawn(self.disk.clone(), self.done.clone())
+            .map_err(|error| NodeError::new("cannot start a thread", error))?;
         let mut io = StoreIo::new(self.disk, store, hints, &mds_node::store_io::RedisValues);
         io.set_reserve(reserve);
         let (reader, flusher) = (io.store().reader(), io.store().flusher());
         let (ledger, hints_pending) = (io.ledger(), io.hints_pending());
         let (batches, waiting) = std::sync::mpsc::channel();
-        let thread = store_thread::spawn(io, flusher, waiting, self.done, self.requests)
-            .map_err(|error| NodeError::new("cannot start a thread", error))?;
+        let thread =
+            store_thread::spawn(io, flusher, waiting, self.done, self.requests, mark_thread)
+                .map_err(|error| NodeError::new("cannot start a thread", error))?;
         *self.thread.lock() = Some(thread);
         // Set once: an opener opens once.
         let _ = self.reader.set(reader.clone());
         let store = Ok(AttachedStore {
             reader,
             batches,
+            marks,
             ledger,
             hints_pending,
         });

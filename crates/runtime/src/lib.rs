@@ -27,6 +27,7 @@ mod handle;
 mod introductions;
 mod io_threads;
 mod listener;
+mod mark_thread;
 mod outputs;
 mod peers;
 mod pipelines;
@@ -104,6 +105,8 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// The engine's name: `fjall`, `leveldb`, `memory`.
     pub engine: String,
+    /// Its options. The disk reserve follows from `disk_reserve_bytes`.
+    pub engine_options: mds_storage::engine::EngineOptions,
     /// How the store works; its partition count is replaced by the cluster's.
     pub store: StoreOptions,
     /// The disk reserve; 0 sizes it by the disk.
@@ -259,8 +262,7 @@ impl Runtime {
         let opener = StoreOpener {
             root: config.data_dir.clone(),
             engine: config.engine,
-            engine_cache_bytes: memory.budget().engine_cache as u64,
-            engine_pinned_bytes: memory.budget().engine_pinned as u64,
+            engine_options: config.engine_options,
             // Salts what clients' bytes go into, so that nobody can forge frames inside values.
             options: StoreOptions {
                 secret: (incarnation.0 >> 64) as u64,

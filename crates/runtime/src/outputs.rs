@@ -117,8 +117,13 @@ impl Driver for Outputs<'_> {
         self.0.describe(inquiries);
     }
 
-    fn store(&mut self, core: &mut Node, batch: StoreBatch) {
+    fn store(&mut self, core: &mut Node, mut batch: StoreBatch) {
         let store = self.0.store.borrow();
+        if let (Some(store), Some(mark)) = (&*store, batch.mark.take())
+            && store.marks.send(mark).is_err()
+        {
+            core.stop("the clock's thread has exited".to_owned());
+        }
         if store
             .as_ref()
             .is_none_or(|store| store.batches.send(batch).is_err())

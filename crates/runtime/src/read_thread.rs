@@ -4,8 +4,9 @@
 //! so it goes to a thread: single keys to one, clients' pages to another, counts to a third, what
 //! verification and copying walk over to a fourth, and full reads of a snapshot to a fifth. So
 //! nothing waits behind what takes far longer, and the last two can give way. The answers come back
-//! through a queue and are taken in with a later turn.
+//! through a queue and are taken in with a later turn. The reads of single keys overlap.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender};
@@ -223,8 +224,24 @@ fn read_loop(
     is_stopping: &AtomicBool,
     pace: &dyn Pace,
 ) {
-    while let Ok(Asked { at, questions }) = asked.recv() {
-        for question in questions {
+    let mut waiting = VecDeque::new();
+    loop {
+        let first = waiting.is_empty().then(|| asked.recv().ok()).flatten();
+        for Asked { at, questions } in first.into_iter().chain(asked.try_iter()) {
+            waiting.extend(questions.into_iter().map(|question| (at, question)));
+        }
+        let count = waiting.len().min(reader.reads_in_flight());
+        if count == 0 {
+            return;
+        }
+        let keys = waiting
+            .range(..count)
+            .filter_map(|(_, (_, query))| match query {
+                ReadQuery::Get { key, .. } => Some(&key[..]),
+                _ => None,
+            });
+        reader.warm(&Vec::from_iter(keys));
+        for (at, question) in waiting.drain(..count) {
             if is_stopping.load(Ordering::Relaxed) {
                 return;
             }

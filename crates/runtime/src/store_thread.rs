@@ -44,6 +44,8 @@ const SHORT: &str = "this node refuses requests that need this resource, and rec
 #[derive(Default)]
 pub(super) struct DoneQueue {
     finished: Mutex<Vec<StoreDone>>,
+    /// The result of the [clock's thread](crate::mark_thread).
+    pub(super) mark: Mutex<Option<StoreDone>>,
     short: Mutex<Short>,
     pub(super) notify: Notify,
 }
@@ -117,13 +119,14 @@ impl DoneQueue {
 }
 
 /// Starts both threads. Dropping every sender of batches ends them: the store is then synced and
-/// closed.
+/// closed, after `mark_thread` has ended too.
 pub(super) fn spawn(
     mut io: StoreIo,
     mut flusher: Flusher,
     batches: Receiver<StoreBatch>,
     done: Arc<DoneQueue>,
     requests: Arc<RequestThreads>,
+    mark_thread: JoinHandle<()>,
 ) -> std::io::Result<JoinHandle<Result<(), StoreError>>> {
     let (poke, pokes) = std::sync::mpsc::sync_channel(1);
     let (flushed_tx, flushed) = std::sync::mpsc::sync_channel(1);
@@ -156,6 +159,9 @@ pub(super) fn spawn(
         drop(poke);
         if flush_thread.join().is_err() {
             tracing::error!("the flush thread panicked");
+        }
+        if mark_thread.join().is_err() {
+            tracing::error!("the clock's thread panicked");
         }
         io.close()
     })

@@ -8,7 +8,10 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Files that the engine keeps open to read from, at most.
+/// The engine also gets what the clients leave, up to so many files: enough for 4 TB.
+const ENGINE_SPARE_FILES_MAX: u64 = 65_536;
+
+/// Files that are kept back for the engine to read from, at most.
 const ENGINE_FILES_MAX: u64 = 900;
 
 /// It wants so many, however few there are.
@@ -57,6 +60,12 @@ impl ClientShares {
         }
     }
 
+    /// The files that the engine may keep open beside these clients.
+    pub fn engine_files(self, limit: u64) -> usize {
+        let spare = limit.saturating_sub(self.limit());
+        engine_share(limit) + spare.min(ENGINE_SPARE_FILES_MAX) as usize
+    }
+
     /// The limit at which all of these fit.
     fn limit(self) -> u64 {
         self.resp + self.http + ENGINE_FILES_MAX + OTHER_FILES_MAX
@@ -73,13 +82,17 @@ pub fn limit() -> u64 {
 pub fn raise_limit(wanted: ClientShares) -> u64 {
     let now = getrlimit(Resource::Nofile);
     let most = now.maximum.unwrap_or(u64::MAX);
-    let raised = wanted.limit().min(most);
-    if now.current.is_some_and(|current| current < raised) {
+    // In two steps, because macOS refuses a high limit even if it reports no maximum.
+    for spare in [0, ENGINE_SPARE_FILES_MAX] {
+        let raised = (wanted.limit() + spare).min(most);
         let asked = Rlimit {
             current: Some(raised),
             maximum: now.maximum,
         };
-        if let Err(error) = setrlimit(Resource::Nofile, asked) {
+        if limit() < raised
+            && let Err(error) = setrlimit(Resource::Nofile, asked)
+            && spare == 0
+        {
             tracing::warn!(%error, raised, "cannot raise the limit on open files");
         }
     }
@@ -101,6 +114,13 @@ mod tests {
         assert_eq!(ClientShares::of(u64::MAX, WANTED), WANTED);
         assert_eq!(engine_share(u64::MAX), 900);
         assert_eq!(engine_share(WANTED.limit()), 900);
+    }
+
+    #[test]
+    fn the_engine_gets_what_the_clients_leave() {
+        assert_eq!(WANTED.engine_files(WANTED.limit()), 900);
+        assert_eq!(WANTED.engine_files(WANTED.limit() + 20_000), 20_900);
+        assert_eq!(WANTED.engine_files(u64::MAX), 66_436);
     }
 
     #[test]

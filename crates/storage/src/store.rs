@@ -49,6 +49,7 @@ mod manifest;
 mod many;
 mod options;
 mod order;
+mod overlap;
 mod pin;
 mod reader;
 mod recover;

@@ -2,7 +2,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. Without a limit, and with a large one, every part has its default size.
+//! 1. Without a limit, and with a large one, every part has its default size. Only the filters and
+//!    indexes of the engine keep growing, because they follow the data.
 //! 2. No part shrinks when the limit grows.
 //! 3. Caches, memtables and indexes together take less than half of the limit. The rest is for the
 //!    program itself and for requests in progress.
@@ -73,6 +74,10 @@ pub struct Budget {
     pub hint_queue: usize,
     /// Records that a thread has read from disk for the data thread.
     pub disk_reads: usize,
+    /// The number of point reads in flight. Each has a thread.
+    pub reads_in_flight: usize,
+    /// The records that one run of a sequencer has read ahead.
+    pub read_ahead: usize,
     /// The pages that copies have requested and not yet merged.
     pub copy_window: usize,
     /// Each of the two runs that copies collect for direct ingestion.
@@ -95,6 +100,12 @@ pub struct Budget {
     pub script_threads: usize,
 }
 
+/// The memory for the engine's filters and indexes, of a process that may use so much. Above 2 GiB
+/// most other caches have their full size, which leaves a larger share.
+pub fn pinned_bytes_of(memory_bytes: u64) -> u64 {
+    (memory_bytes / 18).max(memory_bytes.saturating_sub(2 << 30) / 4)
+}
+
 impl Budget {
     /// The budget of a process with this limit.
     pub fn new(limit: Option<u64>) -> Budget {
@@ -108,7 +119,8 @@ impl Budget {
             limit,
             memtable: share(24, usize::MAX),
             engine_cache: share(48, EngineOptions::default().cache_bytes as usize),
-            engine_pinned: share(18, EngineOptions::default().pinned_bytes as usize),
+            engine_pinned: limit.map_or(EngineOptions::default().pinned_bytes, pinned_bytes_of)
+                as usize,
             record_cache: share(32, store.cache_bytes_max),
             page_cache: share(16, 96 * MIB),
             recent_results: share(128, 24 * MIB),
@@ -129,6 +141,8 @@ impl Budget {
             store_queue: share(8, 128 * MIB),
             hint_queue: share(32, HINT_BACKLOG_BYTES_MAX),
             disk_reads: share(32, usize::MAX),
+            reads_in_flight: share(8 * MIB, store.reads_in_flight),
+            read_ahead: share(64, 64 * MIB),
             copy_window: share(32, 32 * MIB),
             copy_run: share(32, 48 * MIB),
             promised: share(8, usize::MAX),
@@ -195,6 +209,7 @@ mod tests {
         // These have no bound without a limit.
         let unbounded = Budget {
             limit: None,
+            engine_pinned: none.engine_pinned,
             memtable: usize::MAX,
             disk_reads: usize::MAX,
             promised: usize::MAX,
@@ -203,5 +218,6 @@ mod tests {
             ..large
         };
         assert_eq!(unbounded, none);
+        assert_eq!(large.engine_pinned, 1536 * MIB);
     }
 }

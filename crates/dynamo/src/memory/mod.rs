@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-pub use budget::{Budget, LIMIT_BYTES_MIN};
+pub use budget::{Budget, LIMIT_BYTES_MIN, pinned_bytes_of};
 
 /// Work up to this size is never refused.
 pub(crate) const SMALL_BYTES: usize = 1024;

@@ -158,6 +158,18 @@ struct ToMerge<'a> {
 /// Waits until the flusher has made room; false when it took too long.
 pub type WaitForFlusher = Box<dyn FnMut() -> bool + Send>;
 
+/// Makes an upper bound of the clock durable, and reports the result in `done`.
+pub fn sync_mark(disk: &dyn Disk, mark: Hlc, done: &mut StoreDone) {
+    match datadir::write_hlc_mark(disk, mark) {
+        Ok(()) => done.mark = Some(mark),
+        // The old bound still covers all timestamps, and a full disk may have room later.
+        Err(error) => {
+            tracing::error!(%error, "cannot sync the clock's upper bound to disk");
+            done.mark_refused = true;
+        }
+    }
+}
+
 impl StoreIo {
     /// Takes ownership of an opened store.
     pub fn new(
@@ -221,15 +233,7 @@ impl StoreIo {
             (self.cache_watch, done.cache_watch_id) = (watch, Some(watch.id));
         }
         if let Some(mark) = group.mark.take() {
-            match datadir::write_hlc_mark(&*self.disk, mark) {
-                Ok(()) => done.mark = Some(mark),
-                // The old mark stands, so no stamp is given out that it does not cover; a disk that
-                // is full may have room later.
-                Err(error) => {
-                    tracing::error!(%error, "cannot sync the clock's upper bound to disk");
-                    done.mark_refused = true;
-                }
-            }
+            sync_mark(&*self.disk, mark, &mut done);
         }
         if let Some(epoch) = group.epoch.take() {
             match self.store.epoch_changed(epoch) {

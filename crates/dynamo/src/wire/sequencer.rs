@@ -107,6 +107,9 @@ pub struct SequencedCommand {
     /// The ID of the `FLUSHALL` that a flush belongs to. It needs feature level 15.
     #[prost(uint64, optional, tag = "13")]
     pub flushall: Option<u64>,
+    /// The ID of its client's connection, or 0. Older releases ignore it.
+    #[prost(uint64, tag = "14")]
+    pub connection: u64,
 }
 
 /// Commands for a sequencer, to be run in this order.
@@ -133,6 +136,9 @@ pub struct Commands {
     /// May be empty.
     #[prost(message, repeated, tag = "7")]
     pub commands: Vec<SequencedCommand>,
+    /// Reads above `confirmed` that the sender will not send again. Older releases ignore it.
+    #[prost(uint64, repeated, tag = "8")]
+    pub confirmed_reads: Vec<u64>,
 }
 
 /// How [`Commands`] have ended. The id of each answer is the number of its command.

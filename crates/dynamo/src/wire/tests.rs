@@ -588,6 +588,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
             boot: 3,
             attempt: 4,
             confirmed: 5,
+            confirmed_reads: Vec::new(),
             clock: 6,
             commands: vec![SequencedCommand {
                 number: 1,
@@ -602,6 +603,7 @@ fn one_of_each_of_sequencer() -> Vec<Message> {
                 has_ttl: false,
                 load: None,
                 flushall: None,
+                connection: 0,
                 scripts: Vec::new(),
             }],
         }),

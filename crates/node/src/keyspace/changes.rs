@@ -30,9 +30,6 @@ use crate::front::{ChangeReport, KeyChange};
 use crate::sequencer::Sequencers;
 use crate::wire::{Changes, LastBatches, Message};
 
-/// From this level on, a heartbeat carries the sender's last batches.
-const WITNESSED_CHANGES: FeatureLevel = FeatureLevel(15);
-
 /// The least time between two heartbeats. A tick follows within a quarter of a second.
 const HEARTBEAT_NS: u64 = 100_000_000;
 
@@ -164,7 +161,7 @@ impl ChangeFeed {
                 ..Changes::default()
             }));
         }
-        let is_witness = core.is_store_open && core.view.level >= WITNESSED_CHANGES;
+        let is_witness = core.is_store_open && core.view.level >= FeatureLevel::WITNESSED_CHANGES;
         let batches = last_batches(sequencers, core.rings.version()).filter(|_| is_witness);
         send(&mut self.subscribers, core, &[], batches.as_ref());
         let me = core.view.me;

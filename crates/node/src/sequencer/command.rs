@@ -59,6 +59,8 @@ pub(crate) struct Command {
     pub is_read_command: bool,
     /// See [`RequestOptions::has_ttl`](crate::api::RequestOptions::has_ttl).
     pub has_ttl: bool,
+    /// See [`RequestOptions::connection`](crate::api::RequestOptions::connection).
+    pub connection: u64,
 }
 
 /// Who on this node waits for a command.
@@ -108,6 +110,7 @@ impl Command {
             is_pipelined: false,
             is_read_command: false,
             has_ttl: false,
+            connection: 0,
         }
     }
 
@@ -147,6 +150,13 @@ impl Command {
         }
     }
 
+    /// Whether it is a read that may [pass a batch](super::early_reads) without its keys.
+    pub(super) fn may_be_answered_early(&self) -> bool {
+        self.is_read_command
+            && self.connection != 0
+            && self.program().is_none_or(Program::keeps_to_named_keys)
+    }
+
     /// Whether a client waits for it. The others are the nodes' own work.
     pub(super) fn is_of_client(&self) -> bool {
         match &self.action {
@@ -164,6 +174,7 @@ impl Command {
             is_pipelined: self.is_pipelined,
             is_read_command: self.is_read_command,
             has_ttl: self.has_ttl,
+            connection: self.connection,
             ..SequencedCommand::default()
         };
         message.kind = match &self.action {
@@ -228,6 +239,7 @@ impl Command {
             is_pipelined: message.is_pipelined,
             is_read_command: message.is_read_command,
             has_ttl: message.has_ttl,
+            connection: message.connection,
         })
     }
 }

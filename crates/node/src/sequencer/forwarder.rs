@@ -9,7 +9,7 @@
 //! 1. A command keeps its number, by which a sequencer recognizes one that has run before.
 //! 2. Commands are addressed to a ballot. A copy that is delayed on its way to an earlier sequencer
 //!    can therefore not take effect after a later one has answered.
-//! 3. Only answers of the current attempt count, and they arrive in order.
+//! 3. Only answers of the current attempt count, and those of one connection arrive in order.
 //! 4. A command fails with "nothing was done" only if every copy of it is known not to have run.
 //! 5. Without a client, it replaces a sequencer only if a majority has lost that one too. A replica
 //!    behind a bad link would otherwise take the database away from the clients.
@@ -94,6 +94,8 @@ pub(super) struct Forwarder {
     next_to_send: u64,
     /// What the sequencer was last told of `first`.
     confirmed: u64,
+    /// The reads that another node has answered early since then.
+    confirmed_reads: Vec<u64>,
     route: Route,
     attempt: u64,
     /// Where a search begins.
@@ -215,6 +217,7 @@ impl Forwarder {
             boot: cx.view.my_boot,
             attempt: self.attempt,
             confirmed: self.first,
+            confirmed_reads: std::mem::take(&mut self.confirmed_reads),
             commands,
         };
         if !cx.tell_sequencer(node, ToSequencer::Commands(sent)) {
@@ -359,7 +362,13 @@ impl Forwarder {
             _ if !is_current => {}
             (ToForwarder::Answers(answers), _) => {
                 cx.mailbox.outputs.reserve(answers.len());
+                let is_remote = !matches!(self.route, Route::Known(node, _) if node == cx.view.me);
                 for (number, answer) in answers {
+                    let is_read = |request: &mut Request| request.command.is_read_command;
+                    if is_remote && number > self.first && self.request(number).is_some_and(is_read)
+                    {
+                        self.confirmed_reads.push(number);
+                    }
                     self.finish(cx, number, answer);
                 }
                 cx.wake_forwarder();

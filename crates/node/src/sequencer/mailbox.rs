@@ -37,6 +37,7 @@ pub(super) struct Sent {
     pub boot: u64,
     pub attempt: u64,
     pub confirmed: u64,
+    pub confirmed_reads: Vec<u64>,
     /// One that cannot be parsed has the reason in its place.
     pub commands: Vec<(u64, Result<Arc<Command>, String>)>,
 }
@@ -269,6 +270,7 @@ impl Scope<'_> {
                     boot: sent.boot,
                     attempt: sent.attempt,
                     confirmed: sent.confirmed,
+                    confirmed_reads: sent.confirmed_reads,
                     clock: self.clock.last().0,
                     commands: commands.filter_map(encode).collect(),
                 })
@@ -389,6 +391,7 @@ impl RoleMessage {
                     boot: sent.boot,
                     attempt: sent.attempt,
                     confirmed: sent.confirmed,
+                    confirmed_reads: sent.confirmed_reads,
                     commands: sent.commands.into_iter().map(parse).collect(),
                 });
                 (sent.database, RoleMessage::ToSequencer(commands))

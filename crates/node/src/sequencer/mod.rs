@@ -14,7 +14,8 @@
 //!   and [`placement`] moves it to a better replica, across regions by [`locality`]. It also keeps
 //!   the [`count`] of the keys, for which [`sizes`] waits, and watches its [`worker`] thread. On a
 //!   full disk a term can be [`read_only`]. By its [`schedule`], commands run while the previous
-//!   batch is replicated. Batches that a majority has accepted wait for [`late`] replicas.
+//!   batch is replicated, and [`early_reads`] do not wait for it. Batches that a majority has
+//!   accepted wait for [`late`] replicas.
 //! - The [`replica`] promises ballots and accepts batches. If it has lost its WAL, [`recovery`]
 //!   comes first. In another region it may [`relay`] the batches to its neighbours. If it has
 //!   missed batches, it has to [`catch_up`] from the [`backlog`] of another replica, and the
@@ -38,6 +39,7 @@ mod backlog;
 mod catch_up;
 mod command;
 mod count;
+mod early_reads;
 mod fetch;
 mod forwarder;
 mod index_builds;

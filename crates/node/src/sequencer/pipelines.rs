@@ -94,6 +94,7 @@ impl Layers {
                 started: now,
             };
             let submitted = command_of(pipelined).and_then(|mut command| {
+                command.connection = options.connection;
                 let mut keys = command.keys.iter();
                 let refusal = keys.find_map(|key| refusal_of_key(&core.view, key, None));
                 self.admit(core, now, refusal, None)?;

@@ -91,6 +91,17 @@ impl Term {
         (self.first_asked(cx, needs)).union(distant.without(self.complete))
     }
 
+    /// Asks a majority whether it has seen a higher ballot.
+    pub(super) fn confirm_ballot(&self, cx: &mut Scope<'_>) -> Round {
+        let request = self.request_with_commits(cx, Step::Confirm);
+        let needs = cx.rings.sequence_needs(&self.acceptors);
+        let quorum = (
+            &self.acceptors,
+            planted!(ReadsUnconfirmed => Needs::default(), else needs),
+        );
+        Round::start(cx, quorum, request, self.confirmers(cx, needs))
+    }
+
     /// The replicas that get a batch in a group with others, because it does not need them.
     fn grouped(&self, cx: &Scope<'_>, round: &Round, proposal: &Proposal) -> ReplicaSet {
         let usable = cx.usable(&self.acceptors);
@@ -138,16 +149,12 @@ impl Term {
             since_ns: cx.now.mono_ns,
         };
         let Some((top, epoch)) = effects.stamp else {
-            let request = self.request_with_commits(cx, Step::Confirm);
-            let needs = rings.sequence_needs(&acceptors);
-            let quorum = (
-                &acceptors,
-                planted!(ReadsUnconfirmed => Needs::default(), else needs),
-            );
-            let round = Round::start(cx, quorum, request, self.confirmers(cx, needs));
-            self.proposed = Some((round, proposal));
+            self.proposed = Some((self.confirm_ballot(cx), proposal));
             return cx.wake_term();
         };
+        let mut commands = proposal.results.iter().flat_map(|ran| &ran.command);
+        self.early_reads.is_search_due = commands.any(|command| command.may_be_answered_early());
+        self.early_reads.passed = 0;
         let mut commits = self.commits.clone();
         commits.retain(acceptors.nodes());
         let own = match self.withholds_answers(cx.view.me) {
@@ -240,10 +247,6 @@ impl Term {
         }
         self.published_bytes = messages.iter().map(Published::bytes).sum();
         cx.publish(messages, takeovers);
-        if cx.view.bounds.contains_key(&cx.database) {
-            let commands = results.iter().filter_map(|ran| ran.command.clone());
-            cx.mailbox.outputs.extend(commands.map(Output::Used));
-        }
         answer(cx, results);
         self.establish(cx);
     }
@@ -354,7 +357,11 @@ impl Term {
 }
 
 /// Sends each forwarder its answers, in their order.
-fn answer(cx: &mut Scope<'_>, mut results: Vec<Ran>) {
+pub(super) fn answer(cx: &mut Scope<'_>, mut results: Vec<Ran>) {
+    if cx.view.bounds.contains_key(&cx.database) {
+        let commands = results.iter().filter_map(|ran| ran.command.clone());
+        cx.mailbox.outputs.extend(commands.map(Output::Used));
+    }
     while let Some(first) = results.first() {
         let (to, attempt) = (first.sender.from, first.sender.attempt);
         let is_its = |ran: &mut Ran| (ran.sender.from, ran.sender.attempt) == (to, attempt);

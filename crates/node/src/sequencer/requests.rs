@@ -32,6 +32,7 @@ fn client_command(keys: Vec<Bytes>, action: Action, options: &RequestOptions) ->
     Command {
         is_pipelined: options.is_pipelined,
         is_read_command: options.is_read_command,
+        connection: options.connection,
         ..Command::new(keys, action)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A run owns all of its inputs, so the driver may do it on any thread. It tries the data thread
 //! first, with what is in memory, and moves to a worker thread when a command needs the disk or
-//! takes long. There a command reads each key when it first uses it, and never has to start again.
+//! takes long. There the reads of the disk [overlap](read_ahead).
 //! Only a sequencer with a gap has to stop, and fetch keys from a majority. If a command finds its
 //! keys one by one, it is first run on the store's unverified records, to learn all keys at once.
 //!
@@ -18,6 +18,7 @@
 mod database;
 mod indexes;
 mod programs;
+mod read_ahead;
 mod source;
 mod writes;
 
@@ -37,7 +38,7 @@ use mds_types::{Body, Collection, Epoch, Hlc, NodeId, Record, Version, planted};
 use super::command::{Action, Answer, Command, Done, answer_to_wire};
 use super::count::KeyCount;
 use super::mailbox::Scope;
-use super::overlay::Overlay;
+use super::overlay::{HashedKey, Overlay};
 use super::worker::Progress;
 use crate::api::RequestError;
 use crate::loading::closed_in;
@@ -46,6 +47,7 @@ use crate::store_io::ReplyTo;
 use crate::wire::ForwardReply;
 
 pub(super) use indexes::Indexes;
+use read_ahead::ReadAhead;
 pub(super) use source::Known;
 use source::Source;
 
@@ -77,6 +79,8 @@ pub(super) struct Sender {
     pub boot: u64,
     pub attempt: u64,
     pub number: u64,
+    /// See [`Command::connection`].
+    pub connection: u64,
 }
 
 /// A command that waits at the sequencer.
@@ -100,6 +104,8 @@ pub(super) struct Ran {
     /// The answer's form on the wire, if that was needed before.
     pub encoded: Option<Box<ForwardReply>>,
     pub has_changed: bool,
+    /// It is a read that will be [answered early](super::early_reads).
+    pub is_early: bool,
 }
 
 /// Why a run has stopped.
@@ -162,6 +168,8 @@ pub(crate) struct Run {
     words: usize,
     /// Commands are executed one by one, because one in a group has to be refused.
     is_careful: bool,
+    /// A dry run of the later programs has found no cold key, so there is no further one.
+    is_rest_warm: bool,
     /// What [`closed_in`] said when it began. None of those keys expires.
     pub(super) closed: Option<Vec<Vec<u8>>>,
     /// When it began or was resumed, by the monotonic clock.
@@ -237,6 +245,7 @@ impl Run {
             scripts: 0,
             words: 0,
             is_careful: false,
+            is_rest_warm: false,
             closed: closed_in(cx.view, cx.database).map(<[_]>::to_vec),
             started_ns: cx.now.mono_ns,
             environment,
@@ -274,6 +283,32 @@ impl Run {
 
     pub(super) fn results(&self) -> &[Ran] {
         &self.results
+    }
+
+    pub(super) fn results_mut(&mut self) -> &mut [Ran] {
+        &mut self.results
+    }
+
+    pub(super) fn take_early_results(&mut self) -> Vec<Ran> {
+        let early = Vec::from_iter(self.results.extract_if(.., |ran| ran.is_early));
+        let answers = early.iter().flat_map(|ran| &ran.answer);
+        // Only the replies of programs were counted.
+        for done in answers.filter(|done| !done.found.is_empty()) {
+            self.bytes = self
+                .bytes
+                .saturating_sub(programs::reply_bytes(&done.reply));
+        }
+        early
+    }
+
+    /// Those of all its commands, in their order.
+    pub(super) fn senders(&self) -> impl Iterator<Item = Sender> {
+        let waiting = self.entries.iter().map(|entry| entry.sender);
+        self.results.iter().map(|ran| ran.sender).chain(waiting)
+    }
+
+    pub(super) fn changes(&self, key: &[u8]) -> bool {
+        self.flush.is_some() || self.known.writes.get(HashedKey::new(key)).is_some()
     }
 
     /// The latest record of each key that it has written.
@@ -358,11 +393,16 @@ impl Run {
         let known = std::mem::take(&mut self.known);
         let worker = (!is_brief).then(|| self.progress.clone());
         let stores = (reader.cloned(), guesses.cloned());
+        let read_ahead = worker.clone().zip(reader).map(|(worker, store)| {
+            let bytes_max = self.memory.budget().read_ahead;
+            ReadAhead::new(store.clone(), worker, &self.entries, bytes_max)
+        });
         let source = Rc::new(Source::new(
             self.database,
             known,
             stores,
             worker,
+            read_ahead,
             self.closed.clone(),
             self.listing.clone(),
         ));
@@ -482,6 +522,7 @@ impl Run {
                 answer,
                 encoded: None,
                 has_changed,
+                is_early: false,
             });
         }
     }

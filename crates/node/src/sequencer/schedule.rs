@@ -99,10 +99,12 @@ fn unblock_clients(cx: &mut Scope<'_>, run: &mut Run) -> bool {
 
 impl Term {
     /// Whether the waiting commands should run now. Each execution encodes the collections that it
-    /// changes, so a few commands rather wait for the commit.
+    /// changes, so a few commands rather wait for the commit, unless a read among them need not.
     fn is_worth_a_run(&self, cx: &Scope<'_>) -> bool {
         let enough = cx.layers.run_ahead_commands.max(self.running.0.len() / 2);
-        self.proposed.is_none() || self.is_established && self.queue.len() >= enough
+        self.proposed.is_none()
+            || self.is_established && self.queue.len() >= enough
+            || self.early_reads.is_queued && self.allows_early_reads(cx)
     }
 
     /// A batch has answered so many commands. If they are few, the next one waits for a turn, in
@@ -277,6 +279,7 @@ impl Term {
             run.push(entry);
         }
         refuse(cx, dropped);
+        self.early_reads.is_search_due |= std::mem::take(&mut self.early_reads.is_queued);
         let is_writing = |at_ns| cx.now.mono_ns < at_ns + WRITING_NS;
         run.wants_stamp |= self.written_ns.is_some_and(is_writing);
         self.dispatch(cx, run);
@@ -383,6 +386,7 @@ impl Term {
                 cx.tell_forwarder(ran.sender.from, ran.sender.attempt, answer);
             });
             self.phase = Phase::Ahead(run);
+            self.advance_early_reads(cx);
         } else if unblock_clients(cx, &mut run) {
             self.phase = Phase::Ahead(run);
             cx.mailbox.polling_terms |= 1 << cx.database;

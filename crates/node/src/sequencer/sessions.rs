@@ -94,6 +94,13 @@ impl Withheld {
 }
 
 impl Session {
+    /// Its forwarder has the answers of these reads.
+    pub(super) fn forget_reads(&mut self, numbers: &[u64]) {
+        for number in numbers {
+            self.answers.remove(number);
+        }
+    }
+
     /// Whether a result repeats one of its answers.
     fn has_kept(&self, ran: &Ran) -> bool {
         ran.command.is_none() && self.answers.contains_key(&ran.sender.number)

@@ -140,6 +140,7 @@ impl Term {
             acceptors,
             phase: Phase::Starting(now_ns),
             proposed: None,
+            early_reads: Default::default(),
             started_ns: now_ns,
             is_established: false,
             is_read_only: false,

@@ -20,6 +20,7 @@ use mds_protocol::sequence::{Batch, Commits, Header};
 use mds_types::{Hlc, NodeId, TopologyVersion, Version};
 
 use super::count::KeyCount;
+use super::early_reads::EarlyReads;
 use super::fetch::Fetch;
 use super::lagging::Positions;
 use super::late::LateBatches;
@@ -79,6 +80,7 @@ pub(super) struct Term {
     pub phase: Phase,
     /// A batch is being accepted, or the ballot confirmed.
     pub proposed: Option<(Round, Proposal)>,
+    pub early_reads: EarlyReads,
     pub started_ns: u64,
     /// A batch is committed under its ballot.
     pub is_established: bool,
@@ -174,7 +176,8 @@ impl Term {
         };
         let proposed = self.proposed.iter().map(|it| it.0.next_deadline_ns());
         let gathering = self.gathering.as_ref().map(|it| it.until_ns);
-        proposed.chain(of_phase).chain(gathering).min()
+        let early = self.early_reads.round.as_ref().map(Round::next_deadline_ns);
+        proposed.chain(of_phase).chain(gathering).chain(early).min()
     }
 
     /// The rounds that wait for replicas.
@@ -183,7 +186,8 @@ impl Term {
             Phase::Preparing(round, _) | Phase::Fetching(round, ..) => Some(round),
             _ => None,
         };
-        self.proposed.iter_mut().map(|it| &mut it.0).chain(of_phase)
+        let proposed = self.proposed.iter_mut().map(|(round, _)| round);
+        proposed.chain(of_phase).chain(&mut self.early_reads.round)
     }
 
     /// The batch in one of its requests, which this node's replica thus need not decode.
@@ -223,6 +227,7 @@ impl Term {
         let Some(session) = self.sessions.hear((node, from), numbers, cx.now.mono_ns) else {
             return;
         };
+        session.forget_reads(&sent.confirmed_reads);
         session.commands += sent.commands.len() as u64;
         let parsed = sent.commands.iter().flat_map(|it| &it.1);
         session.client_commands += parsed.filter(|it| it.is_of_client()).count() as u64;
@@ -244,7 +249,12 @@ impl Term {
                 boot,
                 attempt,
                 number,
+                connection: command.as_ref().map_or(0, |command| command.connection),
             };
+            self.early_reads.is_queued = self.early_reads.is_queued
+                || command
+                    .iter()
+                    .any(|command| command.may_be_answered_early());
             let work = command.map_err(|why| Box::new(Err(RequestError::BadRequest(why))));
             self.queue.push_back(Entry {
                 sender,
@@ -290,18 +300,23 @@ impl Term {
         let top = Version::from(reply.top.clone().unwrap_or_default());
         let is_outvoted =
             status == Status::Outvoted && top.hlc >= self.ballot.hlc && top != self.ballot;
-        let round = match (&mut self.phase, &mut self.proposed) {
-            (Phase::Preparing(round, promises), _) if is_it(round) => {
+        let round = match (
+            &mut self.phase,
+            &mut self.proposed,
+            &mut self.early_reads.round,
+        ) {
+            (Phase::Preparing(round, promises), ..) if is_it(round) => {
                 status = promises.take(index, status, reply);
                 round
             }
-            (Phase::Fetching(round, _, fetch), _) if is_it(round) => {
+            (Phase::Fetching(round, _, fetch), ..) if is_it(round) => {
                 if status == Status::Ok {
                     status = fetch.take(&round.request.keys, index, reply);
                 }
                 round
             }
-            (_, Some((round, proposal))) if is_it(round) => {
+            (_, _, Some(round)) if is_it(round) => round,
+            (_, Some((round, proposal)), _) if is_it(round) => {
                 if let (Status::EpochClosed, Some(epoch)) = (status, proposal.first_epoch()) {
                     cx.output(Output::EpochClosed(from, epoch));
                 }
@@ -344,6 +359,15 @@ impl Term {
         {
             self.on_decided(cx, round, proposal);
         }
+        if self
+            .early_reads
+            .round
+            .take_if(|round| round.is_met())
+            .is_some()
+        {
+            self.early_reads.is_confirmed = true;
+            cx.wake_term();
+        }
         let is_done = match &mut self.phase {
             Phase::Preparing(round, promises) => promises.are_enough(cx, round, &self.acceptors),
             Phase::Fetching(round, _, fetch) => fetch.is_done(round, now_ns),
@@ -377,6 +401,7 @@ impl Term {
         self.rounds().for_each(|round| round.retry(cx, &acceptors));
         self.ask_lagging(cx);
         self.check_rounds(cx);
+        self.advance_early_reads(cx);
         let is_outdated = self.ring != cx.rings.version();
         let is_gathering = self.is_gathering(cx);
         match &self.phase {

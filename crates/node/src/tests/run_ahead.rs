@@ -7,7 +7,7 @@ use super::ability::with_one_replica;
 use super::sequencer::{STEPS_MAX, ask, command, pipelined, sequenced, text_of, wait};
 use super::*;
 
-fn set_stores_slow(trio: &mut Trio, is_slow: bool) {
+pub(super) fn set_stores_slow(trio: &mut Trio, is_slow: bool) {
     for node in trio.nodes.values_mut() {
         node.is_store_slow = is_slow;
     }

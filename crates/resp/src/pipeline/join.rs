@@ -143,7 +143,10 @@ impl RespFront {
         let open = self.coalescer.open.get_or_insert_with(|| OpenRequest {
             conn: conn_key,
             database,
-            options: conn.session.options(&op),
+            options: RequestOptions {
+                connection: conn.id,
+                ..conn.session.options(&op)
+            },
             ops: Vec::with_capacity(COMMANDS_RESERVED),
             asked: Vec::with_capacity(COMMANDS_RESERVED),
             additions: Vec::new(),

@@ -296,6 +296,7 @@ impl RespFront {
                     is_pipelined,
                     is_read_command,
                     has_ttl,
+                    connection: conn.id,
                     ..conn.session.options(&op)
                 };
                 let request = request_of((op, space), options, core);
@@ -340,17 +341,23 @@ impl RespFront {
                 let running = RunningJob::new(key, conn.reserve_slot(), space, *job, core);
                 let reads_one_key = running.job.only_read().is_some();
                 let is_census = matches!(running.job, Job::Census(_));
+                let mut is_started = true;
                 if is_census {
-                    self.shared
-                        .keyspaces
-                        .of(running.job.space(running.space))
-                        .begin(now);
+                    let keyspace = self.shared.keyspaces.of(running.job.space(running.space));
+                    // Otherwise it waits for the count of another client.
+                    is_started = keyspace.is_due(now);
+                    if is_started {
+                        keyspace.begin(now);
+                    }
                 }
                 let waits = running.job.waits();
                 let job = self.jobs.insert(running);
                 conn.waits.blocked = waits.then_some(job);
                 if is_census {
                     self.censuses.push(job);
+                }
+                if !is_started {
+                    return;
                 }
                 if reads_one_key {
                     self.coalescer.snapshots.push(job);

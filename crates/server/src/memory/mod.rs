@@ -9,7 +9,7 @@ mod gauge;
 use std::path::Path;
 use std::sync::Arc;
 
-use mds_node::memory::{Budget, LIMIT_BYTES_MIN, Memory};
+use mds_node::memory::{Budget, LIMIT_BYTES_MIN, Memory, pinned_bytes_of};
 
 use self::cgroup::Cgroup;
 use self::gauge::ProcessGauge;
@@ -22,6 +22,13 @@ fn read(path: &Path) -> Option<String> {
 /// The memory limit of this process' control group.
 pub(crate) fn container_limit() -> Option<u64> {
     Cgroup::find(&read)?.limit(&read)
+}
+
+/// The physical memory, on Linux.
+fn machine_bytes() -> Option<u64> {
+    let text = read(Path::new("/proc/meminfo"))?;
+    let kib = text.strip_prefix("MemTotal:")?.split_whitespace().next()?;
+    kib.parse::<u64>().ok()?.checked_mul(1024)
 }
 
 /// Why a node cannot run with a limit, if it cannot. `what` says where the limit comes from.
@@ -72,7 +79,12 @@ pub(crate) fn of(config: &NodeConfig) -> Memory {
     // In a group without a limit, the sockets may be those of other programs.
     let group = Cgroup::find(&read).filter(|group| group.is_v2 && group.limit(&read).is_some());
     let stat = group.map(|group| group.directory.join("memory.stat"));
-    Memory::new(budget_of(config), Arc::new(ProcessGauge::new(stat)))
+    let mut budget = budget_of(config);
+    if let (None, Some(bytes)) = (budget.limit, machine_bytes()) {
+        // Other programs may need the other half.
+        budget.engine_pinned = (budget.engine_pinned).max(pinned_bytes_of(bytes / 2) as usize);
+    }
+    Memory::new(budget, Arc::new(ProcessGauge::new(stat)))
 }
 
 #[cfg(test)]

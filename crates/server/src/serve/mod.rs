@@ -365,6 +365,7 @@ fn start(
         may_open,
         ..settings::of(config, u64::from_le_bytes(entropy()?))
     };
+    settings.engine_options.open_files = clients.engine_files(open_files::limit());
     if let Some(startup) = startup {
         settings.introduction = startup.introduction.clone();
         settings.control.wanted_quorums = startup.wanted_quorums.clone();

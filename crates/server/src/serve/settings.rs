@@ -6,6 +6,7 @@ use mds_cluster::ControlConfig;
 use mds_cluster::membership::Introduction;
 use mds_cluster::{GossipTiming, RaftTiming, RingMode};
 use mds_node::{CopyConfig, CoreConfig, GcConfig, LayerConfig};
+use mds_storage::engine::EngineOptions;
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{
     Compression as StoreCompression, FsyncPolicy as StoreFsync, StoreOptions,
@@ -28,6 +29,11 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
     mds_runtime::NodeConfig {
         data_dir: config.data_dir.clone(),
         engine: config.engine.to_string(),
+        engine_options: EngineOptions {
+            cache_bytes: budget.engine_cache as u64,
+            pinned_bytes: budget.engine_pinned as u64,
+            ..EngineOptions::default()
+        },
         store: StoreOptions {
             fsync: match config.fsync {
                 FsyncPolicy::Always => StoreFsync::Always,
@@ -40,6 +46,12 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
             },
             describe: Some(mds_node::store_io::describe),
             cache_bytes_max: size(config.cache_bytes_max),
+            reads_in_flight: match config.engine {
+                EngineKind::Fjall => budget.reads_in_flight,
+                // LevelDB can tell neither whether a read will wait, nor how long its value is.
+                _ => 1,
+            },
+            has_read_threads: true,
             table_bytes_max: budget.memtable,
             promised_bytes_max: budget.promised,
             index_bytes_max: budget.epoch_index,

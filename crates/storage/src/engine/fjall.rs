@@ -71,8 +71,8 @@ pub(super) use self::versions::is_created;
 use super::kind::EngineOptions;
 use super::mark::MarkFile;
 use super::{
-    Backlog, Engine, EngineError, FileId, KeyRange, Mark, Recode, RunItem, RunOrder, Snapshot,
-    Trust, Visitor,
+    Backlog, Engine, EngineError, FileId, KeyRange, Mark, ReadLimits, Recode, RunItem, RunOrder,
+    Snapshot, Trust, Visitor,
 };
 use crate::pace::Pace;
 
@@ -208,15 +208,19 @@ impl Engine for FjallEngine {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.call(|open| open.tree.view().get(key, Wait::Yes))
+        self.call(|open| open.tree.view().get(key, Wait::Yes, usize::MAX))
     }
 
-    fn get_without_waiting(&self, key: &[u8]) -> Option<Option<Bytes>> {
+    fn try_get(&self, key: &[u8], limits: ReadLimits) -> Option<Option<Bytes>> {
+        if limits.may_wait {
+            let get = |open: &Open| open.tree.view().get(key, Wait::Yes, limits.bytes_max);
+            return self.call(get).ok();
+        }
         self.health.check_usable().ok()?;
         let open = self.open.try_read()?;
         open.as_ref()?
             .tree
-            .try_view(|view| unwound(|| view.get(key, Wait::No)).ok())
+            .try_view(|view| unwound(|| view.get(key, Wait::No, limits.bytes_max)).ok())
     }
 
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::{Engine, EngineError, FjallEngine, MemoryEngine, ReopeningEngine};
+use crate::open_files;
 use crate::space::Reserve;
 
 /// Default bound on an engine's block cache, in bytes. More makes scans cheaper; of single records
@@ -71,6 +72,8 @@ pub struct EngineOptions {
     pub cache_bytes: u64,
     /// Bound on the filters and indexes that stay in memory beside it, in bytes.
     pub pinned_bytes: u64,
+    /// Bound on the files that the default engine keeps open.
+    pub open_files: usize,
     /// The disk reserve, which compaction adapts to.
     pub reserve: Reserve,
 }
@@ -80,6 +83,7 @@ impl Default for EngineOptions {
         EngineOptions {
             cache_bytes: CACHE_BYTES_DEFAULT,
             pinned_bytes: PINNED_BYTES_DEFAULT,
+            open_files: open_files::engine_share(open_files::limit()),
             reserve: Reserve::default(),
         }
     }

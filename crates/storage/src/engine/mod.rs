@@ -40,6 +40,7 @@ mod mark;
 pub mod memory;
 mod on_disk;
 mod purging;
+mod read_pool;
 mod reopen;
 
 #[cfg(test)]
@@ -63,6 +64,7 @@ pub use self::leveldb::LevelDbEngine;
 pub use self::mark::Mark;
 pub use self::memory::MemoryEngine;
 pub use self::on_disk::EnginesOnDisk;
+pub(crate) use self::read_pool::ReadPool;
 pub use self::reopen::{Opener, ReopeningEngine};
 
 /// Longest key that an engine takes, in bytes; a run with a longer one is refused. The store's keys
@@ -211,6 +213,15 @@ pub enum Trust {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FileId(pub u64);
 
+/// What a read may cost.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadLimits {
+    /// Whether it may wait for the disk or for a lock.
+    pub may_wait: bool,
+    /// An engine that stores large values apart reads none that is longer.
+    pub bytes_max: usize,
+}
+
 /// An ordered map on disk. See the module's contract.
 pub trait Engine: Send + Sync + 'static {
     /// The name a data directory remembers: `fjall`, `leveldb`, `memory`.
@@ -222,10 +233,9 @@ pub trait Engine: Send + Sync + 'static {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
-    /// As [`Engine::get`], for a thread that must not wait for the disk or for a lock. `None` if it
-    /// would have to, and in place of any error. The engine may start to read what is missing.
-    fn get_without_waiting(&self, _key: &[u8]) -> Option<Option<Bytes>> {
-        None
+    /// As [`Engine::get`]. `None` if that would exceed the limits, and in place of any error.
+    fn try_get(&self, key: &[u8], limits: ReadLimits) -> Option<Option<Bytes>> {
+        limits.may_wait.then(|| self.get(key).ok())?
     }
 
     /// Shows the pairs with `from <= key < to`, in order and of one snapshot, until `visitor`

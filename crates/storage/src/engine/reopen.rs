@@ -252,8 +252,8 @@ impl Engine for ReopeningEngine {
         self.call(|engine| engine.get(key))
     }
 
-    fn get_without_waiting(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.glance(|engine| engine.get_without_waiting(key))?
+    fn try_get(&self, key: &[u8], limits: super::ReadLimits) -> Option<Option<Bytes>> {
+        self.glance(|engine| engine.try_get(key, limits))?
     }
 
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {

@@ -51,7 +51,7 @@ use mds_types::{
 
 use super::acceptor::intents::Intent;
 use super::order::is_early;
-use super::shared::Shared;
+use super::shared::{BRIEF_BYTES_MAX, Shared};
 use super::{Merged, PartitionState, Promises, Purpose, RowMerged, StoreError, Tables};
 use crate::cache::Ticket;
 use crate::epoch_index::IndexChange;
@@ -373,7 +373,8 @@ pub(super) fn judge<'a>(
     Ok(judged)
 }
 
-/// What is known of each key without waiting for the disk, and whether it has a write intent.
+/// The current record of each key, unless that is large or unreadable, and whether the key has a
+/// write intent. The reads of the disk overlap.
 ///
 /// Nothing enters the tables but through this thread, and the flusher moves records down only: what
 /// is not in the tables now is in the engine, or nowhere.
@@ -382,6 +383,7 @@ fn find_all<'a>(
     mut merges: impl ExactSizeIterator<Item = (Purpose, &'a Record)> + Clone,
 ) -> Vec<(InTables, bool)> {
     let mut found = Vec::with_capacity(merges.len());
+    let mut cold = Vec::new();
     while merges.len() > 0 {
         let (group, first) = (merges.clone().take(GROUP_KEYS), found.len());
         for (_, record) in merges.by_ref().take(GROUP_KEYS) {
@@ -394,30 +396,51 @@ fn find_all<'a>(
             shared.prefetch(&tables, keys.clone());
             found.extend(keys.map(|key| (tables.find(key), tables.intents.holds(key))));
         }
-        for ((purpose, record), (in_tables, _)) in group.zip(&mut found[first..]) {
+        for (index, (purpose, record)) in (first..).zip(group) {
+            let (in_tables, _) = &mut found[index];
             if matches!(in_tables, InTables::No) && !matches!(purpose, Purpose::Rebuild { .. }) {
-                *in_tables = find_beneath(shared, record).unwrap_or(InTables::No);
+                match find_beneath(shared, record) {
+                    Some(beneath) => *in_tables = beneath,
+                    None if shared.options.has_read_threads => cold.push((index, record)),
+                    None => {}
+                }
+            }
+            if cold.len() == shared.options.reads_in_flight {
+                find_cold(shared, std::mem::take(&mut cold), &mut found);
             }
         }
     }
+    find_cold(shared, cold, &mut found);
     found
 }
 
-/// Asks the cache and the engine. The engine starts to read what it lacks, so the disk reads of a
-/// batch overlap. A record that is about to be replaced is not put into the cache.
+/// Reads the keys of these records from the disk. Each has its index in `found`.
+fn find_cold(shared: &Shared, cold: Vec<(usize, &Record)>, found: &mut [(InTables, bool)]) {
+    shared.warm(&Vec::from_iter(
+        cold.iter().map(|(_, record)| &record.key[..]),
+    ));
+    for (index, record) in cold {
+        found[index].0 = find_beneath(shared, record).unwrap_or(InTables::No);
+    }
+}
+
+/// Asks the cache and the engine, without waiting. A record that is about to be replaced is not put
+/// into the cache.
 fn find_beneath(shared: &Shared, arriving: &Record) -> Option<InTables> {
     let key = &arriving.key[..];
     if let Some(record) = shared.get_from_cache(key) {
         return Some(InTables::Beneath(record));
     }
     let partition = partition_of(key, shared.options.partition_count);
-    Some(match shared.engine_value_without_waiting(partition, key)? {
-        Some(value) => match Unexpanded::of(&value, arriving) {
-            Some(header) => InTables::Unexpanded(header),
-            None => InTables::Beneath(shared.decode_engine(key, value).ok()?),
+    Some(
+        match shared.engine_value_without_waiting(partition, key, BRIEF_BYTES_MAX)? {
+            Some(value) => match Unexpanded::of(&value, arriving) {
+                Some(header) => InTables::Unexpanded(header),
+                None => InTables::Beneath(shared.decode_engine(key, value).ok()?),
+            },
+            None => InTables::Gone,
         },
-        None => InTables::Gone,
-    })
+    )
 }
 
 impl<'a> Judged<'a> {

@@ -8,6 +8,7 @@
 
 use mds_types::{Epoch, Hlc, Record, Version};
 
+use super::shared::BRIEF_BYTES_MAX;
 use super::{StoreReader, Tables};
 use crate::ledger::Ledger;
 use crate::prefetch::GROUP_KEYS;
@@ -59,6 +60,15 @@ impl StoreReader {
 
     /// The record of a key, or that it is absent. `None` as for [`StoreReader::get_many`].
     pub fn get_without_waiting(&self, key: &[u8]) -> Option<Option<Record>> {
+        self.get_within(key, BRIEF_BYTES_MAX)
+    }
+
+    /// As [`StoreReader::get_without_waiting`], for a thread that has time for large records.
+    pub fn get_from_memory(&self, key: &[u8]) -> Option<Option<Record>> {
+        self.get_within(key, usize::MAX)
+    }
+
+    fn get_within(&self, key: &[u8], bytes_max: usize) -> Option<Option<Record>> {
         let shared = &*self.shared;
         if shared.is_poisoned() {
             return None;
@@ -69,7 +79,7 @@ impl StoreReader {
             Some(entry) => return entry.record().ok().map(Some),
             None => {}
         }
-        shared.get_without_waiting(ticket, key)
+        shared.get_without_waiting(ticket, key, bytes_max)
     }
 
     /// The version of a key, or `Some(None)` if it is deleted or a page. `None` unless a memtable
@@ -114,7 +124,7 @@ impl StoreReader {
         let beneath = || (0..keys.len()).filter(|at| is_beneath[*at]);
         for at in beneath() {
             match (
-                shared.get_without_waiting(ticket, keys[at].key),
+                shared.get_without_waiting(ticket, keys[at].key, BRIEF_BYTES_MAX),
                 &mut states[at],
             ) {
                 (Some(record), Some(state)) => state.record = record,

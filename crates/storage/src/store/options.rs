@@ -37,6 +37,9 @@ pub const SEARCH_ROWS_MAX: usize = 4 * 1024;
 /// Default bound on the records of the engine that are kept in memory, bytes.
 pub const CACHE_BYTES_MAX: usize = crate::cache::CACHE_BYTES_MAX;
 
+/// Default bound on the point reads in flight.
+const READS_IN_FLIGHT: usize = 64;
+
 /// Default number of Merkle leaves in a partition.
 pub const BUCKET_COUNT: u16 = 64;
 
@@ -87,6 +90,10 @@ pub struct StoreOptions {
     pub index_bytes_max: usize,
     /// See [`CACHE_BYTES_MAX`]; 0: every lookup of what is in no table asks the engine.
     pub cache_bytes_max: usize,
+    /// The keys that are read from the disk at a time; at least 1.
+    pub reads_in_flight: usize,
+    /// Whether it may start threads for those. Otherwise it reads one after the other.
+    pub has_read_threads: bool,
     /// See [`WIPE_KEYS_MAX`]; at least 1.
     pub wipe_keys_max: usize,
     /// See [`SEARCH_ROWS_MAX`]; at least 1.
@@ -118,6 +125,8 @@ impl Default for StoreOptions {
             run_files_max: RUN_FILES_MAX,
             index_bytes_max: INDEX_BYTES_MAX,
             cache_bytes_max: CACHE_BYTES_MAX,
+            reads_in_flight: READS_IN_FLIGHT,
+            has_read_threads: false,
             wipe_keys_max: WIPE_KEYS_MAX,
             search_rows_max: SEARCH_ROWS_MAX,
             value_bytes_max: VALUE_BYTES_MAX,
@@ -145,6 +154,8 @@ impl StoreOptions {
         self.segment_bytes_max = self.segment_bytes_max.min(SEGMENT_BYTES_CEILING);
         self.segment_bytes_max = self.segment_bytes_max.min(self.table_bytes_max);
         self.frozen_tables_max = self.frozen_tables_max.max(1);
+        self.reads_in_flight = self.reads_in_flight.max(1);
+        self.has_read_threads &= self.reads_in_flight > 1;
         self.wipe_keys_max = self.wipe_keys_max.max(1);
         self.search_rows_max = self.search_rows_max.max(1);
         self.value_bytes_max = self.value_bytes_max.min(VALUE_BYTES_MAX);

@@ -442,7 +442,10 @@ impl StoreReader {
         let batch = acceptor.as_ref().and_then(|it| it.committed_by(commits));
         let batch = batch.filter(|_| !planted!(FetchIgnoresPending));
         let mut records = Vec::with_capacity(keys.len());
-        for key in keys {
+        for (index, key) in keys.iter().enumerate() {
+            if index.is_multiple_of(self.reads_in_flight()) {
+                self.warm_if_cold(keys[index..].iter().take(self.reads_in_flight()));
+            }
             let pending = batch.and_then(|batch| batch.get(key)).cloned();
             let stored = match self.get(key) {
                 Err(error) if error.is_unreadable() => {

@@ -17,7 +17,7 @@ use super::skips::SkipCache;
 use super::summary::{Schedule, Spans, StaleEntries};
 use super::{Merged, StoreError, StoreOptions, Tables};
 use crate::cache::{RecordCache, Ticket};
-use crate::engine::{Backlog, Engine, Mark};
+use crate::engine::{Backlog, Engine, Mark, ReadLimits, ReadPool};
 use crate::keys::{Keyspace, with_engine_key};
 use crate::ledger::{ChangeError, Ledger, LedgerFile};
 use crate::log::segment_path;
@@ -27,13 +27,14 @@ use crate::runs::Runs;
 use crate::stored;
 use crate::table::{Entry, KeyHashing, Table};
 
-/// The longest record that a read expands if it must not wait.
-const EXPANDED_AT_ONCE_BYTES_MAX: usize = 16 * 1024;
+/// The longest record that a thread reads from a blob file, or expands, if others wait for it.
+pub(super) const BRIEF_BYTES_MAX: usize = 16 * 1024;
 
 /// The state of one store.
 pub(super) struct Shared {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) engine: Arc<dyn Engine>,
+    pub(super) read_pool: ReadPool,
     /// The engine's durable mark.
     pub(super) mark: Mutex<Mark>,
     pub(super) options: StoreOptions,
@@ -85,6 +86,7 @@ pub(super) enum Counter {
     Flushes,
     EpochsDropped,
     CacheHits,
+    EngineWaits,
     EngineGets,
 }
 
@@ -119,6 +121,8 @@ pub struct StoreStats {
     pub cache_hits: u64,
     /// Lookups of single keys that asked the engine.
     pub engine_gets: u64,
+    /// Those that may have waited for the disk. Lookups that overlap count as one.
+    pub engine_waits: u64,
     /// Bytes of the engine's records in memory, roughly.
     pub cache_bytes: u64,
     /// Bytes of bucket hashes in memory, roughly.
@@ -164,6 +168,7 @@ impl Shared {
         Shared {
             cache,
             skips: Mutex::new(SkipCache::beside_cache_of(options.cache_bytes_max)),
+            read_pool: super::overlap::read_pool(Arc::clone(&engine), &options),
             disk,
             engine,
             options,
@@ -317,30 +322,40 @@ impl Shared {
     }
 
     /// As [`Shared::get_beneath_tables`]. `None` if that would wait for the disk, or fail.
-    pub(super) fn get_without_waiting(&self, ticket: Ticket, key: &[u8]) -> Option<Option<Record>> {
+    pub(super) fn get_without_waiting(
+        &self,
+        ticket: Ticket,
+        key: &[u8],
+        bytes_max: usize,
+    ) -> Option<Option<Record>> {
         if let Some(record) = self.get_from_cache(key) {
             return Some(Some(record));
         }
         let partition = partition_of(key, self.options.partition_count);
-        let Some(value) = self.engine_value_without_waiting(partition, key)? else {
+        let Some(value) = self.engine_value_without_waiting(partition, key, bytes_max)? else {
             return Some(None);
         };
         let record = self.decode_and_cache(ticket, partition, key, value).ok()?;
         Some(Some(record))
     }
 
-    /// See [`Engine::get_without_waiting`]. Expanding a large value counts as waiting.
+    /// See [`Engine::try_get`]. It also leaves out a value that expands to more than `bytes_max`.
     pub(super) fn engine_value_without_waiting(
         &self,
         partition: PartitionId,
         key: &[u8],
+        bytes_max: usize,
     ) -> Option<Option<Bytes>> {
         let engine = self.readable_engine().ok()?;
-        let get = |key: &[u8]| engine.get_without_waiting(key);
+        let limits = ReadLimits {
+            may_wait: false,
+            bytes_max,
+        };
+        let get = |key: &[u8]| engine.try_get(key, limits);
         let value = with_engine_key(partition, Keyspace::Eventual, key, get)?;
         if let Some(value) = &value
             && stored::is_compressed(value)
-            && stored::plain_len(value) > EXPANDED_AT_ONCE_BYTES_MAX
+            && stored::plain_len(value) > bytes_max
         {
             return None;
         }
@@ -371,6 +386,7 @@ impl Shared {
         key: &[u8],
     ) -> Result<Option<Bytes>, StoreError> {
         self.add(Counter::EngineGets, 1);
+        self.add(Counter::EngineWaits, 1);
         let get = |key: &[u8]| self.readable_engine()?.get(key);
         let value = with_engine_key(partition, Keyspace::Eventual, key, get);
         self.noting_damage(Some(partition), value)
@@ -467,6 +483,7 @@ impl Shared {
             collected: count(Counter::Collected),
             cache_hits: count(Counter::CacheHits),
             engine_gets: count(Counter::EngineGets),
+            engine_waits: count(Counter::EngineWaits),
             cache_bytes: self.cache.bytes(),
             index_bytes: index_bytes as u64,
             log_bytes: count(Counter::LogBytes),

@@ -20,6 +20,7 @@ mod listing;
 mod memory;
 mod model;
 mod order;
+mod overlap;
 mod pin;
 mod replaced;
 mod rollback;

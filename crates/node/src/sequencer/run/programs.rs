@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use mds_commands::search::CATALOG_KEY;
-use mds_commands::{Events, Published, Reply};
+use mds_commands::{Events, Published, Reply, is_page};
 use mds_dynamo::api::check_key;
 use mds_exec::{Allowance, DATABASE_TIME_MAX, Effects, Execution, Maintenance, Program};
 use mds_types::database::PREFIX_BYTES;
@@ -18,7 +18,7 @@ use crate::api::RequestError;
 use crate::loading::closed;
 use crate::memory::LARGE_BYTES;
 use crate::paxos::{DAMAGED, script_bytes};
-use crate::sequencer::limits::Limits;
+use crate::sequencer::limits::{Limits, memory_to_send};
 
 /// A batch is in memory this many times while it is replicated.
 const COPIES: usize = 4;
@@ -29,6 +29,9 @@ const GROUP_MAX: usize = 1_024;
 /// An execution takes no further program once it has so many keys, so that they stay in the CPU's
 /// cache until they are written.
 const GROUP_KEYS_MAX: usize = 128;
+
+/// The programs of a dry run that looks for cold keys, at most.
+const DRY_RUN_PROGRAMS_MAX: usize = 64;
 
 /// The scripts of one run, at most, and how many of them may run on the data thread.
 const SCRIPTS_MAX: usize = 256;
@@ -49,8 +52,12 @@ const MESSAGE_WEIGHT: usize = 4;
 type Replies = Vec<(Done, bool)>;
 
 /// The approximate memory of a reply.
-fn reply_bytes(reply: &Reply) -> usize {
+pub(super) fn reply_bytes(reply: &Reply) -> usize {
     reply.approximate_bytes(size_of::<Reply>())
+}
+
+fn is_long(program: &Program) -> bool {
+    program.words().len() > BRIEF_WORDS_MAX || program.bytes() > LARGE_BYTES
 }
 
 fn weight_of(messages: &[Published]) -> usize {
@@ -70,7 +77,7 @@ impl Run {
         }
         let first = self.entries.front().and_then(|it| it.work.as_ref().ok());
         let is_for_load = first.is_some_and(|it| serves_load(source, it));
-        let (replies, effects, obstacle) = self.execute(source, is_for_load);
+        let (replies, effects, obstacle) = self.execute_in_waves(source, is_for_load);
         if source.needs_listing.take() {
             return Err(Obstacle::Stop(Stop::NeedsListing));
         }
@@ -113,6 +120,53 @@ impl Run {
             Err(error) => {
                 self.answer(Err(error), false);
                 Ok(())
+            }
+        }
+    }
+
+    /// Repeats an execution until it has [deferred](super::read_ahead) no key.
+    fn execute_in_waves(
+        &mut self,
+        source: &Rc<Source>,
+        is_for_load: bool,
+    ) -> (Replies, Effects, Option<Obstacle>) {
+        let scripts = self.scripts;
+        let bytes_read = source.bytes_read();
+        let deferred = || source.read_ahead().map_or(0, |reads| reads.deferred());
+        loop {
+            let (replies, effects, obstacle) = self.execute(source, is_for_load);
+            let own_keys = deferred();
+            if own_keys == 0 {
+                if let Some(mut read_ahead) = source.read_ahead() {
+                    read_ahead.end_waves();
+                }
+                return (replies, effects, obstacle);
+            }
+            let records_used = effects.pages_lent + source.keys_found.get();
+            if !self.is_rest_warm && own_keys < DRY_RUN_PROGRAMS_MAX / 2 {
+                self.dry_run(source, replies.len());
+                self.is_rest_warm = deferred() == own_keys;
+            }
+            if let Some(mut read_ahead) = source.read_ahead() {
+                read_ahead.read_wave(records_used, effects.has_run_long);
+            }
+            self.scripts = scripts;
+            source.discard_execution(bytes_read);
+        }
+    }
+
+    /// Runs the short programs behind the first commands, only to learn their cold keys.
+    fn dry_run(&self, source: &Rc<Source>, skipped: usize) {
+        let pages = (&self.pages, BRIEF_PAGES_MAX);
+        let mut execution =
+            Execution::with_source(self.environment, self.database, source.clone(), pages);
+        let commands = self.entries.range(skipped..).flat_map(|entry| &entry.work);
+        let programs = commands.filter_map(|command| Some((&command.keys, command.program()?)));
+        let bytes_max = source.bytes_read() + RUN_BYTES;
+        for (keys, program) in programs.take(DRY_RUN_PROGRAMS_MAX) {
+            if !is_long(program) && source.bytes_read() < bytes_max {
+                execution.load(keys);
+                source.deferring(|| execution.run(program, Allowance::BRIEF));
             }
         }
     }
@@ -181,8 +235,8 @@ impl Run {
             self.words += program.map_or(0, |it| it.words().len());
             let changes = execution.changes();
             let published = execution.messages().len();
-            let Some(reply) = program.map_or(Some(Reply::Ok), |it| execution.run(it, allowance))
-            else {
+            let run = |program| source.deferring(|| execution.run(program, allowance));
+            let Some(reply) = program.map_or(Some(Reply::Ok), run) else {
                 obstacle = Some(match source.is_brief {
                     true => Obstacle::NeedsWorker,
                     false => Obstacle::Stop(Stop::Finished),
@@ -221,7 +275,7 @@ impl Run {
                 break;
             }
         }
-        (replies, execution.finish(), obstacle)
+        (replies, source.deferring(|| execution.finish()), obstacle)
     }
 
     fn allowance(
@@ -232,16 +286,12 @@ impl Run {
     ) -> Result<Allowance, Obstacle> {
         let has_scripts = program.is_some_and(Program::has_scripts);
         if source.is_brief {
-            let is_long = |it: &Program| {
-                it.words().len() > BRIEF_WORDS_MAX
-                    || self.words > BRIEF_RUN_WORDS_MAX
-                    || it.bytes() > LARGE_BYTES
-                    || has_scripts && self.scripts >= BRIEF_SCRIPTS_MAX
-            };
-            return match program.is_some_and(is_long) {
-                true => Err(Obstacle::NeedsWorker),
-                false => Ok(Allowance::BRIEF),
-            };
+            let is_run_long = self.words > BRIEF_RUN_WORDS_MAX
+                || has_scripts && self.scripts >= BRIEF_SCRIPTS_MAX;
+            if program.is_some_and(|program| is_run_long || is_long(program)) {
+                return Err(Obstacle::NeedsWorker);
+            }
+            return Ok(Allowance::BRIEF);
         }
         let allowance = match is_first {
             true => Allowance::for_database(DATABASE_TIME_MAX),
@@ -294,7 +344,8 @@ impl Run {
         if written > self.batch_bytes_max {
             return Err(RequestError::OutOfMemory);
         }
-        match written + answered <= LARGE_BYTES || self.memory.admits(COPIES * written + answered) {
+        let needed = COPIES * written + memory_to_send(answered);
+        match written + answered <= LARGE_BYTES || self.memory.admits(needed) {
             true => Ok(written + answered),
             false => Err(RequestError::OutOfMemory),
         }
@@ -342,6 +393,7 @@ impl Run {
             let is_stream = |it: Record| it.collection() == Some(Collection::Stream);
             for ((key, stored), existed) in effects.writes.into_iter().zip(counted) {
                 if stored.body == Body::Tombstone
+                    && !is_page(&key[PREFIX_BYTES..])
                     && source.get(&key).flatten().is_some_and(is_stream)
                 {
                     self.deleted_streams.push(key.clone());

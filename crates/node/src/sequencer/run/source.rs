@@ -14,7 +14,7 @@ use mds_types::{Body, Hlc, Record, Version};
 
 use super::indexes::{Indexes, is_document};
 use super::writes::Writes;
-use super::{Entry, Overlay, Progress};
+use super::{Entry, Overlay, Progress, ReadAhead};
 use crate::loading::covers;
 use crate::sequencer::count::{KeyCount, Step};
 use crate::sequencer::overlay::HashedKey;
@@ -91,6 +91,8 @@ pub(super) struct Source {
     guessed: RefCell<Vec<Bytes>>,
     /// None on the data thread.
     worker: Option<Progress>,
+    /// Present on a worker thread that reads the store.
+    read_ahead: Option<RefCell<ReadAhead>>,
     /// The thread must not wait for the disk.
     pub is_brief: bool,
     bytes_read: Cell<usize>,
@@ -114,6 +116,7 @@ impl Source {
         known: Known,
         (store, unverified): (Option<StoreReader>, Option<StoreReader>),
         worker: Option<Progress>,
+        read_ahead: Option<ReadAhead>,
         closed: Option<Vec<Vec<u8>>>,
         listing: Option<Option<Arc<BTreeSet<Bytes>>>>,
     ) -> Source {
@@ -125,6 +128,7 @@ impl Source {
             guessed: RefCell::default(),
             is_brief: worker.is_none(),
             worker,
+            read_ahead: read_ahead.map(RefCell::new),
             bytes_read: Cell::new(0),
             keys_found: Cell::new(0),
             closed,
@@ -266,17 +270,40 @@ impl Source {
     }
 
     fn read(&self, key: &[u8]) -> Option<Option<Record>> {
-        let store = self.store.as_ref()?;
-        if let Some(worker) = &self.worker {
-            return worker.switched(|| store.get(key)).ok();
+        match self.read_ahead() {
+            Some(mut read_ahead) => read_ahead.get(key),
+            None => self.store.as_ref()?.get_without_waiting(key),
         }
-        store.get_without_waiting(key)
+    }
+
+    pub(super) fn read_ahead(&self) -> Option<RefMut<'_, ReadAhead>> {
+        self.read_ahead.as_ref().map(RefCell::borrow_mut)
+    }
+
+    /// Does the work of a program, whose cold keys may be deferred.
+    pub(super) fn deferring<T>(&self, work: impl FnOnce() -> T) -> T {
+        let Some(read_ahead) = &self.read_ahead else {
+            return work();
+        };
+        read_ahead.borrow_mut().is_in_program = true;
+        let result = work();
+        read_ahead.borrow_mut().is_in_program = false;
+        result
+    }
+
+    /// Forgets an execution, before which it had read so many bytes.
+    pub(super) fn discard_execution(&self, bytes_read: usize) {
+        self.bytes_read.set(bytes_read);
+        self.has_found_closed.set(false);
     }
 
     /// To be called before each command, with that and the following ones. From time to time it
     /// prefetches their keys, so that the CPU cache misses overlap.
     pub(super) fn prefetch<'a>(&self, entries: impl ExactSizeIterator<Item = &'a Entry>) {
         let waiting = entries.len();
+        if let Some(mut read_ahead) = self.read_ahead() {
+            read_ahead.skip_to(waiting);
+        }
         if let Some(store) = &self.store
             && waiting <= self.unprefetched.get()
         {

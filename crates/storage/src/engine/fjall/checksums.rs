@@ -351,7 +351,7 @@ mod tests {
             };
             assert!(error.is_damage());
             assert!(engine.get(b"b0001").unwrap_err().is_damage());
-            assert_eq!(engine.get_without_waiting(b"b0001"), None);
+            assert_eq!(engine.try_get(b"b0001", super::super::tests::NO_WAIT), None);
         }
     }
 

@@ -12,8 +12,7 @@ use super::sample::Sample;
 use super::version_file::ListedTable;
 use super::{BLOBS_DIRECTORY, TABLES_DIRECTORY};
 use crate::engine::directory::sync_directory;
-use crate::engine::{EngineError, FileId};
-use crate::open_files;
+use crate::engine::{EngineError, EngineOptions, FileId};
 
 /// Tables and blob files are numbered separately. This bit tells them apart.
 const BLOB_BIT: u64 = 1 << 63;
@@ -146,12 +145,11 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    pub(super) fn new(path: PathBuf, cache_bytes: u64) -> Folder {
-        let open_files_max = open_files::engine_share(open_files::limit());
+    pub(super) fn new(path: PathBuf, options: &EngineOptions) -> Folder {
         Folder {
             path,
-            descriptors: Arc::new(DescriptorTable::new(open_files_max)),
-            blocks: Arc::new(Cache::with_capacity_bytes(cache_bytes)),
+            descriptors: Arc::new(DescriptorTable::new(options.open_files)),
+            blocks: Arc::new(Cache::with_capacity_bytes(options.cache_bytes)),
             sync_names: Box::new(sync_directory),
         }
     }

@@ -8,13 +8,14 @@
 //! **Invariants**
 //!
 //! 1. Whatever is unusual in a table, a failed read included, is left to lsm-tree's lookup.
-//! 2. Tables are pinned from the newest on, until their budget is used. The others are read through
-//!    the block cache.
+//! 2. Tables are pinned from the newest on, until most of their budget is used. The rest of it is for
+//!    the [`sparse`] form of the older ones. Any others are read through the block cache.
 //! 3. The last block of each run is kept, so lookups in key order read each block once.
 
 mod index;
 mod pinned;
 mod read;
+mod sparse;
 
 use std::collections::HashMap;
 use std::io;
@@ -22,17 +23,40 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lsm_tree::table::DataBlock;
+use lsm_tree::table::block::BlockType;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{DescriptorTable, InternalValue, SeqNo, Table};
 use parking_lot::Mutex;
 
 pub(super) use self::pinned::Pinned;
 pub(super) use self::read::{Wait, put_varint, read_at, take_varint};
+use self::sparse::Sparse;
 use super::blob::BlobRef;
 use super::data_file::{Folder, descriptor_key};
-use super::limits::SEPARATED_BYTES_MIN;
 use super::version::{Run, Version};
 use crate::engine::{EngineError, FileId};
+
+/// One part in so many of the budget is for sparse tables.
+const SPARSE_PART: u64 = 8;
+
+/// What is in memory of a table's filter and index.
+enum Resident {
+    Whole(Pinned),
+    Sparse(Sparse),
+}
+
+impl Resident {
+    fn is_whole(&self) -> bool {
+        matches!(self, Resident::Whole(_))
+    }
+
+    fn bytes(&self) -> u64 {
+        match self {
+            Resident::Whole(pinned) => pinned.bytes() as u64,
+            Resident::Sparse(sparse) => sparse.bytes() as u64,
+        }
+    }
+}
 
 /// A version, prepared for lookups.
 pub(super) struct View {
@@ -41,7 +65,7 @@ pub(super) struct View {
     pub(super) disk_bytes: u64,
     pub(super) unconverted_bytes: u64,
     /// For each table of each run.
-    pinned: Vec<Vec<Option<Arc<Pinned>>>>,
+    pinned: Vec<Vec<Option<Arc<Resident>>>>,
     /// For each run. A thread that finds one locked does without it.
     last_blocks: Vec<Mutex<Option<LastBlock>>>,
     descriptors: Arc<DescriptorTable>,
@@ -89,43 +113,62 @@ impl View {
         may_read: impl Fn() -> bool,
     ) -> View {
         let tables = self.version.tables().zip(self.pinned.iter().flatten());
-        let known: HashMap<FileId, &Arc<Pinned>> = tables
+        let known: HashMap<FileId, &Arc<Resident>> = tables
             .filter_map(|(file, pinned)| Some((file.id(), pinned.as_ref()?)))
             .collect();
         let mut view = View::new(version, Arc::clone(&self.descriptors));
         let newest_first = view.version.runs.iter().rev().flatten();
-        let mut bytes = 0;
+        let mut sparse_room = pinned_bytes_max / SPARSE_PART;
+        let mut whole_room = pinned_bytes_max - sparse_room;
         for (file, pinned) in newest_first.zip(view.pinned.iter_mut().rev().flatten()) {
-            if bytes >= pinned_bytes_max {
+            let is_whole = whole_room > 0;
+            let room = if is_whole {
+                &mut whole_room
+            } else {
+                &mut sparse_room
+            };
+            if *room == 0 {
                 break;
             }
-            *pinned = match known.get(&file.id()) {
+            *pinned = match known
+                .get(&file.id())
+                .filter(|known| known.is_whole() == is_whole)
+            {
                 Some(known) => Some(Arc::clone(known)),
-                None if may_read() => self.pin(&file.table),
+                None if may_read() => self.pin(&file.table, is_whole),
                 None => None,
             };
-            bytes += pinned.as_ref().map_or(0, |pinned| pinned.bytes() as u64);
+            *room = room.saturating_sub(pinned.as_deref().map_or(0, Resident::bytes));
         }
         view
     }
 
     /// A table that cannot be read stays unpinned, and lsm-tree's lookup reports why.
-    fn pin(&self, table: &Table) -> Option<Arc<Pinned>> {
+    fn pin(&self, table: &Table, is_whole: bool) -> Option<Arc<Resident>> {
         let file = std::fs::File::open(&*table.path).ok()?;
-        let pinned = Pinned::load(table, &file)?;
+        let pinned = if is_whole {
+            Resident::Whole(Pinned::load(table, &file)?)
+        } else {
+            Resident::Sparse(Sparse::load(table, &file)?)
+        };
         self.descriptors
             .insert_for_table(descriptor_key(table.id()), Arc::new(file));
         Some(Arc::new(pinned))
     }
 
-    /// The value of a key. A caller that must not wait also gets an error for a large value.
-    pub(super) fn get(&self, key: &[u8], wait: Wait) -> Result<Option<Bytes>, EngineError> {
+    /// The value of a key. A value in a blob file is an error if it exceeds `bytes_max`.
+    pub(super) fn get(
+        &self,
+        key: &[u8],
+        wait: Wait,
+        bytes_max: usize,
+    ) -> Result<Option<Bytes>, EngineError> {
         let found = self.find(key, 0..self.pinned.len(), SeqNo::MAX, wait)?;
         let Some(entry) = found.filter(|entry| !entry.is_tombstone()) else {
             return Ok(None);
         };
-        let is_large = |place: BlobRef| place.bytes as usize >= SEPARATED_BYTES_MIN;
-        if wait == Wait::No && BlobRef::of(&entry)?.is_some_and(is_large) {
+        let is_large = |place: BlobRef| place.bytes as usize > bytes_max;
+        if BlobRef::of(&entry)?.is_some_and(is_large) {
             return Err(would_block());
         }
         self.version.value_of(entry, wait).map(Some)
@@ -171,12 +214,20 @@ impl View {
         &self,
         run: usize,
         table: &Table,
-        pinned: &Pinned,
+        pinned: &Resident,
         key: &[u8],
         hash: u64,
         wait: Wait,
     ) -> Option<Option<InternalValue>> {
-        let Some(place) = pinned.block_of(key, hash) else {
+        let file = || {
+            self.descriptors
+                .access_for_table(&descriptor_key(table.id()))
+        };
+        let place = match pinned {
+            Resident::Whole(pinned) => pinned.block_of(key, hash),
+            Resident::Sparse(sparse) => sparse.block_of(&*file()?, key, hash, wait)?,
+        };
+        let Some(place) = place else {
             return Some(None);
         };
         let mut slot = self.last_blocks[run].try_lock();
@@ -184,12 +235,7 @@ impl View {
         let block =
             match last.filter(|last| last.table == table.id() && last.offset == place.offset) {
                 Some(last) => last.block,
-                None => {
-                    let file = self
-                        .descriptors
-                        .access_for_table(&descriptor_key(table.id()))?;
-                    read::data_block(&file, place, wait)?
-                }
+                None => DataBlock::new(read::block(&*file()?, place, BlockType::Data, wait)?),
             };
         let mut found = block.point_read(key, SeqNo::MAX);
         if let Some(mut slot) = slot {

@@ -19,6 +19,11 @@ use super::*;
 use crate::engine::directory::entries;
 use crate::space::Reserve;
 
+pub(super) const NO_WAIT: ReadLimits = ReadLimits {
+    may_wait: false,
+    bytes_max: SEPARATED_BYTES_MIN - 1,
+};
+
 mod by_hand;
 mod lookups;
 mod low_disk;

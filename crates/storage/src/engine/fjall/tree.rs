@@ -59,7 +59,7 @@ impl Tree {
             // They are from before a rollback, in which fjall may have reused sequence numbers.
             samples.retain(&HashSet::new());
         }
-        let folder = Folder::new(path.clone(), options.cache_bytes);
+        let folder = Folder::new(path.clone(), options);
         let version = Version::open(&folder, number, listed)?;
         let data_folders = [TABLES_DIRECTORY, BLOBS_DIRECTORY].map(|name| path.join(name));
         data_folders.iter().try_for_each(std::fs::create_dir_all)?;

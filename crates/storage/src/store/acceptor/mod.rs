@@ -161,6 +161,8 @@ impl Store {
         let mut has_promised = false;
         let mut answers = Vec::with_capacity(prepares.len());
         let mut promised_bytes = 0;
+        let keys = prepares.iter().flat_map(|prepare| &prepare.keys);
+        self.reader().warm_if_cold(keys);
         for (index, prepare) in prepares.iter().enumerate() {
             if index.is_multiple_of(GROUP_KEYS) {
                 let group = prepares[index..].iter().take(GROUP_KEYS);

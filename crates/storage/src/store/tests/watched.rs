@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::engine::{EngineError, FileId, KeyRange, Mark, Recode, RunItem, Snapshot, Trust};
+use crate::engine::{
+    EngineError, FileId, KeyRange, Mark, ReadLimits, Recode, RunItem, Snapshot, Trust,
+};
 
 /// When the watcher is called.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,6 +20,7 @@ pub(super) enum Moment {
     Record,
     AfterVisit,
     AfterSnapshot,
+    OverlappedRead,
 }
 
 type Watcher = Box<dyn Fn(Moment) + Send + Sync>;
@@ -102,8 +105,11 @@ impl Engine for Watched {
         self.engine.set_mark(mark)
     }
 
-    fn get_without_waiting(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.never_waits.load(Relaxed).then(|| self.get(key).ok())?
+    fn try_get(&self, key: &[u8], limits: ReadLimits) -> Option<Option<Bytes>> {
+        if limits.may_wait {
+            self.tell(Moment::OverlappedRead);
+        }
+        (limits.may_wait || self.never_waits.load(Relaxed)).then(|| self.get(key).ok())?
     }
 
     fn convert(&self, recode: Recode) -> Result<(), EngineError> {

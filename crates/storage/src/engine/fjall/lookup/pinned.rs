@@ -22,14 +22,7 @@ pub(in crate::engine::fjall) struct Pinned {
 impl Pinned {
     /// `None` if the file cannot be read, is damaged, or has a layout that is not known here.
     pub(in crate::engine::fjall) fn load(table: &Table, file: &File) -> Option<Pinned> {
-        let (metadata, regions) = (&table.metadata, &table.regions);
-        let compressions = [
-            metadata.data_block_compression,
-            metadata.index_block_compression,
-        ];
-        if compressions != [CompressionType::None; 2] {
-            return None;
-        }
+        let regions = is_uncompressed(table).then_some(&table.regions)?;
         let mut pinned = Pinned::default();
         let mut add_block =
             |key: &[u8], at: BlockHandle| pinned.blocks.push(key, at.offset().0, at.size());
@@ -78,6 +71,12 @@ impl Pinned {
     }
 }
 
+pub(super) fn is_uncompressed(table: &Table) -> bool {
+    let metadata = &table.metadata;
+    metadata.data_block_compression == CompressionType::None
+        && metadata.index_block_compression == CompressionType::None
+}
+
 fn read_block(file: &File, at: BlockHandle, kind: BlockType) -> Option<Block> {
     let block = Block::from_file(file, at, CompressionType::None).ok()?;
     (block.header.block_type == kind).then_some(block)
@@ -88,7 +87,7 @@ fn read_filter(file: &File, at: BlockHandle) -> Option<FilterBlock> {
 }
 
 /// Shows the last key and the place of each block that an index block lists.
-fn for_each_entry(
+pub(super) fn for_each_entry(
     file: &File,
     at: BlockHandle,
     visit: &mut dyn FnMut(&[u8], BlockHandle) -> Option<()>,

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 
 use fjall::Slice;
 use lsm_tree::coding::Decode;
+use lsm_tree::table::Block;
 use lsm_tree::table::block::{BlockType, Header};
-use lsm_tree::table::{Block, DataBlock};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::index::Place;
@@ -19,14 +19,13 @@ pub(in crate::engine::fjall) enum Wait {
     No,
 }
 
-pub(super) fn data_block(file: &File, place: Place, wait: Wait) -> Option<DataBlock> {
+pub(super) fn block(file: &File, place: Place, kind: BlockType, wait: Wait) -> Option<Block> {
     let mut head = [0; Header::serialized_len()];
     let data_bytes = (place.bytes as usize).checked_sub(head.len())?;
     let data = read_at(file, place.offset, &mut head, data_bytes, wait).ok()?;
     let header = Header::decode_from(&mut &head[..]).ok()?;
-    let is_sound =
-        header.block_type == BlockType::Data && header.checksum.into_u128() == xxh3_128(&data);
-    is_sound.then(|| DataBlock::new(Block { header, data }))
+    let is_sound = header.block_type == kind && header.checksum.into_u128() == xxh3_128(&data);
+    is_sound.then_some(Block { header, data })
 }
 
 pub(in crate::engine::fjall) fn put_varint(out: &mut Vec<u8>, mut number: u64) {

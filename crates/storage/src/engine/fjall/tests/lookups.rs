@@ -25,9 +25,9 @@ fn ingest_every(by_hand: &ByHand, step: usize) {
 fn assert_as_fjall(by_hand: &ByHand) {
     let unpinned = View::unpinned(by_hand.tree.version(), &by_hand.tree.folder);
     for key in (0..KEYS + 50).step_by(5).map(key) {
-        let expected = unpinned.get(&key, Wait::Yes).unwrap();
+        let expected = unpinned.get(&key, Wait::Yes, usize::MAX).unwrap();
         assert_eq!(by_hand.engine.get(&key).unwrap(), expected);
-        if let Some(found) = by_hand.engine.get_without_waiting(&key) {
+        if let Some(found) = by_hand.engine.try_get(&key, NO_WAIT) {
             assert_eq!(found, expected);
         }
     }
@@ -56,6 +56,26 @@ fn lookups_agree_with_fjall_whatever_is_pinned() {
 }
 
 #[test]
+fn tables_beyond_the_budget_are_read_through_their_partitions() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = EngineOptions {
+        pinned_bytes: 4_000,
+        ..EngineOptions::default()
+    };
+    let mut by_hand = ByHand::open(directory.path(), &options);
+    (1..=4).for_each(|step| ingest_every(&by_hand, step));
+    by_hand.settle();
+    // The newest table uses up the budget for whole filters.
+    ingest_every(&by_hand, 3);
+    ingest_every(&by_hand, 2);
+    assert_eq!(by_hand.tree.view().pinned_tables(), (3, 3));
+    assert_as_fjall(&by_hand);
+    // Only some file systems can read without waiting.
+    let can_read = |number| by_hand.engine.try_get(&key(number), NO_WAIT).is_some();
+    assert!((1..250).all(|number| can_read(number) == can_read(2)));
+}
+
+#[test]
 fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path()).unwrap();
@@ -65,7 +85,7 @@ fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
     assert!(engine.get(b"c").unwrap().is_some());
     // It may find the compaction thread renewing the view.
     let deadline = Instant::now() + Duration::from_secs(30);
-    while engine.get_without_waiting(b"b") != Some(None) {
+    while engine.try_get(b"b", NO_WAIT) != Some(None) {
         assert!(Instant::now() < deadline);
         thread::yield_now();
     }
@@ -84,7 +104,7 @@ fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
         // This replaces the block of "a" as the one that is kept in memory.
         assert!(engine.get(b"c").is_err());
         assert!(engine.get(key).unwrap_err().is_damage());
-        assert_eq!(engine.get_without_waiting(key), None);
+        assert_eq!(engine.try_get(key, NO_WAIT), None);
     }
 }
 
