@@ -110,6 +110,7 @@ impl Driver {
             root: self.disk.data(),
             kind: self.kind,
             options: EngineOptions {
+                open_files: EngineOptions::default().open_files,
                 cache_bytes: 256 * KIB,
                 // With some seeds, only a part of the indexes fits.
                 pinned_bytes: if self.seed % 3 == 2 { 8 * KIB } else { MIB },
