@@ -25,10 +25,12 @@ const FAN_OUT: usize = 2;
 /// As from [`Engine::try_get`](super::Engine::try_get).
 type Value = Option<Option<Bytes>>;
 
+type Read = dyn Fn(&[u8]) -> Value + Send + Sync;
+
 pub(crate) struct ReadPool(Arc<Pool>);
 
 struct Pool {
-    read: Box<dyn Fn(&[u8]) -> Value + Send + Sync>,
+    read: Box<Read>,
     threads_max: usize,
     state: Mutex<State>,
     has_work: Condvar,
