@@ -8,7 +8,7 @@
 //! **Invariants**
 //!
 //! 1. Whatever is unusual in a table, a failed read included, is left to lsm-tree's lookup.
-//! 2. Tables are pinned from the newest on, until most of their budget is used. The rest of it is for
+//! 2. Tables are pinned from the newest on, until most of their budget is used. The rest is for
 //!    the [`sparse`] form of the older ones. Any others are read through the block cache.
 //! 3. The last block of each run is kept, so lookups in key order read each block once.
 
