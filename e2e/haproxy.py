@@ -15,6 +15,7 @@ import contextlib
 import itertools
 import re
 import signal
+import socket
 import sys
 import time
 from collections.abc import Callable
@@ -77,15 +78,34 @@ def count_until_closed(client: Client, key: str, in_flight: int) -> int:
     return answered
 
 
+def count_slowly(client: Client, key: str) -> int:
+    """As `count_until_closed`, for a client that is 0.8 s behind, with more replies than its socket holds."""
+    answered = 0
+    pair = [("INCR", key), ("GET", "padding")]
+    with contextlib.closing(client), contextlib.suppress(ConnectionError):
+        client.send(pair * 16)
+        while True:
+            answered = client.reply()
+            client.reply()
+            time.sleep(0.05)
+            with contextlib.suppress(ConnectionError):
+                client.send(pair)
+    return answered
+
+
 def unanswered_writes(stop: Callable[[], None]) -> int:
     """Stops db1 under load. Returns the number of writes that were applied but not answered."""
     depths = {f"count-{number}": depth for number, depth in enumerate([1, 16] * 4)}
     clients = [connect_to_first() for _ in depths]
-    with ThreadPoolExecutor(len(depths)) as pool:
+    slow_client = Client(6379, host="db1")
+    slow_client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32_000)
+    slow_client.pipeline([("SET", "padding", "x" * 30_000)])
+    with ThreadPoolExecutor(len(depths) + 1) as pool:
+        slow_count = pool.submit(count_slowly, slow_client, "slow")
         counts = pool.map(count_until_closed, clients, depths, depths.values())
         stop()
-        answered = sum(counts)
-    stored = Client(6379, host="db2").pipeline([("INCRBY", key, 0) for key in depths])
+        answered = sum(counts) + slow_count.result()
+    stored = Client(6379, host="db2").pipeline([("INCRBY", key, 0) for key in [*depths, "slow"]])
     return sum(map(int, stored)) - answered
 
 

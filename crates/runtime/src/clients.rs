@@ -389,7 +389,7 @@ async fn refuse(connection: Connection, why: &str) {
     let socket = Socket::from(SharedSocket::new(connection));
     socket.write(&mut BytesMut::from(why), || ());
     socket.finish();
-    hear_out(&socket).await;
+    hear_out(&socket, || ()).await;
 }
 
 /// Writes the error to a new socket, which has room for it. The caller closes the socket, and that
@@ -435,7 +435,7 @@ async fn client_task(shared: Rc<DataLoop>, conn: u64, socket: Socket) {
         // sent already may hold further commands.
         while shared.front.borrow().is_paused(conn) && !socket.is_ended() {
             if shared.front.borrow().wants_close(conn) {
-                hear_out(&socket).await;
+                hear_out(&socket, || shared.has_late_input.set(true)).await;
                 socket.end();
                 break;
             }
@@ -489,13 +489,14 @@ impl Taking {
 
 /// Reads and drops the input of a client that is to go, until both sides have closed the
 /// connection, or the client is silent for too long.
-pub(super) async fn hear_out(socket: &Socket) {
+pub(super) async fn hear_out(socket: &Socket, on_input: impl Fn()) {
     let mut ignored = BytesMut::new();
     let mut end = None;
     while !socket.is_ended() {
         if socket.unsent() == 0 {
             end.get_or_insert_with(|| Instant::now() + PARTING_MAX);
         }
+        on_input();
         let before = socket.taken_bytes().await;
         let silence = Instant::now() + PARTING_SILENCE_MAX;
         let until = end.map_or(silence, |end| end.min(silence));

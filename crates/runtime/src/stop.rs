@@ -8,7 +8,8 @@
 //! 1. The core and HTTP serve until the last stage has ended. So no command is refused, and a load
 //!    balancer can tell this node from a dead one.
 //! 2. Only the sending side is closed after the last reply. Closing a socket with unread input
-//!    resets the connection, which can discard replies on their way.
+//!    resets the connection, which can discard replies on their way. So the process stays while a
+//!    client keeps sending.
 //! 3. Every wait has a limit.
 
 use std::time::Duration;
@@ -37,12 +38,22 @@ impl DataLoop {
     /// Announces the stop for up to `notice`, and then lets the clients go.
     pub(super) async fn take_leave(&self, notice: Duration) {
         self.announce_stop(notice).await;
+        let end = Instant::now()
+            + STAGES
+                .iter()
+                .map(|(_, time_max)| time_max)
+                .sum::<Duration>();
         for (dismissal, time_max) in STAGES {
             self.dismiss_clients(dismissal);
             self.until(time_max, || self.has_sent_last_replies()).await;
         }
         let have_all_left = || self.clients.borrow().is_empty();
-        self.until(FAREWELL_MAX, have_all_left).await;
+        loop {
+            self.until(FAREWELL_MAX, have_all_left).await;
+            if !self.has_late_input.take() || Instant::now() >= end {
+                return;
+            }
+        }
     }
 
     async fn announce_stop(&self, notice: Duration) {
