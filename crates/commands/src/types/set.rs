@@ -274,7 +274,7 @@ fn sscan(call: &mut Call<'_>) -> Outcome {
     let page = set.map(|set| set.members.scan(scan.cursor, scan.count));
     let (found, next) = page.unwrap_or_default();
     let members = found.into_iter().map(|(member, _)| member);
-    scan.reply(members.filter(|it| scan.takes(it)).cloned(), next)
+    scan.reply(members.filter(|member| scan.takes(member)).cloned(), next)
 }
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Set:

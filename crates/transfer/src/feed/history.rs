@@ -63,7 +63,7 @@ impl Origin {
 /// Why a replica may have data that the cluster lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Divergence {
-    /// The cluster was created anew, or reformed.
+    /// The cluster was initialised again, or rebuilt with `reform`.
     #[error("it has followed another cluster")]
     OtherCluster,
     /// A restore or an import has deleted what it has.
