@@ -12,6 +12,8 @@ COPY .ci/tool .ci/
 RUN .ci/tool cargo-about --version
 COPY Cargo.toml Cargo.lock ./
 COPY crates crates
+COPY course course
+COPY testing testing
 # The web page shows the course.
 COPY docs/learn docs/learn
 # Keep symbols and frame pointers for `mydatastore profile`. Strip debug information, which is most of the binary.

@@ -14,7 +14,7 @@ const FORBIDDEN = [
 export default [
   js.configs.recommended,
   {
-    files: ['crates/http/page/js/**/*.js', 'crates/stages/page/*.js', 'website/stages/src/*.js'],
+    files: ['crates/http/page/js/**/*.js', 'course/stages/page/*.js', 'website/stages/src/*.js'],
     languageOptions: { globals: globals.browser },
     rules: {
       'no-restricted-properties': ['error', ...FORBIDDEN.map((property) => ({ property }))],
@@ -27,7 +27,7 @@ export default [
   },
   { files: ['website/stages/**/*.js'], languageOptions: { globals: { ASSETS: 'readonly' } } },
   {
-    files: ['website/stages/*.js', 'crates/judge/starters/**/*.js'],
+    files: ['website/stages/*.js', 'course/judge/starters/**/*.js'],
     languageOptions: { globals: globals.node },
   },
   { files: ['e2e/page/**/*.js'], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
@@ -42,7 +42,7 @@ export default [
   },
   // The student will use the parameters.
   {
-    files: ['crates/judge/starters/javascript/database.js'],
+    files: ['course/judge/starters/javascript/database.js'],
     rules: { 'no-unused-vars': ['error', { args: 'none' }] },
   },
 ]

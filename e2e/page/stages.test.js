@@ -17,7 +17,7 @@ const SITE = process.env.SITE ?? 'target/site'
 
 const inRepository = (path = '') => fileURLToPath(new URL(`../../${path}`, import.meta.url))
 const read = (path = '') => readFileSync(inRepository(path), 'utf8')
-const STARTER = read('crates/judge/starters/javascript/database.js')
+const STARTER = read('course/judge/starters/javascript/database.js')
 const PUT = 'this.values.set(request.key, request.value)'
 const LINE_OF_PUT = STARTER.split(PUT)[0].split('\n').length
 const afterPut = (code = '') => STARTER.replace(PUT, `${PUT}; ${code}`)
@@ -135,7 +135,7 @@ test('a pass survives a reload, and a file takes it to another browser and to a 
   await page.getByText('continue puts').waitFor()
 
   const input = '{"event":"start","node":1,"log":[null]}\n'
-  const runner = inRepository('crates/judge/starters/javascript/run.js')
+  const runner = inRepository('course/judge/starters/javascript/run.js')
   assert.match(
     String(execFileSync(process.execPath, [runner, file, '1'], { input })),
     /TypeError.*database\.js:11/,

@@ -25,7 +25,7 @@ const assets = {
   judge: readFileSync(judge, 'base64'),
   worker: worker.outputFiles[0].text,
   manual: read('../../docs/learn/build-your-own.md'),
-  starter: read('../../crates/judge/starters/javascript/database.js'),
+  starter: read('../../course/judge/starters/javascript/database.js'),
 }
 buildSync({
   entryPoints: ['src/main.js', 'style.css'],

@@ -2,7 +2,7 @@
 //!
 //! A node asks all members for a [`Report`] and assesses the answers against its own view of the
 //! ring. The page, `mydatastore status` and the Kubernetes operator show the resulting [`Health`].
-//! The simulator compares it with what is true (`sim/src/runs/run/health.rs`).
+//! The simulator compares it with what is true (`testing/sim/src/runs/run/health.rs`).
 //!
 //! **Invariants**
 //!

@@ -1,5 +1,5 @@
-//! Clusters and what is said about them. `sim/src/runs/run/health.rs` tests the same against real
-//! nodes.
+//! Clusters and what is said about them. `testing/sim/src/runs/run/health.rs` tests the same
+//! against real nodes.
 
 mod backlog;
 mod redis;

@@ -5,12 +5,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules of `crates/sim/src/lib.rs`, in their order.
+/// The modules of `testing/sim/src/lib.rs`, in their order.
 const GROUPS: [&str; 6] = ["random", "checks", "world", "workloads", "runs", "teaching"];
 
 #[test]
 fn no_group_of_the_simulator_imports_a_later_one() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sim/src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/sim/src");
     let library = fs::read_to_string(root.join("lib.rs")).unwrap();
     let declared = library.lines().filter_map(|line| {
         let rest = line.trim_start_matches("pub ").strip_prefix("mod ")?;
@@ -31,7 +31,8 @@ fn no_group_of_the_simulator_imports_a_later_one() {
             let source = fs::read_to_string(&file).unwrap();
             let name = file.strip_prefix(&root).unwrap().display();
             for line in forbidden_lines(&source, allowed) {
-                found += &format!("\nsim/src/{name}:{line}: may import only from {allowed:?}");
+                found +=
+                    &format!("\ntesting/sim/src/{name}:{line}: may import only from {allowed:?}");
             }
         }
     }

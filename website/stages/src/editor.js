@@ -9,7 +9,7 @@ import { classHighlighter } from '@lezer/highlight'
 import { basicSetup } from 'codemirror'
 import { syntaxError } from './source.js'
 
-/** The parameters of each member. @type {Record<keyof import('../../../crates/judge/starters/javascript/mds.js').Context, string>} */
+/** The parameters of each member. @type {Record<keyof import('../../../course/judge/starters/javascript/mds.js').Context, string>} */
 const CONTEXT = {
   id: '',
   members: '',

@@ -1,7 +1,7 @@
 // The panel with a check's progress and outcome. Whatever comes from the student's code becomes text, and never markup.
 
 import { explanation, h, plural } from '../../../crates/http/page/js/dom.js'
-import { draw } from '../../../crates/stages/page/drawing.js'
+import { draw } from '../../../course/stages/page/drawing.js'
 import { inJavaScript } from './manual.js'
 
 /**

@@ -1,6 +1,6 @@
-// Runs one check: the judge (crates/judge/src/web.rs) exchanges its lines with the JavaScript starter's library.
+// Runs one check: the judge (course/judge/src/web.rs) exchanges its lines with the JavaScript starter's library.
 
-import { Cluster } from '../../../crates/judge/starters/javascript/mds.js'
+import { Cluster } from '../../../course/judge/starters/javascript/mds.js'
 import { LoopGuard } from './loop-guard.js'
 
 /** @import { Job, News } from './judge.js' */

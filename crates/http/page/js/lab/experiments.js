@@ -1,5 +1,5 @@
 // The experiments as they are written in experiments.json, with the nodes that play in them. The same file is read by the
-// test that plays each on many seeds (crates/sim/tests/runs/experiments.rs), so it holds all that a text claims.
+// test that plays each on many seeds (testing/sim/tests/runs/experiments.rs), so it holds all that a text claims.
 
 import { parse } from './acts.js'
 

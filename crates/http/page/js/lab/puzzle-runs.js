@@ -1,4 +1,4 @@
-// The puzzles, and their recorded runs. crates/exercise/tests/puzzles writes the recordings and keeps them true.
+// The puzzles, and their recorded runs. course/exercise/tests/puzzles writes the recordings and keeps them true.
 
 import { parse } from './events.js'
 
