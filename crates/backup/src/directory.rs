@@ -11,9 +11,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::{panic, thread};
 
+use crate::format::Store;
 use bytes::Bytes;
 use mds_disk::atomic_file::{self, sync_parent};
-use mds_transfer::backup::Store;
 use mds_transfer::{Error, Result};
 
 /// A listing goes this many directories down, so that it ends in a loop of symbolic links.

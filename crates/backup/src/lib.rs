@@ -1,7 +1,8 @@
-//! The I/O of backups, around [`mds_transfer::backup`]. The command line and the node share it.
+//! Backups: their format and flows, and the I/O around them. The command line and the node use it.
 //!
 //! | Module | Content |
 //! |---|---|
+//! | [`format`](mod@format) | without I/O: the files, and writing, checking and restoring them |
 //! | `location.rs`, `directory.rs`, `s3/` | where backups are stored |
 //! | `api.rs`, `snapshots.rs` | reading a cluster through its HTTP API |
 //! | `pipeline.rs` | reading, compressing and storing at the same time |
@@ -10,16 +11,19 @@
 mod api;
 mod directory;
 pub mod follower;
+pub mod format;
 mod location;
 mod pipeline;
 #[cfg(feature = "s3")]
 mod s3;
 mod snapshots;
+#[cfg(test)]
+mod tests;
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use mds_transfer::backup::Host;
+use crate::format::Host;
 
 pub use self::api::{Api, Request, Response, attempt};
 pub use self::location::{Access, Location, Reads};

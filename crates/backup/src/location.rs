@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mds_transfer::backup::{Repository, SecretKey, Store};
+use crate::format::{Repository, SecretKey, Store};
 use mds_transfer::{Error, Result};
 use ureq::tls::TlsConfig;
 

@@ -1,8 +1,7 @@
 //! The cuts of a cluster, through a node's HTTP API.
 
 use bytes::Bytes;
-use mds_transfer::backup::Cuts;
-use mds_transfer::cut::{Cut, Query, Source, Wanted};
+use mds_transfer::cut::{Cut, Cuts, Query, Source, Wanted};
 use mds_transfer::{Error, Page, Result, wire};
 use mds_types::changes::ChangePage;
 use ureq::http::Method;

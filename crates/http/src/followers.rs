@@ -4,11 +4,12 @@ use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use mds_backup::format::all_keyspaces;
 use mds_cluster::state::Follower;
 use mds_cluster::{ClusterView, RingRequest};
 pub(super) use mds_transfer::follower::PATH;
 use mds_transfer::follower::{PROGRESS_MS_MAX, Report, Status};
-use mds_transfer::{backup, keyspace_name};
+use mds_transfer::keyspace_name;
 use mds_types::{FeatureLevel, RequestId};
 
 use super::query::Query;
@@ -42,7 +43,7 @@ fn left_out(view: &ClusterView) -> Vec<String> {
             .as_ref()
             .is_some_and(|load| load.includes(*keyspace) && !load.is_handover())
     };
-    let closed = backup::all_keyspaces().filter(is_closed);
+    let closed = all_keyspaces().filter(is_closed);
     closed
         .map(|keyspace| format!("{part}{}", keyspace_name(keyspace)))
         .collect()

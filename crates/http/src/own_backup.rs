@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use mds_transfer::backup::Listing;
+use mds_backup::format::Listing;
 use serde::Serialize;
 use tokio::sync::Mutex;
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mds_backup::follower::{Follower, Lease, Surroundings};
+use mds_backup::format::{Catalog, Continuous, SecretKey};
 use mds_backup::{Access, Api, Location, Reads, Request, Response, Unwatched};
 use mds_http::{App, BackupRoutes};
-use mds_transfer::backup::{Catalog, Continuous, SecretKey};
 use mds_transfer::{Error, Result};
 use mds_types::NodeId;
 use tokio::sync::{oneshot, watch};

@@ -6,7 +6,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use comfy_table::{ContentArrangement, Table, presets};
-use mds_transfer::backup::AHEAD_MS_MAX;
+use mds_backup::format::AHEAD_MS_MAX;
 use serde::Serialize;
 
 /// Why a command ends without its result, and with which exit code.

@@ -9,13 +9,16 @@ use mds_types::limits::VALUE_BYTES_MAX;
 use crate::value::StreamState;
 use crate::{Key, Keyspace, Kind, Piece};
 
-/// A command gets no further element once it has this many words or bytes.
+/// A command gets no further element once it has this many words.
 pub(crate) const WORDS_MAX: usize = 256;
-pub(crate) const BYTES_MAX: usize = 256 * 1024;
+/// A command gets no further element once it has this many bytes.
+pub const BYTES_MAX: usize = 256 * 1024;
 
-pub(crate) type Command = Vec<Bytes>;
+/// The words of a command.
+pub type Command = Vec<Bytes>;
 
-pub(crate) fn word(value: impl ToString) -> Bytes {
+/// A value as a word of a command.
+pub fn word(value: impl ToString) -> Bytes {
     value.to_string().into()
 }
 
@@ -28,7 +31,8 @@ fn bytes_of(pieces: &[Piece]) -> usize {
     pieces.iter().map(Piece::bytes).sum()
 }
 
-pub(crate) struct Builder {
+/// Turns the pieces of one key into commands.
+pub struct Builder {
     key: Key,
     /// The arguments of the next command.
     words: Vec<Bytes>,
@@ -57,7 +61,7 @@ impl Builder {
     /// Pages hold each member of a sorted set twice, and on the Cluster port one Paxos round cannot
     /// write two large members in that way. So a sorted set of a few large members gets one
     /// command, which keeps it in one record.
-    pub(crate) fn for_load(key: Key, keyspace: Keyspace) -> Builder {
+    pub fn for_load(key: Key, keyspace: Keyspace) -> Builder {
         let may_need_one_record = keyspace.is_none() && key.kind == Kind::SortedSet;
         Builder {
             held: may_need_one_record.then(Vec::new),
@@ -81,7 +85,7 @@ impl Builder {
     }
 
     /// Adds the commands that are complete to `out`.
-    pub(crate) fn piece(&mut self, piece: Piece, out: &mut Vec<Command>) {
+    pub fn piece(&mut self, piece: Piece, out: &mut Vec<Command>) {
         let Some(held) = &mut self.held else {
             return self.add(piece, out);
         };
@@ -151,7 +155,8 @@ impl Builder {
         self.bytes = 0;
     }
 
-    pub(crate) fn end(mut self, out: &mut Vec<Command>) {
+    /// Adds the commands that complete the key.
+    pub fn end(mut self, out: &mut Vec<Command>) {
         let large = self.held.take_if(|held| bytes_of(held) > MOVED_BYTES_MAX);
         for member in large.into_iter().flatten() {
             self.push_words(member, out);

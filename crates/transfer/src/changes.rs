@@ -14,8 +14,7 @@ use bytes::Bytes;
 use mds_types::changes::{ChangePage, PARTITIONS_MAX};
 use mds_types::{Record, planted};
 
-use crate::backup::{Cuts, Pending};
-use crate::cut::{Cut, Query};
+use crate::cut::{Cut, Cuts, Pending, Query};
 use crate::mark::{Mark, OpenKey};
 use crate::value::Text;
 use crate::{Error, Result};
@@ -27,7 +26,7 @@ const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 const QUERY_BYTES: usize = 64 * 1024;
 
 /// What takes the records of one partition, in the order of their keys.
-pub(crate) trait Visitor {
+pub trait Visitor {
     /// All records after this key follow, and not only the changed ones.
     fn begin_full_read(&mut self, after: &[u8]) -> Result<()>;
 
@@ -45,17 +44,18 @@ pub(crate) trait Visitor {
 }
 
 /// How the read of a partition has ended.
-pub(crate) enum PartitionRead {
+pub enum PartitionRead {
     /// With the mark for the next read, unless that has to be a full one.
     Complete(Option<Mark>),
     /// The keys up to a [`Mark::last_key`] have been read. Without the mark, the next read has to
     /// begin at the first key.
     Partial(Option<Mark>),
+    /// The snapshot can no longer be read.
     SnapshotLost,
 }
 
 /// Reads the partitions of one snapshot, in their order.
-pub(crate) struct ChangeReader<'a> {
+pub struct ChangeReader<'a> {
     cuts: &'a dyn Cuts,
     cut: &'a Cut,
     /// For each partition of the cut, the mark since which it is read.
@@ -66,7 +66,7 @@ pub(crate) struct ChangeReader<'a> {
     width: usize,
     open_bytes: usize,
     /// The key behind which the cut was lost. Only a planted bug uses it.
-    pub(crate) lost_at: Option<Bytes>,
+    pub lost_at: Option<Bytes>,
 }
 
 fn size_of_open(key: &OpenKey) -> usize {
@@ -74,7 +74,8 @@ fn size_of_open(key: &OpenKey) -> usize {
 }
 
 impl<'a> ChangeReader<'a> {
-    pub(crate) fn new<'m>(
+    /// A reader of a snapshot, which begins at these marks.
+    pub fn new<'m>(
         cuts: &'a dyn Cuts,
         cut: &'a Cut,
         mark_of: impl Fn(u16) -> Option<&'m Mark>,
@@ -95,11 +96,7 @@ impl<'a> ChangeReader<'a> {
     }
 
     /// Reads the partition that has this index in the cut.
-    pub(crate) fn partition(
-        &mut self,
-        index: usize,
-        visitor: &mut dyn Visitor,
-    ) -> Result<PartitionRead> {
+    pub fn partition(&mut self, index: usize, visitor: &mut dyn Visitor) -> Result<PartitionRead> {
         let after = planted!(CutsMixed => self.lost_at.take(), else None);
         self.read(index, after, Vec::new(), visitor)
     }
@@ -108,7 +105,7 @@ impl<'a> ChangeReader<'a> {
     ///
     /// The new mark has only the positions of this snapshot's members. The earlier position of
     /// another replica would hide what that had stored behind the partial mark.
-    pub(crate) fn rest(
+    pub fn rest(
         &mut self,
         index: usize,
         mark: Mark,

@@ -21,7 +21,7 @@ pub fn keyspace_name(keyspace: Keyspace) -> String {
 }
 
 /// The stored key for a client's key.
-pub(crate) fn stored_key(keyspace: Keyspace, key: &Bytes) -> Bytes {
+pub fn stored_key(keyspace: Keyspace, key: &Bytes) -> Bytes {
     keyspace.map_or_else(|| key.clone(), |database| key_in(database, key))
 }
 
@@ -140,7 +140,7 @@ fn before(start: &[u8]) -> Option<Bytes> {
 }
 
 /// As [`scan_keyspace`], for the keys that begin with a prefix.
-pub(crate) fn scan_prefix(
+pub fn scan_prefix(
     records: &dyn Records,
     (keyspace, start): (Keyspace, &Bytes),
     mut take: impl FnMut(Vec<Record>) -> Result<ControlFlow<()>>,

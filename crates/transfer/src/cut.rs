@@ -1,14 +1,15 @@
 //! The JSON bodies of the routes `/v1/cuts` and `/v1/backup`. A page of a cut has the form of
-//! [`crate::wire::encode_page`].
+//! [`crate::wire::encode_page`]. [`Cuts`] is what asks a cluster for them.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use mds_types::changes::{Change, ChangePage, Frontier};
 use mds_types::flush::FlushRecord;
 use serde::{Deserialize, Serialize};
 
 pub use crate::value::Text;
-use crate::{Keyspace, Page};
+use crate::{Keyspace, Page, Result};
 
 /// The response to `GET /v1/cuts`: what a backup needs to know besides the records.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -145,4 +146,32 @@ pub struct LastBackup {
     pub keys: u64,
     /// The bytes of all files that it needs.
     pub bytes: u64,
+}
+
+/// A request that may run while its caller goes on. Calling it waits for the result.
+pub type Pending<'a, T> = Box<dyn FnOnce() -> Result<T> + 'a>;
+
+/// The cuts of a cluster. An implementation repeats a request that was not answered.
+#[expect(clippy::missing_errors_doc, reason = "errors are the implementer's")]
+pub trait Cuts {
+    /// The cluster's identity and settings.
+    fn source(&self) -> Result<Source>;
+
+    /// Takes a cut.
+    fn take(&self, wanted: &Wanted) -> Result<Cut>;
+
+    /// A partition's records behind a key. `None` if the cut can no longer be read.
+    fn page(&self, token: &str, after: Option<Bytes>) -> Result<Option<Page>>;
+
+    /// For a cut that tracks changes, a page for each of the first queries, or `None` if the
+    /// changes are unknown. Empty if the cut can no longer be read.
+    fn changes(&self, queries: &[Query]) -> Result<Vec<Option<ChangePage>>>;
+
+    /// Starts [`Cuts::changes`]. By default the pages are read only when the result is awaited.
+    fn start_changes(&self, queries: Vec<Query>) -> Pending<'_, Vec<Option<ChangePage>>> {
+        Box::new(move || self.changes(&queries))
+    }
+
+    /// Ends a cut. If that fails, the cut ends by itself.
+    fn release(&self, id: &str);
 }

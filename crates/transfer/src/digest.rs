@@ -14,7 +14,7 @@ const REGISTERS: usize = 16_384;
 
 /// What is compared of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Summary {
+pub struct Summary {
     pub(crate) kind: &'static str,
     pub(crate) digest: u128,
     /// Those of a JSON document, which the digest leaves out.
@@ -23,7 +23,7 @@ pub(crate) struct Summary {
 }
 
 /// Summarizes one key.
-pub(crate) struct Digest {
+pub struct Digest {
     /// Hash fields that have expired by now are left out.
     now_ms: u64,
     key: Option<Key>,
@@ -33,7 +33,7 @@ pub(crate) struct Digest {
     pieces: u64,
     floats: Floats,
     /// `None` if there was no key, or nothing of it is left.
-    pub(crate) summary: Option<Summary>,
+    pub summary: Option<Summary>,
     pub(crate) has_obstacle: bool,
 }
 
@@ -52,7 +52,8 @@ fn feed(hash: &mut Xxh3Default, parts: &[&[u8]]) {
 }
 
 impl Digest {
-    pub(crate) fn new(now_ms: u64) -> Digest {
+    /// A digest of what has not expired at this time.
+    pub fn new(now_ms: u64) -> Digest {
         Digest {
             now_ms,
             key: None,

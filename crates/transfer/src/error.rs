@@ -68,16 +68,18 @@ impl From<rdb::Error> for Error {
     }
 }
 
-pub(crate) fn bad_input<T>(why: impl Into<String>) -> Result<T> {
+/// Fails with [`Error::Input`].
+pub fn bad_input<T>(why: impl Into<String>) -> Result<T> {
     Err(Error::Input(why.into()))
 }
 
-pub(crate) fn refuse<T>(why: impl Into<String>) -> Result<T> {
+/// Fails with [`Error::Refused`].
+pub fn refuse<T>(why: impl Into<String>) -> Result<T> {
     Err(Error::Refused(why.into()))
 }
 
 /// A key or a word in a message: escaped, and shortened if it is long.
-pub(crate) fn shown(bytes: &[u8]) -> String {
+pub fn shown(bytes: &[u8]) -> String {
     const BYTES_MAX: usize = 100;
     let start = &bytes[..bytes.len().min(BYTES_MAX)];
     let more = if bytes.len() > BYTES_MAX { "..." } else { "" };

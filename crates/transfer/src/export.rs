@@ -38,7 +38,8 @@ const COUNT_MAX: usize = 512;
 
 /// How the reading of a key has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Read {
+pub enum Read {
+    /// All of it has been read.
     Whole,
     /// It has expired, or was deleted meanwhile.
     Absent,
@@ -60,7 +61,8 @@ impl From<crate::Error> for Stop {
 
 type Step<T> = Result<T, Stop>;
 
-pub(crate) struct Reader<'a> {
+/// Reads stored keys in pieces.
+pub struct Reader<'a> {
     records: &'a dyn Records,
     cache: PageCache,
 }
@@ -79,7 +81,8 @@ impl<'a> Reader<'a> {
         Reader::with_cache(records, CACHE_BYTES)
     }
 
-    pub(crate) fn with_cache(records: &'a dyn Records, bytes: usize) -> Reader<'a> {
+    /// A reader that caches this many bytes of pages.
+    pub fn with_cache(records: &'a dyn Records, bytes: usize) -> Reader<'a> {
         Reader::sharing(records, PageCache::new(bytes))
     }
 
@@ -88,7 +91,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Hands a record's key to a sink, under this database and name, as it is at `now_ms`.
-    pub(crate) fn read(
+    pub fn read(
         &self,
         mut record: Record,
         (database, name): (u64, &Bytes),

@@ -31,7 +31,8 @@ impl Index {
         [start, std::slice::from_ref(&self.name), &self.arguments].concat()
     }
 
-    pub(crate) fn create(&self) -> Command {
+    /// The command that creates it.
+    pub fn create(&self) -> Command {
         self.after(&["FT.CREATE".into()])
     }
 
@@ -40,7 +41,8 @@ impl Index {
         self.after(&[LOAD.into(), "SET".into()])
     }
 
-    pub(crate) fn load_if_absent(&self) -> Command {
+    /// The command of a load that keeps another definition of this name.
+    pub fn load_if_absent(&self) -> Command {
         self.after(&[LOAD.into(), "NX".into()])
     }
 
@@ -59,12 +61,12 @@ impl Index {
     }
 
     /// Whether all keys that it covers have this prefix.
-    pub(crate) fn is_within(&self, prefix: &[u8]) -> bool {
+    pub fn is_within(&self, prefix: &[u8]) -> bool {
         self.prefixes().iter().all(|own| own.starts_with(prefix))
     }
 
     /// Whether it covers any key with this prefix.
-    pub(crate) fn overlaps(&self, prefix: &[u8]) -> bool {
+    pub fn overlaps(&self, prefix: &[u8]) -> bool {
         let overlaps = |own: &Bytes| own.starts_with(prefix) || prefix.starts_with(own);
         self.prefixes().iter().any(overlaps)
     }

@@ -1,4 +1,4 @@
-//! Import, export and backups: the formats and the flows, without I/O.
+//! Import and export: the formats and the flows, without I/O.
 //!
 //! Every reader hands keys to a [`Sink`] in pieces, so no value has to fit into memory. The caller
 //! supplies files and connections as `Read` and `Write`, and the cluster as a [`Cluster`].
@@ -17,17 +17,20 @@
 //! | [`verify`], [`cutover`], [`fence`] | comparing with the source, and the cut-over |
 //! | `changes.rs`, `mark.rs` | what has changed since an earlier snapshot |
 //! | [`feed`], [`handover`] | a Redis that follows as a replica, and promoting it |
-//! | [`backup`] | the files of backups, and writing, checking and restoring them |
+//! | [`cut`], `skipped.rs` | what `mds-backup` reads, and what a restore notes in its load |
 //! | `cluster.rs`, [`wire`] | what is asked of a node, and its encoding |
 
+// The test kit names this crate as other crates do.
+#[cfg(test)]
+extern crate self as mds_transfer;
+
 pub mod aof;
-pub mod backup;
-mod builder;
-mod changes;
+pub mod builder;
+pub mod changes;
 mod cluster;
 pub mod cut;
 pub mod cutover;
-mod digest;
+pub mod digest;
 mod error;
 pub mod export;
 pub mod feed;
@@ -41,7 +44,7 @@ mod index;
 mod indexed;
 pub mod json_lines;
 mod loader;
-mod mark;
+pub mod mark;
 mod obstacle;
 mod output;
 mod pinned;
@@ -50,6 +53,7 @@ pub mod redis;
 pub mod reread;
 pub mod rescan;
 mod session;
+mod skipped;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -57,8 +61,10 @@ mod value;
 pub mod verify;
 pub mod wire;
 
-pub use cluster::{Cluster, Keyspace, Live, Page, Records, count_prefix, keyspace_name};
-pub use error::{Error, Result};
+pub use cluster::{
+    Cluster, Keyspace, Live, Page, Records, count_prefix, keyspace_name, scan_prefix, stored_key,
+};
+pub use error::{Error, Result, bad_input, refuse, shown};
 pub use import::{Importer, Mapping, Prefixes, Rules, Survey};
 pub use index::{Index, indexes_of};
 pub use loader::Loader;
@@ -66,6 +72,7 @@ pub use obstacle::{Obstacle, Skip};
 pub use output::{Destination, Storage};
 pub use pinned::{Pinned, Pins};
 pub use session::{Checkpoint, FollowOptions, Link, Note, Plan, Scope, Session, Slots, Stage};
+pub use skipped::{Skipped, SkippedKey};
 pub use transactions::Transaction;
 pub use value::{Key, Kind, Piece, Sink};
 

@@ -153,7 +153,7 @@ impl<'a> Loader<'a> {
 
     /// Sends fewer and larger batches to databases, until one fails. It is for databases without
     /// clients, which would wait behind those batches.
-    pub(crate) fn allow_large_batches(&mut self) {
+    pub fn allow_large_batches(&mut self) {
         self.has_large_batches = true;
     }
 
@@ -199,7 +199,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Adds a command whose keys are in the slot of `key`.
-    pub(crate) fn push(&mut self, keyspace: Keyspace, key: &[u8], command: Command) -> Result<()> {
+    pub fn push(&mut self, keyspace: Keyspace, key: &[u8], command: Command) -> Result<()> {
         self.position += 1;
         self.add(self.lane_of(keyspace, key), Some(command), false)
     }
@@ -417,7 +417,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Deletes one key as [`Loader::clear_prefix`] does, without flushing.
-    pub(crate) fn clear_key(&mut self, keyspace: Keyspace, key: Bytes) -> Result<()> {
+    pub fn clear_key(&mut self, keyspace: Keyspace, key: Bytes) -> Result<()> {
         let id = self.lane_of(keyspace, &key);
         self.add(id, Some(vec!["DEL".into(), key]), true)
     }

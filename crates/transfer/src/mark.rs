@@ -16,8 +16,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::cut::Tracking;
 use crate::value::Text;
 
+/// What a reader remembers of a partition, to read only the later changes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub struct Mark {
     /// The replicas and the flushes that it holds for.
     pub(crate) tracking: Tracking,
     pub(crate) frontier: Frontier,
@@ -25,7 +26,7 @@ pub(crate) struct Mark {
     pub(crate) open: Vec<OpenKey>,
     /// If a full read was paused, the mark holds only for the keys up to this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) last_key: Option<Text>,
+    pub last_key: Option<Text>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -26,11 +26,11 @@ use mds_types::slot::slots_of;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::backup::Skipped;
 use crate::cluster::has_prefix;
 use crate::error::refuse;
 use crate::fence::Fence;
 use crate::loader::LaneId;
+use crate::skipped::Skipped;
 use crate::value::Text;
 use crate::wire::{Change, Load};
 use crate::{
@@ -129,11 +129,12 @@ pub struct Checkpoint {
 /// The keys that a restore may delete when it begins or is aborted. It leaves the others alone.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Scope {
-    pub(crate) prefix: Text,
+    /// The prefix of the keys that are loaded.
+    pub prefix: Text,
     /// The prefixes of all keys that it writes. Empty if it may write any key.
     #[serde(default)]
-    pub(crate) closed: Vec<Text>,
-    /// See [`Restore::asked`](crate::backup::Restore::asked). Older releases do not note it.
+    pub closed: Vec<Text>,
+    /// See `Restore::asked` in `mds-backup`. Older releases do not note it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<String>,
     /// The command that brings back the keys that it has deleted.
@@ -282,7 +283,7 @@ impl<'a> Session<'a> {
     }
 
     /// Refuses as [`Session::begin`] would, and changes nothing.
-    pub(crate) fn check(cluster: &dyn Cluster, plan: &Plan) -> Result<()> {
+    pub fn check(cluster: &dyn Cluster, plan: &Plan) -> Result<()> {
         if Session::to_resume(cluster, plan)?.is_some() {
             return Ok(());
         }
@@ -319,8 +320,8 @@ impl<'a> Session<'a> {
         Ok(Some(session))
     }
 
-    /// As [`Session::begin`]. See [`crate::backup::Hooks::before_deleting`].
-    pub(crate) fn begin_with(
+    /// As [`Session::begin`]. See `Hooks::before_deleting` in `mds-backup`.
+    pub fn begin_with(
         cluster: &'a dyn Cluster,
         plan: &Plan,
         before_deleting: &dyn Fn() -> Result<Option<String>>,
@@ -471,7 +472,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    pub(crate) fn note_skipped(&mut self, skipped: Skipped) -> Result<()> {
+    /// Stores the skipped keys in the note of the load.
+    pub fn note_skipped(&mut self, skipped: Skipped) -> Result<()> {
         self.note.skipped = Some(skipped);
         self.enter(self.note.stage, false)
     }

@@ -1,6 +1,6 @@
 //! The time against which a follower measures the age of its backups.
 
-use mds_transfer::backup::AHEAD_MS_MAX;
+use crate::format::AHEAD_MS_MAX;
 
 /// A clock that has jumped ahead is believed once it has stayed there for so long.
 const DOUBT_MS: u64 = 60 * 60 * 1_000;

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use mds_transfer::backup::Chain;
+use crate::format::Chain;
 use mds_transfer::follower::{PATH, PROGRESS_MS_MAX, REPORT_EVERY_MS, Report};
 use ureq::http::{Method, StatusCode};
 

@@ -72,7 +72,7 @@ impl Job {
 /// Work that needs the location's lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Upkeep {
-    /// With [`Create::quiet_ms`](mds_transfer::backup::Create::quiet_ms).
+    /// With [`Create::quiet_ms`](crate::format::Create::quiet_ms).
     Base {
         quiet_ms: u64,
     },

@@ -4,9 +4,9 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
+use crate::format::FILE_BYTES_MAX;
 use bytes::{Buf, Bytes};
 use hyper::body::Body as _;
-use mds_transfer::backup::FILE_BYTES_MAX;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };

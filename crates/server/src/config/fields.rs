@@ -491,8 +491,8 @@ impl NodeConfig {
     }
 
     /// The interval of a continuous backup, and what it keeps.
-    pub fn continuous_backup(&self) -> mds_transfer::backup::Continuous {
-        mds_transfer::backup::Continuous {
+    pub fn continuous_backup(&self) -> mds_backup::format::Continuous {
+        mds_backup::format::Continuous {
             interval_ms: self.backup_interval_ms,
             deltas_kept_ms: self.backup_keep_deltas_ms,
             periods: [

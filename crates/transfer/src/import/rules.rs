@@ -112,7 +112,7 @@ impl Rules {
     }
 
     /// The longest element of a keyspace, and the end of a sentence that says what limits it.
-    pub(crate) fn element_limit(&self, keyspace: Keyspace) -> (usize, &'static str) {
+    pub fn element_limit(&self, keyspace: Keyspace) -> (usize, &'static str) {
         let is_large = keyspace.is_some() && self.value_bytes_max >= VALUE_BYTES_MAX;
         match self.element_bytes_max.filter(|_| is_large) {
             Some(bytes @ ELEMENT_BYTES_MAX..) => (bytes, ""),
@@ -160,7 +160,7 @@ impl Rules {
     }
 
     /// The keyspace for a key. `None`: the user has not chosen it.
-    pub(crate) fn place(&self, database: u64, key: &Bytes) -> Result<Option<Keyspace>, Obstacle> {
+    pub fn place(&self, database: u64, key: &Bytes) -> Result<Option<Keyspace>, Obstacle> {
         let refuse = |kind, why: &str| {
             let (key, why) = (Some((database, key.clone())), why.to_owned());
             Err(Obstacle { kind, key, why })

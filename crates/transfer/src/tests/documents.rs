@@ -6,8 +6,6 @@ use mds_types::random::SplitMix64;
 
 use super::*;
 
-pub(super) const INDEX: &str = "FT.CREATE i ON JSON PREFIX 1 j: SCHEMA $.n AS n NUMERIC";
-
 /// RedisJSON's dump of `{"a":[1,2.0,1e30]}`.
 const DUMP: &[u8] = b"\x07\x81E\xe2R8\xdf\x91,\x03\x05\x12{\"a\":[1,2.0,1e30]}\x00\
     \x0e\x00\xaaP\xe8\xbd\xe93*\x97";

@@ -12,9 +12,8 @@ use mds_types::random::SplitMix64;
 use mds_types::slot::partition_of;
 use mds_types::{Body, Hlc, NodeId, Record, Version};
 
-use super::fake::{Fake, NOW_MS};
-use crate::backup::Cuts;
-use crate::cut::{Cut, CutPartition, Query, Source, Tracking, Wanted};
+use super::kit::{Fake, NOW_MS};
+use crate::cut::{Cut, CutPartition, Cuts, Query, Source, Tracking, Wanted};
 use crate::feed::{Abilities, Feed, Model, TransactionWriter, Written};
 use crate::{Error, Page, Pinned, Pins, Result};
 

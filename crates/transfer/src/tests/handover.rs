@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use mds_types::random::SplitMix64;
 
-use super::fake::Fake;
+use super::kit::Fake;
 use crate::handover::{Comparison, Handover, Outcome, abort};
 use crate::redis::{Connect, Connection, Replication, masters, read_command};
 use crate::{Error, Result, Session};

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use mds_backup::Reads;
-use mds_transfer::backup::Store;
+use mds_backup::format::Store;
 use mds_transfer::{Error, Result, aof};
 
 use super::progress::Metered;

@@ -4,8 +4,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use mds_backup::{COMMAND, Request, Snapshots, attempt};
-use mds_transfer::backup::Cuts;
-use mds_transfer::cut::Wanted;
+use mds_transfer::cut::{Cuts, Wanted};
 use mds_transfer::{Cluster, Error, Keyspace, Page, Pinned, Pins, Records, Result, wire};
 use mds_types::Record;
 use mds_types::database::{LIBRARIES, prefix};

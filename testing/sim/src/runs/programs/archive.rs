@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use mds_backup::format::{
+    Chain, Contents, Create, Host, Keep, Prune, Repository, Retention, Sizes, verify,
+};
 use mds_commands::is_marker;
 use mds_node::api::{Op, Outcome};
 use mds_node::snapshot::{SnapshotOp, SnapshotOutcome};
-use mds_transfer::backup::{
-    Chain, Contents, Create, Cuts, Host, Keep, Prune, Repository, Retention, Sizes, verify,
-};
-use mds_transfer::cut::{Cut, Query, Source, Wanted};
+use mds_transfer::cut::{Cut, Cuts, Query, Source, Wanted};
 use mds_transfer::{Error, Page, Records, Result};
 use mds_types::Record;
 use mds_types::changes::ChangePage;

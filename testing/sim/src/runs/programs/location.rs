@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use mds_transfer::backup::Store;
+use mds_backup::format::Store;
 use mds_transfer::{Error, Result};
 
 #[derive(Default)]

@@ -5,10 +5,10 @@
 //! The entries of these indexes are [checked later](crate::runs::progress::search).
 
 use bytes::Bytes;
+use mds_backup::format::{Contents, Create, Existing, Hooks, Restore};
 use mds_commands::Reply;
 use mds_commands::search::{CATALOG_KEY, Catalog};
 use mds_node::api::Outcome;
-use mds_transfer::backup::{Contents, Create, Existing, Hooks, Restore};
 use mds_transfer::{Error, Records, Result};
 use mds_types::Record;
 use mds_types::database::key_in;

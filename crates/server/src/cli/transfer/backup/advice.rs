@@ -2,8 +2,8 @@
 
 use std::ffi::OsString;
 
+use mds_backup::format::Refusal;
 use mds_health::shell_word;
-use mds_transfer::backup::Refusal;
 
 use crate::output::Failure;
 

@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
-use mds_backup::{COMMAND, Reads, Request, Snapshots, attempt, lower_priority, pipelined, random};
-use mds_transfer::backup::{
+use mds_backup::format::{
     AHEAD_MS_MAX, Catalog, Create, Description, Keep, Manifest, Prune, Pruned, Retention,
 };
+use mds_backup::{COMMAND, Reads, Request, Snapshots, attempt, lower_priority, pipelined, random};
 use mds_transfer::cut::LastBackup;
 use mds_transfer::{Error, Result};
 use serde_json::json;

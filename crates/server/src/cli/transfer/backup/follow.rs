@@ -3,9 +3,9 @@
 use std::sync::Mutex;
 
 use mds_backup::follower::{Follower, Lease, Surroundings};
+use mds_backup::format::{Host, time};
 use mds_backup::{Reads, random};
 use mds_transfer::Error;
-use mds_transfer::backup::{Host, time};
 use mds_transfer::follower::PATH;
 use serde_json::json;
 use ureq::http::Method;

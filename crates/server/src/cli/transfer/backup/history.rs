@@ -4,7 +4,7 @@ use std::io::Cursor;
 
 use bytes::Bytes;
 use mds_backup::Reads;
-use mds_transfer::backup::{self, Contents, Names};
+use mds_backup::format::{self, Contents, Names};
 use mds_transfer::{Error, Key, Keyspace, Piece, Result, Sink, json_lines, keyspace_name};
 use serde_json::{Value, json};
 
@@ -85,7 +85,7 @@ pub(super) fn history(args: &HistoryArgs) -> Result<(), Failure> {
         args.keyspace.database(),
     );
     let (mut rows, mut documents) = (Vec::new(), Vec::new());
-    backup::history(
+    format::history(
         &location.repository(),
         &Terminal::default(),
         args.cluster.clone(),

@@ -6,9 +6,7 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use mds_backup::Reads;
-use mds_transfer::backup::{
-    self, Catalog, Contents, Description, Listed, Listing, Names, Verified,
-};
+use mds_backup::format::{self, Catalog, Contents, Description, Listed, Listing, Names, Verified};
 use mds_transfer::{Error, Storage, json_lines, keyspace_name};
 use serde_json::json;
 
@@ -32,7 +30,7 @@ fn row(backup: &Description, is_in_future: bool) -> Vec<String> {
     };
     let age_h = now_ms().saturating_sub(backup.taken_at_ms) / 3_600_000;
     let age = match age_h {
-        _ if backup.taken_at_ms > now_ms() + backup::AHEAD_MS_MAX => local(backup.taken_at_ms),
+        _ if backup.taken_at_ms > now_ms() + format::AHEAD_MS_MAX => local(backup.taken_at_ms),
         ..2 => output::ago(backup.taken_at_ms),
         2..48 => format!("{age_h} h ago"),
         _ => format!("{} days ago", age_h / 24),
@@ -175,7 +173,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<ExitCode, Failure> {
                     gaps(&manifest.described_gaps())
                 ));
             }
-            backup::verify(
+            format::verify(
                 &Contents::open(&repository, &manifest)?,
                 &Terminal::default(),
             )?

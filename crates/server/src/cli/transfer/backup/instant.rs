@@ -4,7 +4,7 @@ use std::ffi::CStr;
 use std::path::Path;
 
 use chrono::{DateTime, Local};
-use mds_transfer::backup::{
+use mds_backup::format::{
     AHEAD_MS_MAX, Catalog, Choice, Event, EventKind, Manifest, Repository, Which, Wish, choose,
     time,
 };

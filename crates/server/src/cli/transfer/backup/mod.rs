@@ -1,4 +1,4 @@
-//! The commands of `backup`, around [`mds_backup`] and [`mds_transfer::backup`].
+//! The commands of `backup`, around [`mds_backup`].
 //!
 //! | Module | Content |
 //! |---|---|
@@ -27,8 +27,8 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use bytes::Bytes;
+use mds_backup::format::{Contents, Description};
 use mds_backup::{Location, Reads};
-use mds_transfer::backup::{Contents, Description};
 use serde_json::{Map, Value};
 
 pub(in crate::cli) use self::args::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mds_transfer::backup::{AHEAD_MS_MAX, Existing, Settings, Step};
+use mds_backup::format::{AHEAD_MS_MAX, Existing, Settings, Step};
 use mds_transfer::keyspace_name;
 use serde::Serialize;
 
@@ -191,7 +191,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use mds_transfer::backup::steps;
+    use mds_backup::format::steps;
 
     use super::*;
 

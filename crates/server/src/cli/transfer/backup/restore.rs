@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mds_backup::{Location, Reads, random};
-use mds_transfer::backup::{
+use mds_backup::format::{
     Catalog, Choice, Contents, Existing, Hooks, Manifest, Opened, Prepared, Refusal, Restore,
-    Restored, Settings, Skipped, Target, Which, Wish, all_keyspaces, choose, delta_due_ms, steps,
+    Restored, Settings, Target, Which, Wish, all_keyspaces, choose, delta_due_ms, steps,
 };
+use mds_backup::{Location, Reads, random};
 use mds_transfer::cut::Source;
 use mds_transfer::follower::Status;
-use mds_transfer::{Cluster, Error, Keyspace, Result, Session};
+use mds_transfer::{Cluster, Error, Keyspace, Result, Session, Skipped};
 use serde_json::json;
 
 use super::advice::{explained, refused, restore_with};

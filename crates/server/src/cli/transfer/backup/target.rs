@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use mds_backup::format::{Outline, Settings, all_keyspaces};
 use mds_backup::{COMMAND, Snapshots};
 use mds_health::Health;
-use mds_transfer::backup::{Cuts, Outline, Settings, all_keyspaces};
-use mds_transfer::cut::{Cut, Wanted};
+use mds_transfer::cut::{Cut, Cuts, Wanted};
 use mds_transfer::follower::{self, Status};
 use mds_transfer::{Cluster, Error, Keyspace, Result, count_prefix};
 use mds_types::FeatureLevel;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mds_transfer::backup::Host;
+use mds_backup::format::Host;
 use mds_transfer::{Error, Result};
 
 use crate::cli::transfer::node::now_ms;

@@ -13,7 +13,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use mds_backup::Location;
-use mds_transfer::backup::{Catalog, Restore, Which, Wish, choose};
+use mds_backup::format::{Catalog, Restore, Which, Wish, choose};
 use mds_transfer::follower::Status;
 use mds_transfer::{Error, Keyspace, Result, Session};
 use mds_types::backup::UPKEEP_FAILS;

@@ -1,0 +1,357 @@
+//! A continuous backup: one base, and the deltas that its creator adds to it.
+//!
+//! A chain is never resumed. A follower begins with a new base, which is an increment like any
+//! other. So a chain has one writer and needs no lock, and positions are stored only with bases.
+//!
+//! **Invariants**
+//!
+//! 1. The base with the deltas of the path equals a full read of the last snapshot.
+//! 2. The marks move on only when the delta is stored, or is empty.
+//! 3. Instants only grow, also those of failed attempts, so no name gets two contents.
+//! 4. Each delta names all times since the base in which the cluster has changed unrecorded. So a
+//!    reader can tell an outage from idleness.
+
+use mds_types::planted;
+
+use super::catalog::slack_ms;
+use super::create::lost_file;
+use super::delta::{DELTAS, Delta, DeltaWriter, Hole, name_of};
+use super::diff::{Differ, Found, Target};
+use super::events::Watch;
+use super::layers::Layers;
+use super::manifest::{Partition, gap_of, outline_of};
+use super::repository::{DATA, manifest_name};
+use super::{Host, Manifest, Repository, Sizes};
+use mds_transfer::cut::{Cut, Cuts, Source, Wanted};
+use mds_transfer::{Error, Result, bad_input};
+
+/// This many deltas are merged into one, and as many of those again.
+const MERGED_DELTAS: usize = 16;
+
+/// A chain with changes gets a successor after this time, and one without after the second.
+const BASE_EVERY_MS: u64 = 60 * 60 * 1_000;
+const IDLE_BASE_EVERY_MS: u64 = 24 * BASE_EVERY_MS;
+
+/// So often the follower checks that its manifest exists, with changes and without.
+const BASE_CHECK_EVERY_MS: u64 = 60 * 1_000;
+const IDLE_BASE_CHECK_EVERY_MS: u64 = 10 * 60 * 1_000;
+
+/// So often it also lists the location, and looks for all other files of its newest instant. It
+/// does both when a restore closes keys, because that deletes them on its word.
+const FILES_CHECK_EVERY_MS: u64 = 10 * 60 * 1_000;
+const IDLE_FILES_CHECK_EVERY_MS: u64 = 60 * 60 * 1_000;
+
+/// Without changes, the follower stores an empty delta after this time, to show that it is running.
+pub(super) const FIRST_HEARTBEAT_MS: u64 = 10_000;
+
+/// The time between further empty deltas.
+const HEARTBEAT_MS: u64 = 2 * 60 * 1_000;
+
+/// The time between the empty deltas of format 2.
+pub(super) const FORMAT_2_HEARTBEAT_MS: u64 = 10 * 60 * 1_000;
+
+/// A chain ends if the cluster's clock goes back by more than this.
+pub(super) const CLOCK_BACK_MS_MAX: u64 = 2_000;
+
+/// Beyond this number, the two holes that are closest together count as one.
+const HOLES_MAX: usize = 64;
+
+/// The state of a chain's writer.
+#[derive(Debug)]
+pub struct Chain {
+    base: Manifest,
+    sizes: Sizes,
+    /// The partitions at the last snapshot, without layers.
+    states: Vec<Partition>,
+    /// The fewest deltas from the base to the newest.
+    path: Vec<Delta>,
+    watch: Watch,
+    stored_ms: u64,
+    attempted_ms: u64,
+    /// The instant of the last snapshot that was stored, or had no changes.
+    confirmed_ms: u64,
+    base_checked_ms: u64,
+    files_checked_ms: u64,
+    /// The time after the newest delta at which an empty one is stored.
+    heartbeat_ms: u64,
+    is_stopping: bool,
+}
+
+/// Deltas that are to be merged. The chain can go on meanwhile.
+#[derive(Debug)]
+pub struct Merge {
+    base: String,
+    partition_count: u16,
+    sizes: Sizes,
+    deltas: Vec<Delta>,
+}
+
+impl Chain {
+    /// A chain without deltas, on a base that the caller has just created.
+    pub fn new(base: Manifest, sizes: Sizes) -> Chain {
+        let state = |it: &Partition| Partition {
+            layers: Vec::new(),
+            ..it.clone()
+        };
+        Chain {
+            states: base.partitions.iter().map(state).collect(),
+            path: Vec::new(),
+            watch: Watch::new(base.outline()),
+            stored_ms: base.taken_at_ms(),
+            attempted_ms: base.instant_ms(),
+            confirmed_ms: base.instant_ms(),
+            base_checked_ms: base.instant_ms(),
+            files_checked_ms: base.instant_ms(),
+            heartbeat_ms: 0,
+            is_stopping: false,
+            sizes,
+            base,
+        }
+    }
+
+    /// Its base.
+    pub fn base(&self) -> &Manifest {
+        &self.base
+    }
+
+    /// The location has every write that was acknowledged before this time.
+    pub fn stored_ms(&self) -> u64 {
+        self.stored_ms
+    }
+
+    /// Whether it is time for a new base.
+    pub fn wants_successor(&self) -> bool {
+        let is_idle = self.path.iter().all(|it| it.files.is_empty());
+        let every_ms = if is_idle {
+            IDLE_BASE_EVERY_MS
+        } else {
+            BASE_EVERY_MS
+        };
+        self.stored_ms.saturating_sub(self.base.instant_ms()) >= every_ms
+    }
+
+    /// Takes a snapshot, and stores what has changed.
+    ///
+    /// # Errors
+    /// [`Error::Input`] if the chain cannot go on, and a new base is needed. After any other error,
+    /// the next delta has these changes too.
+    pub fn step(
+        &mut self,
+        cuts: &dyn Cuts,
+        repository: &Repository<'_>,
+        host: &dyn Host,
+    ) -> Result<()> {
+        let cut = cuts.take(&Wanted {
+            tracks_changes: true,
+            ..Wanted::default()
+        })?;
+        let read = self.read(cuts, &cut, repository, host);
+        // A slow upload must not keep pins alive.
+        cuts.release(&cut.id);
+        let (source, states, writer) = read?;
+        planted!(PositionBeforeStore => self.states.clone_from(&states));
+        let gaps = cut.closed().into_iter().map(gap_of).collect();
+        let mut outline = outline_of(&states, self.attempted_ms, gaps);
+        outline.closed_prefixes.clone_from(&cut.loading_prefixes);
+        let mut watch = self.watch.clone();
+        watch.see(&outline);
+        let (base_every_ms, files_every_ms) = if !outline.gaps.is_empty() && !self.has_closed_keys()
+        {
+            (0, 0)
+        } else if writer.is_empty() {
+            (IDLE_BASE_CHECK_EVERY_MS, IDLE_FILES_CHECK_EVERY_MS)
+        } else {
+            (BASE_CHECK_EVERY_MS, FILES_CHECK_EVERY_MS)
+        };
+        if self.attempted_ms - self.base_checked_ms >= base_every_ms {
+            repository.read(&manifest_name(&self.base.id), 0..1)?;
+            self.base_checked_ms = self.attempted_ms;
+        }
+        if self.attempted_ms - self.files_checked_ms >= files_every_ms {
+            self.check_files(repository)?;
+            self.files_checked_ms = self.attempted_ms;
+        }
+        let newest = self.path.last();
+        let has_same_head = newest.is_some_and(|newest| {
+            newest.users == source.users
+                && newest.database_limits == source.bounds
+                && newest.volatile_limits == source.volatile_limits
+                && newest.outline.gaps == outline.gaps
+                && newest.outline.closed_prefixes == outline.closed_prefixes
+                && newest.outline.flushes == outline.flushes
+        });
+        let has_changed = !has_same_head || !writer.is_empty();
+        // Without changes too: if the clock has jumped, these seconds may be still to come.
+        let has_hole = self.attempted_ms - self.confirmed_ms > slack_ms(self.base.interval_ms);
+        let is_heartbeat_due = self.attempted_ms - self.last_ms() >= self.heartbeat_ms;
+        if has_changed || has_hole || is_heartbeat_due {
+            let heartbeat_ms = if has_changed || self.heartbeat_ms == 0 {
+                FIRST_HEARTBEAT_MS
+            } else {
+                HEARTBEAT_MS
+            };
+            let mut holes = newest.map_or_else(Vec::new, |newest| newest.holes.clone());
+            if has_hole {
+                add_hole(&mut holes, (self.confirmed_ms, self.attempted_ms));
+            }
+            let delta = Delta {
+                from_ms: self.last_ms(),
+                outline,
+                feature_level: source.level,
+                users: source.users,
+                database_limits: source.bounds,
+                volatile_limits: source.volatile_limits,
+                events: watch.events.clone(),
+                holes,
+                has_changes: !writer.is_empty() || newest.is_some_and(|newest| newest.has_changes),
+                next_within_ms: Some(heartbeat_ms + self.base.interval_ms),
+                is_last: self.is_stopping,
+                ..Delta::default()
+            };
+            self.path.push(writer.finish(delta)?);
+            self.heartbeat_ms = heartbeat_ms;
+        }
+        self.states = states;
+        self.watch = watch;
+        self.stored_ms = cut.at_ms;
+        self.confirmed_ms = self.attempted_ms;
+        Ok(())
+    }
+
+    /// Has the next delta stored even if it is empty, so that the chain meets its successor.
+    pub fn prepare_end(&mut self) {
+        self.heartbeat_ms = 0;
+    }
+
+    /// As [`Chain::prepare_end`], and has that delta say that the follower has stopped.
+    pub fn prepare_stop(&mut self) {
+        self.prepare_end();
+        self.is_stopping = true;
+    }
+
+    /// Whether nothing has changed for some time.
+    pub fn is_idle(&self) -> bool {
+        self.heartbeat_ms == HEARTBEAT_MS
+    }
+
+    /// Whether an import or a restore had closed any keys at its newest instant.
+    pub fn has_closed_keys(&self) -> bool {
+        let newest = self.path.last();
+        newest.is_some_and(|delta| !delta.outline.gaps.is_empty())
+    }
+
+    /// The instant of the newest delta, or else of the base.
+    pub fn last_ms(&self) -> u64 {
+        self.path
+            .last()
+            .map_or(self.base.instant_ms(), |it| it.outline.at_ms)
+    }
+
+    /// Fails if a file of the newest instant is missing. Of them it reads only the manifest.
+    fn check_files(&self, repository: &Repository<'_>) -> Result<()> {
+        repository.manifest(&self.base.id)?;
+        let stored = repository.store.list(DATA)?;
+        let mut partitions = self.base.partitions.iter();
+        if let Some(why) =
+            partitions.find_map(|partition| lost_file(repository, &stored, partition))
+        {
+            return bad_input(why);
+        }
+        let id = &self.base.id;
+        let stored = repository.store.list(&format!("{DELTAS}/{id}"))?;
+        for delta in &self.path {
+            let parts = delta.files.iter().map(|file| file.name.clone());
+            let mut names = parts.chain([name_of(id, delta.edge())]);
+            if let Some(lost) = names.find(|name| !stored.contains_key(name)) {
+                return bad_input(format!("{} is missing", repository.store.place(&lost)));
+            }
+        }
+        Ok(())
+    }
+
+    fn read<'a>(
+        &mut self,
+        cuts: &dyn Cuts,
+        cut: &Cut,
+        repository: &'a Repository<'a>,
+        host: &'a dyn Host,
+    ) -> Result<(Source, Vec<Partition>, DeltaWriter<'a>)> {
+        let (source, numbers) = (cuts.source()?, cut.partitions.iter().map(|it| it.partition));
+        if source.cluster != self.base.cluster || numbers.ne(0..self.base.partition_count()) {
+            return bad_input("the node belongs to another cluster now");
+        }
+        if self.attempted_ms.saturating_sub(cut.at_ms) > CLOCK_BACK_MS_MAX {
+            return bad_input("the cluster's clock has gone back");
+        }
+        self.attempted_ms = cut.at_ms.max(self.attempted_ms + 1);
+        let name = name_of(&self.base.id, (self.last_ms(), self.attempted_ms));
+        let mut writer = DeltaWriter::new(repository, host, name, source.level, self.sizes);
+        let mut differ = Differ::new(cuts, cut, &self.states);
+        let (mut layers, mut states) = (Layers::of_deltas(repository, &self.path), Vec::new());
+        for (index, state) in self.states.iter().enumerate() {
+            layers.enter(index as u16, &self.base.partitions[index].layers);
+            let found = differ.partition(index, state, None, &mut layers, &mut writer)?;
+            let Found::All(state) = found else {
+                let why = "a replica has lost the snapshot of a delta";
+                return Err(Error::Unavailable(why.to_owned()));
+            };
+            states.push(state);
+        }
+        Ok((source, states, writer))
+    }
+
+    /// The next merge, if one is due.
+    pub fn merge(&self) -> Option<Merge> {
+        let mut runs = self.path.chunk_by(|a, b| a.merges == b.merges);
+        Some(Merge {
+            deltas: runs.find_map(|it| it.get(..MERGED_DELTAS))?.to_vec(),
+            base: self.base.id.clone(),
+            partition_count: self.base.partition_count(),
+            sizes: self.sizes,
+        })
+    }
+
+    /// Takes the result of a [`Merge`] of this chain.
+    pub fn merged(&mut self, delta: Delta) {
+        let [from, to] = [delta.from_ms, delta.outline.at_ms]
+            .map(|ms| self.path.partition_point(|it| it.from_ms < ms));
+        self.path.splice(from..to, [delta]);
+    }
+}
+
+fn add_hole(holes: &mut Vec<Hole>, hole: Hole) {
+    holes.push(hole);
+    let closest = (1..holes.len()).min_by_key(|index| holes[*index].0 - holes[index - 1].1);
+    if let Some(index) = closest.filter(|_| holes.len() > HOLES_MAX) {
+        holes[index - 1].1 = holes.remove(index).1;
+    }
+}
+
+impl Merge {
+    /// Stores one delta that has the effect of all these. They stay, for the instants between.
+    ///
+    /// # Errors
+    /// [`Error::Input`] if one of them is damaged. Or the location has failed.
+    pub fn run(&self, repository: &Repository<'_>, host: &dyn Host) -> Result<Delta> {
+        let mut delta = self.deltas[MERGED_DELTAS - 1].clone();
+        (delta.from_ms, delta.merges) = (self.deltas[0].from_ms, delta.merges + 1);
+        // An earlier attempt may have lost only its answer.
+        match Delta::read(repository, &self.base, delta.edge()) {
+            Err(Error::Input(_)) => {}
+            stored => return stored,
+        }
+        let mut writer = DeltaWriter::new(
+            repository,
+            host,
+            name_of(&self.base, delta.edge()),
+            delta.feature_level,
+            self.sizes,
+        );
+        let mut layers = Layers::of_deltas(repository, &self.deltas);
+        for partition in 0..self.partition_count {
+            layers.enter(partition, &[]);
+            layers.for_each_entry(|key, value| writer.add(partition, key, value))?;
+        }
+        writer.finish(delta)
+    }
+}
