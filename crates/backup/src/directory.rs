@@ -11,10 +11,11 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::{panic, thread};
 
-use crate::format::Store;
 use bytes::Bytes;
 use mds_disk::atomic_file::{self, sync_parent};
 use mds_transfer::{Error, Result};
+
+use crate::format::Store;
 
 /// A listing goes this many directories down, so that it ends in a loop of symbolic links.
 const DEPTH_MAX: usize = 8;

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use crate::format::{Repository, SecretKey, Store};
 use mds_transfer::{Error, Result};
 use ureq::tls::TlsConfig;
+
+use crate::format::{Repository, SecretKey, Store};
 
 use crate::directory::Directory;
 

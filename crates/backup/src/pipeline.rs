@@ -11,11 +11,12 @@ use std::ops::Range;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{self, Scope};
 
-use crate::format::{Repository, Store};
 use bytes::Bytes;
 use mds_transfer::cut::{Cut, Cuts, Pending, Query, Source, Wanted};
 use mds_transfer::{Error, Page, Result};
 use mds_types::changes::ChangePage;
+
+use crate::format::{Repository, Store};
 
 use crate::{Location, Snapshots};
 

@@ -6,11 +6,12 @@ mod fake;
 
 use std::collections::BTreeMap;
 
-pub use self::fake::{Fake, Inner, NOW_MS};
 use bytes::Bytes;
 use mds_transfer::digest::{Digest, Summary};
 use mds_transfer::export::Export;
 use mds_transfer::*;
+
+pub use self::fake::{Fake, Inner, NOW_MS};
 
 pub const COMMANDS: &str = include_str!("../../../crates/transfer/src/tests/fixtures/commands.txt");
 pub const NEWER: &str = include_str!("../../../crates/transfer/src/tests/fixtures/newer.txt");

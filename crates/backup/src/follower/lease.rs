@@ -3,9 +3,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::format::Chain;
 use mds_transfer::follower::{PATH, PROGRESS_MS_MAX, REPORT_EVERY_MS, Report};
 use ureq::http::{Method, StatusCode};
+
+use crate::format::Chain;
 
 use super::{STOP_CHECK_EVERY, Surroundings};
 use crate::{Api, Request};

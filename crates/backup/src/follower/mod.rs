@@ -16,12 +16,13 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
-use crate::format::{
-    Chain, Continuous, Create, Delta, Host, INTERVAL_MS_DEFAULT, Prune, Retention, Sizes,
-};
 use mds_transfer::cut::Cuts;
 use mds_transfer::{Error, Result};
 use mds_types::backup::UPKEEP_FAILS;
+
+use crate::format::{
+    Chain, Continuous, Create, Delta, Host, INTERVAL_MS_DEFAULT, Prune, Retention, Sizes,
+};
 
 use self::clock::SteadyClock;
 pub use self::lease::Lease;

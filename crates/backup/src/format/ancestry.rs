@@ -11,12 +11,12 @@
 
 use std::collections::BTreeSet;
 
+use mds_transfer::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::chain::{CLOCK_BACK_MS_MAX, FIRST_HEARTBEAT_MS, FORMAT_2_HEARTBEAT_MS};
 use super::graph::Graph;
 use super::{Host, Manifest, Repository};
-use mds_transfer::{Error, Result};
 
 /// A follower may be this late with a delta, and still count as running.
 const LATE_MS_MAX: u64 = 10_000;

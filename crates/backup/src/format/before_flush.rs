@@ -8,6 +8,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use mds_transfer::{Keyspace, keyspace_name};
+
 use super::choose::Chooser;
 use super::events::{EventKind, LOST_KEYS_MIN, LOST_PART, LastFlush, Outline};
 use super::flush_guess::{FlushTimes, last_flush};
@@ -15,7 +17,6 @@ use super::flush_lookup::latest_command;
 use super::lineage::{Instant, Seen, Span};
 use super::time::utc;
 use super::wish::{Alternative, Choice, Refusal, Which};
-use mds_transfer::{Keyspace, keyspace_name};
 
 /// Flushes within this time of the latest may belong to the same accident.
 pub(super) const SERIES_MS_MAX: u64 = 24 * 60 * 60 * 1_000;

@@ -12,6 +12,7 @@
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes};
+use mds_transfer::{Error, Result, bad_input, refuse};
 use mds_types::FeatureLevel;
 use mds_types::format::{NEWER, is_rotten};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
@@ -20,7 +21,6 @@ use ring::rand::{SecureRandom, SystemRandom};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::codec::{Codec, expand};
-use mds_transfer::{Error, Result, bad_input, refuse};
 
 const MARK: &[u8] = b"MDSBAKUP";
 

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mds_transfer::{Error, Result};
 use serde::Serialize;
 
 use super::chain::FORMAT_2_HEARTBEAT_MS;
@@ -14,7 +15,6 @@ use super::graph::Graph;
 use super::lineage::{Lineage, Span};
 use super::manifest::{name_of, time_of};
 use super::{Ancestry, Host, Manifest, Repository};
-use mds_transfer::{Error, Result};
 
 /// An instant that is further ahead of the reader's clock is in the future.
 pub const AHEAD_MS_MAX: u64 = 60_000;

@@ -11,6 +11,8 @@
 //! 4. Each delta names all times since the base in which the cluster has changed unrecorded. So a
 //!    reader can tell an outage from idleness.
 
+use mds_transfer::cut::{Cut, Cuts, Source, Wanted};
+use mds_transfer::{Error, Result, bad_input};
 use mds_types::planted;
 
 use super::catalog::slack_ms;
@@ -22,8 +24,6 @@ use super::layers::Layers;
 use super::manifest::{Partition, gap_of, outline_of};
 use super::repository::{DATA, manifest_name};
 use super::{Host, Manifest, Repository, Sizes};
-use mds_transfer::cut::{Cut, Cuts, Source, Wanted};
-use mds_transfer::{Error, Result, bad_input};
 
 /// This many deltas are merged into one, and as many of those again.
 const MERGED_DELTAS: usize = 16;

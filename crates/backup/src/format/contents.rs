@@ -6,6 +6,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use mds_commands::libraries_of_dump;
+use mds_transfer::export::{Read, Reader};
+use mds_transfer::{
+    Error, Index, Keyspace, Page, Piece, Records, Result, Sink, bad_input, indexes_of,
+    keyspace_name, refuse, shown, stored_key,
+};
 use mds_types::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, prefix};
 use mds_types::limits::VALUE_BYTES_MAX;
 use mds_types::slot::partition_of;
@@ -14,11 +19,6 @@ use mds_types::{Body, Collection, FeatureLevel, Record};
 use super::data_file::Summary;
 use super::layers::Layers;
 use super::{Manifest, Repository};
-use mds_transfer::export::{Read, Reader};
-use mds_transfer::{
-    Error, Index, Keyspace, Page, Piece, Records, Result, Sink, bad_input, indexes_of,
-    keyspace_name, refuse, shown, stored_key,
-};
 
 /// Pages that are kept while a long collection is read. Only its inner pages are used again.
 const PAGE_CACHE_BYTES: usize = 256 * 1024;

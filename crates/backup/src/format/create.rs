@@ -13,6 +13,9 @@ mod progress;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use mds_transfer::cut::{Cut, Cuts, Source, Wanted};
+use mds_transfer::mark::Mark;
+use mds_transfer::{Error, Result};
 use mds_types::{FeatureLevel, planted};
 
 use self::progress::Estimate;
@@ -26,9 +29,6 @@ use super::outbox::Outbox;
 use super::repository::{DATA, UNFINISHED, Unfinished, discard, manifest_name};
 use super::scrub::scrub;
 use super::{Host, Manifest, Repository, Sizes};
-use mds_transfer::cut::{Cut, Cuts, Source, Wanted};
-use mds_transfer::mark::Mark;
-use mds_transfer::{Error, Result};
 
 /// A paused read begins again if the changes since are unknown. After this many beginnings it no
 /// longer pauses, so that it ends.

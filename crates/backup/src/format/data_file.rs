@@ -14,6 +14,8 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
+use mds_transfer::cut::Text;
+use mds_transfer::{Result, bad_input, shown};
 use mds_types::limits::RECORD_BYTES_MAX;
 use mds_types::{Body, Collection, Epoch, Record, Version};
 use xxhash_rust::xxh3::xxh3_64;
@@ -22,8 +24,6 @@ use super::block::{Blocks, FORMAT_1, FORMAT_4, format_at, take};
 use super::file_hash::FileHash;
 use super::manifest::DataFile;
 use super::{Repository, Sizes};
-use mds_transfer::cut::Text;
-use mds_transfer::{Result, bad_input, shown};
 
 /// The longest content of a block.
 const BLOCK_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;

@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mds_transfer::{Result, bad_input};
 use serde::{Deserialize, Serialize};
 
 use super::data_file::{Summary, Writer};
@@ -22,7 +23,6 @@ use super::events::{Event, Outline};
 use super::manifest::{DataFile, is_layer, time_of};
 use super::outbox::Outbox;
 use super::{FILE_BYTES_MAX, Host, Repository, Sizes};
-use mds_transfer::{Result, bad_input};
 
 pub(super) const DELTAS: &str = "deltas";
 

@@ -9,6 +9,10 @@
 use std::collections::BTreeMap;
 
 use mds_commands::{flush_marker_key, is_marker};
+use mds_transfer::Result;
+use mds_transfer::changes::{ChangeReader, PartitionRead, Visitor};
+use mds_transfer::cut::{Cut, Cuts};
+use mds_transfer::mark::Mark;
 use mds_types::changes::{absent, is_absent};
 use mds_types::database::client_key;
 use mds_types::{Record, planted};
@@ -19,10 +23,6 @@ use super::layers::Layers;
 use super::manifest::Partition;
 use super::repeats::Repeats;
 use super::tally::Tally;
-use mds_transfer::Result;
-use mds_transfer::changes::{ChangeReader, PartitionRead, Visitor};
-use mds_transfer::cut::{Cut, Cuts};
-use mds_transfer::mark::Mark;
 
 /// What takes a difference.
 pub(super) trait Target {

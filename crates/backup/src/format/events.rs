@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use mds_commands::flush_marker_key;
+use mds_transfer::cut::{Cut, Cuts, Query, Text};
+use mds_transfer::{Keyspace, Result};
 use mds_types::Hlc;
 use mds_types::changes::is_absent;
 use mds_types::flush::{FlushCommand, FlushRecord, FlushScope};
@@ -11,8 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use super::flush_guess::{FlushTimes, Flushall, complete_flushall};
 use super::manifest::{all_keyspaces, gap_of, name_of};
-use mds_transfer::cut::{Cut, Cuts, Query, Text};
-use mds_transfer::{Keyspace, Result};
 
 /// The number under which the last flush of the Cluster port stands among those of the databases.
 pub(super) const CLUSTER_PORT: u8 = 16;

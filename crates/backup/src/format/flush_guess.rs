@@ -9,6 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use mds_transfer::{Keyspace, keyspace_name};
 use mds_types::database::DATABASE_COUNT;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +19,6 @@ use super::events::{Event, EventKind, Outline};
 use super::lineage::{Instant, Seen};
 use super::time::utc;
 use super::wish::{Alternative, Refusal};
-use mds_transfer::{Keyspace, keyspace_name};
 
 /// A user may think of flushes within this time as one, whether or not they were one command.
 const TOGETHER_MS_MAX: u64 = 5_000;

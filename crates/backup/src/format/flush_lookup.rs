@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use mds_transfer::{Keyspace, keyspace_name};
 use mds_types::Hlc;
 use mds_types::flush::{FlushCommand, FlushScope};
 
@@ -18,7 +19,6 @@ use super::events::{Event, EventKind, LastFlush};
 use super::lineage::{Instant, Seen};
 use super::time::utc;
 use super::wish::{Alternative, Refusal};
-use mds_transfer::{Keyspace, keyspace_name};
 
 /// Besides the flushes that it is about, a refusal offers this many earlier ones.
 const EARLIER_OFFERS_MAX: usize = 3;

@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mds_transfer::{Error, Result, bad_input};
+
 use super::delta::{DELTAS, Delta, Edge, name_of, owner_of};
 use super::time::utc;
 use super::{Manifest, Repository, data_file};
-use mds_transfer::{Error, Result, bad_input};
 
 /// The deltas of one base.
 pub(super) struct Graph<'a> {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mds_transfer::{Error, Keyspace, Result, bad_input, stored_key};
 use mds_types::Record;
 use mds_types::slot::partition_of;
 
@@ -14,7 +15,6 @@ use super::delta::{Delta, Edge};
 use super::graph::Graph;
 use super::layers::Layers;
 use super::{Catalog, Contents, Host, Manifest, Repository, Wish};
-use mds_transfer::{Error, Keyspace, Result, bad_input, stored_key};
 
 /// Calls `visit` with the first instant of each value that a key has had, and of each deletion,
 /// until that returns false. A time in which its keyspace was closed counts as a deletion.

@@ -6,13 +6,13 @@
 use std::cmp::Ordering;
 
 use bytes::{Buf, Bytes};
+use mds_transfer::Result;
 use mds_types::Record;
 
 use super::data_file::{Entry, Reader, Summary};
 use super::delta::Delta;
 use super::manifest::DataFile;
 use super::{FILE_BYTES_MAX, Repository};
-use mds_transfer::Result;
 
 /// A merge reads all values, so it fetches those of each layer in pieces of this length.
 const MERGE_READ_AHEAD_BYTES: u64 = 512 * 1024;

@@ -15,12 +15,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mds_transfer::{Error, Result};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::repository::discard;
 use super::{Host, Store};
-use mds_transfer::{Error, Result};
 
 const LOCKS: &str = "locks";
 const LOCK_BYTES_MAX: u64 = 1024;

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, NaiveDateTime};
+use mds_transfer::cut::Text;
+use mds_transfer::mark::Mark;
+use mds_transfer::{Keyspace, Result, bad_input, keyspace_name, shown};
 use mds_types::database::DATABASE_COUNT;
 use mds_types::flush::FlushRecord;
 use mds_types::limits::SLOT_COUNT;
@@ -13,9 +16,6 @@ use super::events::Outline;
 use super::file_hash::FileHash;
 use super::tally::Tally;
 use super::{Ancestry, FILE_BYTES_MAX};
-use mds_transfer::cut::Text;
-use mds_transfer::mark::Mark;
-use mds_transfer::{Keyspace, Result, bad_input, keyspace_name, shown};
 
 /// The most layers that a reader opens for one partition.
 const LAYERS_MAX: usize = 256;

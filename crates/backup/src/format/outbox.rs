@@ -4,11 +4,11 @@
 //! **Invariant**: a file stays here until the store has confirmed it.
 
 use bytes::Bytes;
+use mds_transfer::Result;
+use mds_transfer::cut::Pending;
 
 use super::manifest::DataFile;
 use super::{Sizes, Store};
-use mds_transfer::Result;
-use mds_transfer::cut::Pending;
 
 /// A group ends at this many files, or at the length of this many full ones.
 const FILES_MAX: usize = 64;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use mds_transfer::Keyspace;
 use serde::Serialize;
 
 use super::choose::Chooser;
@@ -11,7 +12,6 @@ use super::lineage::latest;
 use super::manifest::{all_keyspaces, gap_of};
 use super::wish::{Alternative, Choice, Refusal, Which, Wish};
 use super::{Catalog, Existing, Manifest, Restore};
-use mds_transfer::Keyspace;
 
 /// What happens to one keyspace of the target.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]

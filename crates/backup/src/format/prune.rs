@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use mds_transfer::{Error, Result, refuse};
 use mds_types::planted;
 
 use super::delta::{DELTAS, owner_of};
@@ -17,7 +18,6 @@ use super::manifest::{time_of, writer_of};
 use super::repository::{DATA, manifest_name};
 use super::retention::Verdict;
 use super::{Catalog, Host, Repository, Retention};
-use mds_transfer::{Error, Result, refuse};
 
 /// The files that are deleted between two looks at the lock.
 const DELETED_AT_A_TIME: usize = 128;

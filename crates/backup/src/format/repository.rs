@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
+use mds_transfer::{Error, Result, bad_input, refuse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,6 @@ use super::delta::DELTAS;
 use super::graph::Graph;
 use super::manifest::{Partition, check_partitions, time_of};
 use super::{FILE_BYTES_MAX, Manifest, SecretKey, Store};
-use mds_transfer::{Error, Result, bad_input, refuse};
 
 const MANIFESTS: &str = "backups";
 pub(super) const DATA: &str = "data";

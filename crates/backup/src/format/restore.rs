@@ -19,13 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mds_commands::is_in_pages;
-use mds_types::database::{LIBRARIES, client_key};
-use mds_types::slot::{slot_of, tag_of_slot};
-use mds_types::{Body, Record};
-
-use super::manifest::{all_keyspaces, gap_of};
-use super::size_limits::SizeCheck;
-use super::{Contents, Host, Manifest, Names, data_file, skipped};
 use mds_transfer::builder::{BYTES_MAX, Builder, Command, word};
 use mds_transfer::cut::{Source, Text};
 use mds_transfer::export::Reader;
@@ -34,6 +27,13 @@ use mds_transfer::{
     COMMANDS_FORMAT, Cluster, Index, Key, Keyspace, Loader, Mapping, Piece, Plan, Result, Rules,
     Scope, Session, Sink, Skipped, Stage, bad_input, indexes_of, refuse,
 };
+use mds_types::database::{LIBRARIES, client_key};
+use mds_types::slot::{slot_of, tag_of_slot};
+use mds_types::{Body, Record};
+
+use super::manifest::{all_keyspaces, gap_of};
+use super::size_limits::SizeCheck;
+use super::{Contents, Host, Manifest, Names, data_file, skipped};
 
 /// Changes whenever the same backup would give other commands.
 const RESTORE_FORMAT: u32 = 1;

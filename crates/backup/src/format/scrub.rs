@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use mds_transfer::Result;
+
 use super::manifest::{DataFile, Partition};
 use super::{Repository, data_file};
-use mds_transfer::Result;
 
 const ROUND_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 

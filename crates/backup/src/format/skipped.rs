@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use mds_transfer::cut::Text;
+use mds_transfer::{Keyspace, Result, Session, Skipped, SkippedKey, scan_prefix, stored_key};
 use mds_types::database::client_key;
 
 use super::{Contents, Host};
-use mds_transfer::cut::Text;
-use mds_transfer::{Keyspace, Result, Session, Skipped, SkippedKey, scan_prefix, stored_key};
 
 /// The JSON of the names that are reported, and of those that the load's note has room for.
 const NAMES_BYTES_MAX: usize = 16 * 1024 * 1024;

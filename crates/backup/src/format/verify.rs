@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use mds_transfer::{Error, Result, bad_input, shown};
+
 use super::contents::keyspace_of;
 use super::layers::Layers;
 use super::manifest::{all_keyspaces, name_of};
 use super::{Contents, Host, data_file};
-use mds_transfer::{Error, Result, bad_input, shown};
 
 /// What a verification has found.
 #[derive(Clone, PartialEq, Eq, Default, Debug, serde::Serialize)]

@@ -1,9 +1,10 @@
 //! What a user asks of a location, and the answers: an instant, or a refusal with other wishes.
 
+use mds_transfer::Keyspace;
+
 use super::events::Outline;
 use super::manifest::name_of;
 use super::time::utc;
-use mds_transfer::Keyspace;
 
 /// Which instant is wanted.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

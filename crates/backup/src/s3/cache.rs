@@ -11,9 +11,10 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::format::{FILE_BYTES_MAX, Store};
 use bytes::Bytes;
 use mds_transfer::{Error, Result};
+
+use crate::format::{FILE_BYTES_MAX, Store};
 
 use super::{Bucket, REQUESTS_MAX};
 

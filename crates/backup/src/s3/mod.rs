@@ -19,14 +19,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::format::Store;
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use mds_transfer::{Error, Result};
+use tokio::runtime::Runtime;
+
+use crate::format::Store;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
-use tokio::runtime::Runtime;
 
 pub(crate) use self::cache::Cached;
 use self::errors::{Cause, cause, may_hide_absence, reason};

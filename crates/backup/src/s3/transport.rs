@@ -4,15 +4,16 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use crate::format::FILE_BYTES_MAX;
 use bytes::{Buf, Bytes};
+use ureq::tls::TlsConfig;
+use ureq::{Agent, SendBody};
+
+use crate::format::FILE_BYTES_MAX;
 use hyper::body::Body as _;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
-use ureq::tls::TlsConfig;
-use ureq::{Agent, SendBody};
 
 use super::{REQUESTS_MAX, errors};
 

@@ -4,11 +4,11 @@ use std::fs;
 use std::io::Cursor;
 use std::path::Path;
 
+use mds_testcluster::import;
+use mds_transfer::{Rules, json_lines};
 use mds_types::random::SplitMix64;
 
 use super::*;
-use mds_testcluster::import;
-use mds_transfer::{Rules, json_lines};
 
 pub(super) fn key(digit: &str) -> Option<SecretKey> {
     Some(SecretKey::parse(&digit.repeat(64)).unwrap())

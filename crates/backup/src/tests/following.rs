@@ -1,5 +1,6 @@
 //! Increments from listed changes, and chains of deltas.
 
+use mds_transfer::cut::Tracking;
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::flush::FlushRecord;
 use mds_types::random::SplitMix64;
@@ -9,7 +10,6 @@ use mds_types::{Epoch, Version};
 use super::creating::change;
 use super::damage::{edit, garble, key, load};
 use super::*;
-use mds_transfer::cut::Tracking;
 
 const HOUR_MS: u64 = 3_600_000;
 

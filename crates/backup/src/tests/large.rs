@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use mds_testkit::allocations::{Counting, measure};
+use mds_transfer::Records;
+use mds_transfer::cut::Tracking;
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::database::key_in;
 use mds_types::random::SplitMix64;
@@ -10,8 +12,6 @@ use mds_types::{Body, Epoch};
 
 use super::damage::edit;
 use super::*;
-use mds_transfer::Records;
-use mds_transfer::cut::Tracking;
 
 #[global_allocator]
 static COUNTING: Counting = Counting;

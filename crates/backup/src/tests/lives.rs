@@ -4,6 +4,7 @@
 //! **The rule**: a restore does exactly what was asked, or refuses.
 
 use mds_mutations::{Mutation, assert_each_noticed};
+use mds_transfer::cut::Tracking;
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::database::key_in;
 use mds_types::flush::{FlushCommand, FlushRecord};
@@ -11,7 +12,6 @@ use mds_types::random::SplitMix64;
 use mds_types::{Body, Epoch, Hlc, sweep};
 
 use super::*;
-use mds_transfer::cut::Tracking;
 
 const SECOND_MS: u64 = 1_000;
 const HOUR_MS: u64 = 3_600 * SECOND_MS;

@@ -15,16 +15,16 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use mds_commands::Reply;
-use mds_types::changes::ChangePage;
-use mds_types::slot::partition_of;
-use mds_types::{FeatureLevel, Record};
-
-use crate::format::*;
 use mds_testcluster::{
     COMMANDS, Content, Fake, NEWER, NOW_MS, aof, content, content_of, imported, long_values,
 };
 use mds_transfer::cut::{Cut, CutPartition, Cuts, Query, Source, Text, Wanted};
 use mds_transfer::{Error, Keyspace, Page, Result};
+use mds_types::changes::ChangePage;
+use mds_types::slot::partition_of;
+use mds_types::{FeatureLevel, Record};
+
+use crate::format::*;
 
 /// Twice those of the [`Fake`] that backups are restored into.
 const PARTITIONS: u16 = 8;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use mds_mutations::{Mutation, assert_each_noticed};
+use mds_transfer::Records;
+use mds_transfer::cut::Tracking;
 use mds_types::changes::{Change, Frontier, absent};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Epoch, Hlc, NodeId};
 
 use super::*;
-use mds_transfer::Records;
-use mds_transfer::cut::Tracking;
 
 /// One partition. Each replica is the list of the records that it has stored.
 #[derive(Default)]

@@ -1,11 +1,11 @@
 //! Restores into empty and serving clusters, with the faults that a cluster can show.
 
-use mds_types::random::SplitMix64;
-
-use super::*;
 use mds_testcluster::INDEX;
 use mds_transfer::wire::State;
 use mds_transfer::{Session, Stage};
+use mds_types::random::SplitMix64;
+
+use super::*;
 
 fn restore_under_faults(store: &Memory, options: &Restore, target: &Fake, seed: u64) -> Restored {
     target.lock().faults = Some(SplitMix64::new(seed));

@@ -7,11 +7,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use mds_cli::output::{self, Failure};
 use mds_sim::play::Experiment;
 use serde_json::{Value, json};
 
 use crate::config::ConfigValue;
-use crate::output::{self, Failure};
 
 /// The site's front page, which takes the place of a node's.
 const INDEX: &str = include_str!("course.html");

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use mds_cli::client::{Call, Client, Login, LoginArgs, reachable};
+use mds_cli::output::{self, Failure};
 use ureq::http::StatusCode;
 
 use super::settings;
-use crate::client::{Call, Client, Login, LoginArgs, reachable};
 use crate::config::{ConfigFlags, TlsMode};
-use crate::output::{self, Failure};
 
 /// How long the node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
+use mds_cli::output::{self, Failure};
 
 use super::Cli;
-use crate::output::{self, Failure};
 
 /// Arguments of `completion`.
 #[derive(Args, Debug)]

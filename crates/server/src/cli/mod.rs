@@ -6,52 +6,34 @@
 //! Exit codes: 0 done, 1 not found (or: another version is there, or replicas differ), 2 used
 //! wrongly, 3 unavailable, 4 the outcome of a write is unknown.
 
-mod bench;
-mod cert;
-mod cluster;
 #[cfg(feature = "simulator")]
 mod course;
-mod data;
-mod database;
-mod diagnostics;
-mod epochs;
-mod haproxy;
 mod healthcheck;
 mod help;
-mod incr;
-mod keyspace;
-mod level;
 mod manual;
-mod members;
 mod options;
-mod profile;
-mod redis;
 // The page describes the default build.
 #[cfg(test)]
 #[cfg(feature = "simulator")]
 mod reference_tests;
-mod reform;
-mod regions;
-mod replicas;
-mod ring;
 mod settings;
 #[cfg(feature = "simulator")]
 mod simulate;
-mod status;
-mod transfer;
-mod user;
-mod verify;
 
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
+use mds_cli::client::{LoginArgs, PASSWORD_VARIABLE, environment};
+use mds_cli::{
+    NodeArgs, bench, cert, cluster, data, database, diagnostics, epochs, haproxy, incr, level,
+    profile, redis, reform, replicas, ring, status, transfer, user, verify,
+};
 
-use crate::client::{LoginArgs, PASSWORD_VARIABLE, environment};
-use crate::config::ConfigFlags;
+use crate::config::{ConfigFlags, NodeConfig};
 use crate::lab::LabArgs;
 
-pub use crate::client::{Call, Client, ClientError, Reply};
-pub use crate::output::Failure;
+pub use mds_cli::client::{Call, Client, ClientError, Reply};
+pub use mds_cli::output::Failure;
 
 const LONG_ABOUT: &str = "\
 MyDataStore, a leaderless replicated key-value database.
@@ -483,31 +465,6 @@ Examples:
     Man(manual::ManArgs),
 }
 
-/// Which node to talk to, and how to print.
-#[derive(Args, Clone, Debug)]
-struct NodeArgs {
-    /// HTTP address or redis:// URL of a node, or a comma-separated list to try in order
-    #[arg(
-        long,
-        env = "MYDATASTORE_NODE",
-        hide_env_values = true,
-        default_value = "127.0.0.1:8101",
-        value_name = "HOST:PORT"
-    )]
-    node: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    login: LoginArgs,
-}
-
-impl NodeArgs {
-    fn client(&self) -> Result<Client, Failure> {
-        self.login.connect(&self.node)
-    }
-}
-
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
     let cli = match options::parse(std::env::args_os().collect()) {
@@ -534,7 +491,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Serve(flags) => {
             let effective = settings::load(&flags)?;
             if environment(PASSWORD_VARIABLE).is_some() {
-                crate::output::note(format!(
+                mds_cli::output::note(format!(
                     "{PASSWORD_VARIABLE} is a client variable and does not set a password on this \
                      node: use `mydatastore user set --new-password default`"
                 ));
@@ -584,7 +541,10 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Import(args) => return transfer::import(&args),
         Command::Export(args) => transfer::export(&args)?,
         Command::Handover(args) => transfer::handover(&args)?,
-        Command::Backup(args) => return transfer::backup::backup(&args),
+        Command::Backup(args) => {
+            let defaults = NodeConfig::default().continuous_backup();
+            return transfer::backup::backup(&args, defaults);
+        }
         Command::User(args) => user::user(&args)?,
         Command::Cert(args) => cert::cert(&args)?,
         Command::Completion(args) => manual::completion(&args)?,

@@ -48,7 +48,7 @@ fn parse_with(root: &Command, mut words: Vec<OsString>) -> Result<Cli, clap::Err
             .get_arguments()
             .any(|option| option.get_id() == "db")
         && let Ok(matches) = command.clone().try_get_matches_from(&words[1..])
-        && let Some(database) = super::keyspace::of_url(&matches)
+        && let Some(database) = mds_cli::keyspace::of_url(&matches)
     {
         words.insert(path.len(), format!("--db={database}").into());
     }

@@ -1,12 +1,12 @@
 //! `config`, and how any command that needs one gets its node configuration.
 
 use clap::Args;
+use mds_cli::client::{AUTHORITY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE};
+use mds_cli::keyspace::DB_VARIABLE;
+use mds_cli::output::{self, Failure};
 
-use super::keyspace::DB_VARIABLE;
-use crate::client::{AUTHORITY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE};
 use crate::config::{self, ConfigFlags, Effective, Origin};
 use crate::http::admin::config_fields;
-use crate::output::{self, Failure};
 
 /// Terminals as wide as this have room for all columns beside each other.
 const WIDE_COLUMNS: u16 = 140;
@@ -21,9 +21,9 @@ const CLIENT_VARIABLES: [&str; 8] = [
     PASSWORD_VARIABLE,
     USER_VARIABLE,
     crate::start::TOKEN_VARIABLE,
-    super::transfer::backup::KEEP_VARIABLE,
-    super::transfer::backup::KEY_FILE_VARIABLE,
-    super::transfer::backup::LOCATION_VARIABLE,
+    mds_cli::transfer::backup::KEEP_VARIABLE,
+    mds_cli::transfer::backup::KEY_FILE_VARIABLE,
+    mds_cli::transfer::backup::LOCATION_VARIABLE,
 ];
 
 /// Arguments of `config`.

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use mds_cli::address::with_host;
 use mds_node::api::Events;
 use mds_types::limits::{CLOCK_SKEW_US_MAX, VALUE_BYTES_MAX};
 use mds_types::{FeatureLevel, MemberInfo};
@@ -11,7 +12,7 @@ use mds_types::{FeatureLevel, MemberInfo};
 use super::units;
 use super::value::{
     Compression, ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop,
-    ProtectedMode, RingModeKind, TlsMode, with_host,
+    ProtectedMode, RingModeKind, TlsMode,
 };
 
 /// One field, as tools and people see it.

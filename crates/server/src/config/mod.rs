@@ -23,7 +23,6 @@ pub use fields::{FIELDS, Field, NodeConfig};
 pub use flags::ConfigFlags;
 pub use sources::{ConfigError, Effective, Origin, mistyped};
 pub(crate) use sources::{read_text, unquoted};
-pub(crate) use value::with_host;
 pub use value::{
     Compression, ConfigValue, EngineKind, FileMode, FsyncPolicy, LogFormat, OnRemoved, OnStop,
     ProtectedMode, RingModeKind, TlsMode,

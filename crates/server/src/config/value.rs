@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use mds_cli::address::with_host;
 use mds_node::api::Events;
 
 /// A type that a configuration field may have.
@@ -103,14 +104,6 @@ impl ConfigValue for SocketAddr {
 
     fn text(&self) -> String {
         self.to_string()
-    }
-}
-
-/// An address as `host:port`. `6379` and `:6379` stand for that port on the loopback address.
-pub(crate) fn with_host(text: &str) -> String {
-    match text.strip_prefix(':').unwrap_or(text).parse::<u16>() {
-        Ok(port) => format!("127.0.0.1:{port}"),
-        Err(_) => text.to_owned(),
     }
 }
 

@@ -3,16 +3,16 @@
 use std::path::Path;
 use std::time::Duration;
 
+use mds_cli::client::Call;
+use mds_cli::output::{self, Failure};
+use mds_cli::wait;
 use rustix::process::Signal;
 
 use super::layout::{LabDir, Settings, no_lab};
 use super::process::Process;
 use super::start::{self, Cancel};
 use super::state::{Asked, State, Supervision};
-use crate::client::Call;
 use crate::http::bodies::StatusBody;
-use crate::output::{self, Failure};
-use crate::wait;
 
 /// How long a node may take to stop in order. It promises 5 s.
 pub(super) const STOP_PATIENCE: Duration = Duration::from_secs(15);

@@ -3,13 +3,13 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use mds_cli::output::Failure;
 use mds_types::{ClusterConfig, Quorum, Quorums, Replication};
 use serde::{Deserialize, Serialize};
 
 use super::SettingArgs;
 use super::regions::Regions;
 use crate::config::{ConfigValue, EngineKind, FsyncPolicy, NodeConfig, RingModeKind};
-use crate::output::Failure;
 
 /// Nodes of a lab, at most, those that have left included: more are no use on one machine, and
 /// ports would collide.

@@ -28,12 +28,12 @@ mod state;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use mds_cli::client::{AUTHORITY_VARIABLE, LoginArgs, environment};
+use mds_cli::output::Failure;
 use mds_types::{Quorum, Replication};
 
 use self::regions::{NodeRegions, RoundTrips};
-use crate::client::{AUTHORITY_VARIABLE, LoginArgs, environment};
 use crate::config::{ConfigValue, TlsMode, units};
-use crate::output::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 #[cfg(target_os = "linux")]
 use rustix::process::pidfd_send_signal;
 
-use crate::wait;
+use mds_cli::wait;
 
 /// How long `spawn` waits for the kernel to show the command line of a new process.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(10);

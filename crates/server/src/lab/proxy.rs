@@ -18,6 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mds_cli::output::Failure;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -29,7 +30,6 @@ use super::layout::{LabDir, Settings};
 use super::regions::Regions;
 use super::sockets;
 use super::state::State;
-use crate::output::Failure;
 
 /// The most that is read from a connection at once, and the longest datagram.
 const CHUNK_BYTES_MAX: usize = 64 * 1024;

@@ -3,15 +3,16 @@
 use std::path::Path;
 use std::time::Duration;
 
+use mds_cli::client::{Client, Waiting, change_ring};
+use mds_cli::output::{self, Failure};
+use mds_cli::wait;
+
 use super::act::{self, STOP_PATIENCE};
 use super::layout::{LabDir, NODES_MAX, Settings};
 use super::start::{self, Cancel};
 use super::state::{Asked, NodeState, State, Supervision};
-use crate::client::{Client, Waiting, change_ring};
 use crate::config::RingModeKind;
 use crate::http::bodies::{RingChangeBody, StatusBody, TransitionBody};
-use crate::output::{self, Failure};
-use crate::wait;
 
 /// How long a new node may take to become a member.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(60);

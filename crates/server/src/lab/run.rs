@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use mds_cli::client::init_cluster;
+use mds_cli::output::{self, Failure};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -17,9 +19,7 @@ use super::process::{self, Process};
 use super::proxy::Proxy;
 use super::start::{self, Cancel};
 use super::state::{Asked, State, Supervision};
-use crate::client::init_cluster;
 use crate::http::bodies::{InitBody, NumberOrText, StatusBody};
-use crate::output::{self, Failure};
 
 /// Runs a lab until it is told to stop.
 pub(super) fn run(dir: &Path, asked: &SettingArgs) -> Result<(), Failure> {

@@ -9,6 +9,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use mds_cli::client::{Call, Client};
+use mds_cli::output::Failure;
 use mds_disk::atomic_file;
 use rustix::process::Signal;
 use ureq::http::{Method, StatusCode};
@@ -18,9 +20,7 @@ use mds_node::memory::LIMIT_BYTES_MIN;
 use super::layout::{LabDir, OWN_FIELDS, Settings};
 use super::process::{self, Process};
 use super::state::{Asked, State, node_arguments};
-use crate::client::{Call, Client};
 use crate::config::{ENV_CONFIG_FILE, FIELDS};
-use crate::output::Failure;
 
 /// How long a node may take from its start until it answers: it replays its log meanwhile.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);

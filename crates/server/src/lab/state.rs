@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
 
+use mds_cli::output::Failure;
 use mds_disk::atomic_file;
 use mds_types::format::NEWER;
 use rustix::process::Signal;
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::layout::{LabDir, Settings, no_lab};
 use super::process::{self, Process};
-use crate::output::Failure;
 
 /// The file's content.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -4,8 +4,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use mds_cli::output::{self, Failure};
+
 use crate::config::host_name;
-use crate::output::{self, Failure};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 

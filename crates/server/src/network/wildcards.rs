@@ -7,9 +7,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use mds_cli::output;
+
 use super::{interfaces, names};
 use crate::config::NodeConfig;
-use crate::output;
 
 /// A node does not wait longer for the addresses of its advertised name.
 const LOOKUP_PATIENCE: Duration = Duration::from_secs(2);

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use mds_cli::wait;
 use mds_storage::open_files::ClientShares;
 use tokio::sync::watch;
 
 use super::{ServeError, secrecy};
 use crate::config::Effective;
-use crate::{memory, wait};
+use crate::memory;
 
 /// A node that needs longer to start is taken to have data.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

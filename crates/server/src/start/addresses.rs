@@ -13,6 +13,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use mds_cli::address::{host_of, is_loopback};
+
 use super::translation::REDIS_PORT;
 use crate::config::{ConfigValue, Effective, NodeConfig, Origin};
 
@@ -53,17 +55,6 @@ pub(super) fn host_port(host: &str, port: u16) -> String {
         Ok(_) => format!("[{host}]:{port}"),
         Err(_) => format!("{host}:{port}"),
     }
-}
-
-/// The host of `host:port`, without brackets.
-pub(crate) fn host_of(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_matches(['[', ']'])
-}
-
-/// Whether only this machine can reach a host.
-pub(crate) fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 fn offer(effective: &mut Effective, name: &str, text: &str, from: Origin) -> Result<(), String> {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use mds_cluster::membership::{Objection, StartRefusal, Wait};
 
-use crate::output::Failure;
+use mds_cli::output::Failure;
 
 /// Why the node admits no clients. None if that is not worth a message.
 pub(super) fn about_wait(wait: &Wait, dir: &Path) -> Option<String> {

@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Command};
+use mds_cli::client::{PASSWORD_VARIABLE, first_line};
+use mds_cli::output::Failure;
 
 use super::new_cluster::NewCluster;
 use super::redis_conf::Directive;
 use super::translation::is_directive;
-use crate::client::{PASSWORD_VARIABLE, first_line};
 use crate::config::{ConfigFlags, Origin, unquoted};
-use crate::output::Failure;
 
 /// The variable that stands for `--token`.
 pub(crate) const TOKEN_VARIABLE: &str = "MYDATASTORE_TOKEN";

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::SocketAddr;
 
+use mds_cli::address::{host_of, is_loopback};
+use mds_cli::client::reachable;
 use mds_cluster::{ClusterView, MemberStage};
 use mds_runtime::users_of;
 use mds_types::{ClusterConfig, MemberInfo};
 
-use super::addresses::{host_of, host_port, is_loopback};
+use super::addresses::host_port;
 use super::translation::REDIS_PORT;
-use crate::client::reachable;
 use crate::config::{Effective, FIELDS, NodeConfig, Origin, ProtectedMode, TlsMode};
 
 /// The warning of hosts that have founded a cluster together.

@@ -4,6 +4,7 @@
 use std::future::pending;
 use std::time::Duration;
 
+use mds_cli::output;
 use mds_cluster::membership::Wanted;
 use mds_cluster::state::EventSetting;
 use mds_cluster::{ClusterView, MemberState};
@@ -17,7 +18,6 @@ use super::role::Role;
 use super::setup::ClusterSetup;
 use super::{admission, banner, home};
 use crate::config::NodeConfig;
-use crate::output;
 use crate::serve::{ClientGate, cluster_settings};
 
 /// A joining node that has not been admitted after this time logs the probable cause.

@@ -5,16 +5,16 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use std::path::Path;
 use std::time::Duration;
 
+use mds_cli::address::host_of;
+use mds_cli::output::Failure;
 use mds_cluster::membership::{self, HostReply, Introduction, StartRefusal};
 use mds_types::ClusterConfig;
 
-use super::addresses::host_of;
 use super::home::Stored;
 use super::role::Request;
 use super::{advice, home, probe};
 use crate::config::NodeConfig;
 use crate::network::names;
-use crate::output::Failure;
 
 /// How long a node waits for the names of other hosts: an empty one, and one that has data.
 const NAME_PATIENCE_EMPTY: Duration = Duration::from_secs(20);

@@ -42,14 +42,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use mds_cli::address::{host_of, is_host};
+use mds_cli::client::environment;
+use mds_cli::output;
+use mds_cli::output::Failure;
 use mds_cluster::membership::{Founding, Introduction, Probation, Wanted};
 use mds_runtime::random_bytes;
 use mds_tls::Token;
 use mds_types::ClusterConfig;
 
-pub(crate) use self::addresses::{host_of, is_loopback};
 pub(crate) use self::args::{StartArgs, TOKEN_VARIABLE, TokenArgs, wrap_directives};
-pub(crate) use self::probe::is_host;
 pub(crate) use self::translation::is_directive;
 
 use self::addresses::{Listeners, Network};
@@ -57,12 +59,10 @@ use self::home::{Membership, Stored};
 use self::launch::Launch;
 use self::new_cluster::NewCluster;
 use self::role::{Request, Role};
-use crate::client::environment;
 use crate::config::{ConfigFlags, ConfigValue, Effective, NodeConfig, Origin, TlsMode, unquoted};
 use crate::network::{interfaces, names, wildcards};
-use crate::output::Failure;
+use crate::serve;
 use crate::serve::{Exit, Startup};
-use crate::{output, serve};
 
 /// How long a name of `bind` is waited for while no name server answers.
 const BIND_NAME_PATIENCE: Duration = Duration::from_secs(120);
@@ -364,7 +364,7 @@ fn configure(
 ) -> Result<Membership, Failure> {
     let mut membership = stored.membership.clone().unwrap_or_default();
     if let Some(host) = given(&args.advertise).map(|host| host.trim_matches(['[', ']'])) {
-        if !probe::is_host(host) {
+        if !is_host(host) {
             return Err(Failure::usage(
                 "--advertise takes a host name or an IP address without a port. For a mapped \
                  port, use --peer-advertise",

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use mds_access::Secret;
 use mds_access::password::{salt_of, sha256_hex};
+use mds_cli::output;
 use mds_cluster::membership::{Introduction, Objection};
 use mds_cluster::state::EventSetting;
 use xxhash_rust::xxh3::xxh3_64;
@@ -13,7 +14,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::setup::ClusterSetup;
 use crate::backup::NodeBackup;
 use crate::config::NodeConfig;
-use crate::output;
 
 /// A backup location that does not answer within this time keeps no cluster from being founded.
 const BACKUP_PATIENCE: Duration = Duration::from_secs(5);

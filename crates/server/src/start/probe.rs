@@ -8,14 +8,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mds_cli::address::{host_of, is_host, with_host};
+use mds_cli::output::{self, Failure};
 use mds_cluster::membership::{HostAnswer, HostReply, Introduction};
 use mds_tls::{AmongNodes, Stream, Token};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::addresses::{host_of, host_port};
-use crate::config::{NodeConfig, with_host};
-use crate::output::{self, Failure};
+use super::addresses::host_port;
+use crate::config::NodeConfig;
 
 /// The time for one connection with its handshake.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,16 +44,6 @@ pub(super) fn peer_addresses(join: &str) -> Result<Vec<String>, String> {
         })
     };
     join.split(',').map(address).collect()
-}
-
-/// Whether a text is an IP address or a DNS name.
-pub(crate) fn is_host(text: &str) -> bool {
-    let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    let is_label = |label: &str| (1..64).contains(&label.len()) && label.bytes().all(is_letter);
-    match text.parse::<IpAddr>() {
-        Ok(ip) => !ip.is_unspecified(),
-        Err(_) => text.trim_end_matches('.').split('.').all(is_label),
-    }
 }
 
 /// Why a handshake has failed.

@@ -12,6 +12,8 @@
 
 use std::net::Ipv4Addr;
 
+use mds_cli::output;
+use mds_cli::output::Failure;
 use mds_disk::datadir::{self, DirLock};
 use mds_types::NodeId;
 
@@ -19,8 +21,7 @@ use super::home::Stored;
 use super::role::Request;
 use super::{home, probe};
 use crate::config::{ConfigValue, Effective, TlsMode};
-use crate::output::Failure;
-use crate::{output, serve};
+use crate::serve;
 
 /// Empties the data directory if the request is for another cluster, and the stored one is unused.
 /// Returns what the directory contains then.

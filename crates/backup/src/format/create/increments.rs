@@ -10,10 +10,11 @@
 
 use std::ops::Range;
 
+use mds_transfer::{Error, Result};
+
 use super::{Layer, Purpose, Run, start_over};
 use crate::format::layers::Layers;
 use crate::format::manifest::{Partition, bytes_of};
-use mds_transfer::{Error, Result};
 
 /// Whether a third of a partition's layers is superseded.
 fn is_worn(partition: &Partition) -> bool {

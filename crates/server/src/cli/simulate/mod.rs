@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use clap::Args;
 
-use crate::output::Failure;
+use mds_cli::output::Failure;
 
 /// Arguments of `simulate`.
 #[derive(Args, Debug)]

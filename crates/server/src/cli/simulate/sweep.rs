@@ -10,8 +10,8 @@ use mds_sweep::metrics::{self, OF_CODE};
 use mds_sweep::{Axis, Existing, Options, Plan, Point, Results, Stop};
 use serde_json::{Map, Value, json};
 
-use crate::cli::transfer::progress::Progress;
-use crate::output::{self, Failure};
+use mds_cli::output::{self, Failure};
+use mds_cli::transfer::progress::Progress;
 
 const SEEDS: usize = 10;
 
