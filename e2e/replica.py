@@ -213,6 +213,9 @@ def keep_the_last_copy(options: argparse.Namespace, stack: contextlib.ExitStack)
             sys.exit(f"FAILED: the replica has lost `{value}`")
         replica.pipeline([("REPLICAOF", "NO", "ONE"), ("REPLICAOF", "127.0.0.1", node.port)])
 
+    dump = Path(replica.pipeline([("CONFIG", "GET", "dir")])[0][1], "dump.rdb")
+    if info(replica, "replication")["master_replid"].encode() not in dump.read_bytes():
+        sys.exit("FAILED: the replica would forget its replication ID at a restart")
     node.cli("backup", "create", str(home / "backup"))
     node.stop()
     shutil.copytree(node.directory, home / "older")

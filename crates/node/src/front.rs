@@ -215,8 +215,19 @@ pub struct RdbRequest {
     pub options: RdbOptions,
     /// The stream that follows the file, if the client is a replica.
     pub link: Option<ReplicaLink>,
-    /// The replication ID that a replica has had so far, and its offset in that stream.
-    pub former_stream: Option<(String, u64)>,
+    /// What a replica has followed so far.
+    pub former_stream: Option<FormerStream>,
+}
+
+/// The stream that a replica names when it asks for a copy.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FormerStream {
+    /// Its replication ID.
+    pub id: String,
+    /// The replica's offset in it.
+    pub offset: u64,
+    /// A node that is still running has seen that link online.
+    pub has_witness: bool,
 }
 
 /// What the front-end tells the link of a replica.

@@ -39,15 +39,23 @@ const SAMPLE_KEYS: usize = 100;
 
 const STAYS_CLOSED: &str = "\nThe databases stay closed: run the same command again.";
 
-/// It follows each error that an outage of the cluster can cause.
-pub const IF_CLUSTER_IS_DOWN: &str = "
-If the cluster is down or has lost its data, the replica may have the last copy. To promote it by \
-hand, stop all nodes, and send it:
-  REPLICAOF NO ONE
-  CONFIG SET min-replicas-to-write 0
-  CONFIG REWRITE
-  SAVE
-It lacks the writes since its link ended, and about a second before that.";
+/// They make a replica a master that keeps its data, also after a restart.
+pub const PROMOTION_COMMANDS: [&str; 4] = [
+    "REPLICAOF NO ONE",
+    "CONFIG SET min-replicas-to-write 0",
+    "CONFIG REWRITE",
+    "SAVE",
+];
+
+/// The advice that follows each error that an outage of the cluster can cause.
+pub fn if_cluster_is_down() -> String {
+    format!(
+        "\nIf the cluster is down or has lost its data, the replica may have the last copy. To \
+         promote it by hand, stop all nodes and Sentinels, and send it:\n  {}\n\
+         It lacks the writes since its link ended, and about a second before that.",
+        PROMOTION_COMMANDS.join("\n  ")
+    )
+}
 
 /// Which keys are compared while the databases are closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -300,9 +308,10 @@ impl Handover<'_> {
             }
         }
         Err(Error::Unavailable(format!(
-            "{} has not caught up within {} s: see `mydatastore status`{IF_CLUSTER_IS_DOWN}",
+            "{} has not caught up within {} s: see `mydatastore status`{}",
             self.target,
-            WAIT_MS_MAX / 1_000
+            WAIT_MS_MAX / 1_000,
+            if_cluster_is_down()
         )))
     }
 
@@ -311,8 +320,8 @@ impl Handover<'_> {
             "is no replica: send it REPLICAOF with the address of a node"
         } else if !replica.is_link_up {
             &format!(
-                "has no link, or is loading its copy: see `mydatastore status`, and its \
-                 log{IF_CLUSTER_IS_DOWN}"
+                "has no link, or is loading its copy: see `mydatastore status`, and its log{}",
+                if_cluster_is_down()
             )
         } else if replica.ids[0] != id {
             "does not follow this cluster"

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mds_transfer::Error;
-use mds_transfer::handover::{Comparison, Handover, IF_CLUSTER_IS_DOWN, Outcome, abort};
+use mds_transfer::handover::{Comparison, Handover, Outcome, abort, if_cluster_is_down};
 use serde_json::{Value, json};
 
 use super::backup::terminal::catch_all_interrupts;
@@ -68,7 +68,7 @@ fn other_replicas(node: &Node) -> Result<Option<String>, Error> {
             ClientError::Unreachable(address) => format!("cannot connect to {address}"),
             other => other.to_string(),
         });
-    let reply = reply.map_err(|why| Error::Unavailable(why + IF_CLUSTER_IS_DOWN))?;
+    let reply = reply.map_err(|why| Error::Unavailable(why + &if_cluster_is_down()))?;
     let health: Value = reply.json().unwrap_or_default();
     let mut findings = health["findings"].as_array().into_iter().flatten();
     let refused = findings.find(|finding| finding["kind"] == "redis_replica_refused");
@@ -98,7 +98,7 @@ pub fn handover(args: &HandoverArgs) -> Result<(), Failure> {
     };
     let other_replicas = other_replicas(&node)?;
     let source = node.source().map_err(|error| match error {
-        Error::Unavailable(_) => error.followed_by(IF_CLUSTER_IS_DOWN),
+        Error::Unavailable(_) => error.followed_by(&if_cluster_is_down()),
         other => other,
     })?;
     let comparison = if args.verify {

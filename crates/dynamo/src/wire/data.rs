@@ -430,6 +430,9 @@ pub struct News {
     /// `ip:port` at which the sender's Sentinel port listens. Empty if it is not told.
     #[prost(string, tag = "12")]
     pub sentinel_addr: String,
+    /// The replication IDs of the links that the sender, or a node before it, has seen online.
+    #[prost(string, repeated, tag = "13")]
+    pub witnessed_links: Vec<String>,
 }
 
 /// The link of a Redis or Valkey that follows the cluster as a replica.

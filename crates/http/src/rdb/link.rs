@@ -17,7 +17,10 @@ use std::time::Duration;
 use mds_node::front::{LinkEvent, LinkReport, RdbOptions, RdbRequest};
 use mds_node::wire::ReplicaLink;
 use mds_runtime::RdbCall;
-use mds_transfer::feed::{Abilities, Feed, History, PING, Progress, SILENCE_MS_MAX, Written};
+use mds_transfer::feed::{
+    Abilities, Feed, Followed, History, PING, Progress, SILENCE_MS_MAX, Written,
+};
+use mds_transfer::handover::PROMOTION_COMMANDS;
 use mds_transfer::rdb::{Layout, Streamed, Writer};
 use mds_transfer::{Destination, Error, Result};
 use mds_types::database::DATABASE_COUNT;
@@ -88,12 +91,17 @@ struct State {
 /// Refuses a replica whose data must stay, or which has just failed to load a copy.
 fn admit(app: &App, history: History, request: &RdbRequest, replica: &str) -> Result<()> {
     let here = origin_of(&app.database.view());
-    if let Some((id, offset)) = &request.former_stream
-        && let Some(divergence) = history.divergence(here, id, *offset)
-    {
+    let followed = request.former_stream.as_ref().map(|stream| Followed {
+        id: &stream.id,
+        offset: stream.offset,
+        has_witness: stream.has_witness,
+    });
+    if let Some(divergence) = followed.and_then(|followed| history.divergence(here, followed)) {
         let why = format!(
             "the replica may have the last copy of its data, because {divergence}. To keep that \
-             data, send it REPLICAOF NO ONE. To discard it, then send it REPLICAOF again"
+             data, stop its Sentinels, and send it {}. To discard it, send it REPLICAOF NO ONE, \
+             and then REPLICAOF again",
+            PROMOTION_COMMANDS.join("; ")
         );
         app.replica_link.on_refusal(replica, &why);
         return Err(Error::Refused(why));
@@ -176,8 +184,13 @@ pub(super) async fn serve(
     }
 }
 
-fn copy_writer<F: Destination>(destination: F, abilities: Abilities) -> Writer<F> {
+fn copy_writer<F: Destination>(
+    destination: F,
+    abilities: Abilities,
+    link: &ReplicaLink,
+) -> Writer<F> {
     let mut writer = Writer::new(destination, abilities.dialect());
+    writer.name_stream(&link.id, link.offset);
     // After a `SELECT` that fails, a replica would write into the wrong database.
     writer.require_database(u64::from(DATABASE_COUNT) - 1);
     writer
@@ -230,7 +243,7 @@ impl Link {
     async fn record_offset(&self) {
         let offset = self.state().progress.offset();
         self.history
-            .update(|history| history.before_sending(offset))
+            .update(|history| history.before_sending(&self.described.id, offset))
             .await;
     }
 
@@ -279,8 +292,9 @@ impl Link {
         abilities.has_modules &= !self.state().may_lack_modules;
         abilities.has_multi_key_delete = options.is_server();
         let snapshots = snapshots.clone();
+        let link = self.described.clone();
         let measured = file::measure(&self.pieces, move || {
-            let mut writer = copy_writer(Layout::default(), abilities);
+            let mut writer = copy_writer(Layout::default(), abilities, &link);
             let feed = Feed::copy(
                 &*snapshots,
                 snapshots.partition_count,
@@ -300,8 +314,9 @@ impl Link {
         let patience = Duration::from_millis(SILENCE_MS_MAX)
             + SECOND_PASS_FACTOR * self.began.elapsed()
             + Duration::from_nanos(bytes.saturating_mul(LOADING_NS_PER_BYTE));
+        let link = self.described.clone();
         let sent = file::send(&self.pieces, layout, move |file| {
-            let mut writer = copy_writer(file, abilities);
+            let mut writer = copy_writer(file, abilities, &link);
             feed.write_copy(&*snapshots, &mut writer)?;
             Streamed::finish(writer).map(|()| feed)
         });

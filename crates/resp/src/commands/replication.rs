@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use mds_commands::{Args, Handler, Reply, Spec};
-use mds_node::front::{LinkEvent, RdbRequest};
+use mds_node::front::{FormerStream, LinkEvent, RdbRequest};
 use mds_node::wire::ReplicaLink;
 
 use super::{Action, Call, Planned, SYNTAX_ERROR, acl, host_and_port, info, ok, reply, shown};
@@ -129,8 +129,13 @@ pub(super) fn psync(call: &mut Call<'_>) -> Planned {
         ..ReplicaLink::default()
     });
     acl::audit(call, "PSYNC");
-    // `PSYNC` names the first byte that the replica lacks.
-    let former_stream = Some((shown(call.arg(1)), own_offset.saturating_sub(1)));
+    let former_id = shown(call.arg(1));
+    let former_stream = Some(FormerStream {
+        has_witness: call.shared.replica_links.witnessed.contains(&former_id),
+        id: former_id,
+        // `PSYNC` names the first byte that the replica lacks.
+        offset: own_offset.saturating_sub(1),
+    });
     Ok(Action::SendRdb(Box::new(RdbRequest {
         options,
         link,

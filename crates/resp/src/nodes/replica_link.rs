@@ -37,6 +37,9 @@ const QUESTIONS_MAX: usize = 16 * 1024;
 /// latest news.
 const UNREACHED_BYTES: u64 = 1 << 40;
 
+/// The latest links that are remembered as witnessed.
+const WITNESSED_LINKS_MAX: usize = 64;
+
 /// The link as one reply shows it.
 #[derive(Debug, Default)]
 pub(crate) struct LinkView {
@@ -77,9 +80,27 @@ pub(crate) struct ReplicaLinks {
     waiting: VecDeque<Waiting>,
     pub(crate) events: Vec<(u64, LinkEvent)>,
     pub(crate) refused: RefusedReplicas,
+    /// The IDs of links that were online. Only running nodes pass them on, so the cluster cannot
+    /// have been set back to older directories since.
+    pub(crate) witnessed: VecDeque<String>,
 }
 
 impl ReplicaLinks {
+    fn witness(&mut self, id: &String) {
+        if !self.witnessed.contains(id) {
+            self.witnessed.truncate(WITNESSED_LINKS_MAX - 1);
+            self.witnessed.push_front(id.clone());
+        }
+    }
+
+    /// `from` is `None` for this node.
+    fn note_latest(&mut self, from: Option<NodeId>, link: &ReplicaLink) {
+        if link.is_online {
+            self.witness(&link.id);
+        }
+        self.latest.insert(from, link.clone());
+    }
+
     /// The link of the replica that is connected.
     pub(crate) fn current(&self, core: &dyn Submit) -> Option<&ReplicaLink> {
         let mut links = self.latest.iter();
@@ -185,7 +206,7 @@ impl RespFront {
         let questions = &mut own.questions;
         let answered = questions.partition_point(|(wanted, _)| *wanted <= report.answered);
         let answers = Vec::from_iter(questions.drain(..answered).map(|(_, question)| question));
-        links.latest.insert(None, report.link.clone());
+        links.note_latest(None, &report.link);
         self.answer_offsets(&report.link, &answers);
         self.shared.peers.outgoing.push(News {
             replica_link: Some(report.link),
@@ -199,8 +220,11 @@ impl RespFront {
         if let Some(question) = news.offset_question {
             links.take_question(question);
         }
+        for id in news.witnessed_links.iter().rev() {
+            links.witness(id);
+        }
         if let Some(link) = &news.replica_link {
-            links.latest.insert(Some(from), link.clone());
+            links.note_latest(Some(from), link);
             self.answer_offsets(link, &news.offset_answers);
         } else if news.begins
             && let Some(link) = links.latest.get_mut(&Some(from))

@@ -125,6 +125,7 @@ impl Shared {
             scripts,
             pause: self.pause.news(self.latest_ns),
             replica_link: self.replica_links.own_news().replica_link,
+            witnessed_links: self.replica_links.witnessed.clone().into(),
             ..self.failover.all_news()
         }];
         let of = |kind| self.subscriptions.names(kind).map(move |name| (kind, name));

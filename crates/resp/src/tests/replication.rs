@@ -202,3 +202,35 @@ fn sentinels_and_refused_replicas_are_reported_while_they_are_there() {
     };
     assert_eq!(client.front.redis_servers(later), RedisServers::default());
 }
+
+#[test]
+fn a_link_that_was_online_has_witnesses_for_as_long_as_any_node_runs() {
+    let has_witness = |mut client: Client| {
+        client
+            .front
+            .on_endpoint(CONN, Endpoint::Unix("socket".into()));
+        client.text("PSYNC old 500");
+        let (_, request) = client.front.take_rdb_requests().pop().unwrap();
+        request.former_stream.unwrap().has_witness
+    };
+    for is_online in [false, true] {
+        let link = ReplicaLink {
+            id: "old".to_owned(),
+            is_online,
+            has_ended: true,
+            ..ReplicaLink::default()
+        };
+        let news = News {
+            replica_link: Some(link),
+            ..News::default()
+        };
+        let mut running = Client::single();
+        running.front.on_news(NodeId(2), news);
+        let mut restarted = Client::single();
+        for news in running.front.all_news() {
+            restarted.front.on_news(NodeId(3), news);
+        }
+        assert_eq!(has_witness(running), is_online);
+        assert_eq!(has_witness(restarted), is_online);
+    }
+}

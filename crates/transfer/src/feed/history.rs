@@ -5,12 +5,15 @@
 //!
 //! **Invariants**
 //!
-//! 1. A replica gets no copy if it has followed another cluster, this one before a load replaced a
-//!    database, or this node beyond the history in its directory.
-//! 2. A node's offsets ascend over all its links, and are in its history before they are sent. So a
+//! 1. A replica with the ID of a link gets a copy only on evidence that the cluster has what that
+//!    link has sent. For the link's own node, that is its history. Any other node needs a witness:
+//!    a process that has run since the link was online, and so has not been set back.
+//! 2. It gets none if it has followed this cluster before a load replaced a database.
+//! 3. A node's offsets ascend over all its links, and are in its history before they are sent. So a
 //!    crash never looks like an older copy of the directory.
-//! 3. Any other ID gets a copy. `REPLICAOF NO ONE` draws such an ID, and is the user's consent.
+//! 4. Any other ID gets a copy. `REPLICAOF NO ONE` draws such an ID, and is the user's consent.
 
+use bytes::{Buf, BufMut};
 use mds_types::{ClusterId, Epoch, NodeId};
 
 /// It begins the replication ID of a link, and ends with the number of the format.
@@ -21,6 +24,9 @@ const MAGIC: [u8; 4] = *b"mdr1";
 
 /// Offsets are recorded this far ahead, so that most pings need no write. A transaction is longer.
 const RESERVED_BYTES: u64 = 240;
+
+/// The links in a history, at most. Its stored form fits into one sector.
+const LINKS_MAX: usize = 24;
 
 /// Where and when a link has begun. The IDs are shortened to fit into a replication ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,6 +66,11 @@ impl Origin {
     }
 }
 
+/// What tells the links of one node apart: the epoch and the random digits of their IDs.
+fn link_number(replication_id: &str) -> Option<u64> {
+    u64::from_str_radix(replication_id.get(ID_PREFIX.len() + 16..)?, 16).ok()
+}
+
 /// Why a replica may have data that the cluster lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Divergence {
@@ -72,13 +83,38 @@ pub enum Divergence {
     /// The data directory has been set back.
     #[error("it has followed a later state than this node's data directory has")]
     RolledBack,
+    /// Only the node that had the link can tell whether the directories have been set back.
+    #[error(
+        "all nodes have restarted since its link, and only the node that had that link can tell \
+         whether the cluster is still as recent"
+    )]
+    NoWitness,
+}
+
+/// The stream that a replica has followed so far.
+#[derive(Clone, Copy, Debug)]
+pub struct Followed<'a> {
+    /// Its replication ID.
+    pub id: &'a str,
+    /// The replica's offset in it.
+    pub offset: u64,
+    /// A node that is still running has seen that link online.
+    pub has_witness: bool,
+}
+
+/// A link of this node.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+struct Sent {
+    link: u64,
+    /// It has sent no higher offset.
+    offset_max: u64,
 }
 
 /// What a node remembers for the replicas that may return.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct History {
-    /// No link of this node has sent a higher offset.
-    offset_max: u64,
+    /// The latest is first.
+    links: [Sent; LINKS_MAX],
     /// The cluster and the last epoch of the latest load that has replaced a database.
     replaced_cluster: u32,
     replaced_epoch: u64,
@@ -86,28 +122,38 @@ pub struct History {
 
 impl History {
     /// Compares a replica's stream so far with the link that would begin `here`.
-    pub fn divergence(self, here: Origin, replication_id: &str, offset: u64) -> Option<Divergence> {
-        let former = Origin::parse(replication_id)?;
+    pub fn divergence(self, here: Origin, followed: Followed<'_>) -> Option<Divergence> {
+        let former = Origin::parse(followed.id)?;
+        let link = link_number(followed.id)?;
+        let covers = |sent: &Sent| sent.link == link && followed.offset <= sent.offset_max;
         if former.cluster != here.cluster {
             Some(Divergence::OtherCluster)
         } else if former.cluster == self.replaced_cluster && former.epoch < self.replaced_epoch {
             Some(Divergence::Replaced)
-        } else if former.node == here.node && offset > self.offset_max {
-            Some(Divergence::RolledBack)
+        } else if former.node == here.node {
+            (!self.links.iter().any(covers)).then_some(Divergence::RolledBack)
         } else {
-            None
+            (!followed.has_witness).then_some(Divergence::NoWitness)
         }
     }
 
     /// The lowest offset at which a new link may begin.
     pub fn next_offset(self) -> u64 {
-        self.offset_max.saturating_add(1)
+        self.links[0].offset_max.saturating_add(1)
     }
 
-    /// A link is going to send its stream up to this offset.
-    pub fn before_sending(&mut self, offset: u64) {
-        if offset > self.offset_max {
-            self.offset_max = offset.saturating_add(RESERVED_BYTES);
+    /// The link with this ID is going to send its stream up to this offset.
+    pub fn before_sending(&mut self, replication_id: &str, offset: u64) {
+        let link = link_number(replication_id).unwrap_or_default();
+        if self.links[0].link != link {
+            self.links.rotate_right(1);
+            self.links[0] = Sent {
+                link,
+                offset_max: 0,
+            };
+        }
+        if offset > self.links[0].offset_max {
+            self.links[0].offset_max = offset.saturating_add(RESERVED_BYTES);
         }
     }
 
@@ -119,25 +165,30 @@ impl History {
 
     /// Its stored form, which always has the same length.
     pub fn encode(self) -> Vec<u8> {
-        [
-            &MAGIC[..],
-            &self.offset_max.to_le_bytes(),
-            &self.replaced_cluster.to_le_bytes(),
-            &self.replaced_epoch.to_le_bytes(),
-        ]
-        .concat()
+        let mut bytes = MAGIC.to_vec();
+        bytes.put_u32_le(self.replaced_cluster);
+        bytes.put_u64_le(self.replaced_epoch);
+        for sent in self.links {
+            bytes.put_u64_le(sent.link);
+            bytes.put_u64_le(sent.offset_max);
+        }
+        bytes
     }
 
     /// `None` if the bytes have another form.
     pub fn decode(bytes: &[u8]) -> Option<History> {
-        let (offset, rest) = bytes.strip_prefix(&MAGIC)?.split_first_chunk()?;
-        let (cluster, epoch) = rest.split_first_chunk()?;
-        Some(History {
+        let mut rest = bytes.strip_prefix(&MAGIC)?;
+        let mut history = History {
+            replaced_cluster: rest.try_get_u32_le().ok()?,
+            replaced_epoch: rest.try_get_u64_le().ok()?,
+            ..History::default()
+        };
+        for sent in &mut history.links {
+            sent.link = rest.try_get_u64_le().ok()?;
             // Redis' offsets are signed.
-            offset_max: i64::from_le_bytes(*offset).try_into().ok()?,
-            replaced_cluster: u32::from_le_bytes(*cluster),
-            replaced_epoch: u64::from_le_bytes(epoch.try_into().ok()?),
-        })
+            sent.offset_max = rest.try_get_i64_le().ok()?.try_into().ok()?;
+        }
+        rest.is_empty().then_some(history)
     }
 }
 
@@ -150,13 +201,25 @@ mod tests {
         Origin::new(ClusterId(cluster), NodeId(node), Epoch(epoch))
     }
 
+    fn id_of(origin: Origin, digit: &str) -> String {
+        origin.replication_id(&digit.repeat(40))
+    }
+
+    fn judge(history: History, id: &str, offset: u64, has_witness: bool) -> Option<Divergence> {
+        let stored = History::decode(&history.encode()).unwrap();
+        let followed = Followed {
+            id,
+            offset,
+            has_witness,
+        };
+        stored.divergence(origin(1, 1, 9), followed)
+    }
+
     #[test]
     fn only_a_replica_that_may_have_other_data_is_refused() {
-        let here = origin(1, 1, 9);
         let mut history = History::default();
-        history.before_sending(1_000);
+        history.before_sending(&id_of(origin(1, 1, 5), "f"), 1_000);
         history.on_replacement(origin(1, 1, 5));
-        let history = History::decode(&history.encode()).unwrap();
         for (former, offset, expected) in [
             (origin(1, 1, 5), 1_000, None),
             (origin(1, 2, 5), 9_000, None),
@@ -168,13 +231,35 @@ mod tests {
                 Some(Divergence::RolledBack),
             ),
         ] {
-            let id = former.replication_id(&"f".repeat(40));
+            let id = id_of(former, "f");
             assert_eq!(id.len(), 40);
-            assert_eq!(history.divergence(here, &id, offset), expected);
+            assert_eq!(judge(history, &id, offset, true), expected);
         }
         for id in ["?", ID_PREFIX, &"a".repeat(40)] {
-            assert_eq!(history.divergence(here, id, 9_000), None);
+            assert_eq!(judge(history, id, 9_000, false), None);
         }
+        assert!(history.encode().len() <= 512);
+    }
+
+    #[test]
+    fn a_later_link_does_not_vouch_for_an_earlier_one() {
+        let [first, second, lost] = ["a", "b", "c"].map(|digit| id_of(origin(1, 1, 5), digit));
+        let mut history = History::default();
+        history.before_sending(&first, 1_000);
+        history.before_sending(&second, 90_000);
+        assert!(history.next_offset() > 90_000);
+        assert_eq!(judge(history, &first, 1_000, false), None);
+        for id in [first, lost] {
+            let verdict = judge(history, &id, 9_000, false);
+            assert_eq!(verdict, Some(Divergence::RolledBack));
+        }
+    }
+
+    #[test]
+    fn the_link_of_another_node_needs_a_witness() {
+        let id = id_of(origin(1, 2, 5), "f");
+        let verdict = judge(History::default(), &id, 1_000, false);
+        assert_eq!(verdict, Some(Divergence::NoWitness));
     }
 
     #[test]

@@ -41,7 +41,7 @@ use mds_types::slot::partition_of;
 
 pub use self::abilities::Abilities;
 use self::abilities::Checked;
-pub use self::history::{Divergence, History, Origin};
+pub use self::history::{Divergence, Followed, History, Origin};
 use self::keys::{ChangedKeys, database_of_key};
 pub use self::model::Model;
 pub use self::progress::{Progress, SILENCE_MS_MAX};

@@ -203,6 +203,20 @@ impl<F: Destination> Writer<F> {
         }
     }
 
+    /// Names the replication stream that continues the file. A replica keeps the file as its dump,
+    /// and reports this stream when it restarts from it.
+    pub fn name_stream(&mut self, replication_id: &str, offset: u64) {
+        for (name, value) in [
+            ("repl-stream-db", "0"),
+            ("repl-id", replication_id),
+            ("repl-offset", &offset.to_string()),
+        ] {
+            self.out.buffer.push(code::AUXILIARY);
+            put_string(&mut self.out.buffer, name.as_bytes());
+            put_string(&mut self.out.buffer, value.as_bytes());
+        }
+    }
+
     /// Makes the file name a database, even without keys. A server that has fewer refuses it.
     pub fn require_database(&mut self, database: u64) {
         if self.database.replace(database) != Some(database) {
