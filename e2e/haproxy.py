@@ -93,6 +93,18 @@ def count_slowly(client: Client, key: str) -> int:
     return answered
 
 
+def count_without_sending(client: Client, key: str) -> int:
+    """As `count_until_closed`, for a client that needs 2 s for the replies to its only pipeline."""
+    answered = 0
+    with contextlib.closing(client), contextlib.suppress(ConnectionError):
+        client.send([("INCR", key), ("GET", "padding")] * 40)
+        while True:
+            answered = client.reply()
+            client.reply()
+            time.sleep(0.05)
+    return answered
+
+
 def unanswered_writes(stop: Callable[[], None]) -> int:
     """Stops db1 under load. Returns the number of writes that were applied but not answered."""
     depths = {f"count-{number}": depth for number, depth in enumerate([1, 16] * 4)}
@@ -100,12 +112,15 @@ def unanswered_writes(stop: Callable[[], None]) -> int:
     slow_client = Client(6379, host="db1")
     slow_client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32_000)
     slow_client.pipeline([("SET", "padding", "x" * 30_000)])
-    with ThreadPoolExecutor(len(depths) + 1) as pool:
+    silent_client = connect_to_first()
+    silent_client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32_000)
+    with ThreadPoolExecutor(len(depths) + 2) as pool:
+        silent_count = pool.submit(count_without_sending, silent_client, "silent")
         slow_count = pool.submit(count_slowly, slow_client, "slow")
         counts = pool.map(count_until_closed, clients, depths, depths.values())
         stop()
-        answered = sum(counts) + slow_count.result()
-    stored = Client(6379, host="db2").pipeline([("INCRBY", key, 0) for key in [*depths, "slow"]])
+        answered = sum(counts) + slow_count.result() + silent_count.result()
+    stored = Client(6379, host="db2").pipeline([("INCRBY", key, 0) for key in [*depths, "slow", "silent"]])
     return sum(map(int, stored)) - answered
 
 

@@ -40,6 +40,7 @@ use super::io_threads::Party;
 use super::protection::PROTECTED;
 use super::script_threads::Work;
 use super::socket::{Socket, read_bytes_max};
+use super::stop::Delivery;
 use crate::listener::{Listener, Service};
 use crate::shared_socket::SharedSocket;
 
@@ -79,6 +80,7 @@ pub(super) struct Client {
     is_input_closed: Cell<bool>,
     /// Dropping it tells the task of the client's login that the client has probably left.
     login: Cell<Option<oneshot::Sender<()>>>,
+    pub(super) delivery: Delivery,
     /// Its link, if it is a replica.
     pub(super) link: OnceCell<mpsc::Sender<LinkEvent>>,
 }
@@ -139,7 +141,12 @@ impl Client {
             Socket::Remote(_) => front.take_unencoded(conn).map(Piece::Unencoded),
         };
         let piece = unencoded.or_else(|| front.take_output(conn).map(Piece::Bytes));
-        piece.map(|piece| self.socket.push(piece)).is_some()
+        let Some(piece) = piece else {
+            return false;
+        };
+        self.delivery.on_output(piece.len());
+        self.socket.push(piece);
+        true
     }
 }
 
@@ -210,6 +217,7 @@ impl DataLoop {
             let again = self.clone();
             socket.send(move || again.write_again(conn));
             let unsent = socket.unsent();
+            client.delivery.on_send(unsent);
             front.set_backlog(conn, unsent);
             // A long reply is encoded only as fast as the socket takes it.
             if unsent > 0 || !client.take_output(conn, front) {
@@ -284,6 +292,7 @@ impl DataLoop {
             socket: socket.clone(),
             is_input_closed: Cell::new(false),
             login: Cell::new(None),
+            delivery: Delivery::default(),
             link: OnceCell::new(),
         };
         self.clients.borrow_mut().insert(conn, client);
@@ -389,7 +398,7 @@ async fn refuse(connection: Connection, why: &str) {
     let socket = Socket::from(SharedSocket::new(connection));
     socket.write(&mut BytesMut::from(why), || ());
     socket.finish();
-    hear_out(&socket, || ()).await;
+    hear_out(&socket).await;
 }
 
 /// Writes the error to a new socket, which has room for it. The caller closes the socket, and that
@@ -435,7 +444,7 @@ async fn client_task(shared: Rc<DataLoop>, conn: u64, socket: Socket) {
         // sent already may hold further commands.
         while shared.front.borrow().is_paused(conn) && !socket.is_ended() {
             if shared.front.borrow().wants_close(conn) {
-                hear_out(&socket, || shared.has_late_input.set(true)).await;
+                hear_out(&socket).await;
                 socket.end();
                 break;
             }
@@ -489,14 +498,13 @@ impl Taking {
 
 /// Reads and drops the input of a client that is to go, until both sides have closed the
 /// connection, or the client is silent for too long.
-pub(super) async fn hear_out(socket: &Socket, on_input: impl Fn()) {
+pub(super) async fn hear_out(socket: &Socket) {
     let mut ignored = BytesMut::new();
     let mut end = None;
     while !socket.is_ended() {
         if socket.unsent() == 0 {
             end.get_or_insert_with(|| Instant::now() + PARTING_MAX);
         }
-        on_input();
         let before = socket.taken_bytes().await;
         let silence = Instant::now() + PARTING_SILENCE_MAX;
         let until = end.map_or(silence, |end| end.min(silence));

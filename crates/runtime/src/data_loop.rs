@@ -198,8 +198,6 @@ pub(super) struct DataLoop {
     pub(super) closed: watch::Sender<bool>,
     /// The connections that are to end, once the ports are closed.
     pub(super) dismissal: Cell<Option<Dismissal>>,
-    /// A client has sent commands after its last reply, which it has probably yet to read.
-    pub(super) has_late_input: Cell<bool>,
     /// The task of a connection panicked: the core may be in any state.
     panicked: Notify,
     armed_ns: Cell<u64>,
@@ -249,7 +247,6 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         judged: Notify::new(),
         closed: watch::Sender::new(false),
         dismissal: Cell::new(None),
-        has_late_input: Cell::new(false),
         panicked: Notify::new(),
         armed_ns: Cell::new(0),
         rearm: Notify::new(),

@@ -82,7 +82,7 @@ impl DataLoop {
             if is_complete && is_replica {
                 let _ = timeout(IDLE_LOOK_EVERY, socket.ended()).await;
             } else if is_complete {
-                hear_out(&socket, || ()).await;
+                hear_out(&socket).await;
             }
             socket.end();
         });

@@ -8,10 +8,12 @@
 //! 1. The core and HTTP serve until the last stage has ended. So no command is refused, and a load
 //!    balancer can tell this node from a dead one.
 //! 2. Only the sending side is closed after the last reply. Closing a socket with unread input
-//!    resets the connection, which can discard replies on their way. So the process stays while a
-//!    client keeps sending.
+//!    resets the connection, which can discard replies on their way. A load balancer does the
+//!    same once the process is gone. So it stays until each client has closed its connection, or
+//!    has had the time to read its replies.
 //! 3. Every wait has a limit.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use mds_node::front::Dismissal;
@@ -34,6 +36,41 @@ const STAGES: [(Dismissal, Duration); 3] = [
     (Dismissal::All, Duration::from_millis(1_000)),
 ];
 
+/// A slow client needs this long for each byte of its replies: it reads 50 kB a second.
+const READING_PER_BYTE: Duration = Duration::from_micros(20);
+
+/// A client has at most this long to read what has left the node.
+const READING_MAX: Duration = Duration::from_secs(3);
+
+/// Until when the replies of a client may be on their way, in the kernel or in a proxy. A pool's
+/// idle connections never close by themselves, so a stop cannot simply wait for all to close.
+#[derive(Default)]
+pub(super) struct Delivery {
+    /// The output that was queued, and has not left completely.
+    queued_bytes: Cell<usize>,
+    until: Cell<Option<Instant>>,
+}
+
+impl Delivery {
+    pub(super) fn on_output(&self, bytes: usize) {
+        self.queued_bytes.update(|queued| queued + bytes);
+    }
+
+    /// The socket has taken all output but so many bytes.
+    pub(super) fn on_send(&self, unsent: usize) {
+        if unsent == 0 && self.queued_bytes.get() > 0 {
+            self.on_sent(Instant::now());
+        }
+    }
+
+    fn on_sent(&self, now: Instant) {
+        let bytes = u32::try_from(self.queued_bytes.take()).unwrap_or(u32::MAX);
+        let begin = self.until.get().map_or(now, |until| until.max(now));
+        let end = begin + READING_PER_BYTE * bytes;
+        self.until.set(Some(end.min(now + READING_MAX)));
+    }
+}
+
 impl DataLoop {
     /// Announces the stop for up to `notice`, and then lets the clients go.
     pub(super) async fn take_leave(&self, notice: Duration) {
@@ -47,13 +84,19 @@ impl DataLoop {
             self.dismiss_clients(dismissal);
             self.until(time_max, || self.has_sent_last_replies()).await;
         }
-        let have_all_left = || self.clients.borrow().is_empty();
-        loop {
-            self.until(FAREWELL_MAX, have_all_left).await;
-            if !self.has_late_input.take() || Instant::now() >= end {
-                return;
-            }
+        self.until(FAREWELL_MAX, || self.clients.borrow().is_empty())
+            .await;
+        while Instant::now() < end && self.may_have_replies_under_way() {
+            tokio::time::sleep(QUIET_CHECK_EVERY).await;
         }
+    }
+
+    fn may_have_replies_under_way(&self) -> bool {
+        let now = Some(Instant::now());
+        let clients = self.clients.borrow();
+        clients
+            .values()
+            .any(|client| client.delivery.until.get() > now)
     }
 
     async fn announce_stop(&self, notice: Duration) {
@@ -88,5 +131,25 @@ impl DataLoop {
         clients
             .iter()
             .all(|(&conn, client)| front.has_had_last_reply(conn) && client.socket.unsent() == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_to_read_follows_the_bytes_that_were_sent_recently() {
+        let start = Instant::now();
+        let delivery = Delivery::default();
+        let send = |bytes, at_ms| {
+            delivery.on_output(bytes);
+            delivery.on_sent(start + Duration::from_millis(at_ms));
+            (delivery.until.get().unwrap() - start).as_millis()
+        };
+        assert_eq!(send(5_000, 0), 100);
+        assert_eq!(send(5_000, 10), 200);
+        assert_eq!(send(50, 1_000), 1_001);
+        assert_eq!(send(usize::MAX, 2_000), 5_000);
     }
 }
