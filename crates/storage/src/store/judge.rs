@@ -52,7 +52,7 @@ use mds_types::{
 use super::acceptor::intents::Intent;
 use super::order::is_early;
 use super::shared::{BRIEF_BYTES_MAX, Shared};
-use super::{Merged, PartitionState, Promises, Purpose, RowMerged, StoreError, Tables};
+use super::{Describe, Merged, PartitionState, Promises, Purpose, RowMerged, StoreError, Tables};
 use crate::cache::Ticket;
 use crate::epoch_index::IndexChange;
 use crate::keys::bucket_of;
@@ -96,19 +96,43 @@ pub(super) struct Beneath {
     pub(super) bytes: usize,
 }
 
+/// The start of a long value that is kept of a replaced record. It has a collection's header.
+const HEAD_BYTES: usize = 32;
+
 impl Beneath {
-    fn of(mut record: Record) -> Beneath {
-        let (kind, bytes) = (record.kind(), record.encoded_len());
-        if let Body::Value(value) | Body::Collection(Collection::Page, value) = &mut record.body
-            && value.len() > KEY_BYTES_MAX
-        {
+    fn of(mut record: Record, describe: Option<Describe>) -> Beneath {
+        let kind = record.kind();
+        let bytes = record.encoded_len();
+        if let Some(head) = head_of(&record, describe) {
+            record.body = head;
             // The key shares the memory of the value.
-            (*value, record.key) = (Bytes::new(), Bytes::copy_from_slice(&record.key));
+            record.key = Bytes::copy_from_slice(&record.key);
         }
         Beneath {
             kind,
             collectable: is_collectable(&record).then(|| Box::new(record)),
             bytes,
+        }
+    }
+}
+
+/// The part of a long body that says as much as all of it. `None` if all of it is needed.
+fn head_of(record: &Record, describe: Option<Describe>) -> Option<Body> {
+    match &record.body {
+        Body::Value(value) | Body::Collection(_, value) if value.len() <= KEY_BYTES_MAX => None,
+        Body::Tombstone => None,
+        Body::Value(_) => Some(Body::Value(Bytes::new())),
+        Body::Collection(Collection::Page, _) => {
+            Some(Body::Collection(Collection::Page, Bytes::new()))
+        }
+        Body::Collection(collection, value) => {
+            let describe = describe?;
+            let head = Bytes::copy_from_slice(&value[..HEAD_BYTES]);
+            let head = Body::Collection(*collection, head);
+            let facts = describe(&record.key, &record.body, record.expires_at_ms);
+            let is_enough = facts.unowned_trees == 0
+                && facts == describe(&record.key, &head, record.expires_at_ms);
+            is_enough.then_some(head)
         }
     }
 }
@@ -609,14 +633,15 @@ impl<'a> Arriving<'a, '_> {
             }
             (Ordering::Greater, current) => {
                 let index = self.change_of_winner(current.as_ref())?;
+                let beneath = |record| Beneath::of(record, self.shared.options.describe);
                 let accepted = Accepted {
                     replaced: current
                         .as_ref()
                         .filter(|it| !matches!(it, Current::Unreadable(_)))
                         .map(Current::version),
                     beneath: match current {
-                        Some(Current::Older(entry)) => entry.record().ok().map(Beneath::of),
-                        Some(Current::Engine(record)) => Some(Beneath::of(record)),
+                        Some(Current::Older(entry)) => entry.record().ok().map(beneath),
+                        Some(Current::Engine(record)) => Some(beneath(record)),
                         Some(Current::Unexpanded(header)) => Some(Beneath {
                             kind: Kind::Value,
                             collectable: None,

@@ -39,7 +39,8 @@ pub struct Previous {
     pub version: Version,
     /// Its encoded length.
     pub bytes: usize,
-    /// The record, if it had an expiry or was a collection. It may lack a long string or page.
+    /// The record, if it had an expiry or was a collection. A long value is cut short, unless it
+    /// names pages.
     pub collectable: Option<Record>,
 }
 

@@ -130,3 +130,24 @@ fn deleted_values_leave_the_engine_although_no_epoch_is_verified() {
     }
     assert_eq!(hlc_of(&store.reader(), "7"), Some(2));
 }
+
+#[test]
+fn a_delete_keeps_a_long_collection_only_if_it_names_pages() {
+    let mut bench = Bench::new();
+    bench.options.describe = Some(|key, _, _| Facts {
+        unowned_trees: -i64::from(key == b"root"),
+        ..Facts::default()
+    });
+    let mut store = bench.open();
+    let long = Body::Collection(Collection::Hash, vec![7; 100_000].into());
+    let both = |hlc, body: &Body| ["plain", "root"].map(|key| with_body(key, hlc, body.clone()));
+    store.merge(&both(1, &long)).unwrap();
+    store.freeze().unwrap();
+    flush_all(&store);
+    store.merge(&both(2, &Body::Tombstone)).unwrap();
+    let kept = store.take_replaced().flatten().map(|previous| {
+        assert!(previous.bytes > 100_000);
+        previous.collectable.unwrap().encoded_len() / 1_000
+    });
+    assert_eq!(Vec::from_iter(kept), [0, 100]);
+}
