@@ -132,9 +132,7 @@ impl<'a> Chooser<'a> {
         let before = self.lineage.instant_before(latest.first())?;
         // Databases that the user has named are restored together if they need the same instant.
         let joins = |other: &mut Parts<'_>| {
-            let instant = self.lineage.instant_before(other.first());
-            !self.wish.keyspaces.is_empty()
-                && instant.is_some_and(|instant| instant.name() == before.name())
+            !self.wish.keyspaces.is_empty() && self.follows(other.first(), before)
         };
         while let Some(other) = earlier.pop_if(joins) {
             latest.0.extend(other.0);
@@ -156,12 +154,13 @@ impl<'a> Chooser<'a> {
         }
         let previous = earlier
             .first()
-            .filter(|previous| previous.is_in_series_with(&latest));
+            .filter(|previous| previous.is_in_series_with(&latest))
+            .filter(|previous| !self.follows(previous.first(), before));
         Some(Found {
             flush: latest.summary(),
             before,
             previous_ms: previous.map(|previous| previous.summary().flushed_ms),
-            left_out: self.left_out(&latest),
+            left_out: self.left_out(&latest, before),
             doubt,
         })
     }
@@ -173,15 +172,23 @@ impl<'a> Chooser<'a> {
         ))
     }
 
-    /// The keyspaces that this command has emptied, and that the user has not named.
-    fn left_out(&self, latest: &Parts<'_>) -> Vec<Keyspace> {
+    /// Whether this is the last instant before an event.
+    fn follows(&self, seen: &Seen, instant: Instant<'_>) -> bool {
+        let before = self.lineage.instant_before(seen);
+        before.is_some_and(|before| before.name() == instant.name())
+    }
+
+    /// The other keyspaces that were emptied by this command, or just after the same instant.
+    fn left_out(&self, latest: &Parts<'_>, before: Instant<'_>) -> Vec<Keyspace> {
         let mut events = self.lineage.events(self.present());
-        events.retain(|Seen { event, .. }| {
-            event.command().is_some()
-                && event.command() == latest.command()
-                && latest.events().all(|part| part.database != event.database)
+        events.retain(|seen| {
+            let event = &seen.event;
+            let is_part = event.command().is_some() && event.command() == latest.command();
+            let is_beside = event.kind == EventKind::Flush && self.follows(seen, before);
+            (is_part || is_beside) && latest.events().all(|part| part.database != event.database)
         });
-        events.iter().map(|seen| seen.event.database).collect()
+        let keyspaces = BTreeSet::from_iter(events.iter().map(|seen| seen.event.database));
+        keyspaces.into_iter().collect()
     }
 
     /// A flush that is no event, because its keyspace was empty or closed at the instant before it.

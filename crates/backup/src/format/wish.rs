@@ -57,7 +57,7 @@ pub struct Choice {
     pub asked_ms: Option<u64>,
     /// For [`Which::BeforeFlush`], the keyspaces that were flushed.
     pub flushed: Vec<Keyspace>,
-    /// Those that the same command has emptied, and that the wish does not name.
+    /// Other keyspaces that the same command has emptied, or another after the same instant.
     pub left_out: Vec<Keyspace>,
     /// For [`Which::BeforeFlush`], the time of another flush in the day before, which stays.
     pub previous_flush_ms: Option<u64>,

@@ -256,7 +256,8 @@ impl Command<'_> {
             if !choice.left_out.is_empty() && choice.doubt.is_none() {
                 let names = keyspaces(choice.left_out.iter().copied());
                 output::note(format!(
-                    "that flush has also emptied {names}, which --db leaves out of this restore"
+                    "this restore leaves out {names}, emptied at the same time: --db chooses what \
+                     is restored"
                 ));
             }
             for keyspace in named {
