@@ -172,32 +172,30 @@ impl Document {
         Ok(first)
     }
 
+    /// Visits the values of a vector field.
     pub(super) fn vectors(
         &self,
         field: &Field,
         space: Space,
         work: &Work,
-    ) -> Result<Vec<Vec<f32>>, Refusal> {
+        mut visit: impl FnMut(&[f32]),
+    ) -> Result<(), Refusal> {
         let vector_of = |value: Text<'_>| {
             if value.kind() != Type::Array {
                 return Err(wrong_type(value));
             }
             work.spend(value.0.len())?;
-            let components = value
-                .elements()
-                .map(|element| element.as_f64().unwrap_or(f64::NAN) as f32);
+            let components = value.numbers().map(|number| number as f32);
             Ok(space.check(components.collect())?)
         };
-        let mut vectors = Vec::new();
         self.for_each(&field.source, work, |value| {
             match value {
-                Value::Hash(blob) => vectors.push(space.decode(&blob)?),
+                Value::Hash(blob) => visit(&space.decode(&blob)?),
                 Value::Json(value) if value.kind() == Type::Null => {}
-                Value::Json(value) => vectors.push(vector_of(value)?),
+                Value::Json(value) => visit(&vector_of(value)?),
             }
             Ok(())
-        })?;
-        Ok(vectors)
+        })
     }
 
     /// The first value at a path, if it is a number or a boolean.

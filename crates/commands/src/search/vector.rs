@@ -22,6 +22,10 @@ use mds_types::FeatureLevel;
 
 pub(super) const DIMENSIONS_MAX: usize = 4_096;
 
+/// It stands for the codes of a field with too many vectors for the free memory, and bounds no
+/// distance. It is shorter than any code.
+pub(super) const WIDE: &[u8] = &[0];
+
 const OUTLIER_BYTES: usize = size_of::<u16>() + size_of::<f32>();
 
 /// A code has at most one outlier for so many dimensions, which makes it a tenth longer.
@@ -277,6 +281,9 @@ impl Probe {
             lower: f32::INFINITY,
             upper: f32::INFINITY,
         };
+        if codes == WIDE {
+            bounds.lower = f32::NEG_INFINITY;
+        }
         while let Some(code) = Code::read(&mut codes, self.vector.len()) {
             let Code { length, error, .. } = code;
             let lengths = self.length * length;

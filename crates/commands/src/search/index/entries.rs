@@ -2,7 +2,8 @@
 //!
 //! A posting needs far more memory than its value, so a node can store documents whose postings it
 //! could not write. A tag or numeric field with that many values is *wide*: only its first value
-//! gets a posting, and a query reads the others from the document.
+//! gets a posting, and a query reads the others from the document. The same holds for the
+//! codes of a field with many vectors.
 
 use bytes::{Bytes, BytesMut};
 use mds_types::FeatureLevel;
@@ -14,6 +15,7 @@ use crate::part::{put_number, put_part};
 use crate::search::definition::{Definition, Field, Flag, Kind};
 use crate::search::document::Document;
 use crate::search::text::{Words, count_words, lowercase_bytes, stem};
+use crate::search::vector::Space;
 use crate::search::{shown, vector};
 use crate::work::Work;
 
@@ -26,6 +28,10 @@ const MEMORY_PER_POSTING: usize = 1024;
 
 /// The spare memory is measured each time a field has got so many more postings.
 const POSTINGS_PER_MEASUREMENT: usize = 1024;
+
+/// The same for each byte of a field's vector codes, which a write copies about eight times.
+const MEMORY_PER_CODE_BYTE: usize = 32;
+const CODE_BYTES_PER_MEASUREMENT: usize = 64 * 1024;
 
 pub(in crate::search) struct Entries {
     /// Its encoded [row](super::row).
@@ -171,17 +177,31 @@ impl Builder<'_> {
             Kind::Tag { .. } => self.add_tags(field)?,
             Kind::Text { .. } => self.add_texts(field)?,
             Kind::Numeric => self.add_numbers(field)?,
-            Kind::Vector { space, .. } => {
-                self.add_column(0, &[]);
-                for vector in self.document.vectors(field, space, self.work)? {
-                    vector::put_code(&vector, self.level, &mut self.codes[usize::from(field.id)]);
-                }
-            }
+            Kind::Vector { space, .. } => self.add_vectors(field, space)?,
         }
         if field.has(Flag::IndexMissing) && self.document.lacks(field, self.work)? {
             self.add_term(field, Class::Missing.term(field.id), Vec::new())?;
         }
         Ok(())
+    }
+
+    /// A wide field gets a mark in place of its codes.
+    fn add_vectors(&mut self, field: &Field, space: Space) -> Result<(), Refusal> {
+        self.add_column(0, &[]);
+        let codes = &mut self.codes[usize::from(field.id)];
+        let mut next_measurement = CODE_BYTES_PER_MEASUREMENT;
+        self.document.vectors(field, space, self.work, |vector| {
+            if codes == vector::WIDE {
+                return;
+            }
+            vector::put_code(vector, self.level, codes);
+            if codes.len() >= next_measurement && self.level >= FeatureLevel::WIDE_FIELDS {
+                next_measurement += CODE_BYTES_PER_MEASUREMENT;
+                if codes.len() > self.work.spare_memory() / MEMORY_PER_CODE_BYTE {
+                    *codes = vector::WIDE.to_vec();
+                }
+            }
+        })
     }
 
     fn add_term(&mut self, field: &Field, term: Vec<u8>, value: Vec<u8>) -> Result<(), Refusal> {

@@ -103,9 +103,11 @@ impl View<'_> {
                 break;
             }
             if let Some(document) = self.document(&self.row(candidate.number)?)? {
-                let vectors = document.vectors(clause.field, clause.space, self.work)?;
-                let distances = vectors.iter().map(|vector| clause.probe.distance(vector));
-                nearest.offer(candidate.number, distances.fold(f32::INFINITY, f32::min));
+                let mut distance = f32::INFINITY;
+                document.vectors(clause.field, clause.space, self.work, |vector| {
+                    distance = distance.min(clause.probe.distance(vector));
+                })?;
+                nearest.offer(candidate.number, distance);
             }
         }
         Ok(nearest

@@ -170,3 +170,34 @@ fn values_whose_postings_would_not_fit_into_memory_are_found_in_the_document() {
         assert_eq!(database.verify(), Ok(1));
     }
 }
+
+#[test]
+fn vectors_whose_codes_would_not_fit_into_memory_are_read_from_the_document() {
+    let code_bytes = [5_000, 50_000].map(|count| {
+        let mut database = Database::default();
+        database.ask(
+            "FT.CREATE i ON JSON SCHEMA $.v[*] AS v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 \
+             DISTANCE_METRIC L2",
+        );
+        let vectors = Vec::from_iter((0..count).map(|number| [2 * number]));
+        database.execute(|db| {
+            db.limit_memory(&PageCache::new(0).with_free_memory(Arc::new(|| 2_000_000)));
+            let set = format!(r#"JSON.SET k $ `{{"v":{vectors:?}}}`"#);
+            db.run(&words(&set)).unwrap();
+        });
+        database.ask(r#"JSON.SET small $ {"v":[[7]]}"#);
+        for (component, expected) in [(7.0_f32, "small"), (8.0, "k")] {
+            let mut query = words("FT.SEARCH i `*=>[KNN 1 @v $q]` NOCONTENT DIALECT 2 PARAMS 2 q");
+            query.push(component.to_le_bytes().to_vec().into());
+            let reply = format!("{:?}", database.run(&query));
+            assert!(reply.contains(&format!("b\"{expected}\"")), "{reply}");
+        }
+        database.execute(|db| {
+            let listed = db.listed(b"i").unwrap().unwrap();
+            let vectors = &db.index(&listed).unwrap().vectors;
+            let codes = vectors.range(0..vectors.len());
+            codes.map(|(_, pair)| pair.value.len()).sum::<usize>()
+        })
+    });
+    assert_eq!(code_bytes, [26, 26]);
+}

@@ -181,3 +181,20 @@ fn many_paths_and_filters_do_not_scan_a_document_again() {
     let reply = database.ask(&format!("JSON.GET k{}", " $[1]".repeat(2_000)));
     assert!(reply.ends_with("[2]}"), "{reply}");
 }
+
+#[test]
+fn the_fast_paths_for_arrays_of_numbers_stop_at_any_other_element() {
+    for count in 0..40 {
+        let numbers = "1.5,".repeat(count);
+        for last in ["2", r#""],3""#, "[4]", r#"{"a":[5]}"#] {
+            let array = format!("[{numbers}{last}]");
+            let outer = format!("[{array},{array}]");
+            let elements = Vec::from_iter(Text(outer.as_bytes()).elements().map(|text| text.0));
+            assert_eq!(elements, [array.as_bytes(); 2]);
+            let sum: f64 = Text(array.as_bytes()).numbers().sum();
+            let expected = (last == "2").then_some(1.5 * count as f64 + 2.0);
+            assert_eq!(Some(sum).filter(|sum| !sum.is_nan()), expected);
+        }
+    }
+    assert_eq!(Text(b"[]").numbers().count(), 0);
+}

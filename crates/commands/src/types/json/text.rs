@@ -4,13 +4,16 @@
 
 use std::borrow::Cow;
 
-use memchr::memchr2;
+use memchr::{memchr_iter, memchr2};
 
 /// So many bytes of text are scanned in the time of one byte of [`Work`](crate::work::Work).
 pub(crate) const SCANNED_PER_WORK: usize = 8;
 
 /// A loop finds the end of a string of up to this length sooner than a vectorised search.
 const SHORT_STRING_BYTES: usize = 16;
+
+/// So many bytes of an array are checked for quotes and brackets at once.
+const CHUNK_BYTES: usize = 32;
 
 /// The normalised text of one value.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +43,17 @@ pub(super) fn string_end(text: &[u8], start: usize) -> usize {
     text.len()
 }
 
+/// The bytes at the start of a text that are whole chunks without a quote or a bracket, as in a
+/// long array of numbers. The compiler checks a chunk with vector instructions.
+fn flat_bytes(text: &[u8]) -> usize {
+    let is_structure = |byte: u8| (byte == b'"') | (byte | 0x20 == b'{') | (byte | 0x20 == b'}');
+    let is_flat = |chunk: &&[u8; CHUNK_BYTES]| {
+        let found = chunk.iter().map(|byte| u8::from(is_structure(*byte)));
+        found.fold(0, |any, found| any | found) == 0
+    };
+    CHUNK_BYTES * text.as_chunks().0.iter().take_while(is_flat).count()
+}
+
 /// The offset of the comma or bracket behind the element or member that begins at `start`.
 pub(super) fn child_end(text: &[u8], start: usize) -> usize {
     let mut depth = 0_usize;
@@ -48,7 +62,11 @@ pub(super) fn child_end(text: &[u8], start: usize) -> usize {
         match text[at] {
             b'"' => at = string_end(text, at) - 1,
             b',' | b']' | b'}' if depth == 0 => break,
-            b'[' | b'{' => depth += 1,
+            b'[' => {
+                depth += 1;
+                at += flat_bytes(&text[at + 1..]);
+            }
+            b'{' => depth += 1,
             b']' | b'}' => depth -= 1,
             _ => {}
         }
@@ -146,6 +164,23 @@ impl<'a> Text<'a> {
     /// The elements of an array. Any other value has none.
     pub(crate) fn elements(self) -> impl Iterator<Item = Text<'a>> {
         self.children(Type::Array).map(Text)
+    }
+
+    /// The elements of an array of numbers, faster than [`Text::elements`]. Any other array has at
+    /// least one that is not a number.
+    pub(crate) fn numbers(self) -> impl Iterator<Item = f64> {
+        let content = match self.0 {
+            [b'[', content @ .., b']'] => str::from_utf8(content).unwrap_or_default(),
+            _ => "",
+        };
+        let mut start = 0;
+        let last_end = (!content.is_empty()).then_some(content.len());
+        memchr_iter(b',', content.as_bytes())
+            .chain(last_end)
+            .map(move |end| {
+                let digits = &content[std::mem::replace(&mut start, end + 1)..end];
+                digits.parse().unwrap_or(f64::NAN)
+            })
     }
 
     /// The names and values of an object. Any other value has none.
