@@ -37,7 +37,7 @@ pub struct StatusArgs {
     /// Give the cluster's health as the exit code
     #[arg(long, conflicts_with = "wait")]
     check: bool,
-    /// Wait until this node may be restarted; without a name or ID, until any node may
+    /// Wait until this node may be restarted; without a name or ID, until every node may
     #[arg(long, value_name = "NODE")]
     wait: Option<Option<String>>,
     /// The longest wait, in milliseconds or with a unit, such as `10m`

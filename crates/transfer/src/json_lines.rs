@@ -101,7 +101,13 @@ fn read_line(text: &[u8], open: &mut Option<Key>, sink: &mut dyn Sink) -> Result
             line.value = text_of_value(text).into();
             Kind::Json
         }
-        JSON => Kind::Json,
+        JSON => {
+            let document = line.value.as_str().unwrap_or_default();
+            if let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(document) {
+                return bad_input(format!("the JSON document is malformed: {error}"));
+            }
+            Kind::Json
+        }
         INDEX if open.is_none() => return sink.index(&index_in(line)?),
         LIBRARY if open.is_none() => return sink.library(typed::<Text>(line.value)?.0),
         other => {

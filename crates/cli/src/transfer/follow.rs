@@ -37,7 +37,8 @@ const END_WAIT_MAX: Duration = Duration::from_secs(10);
 const END_POLL: Duration = Duration::from_millis(20);
 
 pub(super) const FORCE_ADVICE: &str = "\nIf the source is lost, `mydatastore import finish \
-    --force` opens the copy as it was last received.";
+    --force` opens the copy as it was last received. JSON documents may lack their last partial \
+    changes, and it names those.";
 
 struct Import<'a> {
     args: &'a ImportArgs,

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mds_commands::{Refusal, Reply, WorkingSet, glob, integer};
+use mds_commands::{NOT_AN_INTEGER, Refusal, Reply, WorkingSet, glob, integer};
 
 use super::answers::Question;
 use crate::words::{number, number_of};
@@ -110,7 +110,8 @@ impl ScanCall {
                 (b"match", Some(pattern)) => request.pattern = pattern.clone(),
                 (b"type", Some(name)) => type_name = Some(name.clone()),
                 (b"count", Some(count)) => {
-                    let count = integer(count).filter(|count| *count > 0);
+                    let count = integer(count).ok_or(NOT_AN_INTEGER)?;
+                    let count = Some(count).filter(|count| *count > 0);
                     request.count = count.ok_or("ERR syntax error")?.unsigned_abs();
                 }
                 _ => return Err("ERR syntax error".into()),

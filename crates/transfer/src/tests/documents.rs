@@ -84,7 +84,7 @@ fn what_cannot_be_held_is_named() {
         ),
         (aof("FT.DROPINDEX i DD"), Skip::Commands, "`i`"),
         (
-            br#"{"key":"k","type":"json","value":"{"}"#.into(),
+            line_of_document(&("[".repeat(1_000) + &"]".repeat(1_000))),
             Skip::Limits,
             "`k`",
         ),
@@ -92,6 +92,17 @@ fn what_cannot_be_held_is_named() {
         let why = check(&file).unwrap().obstacles[&kind].1[0].to_string();
         assert!(why.contains(expected), "{why}");
     }
+}
+
+fn line_of_document(text: &str) -> Vec<u8> {
+    format!(r#"{{"key":"k","type":"json","value":"{text}"}}"#).into()
+}
+
+#[test]
+fn a_malformed_document_is_bad_input_with_its_line() {
+    let why = check(&line_of_document("{")).err().unwrap().to_string();
+    assert!(why.contains("line 1"), "{why}");
+    assert!(why.contains("the JSON document is malformed"), "{why}");
 }
 
 #[test]
