@@ -72,7 +72,12 @@ impl Dialect {
 
     fn token_at(self, text: &str) -> Option<Token> {
         let (word, rest) = self.split_word(text);
-        if !matches!(word, "" | "_") {
+        let is_word = match word {
+            "" => false,
+            "_" => rest.starts_with('*'),
+            _ => true,
+        };
+        if is_word {
             return Some(match rest.as_bytes() {
                 [b'*', ..] => Token::Affix,
                 [b'(', ..] if word.eq_ignore_ascii_case("ismissing") => Token::Other,

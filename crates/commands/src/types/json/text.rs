@@ -98,8 +98,8 @@ impl<'a> Text<'a> {
         match self.kind() {
             Type::Null => "null",
             Type::Boolean => "boolean",
-            Type::Number if self.as_i64().is_some() => "integer",
-            Type::Number => "number",
+            Type::Number if self.is_float() => "number",
+            Type::Number => "integer",
             Type::String => "string",
             Type::Array => "array",
             Type::Object => "object",
