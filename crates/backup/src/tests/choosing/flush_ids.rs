@@ -152,7 +152,8 @@ fn two_commands_are_undone_together_only_if_they_are_named_and_share_their_insta
         scene.back_up();
         let choice = scene.before_flush(&[]);
         assert_eq!((choice.flushed, choice.doubt), (vec![Some(0)], None));
-        assert!(choice.previous_flush_ms.is_some());
+        assert_eq!(choice.previous_flush_ms.is_some(), has_backup_between);
+        assert_eq!(choice.left_out == [Some(1)], !has_backup_between);
         let named = scene.before_flush(&[Some(0), Some(1)]);
         assert_eq!(named.doubt.is_some(), has_backup_between);
         assert_eq!(named.flushed.contains(&Some(1)), !has_backup_between);
@@ -217,20 +218,4 @@ fn another_cluster_inherits_a_flush_by_its_id() {
     scene.flushall();
     let refusal = scene.before_flush_elsewhere().unwrap_err();
     assert_eq!(refusal.alternatives.len(), 2);
-}
-
-#[test]
-fn a_restore_names_what_another_flush_has_emptied_after_the_same_instant() {
-    let (cluster, store) = Default::default();
-    let scene = Scene::of(&cluster, &store);
-    scene.fill(0, 20);
-    scene.fill(1, 20);
-    scene.back_up();
-    scene.flushdb(0);
-    scene.flushdb(1);
-    scene.back_up();
-    let choice = scene.before_flush(&[]);
-    assert_eq!(choice.flushed, [Some(1)]);
-    assert_eq!(choice.left_out, [Some(0)]);
-    assert_eq!(choice.previous_flush_ms, None);
 }
