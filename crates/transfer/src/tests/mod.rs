@@ -16,9 +16,13 @@ mod rereads;
 use std::io::Cursor;
 
 use bytes::Bytes;
+use mds_testkit::allocations::Counting;
 
 use self::kit::*;
 use crate::*;
+
+#[global_allocator]
+static COUNTING: Counting = Counting;
 
 fn check(mut file: &[u8]) -> Result<Survey> {
     let mut importer = Importer::new(Rules::default(), None);

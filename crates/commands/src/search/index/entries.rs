@@ -29,8 +29,10 @@ const MEMORY_PER_POSTING: usize = 1024;
 /// The spare memory is measured each time a field has got so many more postings.
 const POSTINGS_PER_MEASUREMENT: usize = 1024;
 
-/// The same for each byte of a field's vector codes, which a write copies about eight times.
+/// The spare memory for each byte of a field's vector codes, which a write copies several times.
 const MEMORY_PER_CODE_BYTE: usize = 32;
+
+/// The spare memory is measured each time a field's codes have grown by so many bytes.
 const CODE_BYTES_PER_MEASUREMENT: usize = 64 * 1024;
 
 pub(in crate::search) struct Entries {

@@ -29,7 +29,8 @@ pub struct Facts {
 }
 
 /// Gives the facts of a record from its key, body and expiry. The value of a string or a page may
-/// be left out, and any other may be cut short. Its results are stored, so it is part of the format.
+/// be left out, and any other may be cut short. Its results are stored, so it is part of the
+/// format.
 pub type Describe = fn(&[u8], &Body, Option<u64>) -> Facts;
 
 /// The current records of a keyspace. Sizes are uncompressed. An expired key counts until it is
