@@ -37,7 +37,7 @@ DELAYED = "after a moment"
 CARGO = """#!/bin/sh -e
 case "$*" in
     "run --release -- "*) shift 3; exec "$E2E_BINARY" "$@" ;;
-    "test --workspace") ;;
+    "test-database") ;;
     "install --locked --path crates/server") mkdir -p ~/.cargo/bin; ln -s "$E2E_BINARY" ~/.cargo/bin/mydatastore ;;
     *) echo "e2e/readme.py does not know: cargo $*" >&2; exit 1 ;;
 esac
