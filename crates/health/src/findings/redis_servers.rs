@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Draft;
+use crate::LinkState;
 use crate::cluster::Cluster;
 use crate::health::Level;
 use crate::words::list;
@@ -28,7 +29,16 @@ pub(super) fn sentinels(cluster: &Cluster) -> Option<Draft> {
 
 pub(super) fn refused_replicas(cluster: &Cluster) -> Option<Draft> {
     let reports = cluster.nodes.iter().filter_map(|node| node.report());
-    let refused = BTreeMap::from_iter(reports.flat_map(|report| report.refused_replicas.clone()));
+    let mut refused = BTreeMap::new();
+    for report in reports.clone() {
+        refused.extend(report.refused_replicas.clone());
+    }
+    // A refusal is shown for some seconds, in which another node may have admitted the replica.
+    for replica in reports.filter_map(|report| report.redis_replica.as_ref()) {
+        if matches!(replica.state, LinkState::Online(_)) {
+            refused.remove(&replica.address);
+        }
+    }
     if refused.is_empty() {
         return None;
     }

@@ -15,6 +15,14 @@ fn sentinels_and_refused_replicas_are_named_in_warnings() {
     assert_eq!(scene.kinds(), ["redis_sentinel", "redis_replica_refused"]);
     assert!(scene.summary().contains("Sentinel on db2 and db3;"));
     assert_eq!(scene.health().findings[1].why, "db2:6379: a reason.");
+
+    let admitted = scene.says(3, |report| {
+        report.redis_replica = Some(crate::RedisReplica {
+            address: "db2:6379".into(),
+            state: crate::LinkState::Online(0),
+        });
+    });
+    assert!(!admitted.kinds().contains(&"redis_replica_refused"));
 }
 
 #[test]

@@ -44,7 +44,7 @@ pub use self::hot_keys::{HotKeyBody, HotKeysBody};
 pub(crate) use self::slow_log::slow_log;
 pub use self::slow_log::{CommandBody, SlowCommandBody, SlowLogBody};
 use crate::query::Query;
-use crate::{App, Keyspace, key, watch};
+use crate::{App, Keyspace, key, rdb, watch};
 
 /// How long the other nodes have to answer. A node waits for its count for less than this.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -62,6 +62,8 @@ enum Question {
     Disk(CountMode),
     BigKeys(CountMode),
     History,
+    /// What the node has sent to Redis replicas.
+    ReplicaHistory,
 }
 
 /// A member that is not part of a result.
@@ -128,6 +130,7 @@ async fn own_answer(app: &App, question: Question) -> Option<Bytes> {
         Question::SlowLog => Topic::Latencies,
         Question::Clients => Topic::Clients,
         Question::History => return encoded(&app.history.last_day()),
+        Question::ReplicaHistory => return encoded(&rdb::own_history(app).await?),
         Question::Disk(mode) => return encoded(&disk::report(app, mode).await),
         Question::BigKeys(mode) => return encoded(&big_keys::report(app, mode).await),
     };
@@ -194,6 +197,16 @@ async fn gather<T: DeserializeOwned>(app: &Arc<App>, question: Question) -> Gath
         }
     }
     Gathered { answers, missing }
+}
+
+/// The encoded histories of the links to Redis replicas, from the members that answer.
+pub(crate) async fn replica_histories(app: &Arc<App>) -> Vec<(NodeId, Vec<u8>)> {
+    let answers = gather(app, Question::ReplicaHistory).await.answers;
+    Vec::from_iter(
+        answers
+            .into_iter()
+            .map(|(member, bytes)| (member.id, bytes)),
+    )
 }
 
 /// The parameters of a request.

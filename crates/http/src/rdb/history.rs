@@ -12,9 +12,11 @@ use mds_cluster::ClusterView;
 use mds_disk::atomic_file::sync_parent;
 use mds_runtime::NodeHandle;
 use mds_transfer::Note;
-use mds_transfer::feed::{History, Origin};
+use mds_transfer::feed::{Divergence, Followed, History, Origin};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
+
+use crate::{App, diagnostics};
 
 const FILE_NAME: &str = "redis-replica";
 
@@ -25,6 +27,30 @@ pub(super) struct HistoryFile {
 
 pub(super) fn origin_of(view: &ClusterView) -> Origin {
     Origin::new(view.cluster, view.me, view.epoch)
+}
+
+/// This node's history, for another node that asks.
+pub(crate) async fn own_history(app: &App) -> Option<Vec<u8>> {
+    Some(app.replica_link.history.get()?.get().await.encode())
+}
+
+/// Why a replica must get no copy. Without a witness of its link, the other nodes are asked.
+pub(super) async fn divergence(
+    app: &Arc<App>,
+    own: History,
+    followed: Followed<'_>,
+) -> Option<Divergence> {
+    let view = app.database.view();
+    let verdict = own.divergence(origin_of(&view), followed);
+    if verdict != Some(Divergence::NoWitness) {
+        return verdict;
+    }
+    let answers = diagnostics::replica_histories(app).await;
+    let histories = answers.into_iter().filter_map(|(node, bytes)| {
+        let origin = Origin::new(view.cluster, node, view.epoch);
+        Some((origin, History::decode(&bytes)?))
+    });
+    History::ask_origin(histories, followed)
 }
 
 fn store(path: &Path, history: History) -> io::Result<()> {

@@ -29,7 +29,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::history::{HistoryFile, origin_of};
+use super::history::{HistoryFile, divergence, origin_of};
 use super::snapshots::{NodeSnapshots, stopped};
 use super::spool::{Spool, spare_disk_bytes};
 use super::{Pieces, file, send_content, send_error};
@@ -89,14 +89,20 @@ struct State {
 }
 
 /// Refuses a replica whose data must stay, or which has just failed to load a copy.
-fn admit(app: &App, history: History, request: &RdbRequest, replica: &str) -> Result<()> {
-    let here = origin_of(&app.database.view());
+async fn admit(
+    app: &Arc<App>,
+    history: History,
+    request: &RdbRequest,
+    replica: &str,
+) -> Result<()> {
     let followed = request.former_stream.as_ref().map(|stream| Followed {
         id: &stream.id,
         offset: stream.offset,
         has_witness: stream.has_witness,
     });
-    if let Some(divergence) = followed.and_then(|followed| history.divergence(here, followed)) {
+    if let Some(followed) = followed
+        && let Some(divergence) = divergence(app, history, followed).await
+    {
         let why = format!(
             "the replica may have the last copy of its data, because {divergence}. To keep that \
              data, stop its Sentinels, and send it {}. To discard it, send it REPLICAOF NO ONE, \
@@ -125,11 +131,14 @@ pub(super) async fn serve(
     let replica = format!("{}:{}", described.host, described.port);
     let may_lack_modules = app.replica_link.is_doubted(&replica);
     let so_far = history.get().await;
-    if let Err(error) = admit(&app, so_far, &call.request, &replica) {
+    if let Err(error) = admit(&app, so_far, &call.request, &replica).await {
         if may_lack_modules {
             app.replica_link.doubt(replica);
         }
         return send_error(&call.pieces, options, &error).await;
+    }
+    if let Some(stream) = &call.request.former_stream {
+        history.update(|history| history.keep(&stream.id)).await;
     }
     described.id = origin_of(&app.database.view()).replication_id(&described.id);
     described.offset = described.offset.max(so_far.next_offset());

@@ -40,6 +40,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_blocking;
 
 use self::history::HistoryFile;
+pub(crate) use self::history::own_history;
 use self::snapshots::{NodeSnapshots, stopped};
 use super::App;
 
@@ -54,7 +55,8 @@ pub async fn serve(app: Arc<App>, node: NodeHandle, data_dir: PathBuf) {
     let Some(mut calls) = node.rdb_calls() else {
         return;
     };
-    let history = Arc::new(HistoryFile::open(&data_dir));
+    let open = || Arc::new(HistoryFile::open(&data_dir));
+    let history = app.replica_link.history.get_or_init(open).clone();
     tokio::spawn(history.clone().record_replacements(node));
     tokio::spawn(status::watch_servers(app.clone()));
     let turn = Arc::new(Semaphore::new(1));

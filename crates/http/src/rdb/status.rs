@@ -1,7 +1,7 @@
 //! This node's link to a Redis replica, as health and the metrics show it.
 
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use mds_health::{LinkState, RedisReplica};
@@ -12,6 +12,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use super::history::HistoryFile;
 use crate::App;
 
 /// For how long a link that has failed is shown, unless a new one works. A replica keeps trying.
@@ -62,6 +63,7 @@ pub(super) async fn watch_servers(app: Arc<App>) {
 
 #[derive(Default)]
 pub(crate) struct LinkStatus {
+    pub(super) history: OnceLock<Arc<HistoryFile>>,
     latest: Mutex<Option<(RedisReplica, Instant)>>,
     /// The address of a replica that has dropped a transaction, and the end of its last link.
     doubted: Mutex<Option<(String, Instant)>>,

@@ -130,8 +130,13 @@ pub(super) fn psync(call: &mut Call<'_>) -> Planned {
     });
     acl::audit(call, "PSYNC");
     let former_id = shown(call.arg(1));
+    let has_witness = call.shared.replica_links.witnessed.contains(&former_id);
+    if has_witness {
+        // The replica keeps this ID for as long as its copies fail.
+        call.shared.replica_links.witness(&former_id);
+    }
     let former_stream = Some(FormerStream {
-        has_witness: call.shared.replica_links.witnessed.contains(&former_id),
+        has_witness,
         id: former_id,
         // `PSYNC` names the first byte that the replica lacks.
         offset: own_offset.saturating_sub(1),

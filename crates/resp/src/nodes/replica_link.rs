@@ -80,25 +80,17 @@ pub(crate) struct ReplicaLinks {
     waiting: VecDeque<Waiting>,
     pub(crate) events: Vec<(u64, LinkEvent)>,
     pub(crate) refused: RefusedReplicas,
-    /// The IDs of links that were online. Only running nodes pass them on, so the cluster cannot
+    /// The IDs of earlier links. Only running nodes pass them on, so the cluster cannot
     /// have been set back to older directories since.
     pub(crate) witnessed: VecDeque<String>,
 }
 
 impl ReplicaLinks {
-    fn witness(&mut self, id: &String) {
-        if !self.witnessed.contains(id) {
-            self.witnessed.truncate(WITNESSED_LINKS_MAX - 1);
-            self.witnessed.push_front(id.clone());
-        }
-    }
-
-    /// `from` is `None` for this node.
-    fn note_latest(&mut self, from: Option<NodeId>, link: &ReplicaLink) {
-        if link.is_online {
-            self.witness(&link.id);
-        }
-        self.latest.insert(from, link.clone());
+    /// Makes this the latest of the witnessed links.
+    pub(crate) fn witness(&mut self, id: &str) {
+        self.witnessed.retain(|known| known != id);
+        self.witnessed.truncate(WITNESSED_LINKS_MAX - 1);
+        self.witnessed.push_front(id.to_owned());
     }
 
     /// The link of the replica that is connected.
@@ -206,9 +198,11 @@ impl RespFront {
         let questions = &mut own.questions;
         let answered = questions.partition_point(|(wanted, _)| *wanted <= report.answered);
         let answers = Vec::from_iter(questions.drain(..answered).map(|(_, question)| question));
-        links.note_latest(None, &report.link);
+        links.latest.insert(None, report.link.clone());
+        links.witness(&report.link.id);
         self.answer_offsets(&report.link, &answers);
         self.shared.peers.outgoing.push(News {
+            witnessed_links: vec![report.link.id.clone()],
             replica_link: Some(report.link),
             offset_answers: answers,
             ..News::default()
@@ -224,7 +218,7 @@ impl RespFront {
             links.witness(id);
         }
         if let Some(link) = &news.replica_link {
-            links.note_latest(Some(from), link);
+            links.latest.insert(Some(from), link.clone());
             self.answer_offsets(link, &news.offset_answers);
         } else if news.begins
             && let Some(link) = links.latest.get_mut(&Some(from))

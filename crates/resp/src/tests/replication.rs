@@ -204,7 +204,7 @@ fn sentinels_and_refused_replicas_are_reported_while_they_are_there() {
 }
 
 #[test]
-fn a_link_that_was_online_has_witnesses_for_as_long_as_any_node_runs() {
+fn a_link_has_witnesses_for_as_long_as_any_node_runs() {
     let has_witness = |mut client: Client| {
         client
             .front
@@ -213,24 +213,25 @@ fn a_link_that_was_online_has_witnesses_for_as_long_as_any_node_runs() {
         let (_, request) = client.front.take_rdb_requests().pop().unwrap();
         request.former_stream.unwrap().has_witness
     };
-    for is_online in [false, true] {
+    for (id, expected) in [("old", true), ("other", false)] {
+        let mut linked = Client::single();
+        psync(&mut linked, "PING");
         let link = ReplicaLink {
-            id: "old".to_owned(),
-            is_online,
-            has_ended: true,
+            id: id.to_owned(),
             ..ReplicaLink::default()
         };
-        let news = News {
-            replica_link: Some(link),
-            ..News::default()
-        };
+        let report = LinkReport { link, answered: 0 };
+        linked.front.on_link_report(CONN, report);
+        linked.front.close(CONN);
         let mut running = Client::single();
-        running.front.on_news(NodeId(2), news);
+        for news in linked.front.take_news() {
+            running.front.on_news(NodeId(2), news);
+        }
         let mut restarted = Client::single();
         for news in running.front.all_news() {
             restarted.front.on_news(NodeId(3), news);
         }
-        assert_eq!(has_witness(running), is_online);
-        assert_eq!(has_witness(restarted), is_online);
+        assert_eq!(has_witness(running), expected);
+        assert_eq!(has_witness(restarted), expected);
     }
 }

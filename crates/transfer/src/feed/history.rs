@@ -6,8 +6,8 @@
 //! **Invariants**
 //!
 //! 1. A replica with the ID of a link gets a copy only on evidence that the cluster has what that
-//!    link has sent. For the link's own node, that is its history. Any other node needs a witness:
-//!    a process that has run since the link was online, and so has not been set back.
+//!    link has sent. That is the history of the link's node. Any other node may also rely on a
+//!    witness: a process that has run since the link began, and so has not been set back.
 //! 2. It gets none if it has followed this cluster before a load replaced a database.
 //! 3. A node's offsets ascend over all its links, and are in its history before they are sent. So a
 //!    crash never looks like an older copy of the directory.
@@ -85,8 +85,8 @@ pub enum Divergence {
     RolledBack,
     /// Only the node that had the link can tell whether the directories have been set back.
     #[error(
-        "all nodes have restarted since its link, and only the node that had that link can tell \
-         whether the cluster is still as recent"
+        "all nodes have restarted since its link, and the node that had that link is not there to \
+         tell whether the cluster is still as recent"
     )]
     NoWitness,
 }
@@ -98,7 +98,7 @@ pub struct Followed<'a> {
     pub id: &'a str,
     /// The replica's offset in it.
     pub offset: u64,
-    /// A node that is still running has seen that link online.
+    /// A node that is still running has heard of that link.
     pub has_witness: bool,
 }
 
@@ -139,7 +139,30 @@ impl History {
 
     /// The lowest offset at which a new link may begin.
     pub fn next_offset(self) -> u64 {
-        self.links[0].offset_max.saturating_add(1)
+        let offsets = self.links.iter().map(|sent| sent.offset_max);
+        offsets.max().unwrap_or_default().saturating_add(1)
+    }
+
+    /// A replica of this link gets a copy. It keeps its ID for as long as such copies fail.
+    pub fn keep(&mut self, replication_id: &str) {
+        let link = link_number(replication_id);
+        if let Some(index) = self.links.iter().position(|sent| Some(sent.link) == link) {
+            self.links[..=index].rotate_right(1);
+        }
+    }
+
+    /// The verdict of the link's node, from the histories of the nodes that have answered.
+    pub fn ask_origin(
+        histories: impl IntoIterator<Item = (Origin, History)>,
+        followed: Followed<'_>,
+    ) -> Option<Divergence> {
+        let unknown = Some(Divergence::NoWitness);
+        let former = Origin::parse(followed.id)?;
+        let mut histories = histories.into_iter();
+        let of_origin = histories.find(|(origin, _)| origin.node == former.node);
+        of_origin.map_or(unknown, |(origin, history)| {
+            history.divergence(origin, followed)
+        })
     }
 
     /// The link with this ID is going to send its stream up to this offset.
@@ -260,6 +283,40 @@ mod tests {
         let id = id_of(origin(1, 2, 5), "f");
         let verdict = judge(History::default(), &id, 1_000, false);
         assert_eq!(verdict, Some(Divergence::NoWitness));
+    }
+
+    #[test]
+    fn without_a_witness_the_node_of_the_link_decides() {
+        let id = id_of(origin(1, 2, 5), "f");
+        let mut history = History::default();
+        history.before_sending(&id, 1_000);
+        for (node, offset, expected) in [
+            (2, 1_000, None),
+            (2, 9_000, Some(Divergence::RolledBack)),
+            (3, 1_000, Some(Divergence::NoWitness)),
+        ] {
+            let followed = Followed {
+                id: &id,
+                offset,
+                has_witness: false,
+            };
+            let verdict = History::ask_origin([(origin(1, node, 9), history)], followed);
+            assert_eq!(verdict, expected);
+        }
+    }
+
+    #[test]
+    fn failed_copies_do_not_push_out_the_link_of_their_replica() {
+        let former = id_of(origin(1, 1, 5), "f");
+        let mut history = History::default();
+        history.before_sending(&former, 1_000);
+        for attempt in 0..2 * LINKS_MAX as u64 {
+            let offset = history.next_offset();
+            history.keep(&former);
+            history.before_sending(&id_of(origin(1, 1, 6 + attempt), "a"), offset);
+            assert!(history.next_offset() > offset);
+        }
+        assert_eq!(judge(history, &former, 1_000, false), None);
     }
 
     #[test]
