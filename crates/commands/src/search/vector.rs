@@ -14,7 +14,8 @@
 //!
 //! **Invariants**
 //!
-//! 1. [`Probe::distance`] is within [`Probe::bounds`] of the vector's code.
+//! 1. [`Probe::distance`] is within [`Probe::bounds`] and [`Probe::close_bounds`] of
+//!    the vector's code.
 //! 2. No code has outliers below [`FeatureLevel::VECTOR_OUTLIERS`]. An index may mix both forms.
 
 use bytes::{Buf, BufMut};
@@ -219,6 +220,17 @@ impl<'a> Code<'a> {
         })
     }
 
+    /// The square of the length of the vector as it was rounded.
+    fn rounded_square(&self) -> f64 {
+        let square = |integer: &u8| i32::from(integer.cast_signed()).pow(2);
+        let integers: i32 = self.integers.iter().map(square).sum();
+        let outliers = self
+            .outliers
+            .iter()
+            .map(|&[_, _, component @ ..]| f64::from(f32::from_le_bytes(component)).powi(2));
+        self.scale.powi(2) * f64::from(integers) + outliers.sum::<f64>()
+    }
+
     /// What the outliers add to the dot product with a vector.
     fn outlier_dot(&self, vector: &[f32]) -> f64 {
         let product = |&[low, high, ref component @ ..]: &[u8; OUTLIER_BYTES]| {
@@ -227,6 +239,29 @@ impl<'a> Code<'a> {
         };
         self.outliers.iter().filter_map(product).sum()
     }
+}
+
+/// A dot product, and the most by which the true one can differ.
+struct Estimate {
+    dot: f64,
+    error: f64,
+}
+
+/// The dot product with the signed bytes of a code. Separate sums let the additions overlap.
+fn mixed_dot(vector: &[f32], integers: &[u8]) -> f64 {
+    let product = |component: f32, integer: u8| f64::from(component) * f64::from(integer as i8);
+    let mut sums = [0.0; 8];
+    let (components, last_components) = vector.as_chunks::<8>();
+    let (integers, last_integers) = integers.as_chunks::<8>();
+    for (components, integers) in components.iter().zip(integers) {
+        for lane in 0..sums.len() {
+            sums[lane] += product(components[lane], integers[lane]);
+        }
+    }
+    for (component, integer) in last_components.iter().zip(last_integers) {
+        sums[0] += product(*component, *integer);
+    }
+    sums.iter().sum()
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -275,8 +310,38 @@ impl Probe {
     }
 
     /// Bounds on the distance to the nearest of the vectors with these codes.
-    pub(super) fn bounds(&self, mut codes: &[u8]) -> Bounds {
+    pub(super) fn bounds(&self, codes: &[u8]) -> Bounds {
         let own = &self.rounded;
+        self.bounds_by(codes, |code| {
+            let integers = f64::from(integer_dot(&own.integers, code.integers));
+            Estimate {
+                dot: own.scale * code.scale * integers + code.outlier_dot(&self.vector),
+                error: self.length * code.error + own.error * (code.length + code.error),
+            }
+        })
+    }
+
+    /// As [`Probe::bounds`], but closer and several times slower.
+    ///
+    /// The query is a multiple of the rounded vector, plus a rest at a right angle to it. The dot
+    /// product of that multiple with the rounding error follows from the lengths in the code. So
+    /// only the rest is uncertain, and it is short for the vectors that are near.
+    pub(super) fn close_bounds(&self, codes: &[u8]) -> Bounds {
+        self.bounds_by(codes, |code| {
+            let query_dot = code.scale * mixed_dot(&self.vector, code.integers)
+                + code.outlier_dot(&self.vector);
+            let rounded_square = code.rounded_square();
+            let error_dot = (code.length.powi(2) - rounded_square - code.error.powi(2)) / 2.0;
+            let multiple = query_dot / rounded_square.max(f64::MIN_POSITIVE);
+            let rest_square = (1.0 + SLACK) * self.length.powi(2) - multiple * query_dot;
+            Estimate {
+                dot: query_dot + multiple * error_dot,
+                error: rest_square.max(0.0).sqrt() * code.error,
+            }
+        })
+    }
+
+    fn bounds_by(&self, mut codes: &[u8], estimate: impl Fn(&Code<'_>) -> Estimate) -> Bounds {
         let mut bounds = Bounds {
             lower: f32::INFINITY,
             upper: f32::INFINITY,
@@ -285,11 +350,10 @@ impl Probe {
             bounds.lower = f32::NEG_INFINITY;
         }
         while let Some(code) = Code::read(&mut codes, self.vector.len()) {
-            let Code { length, error, .. } = code;
+            let length = code.length;
             let lengths = self.length * length;
-            let integers = f64::from(integer_dot(&own.integers, code.integers));
-            let dot = own.scale * code.scale * integers + code.outlier_dot(&self.vector);
-            let dot_error = self.length * error + own.error * (length + error) + SLACK * lengths;
+            let Estimate { dot, error } = estimate(&code);
+            let dot_error = error + SLACK * lengths;
             let (estimate, margin) = match self.metric {
                 Metric::L2 => {
                     let squares = self.length * self.length + length * length;

@@ -83,7 +83,10 @@ impl View<'_> {
         };
         let mut candidates = Vec::new();
         self.codes(clause.field.id, within, |number, codes| {
-            let bounds = clause.probe.bounds(codes);
+            if clause.probe.bounds(codes).lower > by_upper_bound.radius {
+                return;
+            }
+            let bounds = clause.probe.close_bounds(codes);
             if bounds.lower <= by_upper_bound.radius {
                 candidates.push(Neighbour::new(number, bounds.lower));
                 by_upper_bound.offer(number, bounds.upper);

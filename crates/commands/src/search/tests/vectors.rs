@@ -41,13 +41,29 @@ fn a_distance_is_within_the_bounds_of_its_code_at_any_magnitude() {
         for other in [stored, query] {
             let mut code = Vec::new();
             put_code(&other, FeatureLevel::KNOWN, &mut code);
-            let bounds = probe.bounds(&code);
-            assert!(
-                (bounds.lower..=bounds.upper).contains(&probe.distance(&other)),
-                "{probe:?} {other:?}"
-            );
+            for bounds in [probe.bounds(&code), probe.close_bounds(&code)] {
+                assert!(
+                    (bounds.lower..=bounds.upper).contains(&probe.distance(&other)),
+                    "{probe:?} {other:?}"
+                );
+            }
         }
     }
+}
+
+#[test]
+fn the_close_bounds_of_a_near_vector_are_less_than_half_as_wide() {
+    let random = &mut SplitMix64::new(2);
+    let [query, stored] = [(); 2].map(|()| {
+        let mut vector = vector(random, 256, 0.0, 1.0);
+        vector[194] = -40.0;
+        vector
+    });
+    let mut code = Vec::new();
+    put_code(&stored, FeatureLevel::KNOWN, &mut code);
+    let probe = Probe::new(query, Metric::Cosine);
+    let [wide, close] = [probe.bounds(&code), probe.close_bounds(&code)];
+    assert!(2.0 * (close.upper - close.lower) < wide.upper - wide.lower);
 }
 
 #[test]
