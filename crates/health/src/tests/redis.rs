@@ -22,7 +22,7 @@ fn sentinels_and_refused_replicas_are_named_in_warnings() {
             state: crate::LinkState::Online(0),
         });
     });
-    assert!(!admitted.kinds().contains(&"redis_replica_refused"));
+    assert_eq!(admitted.kinds(), ["redis_sentinel"]);
 }
 
 #[test]

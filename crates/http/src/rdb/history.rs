@@ -11,14 +11,18 @@ use std::sync::Arc;
 use mds_cluster::ClusterView;
 use mds_disk::atomic_file::sync_parent;
 use mds_runtime::NodeHandle;
-use mds_transfer::Note;
 use mds_transfer::feed::{Divergence, Followed, History, Origin};
+use mds_transfer::{Error, Note};
+use mds_types::FeatureLevel;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use crate::{App, diagnostics};
 
 const FILE_NAME: &str = "redis-replica";
+
+/// Nodes of older releases keep no history, and do not answer the question for it.
+const ALL_ANSWER_FROM: FeatureLevel = FeatureLevel(15);
 
 pub(super) struct HistoryFile {
     path: PathBuf,
@@ -32,25 +36,6 @@ pub(super) fn origin_of(view: &ClusterView) -> Origin {
 /// This node's history, for another node that asks.
 pub(crate) async fn own_history(app: &App) -> Option<Vec<u8>> {
     Some(app.replica_link.history.get()?.get().await.encode())
-}
-
-/// Why a replica must get no copy. Without a witness of its link, the other nodes are asked.
-pub(super) async fn divergence(
-    app: &Arc<App>,
-    own: History,
-    followed: Followed<'_>,
-) -> Option<Divergence> {
-    let view = app.database.view();
-    let verdict = own.divergence(origin_of(&view), followed);
-    if verdict != Some(Divergence::NoWitness) {
-        return verdict;
-    }
-    let answers = diagnostics::replica_histories(app).await;
-    let histories = answers.into_iter().filter_map(|(node, bytes)| {
-        let origin = Origin::new(view.cluster, node, view.epoch);
-        Some((origin, History::decode(&bytes)?))
-    });
-    History::ask_origin(histories, followed)
 }
 
 fn store(path: &Path, history: History) -> io::Result<()> {
@@ -92,6 +77,43 @@ impl HistoryFile {
         let path = self.path.clone();
         if let Ok(Err(error)) = spawn_blocking(move || store(&path, *history)).await {
             tracing::warn!(%error, "cannot write the file {FILE_NAME} in the data directory");
+        }
+    }
+
+    /// Why a replica must get no copy, by the histories of all nodes that answer.
+    ///
+    /// # Errors
+    /// No majority has answered.
+    pub(super) async fn divergence(
+        &self,
+        app: &Arc<App>,
+        followed: Followed<'_>,
+    ) -> Result<Option<Divergence>, Error> {
+        let view = app.database.view();
+        let here = origin_of(&view);
+        if !here.shares_cluster_with(followed.id) {
+            return Ok(self.get().await.divergence(here, followed));
+        }
+        let mut histories = Vec::new();
+        for (node, bytes) in diagnostics::replica_histories(app).await {
+            let origin = Origin::new(view.cluster, node, view.epoch);
+            histories.extend(History::decode(&bytes).map(|history| (origin, history)));
+        }
+        self.update(|own| {
+            for (_, other) in &histories {
+                own.learn(here, *other);
+            }
+        })
+        .await;
+        let has_majority = 2 * histories.len() > view.members.len();
+        match self.get().await.divergence(here, followed) {
+            Some(refusal) if refusal != Divergence::NoWitness => Ok(Some(refusal)),
+            _ if !has_majority && view.level >= ALL_ANSWER_FROM => {
+                let why = "too few nodes answer to tell whether the replica has the last copy";
+                Err(Error::Unavailable(why.to_owned()))
+            }
+            Some(_) => Ok(History::ask_origin(histories, followed)),
+            None => Ok(None),
         }
     }
 

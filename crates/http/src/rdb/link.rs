@@ -17,9 +17,7 @@ use std::time::Duration;
 use mds_node::front::{LinkEvent, LinkReport, RdbOptions, RdbRequest};
 use mds_node::wire::ReplicaLink;
 use mds_runtime::RdbCall;
-use mds_transfer::feed::{
-    Abilities, Feed, Followed, History, PING, Progress, SILENCE_MS_MAX, Written,
-};
+use mds_transfer::feed::{Abilities, Feed, Followed, PING, Progress, SILENCE_MS_MAX, Written};
 use mds_transfer::handover::PROMOTION_COMMANDS;
 use mds_transfer::rdb::{Layout, Streamed, Writer};
 use mds_transfer::{Destination, Error, Result};
@@ -29,7 +27,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::history::{HistoryFile, divergence, origin_of};
+use super::history::{HistoryFile, origin_of};
 use super::snapshots::{NodeSnapshots, stopped};
 use super::spool::{Spool, spare_disk_bytes};
 use super::{Pieces, file, send_content, send_error};
@@ -91,7 +89,7 @@ struct State {
 /// Refuses a replica whose data must stay, or which has just failed to load a copy.
 async fn admit(
     app: &Arc<App>,
-    history: History,
+    history: &HistoryFile,
     request: &RdbRequest,
     replica: &str,
 ) -> Result<()> {
@@ -101,7 +99,7 @@ async fn admit(
         has_witness: stream.has_witness,
     });
     if let Some(followed) = followed
-        && let Some(divergence) = divergence(app, history, followed).await
+        && let Some(divergence) = history.divergence(app, followed).await?
     {
         let why = format!(
             "the replica may have the last copy of its data, because {divergence}. To keep that \
@@ -130,8 +128,7 @@ pub(super) async fn serve(
     let mut described = call.request.link.clone().unwrap_or_default();
     let replica = format!("{}:{}", described.host, described.port);
     let may_lack_modules = app.replica_link.is_doubted(&replica);
-    let so_far = history.get().await;
-    if let Err(error) = admit(&app, so_far, &call.request, &replica).await {
+    if let Err(error) = admit(&app, &history, &call.request, &replica).await {
         if may_lack_modules {
             app.replica_link.doubt(replica);
         }
@@ -141,7 +138,7 @@ pub(super) async fn serve(
         history.update(|history| history.keep(&stream.id)).await;
     }
     described.id = origin_of(&app.database.view()).replication_id(&described.id);
-    described.offset = described.offset.max(so_far.next_offset());
+    described.offset = described.offset.max(history.get().await.next_offset());
     tracing::info!(replica, "sending a full copy to a Redis replica");
     let link = Link {
         app,

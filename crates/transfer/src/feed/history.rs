@@ -8,7 +8,9 @@
 //! 1. A replica with the ID of a link gets a copy only on evidence that the cluster has what that
 //!    link has sent. That is the history of the link's node. Any other node may also rely on a
 //!    witness: a process that has run since the link began, and so has not been set back.
-//! 2. It gets none if it has followed this cluster before a load replaced a database.
+//! 2. It gets none if it has followed this cluster before a load replaced a database. A majority
+//!    of the nodes has recorded that load, so a node [learns](History::learn) from a majority
+//!    before it decides.
 //! 3. A node's offsets ascend over all its links, and are in its history before they are sent. So a
 //!    crash never looks like an older copy of the directory.
 //! 4. Any other ID gets a copy. `REPLICAOF NO ONE` draws such an ID, and is the user's consent.
@@ -54,6 +56,11 @@ impl Origin {
             epoch,
         } = self;
         format!("{ID_PREFIX}{cluster:08x}{node:08x}{epoch:010x}{random_digits:.6}")
+    }
+
+    /// Whether a replication ID is that of a link of this cluster.
+    pub fn shares_cluster_with(self, replication_id: &str) -> bool {
+        Origin::parse(replication_id).is_some_and(|former| former.cluster == self.cluster)
     }
 
     fn parse(replication_id: &str) -> Option<Origin> {
@@ -148,6 +155,17 @@ impl History {
         let link = link_number(replication_id);
         if let Some(index) = self.links.iter().position(|sent| Some(sent.link) == link) {
             self.links[..=index].rotate_right(1);
+        }
+    }
+
+    /// Adopts the replacement that another node has recorded, if that is later.
+    pub fn learn(&mut self, here: Origin, other: History) {
+        let epoch_of = |history: History| {
+            (history.replaced_cluster == here.cluster).then_some(history.replaced_epoch)
+        };
+        if epoch_of(other) > epoch_of(*self) {
+            self.replaced_cluster = other.replaced_cluster;
+            self.replaced_epoch = other.replaced_epoch;
         }
     }
 
@@ -302,6 +320,22 @@ mod tests {
             };
             let verdict = History::ask_origin([(origin(1, node, 9), history)], followed);
             assert_eq!(verdict, expected);
+        }
+    }
+
+    #[test]
+    fn a_new_node_learns_of_a_replacement_in_its_own_cluster() {
+        let id = id_of(origin(1, 2, 5), "f");
+        let mut history = History::default();
+        for (cluster, epoch, expected) in [
+            (2, 7, None),
+            (1, 7, Some(Divergence::Replaced)),
+            (1, 3, Some(Divergence::Replaced)),
+        ] {
+            let mut other = History::default();
+            other.on_replacement(origin(cluster, 3, epoch));
+            history.learn(origin(1, 1, 9), other);
+            assert_eq!(judge(history, &id, 1_000, true), expected);
         }
     }
 
