@@ -89,7 +89,7 @@ fn a_large_component_does_not_make_a_query_read_most_documents() {
     let random = &mut SplitMix64::new(3);
     let mut draw = || {
         let mut vector = vector(random, 256, 0.0, 1.0);
-        vector[194] = -20.0;
+        vector[194] = -200.0;
         vec![blob(&vector)]
     };
     let query = [
