@@ -22,7 +22,7 @@ fn sentinels_and_refused_replicas_are_named_in_warnings() {
             state: crate::LinkState::Online(0),
         });
     });
-    assert_eq!(admitted.kinds(), ["redis_sentinel"]);
+    assert_eq!(admitted.kinds(), ["redis_sentinel", "redis_replica"]);
 }
 
 #[test]
