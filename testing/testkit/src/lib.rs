@@ -8,6 +8,7 @@
 pub mod allocations;
 pub mod client;
 pub mod corpus;
+pub mod costs;
 pub mod faulty_disk;
 pub mod one_key;
 pub mod released;
