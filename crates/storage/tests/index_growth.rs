@@ -3,14 +3,17 @@
 
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
-use std::sync::Arc;
+use std::ops::Range;
 
 use bytes::Bytes;
 use mds_disk::FaultyDisk;
 use mds_storage::RowScope;
 use mds_storage::engine::MemoryEngine;
-use mds_storage::store::{FsyncPolicy, Scrub, ScrubOptions, Settlement, Store, StoreOptions};
+use mds_storage::store::{
+    FsyncPolicy, PageLimit, Scrub, ScrubOptions, Settlement, Since, Store, StoreOptions,
+};
 use mds_testkit::allocations::{Counting, measure};
+use mds_testkit::costs::{Costs, Growth, assert_growth, metered_disk, metered_engine};
 use mds_types::{Body, Epoch, Hlc, NodeId, PartitionId, Record, Version};
 
 #[global_allocator]
@@ -20,6 +23,9 @@ const PARTITION: PartitionId = PartitionId(0);
 const EPOCH: Epoch = Epoch(1);
 const ROWS_PER_FILE: u64 = 2_000;
 const PAGE_ROWS: usize = 100;
+
+/// Also the size of a window of changed keys, which cannot be less.
+const SEGMENT_BYTES: usize = 1024 * 1024;
 
 fn record(number: u64, epoch: Epoch) -> Record {
     Record {
@@ -34,24 +40,29 @@ fn record(number: u64, epoch: Epoch) -> Record {
     }
 }
 
+fn write_file(store: &mut Store, numbers: Range<u64>, epoch: Epoch) {
+    let records: Vec<Record> = numbers.map(|number| record(number, epoch)).collect();
+    store.merge(&records).unwrap();
+    store.freeze().unwrap();
+    while store.flusher().work().unwrap() {}
+}
+
 /// A store that has been restarted, so that it knows nothing of its closed epoch.
 fn restarted_store(disk: &FaultyDisk, files: u64) -> Store {
-    let engine = Arc::new(MemoryEngine::new());
+    let engine = metered_engine(&MemoryEngine::new());
     let options = StoreOptions {
         partition_count: 1,
         fsync: FsyncPolicy::Os,
         cache_bytes_max: 0,
         search_rows_max: PAGE_ROWS,
+        segment_bytes_max: SEGMENT_BYTES,
         ..StoreOptions::default()
     };
-    let open = || Store::open(Arc::new(disk.clone()), engine.clone(), options.clone()).unwrap();
+    let open = || Store::open(metered_disk(disk), engine.clone(), options.clone()).unwrap();
     let mut store = open();
     for file in 0..files {
         let numbers = file * ROWS_PER_FILE..(file + 1) * ROWS_PER_FILE;
-        let records: Vec<Record> = numbers.map(|number| record(number, EPOCH)).collect();
-        store.merge(&records).unwrap();
-        store.freeze().unwrap();
-        while store.flusher().work().unwrap() {}
+        write_file(&mut store, numbers, EPOCH);
     }
     store.close_epochs(EPOCH).unwrap();
     drop(store);
@@ -175,4 +186,55 @@ fn merging_superseded_versions_reads_no_run_file() {
     assert_eq!(disk.counts().read_bytes, before);
     assert_eq!(reader.index_rows(EPOCH, None).unwrap(), rows);
     assert_eq!(reader.leaves(EPOCH, PARTITION).unwrap(), leaves);
+}
+
+/// What a backup pays for the keys of the first `changed_files`, which were written again since its
+/// last pin. Each page is a message.
+fn costs_of_a_delta(files: u64, changed_files: u64) -> Costs {
+    let mut store = restarted_store(&FaultyDisk::new(1), files);
+    store.track_changes(1).unwrap();
+    let since = Since {
+        settled: Epoch(0),
+        position: Some(store.pin(&[PARTITION]).unwrap().position(PARTITION)),
+    };
+    for file in 0..changed_files {
+        let numbers = file * ROWS_PER_FILE..(file + 1) * ROWS_PER_FILE;
+        write_file(&mut store, numbers, Epoch(2));
+    }
+    let limit = PageLimit {
+        records: PAGE_ROWS,
+        bytes: usize::MAX,
+    };
+    let mut messages = 0;
+    let mut changed = 0;
+    let costs = Costs::of(|| {
+        let pin = store.pin(&[PARTITION]).unwrap();
+        let mut after = None;
+        while messages == 0 || after.is_some() {
+            let page = pin.changes((PARTITION, &[]), since, (after.as_deref(), &[]), limit);
+            let page = page.unwrap().expect("the changes are known");
+            messages += 1;
+            changed += page.records.len() as u64;
+            after = page.end;
+        }
+    });
+    assert_eq!(changed, changed_files * ROWS_PER_FILE);
+    Costs { messages, ..costs }
+}
+
+#[test]
+fn the_delta_of_a_backup_costs_what_has_changed() {
+    const CHANGED_FILES: u64 = 3;
+    assert_growth(Growth::Flat, CHANGED_FILES, |files| {
+        costs_of_a_delta(files, CHANGED_FILES)
+    });
+}
+
+#[test]
+#[ignore = "it fails: each window of changed keys reads all their rows again"]
+fn a_delta_of_all_keys_costs_the_same_for_each_key() {
+    const FILES_IN_A_WINDOW: u64 = 7;
+    assert_growth(Growth::Linear, FILES_IN_A_WINDOW, |files| {
+        costs_of_a_delta(files, files)
+    });
 }
