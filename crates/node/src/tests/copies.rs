@@ -1,6 +1,7 @@
 //! What the refill and the full repair of one large partition cost, and how they resume.
 
 use mds_storage::Engine;
+use mds_testkit::costs::{Growth, assert_growth};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Hlc, Record, Version};
 
@@ -34,13 +35,12 @@ fn records(count: u64, epoch: u64, wall_us: u64) -> Vec<Record> {
 }
 
 fn filled(count: u64, level: FeatureLevel, copies: CopyConfig) -> Trio {
-    let mut trio = Trio::knowing(level);
+    let mut trio = Trio::with_small_files(level);
     let records = records(count, 1, trio.now.wall_us);
     trio.pass_ms(200);
-    for node in trio.nodes.values_mut() {
-        node.core.config.copies = copies;
-        node.io.store().merge(&records).unwrap();
-        node.io.store().freeze().unwrap();
+    for node in 1..=3 {
+        trio.node(node).core.config.copies = copies;
+        trio.load(node, records.clone());
     }
     trio
 }
@@ -100,36 +100,24 @@ impl Trio {
 
 #[test]
 fn a_refill_costs_the_same_for_each_record_and_holds_a_bounded_amount() {
-    for count in [500, 5_000] {
+    assert_growth(Growth::Linear, 500, |count| {
         let mut trio = wiped(count, FeatureLevel::BULK_COPIES, SMALL);
-        let logged = |trio: &mut Trio| trio.node(3).io.store().reader().stats().log_bytes;
-        let logged_before = logged(&mut trio);
-        trio.carried = Some(Default::default());
-        trio.enter(5);
-        trio.ms_until(|trio| {
-            let stored = trio.node(3).engine.disk_bytes() + logged(trio) - logged_before;
-            let held = trio.sync_stats(3).streamed_bytes.saturating_sub(stored);
-            assert!(held < 400_000, "{held} bytes in memory");
-            trio.is_whole(3)
+        let appended = |trio: &mut Trio| trio.node(3).disk.counts().appended_bytes;
+        let appended_before = appended(&mut trio);
+        let costs = trio.costs_of(|trio| {
+            trio.enter(5);
+            trio.ms_until(|trio| trio.is_whole(3));
         });
         trio.finish_refill();
-        let mut carried = trio.carried.take().unwrap();
-        let mut read_bytes = 0;
-        while let Some(frame) = wire::next_frame(&mut carried).unwrap() {
-            if let Some(wire::Message::StreamReply(reply)) = wire::decode(frame).unwrap() {
-                read_bytes += reply.read_bytes;
-            }
-        }
         let stats = trio.sync_stats(3);
-        assert_eq!(
-            read_bytes / (count * RECORD_BYTES),
-            2,
-            "once at each source"
-        );
+        let times = costs.read_bytes / (count * RECORD_BYTES);
+        assert!(times == 2, "once at each source: {costs:?}");
         assert_eq!(stats.streamed, count);
         assert!(stats.messages < 400 + count / 2, "{stats:?}");
-        assert!(logged(&mut trio) - logged_before < count * RECORD_BYTES / 3);
-    }
+        let logged_bytes = appended(&mut trio) - appended_before;
+        assert!(logged_bytes < count * RECORD_BYTES / 3, "{logged_bytes}");
+        costs
+    });
 }
 
 #[test]
@@ -227,25 +215,26 @@ fn a_refill_continues_after_a_failed_ingestion_and_a_restart() {
 
 #[test]
 fn a_full_repair_is_paced_and_continues_after_a_restart() {
-    for count in [1_000, 10_000] {
+    assert_growth(Growth::Linear, 1_000, |count| {
         let copies = CopyConfig {
             checkpoint_pages: 1,
             ..SMALL
         };
         let mut trio = filled(count, FeatureLevel::BULK_COPIES, copies);
         trio.lose_index(3);
-        trio.enter(3);
         let left = |trio: &mut Trio| trio.node(3).core.sync_report().full_repair_bytes_left;
         let bytes = count * RECORD_BYTES;
-        let took_ms = trio.ms_until(|trio| (1..bytes * 11 / 10).contains(&left(trio)));
-        assert!(took_ms + 1_100 >= count, "a pass in {took_ms} ms");
-        trio.restart_third();
-        let took_ms = trio.ms_until(|trio| trio.settled() == [Epoch(1); 3]);
-        assert!(took_ms < count + 3_000, "the rest in {took_ms} ms");
-        assert!(
-            trio.sync_stats(3).messages < 150 + count / 200,
-            "{:?}",
-            trio.sync_stats(3)
-        );
-    }
+        let costs = trio.costs_of(|trio| {
+            trio.enter(3);
+            let took_ms = trio.ms_until(|trio| (1..bytes * 11 / 10).contains(&left(trio)));
+            assert!(took_ms + 1_100 >= count, "a pass in {took_ms} ms");
+            trio.restart_third();
+            let took_ms = trio.ms_until(|trio| trio.settled() == [Epoch(1); 3]);
+            assert!(took_ms < count + 3_000, "the rest in {took_ms} ms");
+        });
+        assert!(costs.read_bytes < 16 * bytes, "{costs:?}");
+        let stats = trio.sync_stats(3);
+        assert!(stats.messages < 150 + count / 200, "{stats:?}");
+        costs
+    });
 }

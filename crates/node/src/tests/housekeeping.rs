@@ -1,14 +1,22 @@
 //! Routine work costs the same at ten times the data.
 
+use std::sync::atomic::AtomicU64;
+
+use mds_storage::Engine;
 use mds_storage::pace::Unpaced;
+use mds_testkit::costs::{Growth, SCALE, assert_growth};
 use mds_types::database::{key_in, prefix};
 
-use super::sequencer::{ask, command, sequenced, wait};
+use super::sequencer::{ask, command, replicas, wait};
 use super::*;
 use crate::inventory::Inventory;
+use crate::memory::{Budget, Memory};
 
 const VALUE_BYTES: usize = 1_000;
-const SIZES: [u64; 2] = [1_100, 11_000];
+
+/// The small size. With fewer keys, a database is counted for each request.
+const KEYS: u64 = 1_100;
+const SIZES: [u64; 2] = [KEYS, SCALE * KEYS];
 
 /// So many keys expire soon, and the others in a day.
 const BRIEF_KEYS: u64 = 50;
@@ -17,7 +25,9 @@ const DAY_MS: u64 = 86_400_000;
 
 /// A cluster that has these keys in its engines, and whose cores have just started.
 fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
-    let (mut trio, [first, ..]) = sequenced();
+    let mut trio = Trio::with_small_files(FeatureLevel::KNOWN);
+    let [first, ..] = replicas(&mut trio);
+    ask(&mut trio, first, command("INCR warm"));
     let now_ms = trio.time().wall_ms();
     for numbers in Vec::from_iter(0..keys).chunks(100) {
         let submit = |number: &u64| {
@@ -39,12 +49,10 @@ fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
         }
     }
     trio.pass_ms(100);
-    (1..=3).for_each(|node| trio.kill(node));
     for node in 1..=3 {
         let store = trio.node(node).io.store();
         store.freeze().unwrap();
         while store.flusher().work().unwrap() {}
-        trio.restart(node);
         // With the same boot number, a command could get the kept answer of an earlier one.
         let mut view = ClusterView::clone(&view_of(id(node)));
         view.level = FeatureLevel::KNOWN;
@@ -54,10 +62,7 @@ fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
         }
         trio.node(node).core.on_view(Arc::new(view));
     }
-    trio.revive(1);
-    trio.kill(2);
-    trio.revive(2);
-    trio.carried = Some(BytesMut::new());
+    trio.reopen_all();
     trio
 }
 
@@ -86,43 +91,87 @@ fn count(trio: &mut Trio, database: Option<u8>) -> u64 {
     (0..8).map(PartitionId).map(count_in).sum()
 }
 
+/// The collector gets memory for ten keys.
+fn limit_collectors(trio: &mut Trio) {
+    for node in trio.nodes.values_mut() {
+        node.core.layers.config.gc.index_bytes_max = 1_100;
+    }
+}
+
+/// The data of a test fills these budgets.
+fn limit_caches(trio: &mut Trio) {
+    const CACHE_BYTES: usize = 64 * 1024;
+    for node in trio.nodes.values_mut() {
+        let budget = Budget {
+            batch_backlog: CACHE_BYTES,
+            eviction_pool: CACHE_BYTES,
+            eviction_reads: CACHE_BYTES,
+            ..Budget::default()
+        };
+        node.core.config.memory = Memory::new(budget, Arc::new(AtomicU64::new(0)));
+    }
+}
+
 #[test]
-fn a_start_counts_and_expiry_read_and_send_only_what_expires() {
+fn a_start_and_counts_read_no_values() {
+    /// A start may read this much of each file of the epoch index.
+    const HEADER_BYTES: u64 = 64;
     for database in [None, Some(0)] {
-        let [small, large] = SIZES.map(|keys| {
+        assert_growth(Growth::Flat, KEYS, |keys| {
             let mut trio = restarted_with(keys, database);
-            for node in trio.nodes.values_mut() {
-                // The collector has memory for ten keys.
-                node.core.layers.config.gc.index_bytes_max = 1_100;
-            }
-            trio.pass_ms(1_000);
-            assert_eq!(count(&mut trio, database), keys);
-            if database.is_some() {
-                let size = ask(&mut trio, 1, Op::Size { database: 0 });
-                assert_eq!(size, (keys + 1).to_string());
-            }
-            trio.pass_ms(1_000);
+            let runs = |node: &mut TestNode| node.io.store().reader().runs().len() as u64;
+            let files: u64 = trio.nodes.values_mut().map(runs).sum();
+            let mut costs = trio.costs_of(|trio| {
+                trio.reopen_all();
+                limit_collectors(trio);
+                trio.pass_ms(1_000);
+                assert_eq!(count(trio, database), keys);
+                if database.is_some() {
+                    let size = ask(trio, 1, Op::Size { database: 0 });
+                    assert_eq!(size, (keys + 1).to_string());
+                }
+                trio.pass_ms(1_000);
+            });
+            costs.read_bytes = costs.read_bytes.saturating_sub(files * HEADER_BYTES);
             assert!(bytes_read(&trio) < 5_000, "{}", bytes_read(&trio));
-            trio.pass_ms(BRIEF_MS + 1_000);
-            assert_eq!(count(&mut trio, database), keys - BRIEF_KEYS);
-            [bytes_read(&trio), trio.carried.unwrap().len() as u64]
+            costs
         });
-        let is_flat = |at: usize| large[at] <= small[at] * 3 / 2;
-        assert!(is_flat(0) && is_flat(1), "{small:?}, then {large:?}");
+    }
+}
+
+#[test]
+fn expiry_reads_and_sends_only_what_expires() {
+    for database in [None, Some(0)] {
+        assert_growth(Growth::Flat, KEYS, |keys| {
+            let mut trio = restarted_with(keys, database);
+            limit_collectors(&mut trio);
+            let costs = trio.costs_of(|trio| trio.pass_ms(BRIEF_MS + 3_000));
+            assert_eq!(count(&mut trio, database), keys - BRIEF_KEYS);
+            let stored_keys = inventory_at(&mut trio, database, 0).0;
+            assert!(
+                stored_keys <= keys + 1 - BRIEF_KEYS,
+                "{stored_keys} are left"
+            );
+            costs
+        });
     }
 }
 
 #[test]
 fn a_flush_reads_each_record_a_few_times() {
-    for keys in SIZES {
+    assert_growth(Growth::Linear, KEYS, |keys| {
         let mut trio = restarted_with(keys, Some(0));
+        limit_caches(&mut trio);
         trio.pass_ms(1_000);
-        assert_eq!(ask(&mut trio, 1, Op::flush(0)), "Ok");
-        assert_eq!(ask(&mut trio, 1, command("SET later v")), "Ok");
-        assert_eq!(count(&mut trio, Some(0)), 0);
-        trio.pass_ms(10_000);
+        let stored_bytes = trio.node(1).engine.disk_bytes();
+        let costs = trio.costs_of(|trio| {
+            assert_eq!(ask(trio, 1, Op::flush(0)), "Ok");
+            assert_eq!(ask(trio, 1, command("SET later v")), "Ok");
+            assert_eq!(count(trio, Some(0)), 0);
+            trio.pass_ms(10_000);
+        });
         // The scan, the sequencer, and the merge on each replica, all without a cache.
-        let times = bytes_read(&trio) / (keys * VALUE_BYTES as u64);
+        let times = costs.read_bytes / stored_bytes;
         assert!(times <= 7, "{times}");
         for node in 1..=3 {
             let reader = trio.node(node).io.store().reader();
@@ -131,7 +180,51 @@ fn a_flush_reads_each_record_a_few_times() {
             assert_eq!((totals.keys, totals.flushed_records), (1, 0));
             assert_eq!(reader.check_summary(partition).unwrap(), None);
         }
+        costs
+    });
+}
+
+/// Makes database 0 a cache that has to lose so many keys, and waits until it has.
+fn evict(trio: &mut Trio, keys: u64) {
+    let evicted = |trio: &Trio| -> u64 {
+        trio.nodes
+            .values()
+            .map(|node| node.core.stats().evicted_keys)
+            .sum()
+    };
+    let before = evicted(trio);
+    let reader = trio.node(1).io.store().reader();
+    let totals = reader.totals(reader.partition_of(&prefix(0))).unwrap()[&Some(0)];
+    for node in trio.nodes.values_mut() {
+        let mut view = (*node.core.view).clone();
+        view.bounds
+            .insert(0, totals.cache_bytes - keys * VALUE_BYTES as u64);
+        view.raft.leader = Some(id(1));
+        node.core.on_view(Arc::new(view));
     }
+    trio.pass_ms(8_000);
+    let evicted = evicted(trio) - before;
+    assert!((keys * 8 / 10..=keys).contains(&evicted), "{evicted}");
+}
+
+#[test]
+fn eviction_costs_what_it_evicts() {
+    const EVICTED_KEYS: u64 = 50;
+    assert_growth(Growth::Flat, KEYS, |keys| {
+        let mut trio = restarted_with(keys, Some(0));
+        limit_caches(&mut trio);
+        trio.pass_ms(BRIEF_MS + 3_000);
+        let stored_bytes = trio.node(1).engine.disk_bytes();
+        // A new evictor samples ahead. The bound of that exceeds both sizes.
+        let first = trio.costs_of(|trio| evict(trio, EVICTED_KEYS));
+        assert!(
+            first.read_bytes < 4 * stored_bytes,
+            "{first:?} for {stored_bytes}"
+        );
+        let mut costs = trio.costs_of(|trio| evict(trio, EVICTED_KEYS));
+        costs.peak_bytes = costs.peak_bytes.max(first.peak_bytes);
+        costs
+    });
 }
 
 #[test]

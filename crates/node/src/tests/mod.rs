@@ -13,6 +13,7 @@ mod cold_reads;
 mod collections;
 mod condition;
 mod copies;
+mod costs;
 mod damage;
 mod distance;
 mod distant_paxos;

@@ -6,8 +6,9 @@ use mds_mutations::{Mutation, assert_noticed};
 use mds_storage::engine::Engine as _;
 use mds_storage::keys::{Keyspace, engine_key};
 use mds_storage::store::Purpose;
-use mds_types::Record;
+use mds_testkit::costs::{Growth, assert_growth};
 use mds_types::slot::partition_of;
+use mds_types::{Body, Record};
 
 use super::trio::{Trio, put};
 use super::*;
@@ -97,11 +98,20 @@ fn a_settled_record_that_one_replica_lost_is_found_and_brought_back() {
 const SHARED_INTERVAL_MS: u64 = 32_000;
 
 /// Settled keys in one partition, after the first pass of all nodes.
-fn scrubbed_once(keys: usize) -> Trio {
-    let mut trio = Trio::new();
-    for number in 0..keys {
-        trio.put(1, &format!("{{a}}{number:04}"), "v").unwrap();
-    }
+fn scrubbed_once(keys: u64) -> Trio {
+    let mut trio = Trio::with_small_files(FeatureLevel::default());
+    let version = Version {
+        hlc: Hlc::from_physical_us(trio.now.wall_us),
+        node: id(1),
+    };
+    let record = |number| Record {
+        key: format!("{{a}}{number:04}").into(),
+        version,
+        epoch: Epoch(1),
+        expires_at_ms: None,
+        body: Body::Value("v".into()),
+    };
+    (1..=3).for_each(|node| trio.load(node, (0..keys).map(record)));
     trio.enter(3);
     trio.pass_ms(1_000);
     trio.uncover();
@@ -110,30 +120,26 @@ fn scrubbed_once(keys: usize) -> Trio {
     trio
 }
 
-/// What each node reads in the next interval, in percent of a scan of its records.
-fn percent_read_in_an_interval(trio: &mut Trio) -> [u64; 3] {
-    let bytes_read = |trio: &mut Trio| [1, 2, 3].map(|node| trio.node(node).engine.bytes_read());
-    let before_scan = bytes_read(trio)[0];
-    let reader = trio.node(1).io.store().reader();
-    reader
-        .scan(partition_of(b"a", 8), None, usize::MAX)
-        .unwrap();
-    let before = bytes_read(trio);
-    trio.pass_ms(SHARED_INTERVAL_MS);
-    let after = bytes_read(trio);
-    [0, 1, 2].map(|at| (after[at] - before[at]) * 100 / (before[0] - before_scan))
-}
-
 #[test]
 fn three_replicas_read_their_records_once_in_an_interval() {
-    for keys in [500, 5_000] {
+    const INTERVALS: u64 = 3;
+    assert_growth(Growth::Linear, 2_500, |keys| {
         let mut trio = scrubbed_once(keys);
-        for passes in 2..5 {
-            assert_eq!(percent_read_in_an_interval(&mut trio), [100; 3]);
-            let stats = trio.scrubbed(3);
-            assert_eq!((stats.passes, stats.incomplete_passes), (passes, 0));
-        }
-    }
+        let stored_bytes = trio.node(1).engine.disk_bytes();
+        let bytes_read =
+            |trio: &mut Trio| [1, 2, 3].map(|node| trio.node(node).engine.bytes_read());
+        trio.costs_of(|trio| {
+            for passes in 2..2 + INTERVALS {
+                let before = bytes_read(trio);
+                trio.pass_ms(SHARED_INTERVAL_MS);
+                let after = bytes_read(trio);
+                let percent = [0, 1, 2].map(|at| (after[at] - before[at]) * 100 / stored_bytes);
+                assert_eq!(percent, [100; 3]);
+                let stats = trio.scrubbed(3);
+                assert_eq!((stats.passes, stats.incomplete_passes), (passes, 0));
+            }
+        })
+    });
 }
 
 #[test]

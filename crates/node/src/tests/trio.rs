@@ -9,10 +9,12 @@ use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView};
 use mds_disk::FaultyDisk;
 use mds_storage::engine::memory::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
-use mds_storage::store::{Store, StoreOptions, StoreReader};
+use mds_storage::store::{SEGMENT_BYTES_MAX, Store, StoreOptions, StoreReader};
+use mds_testkit::allocations::elsewhere;
+use mds_testkit::costs::{metered_disk, metered_engine};
 use mds_types::{
-    ClusterConfig, ClusterId, Epoch, FeatureLevel, Hlc, IncarnationId, MemberInfo, NodeId, Record,
-    Ring, Rings, Topology, TopologyMember, TopologyVersion, Version,
+    ClusterConfig, ClusterId, Epoch, FeatureLevel, IncarnationId, MemberInfo, NodeId, Record, Ring,
+    Rings, Topology, TopologyMember, TopologyVersion, Version,
 };
 
 use crate::api::{
@@ -141,6 +143,48 @@ impl Node {
 }
 
 impl TestNode {
+    /// Opens the store, with WAL segments of this size.
+    pub(crate) fn start(
+        view: Arc<ClusterView>,
+        disk: FaultyDisk,
+        engine: MemoryEngine,
+        segment_bytes_max: usize,
+    ) -> TestNode {
+        let shared = metered_disk(&disk);
+        let options = StoreOptions {
+            partition_count: 8,
+            // What an engine shows is seen at once, also by tests that tamper with it.
+            cache_bytes_max: 0,
+            describe: Some(crate::store_io::describe),
+            segment_bytes_max,
+            ..StoreOptions::default()
+        };
+        let store = Store::open(shared.clone(), metered_engine(&engine), options).unwrap();
+        let hints = HintStore::open(shared.clone(), HintLimits::default()).unwrap();
+        let io = StoreIo::new(shared, store, hints, &crate::store_io::RedisValues);
+        let mark = mds_disk::datadir::read_hlc_mark(&disk).unwrap();
+        let mut core = Node::new(
+            CoreConfig::default(),
+            Default::default(),
+            view,
+            mark.unwrap_or_default(),
+        );
+        core.on_store_open(io.ledger(), &io.acceptors(), Vec::new());
+        TestNode {
+            core,
+            io,
+            queue: StoreQueue::default(),
+            disk,
+            engine,
+            is_store_slow: false,
+            changes: None,
+            long_runs: None,
+            runs: None,
+            group_ms: 0,
+            group_ends_ns: None,
+        }
+    }
+
     /// Has the store do what waits for it; if nothing does, what is due by itself. False if it is
     /// not done yet.
     fn work(&mut self, now: MachineTime) -> bool {
@@ -283,42 +327,9 @@ impl Trio {
         };
         for node in (1..=count).map(id) {
             let disk = FaultyDisk::new(node.0);
-            let shared: Arc<dyn mds_disk::Disk> = Arc::new(disk.clone());
-            let options = StoreOptions {
-                partition_count: 8,
-                // What an engine shows is seen at once, also by tests that tamper with it.
-                cache_bytes_max: 0,
-                describe: Some(crate::store_io::describe),
-                ..StoreOptions::default()
-            };
             let engine = MemoryEngine::new();
-            let shown = Arc::new(engine.clone());
-            let store = Store::open(shared.clone(), shown, options).unwrap();
-            let hints = HintStore::open(shared.clone(), HintLimits::default()).unwrap();
-            let io = StoreIo::new(shared, store, hints, &crate::store_io::RedisValues);
-            let mut core = Node::new(
-                CoreConfig::default(),
-                Default::default(),
-                view_of(node),
-                Hlc(0),
-            );
-            core.on_store_open(io.ledger(), &io.acceptors(), Vec::new());
-            trio.nodes.insert(
-                node,
-                TestNode {
-                    core,
-                    io,
-                    queue: StoreQueue::default(),
-                    disk,
-                    engine,
-                    is_store_slow: false,
-                    changes: None,
-                    long_runs: None,
-                    runs: None,
-                    group_ms: 0,
-                    group_ends_ns: None,
-                },
-            );
+            let started = TestNode::start(view_of(node), disk, engine, SEGMENT_BYTES_MAX);
+            trio.nodes.insert(node, started);
         }
         for from in (1..=count).map(id) {
             for to in (1..=count).map(id).filter(|&to| to != from) {
@@ -478,7 +489,7 @@ impl Trio {
                 let is_lost = source == from && self.lost.contains(&(from, to));
                 if !bytes.is_empty() && !is_lost {
                     if let Some(carried) = &mut self.carried {
-                        carried.extend_from_slice(&bytes);
+                        elsewhere(|| carried.extend_from_slice(&bytes));
                     }
                     let now = self.now_at(target);
                     let core = &mut self.nodes.get_mut(&target).unwrap().core;
