@@ -9,6 +9,7 @@ use mds_commands::search::{CATALOG_KEY, Catalog, KeyPage};
 use mds_commands::{Events, Found, Growth, PageCache, Reply, Sizes, Source};
 use mds_exec::{Allowance, Environment, Execution, LoadBatch, Loaded, Program};
 use mds_testdb::MemoryDatabase;
+use mds_testkit::allocations::elsewhere;
 use mds_types::database::{client_key, database_of};
 use mds_types::limits::{ELEMENT_BYTES_MAX, VALUE_BYTES_MAX};
 use mds_types::random::SplitMix64;
@@ -291,10 +292,11 @@ impl Cluster for Fake {
     fn run(&self, load: u64, batches: &[(Keyspace, LoadBatch)]) -> Result<Vec<Outcome>> {
         let mut inner = self.lock();
         inner.admit(Some(load))?;
-        let batches = wire::decode_batches(wire::encode_batches(batches).into()).unwrap();
+        let request = wire::encode_batches(batches);
+        let batches = elsewhere(|| wire::decode_batches(Bytes::copy_from_slice(&request)).unwrap());
         let outcomes = batches
             .into_iter()
-            .map(|(keyspace, it)| inner.run(keyspace, it))
+            .map(|(keyspace, it)| elsewhere(|| inner.run(keyspace, it)))
             .collect();
         inner.may_crash().map(|()| outcomes)
     }

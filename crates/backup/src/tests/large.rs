@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use mds_testkit::allocations::{Counting, measure};
+use mds_testkit::allocations::Counting;
+use mds_testkit::costs::{Costs, Growth, assert_growth};
 use mds_transfer::Records;
 use mds_transfer::cut::Tracking;
 use mds_types::changes::{Change, Frontier, absent};
@@ -35,6 +36,7 @@ struct Replica {
     requests: Cell<usize>,
     /// The number of records that were read from each snapshot.
     read_by_cut: RefCell<Vec<usize>>,
+    read_bytes: Cell<usize>,
 }
 
 impl Replica {
@@ -52,8 +54,9 @@ impl Replica {
             requests_left: Cell::new(usize::MAX),
             requests: Cell::new(0),
             read_by_cut: RefCell::default(),
+            read_bytes: Cell::new(0),
         };
-        (0..key_count).for_each(|number| replica.write(number, replica.value()));
+        elsewhere(|| (0..key_count).for_each(|number| replica.write(number, replica.value())));
         replica
     }
 
@@ -77,6 +80,16 @@ impl Replica {
                 ..absent(key)
             },
         );
+    }
+
+    /// A copy that shares no bytes, so that it counts as the memory of whoever keeps it.
+    fn send(&self, record: &Record) -> Record {
+        self.read_bytes.update(|bytes| bytes + record.encoded_len());
+        let value = record.value().map(|value| Bytes::copy_from_slice(value));
+        Record {
+            body: value.map_or(Body::Tombstone, Body::Value),
+            ..absent(Bytes::copy_from_slice(&record.key))
+        }
     }
 
     fn take_records_read(&self) -> usize {
@@ -115,7 +128,7 @@ impl Cuts for Replica {
                 0 => Body::Tombstone,
                 _ => self.value(),
             };
-            self.write(self.below(self.key_count), body);
+            elsewhere(|| self.write(self.below(self.key_count), body));
         }
         self.read_by_cut.borrow_mut().push(0);
         let wanted = Wanted {
@@ -168,11 +181,13 @@ impl Cuts for Replica {
         };
         *self.read_by_cut.borrow_mut().last_mut().unwrap() += keys.len();
         // A full read does not show deletions, as if their tombstones were collected.
-        let found = keys.iter().map(|key| records[*key].clone());
+        let found = keys.iter().map(|key| self.send(&records[*key]));
         let found = found.filter(|record| since.is_some() || record.value().is_some());
         Ok(vec![Some(ChangePage {
             changes: found.map(|record| Change { record, copies: 1 }).collect(),
-            next: keys.get(PAGE_RECORDS - 1).copied().cloned(),
+            next: keys
+                .get(PAGE_RECORDS - 1)
+                .map(|key| Bytes::copy_from_slice(key)),
             frontier: Frontier {
                 settled: Epoch(log.len() as u64),
                 ..Frontier::default()
@@ -192,6 +207,26 @@ fn with_sizes(file_bytes: usize, cut_bytes: u64) -> Create {
             ..SIZES
         },
         ..options()
+    }
+}
+
+/// What a command costs at the replica and the location together.
+fn costs_of(replica: &Replica, store: &Memory, command: impl FnOnce()) -> Costs {
+    let counts = || {
+        [
+            replica.read_bytes.get() + store.downloaded.get(),
+            replica.requests.get() + store.requests.get(),
+            store.uploaded.borrow().get("data").copied().unwrap_or(0),
+        ]
+    };
+    let before = counts();
+    let costs = Costs::of(command);
+    let added = |at: usize| (counts()[at] - before[at]) as u64;
+    Costs {
+        read_bytes: added(0),
+        messages: added(1),
+        sent_bytes: added(2),
+        ..costs
     }
 }
 
@@ -233,37 +268,24 @@ fn keys_that_are_listed_again_without_a_change_are_not_stored_again() {
 
 #[test]
 fn increments_and_their_merges_cost_the_same_at_ten_times_the_size() {
-    let [small, large] = [300, 3_000].map(|key_count| {
+    assert_growth(Growth::Flat, 300, |key_count| {
         let replica = Replica::new(key_count, 200, 1);
         let store = Memory::default();
         let create = || store.create(&replica, with_sizes(4_000, u64::MAX)).unwrap();
         create();
-        store.uploaded.take();
-        replica.requests.take();
-        replica.take_records_read();
-        (0..30).for_each(|_| drop(create()));
-        [
-            store.uploaded.take()["data"],
-            replica.requests.get(),
-            replica.take_records_read(),
-        ]
+        costs_of(&replica, &store, || (0..30).for_each(|_| drop(create())))
     });
-    assert!(
-        small
-            .iter()
-            .zip(large)
-            .all(|(small, large)| large < small * 5 / 4),
-        "{small:?} {large:?}"
-    );
 }
 
 #[test]
 fn a_first_backup_reads_each_record_once_in_bounded_memory_and_from_short_snapshots() {
-    for key_count in [300, 3_000] {
+    assert_growth(Growth::Linear, 300, |key_count| {
         let replica = Replica::new(key_count, 4_000, 1);
         let store = Memory::default();
         let options = with_sizes(64_000, 400_000);
-        let usage = measure(|| drop(store.create(&replica, options).unwrap()));
+        let costs = costs_of(&replica, &store, || {
+            drop(store.create(&replica, options).unwrap())
+        });
         let key_count = key_count as usize;
         assert!(
             replica
@@ -277,10 +299,8 @@ fn a_first_backup_reads_each_record_once_in_bounded_memory_and_from_short_snapsh
         assert!(store.uploaded.borrow()["data"] < key_count * 2_300);
         let (done, total) = store.progress.get();
         assert!(done.abs_diff(total) < total / 10, "{done} of {total}");
-        // The location is in memory too.
-        let peak = usage.peak - store.bytes("") as usize;
-        assert!(peak < 16 * options.sizes.file_bytes, "{peak}");
-    }
+        costs
+    });
 }
 
 #[test]
@@ -398,8 +418,28 @@ fn a_restore_sends_only_full_batches() {
 }
 
 #[test]
+fn a_restore_reads_the_backup_a_few_times_in_bounded_memory() {
+    // The small size fills a request.
+    assert_growth(Growth::Linear, 2_500, |key_count| {
+        let store = Memory::default();
+        let replica = Replica::new(key_count, 200, 1);
+        store
+            .create(&replica, with_sizes(64_000, u64::MAX))
+            .unwrap();
+        let target = Fake::default();
+        let mut costs = costs_of(&replica, &store, || {
+            store.restore(&Restore::default(), &target).unwrap();
+        });
+        costs.messages += target.lock().rounds;
+        assert!(target.record_count() as u64 >= key_count - replica.writes_per_cut as u64);
+        assert!(costs.read_bytes < 4 * store.bytes("data"), "{costs:?}");
+        costs
+    });
+}
+
+#[test]
 fn reading_a_backup_takes_the_same_memory_at_ten_times_the_size() {
-    let [small, large] = [300, 3_000].map(|key_count| {
+    assert_growth(Growth::Linear, 300, |key_count| {
         let store = Memory::default();
         let replica = Replica::new(key_count, 2_000, 1);
         let created = store
@@ -407,12 +447,8 @@ fn reading_a_backup_takes_the_same_memory_at_ten_times_the_size() {
             .unwrap();
         let repository = store.repository(None);
         let contents = Contents::open(&repository, &created.manifest).unwrap();
-        store.requests.take();
-        let usage = measure(|| drop(verify(&contents, &store).unwrap()));
-        (usage.peak, store.requests.get())
+        costs_of(&replica, &store, || {
+            drop(verify(&contents, &store).unwrap())
+        })
     });
-    assert!(
-        large.0 < 2 * small.0 && large.1 < 11 * small.1,
-        "{small:?} {large:?}"
-    );
 }

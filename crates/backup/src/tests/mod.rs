@@ -18,6 +18,7 @@ use mds_commands::Reply;
 use mds_testcluster::{
     COMMANDS, Content, Fake, NEWER, NOW_MS, aof, content, content_of, imported, long_values,
 };
+use mds_testkit::allocations::elsewhere;
 use mds_transfer::cut::{Cut, CutPartition, Cuts, Query, Source, Text, Wanted};
 use mds_transfer::{Error, Keyspace, Page, Result};
 use mds_types::changes::ChangePage;
@@ -55,6 +56,7 @@ pub(crate) struct Memory {
     requests: Cell<usize>,
     /// The bytes that were stored under each first part of a name.
     uploaded: RefCell<BTreeMap<String, usize>>,
+    downloaded: Cell<usize>,
     /// The last progress that was shown.
     progress: Cell<(u64, u64)>,
     is_append_only: bool,
@@ -188,7 +190,8 @@ impl Store for Memory {
         }
         let folder = name.split('/').next().unwrap().to_owned();
         *self.uploaded.borrow_mut().entry(folder).or_default() += parts.concat().len();
-        let old = (self.files.borrow_mut()).insert(name.to_owned(), parts.concat().into());
+        let mut files = self.files.borrow_mut();
+        let old = elsewhere(|| files.insert(name.to_owned(), parts.concat().into()));
         assert!(old.is_none() || !name.starts_with("data/"), "{name}");
         Ok(())
     }
@@ -208,7 +211,9 @@ impl Store for Memory {
         self.requests.update(|it| it + 1);
         Ok(self.files.borrow().get(name).map(|file| {
             let within = |at: u64| file.len().min(at as usize);
-            file.slice(within(range.start)..within(range.end))
+            let part = &file[within(range.start)..within(range.end)];
+            self.downloaded.update(|bytes| bytes + part.len());
+            Bytes::copy_from_slice(part)
         }))
     }
 
