@@ -44,6 +44,7 @@ STEADY_KEYS = 20
 COST_PER_GB_GROWTH_MAX = 1.5
 #: An odd multiplier, which scatters numbers without making two of them equal.
 SCATTER = 0xD6E8FEB86659FD93
+SCATTER_INVERSE = pow(SCATTER, -1, 2**64)
 
 Costs = dict[str, float]
 
@@ -67,6 +68,10 @@ class Data:
     def key(number: int) -> str:
         return f"key:{number * SCATTER & 0xFFFF_FFFF_FFFF_FFFF:016x}"
 
+    @staticmethod
+    def number_of(key: str) -> int:
+        return int(key.removeprefix("key:"), 16) * SCATTER_INVERSE % 2**64
+
     def value(self, number: int) -> str:
         offset = hash((number, self.versions[number])) % MB
         return self.text[offset : offset + 80 + number % 801]
@@ -85,6 +90,22 @@ class Data:
         for number, value in zip(numbers, values, strict=True):
             if value != self.value(number):
                 sys.exit(f"FAILED: {self.key(number)} is not its version {self.versions[number]}, but {value!a:.60}")
+
+    def check_all(self, client: Client) -> None:
+        """Reads in the order of SCAN, so that each block is read once, whether or not the page cache holds the data."""
+        is_listed = bytearray(len(self.numbers))
+        cursor = "0"
+        while True:
+            ((cursor, keys),) = client.pipeline([("SCAN", cursor, "MATCH", "key:*", "COUNT", BATCH_KEYS)])
+            numbers = [self.number_of(key) for key in keys]
+            if numbers:
+                self.check(client, numbers)
+            for number in numbers:
+                is_listed[number] = True
+            if cursor == "0":
+                break
+        if not all(is_listed):
+            sys.exit(f"FAILED: SCAN has not listed {is_listed.count(0):,} keys, such as {self.key(is_listed.index(0))}")
 
 
 class Traffic:
@@ -256,8 +277,7 @@ class Scenario:
 
     def check_all(self, node: Node) -> None:
         with contextlib.closing(Client(node.port)) as client:
-            for batch in batches(self.data.numbers):
-                self.data.check(client, batch)
+            self.data.check_all(client)
             client.pipeline([("DEL", "e2e:up")])
             self.wait(
                 "only the lasting keys are left", lambda: client.pipeline([("DBSIZE",)]) == [len(self.data.numbers)]
