@@ -50,6 +50,12 @@ impl Resident {
         matches!(self, Resident::Whole(_))
     }
 
+    fn note_lookup(&self, is_found: bool) {
+        if let Resident::Sparse(sparse) = self {
+            sparse.note_lookup(is_found);
+        }
+    }
+
     fn bytes(&self) -> u64 {
         match self {
             Resident::Whole(pinned) => pinned.bytes() as u64,
@@ -193,8 +199,11 @@ impl View {
                 continue;
             };
             let pinned = self.pinned[run][index].as_deref();
-            let newest = pinned
-                .and_then(|pinned| self.find_pinned(run, &file.table, pinned, key, hash, wait));
+            let newest = pinned.and_then(|pinned| {
+                let found = self.find_pinned(run, &file.table, pinned, key, hash, wait)?;
+                pinned.note_lookup(found.is_some());
+                Some(found)
+            });
             // The older entries of a key are in the same table, but perhaps in further blocks.
             let found =
                 match newest.filter(|found| found.iter().all(|entry| entry.key.seqno < below)) {

@@ -75,6 +75,44 @@ fn tables_beyond_the_budget_are_read_through_their_partitions() {
     assert!((1..250).all(|number| can_read(number) == can_read(2)));
 }
 
+/// The read calls of this thread so far.
+#[cfg(target_os = "linux")]
+fn read_calls() -> u64 {
+    let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+    let count = counters.lines().find_map(|it| it.strip_prefix("syscr: "));
+    count.unwrap().parse().unwrap()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn beyond_the_budget_a_present_key_takes_two_reads_and_an_absent_one_takes_one() {
+    const LOOKUPS: usize = 1_000;
+    let directory = tempfile::tempdir().unwrap();
+    let options = EngineOptions {
+        pinned_bytes: 4_000,
+        ..EngineOptions::default()
+    };
+    let mut by_hand = ByHand::open(directory.path(), &options);
+    (0..4).for_each(|_| by_hand.put((0..KEYS).step_by(2), 100));
+    by_hand.settle();
+    // This table uses up the budget for whole filters.
+    by_hand.put(KEYS..2 * KEYS, 100);
+    let reads_per_lookup = |is_present: bool| {
+        let before = read_calls();
+        for lookup in 0..LOOKUPS {
+            // Each key is in another block than the one before.
+            let number = lookup * 202 % (KEYS - 2) + usize::from(!is_present);
+            let found = by_hand.engine.get(&key(number)).unwrap();
+            assert_eq!(found.is_some(), is_present);
+        }
+        (read_calls() - before) as f64 / LOOKUPS as f64
+    };
+    for (is_present, expected) in [(true, 2.0), (false, 1.0), (true, 2.0)] {
+        let reads = reads_per_lookup(is_present);
+        assert!((reads - expected).abs() < 0.1, "{reads} reads");
+    }
+}
+
 #[test]
 fn an_absent_key_needs_no_disk_and_a_damaged_value_is_never_an_answer() {
     let directory = tempfile::tempdir().unwrap();
