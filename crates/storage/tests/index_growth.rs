@@ -231,7 +231,6 @@ fn the_delta_of_a_backup_costs_what_has_changed() {
 }
 
 #[test]
-#[ignore = "it fails: each window of changed keys reads all their rows again"]
 fn a_delta_of_all_keys_costs_the_same_for_each_key() {
     const FILES_IN_A_WINDOW: u64 = 7;
     assert_growth(Growth::Linear, FILES_IN_A_WINDOW, |files| {

@@ -12,6 +12,7 @@
 //! 4. No pin is read while the engine may return wrong values, because a backup would keep them.
 
 mod changes;
+mod key_list;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -51,7 +52,7 @@ pub struct Pin {
     acceptors: Acceptors,
     life: Life,
     lowest_watermark: Epoch,
-    listed: Mutex<Option<Arc<changes::Listed>>>,
+    listed: Mutex<Option<changes::Listed>>,
 }
 
 /// Keeps the table that was active at the last pin for a few seconds, even if it is flushed. A

@@ -3,35 +3,30 @@
 //! While the earlier pin's WAL segment is in memory, its table names them exactly. For flushed
 //! segments the epoch index names them, along with the earlier keys of the same segment.
 //!
-//! A long list is read from the index in windows of limited memory.
+//! The index is ordered by buckets, so its keys are [sorted](super::key_list) first, in limited
+//! memory.
 //!
 //! **Invariant**: a list has every key whose record was stored after the position, unless its epoch
 //! was settled at the earlier snapshot. If the store cannot be sure of that, there is no list.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
-use std::sync::Arc;
+use std::io;
 
 use bytes::Bytes;
 use mds_types::changes::{Position, absent};
 use mds_types::prefetch::prefetch;
 use mds_types::{Epoch, PartitionId, planted};
 
+use super::key_list::{KeyList, KeySorter};
 use super::{PageLimit, Pin, PinnedPage};
 use crate::runs::{RowPosition, RunInfo};
 use crate::store::StoreError;
 use crate::store::tracking::Life;
 use crate::table::Entry;
 
-/// The memory of a listed key besides its bytes.
-const KEY_OVERHEAD_BYTES: usize = 64;
-
 /// A window of the list from the epoch index may take this much memory, or as much as a WAL
 /// segment.
 const WINDOW_BYTES_MIN: usize = 1024 * 1024;
-
-/// Each window reads all rows again. Beyond this many, reading the whole partition is cheaper.
-const WINDOWS_MAX: usize = 64;
 
 /// What an earlier snapshot has seen of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,42 +43,7 @@ pub(super) struct Listed {
     /// Those in the tables.
     entries: Vec<Entry>,
     /// Those of flushed segments. The tables may have them too.
-    flushed: Window,
-}
-
-/// The keys of a list within a range, in order.
-#[derive(Default)]
-struct Window {
-    /// The range begins after this key.
-    after: Option<Bytes>,
-    /// Its last key, unless it reaches the end of the list.
-    last: Option<Bytes>,
-    keys: BTreeSet<Bytes>,
-    bytes: usize,
-}
-
-impl Window {
-    /// Whether it has the keys that follow this one.
-    fn continues(&self, after: Option<&[u8]>) -> bool {
-        self.after.as_deref() <= after && self.last.as_deref().is_none_or(|last| after < Some(last))
-    }
-
-    /// Adds a key, and drops the greatest ones if the window has become too large.
-    fn add(&mut self, key: &[u8], bytes_max: usize) {
-        let is_within = self.after.as_deref() < Some(key)
-            && self.last.as_deref().is_none_or(|last| key <= last);
-        // A slice would keep the whole block of the file.
-        if !is_within || !self.keys.insert(Bytes::copy_from_slice(key)) {
-            return;
-        }
-        self.bytes += key.len() + KEY_OVERHEAD_BYTES;
-        while self.bytes > bytes_max
-            && let Some(dropped) = self.keys.pop_last()
-        {
-            self.bytes -= dropped.len() + KEY_OVERHEAD_BYTES;
-            self.last = self.keys.last().cloned();
-        }
-    }
+    flushed: KeyList,
 }
 
 impl Pin {
@@ -110,20 +70,24 @@ impl Pin {
         (after, keys): (Option<&[u8]>, &[Bytes]),
         limit: PageLimit,
     ) -> Result<Option<PinnedPage>, StoreError> {
-        let Some(listed) = self.listed(partition, since, after) else {
+        let mut slot = self.listed.lock();
+        slot.take_if(|listed| listed.of != (partition, since));
+        if slot.is_none() {
+            *slot = self.list_changes(partition, since);
+        }
+        let Some(listed) = &mut *slot else {
+            return Ok(None);
+        };
+        let Some(window) = unless_failed(listed.flushed.window_after(after)) else {
+            *slot = None;
             return Ok(None);
         };
         let is_before = |key: &[u8]| after.is_some_and(|after| key <= after);
         let entries = &listed.entries[listed.entries.partition_point(|it| is_before(it.key()))..];
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let flushed = listed
-            .flushed
-            .keys
-            .range::<[u8], _>((start, Bound::Unbounded));
         let entries = &entries[..entries.len().min(limit.records)];
         entries.iter().for_each(|it| prefetch(&it.encoded[..]));
         let mut wanted = Vec::from_iter(entries.iter().map(Entry::key_bytes));
-        wanted.extend(flushed.take(limit.records).cloned());
+        wanted.extend(window.keys_after(after).take(limit.records).cloned());
         let pending_keys = self.pending(pending).flatten().map(|it| &it.key);
         let others = pending_keys
             .filter(|_| !planted!(DeltaLacksPending))
@@ -131,10 +95,10 @@ impl Pin {
         wanted.extend(others.filter(|it| !is_before(it)).cloned());
         wanted.sort();
         wanted.dedup();
-        let last = &listed.flushed.last;
-        wanted.retain(|key| last.as_ref().is_none_or(|last| key <= last));
+        let last = window.last();
+        wanted.retain(|key| last.is_none_or(|last| key <= last));
         let mut page = self.get_knowing(entries, (partition, pending), &wanted, limit)?;
-        page.end = page.end.or_else(|| last.clone());
+        page.end = page.end.or_else(|| last.cloned());
         Ok(Some(with_absent(page, &wanted)))
     }
 
@@ -158,17 +122,7 @@ impl Pin {
         keys.filter(is_in_page).cloned().collect()
     }
 
-    fn listed(
-        &self,
-        partition: PartitionId,
-        since: Since,
-        after: Option<&[u8]>,
-    ) -> Option<Arc<Listed>> {
-        let (mut listed, of) = (self.listed.lock(), (partition, since));
-        listed.take_if(|listed| listed.of != of || !listed.flushed.continues(after));
-        if listed.is_some() {
-            return listed.clone();
-        }
+    fn list_changes(&self, partition: PartitionId, since: Since) -> Option<Listed> {
         let span = self
             .ledger
             .partition(partition)
@@ -179,14 +133,11 @@ impl Pin {
         let from = self.start_of(partition, since.position)?;
         let settled = planted!(DeltaSinceWatermark => self.ledger.partition(partition).settled,
             else since.settled);
-        let flushed = self.flushed_keys(partition, from.0, settled, after)?;
-        let entries = self.entries_from(partition, from);
-        *listed = Some(Arc::new(Listed {
-            of,
-            entries,
-            flushed,
-        }));
-        listed.clone()
+        Some(Listed {
+            of: (partition, since),
+            flushed: self.flushed_keys(partition, from.0, settled)?,
+            entries: self.entries_from(partition, from),
+        })
     }
 
     /// The segment and the put at which the changes begin.
@@ -211,29 +162,18 @@ impl Pin {
         tracking.as_ref()?.continues(point).then_some((segment, 0))
     }
 
-    /// The first keys after `after` in the run files of the segments from `first` on that are not
-    /// in memory.
-    fn flushed_keys(
-        &self,
-        partition: PartitionId,
-        first: u64,
-        settled: Epoch,
-        after: Option<&[u8]>,
-    ) -> Option<Window> {
+    /// The keys in the run files of the segments from `first` on that are not in memory.
+    fn flushed_keys(&self, partition: PartitionId, first: u64, settled: Epoch) -> Option<KeyList> {
         let shared = &*self.shared;
         let window_bytes = shared.options.segment_bytes_max.max(WINDOW_BYTES_MIN);
-        let mut listed_bytes = 0;
-        let mut window = Window {
-            after: after.map(Bytes::copy_from_slice),
-            ..Window::default()
-        };
+        let mut keys = KeySorter::new(&*shared.disk, window_bytes);
         let segments = first
             ..self
                 .frozen
                 .first()
                 .map_or(self.life.segment, |it| it.segment());
         if segments.is_empty() || planted!(DeltaWithoutIndex) {
-            return Some(window);
+            return unless_failed(keys.finish());
         }
         let has_all_rows = || {
             let ledger = shared.ledger.get();
@@ -257,18 +197,23 @@ impl Pin {
         for epoch in epochs {
             let mut rows = shared.runs.merge(epoch, &start, is_wanted).ok()?;
             while let Some(row) = rows.peek().filter(|row| row.partition == partition) {
-                window.add(&row.key, window_bytes);
-                listed_bytes += row.key.len() + KEY_OVERHEAD_BYTES;
-                if window.last.is_some() && listed_bytes > WINDOWS_MAX * window_bytes {
-                    return None;
-                }
+                unless_failed(keys.add(&row.key))?;
                 rows.advance().ok()?;
             }
             rows.park();
         }
         // A file may have been dropped meanwhile.
-        has_all_rows().map(|()| window)
+        has_all_rows()?;
+        unless_failed(keys.finish())
     }
+}
+
+/// Without its list of changes, a backup is still right, but costs more.
+fn unless_failed<T>(sorted: io::Result<T>) -> Option<T> {
+    let warn = |error: &io::Error| {
+        tracing::warn!(%error, "cannot sort the changed keys; the backup reads all keys instead");
+    };
+    sorted.inspect_err(warn).ok()
 }
 
 /// Adds the keys of a page's range that have no record.
