@@ -54,7 +54,7 @@ pub enum Growth {
 impl Growth {
     fn percent_max(self) -> u64 {
         match self {
-            Growth::Flat => 150,
+            Growth::Flat => 125,
             Growth::Linear => 120 * SCALE,
         }
     }
@@ -66,7 +66,22 @@ impl Growth {
 /// # Panics
 /// If a cost grows faster than it may.
 #[track_caller]
-pub fn assert_growth(growth: Growth, size: u64, mut costs_at: impl FnMut(u64) -> Costs) {
+pub fn assert_growth(growth: Growth, size: u64, costs_at: impl FnMut(u64) -> Costs) {
+    assert_growth_with_buffers(growth, size, 0, costs_at);
+}
+
+/// As [`assert_growth`], for an activity with buffers of a fixed size that a quick test cannot
+/// fill. The large size may use so many more bytes of those.
+///
+/// # Panics
+/// As there.
+#[track_caller]
+pub fn assert_growth_with_buffers(
+    growth: Growth,
+    size: u64,
+    buffer_bytes: u64,
+    mut costs_at: impl FnMut(u64) -> Costs,
+) {
     let [small, large] = [size, SCALE * size].map(|size| {
         let unrelated_bytes = in_use() as i64;
         let mut costs = costs_at(size);
@@ -74,25 +89,16 @@ pub fn assert_growth(growth: Growth, size: u64, mut costs_at: impl FnMut(u64) ->
         println!("at {size}: {costs:?}");
         costs
     });
-    let percent_max = growth.percent_max();
-    let peaks = [small, large].map(|costs| u64::try_from(costs.peak_bytes).unwrap());
-    for (what, [small, large], percent_max) in [
-        (
-            "bytes read",
-            [small.read_bytes, large.read_bytes],
-            percent_max,
-        ),
-        ("messages", [small.messages, large.messages], percent_max),
-        (
-            "bytes sent",
-            [small.sent_bytes, large.sent_bytes],
-            percent_max,
-        ),
-        ("bytes of memory", peaks, PEAK_PERCENT_MAX),
-    ] {
-        assert!(
-            100 * large <= percent_max * small,
-            "{small} {what} grow to {large}"
-        );
+    let counts = |costs: Costs| [costs.read_bytes, costs.messages, costs.sent_bytes];
+    let names = ["bytes read", "messages", "bytes sent"];
+    for ((name, small), large) in names.iter().zip(counts(small)).zip(counts(large)) {
+        let large_max = small * growth.percent_max() / 100;
+        assert!(large <= large_max, "{small} {name} grow to {large}");
     }
+    let [small, large] = [small, large].map(|costs| u64::try_from(costs.peak_bytes).unwrap());
+    let large_max = small * PEAK_PERCENT_MAX / 100 + buffer_bytes;
+    assert!(
+        large <= large_max,
+        "{small} bytes of memory grow to {large}"
+    );
 }

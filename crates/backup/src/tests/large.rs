@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mds_testkit::allocations::Counting;
-use mds_testkit::costs::{Costs, Growth, assert_growth};
+use mds_testkit::costs::{Costs, Growth, assert_growth_with_buffers};
 use mds_transfer::Records;
 use mds_transfer::cut::Tracking;
 use mds_types::changes::{Change, Frontier, absent};
@@ -268,18 +268,28 @@ fn keys_that_are_listed_again_without_a_change_are_not_stored_again() {
 
 #[test]
 fn increments_and_their_merges_cost_the_same_at_ten_times_the_size() {
-    assert_growth(Growth::Flat, 300, |key_count| {
+    /// The sample of up to 4,096 keys, and the files that the scrub checks.
+    const BUFFER_BYTES: u64 = 600_000;
+    assert_growth_with_buffers(Growth::Flat, 300, BUFFER_BYTES, |key_count| {
         let replica = Replica::new(key_count, 200, 1);
         let store = Memory::default();
         let create = || store.create(&replica, with_sizes(4_000, u64::MAX)).unwrap();
         create();
-        costs_of(&replica, &store, || (0..30).for_each(|_| drop(create())))
+        replica.read_bytes.take();
+        let costs = costs_of(&replica, &store, || (0..30).for_each(|_| drop(create())));
+        // At the location, each backup also reads the list of files, and scrubs a share of them.
+        Costs {
+            read_bytes: replica.read_bytes.get() as u64,
+            ..costs
+        }
     });
 }
 
 #[test]
 fn a_first_backup_reads_each_record_once_in_bounded_memory_and_from_short_snapshots() {
-    assert_growth(Growth::Linear, 300, |key_count| {
+    /// The sample of up to 4,096 keys.
+    const BUFFER_BYTES: u64 = 1_000_000;
+    assert_growth_with_buffers(Growth::Linear, 300, BUFFER_BYTES, |key_count| {
         let replica = Replica::new(key_count, 4_000, 1);
         let store = Memory::default();
         let options = with_sizes(64_000, 400_000);
@@ -419,8 +429,9 @@ fn a_restore_sends_only_full_batches() {
 
 #[test]
 fn a_restore_reads_the_backup_a_few_times_in_bounded_memory() {
-    // The small size fills a request.
-    assert_growth(Growth::Linear, 2_500, |key_count| {
+    /// The batches of one request, and up to 64 files that are checked at a time.
+    const BUFFER_BYTES: u64 = 2_000_000;
+    assert_growth_with_buffers(Growth::Linear, 2_500, BUFFER_BYTES, |key_count| {
         let store = Memory::default();
         let replica = Replica::new(key_count, 200, 1);
         store
@@ -439,7 +450,9 @@ fn a_restore_reads_the_backup_a_few_times_in_bounded_memory() {
 
 #[test]
 fn reading_a_backup_takes_the_same_memory_at_ten_times_the_size() {
-    assert_growth(Growth::Linear, 300, |key_count| {
+    /// Up to 64 files are checked at a time.
+    const BUFFER_BYTES: u64 = 3_000_000;
+    assert_growth_with_buffers(Growth::Linear, 300, BUFFER_BYTES, |key_count| {
         let store = Memory::default();
         let replica = Replica::new(key_count, 2_000, 1);
         let created = store

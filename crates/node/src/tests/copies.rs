@@ -1,7 +1,7 @@
 //! What the refill and the full repair of one large partition cost, and how they resume.
 
 use mds_storage::Engine;
-use mds_testkit::costs::{Growth, assert_growth};
+use mds_testkit::costs::{Growth, assert_growth, assert_growth_with_buffers};
 use mds_types::random::SplitMix64;
 use mds_types::{Body, Hlc, Record, Version};
 
@@ -215,7 +215,9 @@ fn a_refill_continues_after_a_failed_ingestion_and_a_restart() {
 
 #[test]
 fn a_full_repair_is_paced_and_continues_after_a_restart() {
-    assert_growth(Growth::Linear, 1_000, |count| {
+    /// Four pages of 1,024 records in flight.
+    const BUFFER_BYTES: u64 = 3_500_000;
+    assert_growth_with_buffers(Growth::Linear, 1_000, BUFFER_BYTES, |count| {
         let copies = CopyConfig {
             checkpoint_pages: 1,
             ..SMALL

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicU64;
 
 use mds_storage::Engine;
 use mds_storage::pace::Unpaced;
-use mds_testkit::costs::{Growth, SCALE, assert_growth};
+use mds_testkit::costs::{Growth, SCALE, assert_growth, assert_growth_with_buffers};
 use mds_types::database::{key_in, prefix};
 
 use super::sequencer::{ask, command, replicas, wait};
@@ -159,7 +159,9 @@ fn expiry_reads_and_sends_only_what_expires() {
 
 #[test]
 fn a_flush_reads_each_record_a_few_times() {
-    assert_growth(Growth::Linear, KEYS, |keys| {
+    /// The rounds of deletions in flight.
+    const BUFFER_BYTES: u64 = 3_500_000;
+    assert_growth_with_buffers(Growth::Linear, KEYS, BUFFER_BYTES, |keys| {
         let mut trio = restarted_with(keys, Some(0));
         limit_caches(&mut trio);
         trio.pass_ms(1_000);
@@ -210,7 +212,9 @@ fn evict(trio: &mut Trio, keys: u64) {
 #[test]
 fn eviction_costs_what_it_evicts() {
     const EVICTED_KEYS: u64 = 50;
-    assert_growth(Growth::Flat, KEYS, |keys| {
+    /// A page of the scan for candidates.
+    const BUFFER_BYTES: u64 = 500_000;
+    assert_growth_with_buffers(Growth::Flat, KEYS, BUFFER_BYTES, |keys| {
         let mut trio = restarted_with(keys, Some(0));
         limit_caches(&mut trio);
         trio.pass_ms(BRIEF_MS + 3_000);

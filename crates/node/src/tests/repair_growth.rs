@@ -1,7 +1,7 @@
 //! What a large epoch costs to repair, to close and to copy, at two sizes that are ten times apart.
 
 use mds_storage::Engine;
-use mds_testkit::costs::{Growth, assert_growth};
+use mds_testkit::costs::{Growth, assert_growth, assert_growth_with_buffers};
 use mds_types::{Body, Hlc, Record, Version};
 
 use super::trio::{Trio, id};
@@ -45,7 +45,9 @@ fn index_bytes(trio: &mut Trio) -> u64 {
 
 #[test]
 fn a_missed_epoch_costs_a_few_reads_of_its_index_and_few_messages() {
-    assert_growth(Growth::Linear, KEYS, |keys| {
+    /// Pages of rows and records in flight, and the merges of run files.
+    const BUFFER_BYTES: u64 = 4_500_000;
+    assert_growth_with_buffers(Growth::Linear, KEYS, BUFFER_BYTES, |keys| {
         let mut trio = Trio::with_small_files(FeatureLevel::KNOWN);
         for node in [1, 2] {
             trio.load(node, (0..keys).map(|number| record(number, 1)));
@@ -87,7 +89,9 @@ fn a_restart_with_a_large_open_epoch_reads_its_index_a_few_times() {
 
 #[test]
 fn a_copy_of_data_of_which_a_fifth_was_just_updated_reads_it_a_few_times() {
-    assert_growth(Growth::Linear, KEYS, |keys| {
+    /// The window of pages from both sources, and the merges of run files.
+    const BUFFER_BYTES: u64 = 5_500_000;
+    assert_growth_with_buffers(Growth::Linear, KEYS, BUFFER_BYTES, |keys| {
         let mut trio = Trio::with_small_files(FeatureLevel::KNOWN);
         trio.pass_ms(200);
         trio.wipe(3);
