@@ -9,7 +9,9 @@
 //! and then pauses only for [`FIRM`] times its work, so that it always makes progress.
 //!
 //! A thread does not pause if the node serves no requests, if the WAL is running out of room, if
-//! the node is stopping, or if the kernel has no such statistics.
+//! the node is stopping, or if the kernel has no such statistics. Nor does it pause under a light
+//! [load](Load). The kernel counts the latency of each wake-up as waiting, and for a few short
+//! requests that is a notable share even on an idle machine.
 //!
 //! Thread priorities would be simpler. But a thread cannot leave the idle class without privileges,
 //! so a busy machine would starve its flusher, and niceness changes too little.
@@ -39,6 +41,13 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Time in the queue that is notable: one part in so many of the time that a thread has run.
 const QUEUED_PART: u32 = 8;
+
+/// The load is light if the request threads together want a processor for less than one part in so
+/// many of the time.
+const LIGHT_PART: u32 = 4;
+
+/// The load is judged over periods of at least this length.
+const LOAD_PERIOD: Duration = Duration::from_millis(100);
 
 /// So long after a request the next one is expected.
 const REQUESTS_GO_ON: Duration = Duration::from_millis(200);
@@ -109,6 +118,26 @@ impl Times {
     }
 }
 
+/// How busy the request threads were in the last period.
+#[derive(Debug, Default)]
+struct Load {
+    /// When the current period began, and their times then.
+    began: Option<(Instant, Times)>,
+    is_light: bool,
+}
+
+impl Load {
+    fn update(&mut self, now: Instant, requests: Times) {
+        let (began_at, earlier) = *self.began.get_or_insert((now, requests));
+        let period = now.duration_since(began_at);
+        if period >= LOAD_PERIOD {
+            let meanwhile = requests.since(earlier);
+            self.is_light = (meanwhile.ran + meanwhile.queued) * LIGHT_PART < period;
+            self.began = Some((now, requests));
+        }
+    }
+}
+
 /// The pace of one thread, which alone may use it.
 #[derive(Debug)]
 pub(super) struct Throttle {
@@ -126,6 +155,7 @@ struct State {
     began: Option<Duration>,
     /// How the others stood at the last look.
     requests: Times,
+    load: Load,
     /// Requests that had been served by then, and when that number was seen first.
     served: u64,
     served_at: Option<Instant>,
@@ -182,7 +212,9 @@ impl Pace for Throttle {
         // fault that is.
         let meanwhile = requests.since(state.requests);
         state.requests = requests;
-        if state.is_asked(&self.requests) && meanwhile.have_queued_notably() {
+        state.load.update(Instant::now(), requests);
+        let is_busy = state.is_asked(&self.requests) && !state.load.is_light;
+        if is_busy && meanwhile.have_queued_notably() {
             let is_gentle = state.paused < self.gentle_time;
             let pause = pause_after(worked, if is_gentle { GENTLE } else { FIRM });
             std::thread::sleep(pause);
@@ -244,6 +276,27 @@ mod tests {
         assert!(times(800, 100).have_queued_notably());
         let meanwhile = times(900, 150).since(times(100, 100));
         assert_eq!(meanwhile, times(800, 50));
+    }
+
+    #[test]
+    fn the_load_is_light_while_requests_run_and_queue_for_less_than_a_quarter_of_the_time() {
+        let ms = Duration::from_millis;
+        let mut load = Load::default();
+        let mut now = Instant::now();
+        let mut requests = Times::default();
+        let mut is_light_after = |elapsed_ms, ran_ms, queued_ms| {
+            now += ms(elapsed_ms);
+            requests.ran += ms(ran_ms);
+            requests.queued += ms(queued_ms);
+            load.update(now, requests);
+            load.is_light
+        };
+        assert!(!is_light_after(0, 0, 0), "nothing is known yet");
+        assert!(is_light_after(100, 8, 5));
+        assert!(is_light_after(1, 1, 1), "one slice decides nothing");
+        assert!(!is_light_after(99, 8, 20), "processors are scarce");
+        assert!(!is_light_after(100, 60, 0));
+        assert!(is_light_after(10_000, 500, 500));
     }
 
     #[test]
