@@ -53,12 +53,16 @@ pub(super) struct Control {
     pub(super) backlog: Mutex<Backlog>,
     is_level_0_stalled: AtomicBool,
     last_flush_bytes: AtomicU64,
+    /// The size of the last two flushes. A copy adds its records, and at once their deadlines.
+    recent_flush_bytes: AtomicU64,
     bytes_since_flush: AtomicU64,
 }
 
 impl Control {
     pub(super) fn note_flush(&self, table_bytes: u64) {
-        self.last_flush_bytes.store(table_bytes, Ordering::Relaxed);
+        let previous_bytes = self.last_flush_bytes.swap(table_bytes, Ordering::Relaxed);
+        self.recent_flush_bytes
+            .store(previous_bytes + table_bytes, Ordering::Relaxed);
         self.bytes_since_flush.store(0, Ordering::Relaxed);
     }
 
@@ -66,14 +70,14 @@ impl Control {
         self.bytes_since_flush.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Whether the next flush has to wait. For each run too many, compaction first reads twice the
-    /// size of the last flush. Writers so slow down gradually, and never wait for a whole merge.
+    /// Whether the next flush has to wait. For each run too many, compaction first reads the size
+    /// of the last two flushes. Writers so slow down gradually, and never wait for a whole merge.
     pub(super) fn is_behind(&self, level_0_runs: usize) -> bool {
         if level_0_runs >= LEVEL_0_RUNS_STOP {
             return true;
         }
         let excess_runs = level_0_runs.saturating_sub(LEVEL_0_RUNS_BEHIND) as u64;
-        let owed_bytes = 2 * excess_runs * self.last_flush_bytes.load(Ordering::Relaxed);
+        let owed_bytes = excess_runs * self.recent_flush_bytes.load(Ordering::Relaxed);
         !self.is_level_0_stalled.load(Ordering::Relaxed)
             && self.bytes_since_flush.load(Ordering::Relaxed) < owed_bytes
     }

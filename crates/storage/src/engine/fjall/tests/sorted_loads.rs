@@ -66,3 +66,28 @@ fn a_flush_of_scattered_keys_has_few_tables() {
     by_hand.put(starts, 1);
     assert_eq!(by_hand.tree.version().runs.last().unwrap().len(), 4);
 }
+
+#[test]
+fn a_small_run_of_deadlines_does_not_let_a_copy_outrun_compaction() {
+    const KEYS_IN_RUN: usize = 1_000;
+    const RECORD_BYTES: usize = 1_000;
+    let directory = tempfile::tempdir().unwrap();
+    let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());
+    // Clients write all over the partition, so nothing can be moved.
+    (0..LEVEL_0_RUNS_BEHIND).for_each(|_| by_hand.put([0, 9 * KEYS_IN_RUN].into_iter(), 1));
+    by_hand.put(1..KEYS_IN_RUN, RECORD_BYTES);
+    by_hand.put([9 * KEYS_IN_RUN].into_iter(), 1);
+    let (sender, receiver) = mpsc::channel();
+    let engine = by_hand.engine.clone();
+    // A step calls this after each 64 KiB that it has read.
+    by_hand.compactor.free_bytes = Box::new(move || {
+        sender.send(engine.is_behind()).unwrap();
+        u64::MAX
+    });
+    while by_hand.tree.version().level_0_runs() > LEVEL_0_RUNS_BEHIND + 1 {
+        by_hand.turn();
+    }
+    let was_behind: Vec<bool> = receiver.try_iter().collect();
+    assert!(was_behind.len() > 10, "{was_behind:?}");
+    assert!(was_behind[..10].iter().all(|is_behind| *is_behind));
+}
