@@ -82,7 +82,7 @@ impl Replica {
         );
     }
 
-    /// A copy that shares no bytes, so that it counts as the memory of whoever keeps it.
+    /// A deep copy, so that the record counts as memory of the backup command.
     fn send(&self, record: &Record) -> Record {
         self.read_bytes.update(|bytes| bytes + record.encoded_len());
         let value = record.value().map(|value| Bytes::copy_from_slice(value));

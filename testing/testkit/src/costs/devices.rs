@@ -1,7 +1,7 @@
 //! A disk and an engine in memory that cost what real ones do.
 //!
-//! What they store is allocated [`elsewhere`]. They share no buffer with their user in either
-//! direction, so whoever keeps a record that it has written or read pays for all its bytes.
+//! What they store is allocated [`elsewhere`]. They copy all that is written or read, so a record
+//! that the code under test keeps counts in full as its memory.
 
 use std::cell::Cell;
 use std::io;

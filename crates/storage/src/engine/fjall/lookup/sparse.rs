@@ -48,9 +48,10 @@ impl Sparse {
     /// Takes note of whether a lookup has found its key in the table.
     pub(super) fn note_lookup(&self, is_found: bool) {
         let before = self.hits_in_a_row.load(Relaxed);
-        let after = match is_found {
-            true => HITS_TO_SKIP_FILTER.min(before + 1),
-            false => 0,
+        let after = if is_found {
+            HITS_TO_SKIP_FILTER.min(before + 1)
+        } else {
+            0
         };
         // Most lookups change nothing, and leave the cache line shared.
         if after != before {

@@ -79,7 +79,8 @@ fn tables_beyond_the_budget_are_read_through_their_partitions() {
 #[cfg(target_os = "linux")]
 fn read_calls() -> u64 {
     let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
-    let count = counters.lines().find_map(|it| it.strip_prefix("syscr: "));
+    let mut lines = counters.lines();
+    let count = lines.find_map(|line| line.strip_prefix("syscr: "));
     count.unwrap().parse().unwrap()
 }
 
