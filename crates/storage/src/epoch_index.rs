@@ -164,7 +164,7 @@ pub(crate) struct EpochIndex {
     /// The epoch that was noted last: most merges are of one.
     noted: Option<Epoch>,
     /// Of closed epochs, the rows in tables included.
-    summed: ClosedLeaves,
+    pub(crate) summed: ClosedLeaves,
 }
 
 impl EpochIndex {
@@ -270,25 +270,6 @@ impl EpochIndex {
             Some(Slot::Empty) => Known::Leaves(Leaves::empty(self.bucket_count)),
             Some(Slot::Unknown) | None => Known::No(slots.changes),
         }
-    }
-
-    /// The leaves of a closed epoch and partition with the rows in tables, if somebody has summed
-    /// them up; else the number for [`EpochIndex::keep_sum`].
-    pub(crate) fn sum(&self, epoch: Epoch, partition: PartitionId) -> Result<Leaves, u64> {
-        let sum = self.summed.get(epoch, partition).cloned();
-        sum.ok_or_else(|| self.summed.late_rows())
-    }
-
-    /// Keeps what the leaves of an epoch that was closed by then were found to be, from what was
-    /// there after [`EpochIndex::sum`] gave `late_rows`.
-    pub(crate) fn keep_sum(
-        &mut self,
-        epoch: Epoch,
-        partition: PartitionId,
-        late_rows: u64,
-        leaves: &Leaves,
-    ) {
-        self.summed.keep(epoch, partition, late_rows, leaves);
     }
 
     /// The first epoch behind this one that may have rows.

@@ -7,6 +7,7 @@ use mds_types::{Epoch, PartitionId, Record, Version};
 
 use super::shared::Shared;
 use super::{Ledger, Prepare, StoreError, StoreStats, Tables, Undecided};
+use crate::closed_leaves::Sum;
 use crate::epoch_index::{Known, Leaves};
 use crate::ledger::has_passed;
 use crate::runs::RunInfo;
@@ -134,8 +135,11 @@ impl StoreReader {
         partition: PartitionId,
     ) -> Result<Option<Leaves>, StoreError> {
         self.shared.check_sound()?;
-        // Before the ledger: whatever that does not say yet takes the sum away.
-        let summed = self.shared.tables.read().index.sum(epoch, partition);
+        // Before the ledger: whatever that does not say yet discards the sum.
+        let sum = {
+            let index = &mut self.shared.tables.write().index;
+            index.summed.get_or_begin(epoch, partition)
+        };
         let ledger = self.shared.ledger.get();
         let entry = ledger.partition(partition);
         let is_lost = has_passed(ledger.rows_lost(partition), epoch);
@@ -143,15 +147,15 @@ impl StoreReader {
             return Ok(None);
         }
         planted!(RowGoesWithRecord => return self.rebuilt_leaves(epoch, partition).map(Some));
-        let late_rows = match summed {
-            Ok(leaves) => return Ok(Some(leaves)),
-            Err(late_rows) => late_rows,
+        let id = match sum {
+            Sum::Kept(leaves) => return Ok(Some(leaves)),
+            Sum::InProgress(id) => id,
         };
         let leaves = self.sum_up(&ledger, epoch, partition)?;
         // Into an epoch that was still open then, rows may have come uncounted.
         if has_passed(ledger.closed, epoch) {
             let index = &mut self.shared.tables.write().index;
-            index.keep_sum(epoch, partition, late_rows, &leaves);
+            index.summed.keep(epoch, partition, id, leaves.clone());
         }
         Ok(Some(leaves))
     }
