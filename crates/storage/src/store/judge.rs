@@ -51,7 +51,7 @@ use mds_types::{
 
 use super::acceptor::intents::Intent;
 use super::order::is_early;
-use super::shared::{BRIEF_BYTES_MAX, Shared};
+use super::shared::{BRIEF_BYTES_MAX, Counter, Shared};
 use super::{Describe, Merged, PartitionState, Promises, Purpose, RowMerged, StoreError, Tables};
 use crate::cache::Ticket;
 use crate::epoch_index::IndexChange;
@@ -440,11 +440,17 @@ fn find_all<'a>(
 
 /// Reads the keys of these records from the disk. Each has its index in `found`.
 fn find_cold(shared: &Shared, cold: Vec<(usize, &Record)>, found: &mut [(InTables, bool)]) {
-    shared.warm(&Vec::from_iter(
-        cold.iter().map(|(_, record)| &record.key[..]),
-    ));
-    for (index, record) in cold {
-        found[index].0 = find_beneath(shared, record).unwrap_or(InTables::No);
+    // A single key has no read to overlap with.
+    if cold.len() < 2 {
+        return;
+    }
+    let values = shared.engine_values(cold.iter().map(|(_, record)| &record.key[..]));
+    for ((index, record), value) in cold.iter().zip(values) {
+        let is_brief = |value: &Bytes| stored::plain_len(value) <= BRIEF_BYTES_MAX;
+        if let Some(value) = value.filter(|value| value.iter().all(is_brief)) {
+            shared.add(Counter::EngineGets, 1);
+            found[*index].0 = in_engine(shared, record, value).unwrap_or(InTables::No);
+        }
     }
 }
 
@@ -456,15 +462,19 @@ fn find_beneath(shared: &Shared, arriving: &Record) -> Option<InTables> {
         return Some(InTables::Beneath(record));
     }
     let partition = partition_of(key, shared.options.partition_count);
-    Some(
-        match shared.engine_value_without_waiting(partition, key, BRIEF_BYTES_MAX)? {
-            Some(value) => match Unexpanded::of(&value, arriving) {
-                Some(header) => InTables::Unexpanded(header),
-                None => InTables::Beneath(shared.decode_engine(key, value).ok()?),
-            },
-            None => InTables::Gone,
-        },
-    )
+    let value = shared.engine_value_without_waiting(partition, key, BRIEF_BYTES_MAX)?;
+    in_engine(shared, arriving, value)
+}
+
+/// What the engine's answer says of a key. `None` if it cannot be decoded.
+fn in_engine(shared: &Shared, arriving: &Record, value: Option<Bytes>) -> Option<InTables> {
+    let Some(value) = value else {
+        return Some(InTables::Gone);
+    };
+    Some(match Unexpanded::of(&value, arriving) {
+        Some(header) => InTables::Unexpanded(header),
+        None => InTables::Beneath(shared.decode_engine(&arriving.key, value).ok()?),
+    })
 }
 
 impl<'a> Judged<'a> {

@@ -34,7 +34,7 @@ pub(super) fn read_pool(engine: Arc<dyn Engine>, options: &StoreOptions) -> Read
 
 impl Shared {
     /// The stored form of each key's record in the engine.
-    fn engine_values<'a>(
+    pub(super) fn engine_values<'a>(
         &self,
         keys: impl Iterator<Item = &'a [u8]>,
     ) -> impl Iterator<Item = Option<Option<Bytes>>> {
@@ -47,15 +47,6 @@ impl Shared {
         let values = self.read_pool.read_all(keys);
         values.map(|value| value.filter(|_| self.readable_engine().is_ok()))
     }
-
-    /// Brings the blocks of these keys into the kernel's page cache.
-    pub(super) fn warm(&self, cold: &[&[u8]]) {
-        if self.options.has_read_threads && cold.len() > 1 {
-            for keys in cold.chunks(self.options.reads_in_flight) {
-                self.engine_values(keys.iter().copied()).for_each(drop);
-            }
-        }
-    }
 }
 
 impl StoreReader {
@@ -67,7 +58,12 @@ impl StoreReader {
     /// Reads these keys, which memory could not answer, so that [`StoreReader::get`] will not have
     /// to wait for them.
     pub fn warm(&self, cold: &[&[u8]]) {
-        self.shared.warm(cold);
+        let shared = &*self.shared;
+        if shared.options.has_read_threads && cold.len() > 1 {
+            for keys in cold.chunks(shared.options.reads_in_flight) {
+                shared.engine_values(keys.iter().copied()).for_each(drop);
+            }
+        }
     }
 
     /// As [`StoreReader::warm`], for keys that may be in memory.

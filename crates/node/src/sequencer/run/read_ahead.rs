@@ -87,6 +87,9 @@ impl ReadAhead {
     pub(super) fn get(&mut self, key: &[u8]) -> Option<Option<Record>> {
         if self.store.reads_in_flight() > 1 && !self.records.contains_key(key) {
             if let Some(record) = self.store.get_from_memory(key) {
+                if record.is_none() {
+                    self.note_absent(key);
+                }
                 return Some(record);
             }
             let key = Bytes::copy_from_slice(key);
@@ -98,6 +101,15 @@ impl ReadAhead {
         }
         let read_alone = || self.worker.switched(|| self.store.get(key)).ok();
         self.records.get(key).cloned().flatten().or_else(read_alone)
+    }
+
+    /// A new key is asked for twice: by its command, and for the number of keys. The store caches
+    /// no absence, and each lookup probes the filters of all runs. Half the room stays for waves.
+    fn note_absent(&mut self, key: &[u8]) {
+        if self.bytes < self.bytes_max / 2 {
+            self.bytes += ENTRY_BYTES + key.len();
+            self.records.insert(Bytes::copy_from_slice(key), Some(None));
+        }
     }
 
     /// The number of keys that the current execution has deferred.

@@ -12,6 +12,7 @@
 //!    the [`sparse`] form of the older ones. Any others are read through the block cache.
 //! 3. The last block of each run is kept, so lookups in key order read each block once.
 
+mod fences;
 mod index;
 mod pinned;
 mod read;
@@ -28,6 +29,7 @@ use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{DescriptorTable, InternalValue, SeqNo, Table};
 use parking_lot::Mutex;
 
+use self::fences::{Fences, Sought};
 pub(super) use self::pinned::Pinned;
 pub(super) use self::read::{Wait, put_varint, read_at, take_varint};
 use self::sparse::Sparse;
@@ -72,6 +74,8 @@ pub(super) struct View {
     pub(super) unconverted_bytes: u64,
     /// For each table of each run.
     pinned: Vec<Vec<Option<Arc<Resident>>>>,
+    /// For each run.
+    fences: Vec<Fences>,
     /// For each run. A thread that finds one locked does without it.
     last_blocks: Vec<Mutex<Option<LastBlock>>>,
     descriptors: Arc<DescriptorTable>,
@@ -101,8 +105,10 @@ impl View {
             .filter(|file| version.notes.unconverted.contains(&file.id()));
         let unconverted_bytes = unconverted.map(|file| file.bytes()).sum();
         let last_blocks = version.runs.iter().map(|_| Mutex::default()).collect();
+        let fences = version.runs.iter().map(|run| Fences::of(run)).collect();
         View {
             version,
+            fences,
             last_blocks,
             disk_bytes,
             unconverted_bytes,
@@ -189,15 +195,13 @@ impl View {
         wait: Wait,
     ) -> Result<Option<InternalValue>, EngineError> {
         let hash = Bloom::get_hash(key);
+        let sought = Sought::new(key);
         for run in runs.rev() {
             let tables = &self.version.runs[run];
-            let index = tables.partition_point(|file| &file.last_key()[..] < key);
-            let Some(file) = tables
-                .get(index)
-                .filter(|file| &file.first_key()[..] <= key)
-            else {
+            let Some(index) = self.fences[run].table_of(tables, sought) else {
                 continue;
             };
+            let file = &tables[index];
             let pinned = self.pinned[run][index].as_deref();
             let newest = pinned.and_then(|pinned| {
                 let found = self.find_pinned(run, &file.table, pinned, key, hash, wait)?;
