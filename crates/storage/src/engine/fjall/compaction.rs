@@ -1,14 +1,16 @@
 //! Compaction: one bounded step after the other, each with a commit of its own.
 //!
-//! The [survey] estimates the garbage in each file, the [plan] chooses a step, and [merge] or
-//! [relocate] carries it out. A step that is done stays done, also after a restart.
+//! The [survey] estimates the garbage in each file, the [plan] chooses a step, and [merge],
+//! [moving] or [relocate] carries it out. A step that is done stays done, also after a restart.
 //!
 //! A job that lacks room, or needs a damaged file, is *stalled*. The others go on, and the engine
 //! takes runs meanwhile, which may be the deletions that make room.
 
 mod merge;
+mod moving;
 mod plan;
 mod relocate;
+mod scan;
 mod step;
 mod survey;
 mod sweeps;
@@ -101,6 +103,8 @@ pub(super) struct Compactor {
     sweeps: Sweeps,
     /// The files that a step could not read, and until when they are avoided.
     damaged: BTreeMap<FileId, Instant>,
+    /// See [`Shape::cannot_pass`].
+    cannot_pass: BTreeSet<FileId>,
     /// After a shortage: the bytes that a step may write, and until when.
     reduced_room: Option<(u64, Instant)>,
     /// See [`BlobFileShape::relocated_at`].
@@ -122,6 +126,7 @@ impl Compactor {
             turns: Turns::default(),
             sweeps: Sweeps::new(Instant::now()),
             damaged: BTreeMap::new(),
+            cannot_pass: BTreeSet::new(),
             reduced_room: None,
             relocated: BTreeMap::new(),
             does_conversion_shrink: true,
@@ -202,6 +207,8 @@ impl Compactor {
         // The new format drops such a file when it is relocated again, which writes nothing.
         self.relocated
             .retain(|file, _| !notes.has_new_format && version.file(*file).is_some());
+        self.cannot_pass
+            .retain(|file| version.file(*file).is_some());
         let readers = self.tree.snapshots.lock().readers.clone();
         let copied_bytes = self.tree.snapshots.lock().copied_bytes();
         let shape_of_run = |run: &Run| {
@@ -235,6 +242,7 @@ impl Compactor {
             room_bytes_max: (free_bytes / 2).min(reduced_bytes),
             spare_bytes: reserve.spare_bytes(free_bytes),
             damaged: self.damaged.keys().copied().collect(),
+            cannot_pass: self.cannot_pass.clone(),
             unconverted: match self.control.recode.get() {
                 Some(_) => notes.unconverted.clone(),
                 None => BTreeSet::new(),
@@ -352,6 +360,9 @@ impl Compactor {
     ) -> Result<(), EngineError> {
         match interrupted {
             Interrupted::Closing => {}
+            Interrupted::CannotPass(file) => {
+                self.cannot_pass.insert(file);
+            }
             Interrupted::Failure(error) => return Err(error),
             Interrupted::Shortage(error) => {
                 tracing::warn!(%error, "a step of compaction was abandoned; trying smaller ones");

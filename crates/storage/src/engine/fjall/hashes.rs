@@ -75,7 +75,7 @@ impl Hashes {
         io::copy(&mut reader, &mut io::sink())?;
         let all = reader.into_inner();
         Ok(Hashes {
-            whole: all.hasher.digest128(),
+            whole: all.checksum(),
             parts,
             length: all.length,
         })
@@ -127,7 +127,7 @@ fn skip(reader: impl Read, bytes: u64) -> io::Result<()> {
 pub(super) fn hash_to_end(reader: impl Read) -> io::Result<u128> {
     let mut all = Hashing::new(reader);
     io::copy(&mut all, &mut io::sink())?;
-    Ok(all.hasher.digest128())
+    Ok(all.checksum())
 }
 
 /// As [`hash_to_end`], in fewer system calls.
@@ -136,19 +136,23 @@ pub(super) fn hash_file(file: std::fs::File) -> io::Result<u128> {
 }
 
 /// Hashes and counts what is read through it.
-struct Hashing<R> {
+pub(super) struct Hashing<R> {
     reader: R,
     hasher: Xxh3Default,
     length: u64,
 }
 
 impl<R> Hashing<R> {
-    fn new(reader: R) -> Hashing<R> {
+    pub(super) fn new(reader: R) -> Hashing<R> {
         Hashing {
             reader,
             hasher: Xxh3Default::new(),
             length: 0,
         }
+    }
+
+    pub(super) fn checksum(&self) -> u128 {
+        self.hasher.digest128()
     }
 }
 

@@ -7,22 +7,23 @@
 //! 2. A removal is also left out if no older entry of its key stays, here or in an older run.
 //! 3. Each reference that is left out is counted as stale in its blob file, exactly once.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use lsm_tree::merge::Merger;
 use lsm_tree::{InternalValue, SeqNo, Slice, ValueType};
 
+use super::scan::RunScan;
 use super::step::{Interrupted, Running};
 use crate::engine::fjall::blob::BlobRef;
-use crate::engine::fjall::data_file::TableFile;
 use crate::engine::fjall::lookup::Wait;
 use crate::engine::fjall::output::Output;
-use crate::engine::fjall::version::{Run, Version, entries_in, insert_in_order, level_of};
+use crate::engine::fjall::version::{Run, entries_in, level_of};
 use crate::engine::fjall::version_file::ValueCount;
 use crate::engine::fjall::visibility::Lifetime;
-use crate::engine::{EngineError, Trust};
+use crate::engine::{EngineError, FileId};
 
 /// After so many removals whose key an older run has, a merge keeps the others without looking.
 /// Each such lookup reads a block.
@@ -32,14 +33,6 @@ const NEEDED_REMOVALS_MAX: usize = 256;
 type Stale = BTreeMap<u64, ValueCount>;
 
 impl Running<'_> {
-    /// Lists the inputs in the run `target`.
-    pub(super) fn move_to(&self, target: usize) -> Result<(), Interrupted> {
-        Ok(self.tree.commit_notes(|version, _| {
-            let moved = self.take_inputs(version);
-            insert_in_order(&mut version.runs[target], moved);
-        })?)
-    }
-
     /// Replaces the inputs with tables of `table_bytes` in the run `target`.
     pub(super) fn merge_into(
         &mut self,
@@ -48,12 +41,17 @@ impl Running<'_> {
         table_bytes: u64,
     ) -> Result<(), Interrupted> {
         let mut output = Output::new(self.tree, level_of(target), table_bytes);
-        let stale = match self.write_merged(&mut output, target, cuts) {
+        let verified = RefCell::default();
+        let written = self.write_merged(&mut output, target, cuts, &verified);
+        let verified = verified.into_inner();
+        let stale = match written {
             // The check tells which file it is.
-            Err(damage @ Interrupted::Damage(..)) => return self.check_inputs().and(Err(damage)),
+            Err(damage @ Interrupted::Damage(..)) => {
+                return self.check_inputs(&verified).and(Err(damage));
+            }
             written => written?,
         };
-        match self.check_inputs() {
+        match self.check_inputs(&verified) {
             Err(Interrupted::Damage(_, error)) if self.is_trusted() => {
                 tracing::warn!(%error, "replacing a table with a damaged index or filter");
             }
@@ -71,25 +69,12 @@ impl Running<'_> {
         })?)
     }
 
-    fn is_trusted(&self) -> bool {
-        self.tree.health.trust() == Trust::Full
-    }
-
-    fn is_input(&self, file: &TableFile) -> bool {
-        self.inputs.contains(&file.id())
-    }
-
-    fn take_inputs(&self, version: &mut Version) -> Run {
-        let runs = version.runs.iter_mut();
-        runs.flat_map(|run| run.extract_if(.., |file| self.is_input(file)))
-            .collect()
-    }
-
     fn write_merged(
         &mut self,
         output: &mut Output<'_>,
         target: usize,
         mut cuts: &[Slice],
+        verified: &RefCell<BTreeSet<FileId>>,
     ) -> Result<Stale, Interrupted> {
         let version = Arc::clone(&self.view.version);
         let mut inputs = Vec::new();
@@ -118,7 +103,8 @@ impl Running<'_> {
             next: None,
         };
 
-        let mut entries = Merger::new(inputs.iter().map(|run| scan(run)).collect());
+        let scans = inputs.iter().map(|run| RunScan::new(run, verified));
+        let mut entries = Merger::new(scans.collect());
         let mut read = || entries.next().transpose().map_err(Interrupted::reading);
         let mut next = read()?;
         let mut kept: Vec<(InternalValue, Option<SeqNo>)> = Vec::new();
@@ -181,17 +167,6 @@ impl Running<'_> {
         };
         target > 0 && !(self.is_trusted() && is_absent())
     }
-}
-
-/// Reads tables one after the other, past the block cache.
-fn scan(run: &[Arc<TableFile>]) -> impl Iterator<Item = lsm_tree::Result<InternalValue>> {
-    run.iter().flat_map(|file| {
-        let (entries, error) = match file.table.scan() {
-            Ok(entries) => (Some(entries), None),
-            Err(error) => (None, Some(Err(error))),
-        };
-        entries.into_iter().flatten().chain(error)
-    })
 }
 
 /// A cursor on the keys of the newer runs.

@@ -40,6 +40,8 @@ pub(super) struct Shape {
     /// The bytes that clients can add before the disk is low.
     pub(super) spare_bytes: u64,
     pub(super) damaged: BTreeSet<FileId>,
+    /// The tables that have to be merged with the older ones that they overlap.
+    pub(super) cannot_pass: BTreeSet<FileId>,
     /// The files to convert. Empty until the store has said how.
     pub(super) unconverted: BTreeSet<FileId>,
     /// Whether the last blob file that was converted has become smaller. True before the first.
@@ -106,7 +108,8 @@ pub(super) struct Step {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Action {
-    /// Lists the tables in the run with this index, without rewriting them.
+    /// Lists the tables in the run with this index, without rewriting them. The step ends early if
+    /// one may share a key with a run in between.
     Move { run: usize },
     /// Merges the tables into the run with this index. A new table begins at each of the `cuts`.
     Merge { run: usize, cuts: Vec<Slice> },

@@ -9,6 +9,7 @@
 //! 2. Afterwards every reference to the files is hidden. In the new format they therefore go in the
 //!    same commit. Release 0.5.0 would take a hidden reference to a missing file for damage.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::BufReader;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 
 impl Running<'_> {
     pub(super) fn relocate(&mut self) -> Result<(), Interrupted> {
-        self.check_inputs()?;
+        self.check_inputs(&BTreeSet::new())?;
         let mut output = Output::of_flush(self.tree);
         for (key, place) in self.live_values()? {
             let value = self.view.version.read_blob(&key, place, Wait::Yes);

@@ -11,13 +11,14 @@ use lsm_tree::SeqNo;
 
 use super::{Control, FreeBytes};
 use crate::engine::fjall::checksums;
+use crate::engine::fjall::data_file::TableFile;
 use crate::engine::fjall::hashes::hash_file;
 use crate::engine::fjall::lookup::View;
 use crate::engine::fjall::output::Output;
 use crate::engine::fjall::tree::Tree;
-use crate::engine::fjall::version::Version;
+use crate::engine::fjall::version::{Run, Version};
 use crate::engine::fjall::visibility::Readers;
-use crate::engine::{EngineError, FileId, Recode};
+use crate::engine::{EngineError, FileId, Recode, Trust};
 
 /// A step looks for a reason to pause or to end after reading so many bytes.
 const LOOK_EVERY_BYTES: u64 = 64 * 1024;
@@ -33,6 +34,8 @@ pub(super) enum Interrupted {
     Shortage(EngineError),
     /// It could not read these of its inputs. The set is empty if the file is not known.
     Damage(BTreeSet<FileId>, EngineError),
+    /// This table cannot be moved, because it may share a key with a run on its way.
+    CannotPass(FileId),
     /// A write has failed.
     Failure(EngineError),
 }
@@ -106,6 +109,20 @@ impl<'a> Running<'a> {
         }
     }
 
+    pub(super) fn is_trusted(&self) -> bool {
+        self.tree.health.trust() == Trust::Full
+    }
+
+    pub(super) fn is_input(&self, file: &TableFile) -> bool {
+        self.inputs.contains(&file.id())
+    }
+
+    pub(super) fn take_inputs(&self, version: &mut Version) -> Run {
+        let runs = version.runs.iter_mut();
+        runs.flat_map(|run| run.extract_if(.., |file| self.is_input(file)))
+            .collect()
+    }
+
     /// The step has read so many more bytes. It may pause here, or has to end.
     pub(super) fn advance(&mut self, bytes: usize) -> Result<(), Interrupted> {
         self.bytes_since_look += bytes as u64;
@@ -130,14 +147,15 @@ impl<'a> Running<'a> {
     }
 
     /// Checks the inputs for the damage that passes the checksums of blocks and values. The output
-    /// would give it new checksums, behind which no scrub could find it.
-    pub(super) fn check_inputs(&self) -> Result<(), Interrupted> {
+    /// would give it new checksums, behind which no scrub could find it. The `verified` ones were
+    /// hashed while the step read them.
+    pub(super) fn check_inputs(&self, verified: &BTreeSet<FileId>) -> Result<(), Interrupted> {
         let version = &self.view.version;
         let mut damaged = BTreeSet::new();
         let mut last_error = None;
         for file in version
             .files()
-            .filter(|file| self.inputs.contains(&file.id()))
+            .filter(|file| self.inputs.contains(&file.id()) && !verified.contains(&file.id()))
         {
             if self.tree.health.is_closing() {
                 return Err(Interrupted::Closing);

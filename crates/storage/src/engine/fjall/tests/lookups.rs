@@ -75,13 +75,27 @@ fn tables_beyond_the_budget_are_read_through_their_partitions() {
     assert!((1..250).all(|number| can_read(number) == can_read(2)));
 }
 
-/// The read calls of this thread so far.
+/// A counter of this thread: `syscr` for its read calls, or `rchar` for their bytes.
 #[cfg(target_os = "linux")]
-fn read_calls() -> u64 {
+fn io_counter(name: &str) -> u64 {
     let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
     let mut lines = counters.lines();
-    let count = lines.find_map(|line| line.strip_prefix("syscr: "));
+    let count = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
     count.unwrap().parse().unwrap()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_merge_reads_its_inputs_once_and_its_output_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());
+    (0..4).for_each(|first| by_hand.put((first..4_000).step_by(4), 500));
+    let before = io_counter("rchar");
+    by_hand.settle();
+    let read_bytes = io_counter("rchar") - before;
+    assert_eq!(by_hand.tree.version().tables().count(), 1);
+    let times = read_bytes as f64 / by_hand.bytes() as f64;
+    assert!((2.0..2.3).contains(&times), "{times}");
 }
 
 #[test]
@@ -99,14 +113,14 @@ fn beyond_the_budget_a_present_key_takes_two_reads_and_an_absent_one_takes_one()
     // This table uses up the budget for whole filters.
     by_hand.put(KEYS..2 * KEYS, 100);
     let reads_per_lookup = |is_present: bool| {
-        let before = read_calls();
+        let before = io_counter("syscr");
         for lookup in 0..LOOKUPS {
             // Each key is in another block than the one before.
             let number = lookup * 202 % (KEYS - 2) + usize::from(!is_present);
             let found = by_hand.engine.get(&key(number)).unwrap();
             assert_eq!(found.is_some(), is_present);
         }
-        (read_calls() - before) as f64 / LOOKUPS as f64
+        (io_counter("syscr") - before) as f64 / LOOKUPS as f64
     };
     for (is_present, expected) in [(true, 2.0), (false, 1.0), (true, 2.0)] {
         let reads = reads_per_lookup(is_present);

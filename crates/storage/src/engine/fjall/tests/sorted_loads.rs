@@ -1,4 +1,4 @@
-//! Keys that arrive in order, as in a restore.
+//! Keys that arrive in order, as in a restore, a copy or a repair.
 
 use mds_types::PartitionId;
 
@@ -25,32 +25,122 @@ fn flush(number: usize) -> Vec<RunItem> {
     run
 }
 
-#[test]
-fn a_restore_with_its_markers_and_deadlines_is_written_once() {
-    const FLUSHES: usize = 30;
-    let directory = tempfile::tempdir().unwrap();
-    let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());
-    let mut written = BTreeSet::new();
-    for number in 0..FLUSHES {
-        by_hand
-            .engine
-            .ingest(&mut flush(number).into_iter())
-            .unwrap();
+/// All tables that there have been, with their sizes.
+#[derive(Default)]
+struct Written(BTreeSet<(FileId, u64)>);
+
+impl Written {
+    fn settle(&mut self, by_hand: &mut ByHand) {
         loop {
             let version = by_hand.tree.version();
-            written.extend(version.tables().map(|file| (file.id(), file.bytes)));
+            let tables = version.tables().map(|file| (file.id(), file.bytes));
+            self.0.extend(tables);
             if by_hand.turn() != Next::Continue {
                 break;
             }
         }
     }
-    let written_bytes: u64 = written.iter().map(|(_, bytes)| bytes).sum();
+
+    fn bytes(&self) -> u64 {
+        self.0.iter().map(|(_, bytes)| bytes).sum()
+    }
+}
+
+#[test]
+fn a_restore_with_its_markers_and_deadlines_is_written_once() {
+    const FLUSHES: usize = 30;
+    let directory = tempfile::tempdir().unwrap();
+    let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());
+    let mut written = Written::default();
+    for number in 0..FLUSHES {
+        by_hand
+            .engine
+            .ingest(&mut flush(number).into_iter())
+            .unwrap();
+        written.settle(&mut by_hand);
+    }
+    let written_bytes = written.bytes();
     assert!(written_bytes < by_hand.bytes() * 5 / 4, "{written_bytes}");
     assert!(by_hand.tree.version().tables().count() < 2 * FLUSHES);
 
     let expected: std::collections::BTreeMap<_, _> = (0..FLUSHES).flat_map(flush).collect();
     for (key, value) in expected {
         assert_eq!(by_hand.engine.get(&key).unwrap(), value);
+    }
+}
+
+#[test]
+fn a_repair_among_a_few_older_keys_is_rewritten_once() {
+    const KEYS_IN_RUN: usize = 100;
+    const RECORD_BYTES: usize = 10_000;
+    for runs in [8, 80] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut by_hand = ByHand::open(directory.path(), &small_files());
+        let keys = runs * KEYS_IN_RUN;
+        by_hand.put((0..=keys).step_by(KEYS_IN_RUN / 2), 1);
+        by_hand.settle();
+        let mut written = Written::default();
+        for first in (0..keys).step_by(KEYS_IN_RUN) {
+            by_hand.put(first..first + KEYS_IN_RUN, RECORD_BYTES);
+            written.settle(&mut by_hand);
+        }
+        let written_bytes = written.bytes();
+        let times = written_bytes as f64 / by_hand.bytes() as f64;
+        assert!(times < 2.1, "{runs} runs are written {times} times");
+        for number in 0..=keys {
+            let length = if number < keys { RECORD_BYTES } else { 1 };
+            let value = by_hand.engine.get(&key(number)).unwrap();
+            assert_eq!(value.unwrap(), vec![number as u8; length]);
+        }
+    }
+}
+
+#[test]
+fn a_copy_under_scattered_writes_is_written_once() {
+    const KEYS_IN_RUN: usize = 200;
+    const RECORD_BYTES: usize = 10_000;
+    for runs in [8, 80] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut by_hand = ByHand::open(directory.path(), &small_files());
+        let keys = runs * KEYS_IN_RUN;
+        let mut written = Written::default();
+        for run in 0..runs {
+            // The copy brings the even keys, and clients write odd ones.
+            let first = run * KEYS_IN_RUN;
+            by_hand.put((first..first + KEYS_IN_RUN).step_by(2), RECORD_BYTES);
+            written.settle(&mut by_hand);
+            by_hand.put((2 * run + 1..keys).step_by(keys / 8), 1_000);
+        }
+        let times = written.bytes() as f64 / by_hand.bytes() as f64;
+        assert!(times < 1.2, "{runs} runs are written {times} times");
+        for number in (0..keys).step_by(2) {
+            let value = by_hand.engine.get(&key(number)).unwrap();
+            assert_eq!(value.unwrap(), vec![number as u8; RECORD_BYTES]);
+        }
+    }
+}
+
+#[test]
+fn a_table_passes_no_older_value_or_removal_of_its_keys() {
+    for older in [Some(Bytes::from("older")), None] {
+        for shared in [100, 113, 119] {
+            let directory = tempfile::tempdir().unwrap();
+            let mut by_hand = ByHand::open(directory.path(), &small_files());
+            by_hand.put(0..100, 10_000);
+            by_hand.settle();
+            let scattered = [0, shared, 1_000].map(|number| (key(number), older.clone()));
+            by_hand.engine.ingest(&mut scattered.into_iter()).unwrap();
+            by_hand.put(100..200, 10_000);
+            by_hand.settle();
+            let value = by_hand.engine.get(&key(shared)).unwrap();
+            assert_eq!(value.unwrap(), vec![shared as u8; 10_000]);
+            let version = by_hand.tree.version();
+            let is_moved = |number| {
+                let mut last_level = version.runs[0].iter();
+                last_level.any(|file| file.last_key()[..] >= key(number)[..])
+            };
+            assert!(is_moved(160), "the tables without a shared key have stayed");
+        }
     }
 }
 

@@ -3,7 +3,8 @@
 //! The last level has no limit, and each level above it may have a sixth of the next. Level 0 is
 //! merged into the level whose limit suits its size, so the tree is only as deep as it has to be.
 //! Any other level sheds one table at a time. The runs of a copy, a restore or a salvage follow
-//! each other in key order, and move to the last level without a rewrite.
+//! each other in key order, and move to the last level without a rewrite. Those of a repair do too,
+//! and if a few older keys lie among them, they are rewritten once.
 
 use std::cmp::Reverse;
 
@@ -29,6 +30,11 @@ const LEVEL_1_TABLES: u64 = 8;
 /// A table that overlaps more tables' worth of the next level is split before it is merged.
 const OVERLAP_TABLES_MAX: u64 = 16;
 
+/// A run skips the other levels if it overlaps at most so many times its size, of which at most one
+/// part in so many is garbage. Runs that overwrite a small tree are cheaper to merge together.
+const DENSE_OVERLAP_TIMES_MAX: u64 = 2;
+const DENSE_GARBAGE_PART_MAX: u64 = 8;
+
 impl Shape {
     /// The size that each level should not exceed, by the index of its run.
     fn limits(&self) -> [u64; LEVEL_0] {
@@ -42,7 +48,10 @@ impl Shape {
     }
 
     pub(super) fn level_0_work(&self) -> Work {
-        if let Some(work) = self.move_disjoint_tables() {
+        if let Some(work) = self
+            .move_disjoint_tables()
+            .or_else(|| self.sink_dense_run())
+        {
             return work;
         }
         let (levels, level_0) = self.runs.split_at(LEVEL_0);
@@ -66,16 +75,58 @@ impl Shape {
         Work { due_bytes, step }
     }
 
-    /// Moves a run of level 0, or one of its tables, if that is large and overlaps nothing older.
+    /// Whether these tables are worth a step of their own.
+    fn is_large(&self, tables: &[TableShape]) -> bool {
+        bytes_of(tables) >= LARGE_TABLE_BYTES.min(self.table_bytes_max)
+    }
+
+    /// Merges a large run of level 0 straight into the last level, if it overlaps little there and
+    /// nothing in between. The older keys behind it get a table of their own, so the next run in
+    /// key order overlaps only these.
+    fn sink_dense_run(&self) -> Option<Work> {
+        (LEVEL_0..self.runs.len()).find_map(|run| {
+            let tables = &self.runs[run];
+            let first_key = &tables.first()?.first_key;
+            let last_key = &tables.last()?.last_key;
+            let overlap = |older| self.overlap(older, first_key, last_key);
+            let beneath = &self.runs[0][overlap(0)];
+            let garbage_bytes: u64 = beneath.iter().map(|table| table.hidden_bytes).sum();
+            let is_dense = self.is_large(tables)
+                && !beneath.is_empty()
+                && bytes_of(beneath) <= DENSE_OVERLAP_TIMES_MAX * bytes_of(tables)
+                && garbage_bytes <= bytes_of(beneath) / DENSE_GARBAGE_PART_MAX
+                && (1..run).all(|older| overlap(older).is_empty());
+            if !is_dense {
+                return None;
+            }
+            let next_key = [&last_key[..], &[0]].concat();
+            let step = Step {
+                action: Action::Merge {
+                    run: 0,
+                    cuts: vec![next_key.into()],
+                },
+                ..Step::merge(tables.iter().chain(beneath), 0)
+            };
+            self.allows(&step).then(|| Work {
+                due_bytes: bytes_of(tables),
+                step: Some(step),
+            })
+        })
+    }
+
+    /// Moves a run of level 0, or one of its tables, if that is large and has a free place in the
+    /// last level. The step finds out whether it shares a key with the runs in between.
     fn move_disjoint_tables(&self) -> Option<Work> {
         let tables = (LEVEL_0..self.runs.len()).find_map(|run| {
             let is_disjoint = |table: &TableShape| {
                 let overlap = |older| self.overlap(older, &table.first_key, &table.last_key);
-                (0..run).all(|older| overlap(older).is_empty())
+                let may_pass = self.is_trusted && !self.cannot_pass.contains(&table.id);
+                overlap(0).is_empty()
+                    && (may_pass || (1..run).all(|older| overlap(older).is_empty()))
             };
             let whole = &self.runs[run][..];
             let mut parts = std::iter::once(whole).chain(whole.chunks(1));
-            parts.find(|part| bytes_of(*part) >= LARGE_TABLE_BYTES && part.iter().all(is_disjoint))
+            parts.find(|part| self.is_large(part) && part.iter().all(is_disjoint))
         })?;
         let step = Step::moving(tables, 0);
         let is_possible = !self.runs[0].is_empty() && self.allows(&step);

@@ -158,12 +158,35 @@ fn endless_flushes_leave_the_conversion_its_share() {
 }
 
 #[test]
-fn a_run_moves_to_the_last_level_only_if_it_overlaps_nothing_older() {
-    for (keys, is_moved) in [(400..500, true), (399..500, false), (400..501, false)] {
+fn a_run_moves_to_the_last_level_only_past_tables_that_may_share_no_key() {
+    // The keys, and whether they are moved before and after a step has found a shared one.
+    for (keys, is_tried, is_moved) in [
+        (400..500, true, true),
+        (399..500, false, false),
+        (400..501, true, false),
+    ] {
         let mut shape = settled(4);
         shape.runs.push(vec![table(8, 500..600, 1_000)]);
         shape.runs.push(vec![table(9, keys, TABLE_BYTES)]);
-        let moving = Step::moving(&shape.runs[LEVEL_0 + 1], 0);
-        assert_eq!(shape.level_0_work().step, is_moved.then_some(moving));
+        let moving = Some(Step::moving(&shape.runs[LEVEL_0 + 1], 0));
+        assert_eq!(shape.level_0_work().step == moving, is_tried);
+        shape.cannot_pass.insert(FileId(9));
+        assert_eq!(shape.level_0_work().step == moving, is_moved);
     }
+}
+
+#[test]
+fn a_run_sinks_to_the_last_level_only_past_no_other_table_and_onto_little_live_data() {
+    let sinks = |change: fn(&mut Shape)| {
+        let mut shape = settled(4);
+        shape.runs.push(vec![table(9, 310..320, TABLE_BYTES)]);
+        change(&mut shape);
+        let step = shape.level_0_work().step;
+        step.is_some_and(|step| step.inputs == [FileId(3), FileId(9)].into())
+    };
+    assert!(sinks(|_| {}));
+    assert!(sinks(|shape| shape.runs[2].push(table(8, 320..330, 1))));
+    assert!(!sinks(|shape| shape.runs[2].push(table(8, 319..330, 1))));
+    assert!(!sinks(|shape| shape.runs[0][3].bytes = 3 * TABLE_BYTES));
+    assert!(!sinks(|shape| shape.runs[0][3].hidden_bytes = 1 << 25));
 }
