@@ -1,9 +1,8 @@
 //! Reads the layers of a partition, and the deltas on top of them, as one sequence of records.
 //!
 //! For each key the newest layer that has it decides. Memory holds one file's keys and one pair of
-//! blocks for each layer. Values are fetched only when they are asked for.
-
-use std::cmp::Ordering;
+//! blocks for each layer. Values are fetched only when they are asked for. The cursors are kept in
+//! key order, so a step costs the logarithm of their number.
 
 use bytes::{Buf, Bytes};
 use mds_transfer::Result;
@@ -57,6 +56,10 @@ impl<'a> Cursor<'a> {
             .entries
             .get(position.entry)
             .filter(|it| it.partition == self.partition)
+    }
+
+    fn key(&self) -> Option<&[u8]> {
+        self.entry().map(|entry| &entry.key[..])
     }
 
     /// Goes to the start of a pair, and reads only what is not at hand.
@@ -147,6 +150,8 @@ pub(super) struct Layers<'a> {
     cursors: Vec<Cursor<'a>>,
     /// The cursors that stand at the present key. The first has its record.
     least: Vec<usize>,
+    /// The cursors that stand at later keys, by descending key and index.
+    ahead: Vec<usize>,
 }
 
 impl<'a> Layers<'a> {
@@ -178,12 +183,13 @@ impl<'a> Layers<'a> {
             repository,
             cursors: cursors.collect(),
             least: Vec::new(),
+            ahead: Vec::new(),
         }
     }
 
     /// Changes to a partition with these layers. What it has read of the deltas stays at hand.
     pub(super) fn enter(&mut self, partition: u16, layers: &'a [Vec<DataFile>]) {
-        self.least.clear();
+        self.forget_position();
         self.cursors.retain(|it| it.partition.is_some());
         self.cursors
             .iter_mut()
@@ -207,20 +213,36 @@ impl<'a> Layers<'a> {
         &mut self,
         mut visit: impl FnMut(&[u8], Option<(Summary, &[u8])>) -> Result<()>,
     ) -> Result<()> {
-        self.cursors.iter_mut().try_for_each(|it| it.seek(&[]))?;
-        self.find_least();
+        self.seek_entry(&[])?;
         while let Some(record) = self.record()? {
             let summary = self.peek().map(|(_, it)| it);
             visit(&record.key, summary.zip(record.value().map(|it| &it[..])))?;
             self.pass_key()?;
-            self.find_least();
         }
         Ok(())
     }
 
+    /// As [`Layers::for_each_entry`], with the length of each key and its value. It reads no value.
+    pub(super) fn for_each_length(
+        &mut self,
+        mut visit: impl FnMut(u64) -> Result<()>,
+    ) -> Result<()> {
+        self.seek_entry(&[])?;
+        while let Some(entry) = self.entry() {
+            let value_bytes = entry.summary.map_or(0, |summary| summary.length);
+            visit((entry.key.len() + value_bytes) as u64)?;
+            self.pass_key()?;
+        }
+        Ok(())
+    }
+
+    fn entry(&self) -> Option<&Entry> {
+        self.cursors[*self.least.first()?].entry()
+    }
+
     /// The present record, without its value.
     pub(super) fn peek(&self) -> Option<(&Bytes, Summary)> {
-        let entry = self.cursors[*self.least.first()?].entry()?;
+        let entry = self.entry()?;
         Some((&entry.key, entry.summary?))
     }
 
@@ -233,7 +255,7 @@ impl<'a> Layers<'a> {
 
     /// Goes to the first record whose key is not below this one.
     pub(super) fn seek(&mut self, key: &[u8]) -> Result<()> {
-        self.cursors.iter_mut().try_for_each(|it| it.seek(key))?;
+        self.seek_entry(key)?;
         self.skip_deletions()
     }
 
@@ -253,12 +275,14 @@ impl<'a> Layers<'a> {
 
     /// As [`Layers::find`], without fetching the value.
     pub(super) fn find_summary(&mut self, key: &[u8]) -> Result<Option<Summary>> {
-        self.least = Vec::from_iter(self.layer_of(key)?);
+        let layer = self.layer_of(key)?;
+        self.least.extend(layer);
         Ok(self.peek().map(|(_, summary)| summary))
     }
 
     /// The newest layer that has an entry for a key. The position is lost.
     pub(super) fn layer_of(&mut self, key: &[u8]) -> Result<Option<usize>> {
+        self.forget_position();
         for (at, cursor) in self.cursors.iter_mut().enumerate() {
             cursor.seek(key)?;
             if cursor.entry().is_some_and(|it| it.key == key) {
@@ -268,35 +292,57 @@ impl<'a> Layers<'a> {
         Ok(None)
     }
 
-    fn pass_key(&mut self) -> Result<()> {
-        self.least
-            .iter()
-            .try_for_each(|at| self.cursors[*at].advance())
+    fn forget_position(&mut self) {
+        self.least.clear();
+        self.ahead.clear();
     }
 
-    fn find_least(&mut self) {
-        let mut least = None;
-        self.least.clear();
-        for (at, cursor) in self.cursors.iter().enumerate() {
-            let Some(entry) = cursor.entry() else {
-                continue;
-            };
-            let order = least.map_or(Ordering::Less, |it| entry.key.cmp(it));
-            if order.is_lt() {
-                least = Some(&entry.key);
-                self.least.clear();
-            }
-            self.least.extend(order.is_le().then_some(at));
+    /// Goes to the first entry, a deletion too, whose key is not below this one.
+    fn seek_entry(&mut self, key: &[u8]) -> Result<()> {
+        self.forget_position();
+        for index in 0..self.cursors.len() {
+            self.cursors[index].seek(key)?;
+            self.enqueue(index);
+        }
+        self.dequeue_least();
+        Ok(())
+    }
+
+    /// Goes to the next entry, a deletion too.
+    fn pass_key(&mut self) -> Result<()> {
+        while let Some(index) = self.least.pop() {
+            self.cursors[index].advance()?;
+            self.enqueue(index);
+        }
+        self.dequeue_least();
+        Ok(())
+    }
+
+    /// Puts a cursor into its place in `ahead`, unless it is at its end.
+    fn enqueue(&mut self, index: usize) {
+        let key = self.cursors[index].key();
+        if key.is_some() {
+            let is_later = |other: &usize| (self.cursors[*other].key(), *other) > (key, index);
+            let place = self.ahead.partition_point(is_later);
+            self.ahead.insert(place, index);
+        }
+    }
+
+    fn dequeue_least(&mut self) {
+        let Some(first) = self.ahead.pop() else {
+            return;
+        };
+        self.least.push(first);
+        let key = self.cursors[first].key();
+        while let Some(older) = self.ahead.pop_if(|other| self.cursors[*other].key() == key) {
+            self.least.push(older);
         }
     }
 
     fn skip_deletions(&mut self) -> Result<()> {
-        loop {
-            self.find_least();
-            if self.least.is_empty() || self.peek().is_some() {
-                return Ok(());
-            }
+        while !self.least.is_empty() && self.peek().is_none() {
             self.pass_key()?;
         }
+        Ok(())
     }
 }

@@ -255,6 +255,31 @@ fn a_month_of_hourly_backups_stores_the_data_once() {
 }
 
 #[test]
+fn keys_that_change_all_the_time_cause_no_upload_of_the_others() {
+    // Between two backups so many of 100 keys change, taking turns among the hot ones.
+    for (changed_keys, hot_keys, expects_full) in [(3, 3, false), (30, 30, false), (10, 100, true)]
+    {
+        let mut replica = Replica::new(100, 2_000, 1);
+        replica.writes_per_cut = 0;
+        let store = Memory::default();
+        let create = || store.create(&replica, Create::default()).unwrap().manifest;
+        let full_bytes = create().bytes();
+        let increment_bytes = full_bytes * changed_keys / 100;
+        let mut has_stored_full = false;
+        for hour in 0..40 {
+            for change in hour * changed_keys..(hour + 1) * changed_keys {
+                replica.write(change % hot_keys, replica.value());
+            }
+            let backup = create();
+            assert!(backup.bytes() < full_bytes * 17 / 10 + increment_bytes);
+            has_stored_full |= backup.added_bytes() > full_bytes * 9 / 10;
+        }
+        replica.assert_equals(&store, &create());
+        assert_eq!(has_stored_full, expects_full, "{hot_keys} hot keys");
+    }
+}
+
+#[test]
 fn keys_that_are_listed_again_without_a_change_are_not_stored_again() {
     let mut replica = Replica::new(500, 1_000, 1);
     replica.writes_per_cut = 20;

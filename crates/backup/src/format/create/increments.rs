@@ -5,8 +5,10 @@
 //! 1. A merge reads and writes only increments, never the first layer. It keeps their deletions.
 //! 2. A merged layer replaces its parts only once it is stored. The content stays the same, so the
 //!    partition's mark stays valid.
-//! 3. An intact partition is stored whole again only after a third of its bytes were superseded.
-//!    That uploads at most twice those bytes.
+//! 3. Superseded bytes are dropped only once they are a third of the layers. That uploads at most
+//!    twice as many as it drops.
+//! 4. An intact partition is stored whole again only if a merge of all increments would not drop
+//!    them at a lower cost. So keys that change all the time cause no upload of the others.
 
 use std::ops::Range;
 
@@ -16,10 +18,41 @@ use super::{Layer, Purpose, Run, start_over};
 use crate::format::layers::Layers;
 use crate::format::manifest::{Partition, bytes_of};
 
-/// Whether a third of a partition's layers is superseded.
-fn is_worn(partition: &Partition) -> bool {
-    let live = partition.record_bytes;
-    partition.layered_bytes() > live.saturating_add(live / 2)
+/// The bytes of a partition's records.
+#[derive(Clone, Copy)]
+struct RecordBytes {
+    live: u64,
+    /// In all layers.
+    layered: u64,
+}
+
+impl RecordBytes {
+    fn of(partition: &Partition) -> RecordBytes {
+        RecordBytes {
+            live: partition.record_bytes,
+            layered: partition.layered_bytes(),
+        }
+    }
+
+    fn superseded(self) -> u64 {
+        self.layered.saturating_sub(self.live)
+    }
+
+    /// Whether a third of the layers is superseded.
+    fn is_worn(self) -> bool {
+        self.superseded() > self.live / 2
+    }
+
+    /// Whether a merge is enough, and uploads less for each byte that it drops than a new start.
+    fn prefers_merge(self, uploaded: u64, dropped: u64) -> bool {
+        let merged = RecordBytes {
+            layered: self.layered.saturating_sub(dropped),
+            ..self
+        };
+        let merge_cost = u128::from(uploaded) * u128::from(self.superseded());
+        let start_cost = u128::from(self.live) * u128::from(dropped);
+        !merged.is_worn() && merge_cost < start_cost
+    }
 }
 
 /// The layers to merge, if there is no room for another increment: those neighbours whose sum is
@@ -41,22 +74,48 @@ fn next_merge(layer_bytes: &[u64], increments_max: usize) -> Option<Range<usize>
 impl Run<'_> {
     /// Makes room for another layer. It needs no snapshot, so none is held meanwhile.
     pub(super) fn make_room(&mut self, number: usize) -> Result<()> {
-        loop {
-            let partition = &mut self.manifest.partitions[number];
-            if is_worn(partition) {
-                *partition = Partition::default();
+        match self.shrink_layers(number) {
+            Err(Error::Input(why) | Error::Archived(why)) => {
+                start_over(self.host, &mut self.manifest.partitions, number, &why);
+                Ok(())
             }
-            let layer_bytes = Vec::from_iter(partition.layers.iter().map(|files| bytes_of(files)));
+            other => other,
+        }
+    }
+
+    fn shrink_layers(&mut self, number: usize) -> Result<()> {
+        if RecordBytes::of(&self.manifest.partitions[number]).is_worn() {
+            self.drop_superseded(number)?;
+        }
+        loop {
+            let layers = &self.manifest.partitions[number].layers;
+            let layer_bytes = Vec::from_iter(layers.iter().map(|files| bytes_of(files)));
             let Some(range) = next_merge(&layer_bytes, self.options.sizes.increments_max) else {
                 return Ok(());
             };
-            match self.merge(number, range) {
-                Err(Error::Input(why) | Error::Archived(why)) => {
-                    start_over(self.host, &mut self.manifest.partitions, number, &why);
-                }
-                other => other?,
-            }
+            self.merge(number, range)?;
         }
+    }
+
+    /// Merges all increments, or forgets all layers. It decides by the keys of the increments.
+    fn drop_superseded(&mut self, number: usize) -> Result<()> {
+        let partition = self.manifest.partitions[number].clone();
+        let increments = partition.layers.get(1..).unwrap_or_default();
+        let files = increments.iter().flatten();
+        let total = files.fold(0, |sum: u64, file| sum.saturating_add(file.record_bytes));
+        let mut uploaded = 0;
+        Layers::new(self.repository, increments).for_each_length(|length| {
+            uploaded += length;
+            self.keep_alive()?;
+            self.host
+                .progress("measuring increments", (uploaded, total), "bytes")
+        })?;
+        let dropped = total.saturating_sub(uploaded);
+        if RecordBytes::of(&partition).prefers_merge(uploaded, dropped) {
+            return self.merge(number, 1..partition.layers.len());
+        }
+        self.manifest.partitions[number] = Partition::default();
+        Ok(())
     }
 
     fn merge(&mut self, number: usize, range: Range<usize>) -> Result<()> {
