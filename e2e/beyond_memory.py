@@ -241,7 +241,19 @@ class Scenario:
         def is_stored(node: Node) -> bool:
             return any(backup["stored_ms"] > now_ms for backup in node.get("/v1/backup/follower"))
 
-        self.wait("the backup catches up", lambda: any(map(is_stored, self.nodes)))
+        self.wait("the backup catches up", lambda: any(map(is_stored, self.meter.running())))
+
+    def await_compaction(self, node: Node) -> None:
+        self.wait("compaction catches up", lambda: not node.metrics()["store_compaction_debt_bytes"])
+
+    @contextlib.contextmanager
+    def step(self, name: str) -> Iterator[None]:
+        """A step includes the background work that it has caused, which would otherwise count for the next one."""
+        with self.meter.step(name):
+            yield
+            self.await_backup()
+            for node in self.meter.running():
+                self.await_compaction(node)
 
     def stop(self, node: Node, how: signal.Signals) -> None:
         self.traffic.remove(node)
@@ -262,7 +274,6 @@ class Scenario:
         self.steady = self.stack.enter_context(ThreadPoolExecutor()).submit(self.traffic.run)
         self.stack.callback(self.traffic.is_over.set)
         self.await_verified()
-        self.await_backup()
 
     def write_without(self, away: Node, other: Node) -> None:
         """Overwrites a twentieth of the keys. Neither the backlog nor hints can deliver that afterwards."""
@@ -296,32 +307,31 @@ class Scenario:
 
     def run(self) -> None:
         first, second, third = self.nodes
-        step = self.meter.step
-        with step("load"):
+        with self.step("load"):
             self.load()
-        with step("one is away"):
+        with self.step("one is away"):
             self.write_without(first, second)
-        with step("it returns"):
+        with self.step("it returns"):
             self.start(first)
             self.await_verified()
-        with step("one is replaced"):
+        with self.step("one is replaced"):
             self.stop(third, signal.SIGKILL)
             shutil.rmtree(third.directory)
             self.start(third)
             self.await_verified()
-        with step("all restart"):
+        with self.step("all restart"):
             for node in self.nodes:
                 self.stop(node, signal.SIGTERM)
                 self.start(node)
                 self.await_verified()
         self.traffic.is_over.set()
         self.wait("the clients stop", lambda: self.steady and self.steady.done())
-        with step("read all"):
+        with self.step("read all"):
             self.check_all(third)
-            self.await_backup()
-        with step("restore"):
+        with self.meter.step("restore"):
             restored = self.restore()
-        with step("read all again"):
+            self.await_compaction(restored)
+        with self.meter.step("read all again"):
             self.check_all(restored)
 
 
