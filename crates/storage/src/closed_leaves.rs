@@ -38,10 +38,15 @@ pub(crate) struct ClosedLeaves {
 }
 
 impl ClosedLeaves {
+    /// The sum that is kept or in progress.
+    pub(crate) fn get(&self, epoch: Epoch, partition: PartitionId) -> Option<Sum> {
+        self.sums.get(&(partition, epoch)).cloned()
+    }
+
     /// The kept leaves, or the ID for [`ClosedLeaves::keep`]. Call it before reading any row.
     pub(crate) fn get_or_begin(&mut self, epoch: Epoch, partition: PartitionId) -> Sum {
-        if let Some(sum) = self.sums.get(&(partition, epoch)) {
-            return sum.clone();
+        if let Some(sum) = self.get(epoch, partition) {
+            return sum;
         }
         if self.sums.len() >= SUMS_MAX {
             self.sums.clear();

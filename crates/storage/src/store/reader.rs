@@ -136,10 +136,11 @@ impl StoreReader {
     ) -> Result<Option<Leaves>, StoreError> {
         self.shared.check_sound()?;
         // Before the ledger: whatever that does not say yet discards the sum.
-        let sum = {
+        let known = self.shared.tables.read().index.summed.get(epoch, partition);
+        let sum = known.unwrap_or_else(|| {
             let index = &mut self.shared.tables.write().index;
             index.summed.get_or_begin(epoch, partition)
-        };
+        });
         let ledger = self.shared.ledger.get();
         let entry = ledger.partition(partition);
         let is_lost = has_passed(ledger.rows_lost(partition), epoch);

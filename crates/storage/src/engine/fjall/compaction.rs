@@ -8,6 +8,7 @@
 
 mod merge;
 mod moving;
+mod newer_keys;
 mod plan;
 mod relocate;
 mod scan;
@@ -24,6 +25,7 @@ use lsm_tree::SeqNo;
 use mds_disk::Capacity;
 use parking_lot::Mutex;
 
+use self::merge::Layout;
 use self::plan::{Action, BlobFileShape, GROWTH_PART_MAX, Job, Plan, Shape, Step, Sweep, Turns};
 use self::step::{Interrupted, Running};
 use self::survey::{Survey, shape_of_table};
@@ -337,7 +339,26 @@ impl Compactor {
         );
         match &step.action {
             Action::Move { run } => running.move_to(*run),
-            Action::Merge { run, cuts } => running.merge_into(*run, cuts, table_bytes),
+            Action::Sink {
+                tail,
+                tail_table_bytes,
+            } => {
+                running.check_passing(0)?;
+                let layout = Layout {
+                    table_bytes,
+                    cuts: std::slice::from_ref(tail),
+                    table_bytes_after_cut: table_bytes.min(*tail_table_bytes),
+                };
+                running.merge_into(0, layout)
+            }
+            Action::Merge { run, cuts } => {
+                let layout = Layout {
+                    table_bytes,
+                    cuts,
+                    table_bytes_after_cut: table_bytes,
+                };
+                running.merge_into(*run, layout)
+            }
             Action::Relocate => {
                 running.relocate()?;
                 self.relocated

@@ -8,11 +8,14 @@
 //! **Invariants**
 //!
 //! 1. Whatever is unusual in a table, a failed read included, is left to lsm-tree's lookup.
-//! 2. Tables are pinned from the newest on, until most of their budget is used. The rest is for
-//!    the [`sparse`] form of the older ones. Any others are read through the block cache.
-//! 3. The last block of each run is kept, so lookups in key order read each block once.
+//! 2. Tables are pinned from the newest on, within a [`budget`]: whole, or in the [`sparse`] form.
+//!    Any others are read through the block cache.
+//! 3. Lookups in key order read each [block](blocks) once.
 
+mod blocks;
+mod budget;
 mod fences;
+mod filter;
 mod index;
 mod pinned;
 mod read;
@@ -27,8 +30,9 @@ use lsm_tree::table::DataBlock;
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{DescriptorTable, InternalValue, SeqNo, Table};
-use parking_lot::Mutex;
 
+use self::blocks::{Blocks, LastBlocks};
+use self::budget::{Budget, Form};
 use self::fences::{Fences, Sought};
 pub(super) use self::pinned::Pinned;
 pub(super) use self::read::{Wait, put_varint, read_at, take_varint};
@@ -38,22 +42,22 @@ use super::data_file::{Folder, descriptor_key};
 use super::version::{Run, Version};
 use crate::engine::{EngineError, FileId};
 
-/// One part in so many of the budget is for sparse tables.
-const SPARSE_PART: u64 = 8;
-
 /// What is in memory of a table's filter and index.
 enum Resident {
     Whole(Pinned),
-    Sparse(Sparse),
+    Sparse(Sparse, Form),
 }
 
 impl Resident {
-    fn is_whole(&self) -> bool {
-        matches!(self, Resident::Whole(_))
+    fn form(&self) -> Form {
+        match self {
+            Resident::Whole(_) => Form::FilterAndIndex,
+            Resident::Sparse(_, form) => *form,
+        }
     }
 
     fn note_lookup(&self, is_found: bool) {
-        if let Resident::Sparse(sparse) = self {
+        if let Resident::Sparse(sparse, Form::TopLevels) = self {
             sparse.note_lookup(is_found);
         }
     }
@@ -61,7 +65,7 @@ impl Resident {
     fn bytes(&self) -> u64 {
         match self {
             Resident::Whole(pinned) => pinned.bytes() as u64,
-            Resident::Sparse(sparse) => sparse.bytes() as u64,
+            Resident::Sparse(sparse, _) => sparse.bytes() as u64,
         }
     }
 }
@@ -76,15 +80,9 @@ pub(super) struct View {
     pinned: Vec<Vec<Option<Arc<Resident>>>>,
     /// For each run.
     fences: Vec<Fences>,
-    /// For each run. A thread that finds one locked does without it.
-    last_blocks: Vec<Mutex<Option<LastBlock>>>,
+    /// For each run.
+    last_blocks: Vec<LastBlocks>,
     descriptors: Arc<DescriptorTable>,
-}
-
-struct LastBlock {
-    table: u64,
-    offset: u64,
-    block: DataBlock,
 }
 
 impl View {
@@ -104,7 +102,7 @@ impl View {
             .files()
             .filter(|file| version.notes.unconverted.contains(&file.id()));
         let unconverted_bytes = unconverted.map(|file| file.bytes()).sum();
-        let last_blocks = version.runs.iter().map(|_| Mutex::default()).collect();
+        let last_blocks = version.runs.iter().map(|_| LastBlocks::default()).collect();
         let fences = version.runs.iter().map(|run| Fences::of(run)).collect();
         View {
             version,
@@ -130,38 +128,36 @@ impl View {
             .collect();
         let mut view = View::new(version, Arc::clone(&self.descriptors));
         let newest_first = view.version.runs.iter().rev().flatten();
-        let mut sparse_room = pinned_bytes_max / SPARSE_PART;
-        let mut whole_room = pinned_bytes_max - sparse_room;
+        let filter_bytes = |table: &Table| u64::from(table.filter_size());
+        let tables = view.version.tables();
+        let all_filter_bytes = tables.map(|file| filter_bytes(&file.table)).sum();
+        let mut budget = Budget::new(pinned_bytes_max, all_filter_bytes);
         for (file, pinned) in newest_first.zip(view.pinned.iter_mut().rev().flatten()) {
-            let is_whole = whole_room > 0;
-            let room = if is_whole {
-                &mut whole_room
-            } else {
-                &mut sparse_room
-            };
-            if *room == 0 {
+            let Some(mut form) = budget.next_form() else {
                 break;
-            }
-            *pinned = match known
-                .get(&file.id())
-                .filter(|known| known.is_whole() == is_whole)
-            {
-                Some(known) => Some(Arc::clone(known)),
-                None if may_read() => self.pin(&file.table, is_whole),
-                None => None,
             };
-            *room = room.saturating_sub(pinned.as_deref().map_or(0, Resident::bytes));
+            // Earlier releases wrote indexes without partitions.
+            if form == Form::Filter && file.table.regions.index.is_none() {
+                form = Form::FilterAndIndex;
+            }
+            *pinned = match known.get(&file.id()) {
+                Some(known) if known.form() == form => Some(Arc::clone(known)),
+                _ if may_read() => self.pin(&file.table, form),
+                _ => None,
+            };
+            let bytes = pinned.as_deref().map_or(0, Resident::bytes);
+            budget.spend(form, bytes, filter_bytes(&file.table));
         }
         view
     }
 
     /// A table that cannot be read stays unpinned, and lsm-tree's lookup reports why.
-    fn pin(&self, table: &Table, is_whole: bool) -> Option<Arc<Resident>> {
+    fn pin(&self, table: &Table, form: Form) -> Option<Arc<Resident>> {
         let file = std::fs::File::open(&*table.path).ok()?;
-        let pinned = if is_whole {
-            Resident::Whole(Pinned::load(table, &file)?)
-        } else {
-            Resident::Sparse(Sparse::load(table, &file)?)
+        let pinned = match form {
+            Form::FilterAndIndex => Resident::Whole(Pinned::load(table, &file)?),
+            Form::Filter => Resident::Sparse(Sparse::load_with_filter(table, &file)?, form),
+            Form::TopLevels => Resident::Sparse(Sparse::load(table, &file)?, form),
         };
         self.descriptors
             .insert_for_table(descriptor_key(table.id()), Arc::new(file));
@@ -232,32 +228,21 @@ impl View {
         hash: u64,
         wait: Wait,
     ) -> Option<Option<InternalValue>> {
-        let file = || {
-            self.descriptors
-                .access_for_table(&descriptor_key(table.id()))
+        let blocks = Blocks {
+            table: table.id(),
+            descriptors: &self.descriptors,
+            last: &self.last_blocks[run],
+            wait,
         };
         let place = match pinned {
             Resident::Whole(pinned) => pinned.block_of(key, hash),
-            Resident::Sparse(sparse) => sparse.block_of(&*file()?, key, hash, wait)?,
+            Resident::Sparse(sparse, _) => sparse.block_of(&blocks, key, hash)?,
         };
         let Some(place) = place else {
             return Some(None);
         };
-        let mut slot = self.last_blocks[run].try_lock();
-        let last = slot.as_mut().and_then(|slot| slot.take());
-        let block =
-            match last.filter(|last| last.table == table.id() && last.offset == place.offset) {
-                Some(last) => last.block,
-                None => DataBlock::new(read::block(&*file()?, place, BlockType::Data, wait)?),
-            };
+        let block = DataBlock::new(blocks.read(place, BlockType::Data)?);
         let mut found = block.point_read(key, SeqNo::MAX);
-        if let Some(mut slot) = slot {
-            *slot = Some(LastBlock {
-                table: table.id(),
-                offset: place.offset,
-                block,
-            });
-        }
         if let Some(entry) = &mut found {
             entry.key.seqno += table.global_seqno();
         }

@@ -85,6 +85,11 @@ impl<'a> Output<'a> {
         Output::new(tree, 0, tree.options.reserve.table_bytes())
     }
 
+    /// Sets the size at which the next files end.
+    pub(super) fn set_file_bytes(&mut self, file_bytes: u64) {
+        self.file_bytes = file_bytes.min(FILE_BYTES_MAX);
+    }
+
     pub(super) fn files(&self) -> &[FileId] {
         &self.created
     }

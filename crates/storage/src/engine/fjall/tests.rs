@@ -8,6 +8,8 @@ use std::{fs, io};
 
 use mds_types::format::NEWER;
 
+#[cfg(target_os = "linux")]
+use self::by_hand::io_counter;
 use self::by_hand::{ByHand, MIB, key, small_files};
 use super::compaction::Next;
 use super::data_file::SyncNames;

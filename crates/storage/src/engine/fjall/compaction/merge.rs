@@ -15,15 +15,16 @@ use std::sync::Arc;
 use lsm_tree::merge::Merger;
 use lsm_tree::{InternalValue, SeqNo, Slice, ValueType};
 
+use super::newer_keys::NewerKeys;
 use super::scan::RunScan;
 use super::step::{Interrupted, Running};
+use crate::engine::FileId;
 use crate::engine::fjall::blob::BlobRef;
 use crate::engine::fjall::lookup::Wait;
 use crate::engine::fjall::output::Output;
 use crate::engine::fjall::version::{Run, entries_in, level_of};
 use crate::engine::fjall::version_file::ValueCount;
 use crate::engine::fjall::visibility::Lifetime;
-use crate::engine::{EngineError, FileId};
 
 /// After so many removals whose key an older run has, a merge keeps the others without looking.
 /// Each such lookup reads a block.
@@ -32,17 +33,25 @@ const NEEDED_REMOVALS_MAX: usize = 256;
 /// The values that have lost their reference, by blob file.
 type Stale = BTreeMap<u64, ValueCount>;
 
+/// Where the tables of a merge end.
+#[derive(Clone, Copy)]
+pub(super) struct Layout<'a> {
+    pub(super) table_bytes: u64,
+    /// A new table begins at each of these keys.
+    pub(super) cuts: &'a [Slice],
+    pub(super) table_bytes_after_cut: u64,
+}
+
 impl Running<'_> {
-    /// Replaces the inputs with tables of `table_bytes` in the run `target`.
+    /// Replaces the inputs with tables in the run `target`.
     pub(super) fn merge_into(
         &mut self,
         target: usize,
-        cuts: &[Slice],
-        table_bytes: u64,
+        layout: Layout<'_>,
     ) -> Result<(), Interrupted> {
-        let mut output = Output::new(self.tree, level_of(target), table_bytes);
+        let mut output = Output::new(self.tree, level_of(target), layout.table_bytes);
         let verified = RefCell::default();
-        let written = self.write_merged(&mut output, target, cuts, &verified);
+        let written = self.write_merged(&mut output, target, layout, &verified);
         let verified = verified.into_inner();
         let stale = match written {
             // The check tells which file it is.
@@ -73,7 +82,7 @@ impl Running<'_> {
         &mut self,
         output: &mut Output<'_>,
         target: usize,
-        mut cuts: &[Slice],
+        layout: Layout<'_>,
         verified: &RefCell<BTreeSet<FileId>>,
     ) -> Result<Stale, Interrupted> {
         let version = Arc::clone(&self.view.version);
@@ -87,21 +96,16 @@ impl Running<'_> {
                 newer.push(others);
             }
         }
-        let first_key = inputs.iter().flatten().map(|file| file.first_key()).min();
         let last_key = inputs.iter().flatten().map(|file| file.last_key()).max();
         let mut stale = Stale::new();
-        let (Some(first_key), Some(last_key)) = (first_key, last_key) else {
+        let Some(last_key) = last_key else {
             return Ok(stale);
         };
-        let mut newer_keys = NewerKeys {
-            entries: Some(entries_in(
-                &newer,
-                first_key.clone(),
-                Bound::Included(last_key.clone()),
-                &self.tree.health,
-            )),
-            next: None,
-        };
+        let health = &self.tree.health;
+        let mut newer_keys = NewerKeys::new(|from: &Slice| {
+            let to = Bound::Included(last_key.clone());
+            entries_in(&newer, from.clone(), to, health)
+        });
 
         let scans = inputs.iter().map(|run| RunScan::new(run, verified));
         let mut entries = Merger::new(scans.collect());
@@ -109,6 +113,7 @@ impl Running<'_> {
         let mut next = read()?;
         let mut kept: Vec<(InternalValue, Option<SeqNo>)> = Vec::new();
         let mut needed_removals = 0;
+        let mut cuts = layout.cuts;
         while let Some(key) = next.as_ref().map(|entry| entry.key.user_key.clone()) {
             let mut hidden_at = newer_keys.oldest_seqno_of(&key, self)?;
             while let Some(entry) = next.take_if(|entry| entry.key.user_key == key) {
@@ -139,6 +144,7 @@ impl Running<'_> {
             while cuts.first().is_some_and(|cut| *cut <= key) {
                 cuts = &cuts[1..];
                 output.finish_table()?;
+                output.set_file_bytes(layout.table_bytes_after_cut);
             }
             for (entry, hidden_at) in kept.drain(..) {
                 output.put_entry(self.converted(entry), hidden_at)?;
@@ -166,47 +172,5 @@ impl Running<'_> {
             )
         };
         target > 0 && !(self.is_trusted() && is_absent())
-    }
-}
-
-/// A cursor on the keys of the newer runs.
-struct NewerKeys<I> {
-    /// `None` after their end.
-    entries: Option<I>,
-    /// An entry that was read, and is beyond the last key that was asked for.
-    next: Option<InternalValue>,
-}
-
-impl<I: Iterator<Item = Result<InternalValue, EngineError>>> NewerKeys<I> {
-    /// The lowest sequence number that a key has in these runs. The keys have to ascend.
-    fn oldest_seqno_of(
-        &mut self,
-        key: &Slice,
-        step: &mut Running<'_>,
-    ) -> Result<Option<SeqNo>, Interrupted> {
-        let mut oldest = None;
-        loop {
-            if self.next.is_none() {
-                self.next = self.read(step)?;
-            }
-            let Some(entry) = self.next.take_if(|entry| entry.key.user_key <= *key) else {
-                return Ok(oldest);
-            };
-            step.advance(entry.key.user_key.len() + entry.value.len())?;
-            if entry.key.user_key == *key {
-                oldest = Some(entry.key.seqno);
-            }
-        }
-    }
-
-    fn read(&mut self, step: &Running<'_>) -> Result<Option<InternalValue>, EngineError> {
-        match self.entries.as_mut().and_then(Iterator::next) {
-            // To keep a hidden entry is always safe.
-            Some(Err(error)) if error.is_damage() => step.tree.health.note_damage(),
-            Some(entry) => return entry.map(Some),
-            None => {}
-        }
-        self.entries = None;
-        Ok(None)
     }
 }

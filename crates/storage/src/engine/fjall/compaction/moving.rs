@@ -1,4 +1,4 @@
-//! Moving tables into an older run, without rewriting them.
+//! Taking tables to an older run, past the runs in between.
 //!
 //! The runs of a copy follow each other in key order, while clients write all over the key range.
 //! Each of its tables so overlaps older ones, but the copy leaves out the keys that these have.
@@ -21,7 +21,17 @@ use crate::engine::fjall::version::{Run, entries_in, insert_in_order};
 impl Running<'_> {
     /// Lists the inputs in the run `target`.
     pub(super) fn move_to(&self, target: usize) -> Result<(), Interrupted> {
-        for (run, tables) in self.view.version.runs.iter().enumerate() {
+        self.check_passing(target)?;
+        Ok(self.tree.commit_notes(|version, _| {
+            let moved = self.take_inputs(version);
+            insert_in_order(&mut version.runs[target], moved);
+        })?)
+    }
+
+    /// Fails if an input may share a key with a run between its own and `target`.
+    pub(super) fn check_passing(&self, target: usize) -> Result<(), Interrupted> {
+        let newer_runs = self.view.version.runs.iter().enumerate().skip(target + 1);
+        for (run, tables) in newer_runs {
             for file in tables.iter().filter(|file| self.is_input(file)) {
                 // A merge reports what cannot be read.
                 if !self.may_pass(file, target + 1..run).unwrap_or(false) {
@@ -29,10 +39,7 @@ impl Running<'_> {
                 }
             }
         }
-        Ok(self.tree.commit_notes(|version, _| {
-            let moved = self.take_inputs(version);
-            insert_in_order(&mut version.runs[target], moved);
-        })?)
+        Ok(())
     }
 
     /// Whether a table shares no key with these runs. Its own run is the next one.

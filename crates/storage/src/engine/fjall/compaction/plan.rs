@@ -111,6 +111,9 @@ pub(super) enum Action {
     /// Lists the tables in the run with this index, without rewriting them. The step ends early if
     /// one may share a key with a run in between.
     Move { run: usize },
+    /// Merges tables of level 0 into the last level, and ends early as a move does. The keys from
+    /// `tail` on get tables of their own, which have `tail_table_bytes`.
+    Sink { tail: Slice, tail_table_bytes: u64 },
     /// Merges the tables into the run with this index. A new table begins at each of the `cuts`.
     Merge { run: usize, cuts: Vec<Slice> },
     /// Writes the live values of the blob files as a new run.

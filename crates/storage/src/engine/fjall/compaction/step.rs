@@ -34,7 +34,7 @@ pub(super) enum Interrupted {
     Shortage(EngineError),
     /// It could not read these of its inputs. The set is empty if the file is not known.
     Damage(BTreeSet<FileId>, EngineError),
-    /// This table cannot be moved, because it may share a key with a run on its way.
+    /// This table cannot skip a level, because it may share a key with a run on its way.
     CannotPass(FileId),
     /// A write has failed.
     Failure(EngineError),

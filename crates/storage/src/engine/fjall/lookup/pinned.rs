@@ -3,62 +3,43 @@
 use std::fs::File;
 
 use lsm_tree::table::block::BlockType;
-use lsm_tree::table::filter::block::FilterBlock;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock};
 use lsm_tree::{CompressionType, Table};
 
+use super::filter::Filter;
 use super::index::{BlockIndex, Place};
 
-#[derive(Default)]
 pub(in crate::engine::fjall) struct Pinned {
-    /// One for the table, one for each range of `filter_ranges`, or none.
-    filters: Vec<FilterBlock>,
-    filter_ranges: Option<BlockIndex>,
+    filter: Filter,
     blocks: BlockIndex,
-    bytes: usize,
 }
 
 impl Pinned {
     /// `None` if the file cannot be read, is damaged, or has a layout that is not known here.
     pub(in crate::engine::fjall) fn load(table: &Table, file: &File) -> Option<Pinned> {
         let regions = is_uncompressed(table).then_some(&table.regions)?;
-        let mut pinned = Pinned::default();
+        let mut blocks = BlockIndex::default();
         let mut add_block =
-            |key: &[u8], at: BlockHandle| pinned.blocks.push(key, at.offset().0, at.size());
+            |key: &[u8], at: BlockHandle| blocks.push(key, at.offset().0, at.size());
         match regions.index {
             None => for_each_entry(file, regions.tli, &mut add_block)?,
             Some(_) => for_each_entry(file, regions.tli, &mut |_, partition| {
                 for_each_entry(file, partition, &mut add_block)
             })?,
         }
-        if let Some(top) = regions.filter_tli {
-            let ranges = pinned.filter_ranges.insert(BlockIndex::default());
-            for_each_entry(file, top, &mut |key, at| {
-                pinned.filters.push(read_filter(file, at)?);
-                ranges.push(key, at.offset().0, at.size())
-            })?;
-        } else if let Some(at) = regions.filter {
-            pinned.filters.push(read_filter(file, at)?);
-        }
-        pinned.blocks.shrink_to_fit();
-        pinned.bytes = pinned.filters.iter().map(FilterBlock::size).sum::<usize>()
-            + pinned.filter_ranges.as_ref().map_or(0, BlockIndex::bytes)
-            + pinned.blocks.bytes();
-        Some(pinned)
+        blocks.shrink_to_fit();
+        let filter = Filter::load(table, file)?;
+        Some(Pinned { filter, blocks })
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.filter.bytes() + self.blocks.bytes()
     }
 
     /// The data block that has the newest entry of a key, if the table has any.
     pub(super) fn block_of(&self, key: &[u8], hash: u64) -> Option<Place> {
-        let filter = match &self.filter_ranges {
-            Some(ranges) => ranges.find(key).and_then(|it| self.filters.get(it.number)),
-            None => self.filters.first(),
-        };
-        if filter.is_some_and(|filter| matches!(filter.maybe_contains_hash(hash), Ok(false))) {
+        if self.filter.excludes(key, hash) {
             return None;
         }
         self.blocks.find(key)
@@ -77,13 +58,9 @@ pub(super) fn is_uncompressed(table: &Table) -> bool {
         && metadata.index_block_compression == CompressionType::None
 }
 
-fn read_block(file: &File, at: BlockHandle, kind: BlockType) -> Option<Block> {
+pub(super) fn read_block(file: &File, at: BlockHandle, kind: BlockType) -> Option<Block> {
     let block = Block::from_file(file, at, CompressionType::None).ok()?;
     (block.header.block_type == kind).then_some(block)
-}
-
-fn read_filter(file: &File, at: BlockHandle) -> Option<FilterBlock> {
-    read_block(file, at, BlockType::Filter).map(FilterBlock::new)
 }
 
 /// Shows the last key and the place of each block that an index block lists.

@@ -1,8 +1,9 @@
-//! The top level of a table's partitioned filter and index, for a table whose whole filter and
-//! index do not fit into memory. It takes less than a hundredth of those.
+//! The top level of a table's partitioned index, for a table whose whole index does not fit into
+//! memory. It takes less than a hundredth of that. The filter is whole, or has this form too.
 //!
-//! A lookup reads one partition of each from the kernel's page cache, and then the data block.
-//! The filter only saves reads for absent keys, so it is skipped while lookups find their keys.
+//! A lookup reads the partitions that it needs from the kernel's page cache, and then the data
+//! block. A filter only saves reads for absent keys, so its partitions are not read while lookups
+//! find their keys.
 
 use std::fs::File;
 use std::sync::atomic::AtomicU8;
@@ -13,16 +14,23 @@ use lsm_tree::table::filter::block::FilterBlock;
 use lsm_tree::table::{BlockHandle, IndexBlock};
 use lsm_tree::{SeqNo, Table};
 
+use super::blocks::Blocks;
+use super::filter::Filter;
 use super::index::{BlockIndex, Place};
 use super::pinned::{for_each_entry, is_uncompressed};
-use super::read::{Wait, block};
 
 /// After so many lookups in a row have found their key in the table, the filter is skipped.
 const HITS_TO_SKIP_FILTER: u8 = 16;
 
+enum SparseFilter {
+    Whole(Filter),
+    Partitions(BlockIndex),
+    /// It has no partitions, and is too long to read for a lookup.
+    Unused,
+}
+
 pub(super) struct Sparse {
-    /// `None` if the filter has no partitions. It is too long to read for a lookup then.
-    filters: Option<BlockIndex>,
+    filter: SparseFilter,
     indexes: BlockIndex,
     /// Up to [`HITS_TO_SKIP_FILTER`]. Threads may lose each other's updates, which costs a read.
     hits_in_a_row: AtomicU8,
@@ -33,16 +41,23 @@ impl Sparse {
     pub(super) fn load(table: &Table, file: &File) -> Option<Sparse> {
         let regions = &table.regions;
         regions.index.filter(|_| is_uncompressed(table))?;
-        let filters = match regions.filter_tli {
-            Some(top) => Some(partitions_in(file, top)?),
-            None => None,
+        let filter = match regions.filter_tli {
+            Some(top) => SparseFilter::Partitions(partitions_in(file, top)?),
+            None => SparseFilter::Unused,
         };
         let indexes = partitions_in(file, regions.tli)?;
         Some(Sparse {
-            filters,
+            filter,
             indexes,
             hits_in_a_row: AtomicU8::new(0),
         })
+    }
+
+    /// As [`Sparse::load`].
+    pub(super) fn load_with_filter(table: &Table, file: &File) -> Option<Sparse> {
+        let sparse = Sparse::load(table, file)?;
+        let filter = SparseFilter::Whole(Filter::load(table, file)?);
+        Some(Sparse { filter, ..sparse })
     }
 
     /// Takes note of whether a lookup has found its key in the table.
@@ -60,33 +75,36 @@ impl Sparse {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.filters.as_ref().map_or(0, BlockIndex::bytes) + self.indexes.bytes()
+        let filter_bytes = match &self.filter {
+            SparseFilter::Whole(filter) => filter.bytes(),
+            SparseFilter::Partitions(partitions) => partitions.bytes(),
+            SparseFilter::Unused => 0,
+        };
+        filter_bytes + self.indexes.bytes()
     }
 
     /// The data block that would have the newest entry of a key in the table's range, or that the
     /// table has none. `None` if a partition cannot be read.
     pub(super) fn block_of(
         &self,
-        file: &File,
+        blocks: &Blocks<'_>,
         key: &[u8],
         hash: u64,
-        wait: Wait,
     ) -> Option<Option<Place>> {
-        if let Some(filters) = &self.filters
-            && self.hits_in_a_row.load(Relaxed) < HITS_TO_SKIP_FILTER
-        {
-            let filter =
-                FilterBlock::new(block(file, filters.find(key)?, BlockType::Filter, wait)?);
-            if !filter.maybe_contains_hash(hash).ok()? {
-                return Some(None);
+        let is_absent = match &self.filter {
+            SparseFilter::Whole(filter) => filter.excludes(key, hash),
+            SparseFilter::Partitions(partitions)
+                if self.hits_in_a_row.load(Relaxed) < HITS_TO_SKIP_FILTER =>
+            {
+                let partition = blocks.read(partitions.find(key)?, BlockType::Filter)?;
+                !FilterBlock::new(partition).maybe_contains_hash(hash).ok()?
             }
+            SparseFilter::Partitions(_) | SparseFilter::Unused => false,
+        };
+        if is_absent {
+            return Some(None);
         }
-        let index = IndexBlock::new(block(
-            file,
-            self.indexes.find(key)?,
-            BlockType::Index,
-            wait,
-        )?);
+        let index = IndexBlock::new(blocks.read(self.indexes.find(key)?, BlockType::Index)?);
         let mut entries = index.iter();
         let entry = entries.seek(key, SeqNo::MAX).then(|| entries.next())??;
         Some(Some(Place {

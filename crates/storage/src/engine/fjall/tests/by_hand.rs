@@ -29,6 +29,15 @@ pub(super) fn key(number: usize) -> Bytes {
     Bytes::from(format!("key-{number:08}"))
 }
 
+/// A counter of this thread: `syscr` for its read calls, or `rchar` for their bytes.
+#[cfg(target_os = "linux")]
+pub(super) fn io_counter(name: &str) -> u64 {
+    let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+    let mut lines = counters.lines();
+    let count = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+    count.unwrap().parse().unwrap()
+}
+
 fn bytes_in(keyspace: &Path) -> u64 {
     let folders = [TABLES_DIRECTORY, BLOBS_DIRECTORY].map(|name| keyspace.join(name));
     let files = folders.iter().flat_map(|folder| entries(folder).unwrap());

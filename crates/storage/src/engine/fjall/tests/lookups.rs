@@ -75,15 +75,6 @@ fn tables_beyond_the_budget_are_read_through_their_partitions() {
     assert!((1..250).all(|number| can_read(number) == can_read(2)));
 }
 
-/// A counter of this thread: `syscr` for its read calls, or `rchar` for their bytes.
-#[cfg(target_os = "linux")]
-fn io_counter(name: &str) -> u64 {
-    let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
-    let mut lines = counters.lines();
-    let count = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
-    count.unwrap().parse().unwrap()
-}
-
 #[test]
 #[cfg(target_os = "linux")]
 fn a_merge_reads_its_inputs_once_and_its_output_once() {
@@ -98,34 +89,63 @@ fn a_merge_reads_its_inputs_once_and_its_output_once() {
     assert!((2.0..2.3).contains(&times), "{times}");
 }
 
+/// A settled table of the even keys, each in a block of its own, and a newer table of other keys.
+/// The filter of each has about 4,000 bytes.
+#[cfg(target_os = "linux")]
+fn two_tables(directory: &Path, pinned_bytes: u64) -> ByHand {
+    let options = EngineOptions {
+        pinned_bytes,
+        ..EngineOptions::default()
+    };
+    let mut by_hand = ByHand::open(directory, &options);
+    (0..4).for_each(|part| by_hand.put((2 * part..KEYS).step_by(8), 2_100));
+    by_hand.settle();
+    by_hand.put(KEYS..KEYS + KEYS / 2, 100);
+    by_hand
+}
+
+/// The mean number of reads for 1,000 keys of the settled table, which are `distance` apart.
+#[cfg(target_os = "linux")]
+fn reads_per_lookup(by_hand: &ByHand, distance: usize, is_present: bool) -> f64 {
+    const LOOKUPS: usize = 1_000;
+    let before = io_counter("syscr");
+    for lookup in 0..LOOKUPS {
+        let number = lookup * distance % (KEYS - 2) + usize::from(!is_present);
+        let found = by_hand.engine.get(&key(number)).unwrap();
+        assert_eq!(found.is_some(), is_present);
+    }
+    (io_counter("syscr") - before) as f64 / LOOKUPS as f64
+}
+
 #[test]
 #[cfg(target_os = "linux")]
 fn beyond_the_budget_a_present_key_takes_two_reads_and_an_absent_one_takes_one() {
-    const LOOKUPS: usize = 1_000;
     let directory = tempfile::tempdir().unwrap();
-    let options = EngineOptions {
-        pinned_bytes: 4_000,
-        ..EngineOptions::default()
-    };
-    let mut by_hand = ByHand::open(directory.path(), &options);
-    (0..4).for_each(|_| by_hand.put((0..KEYS).step_by(2), 100));
-    by_hand.settle();
-    // This table uses up the budget for whole filters.
-    by_hand.put(KEYS..2 * KEYS, 100);
-    let reads_per_lookup = |is_present: bool| {
-        let before = io_counter("syscr");
-        for lookup in 0..LOOKUPS {
-            // Each key is in another block than the one before.
-            let number = lookup * 202 % (KEYS - 2) + usize::from(!is_present);
-            let found = by_hand.engine.get(&key(number)).unwrap();
-            assert_eq!(found.is_some(), is_present);
-        }
-        (io_counter("syscr") - before) as f64 / LOOKUPS as f64
-    };
+    let by_hand = two_tables(directory.path(), 4_000);
     for (is_present, expected) in [(true, 2.0), (false, 1.0), (true, 2.0)] {
-        let reads = reads_per_lookup(is_present);
+        let reads = reads_per_lookup(&by_hand, 2_002, is_present);
         assert!((reads - expected).abs() < 0.1, "{reads} reads");
     }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn an_absent_key_takes_no_read_while_the_filters_fit_without_the_indexes() {
+    let directory = tempfile::tempdir().unwrap();
+    let by_hand = two_tables(directory.path(), 5_000);
+    for (is_present, expected) in [(true, 2.0), (false, 0.0)] {
+        let reads = reads_per_lookup(&by_hand, 2_002, is_present);
+        assert!((reads - expected).abs() < 0.1, "{reads} reads");
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn lookups_in_key_order_read_a_partition_of_the_index_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let by_hand = two_tables(directory.path(), 4_000);
+    let reads = reads_per_lookup(&by_hand, 2, true);
+    assert!((reads - 1.0).abs() < 0.1, "{reads} reads");
 }
 
 #[test]

@@ -121,12 +121,61 @@ fn a_copy_under_scattered_writes_is_written_once() {
 }
 
 #[test]
+fn a_copy_is_rewritten_once_if_scattered_writes_have_reached_the_last_level() {
+    const KEYS_IN_RUN: usize = 200;
+    const RECORD_BYTES: usize = 10_000;
+    for runs in [8, 80] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut by_hand = ByHand::open(directory.path(), &small_files());
+        let keys = runs * KEYS_IN_RUN;
+        by_hand.put((1..keys).step_by(keys / 100), RECORD_BYTES);
+        by_hand.settle();
+        let mut written = Written::default();
+        for run in 0..runs {
+            // The copy brings the even keys, and clients write odd ones.
+            by_hand.put((2 * run + 3..keys).step_by(keys / 8), 1_000);
+            let first = run * KEYS_IN_RUN;
+            by_hand.put((first..first + KEYS_IN_RUN).step_by(2), RECORD_BYTES);
+            written.settle(&mut by_hand);
+        }
+        let times = written.bytes() as f64 / by_hand.bytes() as f64;
+        assert!(times < 2.4, "{runs} runs are written {times} times");
+        for number in (0..keys).step_by(2) {
+            let value = by_hand.engine.get(&key(number)).unwrap();
+            assert_eq!(value.unwrap(), vec![number as u8; RECORD_BYTES]);
+        }
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_runs_of_a_repair_are_not_read_again_for_each_one_before_them() {
+    const KEYS_IN_RUN: usize = 3_000;
+    for runs in [2, 20] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut by_hand = ByHand::open(directory.path(), &small_files());
+        let keys = runs * KEYS_IN_RUN;
+        by_hand.put([0, keys].into_iter(), 1);
+        by_hand.settle();
+        for first in (0..keys).step_by(KEYS_IN_RUN) {
+            by_hand.put(first + 1..first + KEYS_IN_RUN, 200);
+        }
+        let before = io_counter("rchar");
+        by_hand.settle();
+        let times = (io_counter("rchar") - before) as f64 / by_hand.bytes() as f64;
+        assert!(times < 2.5, "{runs} runs are read {times} times");
+    }
+}
+
+#[test]
 fn a_table_passes_no_older_value_or_removal_of_its_keys() {
+    // With the last key in the last level, the tables have to be merged there.
+    let cases = [100, 113, 119].map(|shared| [(shared, 99), (shared, 500)]);
     for older in [Some(Bytes::from("older")), None] {
-        for shared in [100, 113, 119] {
+        for (shared, last_key) in cases.into_iter().flatten() {
             let directory = tempfile::tempdir().unwrap();
             let mut by_hand = ByHand::open(directory.path(), &small_files());
-            by_hand.put(0..100, 10_000);
+            by_hand.put((0..80).chain([last_key]), 10_000);
             by_hand.settle();
             let scattered = [0, shared, 1_000].map(|number| (key(number), older.clone()));
             by_hand.engine.ingest(&mut scattered.into_iter()).unwrap();
@@ -134,10 +183,10 @@ fn a_table_passes_no_older_value_or_removal_of_its_keys() {
             by_hand.settle();
             let value = by_hand.engine.get(&key(shared)).unwrap();
             assert_eq!(value.unwrap(), vec![shared as u8; 10_000]);
-            let version = by_hand.tree.version();
             let is_moved = |number| {
-                let mut last_level = version.runs[0].iter();
-                last_level.any(|file| file.last_key()[..] >= key(number)[..])
+                let view = by_hand.tree.view();
+                let found = view.find(&key(number), 0..1, u64::MAX, Wait::Yes);
+                found.unwrap().is_some()
             };
             assert!(is_moved(160), "the tables without a shared key have stayed");
         }
@@ -164,7 +213,7 @@ fn a_small_run_of_deadlines_does_not_let_a_copy_outrun_compaction() {
     let directory = tempfile::tempdir().unwrap();
     let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());
     // Clients write all over the partition, so nothing can be moved.
-    (0..LEVEL_0_RUNS_BEHIND).for_each(|_| by_hand.put([0, 9 * KEYS_IN_RUN].into_iter(), 1));
+    (0..LEVEL_0_RUNS_BEHIND).for_each(|_| by_hand.put([0, 9 * KEYS_IN_RUN].into_iter(), 30_000));
     by_hand.put(1..KEYS_IN_RUN, RECORD_BYTES);
     by_hand.put([9 * KEYS_IN_RUN].into_iter(), 1);
     let (sender, receiver) = mpsc::channel();

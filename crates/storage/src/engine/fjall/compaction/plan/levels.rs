@@ -2,9 +2,9 @@
 //!
 //! The last level has no limit, and each level above it may have a sixth of the next. Level 0 is
 //! merged into the level whose limit suits its size, so the tree is only as deep as it has to be.
-//! Any other level sheds one table at a time. The runs of a copy, a restore or a salvage follow
-//! each other in key order, and move to the last level without a rewrite. Those of a repair do too,
-//! and if a few older keys lie among them, they are rewritten once.
+//! Any other level sheds one table at a time. The runs of a copy, a restore, a repair or a salvage
+//! follow each other in key order, and skip the other levels. They move to the last level without a
+//! rewrite, or are rewritten once if a few keys of that level lie among theirs.
 
 use std::cmp::Reverse;
 
@@ -35,6 +35,9 @@ const OVERLAP_TABLES_MAX: u64 = 16;
 const DENSE_OVERLAP_TIMES_MAX: u64 = 2;
 const DENSE_GARBAGE_PART_MAX: u64 = 8;
 
+/// The older keys behind such a run are cut into tables of this part of its size.
+const TAIL_TABLE_PART: u64 = 4;
+
 impl Shape {
     /// The size that each level should not exceed, by the index of its run.
     fn limits(&self) -> [u64; LEVEL_0] {
@@ -48,10 +51,7 @@ impl Shape {
     }
 
     pub(super) fn level_0_work(&self) -> Work {
-        if let Some(work) = self
-            .move_disjoint_tables()
-            .or_else(|| self.sink_dense_run())
-        {
+        if let Some(work) = self.skip_levels() {
             return work;
         }
         let (levels, level_0) = self.runs.split_at(LEVEL_0);
@@ -75,64 +75,68 @@ impl Shape {
         Work { due_bytes, step }
     }
 
-    /// Whether these tables are worth a step of their own.
-    fn is_large(&self, tables: &[TableShape]) -> bool {
-        bytes_of(tables) >= LARGE_TABLE_BYTES.min(self.table_bytes_max)
+    /// The size from which tables are worth a step of their own.
+    fn large_bytes(&self) -> u64 {
+        LARGE_TABLE_BYTES.min(self.table_bytes_max)
     }
 
-    /// Merges a large run of level 0 straight into the last level, if it overlaps little there and
-    /// nothing in between. The older keys behind it get a table of their own, so the next run in
-    /// key order overlaps only these.
-    fn sink_dense_run(&self) -> Option<Work> {
-        (LEVEL_0..self.runs.len()).find_map(|run| {
-            let tables = &self.runs[run];
-            let first_key = &tables.first()?.first_key;
-            let last_key = &tables.last()?.last_key;
-            let overlap = |older| self.overlap(older, first_key, last_key);
-            let beneath = &self.runs[0][overlap(0)];
-            let garbage_bytes: u64 = beneath.iter().map(|table| table.hidden_bytes).sum();
-            let is_dense = self.is_large(tables)
-                && !beneath.is_empty()
-                && bytes_of(beneath) <= DENSE_OVERLAP_TIMES_MAX * bytes_of(tables)
-                && garbage_bytes <= bytes_of(beneath) / DENSE_GARBAGE_PART_MAX
-                && (1..run).all(|older| overlap(older).is_empty());
-            if !is_dense {
-                return None;
-            }
-            let next_key = [&last_key[..], &[0]].concat();
-            let step = Step {
-                action: Action::Merge {
-                    run: 0,
-                    cuts: vec![next_key.into()],
-                },
-                ..Step::merge(tables.iter().chain(beneath), 0)
-            };
-            self.allows(&step).then(|| Work {
-                due_bytes: bytes_of(tables),
+    /// Takes a large run of level 0, or one of its tables, straight to the last level. The step
+    /// finds out whether it shares a key with the runs in between.
+    fn skip_levels(&self) -> Option<Work> {
+        if self.runs[0].is_empty() {
+            return None;
+        }
+        let mut candidates = Vec::new();
+        for run in LEVEL_0..self.runs.len() {
+            let whole = &self.runs[run][..];
+            let parts = std::iter::once(whole).chain(whole.chunks(1));
+            candidates.extend(parts.filter(|part| {
+                bytes_of(*part) >= self.large_bytes()
+                    && part.iter().all(|table| self.may_pass(table, run))
+            }));
+        }
+        let moves = candidates.iter().map(|part| (part, self.move_down(part)));
+        let sinks = candidates.iter().map(|part| (part, self.sink(part)));
+        moves.chain(sinks).find_map(|(part, step)| {
+            let step = step.filter(|step| self.allows(step))?;
+            Some(Work {
+                due_bytes: bytes_of(*part),
                 step: Some(step),
             })
         })
     }
 
-    /// Moves a run of level 0, or one of its tables, if that is large and has a free place in the
-    /// last level. The step finds out whether it shares a key with the runs in between.
-    fn move_disjoint_tables(&self) -> Option<Work> {
-        let tables = (LEVEL_0..self.runs.len()).find_map(|run| {
-            let is_disjoint = |table: &TableShape| {
-                let overlap = |older| self.overlap(older, &table.first_key, &table.last_key);
-                let may_pass = self.is_trusted && !self.cannot_pass.contains(&table.id);
-                overlap(0).is_empty()
-                    && (may_pass || (1..run).all(|older| overlap(older).is_empty()))
-            };
-            let whole = &self.runs[run][..];
-            let mut parts = std::iter::once(whole).chain(whole.chunks(1));
-            parts.find(|part| self.is_large(part) && part.iter().all(is_disjoint))
-        })?;
-        let step = Step::moving(tables, 0);
-        let is_possible = !self.runs[0].is_empty() && self.allows(&step);
-        is_possible.then(|| Work {
-            due_bytes: bytes_of(tables),
-            step: Some(step),
+    /// False if a table of this run is known to share a key with a run above the last level, or if
+    /// a step could not find that out.
+    fn may_pass(&self, table: &TableShape, run: usize) -> bool {
+        let overlap = |older| self.overlap(older, &table.first_key, &table.last_key);
+        let can_be_checked = self.is_trusted && !self.cannot_pass.contains(&table.id);
+        can_be_checked || (1..run).all(|older| overlap(older).is_empty())
+    }
+
+    /// Moves tables that have a free place in the last level.
+    fn move_down(&self, tables: &[TableShape]) -> Option<Step> {
+        let beneath = |table: &TableShape| self.overlap(0, &table.first_key, &table.last_key);
+        let has_place = tables.iter().all(|table| beneath(table).is_empty());
+        has_place.then(|| Step::moving(tables, 0))
+    }
+
+    /// Merges tables into the last level, if they overlap little there. The older keys behind them
+    /// get small tables, so the next run in key order overlaps even less.
+    fn sink(&self, tables: &[TableShape]) -> Option<Step> {
+        let first_key = &tables.first()?.first_key;
+        let last_key = &tables.last()?.last_key;
+        let bytes = bytes_of(tables);
+        let beneath = &self.runs[0][self.overlap(0, first_key, last_key)];
+        let garbage_bytes: u64 = beneath.iter().map(|table| table.hidden_bytes).sum();
+        let is_dense = bytes_of(beneath) <= DENSE_OVERLAP_TIMES_MAX * bytes
+            && garbage_bytes <= bytes_of(beneath) / DENSE_GARBAGE_PART_MAX;
+        is_dense.then(|| Step {
+            action: Action::Sink {
+                tail: [&last_key[..], &[0]].concat().into(),
+                tail_table_bytes: self.large_bytes().max(bytes / TAIL_TABLE_PART),
+            },
+            ..Step::merge(tables.iter().chain(beneath), 0)
         })
     }
 

@@ -176,7 +176,7 @@ fn a_run_moves_to_the_last_level_only_past_tables_that_may_share_no_key() {
 }
 
 #[test]
-fn a_run_sinks_to_the_last_level_only_past_no_other_table_and_onto_little_live_data() {
+fn a_run_sinks_to_the_last_level_only_past_no_shared_key_and_onto_little_live_data() {
     let sinks = |change: fn(&mut Shape)| {
         let mut shape = settled(4);
         shape.runs.push(vec![table(9, 310..320, TABLE_BYTES)]);
@@ -185,8 +185,15 @@ fn a_run_sinks_to_the_last_level_only_past_no_other_table_and_onto_little_live_d
         step.is_some_and(|step| step.inputs == [FileId(3), FileId(9)].into())
     };
     assert!(sinks(|_| {}));
-    assert!(sinks(|shape| shape.runs[2].push(table(8, 320..330, 1))));
-    assert!(!sinks(|shape| shape.runs[2].push(table(8, 319..330, 1))));
+    assert!(sinks(|shape| shape.runs[2].push(table(8, 319..330, 1))));
+    assert!(!sinks(|shape| {
+        shape.runs[2].push(table(8, 319..330, 1));
+        shape.cannot_pass.insert(FileId(9));
+    }));
+    assert!(sinks(|shape| {
+        shape.runs[2].push(table(8, 320..330, 1));
+        shape.cannot_pass.insert(FileId(9));
+    }));
     assert!(!sinks(|shape| shape.runs[0][3].bytes = 3 * TABLE_BYTES));
     assert!(!sinks(|shape| shape.runs[0][3].hidden_bytes = 1 << 25));
 }
