@@ -1,7 +1,7 @@
 //! Reading what the device holds of a file, where the page cache could hide damage.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::Path;
 
@@ -27,19 +27,37 @@ impl UncachedReader {
     /// # Errors
     /// Those of [`File::open`].
     pub fn open(path: &Path) -> io::Result<UncachedReader> {
-        let file = File::open(path)?;
-        Ok(UncachedReader {
+        Ok(UncachedReader::with_chunks(File::open(path)?, CHUNK_BYTES))
+    }
+
+    /// Reads a part of a file, and no further block.
+    ///
+    /// # Errors
+    /// The file cannot be read, or ends earlier.
+    pub fn read_part(path: &Path, offset: u64, part: &mut [u8]) -> io::Result<()> {
+        let skipped_bytes = offset % BLOCK_BYTES as u64;
+        let mut file = File::open(path)?;
+        file.seek(SeekFrom::Start(offset - skipped_bytes))?;
+        let chunk_bytes = (skipped_bytes as usize + part.len()).next_multiple_of(BLOCK_BYTES);
+        let mut reader = UncachedReader::with_chunks(file, chunk_bytes);
+        io::copy(&mut reader.by_ref().take(skipped_bytes), &mut io::sink())?;
+        reader.read_exact(part)
+    }
+
+    fn with_chunks(file: File, chunk_bytes: usize) -> UncachedReader {
+        UncachedReader {
             is_direct: set_direct(&file, true).is_ok(),
             file,
-            memory: vec![0; CHUNK_BYTES + BLOCK_BYTES],
+            memory: vec![0; chunk_bytes + BLOCK_BYTES],
             unread: 0..0,
-        })
+        }
     }
 
     /// Reads the next chunk, and returns its place in the memory. It is empty at the end.
     fn read_chunk(&mut self) -> io::Result<Range<usize>> {
         let skew = self.memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
-        let buffer = &mut self.memory[skew..skew + CHUNK_BYTES];
+        let chunk_bytes = self.memory.len() - BLOCK_BYTES;
+        let buffer = &mut self.memory[skew..skew + chunk_bytes];
         loop {
             match self.file.read(buffer) {
                 Ok(length) => return Ok(skew..skew + length),
@@ -72,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_any_length_is_read_whole() {
+    fn a_file_of_any_length_is_read_whole_and_from_any_offset() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         for length in [0, 1, BLOCK_BYTES, CHUNK_BYTES, 2 * CHUNK_BYTES + 7] {
@@ -82,6 +100,15 @@ mod tests {
             let mut read = Vec::new();
             reader.read_to_end(&mut read).unwrap();
             assert!(read == written, "{length} bytes");
+
+            for offset in [0, length / 3, length / 2, length] {
+                let mut part = vec![0; length - offset + 1];
+                let beyond_end = UncachedReader::read_part(&path, offset as u64, &mut part);
+                assert_eq!(beyond_end.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+                part.pop();
+                UncachedReader::read_part(&path, offset as u64, &mut part).unwrap();
+                assert!(part == written[offset..], "{offset} of {length} bytes");
+            }
         }
     }
 }

@@ -12,7 +12,7 @@
 //! | Reads | [`lookup`], [`snapshot`], [`visibility`] |
 //! | Merges, garbage collection and the conversion | [`compaction`], [`sample`] |
 //! | Formats | [`version_file`], [`blob`], [`database`], [`limits`] |
-//! | Checks of files | [`checksums`], [`confirmed`], [`versions`], [`archives`] |
+//! | Checks of files | [`checksums`], [`scrub`], [`confirmed`], [`versions`], [`archives`] |
 //!
 //! An ingestion is durable and atomic: it writes and syncs its files, and then commits a version
 //! that lists them. There is no journal and no memtable, because the store has its own.
@@ -38,6 +38,7 @@ mod limits;
 mod lookup;
 mod output;
 mod sample;
+mod scrub;
 mod side_files;
 mod snapshot;
 mod strays;
@@ -309,7 +310,30 @@ impl Engine for FjallEngine {
     }
 
     fn files(&self) -> Result<Vec<FileId>, EngineError> {
-        self.call(|open| Ok(open.tree.version().files().map(|file| file.id()).collect()))
+        self.call(|open| {
+            let files = Vec::from_iter(open.tree.version().files().map(|file| file.id()));
+            open.tree.scrubbed.retain(&files);
+            Ok(files)
+        })
+    }
+
+    fn visit_to_scrub(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: Visitor<'_>,
+    ) -> Result<bool, EngineError> {
+        self.call(|open| scrub::visit(&open.tree, from, to, visitor))
+    }
+
+    fn take_scrubbed(&self, file: FileId) -> bool {
+        let is_intact = self.call(|open| Ok(open.tree.scrubbed.take_intact(file)));
+        is_intact.unwrap_or(false)
+    }
+
+    fn take_suspect_file(&self) -> Option<FileId> {
+        self.call(|open| Ok(open.tree.scrubbed.take_suspect()))
+            .ok()?
     }
 
     fn check_file(&self, file: FileId) -> Result<u64, EngineError> {

@@ -350,6 +350,27 @@ pub trait Engine: Send + Sync + 'static {
         Ok(0)
     }
 
+    /// As [`Engine::visit`], for the pages of a scan in key order. It may check whole files with
+    /// the same reads.
+    fn visit_to_scrub(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: Visitor<'_>,
+    ) -> Result<bool, EngineError> {
+        self.visit(from, to, visitor)
+    }
+
+    /// Whether such pages have found a file intact since the last call for it.
+    fn take_scrubbed(&self, _file: FileId) -> bool {
+        false
+    }
+
+    /// A file that such pages have not found intact. [`Engine::check_file`] tells why.
+    fn take_suspect_file(&self) -> Option<FileId> {
+        None
+    }
+
     /// An estimate of the size of the pairs with `from <= key < to`, if the engine has one. It
     /// reads no file.
     fn range_bytes(&self, _from: &[u8], _to: &[u8]) -> Option<u64> {

@@ -320,6 +320,24 @@ impl Engine for ReopeningEngine {
         self.call(|engine| engine.check_file(file))
     }
 
+    fn visit_to_scrub(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visitor: Visitor<'_>,
+    ) -> Result<bool, EngineError> {
+        self.call(|engine| engine.visit_to_scrub(from, to, visitor))
+    }
+
+    fn take_scrubbed(&self, file: FileId) -> bool {
+        let is_intact = self.call(|engine| Ok(engine.take_scrubbed(file)));
+        is_intact.unwrap_or(false)
+    }
+
+    fn take_suspect_file(&self) -> Option<FileId> {
+        self.call(|engine| Ok(engine.take_suspect_file())).ok()?
+    }
+
     fn mark(&self) -> Result<Option<Mark>, EngineError> {
         self.call(|engine| engine.mark())
     }

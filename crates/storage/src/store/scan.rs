@@ -20,7 +20,7 @@ use bytes::Bytes;
 use mds_types::{Census, PartitionId, Record};
 
 use super::{StoreError, StoreReader};
-use crate::engine::EnginePage;
+use crate::engine::{Engine, EngineError, EnginePage, Visitor};
 use crate::keys::{ENGINE_KEY_PREFIX_BYTES, Keyspace, engine_range, user_key};
 use crate::stored;
 use crate::table::Entry;
@@ -35,6 +35,9 @@ const COUNT_STEP_RECORDS: usize = 4096;
 /// Bytes that a step of [`StoreReader::count_live`] reads from the engine, one record more at most.
 /// It bounds how long a step keeps the engine from being closed.
 const COUNT_STEP_BYTES: usize = 64 * 1024 * 1024;
+
+/// [`Engine::visit`], or a method like it.
+type Visit = fn(&dyn Engine, &[u8], &[u8], Visitor<'_>) -> Result<bool, EngineError>;
 
 /// The first entries behind some key in the tables: of each key the newest.
 pub(super) struct TablePart {
@@ -77,13 +80,38 @@ impl StoreReader {
         &self,
         partition: PartitionId,
         after: Option<&[u8]>,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<(Vec<Record>, bool), StoreError> {
+        let visit: Visit = |engine, from, to, visitor| engine.visit(from, to, visitor);
+        self.page_through(visit, partition, after, limit, bytes_max)
+    }
+
+    /// As [`StoreReader::scan_page`], and lets the engine check its files with the same reads.
+    pub(super) fn scrub_page(
+        &self,
+        partition: PartitionId,
+        after: Option<&[u8]>,
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<(Vec<Record>, bool), StoreError> {
+        let visit: Visit = |engine, from, to, visitor| engine.visit_to_scrub(from, to, visitor);
+        self.page_through(visit, partition, after, limit, bytes_max)
+    }
+
+    fn page_through(
+        &self,
+        visit: Visit,
+        partition: PartitionId,
+        after: Option<&[u8]>,
         mut limit: usize,
         bytes_max: usize,
     ) -> Result<(Vec<Record>, bool), StoreError> {
         let mut behind: Option<Bytes> = None;
         loop {
             let after = behind.as_deref().or(after);
-            let (records, end) = match self.scan_step(partition, after, limit.max(1), bytes_max) {
+            let step = self.scan_step(visit, partition, after, limit.max(1), bytes_max);
+            let (records, end) = match step {
                 Err(error) if error.is_damage() && limit > 1 => {
                     limit /= 2;
                     continue;
@@ -149,6 +177,7 @@ impl StoreReader {
     /// partition's end.
     fn scan_step(
         &self,
+        visit: Visit,
         partition: PartitionId,
         after: Option<&[u8]>,
         limit: usize,
@@ -160,7 +189,7 @@ impl StoreReader {
         let mut page = EnginePage::default();
         let mut read_bytes = 0usize;
         let engine = self.shared.readable_engine()?;
-        let has_more = engine.visit(&from, &to, &mut |key, value| {
+        let has_more = visit(engine, &from, &to, &mut |key, value| {
             read_bytes = read_bytes.saturating_add(key.len() + stored::plain_len(&value));
             page.pairs.push((Bytes::copy_from_slice(key), value));
             page.pairs.len() < limit && read_bytes < bytes_max

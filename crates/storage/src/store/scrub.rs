@@ -5,8 +5,8 @@
 //! a lost record of a settled epoch for ever, because its rows are gone. The scrub reads
 //! everything, in bounded steps, and
 //!
-//! 1. meets every checksum of the engine's records and of the run files. Caches can hide damage
-//!    from those reads, so each partition's walk begins with a share of the engine's whole files;
+//! 1. meets every checksum of the engine's records and of the run files. The engine may check whole
+//!    files with those reads. Each partition's walk begins with a share of its other files;
 //! 2. sums up the settled records, page by page ([`SettledRange`]), for replicas of the same past
 //!    to compare: see below. What is dead is left out, as replicas collect it at different times;
 //! 3. lists dead records for [`Store::collect_dead`](super::Store::collect_dead): expired values,
@@ -188,6 +188,15 @@ impl ScrubStep {
         self.looked_at + self.file_bytes.div_ceil(BYTES_PER_ROW) + self.record_bytes / BYTES_PER_ROW
     }
 
+    fn check_file(&mut self, reader: &StoreReader, file: FileId) -> Result<(), StoreError> {
+        match reader.check_file(file) {
+            Ok(length) => self.file_bytes += length,
+            Err(error) if error.is_damage() => self.note_damage(&error),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
     fn note_damage(&mut self, error: &StoreError) {
         let what = error.to_string();
         self.findings.push(ScrubFinding::Damaged { what });
@@ -322,6 +331,9 @@ impl Scrub {
                 }
                 Err(error) => return Err(error),
             }
+            while let Some(file) = reader.shared.engine.take_suspect_file() {
+                step.check_file(reader, file)?;
+            }
         }
         if self.has_bookmark && !matches!(self.stage, Stage::Records { .. }) {
             bookmark::remove(&*reader.shared.disk, self.partition);
@@ -399,10 +411,8 @@ impl Scrub {
             self.stage = Stage::Records { after };
             return Ok(());
         };
-        match reader.check_file(file) {
-            Ok(length) => step.file_bytes += length,
-            Err(error) if error.is_damage() => step.note_damage(&error),
-            Err(error) => return Err(error),
+        if !reader.shared.engine.take_scrubbed(file) {
+            step.check_file(reader, file)?;
         }
         self.stage = Stage::Files { left };
         Ok(())
@@ -428,7 +438,7 @@ impl Scrub {
         // Before the records: what they lack has not been settled then.
         let entry = reader.ledger().partition(self.partition).clone();
         let (records, more) =
-            reader.scan_page(self.partition, after.as_deref(), looks_max, STEP_BYTES)?;
+            reader.scrub_page(self.partition, after.as_deref(), looks_max, STEP_BYTES)?;
         step.looked_at += records.len().max(1) as u64;
         let last = records.last().filter(|_| more);
         let last = last.map(|last| Bytes::copy_from_slice(&last.key));
@@ -593,7 +603,7 @@ impl StoreReader {
         loop {
             let limit = looks_left.min(RANGE_PAGE_RECORDS);
             let (records, more) =
-                self.scan_page(partition, after.as_deref(), limit, RANGE_PAGE_BYTES)?;
+                self.scrub_page(partition, after.as_deref(), limit, RANGE_PAGE_BYTES)?;
             looks_left = looks_left.saturating_sub(records.len());
             for record in records.iter().filter(|record| of.is_within(&record.key)) {
                 found.records += 1;

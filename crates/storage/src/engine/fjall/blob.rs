@@ -11,6 +11,7 @@
 
 use std::fs::File;
 use std::io::{BufWriter, Read, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -65,6 +66,12 @@ impl BlobRef {
         out
     }
 
+    /// The offsets of its header, its key and its value.
+    pub(super) fn extent(self, key: &[u8]) -> Range<u64> {
+        let length = (BLOB_HEADER_BYTES + key.len()) as u64 + u64::from(self.bytes);
+        self.offset..self.offset.saturating_add(length)
+    }
+
     pub(super) fn count(self) -> ValueCount {
         ValueCount {
             values: 1,
@@ -116,7 +123,31 @@ impl BlobFile {
         let mut header = [0; BLOB_HEADER_BYTES];
         let length = key.len() + place.bytes as usize;
         let pair = read_at(&file, place.offset, &mut header, length, wait)?;
-        let checksum = Header::decode(&header).map(|header| header.checksum);
+        self.verified(&header, pair, key, place)
+    }
+
+    /// As [`BlobFile::read`], from content that begins at the value's place.
+    pub(super) fn read_from(
+        &self,
+        content: &mut impl Read,
+        key: &[u8],
+        place: BlobRef,
+    ) -> Result<Bytes, EngineError> {
+        let mut header = [0; BLOB_HEADER_BYTES];
+        content.read_exact(&mut header)?;
+        let pair = Slice::from_reader(content, key.len() + place.bytes as usize)?;
+        self.verified(&header, pair, key, place)
+    }
+
+    /// The value in a `pair` of a key and a value.
+    fn verified(
+        &self,
+        header: &[u8; BLOB_HEADER_BYTES],
+        pair: Slice,
+        key: &[u8],
+        place: BlobRef,
+    ) -> Result<Bytes, EngineError> {
+        let checksum = Header::decode(header).map(|header| header.checksum);
         if checksum != Some(xxh3_128(&pair)) || !pair.starts_with(key) {
             return Err(self.damaged_at(place.offset));
         }

@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use lsm_tree::{Cache, Checksum, DescriptorTable, GlobalTableId, Slice, Table};
+use lsm_tree::table::block::BlockType;
+use lsm_tree::table::block::decoder::ParsedItem;
+use lsm_tree::table::{Block, DataBlock};
+use lsm_tree::{Cache, Checksum, DescriptorTable, GlobalTableId, InternalValue, Slice, Table};
 use parking_lot::Mutex;
 
 use super::blob::BlobFile;
@@ -76,6 +79,29 @@ impl TableFile {
 
     pub(super) fn last_key(&self) -> &Slice {
         self.table.metadata.key_range.max()
+    }
+
+    /// The entries of the data block with which `content` begins.
+    pub(super) fn read_block(
+        &self,
+        content: &mut impl io::Read,
+    ) -> lsm_tree::Result<Vec<InternalValue>> {
+        let block = Block::from_reader(content, self.table.metadata.data_block_compression)?;
+        let block_type = block.header.block_type;
+        if block_type != BlockType::Data {
+            return Err(lsm_tree::Error::InvalidTag((
+                "BlockType",
+                block_type.into(),
+            )));
+        }
+        let block = DataBlock::new(block);
+        let mut entries = Vec::with_capacity(block.len());
+        for item in block.iter() {
+            let mut entry: InternalValue = item.materialize(block.as_slice());
+            entry.key.seqno += self.table.global_seqno();
+            entries.push(entry);
+        }
+        Ok(entries)
     }
 }
 

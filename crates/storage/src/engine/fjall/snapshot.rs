@@ -82,10 +82,19 @@ pub(super) fn visit(
     visitor: Visitor<'_>,
 ) -> Result<bool, EngineError> {
     let version = tree.version();
-    let mut entries = live_entries(&version, seqno, from, to, &tree.health);
+    let entries = live_entries(&version, seqno, from, to, &tree.health);
+    show_all(entries, |entry| value_of(entry, &version, tree), visitor)
+}
+
+/// Shows entries with their values until the visitor stops. Returns whether some are left.
+pub(super) fn show_all(
+    mut entries: impl Iterator<Item = Result<InternalValue, EngineError>>,
+    value_of: impl Fn(InternalValue) -> Result<Bytes, EngineError>,
+    visitor: Visitor<'_>,
+) -> Result<bool, EngineError> {
     while let Some(entry) = entries.next().transpose()? {
         let key = entry.key.user_key.clone();
-        if !visitor(&key, value_of(entry, &version, tree)?) {
+        if !visitor(&key, value_of(entry)?) {
             return Ok(entries.next().transpose()?.is_some());
         }
     }
@@ -110,14 +119,26 @@ fn value_of(entry: InternalValue, version: &Version, tree: &Tree) -> Result<Byte
 
 /// For each key with `from <= key < to`, its newest entry below `seqno`, unless that is a removal.
 /// It reads no blob file.
-pub(super) fn live_entries(
-    version: &Version,
+pub(super) fn live_entries<'a>(
+    version: &'a Version,
+    seqno: SeqNo,
+    from: &[u8],
+    to: &[u8],
+    health: &'a Health,
+) -> impl Iterator<Item = Result<InternalValue, EngineError>> {
+    let runs = if from < to { &version.runs[..] } else { &[] };
+    let entries = entries_in(runs, from.into(), Bound::Excluded(to.into()), health);
+    live_of(entries, seqno, from, to, health)
+}
+
+/// As [`live_entries`], of all entries in that range.
+pub(super) fn live_of(
+    entries: impl Iterator<Item = Result<InternalValue, EngineError>>,
     seqno: SeqNo,
     from: &[u8],
     to: &[u8],
     health: &Health,
 ) -> impl Iterator<Item = Result<InternalValue, EngineError>> {
-    let runs = if from < to { &version.runs[..] } else { &[] };
     let mut last_key: Option<Slice> = None;
     let mut if_live = move |entry: InternalValue| {
         let key = &entry.key.user_key;
@@ -131,6 +152,5 @@ pub(super) fn live_entries(
         let is_hidden = last_key.replace(key.clone()).as_ref() == Some(key);
         Ok((!is_hidden && !entry.is_tombstone()).then_some(entry))
     };
-    entries_in(runs, from.into(), Bound::Excluded(to.into()), health)
-        .filter_map(move |entry| entry.and_then(&mut if_live).transpose())
+    entries.filter_map(move |entry| entry.and_then(&mut if_live).transpose())
 }

@@ -31,6 +31,7 @@ mod lookups;
 mod low_disk;
 mod model;
 mod releases;
+mod scrubbing;
 mod silent_damage;
 mod sorted_loads;
 

@@ -21,6 +21,7 @@ use super::data_file::{DataFile, Folder, blob_file_id};
 use super::health::Health;
 use super::lookup::View;
 use super::output::Output;
+use super::scrub::Scrubbed;
 use super::side_files::SideFiles;
 use super::version::{LEVEL_0, Version};
 use super::visibility::Snapshots;
@@ -34,6 +35,7 @@ pub(super) struct Tree {
     pub(super) options: EngineOptions,
     pub(super) health: Arc<Health>,
     pub(super) confirmed: Confirmed,
+    pub(super) scrubbed: Scrubbed,
     pub(super) samples: SideFiles,
     pub(super) write_behind: WriteBehind,
     pub(super) snapshots: Mutex<Snapshots>,
@@ -69,6 +71,7 @@ impl Tree {
             options: options.clone(),
             health,
             confirmed: Confirmed::new(&path),
+            scrubbed: Scrubbed::default(),
             samples,
             write_behind: WriteBehind::start(data_folders.into())?,
             next_seqno: Mutex::new(version.notes.next_seqno),

@@ -198,12 +198,28 @@ impl Version {
 }
 
 /// All entries of these runs from the key `from` on, in key order, and for each key newest first.
-pub(super) fn entries_in(
-    runs: &[Run],
+pub(super) fn entries_in<'a>(
+    runs: &'a [Run],
     from: Slice,
     to: Bound<Slice>,
-    health: &Health,
+    health: &'a Health,
 ) -> impl Iterator<Item = Result<InternalValue, EngineError>> {
+    entries_through(runs, from, to, health, |file, range| {
+        file.table.range(range)
+    })
+}
+
+/// As [`entries_in`]. `scan` reads a range of one table.
+pub(super) fn entries_through<'a, I>(
+    runs: &'a [Run],
+    from: Slice,
+    to: Bound<Slice>,
+    health: &'a Health,
+    scan: impl Fn(&'a Arc<TableFile>, (Bound<Slice>, Bound<Slice>)) -> I + Copy,
+) -> impl Iterator<Item = Result<InternalValue, EngineError>>
+where
+    I: Iterator<Item = lsm_tree::Result<InternalValue>>,
+{
     let readers = runs.iter().filter(|run| !run.is_empty()).map(|run| {
         let later = &run[run.partition_point(|file| *file.last_key() < from)..];
         let count = later.partition_point(|file| match &to {
@@ -213,9 +229,7 @@ pub(super) fn entries_in(
         });
         let range = (Bound::Included(from.clone()), to.clone());
         later[..count].iter().flat_map(move |file| {
-            file.table
-                .range(range.clone())
-                .map(move |entry| check_owner(entry?, file, health))
+            scan(file, range.clone()).map(move |entry| check_owner(entry?, file, health))
         })
     });
     Merger::new(readers.collect()).map(|entry| Ok(entry?))

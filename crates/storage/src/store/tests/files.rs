@@ -11,8 +11,7 @@ use super::*;
 use crate::engine::{EngineKind, EngineOptions, EnginesOnDisk};
 use crate::store::salvage::Engines;
 
-/// A store with one table and one blob file, which holds three of its four partitions.
-fn on_disk() -> (TempDir, Store) {
+fn empty_on_disk() -> (TempDir, Store) {
     let root = tempfile::tempdir().unwrap();
     let disk = Arc::new(RealDisk::new(root.path().to_owned()));
     let engines = EnginesOnDisk {
@@ -20,7 +19,13 @@ fn on_disk() -> (TempDir, Store) {
         kind: EngineKind::Fjall,
         options: EngineOptions::default(),
     };
-    let mut store = Store::open(disk, engines.open().unwrap(), Bench::new().options).unwrap();
+    let store = Store::open(disk, engines.open().unwrap(), Bench::new().options).unwrap();
+    (root, store)
+}
+
+/// A store with one table and one blob file, which holds three of its four partitions.
+fn on_disk() -> (TempDir, Store) {
+    let (root, mut store) = empty_on_disk();
     let long_value = "x".repeat(40_000);
     let long_record = |number| record(&format!("key-{number}"), 110, &long_value);
     let records: Vec<Record> = (0..20).map(long_record).collect();
@@ -37,22 +42,58 @@ fn file_in(root: &TempDir, directory: &str) -> PathBuf {
 }
 
 fn findings_of_a_pass(store: &Store) -> Vec<ScrubFinding> {
+    let steps = steps_of_a_pass(store, 3).into_iter();
+    steps.flat_map(|step| step.findings).collect()
+}
+
+fn steps_of_a_pass(store: &Store, looks_max: usize) -> Vec<ScrubStep> {
     let options = ScrubOptions {
         dead_by_ms: 0,
         left_out_ms: 0,
     };
-    let mut findings = Vec::new();
+    let mut steps = Vec::new();
     for partition in (0..4).map(PartitionId) {
         let mut scrub = Scrub::new(partition, options);
         loop {
-            let step = scrub.step(&store.reader(), 3).unwrap();
-            findings.extend(step.findings);
-            if step.is_done {
+            steps.push(scrub.step(&store.reader(), looks_max).unwrap());
+            if steps.last().unwrap().is_done {
                 break;
             }
         }
     }
-    findings
+    steps
+}
+
+#[test]
+fn a_large_table_is_checked_with_its_records_and_its_damage_is_found_in_the_next_pass() {
+    let (root, mut store) = empty_on_disk();
+    let value = |number: u64| {
+        let mut random = mds_types::random::SplitMix64::new(number);
+        String::from_iter((0..200).map(|_| format!("{:x}", random.below(1 << 60))))
+    };
+    let records = (0..10_000).map(|number| record(&format!("{number}"), 110, &value(number)));
+    let reader = store.reader();
+    let is_in_last = |record: &Record| reader.partition_of(&record.key) == PartitionId(3);
+    let records = Vec::from_iter(records.filter(is_in_last));
+    store.merge(&records).unwrap();
+    flush(&mut store);
+    let path = file_in(&root, "tables");
+    let mut bytes = fs::read(&path).unwrap();
+
+    steps_of_a_pass(&store, 256);
+    let steps = steps_of_a_pass(&store, 256);
+    let file_bytes: u64 = steps.iter().map(|step| step.file_bytes).sum();
+    assert_eq!(file_bytes, 0);
+
+    // No scan reads the end of a table.
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&path, bytes).unwrap();
+    let steps = steps_of_a_pass(&store, 256).into_iter();
+    let findings = Vec::from_iter(steps.flat_map(|step| step.findings));
+    let [ScrubFinding::Damaged { what }] = &findings[..] else {
+        panic!("{findings:?}");
+    };
+    assert!(what.contains(path.to_str().unwrap()), "{what}");
 }
 
 #[test]

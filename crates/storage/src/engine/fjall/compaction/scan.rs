@@ -10,9 +10,6 @@ use std::io::{self, BufReader};
 use std::sync::Arc;
 
 use lsm_tree::InternalValue;
-use lsm_tree::table::block::BlockType;
-use lsm_tree::table::block::decoder::ParsedItem;
-use lsm_tree::table::{Block, DataBlock};
 
 use crate::engine::FileId;
 use crate::engine::fjall::data_file::TableFile;
@@ -73,20 +70,7 @@ impl<'a> RunScan<'a> {
             return Ok(());
         }
         open.blocks_left -= 1;
-        let block = Block::from_reader(&mut open.reader, table.metadata.data_block_compression)?;
-        let block_type = block.header.block_type;
-        if block_type != BlockType::Data {
-            return Err(lsm_tree::Error::InvalidTag((
-                "BlockType",
-                block_type.into(),
-            )));
-        }
-        let block = DataBlock::new(block);
-        for item in block.iter() {
-            let mut entry: InternalValue = item.materialize(block.as_slice());
-            entry.key.seqno += table.global_seqno();
-            self.entries.push_back(entry);
-        }
+        self.entries = file.read_block(&mut open.reader)?.into();
         Ok(())
     }
 }
