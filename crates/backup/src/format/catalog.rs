@@ -103,7 +103,8 @@ pub struct Entry {
     pub(super) events: Vec<Event>,
     /// Whether any of its deltas has a record.
     pub(super) has_changes: bool,
-    pub(super) delta_bytes: u64,
+    /// By the instant that the deltas lead to.
+    pub(super) delta_bytes: BTreeMap<u64, u64>,
     /// A running follower stores its next delta by this time. Format 2 does not record it.
     pub(super) next_due_ms: Option<u64>,
 }
@@ -308,14 +309,13 @@ impl Entry {
             holes: Vec::new(),
             events: Vec::new(),
             has_changes: false,
-            delta_bytes: 0,
+            delta_bytes: BTreeMap::new(),
             next_due_ms: None,
         };
         if !manifest.is_continuous() {
             return Ok(entry);
         }
         let graph = Graph::list(repository, &manifest.id)?;
-        entry.delta_bytes = graph.bytes;
         let ends = graph.edges.iter().map(|(_, to_ms)| *to_ms);
         entry
             .instants
@@ -343,6 +343,7 @@ impl Entry {
             entry.last = newest.outline;
         }
         entry.add_holes_of_listing(&graph.edges, silence_ms_max);
+        entry.delta_bytes = graph.bytes;
         Ok(entry)
     }
 

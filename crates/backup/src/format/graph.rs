@@ -16,8 +16,8 @@ pub(super) struct Graph<'a> {
     repository: &'a Repository<'a>,
     base: String,
     pub(super) edges: BTreeSet<Edge>,
-    /// Their length, with that of their other files.
-    pub(super) bytes: u64,
+    /// Their length, with that of their other files, by the instant that they lead to.
+    pub(super) bytes: BTreeMap<u64, u64>,
 }
 
 impl<'a> Graph<'a> {
@@ -25,11 +25,16 @@ impl<'a> Graph<'a> {
         let files = repository.store.list(&format!("{DELTAS}/{base}"))?;
         let head =
             |name: &String| Some(owner_of(name)?.1).filter(|edge| *name == name_of(base, *edge));
+        let mut bytes = BTreeMap::new();
+        for (name, length) in &files {
+            let to_ms = owner_of(name).map_or(0, |(_, (_, to_ms))| to_ms);
+            *bytes.entry(to_ms).or_default() += length;
+        }
         Ok(Graph {
             repository,
             base: base.to_owned(),
             edges: files.keys().filter_map(head).collect(),
-            bytes: files.values().sum(),
+            bytes,
         })
     }
 

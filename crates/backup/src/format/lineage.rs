@@ -23,7 +23,7 @@ pub struct Span {
     pub from_ms: u64,
     /// Its last instant.
     pub to_ms: u64,
-    /// The length of the deltas of the chains that begin in it.
+    /// The length of the deltas that lead to its instants.
     pub bytes: u64,
 }
 
@@ -180,14 +180,18 @@ impl<'a> Lineage<'a> {
         let mut pieces = Vec::new();
         for &(era, entry) in self.entries.iter().filter(|(_, entry)| entry.has_deltas()) {
             let mut from_ms = entry.base.at_ms;
-            let mut bytes = entry.delta_bytes;
+            let mut deltas = entry.delta_bytes.iter().peekable();
             let end = (entry.last_ms(), u64::MAX);
             for (to_ms, next_ms) in entry.holes.iter().copied().chain([end]) {
+                let mut bytes = 0;
+                while let Some((_, length)) = deltas.next_if(|(at_ms, _)| **at_ms < next_ms) {
+                    bytes += length;
+                }
                 let span = Span {
                     cluster: self.cluster().to_owned(),
                     from_ms,
                     to_ms: to_ms.max(from_ms),
-                    bytes: std::mem::take(&mut bytes),
+                    bytes,
                 };
                 pieces.push((era, span, entry.slack_ms()));
                 from_ms = next_ms;

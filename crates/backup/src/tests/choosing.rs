@@ -332,6 +332,28 @@ fn only_a_delta_shows_that_a_chain_has_an_idle_second() {
 }
 
 #[test]
+fn each_span_is_listed_with_the_bytes_of_its_own_deltas() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    let mut chain = scene.tracker.chain(None);
+    let delta_bytes = || {
+        let files = crate::format::Store::list(&store, "deltas").unwrap();
+        files.values().sum::<u64>()
+    };
+    scene.fill(0, 1);
+    scene.tracker.step(&mut chain, None).unwrap();
+    let bytes_before_outage = delta_bytes();
+    store.pause(10 * MINUTE_MS);
+    scene.fill(0, 100);
+    scene.tracker.step(&mut chain, None).unwrap();
+    let spans = scene.catalog().listing(store.now_ms()).spans;
+    assert_eq!(
+        Vec::from_iter(spans.iter().map(|span| span.bytes)),
+        [bytes_before_outage, delta_bytes() - bytes_before_outage]
+    );
+}
+
+#[test]
 fn a_time_before_the_oldest_delta_takes_the_base_before_it() {
     let (cluster, store) = Default::default();
     let scene = Scene::of(&cluster, &store);
