@@ -34,6 +34,7 @@ use lsm_tree::{DescriptorTable, InternalValue, SeqNo, Table};
 use self::blocks::{Blocks, LastBlocks};
 use self::budget::{Budget, Form};
 use self::fences::{Fences, Sought};
+use self::filter::Filter;
 pub(super) use self::pinned::Pinned;
 pub(super) use self::read::{Wait, put_varint, read_at, take_varint};
 use self::sparse::Sparse;
@@ -53,6 +54,13 @@ impl Resident {
         match self {
             Resident::Whole(_) => Form::FilterAndIndex,
             Resident::Sparse(_, form) => *form,
+        }
+    }
+
+    fn whole_filter(&self) -> Option<&Filter> {
+        match self {
+            Resident::Whole(pinned) => Some(pinned.filter()),
+            Resident::Sparse(sparse, _) => sparse.whole_filter(),
         }
     }
 
@@ -186,12 +194,13 @@ impl View {
     pub(super) fn find(
         &self,
         key: &[u8],
-        runs: impl DoubleEndedIterator<Item = usize>,
+        runs: impl DoubleEndedIterator<Item = usize> + Clone,
         below: SeqNo,
         wait: Wait,
     ) -> Result<Option<InternalValue>, EngineError> {
         let hash = Bloom::get_hash(key);
         let sought = Sought::new(key);
+        self.prefetch_filters(key, hash, runs.clone().rev());
         for run in runs.rev() {
             let tables = &self.version.runs[run];
             let Some(index) = self.fences[run].table_of(tables, sought) else {
@@ -216,6 +225,17 @@ impl View {
             }
         }
         Ok(None)
+    }
+
+    fn prefetch_filters(&self, key: &[u8], hash: u64, runs: impl Iterator<Item = usize>) {
+        let sought = Sought::new(key);
+        for run in runs {
+            let index = self.fences[run].table_of(&self.version.runs[run], sought);
+            let pinned = index.and_then(|index| self.pinned[run][index].as_deref());
+            if let Some(filter) = pinned.and_then(Resident::whole_filter) {
+                filter.prefetch(key, hash);
+            }
+        }
     }
 
     /// `None` if the block cannot be read.

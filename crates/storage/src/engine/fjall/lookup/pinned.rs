@@ -37,6 +37,10 @@ impl Pinned {
         self.filter.bytes() + self.blocks.bytes()
     }
 
+    pub(super) fn filter(&self) -> &Filter {
+        &self.filter
+    }
+
     /// The data block that has the newest entry of a key, if the table has any.
     pub(super) fn block_of(&self, key: &[u8], hash: u64) -> Option<Place> {
         if self.filter.excludes(key, hash) {

@@ -60,6 +60,13 @@ impl Sparse {
         Some(Sparse { filter, ..sparse })
     }
 
+    pub(super) fn whole_filter(&self) -> Option<&Filter> {
+        match &self.filter {
+            SparseFilter::Whole(filter) => Some(filter),
+            SparseFilter::Partitions(_) | SparseFilter::Unused => None,
+        }
+    }
+
     /// Takes note of whether a lookup has found its key in the table.
     pub(super) fn note_lookup(&self, is_found: bool) {
         let before = self.hits_in_a_row.load(Relaxed);

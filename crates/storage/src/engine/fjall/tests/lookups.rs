@@ -56,6 +56,25 @@ fn lookups_agree_with_fjall_whatever_is_pinned() {
 }
 
 #[test]
+fn every_key_is_found_however_long_a_prefix_the_partitions_of_a_filter_share() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());
+    let prefixes = ["key:", "key:a-long-common-prefix:", "key:b", "key:b\0\0\0"];
+    let numbered = |prefix| (0..8_000).map(move |number| Bytes::from(format!("{prefix}{number}")));
+    let keys = BTreeSet::from_iter(prefixes.into_iter().flat_map(numbered));
+    for part in 0..4 {
+        let of_part = keys.iter().skip(part).step_by(4);
+        let mut run = of_part.map(|key| (key.clone(), Some(Bytes::new())));
+        by_hand.engine.ingest(&mut run).unwrap();
+    }
+    by_hand.settle();
+    assert_eq!(by_hand.tree.view().pinned_tables(), (1, 1));
+    for key in keys {
+        assert!(by_hand.engine.get(&key).unwrap().is_some(), "{key:?}");
+    }
+}
+
+#[test]
 fn tables_beyond_the_budget_are_read_through_their_partitions() {
     let directory = tempfile::tempdir().unwrap();
     let options = EngineOptions {

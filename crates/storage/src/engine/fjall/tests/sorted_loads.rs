@@ -194,6 +194,23 @@ fn a_table_passes_no_older_value_or_removal_of_its_keys() {
 }
 
 #[test]
+fn scattered_keys_are_written_little_more_often_in_a_tree_of_ten_times_the_size() {
+    // As by default, a flush is a fifth of a full table.
+    const KEYS_IN_FLUSH: usize = 50;
+    let times = [50, 500].map(|flushes| {
+        let directory = tempfile::tempdir().unwrap();
+        let mut by_hand = ByHand::open(directory.path(), &small_files());
+        let mut written = Written::default();
+        for flush in 0..flushes {
+            by_hand.put((flush..flushes * KEYS_IN_FLUSH).step_by(flushes), 1_000);
+            written.settle(&mut by_hand);
+        }
+        written.bytes() as f64 / by_hand.bytes() as f64
+    });
+    assert!(times[1] < 1.4 * times[0], "{times:?}");
+}
+
+#[test]
 fn a_flush_of_scattered_keys_has_few_tables() {
     let directory = tempfile::tempdir().unwrap();
     let mut by_hand = ByHand::open(directory.path(), &EngineOptions::default());

@@ -2,9 +2,12 @@
 //!
 //! The last level has no limit, and each level above it may have a sixth of the next. Level 0 is
 //! merged into the level whose limit suits its size, so the tree is only as deep as it has to be.
-//! Any other level sheds one table at a time. The runs of a copy, a restore, a repair or a salvage
-//! follow each other in key order, and skip the other levels. They move to the last level without a
-//! rewrite, or are rewritten once if a few keys of that level lie among theirs.
+//! Any other level sheds one table at a time. In a large tree, flushes are first merged with each
+//! other, as in tiered compaction, so that the levels are rewritten less often.
+//!
+//! The runs of a copy, a restore, a repair or a salvage follow each other in key order, and skip
+//! the other levels. They move to the last level without a rewrite, or are rewritten once if a few
+//! keys of that level lie among theirs.
 
 use std::cmp::Reverse;
 
@@ -16,6 +19,15 @@ use crate::engine::fjall::version::LEVEL_0;
 const RUNS_DUE: usize = 4;
 const SMALL_RUNS_DUE: usize = 8;
 const SMALL_PART: u64 = 8;
+
+/// Runs are collected in level 0 while it has less than so many full tables, and one part in so
+/// many of a tree that has at least so many.
+const COLLECTED_TABLES_MAX: u64 = 8;
+const COLLECTED_PART_MAX: u64 = 12;
+const COLLECTING_TREE_TABLES_MIN: u64 = 16;
+
+/// Their merge has to be more than so many times as large as the largest of them.
+const COLLECTED_GROWTH_MIN: u64 = 4;
 
 /// A merge reads at most so many runs of level 0, and has a file of each open.
 const MERGED_RUNS_MAX: usize = 16;
@@ -65,7 +77,7 @@ impl Shape {
             {
                 Some(Step::moving(oldest, 0)).filter(|step| self.allows(step))
             }
-            _ if is_due => self.merge_level_0_down(),
+            _ if is_due => self.collect_flushes().or_else(|| self.merge_level_0_down()),
             _ => return Work::default(),
         };
         let step = step.or_else(|| self.merge_within_level_0()).or_else(|| {
@@ -148,6 +160,29 @@ impl Shape {
         // A merge into the last level needs room for a copy of the tree, so that has to be small.
         let deepest = if limits[0] > bytes { 1 } else { 0 };
         (1..LEVEL_0).rfind(can_take).unwrap_or(deepest)
+    }
+
+    /// Merges the newest runs of level 0 with each other, if they have similar sizes. That writes
+    /// only these, while a merge into a level also rewrites the level.
+    fn collect_flushes(&self) -> Option<Step> {
+        let (levels, level_0) = self.runs.split_at(LEVEL_0);
+        let tree_bytes = bytes_of(levels.iter().flatten());
+        let collected_bytes_max =
+            (COLLECTED_TABLES_MAX * self.table_bytes_max).min(tree_bytes / COLLECTED_PART_MAX);
+        if tree_bytes < COLLECTING_TREE_TABLES_MIN * self.table_bytes_max
+            || bytes_of(level_0.iter().flatten()) >= collected_bytes_max
+            || level_0.len() > MERGED_RUNS_MAX
+        {
+            return None;
+        }
+        let growth = |start: &usize| {
+            let sizes = self.runs[*start..].iter().map(bytes_of);
+            ratio(sizes.clone().sum(), sizes.max().unwrap_or(0))
+        };
+        let start = (LEVEL_0..self.runs.len()).max_by_key(growth)?;
+        let step = Step::merge(self.runs[start..].iter().flatten(), start);
+        let is_worthwhile = growth(&start) > ratio(COLLECTED_GROWTH_MIN, 1);
+        (is_worthwhile && self.allows(&step)).then_some(step)
     }
 
     /// Merges the oldest runs of level 0, and the levels that are too small to take them.

@@ -61,6 +61,32 @@ fn no_step_grows_with_the_tree() {
 }
 
 #[test]
+fn in_a_large_tree_flushes_are_merged_with_each_other_before_they_go_down() {
+    const FLUSH_BYTES: u64 = TABLE_BYTES / 5;
+    // The sizes of the runs in flushes, and the first of those that are merged within level 0.
+    let cases = [
+        (100, [1, 1, 1, 1, 1, 1, 1, 1], Some(0)),
+        (100, [8, 1, 1, 1, 1, 1, 1, 1], Some(1)),
+        (100, [8, 7, 6, 1, 1, 1, 1, 1], Some(3)),
+        (100, [8, 7, 6, 5, 1, 1, 1, 1], None),
+        (16_000, [40, 1, 1, 1, 1, 1, 1, 1], None),
+        (30, [8, 1, 1, 1, 1, 1, 1, 1], None),
+        (15, [1, 1, 1, 1, 1, 1, 1, 1], None),
+    ];
+    for (tables, sizes, first_merged) in cases {
+        let mut shape = settled(tables);
+        for (run, flushes) in (1_000_000..).zip(sizes) {
+            let table = table(run, 0..100 * tables, flushes * FLUSH_BYTES);
+            shape.runs.push(vec![table]);
+        }
+        let Action::Merge { run, .. } = shape.level_0_work().step.unwrap().action else {
+            panic!("{sizes:?} are not merged");
+        };
+        assert_eq!(run.checked_sub(LEVEL_0), first_merged, "{sizes:?}");
+    }
+}
+
+#[test]
 fn a_table_is_split_if_its_merge_does_not_fit() {
     let mut shape = settled(4);
     shape.runs[1] = vec![table(9, 0..400, TABLE_BYTES)];
