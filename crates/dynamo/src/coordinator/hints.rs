@@ -9,7 +9,8 @@
 //! relies on their arrival. Delivering one twice is harmless: merging is idempotent.
 //!
 //! A replica refuses hints of an epoch that it has closed. Pongs therefore tell it whether hints
-//! are still to come, and it asks for early epochs only after the last one.
+//! are still to come, and it asks for early epochs only after the last one. Its own pongs name the
+//! epoch that it has closed, and hints up to that epoch are dropped without being sent.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +61,8 @@ pub(crate) struct Delivery {
     token: HintToken,
     unacked: usize,
     count: u64,
-    /// Hints that the target has refused for good.
-    refused: u64,
+    /// Hints that the target has refused for good, or would have.
+    obsolete: u64,
 }
 
 impl Hinting {
@@ -213,14 +214,20 @@ impl Core {
             let written_us = records[0].version.hlc.physical_us();
             known.oldest_ms = Some(written_us / 1_000);
         }
-        let count = records.len();
+        let count = records.len() as u64;
+        if let Some(closed) = self.readiness.closed_on(target) {
+            records.retain(|record| record.epoch > closed);
+        }
         let delivery = Delivery {
             target,
             token,
-            unacked: count,
-            count: count as u64,
-            refused: 0,
+            unacked: records.len(),
+            count,
+            obsolete: count - records.len() as u64,
         };
+        if records.is_empty() {
+            return self.end_delivery(now, delivery);
+        }
         let id = self.pending.insert(Pending::HintDelivery(delivery));
         let deadline_ns = now.mono_ns + DELIVERY_TIMEOUT_NS;
         self.deadlines.insert(deadline_ns, id);
@@ -254,21 +261,26 @@ impl Core {
         let Some(Pending::HintDelivery(delivery)) = self.pending.get_mut(id) else {
             return;
         };
-        delivery.refused += u64::from(is_refused);
+        delivery.obsolete += u64::from(is_refused);
         delivery.unacked -= 1;
         if delivery.unacked > 0 {
             return;
         }
         if let Some(Pending::HintDelivery(delivery)) = self.pending.remove(id) {
-            self.stats.hints_delivered += delivery.count - delivery.refused;
-            self.stats.hints_obsolete += delivery.refused;
-            self.store
-                .batch
-                .hints_delivered
-                .push((delivery.target, delivery.token));
-            self.hinting.landed(now.mono_ns, delivery.target, true);
-            self.read_hints(delivery.target);
+            self.end_delivery(now, delivery);
         }
+    }
+
+    /// Drops a batch from the log, and reads the next.
+    fn end_delivery(&mut self, now: Now, delivery: Delivery) {
+        self.stats.hints_delivered += delivery.count - delivery.obsolete;
+        self.stats.hints_obsolete += delivery.obsolete;
+        self.store
+            .batch
+            .hints_delivered
+            .push((delivery.target, delivery.token));
+        self.hinting.landed(now.mono_ns, delivery.target, true);
+        self.read_hints(delivery.target);
     }
 
     /// A batch did not arrive whole: it stays on disk and is sent again later.

@@ -79,6 +79,12 @@ impl Readiness {
         self.heard_epoch(peer, Epoch(closed.0.saturating_add(CLOSED_BEHIND)));
     }
 
+    /// The latest epoch that a peer has reported as closed, if any.
+    pub(crate) fn closed_on(&self, peer: NodeId) -> Option<Epoch> {
+        let closed = self.peers.get(&peer)?.closed;
+        (closed > Epoch(0)).then_some(closed)
+    }
+
     /// The link to a peer has closed: the next answer may come from a new process.
     pub(crate) fn hung_up(&mut self, peer: NodeId) {
         if let Some(reported) = self.peers.get_mut(&peer) {

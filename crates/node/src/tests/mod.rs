@@ -191,6 +191,29 @@ fn a_hint_of_a_closed_epoch_does_not_count_as_delivered() {
     assert_eq!(trio.stored("k"), same("v"), "by anti-entropy");
 }
 
+#[test]
+fn hints_are_not_sent_to_a_replica_that_has_reported_their_epoch_as_closed() {
+    const HINTS: u64 = 100;
+    let mut trio = Trio::new();
+    trio.kill(3);
+    for number in 0..HINTS {
+        trio.put(1, &format!("k{number}"), "v").unwrap();
+    }
+    trio.enter(3);
+    trio.pass_ms(500);
+    // The pong arrives before the hints have been read.
+    trio.node(1).is_store_slow = true;
+    trio.revive(3);
+    trio.pass_ms(500);
+    trio.node(1).is_store_slow = false;
+    trio.pass_ms(5_000);
+    let stats = trio.node(1).core.stats();
+    assert_eq!((stats.hints_obsolete, stats.hints_pending), (HINTS, 0));
+    let refused = trio.node(3).io.store().reader().stats().epoch_closed;
+    assert_eq!(refused, 0);
+    assert_eq!(trio.stored("k99"), same("v"), "by anti-entropy");
+}
+
 /// A change was called off: who was to become a replica, and missed a write meanwhile, waits and
 /// serves nothing.
 #[test]
