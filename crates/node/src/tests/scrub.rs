@@ -315,8 +315,8 @@ fn without_a_majority_nothing_is_decided() {
     trio.kill(2);
     trio.scrub_every_ms(1_000);
     trio.pass_ms(1_900);
-    let stats = trio.scrubbed(3);
-    assert_eq!((stats.undecided, stats.rebuilt), (1, 0), "{stats:?}");
+    assert_eq!(trio.scrubbed(1).undecided, 1, "the holder reports it");
+    assert_eq!(trio.scrubbed(3).rebuilt, 0);
     assert_eq!(trio.record(3, "key-7"), None);
     trio.revive(2);
     trio.pass_ms(3_000);
@@ -500,4 +500,24 @@ fn an_expired_key_that_only_the_collector_has_dropped_before_an_upgrade_leaves_t
     trio.scrub_every_ms(1_000);
     trio.pass_ms(5_000);
     assert!(!has_value(&mut trio, second) && !has_value(&mut trio, third));
+}
+
+#[test]
+fn an_overwrite_that_only_one_of_two_replicas_has_yet_is_no_finding() {
+    let mut trio = filled(20);
+    trio.enter(3);
+    trio.pass_ms(1_000);
+    trio.uncover();
+    trio.kill(2);
+    let settled = trio.record(1, "key-7").unwrap();
+    let mut newer = settled.clone();
+    newer.epoch = Epoch(3);
+    newer.version.hlc.0 += 1 << 20;
+    trio.tamper(3, "key-7", Some(&newer));
+    trio.scrub_every_ms(1_000);
+    trio.pass_ms(1_900);
+    for number in [1, 3] {
+        let stats = trio.scrubbed(number);
+        assert_eq!((stats.passes, stats.undecided), (1, 0), "{stats:?}");
+    }
 }

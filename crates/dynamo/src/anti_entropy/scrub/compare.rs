@@ -2,13 +2,17 @@
 //!
 //! 1. All others are told the page's root. One whose root differs returns the hashes of its
 //!    buckets.
-//! 2. Only if those that differ may be a majority against this replica, their rows of the differing
+//! 2. Only if no majority agrees with this replica, the others' rows of the differing
 //!    buckets are read, one member after another, and then its own. A replica that cannot show all
 //!    of it at once narrows the range down, and the rest follows.
 //! 3. What a majority holds, one and the same, and this replica lacks, is *wanted*. What this
 //!    replica holds and a majority does not is *odd*: something newer may explain it.
 //! 4. The records of both are fetched. What is wanted must be the very version and digest that the
 //!    majority was seen to hold. Newer ones, of later epochs, come in like any other record.
+//!
+//! Hashes also differ if a key is overwritten between the reads of two replicas. So even if too few
+//! replicas answer for a majority, the rows are read. Nothing is restored then, and the replica
+//! that holds an unexplained record reports it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +29,7 @@ use crate::wire::{
     Fetch, Message, Range, RangeReply, Status, Verdict, encoded_len, hash_bytes, hash_of,
 };
 
-/// A range in which so many others differ that they may be a majority against this replica.
+/// A range in which other replicas differ, and no majority agrees with this one.
 pub(super) struct Difference {
     /// As many replicas have to hold one and the same.
     majority: usize,
@@ -113,7 +117,7 @@ impl AntiEntropy {
         }
     }
 
-    /// All have answered: it is of interest only if those that differ may be a majority.
+    /// All have answered. The rows are compared unless a majority agrees with this replica.
     fn on_sums(&mut self, cx: &mut Context<'_>, id: u64) {
         let Some(op) = self.scrub_op(id) else { return };
         let partition = op.partition;
@@ -131,16 +135,9 @@ impl AntiEntropy {
         let replicas = cx.rings.replicas(partition, RingUse::CURRENT);
         let count = replicas.nodes().len();
         let majority = count / 2 + 1;
-        if differing.len() < majority || planted!(ScrubComparesNothing) {
-            // Another replica is the odd one, and will find out; unless those that are away would
-            // decide.
-            if !differing.is_empty() && equal + 1 < majority {
-                tracing::warn!(
-                    %partition,
-                    "verified records differ between replicas, and no majority agrees on them"
-                );
-                self.scrub.stats.undecided += 1;
-            }
+        // If a majority agrees with this replica, the one that differs will find out by itself.
+        let is_confirmed = differing.is_empty() || equal + 1 >= majority;
+        if is_confirmed || planted!(ScrubComparesNothing) {
             return self.end_scrub_step(cx, id);
         }
         let difference = Difference {
@@ -239,12 +236,17 @@ impl AntiEntropy {
             }
         }
         let odd = std::mem::take(&mut difference.odd);
+        let has_majority = difference.has_majority();
         let is_end = difference.of.up_to == difference.end;
         difference.of.after = difference.of.up_to.take();
         difference.of.up_to = difference.end.clone();
         difference.theirs.clear();
         let (partition, before) = (op.partition, op.before);
-        self.report_odd(partition, &odd);
+        if has_majority {
+            self.report_odd(partition, &odd);
+        } else {
+            self.report_undecided(partition, &odd);
+        }
         if !is_end {
             return self.read_theirs(cx, id);
         }
@@ -258,6 +260,16 @@ impl AntiEntropy {
             );
         }
         self.end_scrub_step(cx, id);
+    }
+
+    fn report_undecided(&mut self, partition: PartitionId, odd: &BTreeMap<Bytes, IndexRow>) {
+        if let Some(key) = odd.keys().next() {
+            self.scrub.stats.undecided += 1;
+            tracing::warn!(
+                %partition, count = odd.len(), key = %key.escape_ascii(),
+                "verified records differ between replicas, and no majority agrees on them"
+            );
+        }
     }
 
     fn report_odd(&mut self, partition: PartitionId, odd: &BTreeMap<Bytes, IndexRow>) {
@@ -274,6 +286,11 @@ impl AntiEntropy {
 }
 
 impl Difference {
+    /// Whether the replicas that differ are enough to decide against this one.
+    fn has_majority(&self) -> bool {
+        self.members.len() >= self.majority
+    }
+
     /// Says what this replica has lost, and what it alone has, and whom to ask about it.
     fn judge(&mut self, mine: &[IndexRow]) {
         let up_to = self.of.up_to.clone();
@@ -303,7 +320,8 @@ impl Difference {
         for (&key, row) in &mine {
             let held = holders.get(key).map(Vec::as_slice).unwrap_or_default();
             let as_much = held.iter().filter(|(_, other)| other.rank() >= row.rank());
-            if self.members.len() - as_much.count() >= self.majority {
+            let lacking = self.members.len() - as_much.count();
+            if lacking >= self.majority.min(self.members.len()) {
                 self.odd.insert(key.clone(), (*row).clone());
             }
         }
@@ -328,6 +346,9 @@ impl Difference {
             false => rebuild,
         };
         if let Some(row) = self.odd.get(&record.key) {
+            if record.version > row.version && purpose == rebuild && !self.has_majority() {
+                return None;
+            }
             // What it has now may have come after it was asked, or be a tombstone, which is not
             // compared.
             let is_explained = record.version >= row.version;
