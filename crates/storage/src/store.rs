@@ -109,7 +109,7 @@ pub use self::many::{KeyQuery, KeyState};
 pub use self::options::{
     BUCKET_COUNT, CACHE_BYTES_MAX, FROZEN_TABLES_MAX, FsyncPolicy, INDEX_BYTES_MAX,
     LOG_RESERVE_BYTES, RUN_BYTES_MAX, RUN_FILES_MAX, SEARCH_ROWS_MAX, SEGMENT_BYTES_MAX,
-    StoreOptions, WIPE_KEYS_MAX,
+    StoreOptions, WIPE_KEYS_MAX, backup_epochs_of,
 };
 pub use self::order::DatabaseState;
 pub use self::pin::{PageLimit, Pin, PinnedPage, Since};

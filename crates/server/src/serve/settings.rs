@@ -9,7 +9,7 @@ use mds_node::{CopyConfig, CoreConfig, GcConfig, LayerConfig};
 use mds_storage::engine::EngineOptions;
 use mds_storage::hints::HintLimits;
 use mds_storage::store::{
-    Compression as StoreCompression, FsyncPolicy as StoreFsync, StoreOptions,
+    Compression as StoreCompression, FsyncPolicy as StoreFsync, StoreOptions, backup_epochs_of,
 };
 use mds_tls::Tls;
 
@@ -55,6 +55,7 @@ pub(super) fn of(config: &NodeConfig, seed: u64) -> mds_runtime::NodeConfig {
             table_bytes_max: budget.memtable,
             promised_bytes_max: budget.promised,
             index_bytes_max: budget.epoch_index,
+            backup_epochs_min: backup_epochs_of(config.epoch_interval_ms),
             ..StoreOptions::default()
         },
         disk_reserve_bytes: config.disk_reserve_bytes,

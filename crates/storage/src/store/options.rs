@@ -43,6 +43,18 @@ const READS_IN_FLIGHT: usize = 64;
 /// Default number of Merkle leaves in a partition.
 pub const BUCKET_COUNT: u16 = 64;
 
+/// Rows are kept for backups for at least so long: enough for the hourly base of a continuous
+/// backup, which may be the first request to reach back that far.
+const BACKUP_ROWS_MS: u64 = 90 * 60 * 1_000;
+
+/// That time in epochs of the default length.
+const BACKUP_EPOCHS_MIN: u64 = 6;
+
+/// The [`StoreOptions::backup_epochs_min`] for epochs of this length.
+pub fn backup_epochs_of(epoch_interval_ms: u64) -> u64 {
+    BACKUP_EPOCHS_MIN.max(BACKUP_ROWS_MS.div_ceil(epoch_interval_ms.max(1)))
+}
+
 /// When the log is synced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FsyncPolicy {
@@ -98,6 +110,9 @@ pub struct StoreOptions {
     pub wipe_keys_max: usize,
     /// See [`SEARCH_ROWS_MAX`]; at least 1.
     pub search_rows_max: usize,
+    /// While it is backed up, it keeps the rows of so many epochs beyond their collection, even if
+    /// no backup has asked for as many. See [`backup_epochs_of`].
+    pub backup_epochs_min: u64,
     /// Values longer than this are refused; at most [`VALUE_BYTES_MAX`].
     pub value_bytes_max: usize,
     /// A number that clients do not know, such as a part of the directory's incarnation: it salts
@@ -129,6 +144,7 @@ impl Default for StoreOptions {
             has_read_threads: false,
             wipe_keys_max: WIPE_KEYS_MAX,
             search_rows_max: SEARCH_ROWS_MAX,
+            backup_epochs_min: BACKUP_EPOCHS_MIN,
             value_bytes_max: VALUE_BYTES_MAX,
             secret: 0,
             row_seed: 0,

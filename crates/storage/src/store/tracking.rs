@@ -34,9 +34,6 @@ const KEPT_EPOCHS_MAX: u64 = 768;
 const KEPT_PART: u64 = 4;
 const KEPT_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
-/// Enough for the hourly base of a follower, before the first has asked.
-const SPARE_EPOCHS: u64 = 6;
-
 const LIVES_MAX: usize = 8;
 
 /// How far a life of a store has come.
@@ -108,8 +105,8 @@ pub(super) struct Demand {
 
 impl Demand {
     /// No backup needs the rows up to this epoch, even if it is a little late.
-    fn needless(self, collected: Epoch) -> Epoch {
-        let reach = self.span + self.span / 4 + SPARE_EPOCHS;
+    fn needless(self, collected: Epoch, spare_epochs: u64) -> Epoch {
+        let reach = self.span + self.span / 4 + spare_epochs;
         self.latest.min(Epoch(collected.0.saturating_sub(reach)))
     }
 }
@@ -177,7 +174,7 @@ impl Shared {
         let needless = self
             .demand
             .lock()
-            .map(|it| it.needless(collected))
+            .map(|demand| demand.needless(collected, self.options.backup_epochs_min))
             .unwrap_or_default();
         let needless = needless.max(Epoch(collected.0.saturating_sub(KEPT_EPOCHS_MAX)));
         self.give_up_rows(newest_excess(

@@ -247,9 +247,12 @@ fn changes_are_unknown_in_an_older_copy_of_the_store_and_after_a_wipe() {
     assert_eq!(changed(&tracked_pin(&mut store, 1).0, since), None);
 }
 
-#[test]
-fn rows_are_kept_only_as_far_back_as_the_least_frequent_backup_reaches() {
-    let mut store = Bench::new().open();
+/// The epochs in which a backup of each 20th epoch has to read everything, beside one of each
+/// epoch, and the run files that are left.
+fn full_reads_and_run_files(epoch_interval_ms: u64) -> (Vec<u64>, u64) {
+    let mut bench = Bench::new();
+    bench.options.backup_epochs_min = crate::store::backup_epochs_of(epoch_interval_ms);
+    let mut store = bench.open();
     let (mut marks, mut full_reads) = ([tracked_pin(&mut store, 1).1; 2], Vec::new());
     for epoch in 1..=100 {
         merge(&mut store, "{p}a", 100 * epoch);
@@ -269,10 +272,17 @@ fn rows_are_kept_only_as_far_back_as_the_least_frequent_backup_reaches() {
             );
         }
     }
-    assert_eq!(
-        (full_reads, store.reader().stats().run_files),
-        (vec![20], 31)
-    );
+    (full_reads, store.reader().stats().run_files)
+}
+
+#[test]
+fn rows_are_kept_only_as_far_back_as_the_least_frequent_backup_reaches() {
+    assert_eq!(full_reads_and_run_files(15 * 60_000), (vec![20], 31));
+}
+
+#[test]
+fn the_first_hourly_base_finds_its_rows_if_epochs_are_short() {
+    assert_eq!(full_reads_and_run_files(3 * 60_000), (vec![], 55));
 }
 
 #[test]
