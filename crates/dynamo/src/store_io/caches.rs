@@ -83,6 +83,8 @@ pub struct CacheQuery {
     pub after: Bytes,
     /// Its last key. None if it reaches the end of the database.
     pub until: Option<Bytes>,
+    /// The page may leave out the keys without a TTL.
+    pub is_volatile_only: bool,
 }
 
 /// The answer to a [`CacheQuery`]. It skips damaged records.

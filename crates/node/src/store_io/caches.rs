@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use mds_commands::{bytes_in_pages, key_expiry};
 use mds_protocol::sequence::is_key_or_index;
-use mds_storage::store::{Previous, StoreError, StoreReader};
+use mds_storage::store::{Previous, StoreError, StoreReader, Totals};
 use mds_types::database::{database_of, prefix};
 use mds_types::{Kind, Record, planted};
 
@@ -17,6 +17,15 @@ const PAGE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Records that are read from the store at a time.
 const READ_RECORDS: usize = 1_024;
+
+/// In the time that a scan takes for one record, so many entries of the index of deadlines are read.
+const ENTRIES_PER_RECORD: u64 = 4;
+
+/// In that time it also passes over so many bytes of values.
+const BYTES_PER_RECORD: u64 = 1_024;
+
+/// A lookup takes as long as a scan of so many records.
+const RECORDS_PER_LOOKUP: u64 = 8;
 
 fn has_ttl(record: &Record) -> bool {
     let expiry = key_expiry(&record.body, record.expires_at_ms);
@@ -64,6 +73,61 @@ pub(super) fn change(
 }
 
 pub(super) fn answer(reader: &StoreReader, query: &CacheQuery) -> Result<CachePage, StoreError> {
+    let partition = reader.partition_of(&prefix(query.database));
+    let totals = reader.totals(partition).ok();
+    let totals = totals.and_then(|totals| totals.get(&Some(query.database)).copied());
+    if query.is_volatile_only
+        && totals.is_some_and(|totals| are_deadlines_rare(&totals))
+        && let Some(page) = page_of_deadlines(reader, query)?
+    {
+        return Ok(page);
+    }
+    scan_page(reader, query)
+}
+
+/// Whether a page of keys with a TTL costs less through the index of deadlines than by a scan.
+fn are_deadlines_rare(totals: &Totals) -> bool {
+    let records = totals.live_records + totals.flushed_records + totals.tombstones;
+    let skipped_bytes = totals.bytes().saturating_sub(totals.volatile_bytes);
+    let records = records + skipped_bytes / BYTES_PER_RECORD;
+    let wanted = totals.deadlines.min(PAGE_KEYS as u64);
+    let scanned = records.saturating_mul(wanted.max(1)) / totals.deadlines.max(1);
+    totals.deadlines / ENTRIES_PER_RECORD + wanted * RECORDS_PER_LOOKUP < scanned
+}
+
+/// `None` if the store has no index of deadlines.
+fn page_of_deadlines(
+    reader: &StoreReader,
+    query: &CacheQuery,
+) -> Result<Option<CachePage>, StoreError> {
+    let prefix = prefix(query.database);
+    let is_in_range = |key: &Bytes| {
+        let is_before_end = query.until.as_ref().is_none_or(|until| key <= until);
+        key.starts_with(&prefix) && *key > query.after && is_before_end
+    };
+    let partition = reader.partition_of(&prefix);
+    let Some(keys) = reader.keys_with_deadlines(partition, is_in_range, PAGE_KEYS)? else {
+        return Ok(None);
+    };
+    let mut page = CachePage::default();
+    for key in keys {
+        let record = match reader.get(&key) {
+            Err(error) if error.is_damage() => None,
+            record => record?,
+        };
+        page.records += 1;
+        page.bytes += record.as_ref().map_or(0, Record::encoded_len) as u64;
+        let info = record.as_ref().and_then(info_of);
+        page.keys.extend(info.map(|info| (key.clone(), info)));
+        if page.records == PAGE_KEYS as u64 || page.bytes >= PAGE_BYTES {
+            page.end = Some(key).filter(|key| query.until.as_ref() != Some(key));
+            break;
+        }
+    }
+    Ok(Some(page))
+}
+
+fn scan_page(reader: &StoreReader, query: &CacheQuery) -> Result<CachePage, StoreError> {
     let prefix = prefix(query.database);
     let is_beyond = |key: &Bytes| match &query.until {
         Some(until) => key > until,

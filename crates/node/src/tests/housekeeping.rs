@@ -25,6 +25,21 @@ const DAY_MS: u64 = 86_400_000;
 
 /// A cluster that has these keys in its engines, and whose cores have just started.
 fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
+    let ttl_ms_of = |number| {
+        Some(if number < BRIEF_KEYS {
+            BRIEF_MS
+        } else {
+            DAY_MS
+        })
+    };
+    restarted_with_ttls(keys, database, ttl_ms_of)
+}
+
+fn restarted_with_ttls(
+    keys: u64,
+    database: Option<u8>,
+    ttl_ms_of: impl Fn(u64) -> Option<u64>,
+) -> Trio {
     let mut trio = Trio::with_small_files(FeatureLevel::KNOWN);
     let [first, ..] = replicas(&mut trio);
     ask(&mut trio, first, command("INCR warm"));
@@ -32,15 +47,10 @@ fn restarted_with(keys: u64, database: Option<u8>) -> Trio {
     for numbers in Vec::from_iter(0..keys).chunks(100) {
         let submit = |number: &u64| {
             let name = Bytes::from(format!("{number:05}"));
-            let ttl_ms = if *number < BRIEF_KEYS {
-                BRIEF_MS
-            } else {
-                DAY_MS
-            };
             let op = Op::Put {
                 key: database.map_or(name.clone(), |number| key_in(number, &name)),
                 value: vec![0; VALUE_BYTES].into(),
-                expires_at_ms: Some(now_ms + ttl_ms),
+                expires_at_ms: ttl_ms_of(*number).map(|ttl_ms| now_ms + ttl_ms),
             };
             trio.submit(first, op, RequestOptions::default())
         };
@@ -229,6 +239,37 @@ fn eviction_costs_what_it_evicts() {
         costs.peak_bytes = costs.peak_bytes.max(first.peak_bytes);
         costs
     });
+}
+
+#[test]
+fn volatile_lru_finds_a_few_keys_with_a_ttl_without_reading_the_others() {
+    const VOLATILE_KEYS: u64 = 100;
+    let keys = SIZES[1];
+    let ttl_ms_of = |number: u64| {
+        number
+            .is_multiple_of(keys / VOLATILE_KEYS)
+            .then_some(DAY_MS)
+    };
+    let mut trio = restarted_with_ttls(keys, Some(0), ttl_ms_of);
+    let bound = VOLATILE_KEYS / 2 * VALUE_BYTES as u64;
+    for node in trio.nodes.values_mut() {
+        let mut view = (*node.core.view).clone();
+        view.bounds.insert(0, bound);
+        view.volatile_databases.insert(0);
+        view.raft.leader = Some(id(1));
+        node.core.on_view(Arc::new(view));
+    }
+    trio.pass_ms(8_000);
+    let evicted = |node: &TestNode| node.core.stats().evicted_keys;
+    let evicted: u64 = trio.nodes.values().map(evicted).sum();
+    assert!(
+        (VOLATILE_KEYS / 2..VOLATILE_KEYS * 6 / 10).contains(&evicted),
+        "{evicted}"
+    );
+    for node in trio.nodes.values() {
+        let read_bytes = node.engine.bytes_read();
+        assert!(read_bytes < keys * VALUE_BYTES as u64 / 10, "{read_bytes}");
+    }
 }
 
 #[test]

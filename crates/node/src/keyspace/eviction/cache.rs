@@ -10,16 +10,21 @@
 //! 1. After the first count, each key is in the pool, or its range has a time that is not after the
 //!    key's last use.
 //! 2. A key is chosen if no other can be older. It is also chosen if it is the oldest in a pool
-//!    that is at least half full, and [`SAMPLES`] records have been read for it.
+//!    with enough candidates, and [`SAMPLES`] records have been read for it. A pool has enough if it
+//!    is half full, or if sampling is ahead of eviction by half of [`LOOKAHEAD_BYTES`].
 //! 3. So while new keys replace old ones, at most that many records are read for each evicted key,
 //!    however many tombstones the store has.
 //! 4. With `volatile-lru`, a key without a TTL is treated like a tombstone: it is in neither the
 //!    size nor the pool.
+//! 5. Sampling stops [`LOOKAHEAD_BYTES`] ahead of eviction, so a start reads a bounded amount
+//!    however large the values are.
 
 #[cfg(test)]
 mod tests;
 
-use mds_types::database::before_keys;
+use bytes::Bytes;
+use mds_commands::TreeName;
+use mds_types::database::{before_keys, key_in};
 use mds_types::{EvictionPolicy, Hlc, planted};
 
 use super::KEYS_PER_EVENT;
@@ -37,6 +42,9 @@ const SAMPLES: u64 = 8;
 /// Sampling stays this many keys ahead of eviction.
 const LOOKAHEAD_KEYS: usize = 4_096;
 const CREDIT_WANTED: u64 = SAMPLES * LOOKAHEAD_KEYS as u64;
+
+/// It stops earlier once the keys that it is ahead by have this size.
+const LOOKAHEAD_BYTES: u64 = 8 * 1024 * 1024;
 
 /// It leaves room for the longest page, so that only refilling the pool reads without credit.
 const CREDIT_MAX: u64 = 3 * CREDIT_WANTED;
@@ -71,6 +79,8 @@ pub(super) struct Cache {
     read: Option<(Purpose, PageRead)>,
     /// Records that were sampled, less [`SAMPLES`] for each key that was chosen.
     credit: u64,
+    /// The size of the keys that were sampled, less [`SAMPLES`] times that of the chosen ones.
+    credit_bytes: u64,
     /// The last flush. Older records count as deleted.
     flushed: Hlc,
     /// The greatest timestamp among the records that it has seen.
@@ -95,6 +105,7 @@ impl Cache {
             ranges: Ranges::new(before_keys(database)),
             read: None,
             credit: 0,
+            credit_bytes: 0,
             flushed: Hlc(0),
             newest: Hlc(0),
             counted_ns: 0,
@@ -206,6 +217,7 @@ impl Cache {
             database: self.database,
             after,
             until,
+            is_volatile_only: self.policy != EvictionPolicy::AllKeys,
         };
         self.read = Some((purpose, PageRead::new(query.clone())));
         Some(query)
@@ -215,6 +227,9 @@ impl Cache {
         let Some(oldest) = self.ranges.oldest() else {
             return false;
         };
+        if self.credit >= SAMPLES && self.credit_bytes >= LOOKAHEAD_BYTES {
+            return false;
+        }
         self.pool.needs_keys()
             || self.credit < CREDIT_WANTED && Some(oldest) < self.pool.used_after(LOOKAHEAD_KEYS)
     }
@@ -250,6 +265,8 @@ impl Cache {
             Purpose::Sample => {
                 // An empty page counts too, so that sampling cannot go on without earning credit.
                 self.credit = CREDIT_MAX.min(self.credit + page.records.max(1));
+                let bytes: u64 = page.keys.iter().map(|(_, info)| info.bytes).sum();
+                self.credit_bytes = (2 * LOOKAHEAD_BYTES).min(self.credit_bytes + bytes);
                 self.ranges.end_read(page.end);
             }
         }
@@ -266,8 +283,11 @@ impl Cache {
         let Some(cursor) = self.size.cursor().filter(|_| kept.flushed == self.flushed) else {
             return;
         };
-        if self.size.bytes().is_none() || self.was_exhausted {
+        if self.was_exhausted {
             self.ranges.add_unknown_after(cursor);
+        } else if self.size.bytes().is_none() {
+            self.ranges
+                .add_unknown_after(&behind_pages(self.database, cursor));
         }
         self.size = Size::of(match self.policy {
             EvictionPolicy::AllKeys => kept.bytes,
@@ -301,11 +321,14 @@ impl Cache {
             (bytes, name_bytes) = (bytes + oldest.bytes, name_bytes + oldest.key.len());
             let fits = bytes <= ROUND_BYTES_MAX && name_bytes <= ROUND_NAME_BYTES_MAX;
             let is_exact = self.ranges.oldest().is_none_or(|it| oldest.used <= it);
-            let is_sampled = self.credit >= SAMPLES && self.pool.is_half_full();
+            let has_candidates =
+                self.pool.is_half_full() || self.credit_bytes >= LOOKAHEAD_BYTES / 2;
+            let is_sampled = self.credit >= SAMPLES && has_candidates;
             if !(fits || victims.is_empty()) || !(is_exact || is_sampled) {
                 break;
             }
             (self.credit, self.is_exhausted) = (self.credit.saturating_sub(SAMPLES), false);
+            self.credit_bytes = self.credit_bytes.saturating_sub(SAMPLES * oldest.bytes);
             self.pool.mark_leaving(&oldest.key);
             victims.push(oldest);
         }
@@ -322,6 +345,16 @@ impl Cache {
     pub(super) fn forget(&mut self, victims: &[Victim]) {
         victims.iter().for_each(|it| self.pool.forget(it));
     }
+}
+
+/// The pages of all long collections share a prefix, and are not sampled. A client's key with that
+/// prefix is found once no other key is left.
+fn behind_pages(database: u8, cursor: &Bytes) -> Bytes {
+    if cursor.starts_with(&key_in(database, TreeName::PREFIX)) {
+        let behind = [TreeName::PREFIX, &[u8::MAX; 3]].concat();
+        return key_in(database, &behind).max(cursor.clone());
+    }
+    cursor.clone()
 }
 
 /// When a key was written. Timestamps can be ahead of the clock, by which reads are timed.

@@ -34,6 +34,9 @@ const STALE_BYTES_MAX: usize = 512 * 1024;
 /// The keys that one page takes from the engine have so many bytes, and one key more at most.
 const PAGE_KEY_BYTES_MAX: usize = 1024 * 1024;
 
+/// A listing of the index takes so many entries at a time.
+const LISTED_ENTRIES_MAX: usize = 4_096;
+
 /// A page looks so far ahead for the next deadline. Renewals leave long ranges of removed entries,
 /// which the engine has to read until it has compacted them.
 const LOOKAHEAD_MS: u64 = 60_000;
@@ -180,10 +183,7 @@ impl StoreReader {
         if totals.is_ok_and(|all| all.values().all(|totals| totals.deadlines == 0)) {
             return Ok(Some(page));
         }
-        let is_indexed = || {
-            let checkpoint = &self.shared.tables.read().summary.checkpoint;
-            !checkpoint.unindexed.contains(&partition)
-        };
+        let is_indexed = || self.has_deadline_index(partition);
         let Some(describe) = self.shared.options.describe.filter(|_| is_indexed()) else {
             return Ok(None);
         };
@@ -211,6 +211,38 @@ impl StoreReader {
         });
         // Below feature level 15, a flush may have dropped entries meanwhile.
         Ok(is_indexed().then_some(page))
+    }
+
+    /// The first `limit` keys in a range that have a deadline, in key order. Some may have lost it
+    /// since. It reads the partition's whole index, but no record. `None` if there is no index yet.
+    ///
+    /// # Errors
+    /// As [`StoreReader::get`].
+    pub fn keys_with_deadlines(
+        &self,
+        partition: PartitionId,
+        is_in_range: impl Fn(&Bytes) -> bool,
+        limit: usize,
+    ) -> Result<Option<BTreeSet<Bytes>>, StoreError> {
+        let mut keys = BTreeSet::new();
+        let mut from = Deadline::default();
+        while from.at_ms < u64::MAX && self.has_deadline_index(partition) {
+            let mut entries = self.deadlines(partition, &from, u64::MAX, LISTED_ENTRIES_MAX)?;
+            from = entries.pop_last().unwrap_or(Deadline::first_at(u64::MAX));
+            for entry in entries.iter().filter(|entry| is_in_range(&entry.key)) {
+                // The key may share the memory of a memtable.
+                keys.insert(Bytes::copy_from_slice(&entry.key));
+                if keys.len() > limit {
+                    keys.pop_last();
+                }
+            }
+        }
+        Ok(self.has_deadline_index(partition).then_some(keys))
+    }
+
+    fn has_deadline_index(&self, partition: PartitionId) -> bool {
+        let checkpoint = &self.shared.tables.read().summary.checkpoint;
+        self.shared.options.describe.is_some() && !checkpoint.unindexed.contains(&partition)
     }
 
     /// Up to `limit` consecutive entries from `from` up to `until_ms`, followed by the position

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use bytes::Bytes;
-use mds_types::database::key_in;
 use mds_types::{NodeId, Version};
 
 use super::*;
@@ -308,23 +306,48 @@ fn volatile_lru_neither_counts_nor_evicts_keys_without_a_ttl() {
     }
 }
 
+/// A cache that has just started on a store with these keys, and has counted its first page.
+fn started_with(memory_max: usize, keys: impl Iterator<Item = (Bytes, Option<u64>)>) -> Model {
+    let mut model = Model::new(memory_max);
+    for (key, bytes) in keys {
+        model.merge(key, bytes);
+    }
+    let query = model.cache.next_query(model.now, false).unwrap();
+    let page = model.page(&query);
+    model.cache.on_page(page);
+    model.cache.take_page(model.now, &model.reads);
+    model.cache.end_count(&CacheSize {
+        database: 0,
+        flushed: Hlc(0),
+        bytes: model.stored_bytes(),
+        volatile_bytes: 0,
+    });
+    model
+}
+
+#[test]
+fn a_full_cache_samples_a_bounded_size_after_a_start_and_no_pages() {
+    const VALUE_BYTES: u64 = 1_000 * KEY_BYTES;
+    for keys in [1_000, 10_000] {
+        let page = |number: u64| key_in(0, &[TreeName::PREFIX, &number.to_be_bytes()].concat());
+        let pages = (0..keys).map(|number| (page(number), None));
+        let values = (0..keys).map(|number| (scattered(number), Some(VALUE_BYTES)));
+        let mut model = started_with(1 << 30, pages.chain(values));
+        model.settle(keys * 1_000);
+        assert_eq!(model.records_read, 3 * PAGE_RECORDS as u64);
+        model.settle((keys - 50) * 1_000);
+        assert_eq!(model.stored_bytes(), (keys - 50) * VALUE_BYTES);
+        assert!(model.records_read <= 4 * PAGE_RECORDS as u64 + 50 * SAMPLES);
+        model.settle(0);
+        assert_eq!(model.stored_bytes(), 0);
+    }
+}
+
 #[test]
 fn with_the_size_from_the_store_a_restart_reads_the_same_at_ten_times_the_keys() {
     let records_read = |keys| {
-        let mut model = Model::new(SMALL_POOL);
-        for number in 0..keys {
-            model.merge(scattered(number), Some(KEY_BYTES));
-        }
-        let query = model.cache.next_query(model.now, false).unwrap();
-        let page = model.page(&query);
-        model.cache.on_page(page);
-        model.cache.take_page(model.now, &model.reads);
-        model.cache.end_count(&CacheSize {
-            database: 0,
-            flushed: Hlc(0),
-            bytes: keys * KEY_BYTES,
-            volatile_bytes: 0,
-        });
+        let values = (0..keys).map(|number| (scattered(number), Some(KEY_BYTES)));
+        let mut model = started_with(SMALL_POOL, values);
         model.settle(keys + 1);
         let read = model.records_read;
         // Sampling finds the keys that were never read.
