@@ -213,6 +213,9 @@ impl FeatureLevel {
     /// A heartbeat for client caches carries the sender's last batches.
     pub const WITNESSED_CHANGES: FeatureLevel = FeatureLevel(15);
 
+    /// Every node keeps a history of its Redis replicas, and answers the question for it.
+    pub const REPLICA_HISTORIES: FeatureLevel = FeatureLevel(15);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(15);
 }

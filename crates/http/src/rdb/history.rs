@@ -21,9 +21,6 @@ use crate::{App, diagnostics};
 
 const FILE_NAME: &str = "redis-replica";
 
-/// Nodes of older releases keep no history, and do not answer the question for it.
-const ALL_ANSWER_FROM: FeatureLevel = FeatureLevel(15);
-
 pub(super) struct HistoryFile {
     path: PathBuf,
     history: Arc<Mutex<History>>,
@@ -108,7 +105,7 @@ impl HistoryFile {
         let has_majority = 2 * histories.len() > view.members.len();
         match self.get().await.divergence(here, followed) {
             Some(refusal) if refusal != Divergence::NoWitness => Ok(Some(refusal)),
-            _ if !has_majority && view.level >= ALL_ANSWER_FROM => {
+            _ if !has_majority && view.level >= FeatureLevel::REPLICA_HISTORIES => {
                 let why = "too few nodes answer to tell whether the replica has the last copy";
                 Err(Error::Unavailable(why.to_owned()))
             }
