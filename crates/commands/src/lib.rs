@@ -74,6 +74,7 @@ mod working_set;
 use std::borrow::Cow;
 
 pub use args::{Args, NOT_AN_INTEGER, SYNTAX_ERROR, wrong_number};
+pub use btree::DecodedTrees;
 pub use btree::pages::{
     FEW, MOVED_BYTES_MAX, OrphanList, PageCache, Sizes, Sweep, TreeName, is_in_pages, is_page,
 };

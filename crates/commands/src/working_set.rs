@@ -37,6 +37,7 @@ use super::space::{Growth, OUT_OF_SPACE};
 use super::value::{Data, Form, Value};
 use super::{Refusal, Spec, WRONG_TYPE, table};
 use crate::Reply;
+use crate::btree::DecodedTrees;
 use crate::btree::pages::{
     PageCache, PageName, PageReader, PageWriter, Sizes, has_moved_to, is_page, paged_record,
 };
@@ -95,6 +96,11 @@ pub trait Source: std::fmt::Debug {
 
     /// The search indexes of the database, if it has any.
     fn catalog(&self) -> Option<Arc<Catalog>> {
+        None
+    }
+
+    /// Where hot collections stay decoded for the next working set, if anywhere.
+    fn decoded_trees(&self) -> Option<DecodedTrees> {
         None
     }
 
@@ -342,6 +348,9 @@ impl WorkingSet {
     pub fn set_source(&mut self, source: Rc<dyn Source>, pages_max: usize) {
         self.source = Some(source.clone());
         self.search.found = source.catalog();
+        let trees = source.decoded_trees();
+        let trees = trees.inspect(DecodedTrees::begin_execution);
+        self.reader.set_decoded_trees(trees);
         self.lend(pages_max, move |name| match source.find(name)??.body {
             Body::Collection(Collection::Page, page) => Some(page),
             _ => None,
@@ -601,6 +610,8 @@ impl WorkingSet {
 
     /// Sets a savepoint. Savepoints can be nested.
     pub fn begin_step(&mut self) {
+        // After each savepoint, a change would copy the decoded nodes on its path.
+        self.reader.set_decoded_trees(None);
         self.steps.push(Step {
             before: BTreeMap::new(),
             changes: self.changes,

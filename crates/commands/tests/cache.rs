@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use mds_commands::{Found, PageCache, Reply, Sizes, Source, Stored, WorkingSet};
+use mds_commands::{DecodedTrees, Found, PageCache, Reply, Sizes, Source, Stored, WorkingSet};
 use mds_testkit::allocations::{Counting, measure};
 use mds_types::random::SplitMix64;
 use mds_types::sweep;
@@ -24,9 +24,14 @@ struct Store {
     sizes: Sizes,
     commits: Cell<u64>,
     reads: Cell<usize>,
+    trees: Option<DecodedTrees>,
 }
 
 impl Source for Store {
+    fn decoded_trees(&self) -> Option<DecodedTrees> {
+        self.trees.clone()
+    }
+
     fn find(&self, key: &Bytes) -> Option<Option<Found>> {
         self.reads.update(|reads| reads + 1);
         Some(self.records.borrow().get(key).map(|stored| Found {
@@ -214,4 +219,80 @@ fn pages_and_indexes_stay_within_the_capacity() {
         (CAPACITY / 2..CAPACITY + EXECUTION_BYTES).contains(&usage.peak),
         "{usage:?}"
     );
+}
+
+fn store_with_decoded_trees(sizes: Sizes, trees: &DecodedTrees) -> Rc<Store> {
+    Rc::new(Store {
+        sizes,
+        trees: Some(trees.clone()),
+        ..Store::default()
+    })
+}
+
+#[test]
+fn decoded_trees_change_no_reply_even_after_discarded_and_incomplete_executions() {
+    for seed in 0..sweep::short_or_full(2, 8) {
+        let sizes = Sizes {
+            whole_bytes_max: 120,
+            page_bytes_max: 200,
+            late_bytes_max: [80, 1_000][seed % 2],
+        };
+        let plain = Rc::new(Store {
+            sizes,
+            ..Store::default()
+        });
+        let trees = DecodedTrees::new(1);
+        trees.set_capacity([1 << 24, 100_000][seed / 2 % 2]);
+        let decoding = store_with_decoded_trees(sizes, &trees);
+        let [none, large] = [0, 1 << 24].map(PageCache::new);
+        let mut random = SplitMix64::new(seed as u64);
+        let mut peak_bytes = 0;
+        for round in 0..600 {
+            let mut commands = random_commands(&mut random);
+            if round % 50 == 49 {
+                commands.push("ZREMRANGEBYRANK z 20 60".to_owned());
+                commands.extend(["ZRANGE z 0 -1", "HGETALL h", "SMEMBERS s"].map(String::from));
+            }
+            if random.below(4) == 0 {
+                let cache = [&none, &large][random.below(2) as usize];
+                let mut discarded = decoding.begin(cache, random.below(20) as usize);
+                let reads = ["ZRANGE z 0 -1", "ZSCORE z 1", "SMEMBERS s", "SISMEMBER s 1"];
+                let others = [reads.map(String::from).into(), random_commands(&mut random)];
+                run(&mut discarded, &others[random.below(2) as usize]);
+            }
+            let (expected, results) = plain.execute(&none, &commands);
+            plain.commit(results);
+            let (replies, results) = decoding.execute(&large, &commands);
+            decoding.commit(results);
+            assert_eq!(replies, expected, "seed {seed}, round {round}");
+            peak_bytes = peak_bytes.max(trees.bytes());
+        }
+        assert!(peak_bytes > 10_000, "seed {seed}: {peak_bytes}");
+    }
+}
+
+#[test]
+fn a_hot_tree_stays_decoded_within_its_capacity_until_it_cools() {
+    const CAPACITY: usize = 400_000;
+    let trees = DecodedTrees::default();
+    trees.set_capacity(CAPACITY);
+    let store = store_with_decoded_trees(Sizes::default(), &trees);
+    let cache = PageCache::new(1 << 26);
+    let mut random = SplitMix64::new(1);
+    let mut add = |count: usize| {
+        let command = |_| format!("ZADD z {} {}", random.below(9_999), random.below(100_000));
+        let commands = Vec::from_iter((0..count).map(command));
+        store.commit(store.execute(&cache, &commands).1);
+    };
+    for _ in 0..100 {
+        add(500);
+        assert!(trees.bytes() <= CAPACITY);
+    }
+    assert!(trees.bytes() > CAPACITY / 2);
+    for _ in 0..8 {
+        add(1);
+        assert!(trees.bytes() > 0);
+    }
+    add(1);
+    assert_eq!(trees.bytes(), 0);
 }

@@ -2,7 +2,7 @@
 //!
 //! **Invariants**
 //!
-//! 1. An execution changes nothing but the cache of pages. It can be repeated or discarded.
+//! 1. An execution changes nothing but caches. It can be repeated or discarded.
 //! 2. Its inputs and outputs name keys as they are stored, with the prefix of their database.
 //!    Programs see the keys as their clients name them.
 //! 3. Its writes and replies are valid only if no key is [missing](Effects::missing) and no page is

@@ -36,6 +36,7 @@ mod tests;
 mod upgrade;
 mod worker;
 
+pub use mds_commands::DecodedTrees;
 pub use mds_dynamo::anti_entropy::{
     Copying, RingReport, STEP_TIMEOUT_NS, ScrubStats, SyncReport, SyncStats,
 };

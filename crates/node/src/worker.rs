@@ -1,5 +1,6 @@
 //! Commands that take too long for the data thread, or have to read the disk.
 
+use mds_commands::DecodedTrees;
 use mds_storage::store::StoreReader;
 
 use crate::Node;
@@ -34,14 +35,19 @@ impl WorkerJob {
         }
     }
 
-    /// Runs on the data thread what is short and needs no disk.
+    /// Runs on the data thread what is short and needs no disk. That thread passes the same `trees`
+    /// each time.
     ///
     /// # Errors
     /// The rest of the job, for [`WorkerJob::run`] on another thread.
-    pub fn run_briefly(self, reader: Option<&StoreReader>) -> Result<JobDone, WorkerJob> {
+    pub fn run_briefly(
+        self,
+        reader: Option<&StoreReader>,
+        trees: &DecodedTrees,
+    ) -> Result<JobDone, WorkerJob> {
         let done = match (self.0, reader) {
             (Commands::Sequence(run), Some(reader)) => run
-                .run_briefly(reader)
+                .run_briefly(reader, trees)
                 .map_err(|rest| WorkerJob(Commands::Sequence(rest)))?,
             (Commands::Sequence(run), None) => run.run(None),
             (round, _) => return Err(WorkerJob(round)),

@@ -27,7 +27,8 @@ use mds_node::handshake::HelloMaker;
 use mds_node::memory::Memory;
 use mds_node::store_io::StoreBatch;
 use mds_node::{
-    Condition, CoreStats, Driver as _, GATHERED_MAX, Inquiry, LinkId, Node, RingReport, SyncReport,
+    Condition, CoreStats, DecodedTrees, Driver as _, GATHERED_MAX, Inquiry, LinkId, Node,
+    RingReport, SyncReport,
 };
 use mds_protocol::Placement;
 use mds_storage::store::{Ledger, StoreReader};
@@ -175,6 +176,7 @@ pub(super) struct DataLoop {
     pub(super) front: RefCell<Box<dyn Frontend>>,
     pub(super) store: RefCell<Option<OpenStore>>,
     pub(super) scripts: RefCell<ScriptThreads>,
+    pub(super) decoded_trees: DecodedTrees,
     pub(super) io_threads: Rc<IoThreads>,
     pub(super) clients: RefCell<foldhash::HashMap<u64, Client>>,
     /// Connections without a socket, and how to wake their tasks.
@@ -231,6 +233,7 @@ pub(super) async fn run(parts: DataLoopParts) -> std::io::Result<()> {
         front: RefCell::new((parts.front)()),
         store: RefCell::new(None),
         scripts: RefCell::new(ScriptThreads::new(budget.script_threads, run_done)),
+        decoded_trees: DecodedTrees::default(),
         clients: RefCell::default(),
         pipelines: RefCell::default(),
         links: RefCell::default(),

@@ -52,7 +52,7 @@ impl Driver for Outputs<'_> {
     fn run(&mut self, core: &mut Node, now: MachineTime, job: WorkerJob) {
         let store = self.0.store.borrow();
         let reader = job.database().and(store.as_ref()).map(|it| &it.reader);
-        match job.run_briefly(reader) {
+        match job.run_briefly(reader, &self.0.decoded_trees) {
             Ok(done) => core.on_job_done(now, done),
             Err(job) => (self.0.scripts.borrow_mut()).run(Work::Node(job, reader.cloned())),
         }

@@ -169,7 +169,37 @@ impl Buffer {
 
     /// Empties the buffer after its changes have been applied to the page.
     pub(super) fn clear(&mut self) {
-        *self = Buffer::default();
+        *self = Buffer {
+            removed_bytes: Some(0),
+            ..Buffer::default()
+        };
+    }
+
+    /// Prepares it for a long life: it lets go of its page, and is not scanned for removals again.
+    pub(super) fn detach<E: Entry>(&mut self) {
+        self.stored = Bytes::copy_from_slice(&self.stored);
+        self.removed_bytes = Some(self.removed_bytes::<E>());
+    }
+
+    /// The next execution counts its [own changes](Buffer::added_changes).
+    pub(super) fn forget_added_changes(&mut self) {
+        self.added_changes = 0;
+    }
+
+    /// The encoded changes.
+    pub(super) fn to_vec(&self) -> Vec<u8> {
+        [&self.stored[..], &self.added].concat()
+    }
+
+    /// Whether these are its encoded changes.
+    pub(super) fn has_bytes(&self, bytes: &[u8]) -> bool {
+        bytes.strip_prefix(&self.stored[..]) == Some(&self.added[..])
+    }
+
+    /// The memory that it has allocated, once it is [detached](Buffer::detach).
+    pub(super) fn memory_bytes(&self) -> usize {
+        let steps = self.steps.get().map_or(0, Vec::capacity);
+        self.stored.len() + self.added.capacity() + steps * size_of::<Step>()
     }
 
     /// Applies the changes in order. Stops at damaged bytes.

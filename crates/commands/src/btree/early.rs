@@ -10,7 +10,7 @@
 use mds_types::random::SplitMix64;
 
 use super::pages::Sizes;
-use super::{Link, Node, Tree};
+use super::{Entry, Link, Node, Tree};
 
 /// Buffers of up to this size are never flushed early.
 const KEPT_BYTES: usize = 512;
@@ -38,7 +38,7 @@ pub(super) fn is_due<E>(links: &[Link<E>], sizes: Sizes) -> bool {
     SplitMix64::new(seed).below(cost as u64) < bytes as u64
 }
 
-impl<E> Tree<E> {
+impl<E: Entry> Tree<E> {
     /// Whether the root has long buffers and no new change. Writes that change nothing would
     /// rewrite these forever, unless they add a change and so get a new draw.
     pub(crate) fn awaits_flush(&self) -> bool {

@@ -14,6 +14,7 @@
 //! collection's own record. [`seek`] searches through buffers, [`cut`] removes ranges, [`pack`]
 //! and [`early`] decide what is flushed to pages, and [`reclaim`] frees the space of removed
 //! entries. The [`cache`] keeps pages between executions, each with an [`index`] for searches.
+//! The inner nodes of hot trees stay [`decoded`].
 //! A [`group`] of keys is searched for together. A large entry lies in [`overflow`] pages.
 //! [`difference`] compares two versions of a tree.
 //!
@@ -27,6 +28,7 @@
 mod buffer;
 mod cache;
 mod cut;
+mod decoded;
 mod difference;
 mod early;
 mod entries;
@@ -43,7 +45,7 @@ mod seek;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::cmp::Ordering;
 use std::ops::Range;
 use std::rc::Rc;
@@ -51,6 +53,8 @@ use std::rc::Rc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use buffer::{Buffer, Change, Kind, NewEntry};
+use cache::Page;
+pub use decoded::DecodedTrees;
 pub(crate) use difference::{Changed, SharedRun};
 use entries::Entries;
 pub(crate) use group::{GROUP_KEYS_MAX, GROUP_KEYS_MIN, Spots};
@@ -138,7 +142,7 @@ pub(crate) fn cmp_numbered(number: u64, name: &[u8], mut sort_key: &[u8]) -> Ord
 
 /// A B-tree of entries.
 #[derive(Clone, Debug)]
-pub(crate) struct Tree<E> {
+pub(crate) struct Tree<E: Entry> {
     root: Node<E>,
     pages: Pages,
 }
@@ -151,6 +155,10 @@ struct Pages {
     dropped: Vec<Dropped>,
     /// The bytes that removals and shorter replacements have taken away since the tree was packed.
     shrunk_bytes: usize,
+    /// The searches by sort key since the root was read.
+    searches: Cell<usize>,
+    /// The tree stays [`decoded`] for so many more executions, even if it is not hot in them.
+    decoded_executions_left: usize,
 }
 
 impl Pages {
@@ -160,16 +168,7 @@ impl Pages {
             return self.overflow_leaf(number, hash);
         }
         let name = self.location.as_ref()?.name_of(number);
-        let page = self.reader.open(name, hash)?;
-        let mut node = Node::take(page.bytes.clone())?;
-        if let Some(index) = page.index_of::<E>()
-            && let (Content::Inner(inner), Node::Inner(links)) = (&index.content, &mut node)
-        {
-            for (link, bytes) in links.iter_mut().zip(inner.removed_bytes()) {
-                link.buffer.set_removed_bytes(bytes);
-            }
-        }
-        Some(node)
+        Node::of_page(&*self.reader.open(name, hash)?)
     }
 }
 
@@ -194,6 +193,8 @@ struct Link<E> {
     /// The child's page must be written: it does not exist, or the buffer lacks some of its
     /// changes.
     is_changed: bool,
+    /// Neither `from` nor the buffer is a slice of a page.
+    owns_bytes: bool,
     /// A savepoint shares it until it changes.
     node: OnceCell<Rc<Node<E>>>,
 }
@@ -204,7 +205,7 @@ impl<E> Default for Node<E> {
     }
 }
 
-impl<E> Default for Tree<E> {
+impl<E: Entry> Default for Tree<E> {
     fn default() -> Tree<E> {
         Tree {
             root: Node::default(),
@@ -214,6 +215,18 @@ impl<E> Default for Tree<E> {
 }
 
 impl<E: Entry> Node<E> {
+    fn of_page(page: &Page) -> Option<Node<E>> {
+        let mut node = Node::take(page.bytes.clone())?;
+        if let Some(index) = page.index_of::<E>()
+            && let (Content::Inner(inner), Node::Inner(links)) = (&index.content, &mut node)
+        {
+            for (link, bytes) in links.iter_mut().zip(inner.removed_bytes()) {
+                link.buffer.set_removed_bytes(bytes);
+            }
+        }
+        Some(node)
+    }
+
     fn take(mut bytes: Bytes) -> Option<Node<E>> {
         let has_buffer = match bytes.try_get_u8().ok()? {
             LEAF => return Some(Node::Leaf(Entries::read(bytes)?)),
@@ -232,6 +245,7 @@ impl<E: Entry> Node<E> {
                 from: bytes.slice_ref(link.from),
                 buffer: Buffer::of(bytes.slice_ref(link.buffer)),
                 is_changed: false,
+                owns_bytes: false,
                 node: OnceCell::new(),
             });
         }
@@ -415,6 +429,7 @@ impl<E: Entry> Link<E> {
             hash: 0,
             buffer: Buffer::default(),
             is_changed: true,
+            owns_bytes: false,
             node: OnceCell::from(Rc::new(node)),
         }
     }
@@ -510,14 +525,16 @@ impl<E: Entry> Tree<E> {
         bytes: Bytes,
         reader: PageReader,
     ) -> Option<Tree<E>> {
-        Some(Tree {
+        let mut tree = Tree {
             root: Node::take(bytes)?,
             pages: Pages {
                 location: Some(location),
                 reader,
                 ..Pages::default()
             },
-        })
+        };
+        tree.take_decoded_nodes();
+        Some(tree)
     }
 
     pub(crate) fn put_whole(&self, out: &mut BytesMut) {
@@ -623,6 +640,7 @@ impl<E: Entry> Tree<E> {
 
     /// Finds the position of a sort key, which is valid until the tree changes.
     pub(crate) fn seek(&self, sort_key: &[u8]) -> Spot<E> {
+        self.pages.searches.update(|searches| searches + 1);
         self.root.seek(&self.pages, sort_key)
     }
 
@@ -688,7 +706,7 @@ impl<E: Entry> Tree<E> {
 const FIRST_GAPS_MAX: usize = 3;
 
 /// Iterates over entries from both ends. Stops early if pages are missing.
-pub(crate) struct Iter<'a, E> {
+pub(crate) struct Iter<'a, E: Entry> {
     tree: &'a Tree<E>,
     places: Range<usize>,
     front: Option<(&'a Entries<E>, Range<usize>)>,

@@ -7,6 +7,7 @@
 
 use bytes::{Bytes, BytesMut};
 
+use super::index::Index;
 use super::{Entry, Link, Node, Pages, Profile, Tree, early, overflow};
 use crate::btree::pages::{Dropped, PageWriter};
 
@@ -275,10 +276,14 @@ impl Pages {
                 false => page.freeze(),
             };
             link.hash = writer.write(location, number, page.clone());
-            // Most leaves of a queue are not read again soon.
-            if E::IS_SCATTERED || matches!(**node, Node::Inner(_)) {
-                self.reader
-                    .keep::<E>(location.name_of(number), link.hash, page);
+            let name = location.name_of(number);
+            let is_inner = matches!(**node, Node::Inner(_));
+            let stays_decoded = is_inner && self.decoded_executions_left > 0;
+            if E::IS_SCATTERED && !stays_decoded {
+                self.reader.keep(name, link.hash, page, Index::of::<E>);
+            } else if is_inner {
+                // Most leaves of a queue are not read again soon.
+                self.reader.keep(name, link.hash, page, |_| None);
             }
         }
     }
@@ -318,6 +323,7 @@ impl<E: Entry> Link<E> {
                 // As the first link, it also covered the entries before its own `from`.
                 if let Some(first) = other.first_mut() {
                     first.from = next.from;
+                    first.owns_bytes = false;
                 }
                 links.extend(other);
             }

@@ -5,7 +5,8 @@
 //! 1. A page is used only if it has the hash in its link. So it may come from anywhere, and caches
 //!    need no invalidation.
 //! 2. The cache decides only which pages are missing and how many are lent. If none is missing,
-//!    replies and writes are the same with any cache.
+//!    replies and writes are the same with any cache. With [decoded trees](super::decoded) the
+//!    replies and the entries are the same, but small nodes may be merged earlier.
 //! 3. Every page that is decoded or indexed counts as lent, unless it was placed. So the limit on
 //!    lent pages bounds the work of a command, however much is cached.
 
@@ -18,10 +19,10 @@ use bytes::Bytes;
 use mds_types::planted;
 use rustc_hash::FxHashMap;
 
-use super::Entry;
 use super::cache::{Locked, Page, PageCache};
 use super::index::Index;
 use super::pages::PageName;
+use super::{DecodedTrees, Entry};
 use crate::headroom::Headroom;
 
 /// Read-ahead: a scan requests this many pages at once, plus twice the number it has.
@@ -40,6 +41,7 @@ type Lender = Box<dyn Fn(&PageName) -> Option<Bytes>>;
 #[derive(Default)]
 struct Pages {
     cache: Option<PageCache>,
+    decoded_trees: Option<DecodedTrees>,
     lender: Option<Lender>,
     /// The number of pages taken from these two, and its limit.
     lent: usize,
@@ -135,6 +137,14 @@ impl PageReader {
     pub(crate) fn set_cache(&self, cache: &PageCache, pages_max: usize) {
         let pages = &mut *self.0.borrow_mut();
         (pages.cache, pages.lent_max) = (Some(cache.clone()), pages_max);
+    }
+
+    pub(crate) fn set_decoded_trees(&self, trees: Option<DecodedTrees>) {
+        self.0.borrow_mut().decoded_trees = trees;
+    }
+
+    pub(super) fn decoded_trees(&self) -> Option<DecodedTrees> {
+        self.0.borrow().decoded_trees.clone()
     }
 
     pub(crate) fn limit_memory(&self, cache: &PageCache) {
@@ -252,15 +262,27 @@ impl PageReader {
         (!pages.headroom.is_exhausted).then(|| search(&cache.lock()))
     }
 
+    /// The page with this name and hash, if the cache has it. It does not count as lent.
+    pub(super) fn cached(&self, name: &PageName, hash: u64) -> Option<Arc<Page>> {
+        let page = self.0.borrow().cache.as_ref()?.get(name)?;
+        has_hash(&page, hash).then_some(page)
+    }
+
     /// Caches a page that is being written, with an index if it is likely to be searched.
-    pub(super) fn keep<E: Entry>(&self, name: PageName, hash: u64, bytes: Bytes) {
+    pub(super) fn keep(
+        &self,
+        name: PageName,
+        hash: u64,
+        bytes: Bytes,
+        index_of: impl FnOnce(&[u8]) -> Option<Index>,
+    ) {
         let pages = self.0.borrow();
         // With missing pages the execution is repeated, and needs the old content again.
         if let Some(cache) = pages.filled_cache()
             && pages.missing.is_empty()
             && bytes.len() <= KEPT_PAGE_BYTES_MAX
         {
-            let index = E::IS_SCATTERED.then(|| Index::of::<E>(&bytes)).flatten();
+            let index = index_of(&bytes);
             cache.insert(name, Arc::new(Page { hash, bytes, index }));
         }
     }

@@ -40,6 +40,8 @@ pub struct Budget {
     pub record_cache: usize,
     /// The cache of pages of long collections.
     pub page_cache: usize,
+    /// The decoded inner nodes of hot long collections.
+    pub decoded_trees: usize,
     /// Each of the two generations of recent Paxos results.
     pub recent_results: usize,
     /// The Merkle leaves of the epoch index.
@@ -115,6 +117,8 @@ impl Budget {
             part.map_or(default, |part| part.min(default))
         };
         let store = StoreOptions::default();
+        let long_collections = share(16, 112 * MIB);
+        let decoded_trees = long_collections / 7;
         Budget {
             limit,
             memtable: share(24, usize::MAX),
@@ -122,7 +126,8 @@ impl Budget {
             engine_pinned: limit.map_or(EngineOptions::default().pinned_bytes, pinned_bytes_of)
                 as usize,
             record_cache: share(32, store.cache_bytes_max),
-            page_cache: share(16, 96 * MIB),
+            page_cache: long_collections - decoded_trees,
+            decoded_trees,
             recent_results: share(128, 24 * MIB),
             epoch_index: share(64, store.index_bytes_max),
             gc_index: share(128, 32 * MIB),
@@ -176,6 +181,7 @@ mod tests {
             + budget.engine_pinned
             + budget.record_cache
             + budget.page_cache
+            + budget.decoded_trees
             + 2 * budget.recent_results
             + budget.epoch_index
             + 2 * budget.gc_index

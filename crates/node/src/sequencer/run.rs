@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mds_commands::{Growth, PageCache, Published, Reply, Stored};
+use mds_commands::{DecodedTrees, Growth, PageCache, Published, Reply, Stored};
 use mds_dynamo::coordinator::write::PlainWrite;
 use mds_exec::{Environment, Program};
 use mds_storage::store::StoreReader;
@@ -366,8 +366,10 @@ impl Run {
     pub(crate) fn run_briefly(
         mut self: Box<Run>,
         reader: &StoreReader,
+        trees: &DecodedTrees,
     ) -> Result<RunDone, Box<Run>> {
-        match self.advance(Some(reader), true) {
+        trees.set_capacity(self.memory.budget().decoded_trees);
+        match self.advance(Some(reader), Some(trees)) {
             Obstacle::Stop(stop) => Ok(RunDone(self, stop)),
             Obstacle::NeedsWorker => Err(self),
         }
@@ -376,14 +378,16 @@ impl Run {
     /// Does the run on a thread that may block. Without a reader, all keys are fetched.
     pub(crate) fn run(mut self: Box<Run>, reader: Option<&StoreReader>) -> RunDone {
         let progress = self.progress.clone();
-        let stop = match progress.switched(|| self.advance(reader, false)) {
+        let stop = match progress.switched(|| self.advance(reader, None)) {
             Obstacle::Stop(stop) => stop,
             Obstacle::NeedsWorker => Stop::Finished,
         };
         RunDone(self, stop)
     }
 
-    fn advance(&mut self, reader: Option<&StoreReader>, is_brief: bool) -> Obstacle {
+    /// Only the data thread has decoded trees.
+    fn advance(&mut self, reader: Option<&StoreReader>, trees: Option<&DecodedTrees>) -> Obstacle {
+        let is_brief = trees.is_some();
         let guesses =
             reader.filter(|_| !self.reads_store && self.fetches >= FETCHES_BEFORE_GUESSING);
         if is_brief && guesses.is_some() {
@@ -397,7 +401,7 @@ impl Run {
             let bytes_max = self.memory.budget().read_ahead;
             ReadAhead::new(store.clone(), worker, &self.entries, bytes_max)
         });
-        let source = Rc::new(Source::new(
+        let source = Source::new(
             self.database,
             known,
             stores,
@@ -405,7 +409,8 @@ impl Run {
             read_ahead,
             self.closed.clone(),
             self.listing.clone(),
-        ));
+        );
+        let source = Rc::new(source.with_decoded_trees(trees));
         let obstacle = match self.run_all(&source) {
             Ok(()) | Err(Obstacle::Stop(Stop::Finished)) => self.conclude(&source).err(),
             Err(obstacle) => Some(obstacle),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mds_cluster::{ClusterView, MemberStage, MemberState, MemberView};
+use mds_commands::DecodedTrees;
 use mds_disk::FaultyDisk;
 use mds_storage::engine::memory::MemoryEngine;
 use mds_storage::hints::{HintLimits, HintStore};
@@ -252,7 +253,7 @@ impl Driver for Outputs<'_> {
             return waiting.push(job);
         }
         let reader = Some(&self.reader);
-        let done = job.run_briefly(reader);
+        let done = job.run_briefly(reader, &DecodedTrees::default());
         core.on_job_done(now, done.unwrap_or_else(|job| job.run(now, reader)));
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mds_commands::search::{Catalog, KeyPage};
-use mds_commands::{Found, TreeName, is_page};
+use mds_commands::{DecodedTrees, Found, TreeName, is_page};
 use mds_protocol::sequence::{Header, is_flushed, is_key};
 use mds_storage::store::{NoTotals, StoreReader};
 use mds_types::database::{PREFIX_BYTES, client_key, key_in, prefix, put_key_in};
@@ -95,6 +95,8 @@ pub(super) struct Source {
     read_ahead: Option<RefCell<ReadAhead>>,
     /// The thread must not wait for the disk.
     pub is_brief: bool,
+    /// Present on the data thread.
+    decoded_trees: Option<DecodedTrees>,
     bytes_read: Cell<usize>,
     /// The keys, without pages, that the current execution has asked for.
     pub keys_found: Cell<usize>,
@@ -127,6 +129,7 @@ impl Source {
             unverified,
             guessed: RefCell::default(),
             is_brief: worker.is_none(),
+            decoded_trees: None,
             worker,
             read_ahead: read_ahead.map(RefCell::new),
             bytes_read: Cell::new(0),
@@ -138,6 +141,11 @@ impl Source {
             unprefetched: Cell::new(usize::MAX),
             stored_key: RefCell::default(),
         }
+    }
+
+    pub(super) fn with_decoded_trees(mut self, trees: Option<&DecodedTrees>) -> Source {
+        self.decoded_trees = trees.cloned();
+        self
     }
 
     /// The record of a key, or that it is absent. `None` if that is not at hand, which includes a
@@ -396,6 +404,10 @@ impl Source {
 impl mds_commands::Source for Source {
     fn catalog(&self) -> Option<Arc<Catalog>> {
         self.indexes().catalog().cloned()
+    }
+
+    fn decoded_trees(&self) -> Option<DecodedTrees> {
+        self.decoded_trees.clone()
     }
 
     fn documents_from(&self, key: &[u8]) -> Option<KeyPage> {

@@ -12,7 +12,7 @@ use mds_node::front::Frontend;
 use mds_node::handshake::{Answer, Channel, HANDSHAKE_TIMEOUT, HelloMaker, Pauses, check};
 use mds_node::snapshot::SnapshotOp;
 use mds_node::store_io::{ReadQuery, Ticket, read};
-use mds_node::{Direction, LinkId, Node, WorkerJob};
+use mds_node::{DecodedTrees, Direction, LinkId, Node, WorkerJob};
 use mds_storage::pace::Unpaced;
 use mds_types::{NodeId, Quorum};
 
@@ -31,6 +31,7 @@ use crate::world::trace::Detail;
 pub(super) struct DataLane {
     pub(super) core: Node,
     view: Arc<ClusterView>,
+    decoded_trees: DecodedTrees,
     links: BTreeMap<LinkId, (ConnId, Side)>,
     /// What has arrived and is no whole frame yet, per connection past its handshake.
     inputs: BTreeMap<ConnId, (LinkId, BytesMut)>,
@@ -68,6 +69,8 @@ impl DataLane {
         DataLane {
             core,
             view,
+            // Simulated runs have few commands, so every tree that is searched counts as hot.
+            decoded_trees: DecodedTrees::new(1),
             links: BTreeMap::new(),
             inputs: BTreeMap::new(),
             dials: BTreeMap::new(),
@@ -129,6 +132,7 @@ impl Process {
             view: self.control.view(),
             epoch_times: &self.control.epoch_times,
             reader: self.store.as_ref().map(|store| &store.reader),
+            decoded_trees: &self.data.decoded_trees,
             calls: &mut self.data.calls,
             front: &mut self.front.front,
             links: &self.data.links,

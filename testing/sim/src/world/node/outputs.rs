@@ -11,7 +11,7 @@ use mds_node::front::{ChangeReport, Frontend};
 use mds_node::snapshot::SnapshotOutcome;
 use mds_node::store_io::{ReadQuery, StoreBatch, Ticket, read, read_in_memory};
 use mds_node::wire::{News, Publish};
-use mds_node::{Driver, Inquiry, LinkId, Node, WorkerJob};
+use mds_node::{DecodedTrees, Driver, Inquiry, LinkId, Node, WorkerJob};
 use mds_resp::RespFront;
 use mds_storage::pace::Unpaced;
 use mds_storage::store::StoreReader;
@@ -33,6 +33,7 @@ pub(super) struct Outputs<'a> {
     pub(super) view: Arc<ClusterView>,
     pub(super) epoch_times: &'a EpochTimes,
     pub(super) reader: Option<&'a StoreReader>,
+    pub(super) decoded_trees: &'a DecodedTrees,
     pub(super) calls: &'a mut BTreeMap<u64, Call>,
     pub(super) front: &'a mut RespFront,
     pub(super) links: &'a BTreeMap<LinkId, (ConnId, Side)>,
@@ -89,7 +90,7 @@ impl Driver for Outputs<'_> {
     }
 
     fn run(&mut self, core: &mut Node, now: MachineTime, job: WorkerJob) {
-        let job = match job.run_briefly(self.reader) {
+        let job = match job.run_briefly(self.reader, self.decoded_trees) {
             Ok(done) => return core.on_job_done(now, done),
             Err(job) => job,
         };
