@@ -27,9 +27,8 @@ fn record(epoch: u64, body: Body) -> Record {
     }
 }
 
-/// A replica has deleted a key and collected its tombstone; another one, which is behind, holds the
-/// key still. What becomes of an attempt to take it for lost?
-fn rebuilt_from_another_past() -> Merged {
+/// A replica that has deleted a key, and collected its tombstone. Also returns the deleted record.
+fn store_after_a_collected_deletion() -> (Store, Record) {
     let options = StoreOptions {
         partition_count: 1,
         ..StoreOptions::default()
@@ -57,6 +56,26 @@ fn rebuilt_from_another_past() -> Merged {
         store.collect_found(10).unwrap();
     }
     assert_eq!(store.reader().get(b"key").unwrap(), None);
+    (store, value)
+}
+
+#[test]
+fn a_late_record_of_a_settled_epoch_does_not_resurrect_its_key() {
+    assert_noticed(Mutation::MergesBelowWatermark, || {
+        let resurrects = |purpose: &Purpose| {
+            let (mut store, value) = store_after_a_collected_deletion();
+            store.merge_for(&[(*purpose, value)]).unwrap();
+            store.reader().get(b"key").unwrap().is_some()
+        };
+        let purposes = [Purpose::Hint, Purpose::Repair, Purpose::Sync];
+        purposes.into_iter().filter(resurrects).count()
+    });
+}
+
+/// Another replica, which is behind, still holds the deleted key. What becomes of an attempt to
+/// take it for lost?
+fn rebuilt_from_another_past() -> Merged {
+    let (mut store, value) = store_after_a_collected_deletion();
     let purpose = Purpose::Rebuild {
         settled: Epoch(1),
         chain: 11,
