@@ -12,7 +12,7 @@ use crate::fields::Field;
 use crate::types::zset::Scored;
 
 /// A tree with its pages.
-struct Kept<E> {
+struct Kept<E: Entry> {
     tree: Tree<E>,
     sizes: Sizes,
     pages: PageCache,
