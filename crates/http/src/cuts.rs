@@ -13,7 +13,7 @@ use bytes::Bytes;
 use mds_cluster::state::LastBackup;
 use mds_cluster::{ClusterView, RingRequest};
 use mds_node::api::{Op, Outcome, RequestOptions};
-use mds_node::snapshot::{ChangeQuery, Quorum, Snapshot, SnapshotOp, SnapshotOutcome, Token};
+use mds_node::snapshot::{ChangeQuery, Snapshot, SnapshotOp, SnapshotOutcome, Token};
 use mds_runtime::users_of;
 use mds_transfer::{Page, cut, wire};
 use mds_types::database::DATABASE_COUNT;
@@ -152,14 +152,12 @@ pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
         partition: token.partition().0,
         token: token.to_string(),
         has_quorum: *has_quorum,
-        tracking: taken
-            .quorums
-            .get(at)
-            .map(|&Quorum { replicas, copies }| cut::Tracking {
-                replicas,
-                copies,
-                flushes: token.flushes().collect(),
-            }),
+        tracking: taken.quorums.get(at).map(|quorum| cut::Tracking {
+            replicas: quorum.replicas,
+            copies: quorum.copies,
+            nodes: quorum.nodes.clone(),
+            flushes: token.flushes().collect(),
+        }),
     };
     let loading = (0..DATABASE_COUNT).filter(|it| taken.loading.includes(Some(*it)));
     let prefixes = taken.loading_prefixes.iter();

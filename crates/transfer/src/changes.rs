@@ -184,13 +184,12 @@ impl<'a> ChangeReader<'a> {
             after = page.next;
             read = self.receive(index, request)?;
         };
-        let frontier = match &self.marks[index] {
-            Some(mark) => mark.advanced_to(frontier),
-            None => frontier,
-        };
-        let mark = tracking.cloned().map(|tracking| Mark {
-            tracking,
-            frontier,
+        let mark = tracking.map(|tracking| Mark {
+            tracking: tracking.clone(),
+            frontier: match &self.marks[index] {
+                Some(mark) => mark.advanced_to(frontier, tracking),
+                None => frontier,
+            },
             open,
             last_key: end.clone(),
         });

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mds_types::NodeId;
 use mds_types::changes::{Change, ChangePage, Frontier};
 use mds_types::flush::FlushRecord;
 use serde::{Deserialize, Serialize};
@@ -92,13 +93,16 @@ pub struct CutPartition {
     pub tracking: Option<Tracking>,
 }
 
-/// The changes of a partition describe it only between two cuts in which this is equal.
+/// What decides whether the changes of a partition describe it between two cuts.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Tracking {
     /// A hash of its replicas.
     pub replicas: u64,
     /// A record with this many copies is in every later cut, until a newer one replaces it.
     pub copies: u8,
+    /// The replicas themselves. Empty below feature level 15.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<NodeId>,
     /// The timestamp of the last flush of each of its databases that has had one.
     pub flushes: BTreeMap<u8, u64>,
 }

@@ -82,8 +82,21 @@ impl Mark {
     /// Whether the changes since this mark describe a partition of a later snapshot. A flush, and
     /// the end of one that was only pending, change keys without storing them.
     pub(crate) fn holds_for(&self, now: &Tracking) -> bool {
-        planted!(DeltaIgnoresFlush => return self.tracking.replicas == now.replicas);
-        self.tracking == *now && self.open.is_sorted_by(|a, b| a.key < b.key)
+        let has_same_flushes = self.tracking.flushes == now.flushes || planted!(DeltaIgnoresFlush);
+        has_same_flushes
+            && self.keeps_closed_keys(now)
+            && self.open.is_sorted_by(|a, b| a.key < b.key)
+    }
+
+    /// Whether the replicas of a later snapshot still have the record of each closed key. If one
+    /// replica with a copy has stayed, the ring change has brought that copy to the new ones.
+    fn keeps_closed_keys(&self, now: &Tracking) -> bool {
+        let before = &self.tracking;
+        if before.replicas == now.replicas && before.copies == now.copies {
+            return true;
+        }
+        let gone = before.nodes.iter().filter(|node| !now.nodes.contains(node));
+        !before.nodes.is_empty() && gone.count() < before.copies.into()
     }
 
     pub(crate) fn open_after(&self, after: Option<&Bytes>) -> &[OpenKey] {
@@ -96,15 +109,74 @@ impl Mark {
     }
 
     /// The frontier after a read from some members. The other replicas keep their positions.
-    pub(crate) fn advanced_to(&self, mut read: Frontier) -> Frontier {
+    pub(crate) fn advanced_to(&self, mut read: Frontier, now: &Tracking) -> Frontier {
         read.settled = read.settled.max(self.frontier.settled);
         for (node, position) in &self.frontier.positions {
             let position = planted!(PositionWithoutMember => {
                 let [life, segment, greatest, puts, wiped] = *position;
                 [life, segment, greatest, puts + 1, wiped]
             }, else *position);
-            read.positions.entry(*node).or_insert(position);
+            if now.nodes.is_empty() || now.nodes.contains(node) {
+                read.positions.entry(*node).or_insert(position);
+            }
         }
         read
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mds_types::NodeId;
+
+    use super::*;
+
+    fn among(nodes: &[u64]) -> Tracking {
+        Tracking {
+            replicas: nodes.iter().fold(0, |hash, node| 10 * hash + node),
+            copies: nodes.len().div_ceil(2) as u8,
+            nodes: nodes.iter().copied().map(NodeId).collect(),
+            ..Tracking::default()
+        }
+    }
+
+    fn frontier_of(nodes: &[u64]) -> Frontier {
+        let positions = nodes.iter().map(|node| (NodeId(*node), [1; 5]));
+        Frontier {
+            settled: Epoch(1),
+            positions: positions.collect(),
+        }
+    }
+
+    fn mark_among(nodes: &[u64]) -> Mark {
+        Mark {
+            tracking: among(nodes),
+            frontier: frontier_of(nodes),
+            open: Vec::new(),
+            last_key: None,
+        }
+    }
+
+    #[test]
+    fn a_mark_outlasts_a_ring_change_if_each_closed_key_keeps_a_copy() {
+        let mark = mark_among(&[1, 2, 3]);
+        assert!(mark.holds_for(&among(&[1, 2, 4])));
+        assert!(!mark.holds_for(&among(&[1, 4, 5])));
+        assert!(!mark.holds_for(&among(&[1])));
+        assert!(mark_among(&[1]).holds_for(&among(&[1, 2, 3])));
+        assert!(!mark_among(&[1]).holds_for(&among(&[2, 3, 4])));
+    }
+
+    #[test]
+    fn a_mark_that_names_no_replicas_holds_only_for_the_same_ones() {
+        let mut mark = mark_among(&[1, 2, 3]);
+        mark.tracking.nodes.clear();
+        assert!(mark.holds_for(&among(&[1, 2, 3])));
+        assert!(!mark.holds_for(&among(&[1, 2, 4])));
+    }
+
+    #[test]
+    fn a_replica_that_has_left_loses_its_position() {
+        let advanced = mark_among(&[1, 2, 3]).advanced_to(frontier_of(&[1, 4]), &among(&[1, 2, 4]));
+        assert_eq!(advanced, frontier_of(&[1, 2, 4]));
     }
 }

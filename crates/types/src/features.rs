@@ -216,6 +216,10 @@ impl FeatureLevel {
     /// Every node keeps a history of its Redis replicas, and answers the question for it.
     pub const REPLICA_HISTORIES: FeatureLevel = FeatureLevel(15);
 
+    /// A snapshot names the replicas of each partition, so that a backup's marks outlast a ring
+    /// change.
+    pub const NAMED_REPLICAS: FeatureLevel = FeatureLevel(15);
+
     /// What this version knows.
     pub const KNOWN: FeatureLevel = FeatureLevel(15);
 }

@@ -57,9 +57,9 @@ impl Cuts for Replicas {
             ..Wanted::default()
         })?;
         cut.partitions[0].tracking = Some(Tracking {
-            replicas: 0,
             copies: 2,
             flushes: [(0, self.flushed.0)].into(),
+            ..Tracking::default()
         });
         Ok(cut)
     }

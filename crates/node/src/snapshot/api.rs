@@ -60,12 +60,14 @@ pub struct ChangeQuery {
 }
 
 /// The replicas among which the members of a partition were chosen.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Quorum {
     /// A hash of the replicas and of the sizes of their quorums.
     pub replicas: u64,
     /// A record with this many copies is on a member of every snapshot among these replicas.
     pub copies: u8,
+    /// The replicas themselves. Empty below feature level 15.
+    pub nodes: Vec<NodeId>,
 }
 
 /// The answer to a [`SnapshotOp`].

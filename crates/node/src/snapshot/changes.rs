@@ -3,7 +3,11 @@
 //! Each member gets one request for all its partitions, and answers as many as fit a page. If it
 //! has not listed a key that another member has, a second round asks it for that key.
 //!
-//! **Invariant**: each key of a page was read from all members of its partition.
+//! **Invariants**
+//!
+//! 1. Each key of a page was read from all members of its partition.
+//! 2. A member without a position lists only its unsettled epochs. A member with a position has
+//!    listed the epochs that were settled since the earlier snapshot, or the changes are unknown.
 
 use std::collections::BTreeMap;
 
@@ -251,9 +255,24 @@ impl Part {
         AbsenceRule { needs, now_ms: 0 }
     }
 
+    /// Whether an epoch was settled since the earlier snapshot, but on no member with a position.
+    fn has_unlisted_epoch(&self) -> bool {
+        let Some(since) = &self.query.since else {
+            return false;
+        };
+        let members = self.query.token.members.iter().zip(&self.pages);
+        let listed = members
+            .filter(|(member, _)| since.positions.contains_key(&member.node))
+            .map(|(_, (_, page))| page.settled)
+            .fold(since.settled, Epoch::max);
+        self.frontier.settled > listed
+    }
+
     /// `None` if the changes are not known.
     fn finish(self) -> Option<ChangePage> {
-        (!self.is_unknown).then_some(())?;
+        if self.is_unknown || self.has_unlisted_epoch() {
+            return None;
+        }
         let flushes = Flushes::from_wire(self.query.token.flushes.clone());
         let (mut merge, mut changes) = (PageMerge::of(&self.pages, self.rule()), Vec::new());
         while let Some(key) = merge.next_key() {

@@ -34,6 +34,7 @@ pub(super) fn choose(
     let quorum = Quorum {
         replicas: hashes.fold(most.into(), u64::wrapping_add),
         copies: (replicas.len() as u8).saturating_sub(most) + 1,
+        nodes: replicas.to_vec(),
     };
     let (mut members, mut chosen) = (Vec::new(), ReplicaSet::EMPTY);
     for node in candidates {

@@ -516,6 +516,16 @@ fn changes(
     key: &[u8],
     since: Option<Frontier>,
 ) -> (Snapshot, ChangePage) {
+    let (snapshot, page) = changes_if_known(trio, node, key, since);
+    (snapshot, page.unwrap())
+}
+
+fn changes_if_known(
+    trio: &mut Trio,
+    node: u64,
+    key: &[u8],
+    since: Option<Frontier>,
+) -> (Snapshot, Option<ChangePage>) {
     let partitions = vec![trio.node(node).core.partition_of(key)];
     let take = SnapshotOp::Take {
         partitions,
@@ -535,10 +545,38 @@ fn changes(
         Op::Snapshot(Box::new(SnapshotOp::Changes(vec![query]))),
     ) {
         Ok(Outcome::Snapshot(ref it)) if let SnapshotOutcome::Changes(pages) = &**it => {
-            (snapshot, pages[0].clone().unwrap())
+            (snapshot, pages[0].clone())
         }
         other => panic!("{other:?}"),
     }
+}
+
+#[test]
+fn a_member_without_a_position_needs_another_to_list_the_settled_epochs() {
+    let mut trio = knowing_all();
+    let partition = trio.node(1).core.partition_of(b"{t}");
+    let mut since = changes(&mut trio, 1, b"{t}", None).1.frontier;
+    since.positions.remove(&NodeId(3));
+    let settle = |trio: &mut Trio, node| {
+        let mut record = absent("{t}settled".into());
+        record.version.hlc.0 = 9;
+        record.epoch = Epoch(1);
+        let store = trio.node(node).io.store();
+        store.merge(&[record]).unwrap();
+        store.close_epochs(Epoch(1)).unwrap();
+        let settlement = Settlement {
+            partition,
+            epoch: Epoch(1),
+            chain: 11,
+        };
+        store.settle(&[settlement]).unwrap();
+    };
+    settle(&mut trio, 3);
+    let (_, page) = changes_if_known(&mut trio, 1, b"{t}", Some(since.clone()));
+    assert_eq!(page, None);
+    settle(&mut trio, 1);
+    let (_, page) = changes(&mut trio, 1, b"{t}", Some(since));
+    assert_eq!(page.changes.len(), 1);
 }
 
 #[test]

@@ -100,6 +100,7 @@ impl Cuts for Node {
             tracking: Some(Tracking {
                 replicas: 1,
                 copies: 1,
+                nodes: Vec::new(),
                 flushes: [(0, self.flushes.get())].into(),
             }),
         };

@@ -7,7 +7,9 @@
 //! memory.
 //!
 //! **Invariant**: a list has every key whose record was stored after the position, unless its epoch
-//! was settled at the earlier snapshot. If the store cannot be sure of that, there is no list.
+//! was settled at the earlier snapshot. Without a position, it has the keys of the epochs that are
+//! not settled now: a replica that has copied its partition has no earlier rows. If the store
+//! cannot be sure of its list, there is none.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -123,16 +125,15 @@ impl Pin {
     }
 
     fn list_changes(&self, partition: PartitionId, since: Since) -> Option<Listed> {
-        let span = self
-            .ledger
-            .partition(partition)
-            .settled
-            .0
-            .saturating_sub(since.settled.0);
+        let watermark = self.ledger.partition(partition).settled;
+        let span = watermark.0.saturating_sub(since.settled.0);
         self.shared.note_demand(self.lowest_watermark, span);
         let from = self.start_of(partition, since.position)?;
-        let settled = planted!(DeltaSinceWatermark => self.ledger.partition(partition).settled,
-            else since.settled);
+        let settled = if since.position.is_none() || planted!(DeltaSinceWatermark) {
+            watermark.max(since.settled)
+        } else {
+            since.settled
+        };
         Some(Listed {
             of: (partition, since),
             flushed: self.flushed_keys(partition, from.0, settled)?,

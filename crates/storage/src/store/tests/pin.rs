@@ -175,11 +175,13 @@ fn wrong_lists_after_a_restart() -> usize {
     settle_and_collect(&mut store, 1_000);
     store.reader().drop_collected_index().unwrap();
     assert_eq!(store.reader().stats().run_files, 0);
+    merge(&mut store, "{p}f", 200_000);
+    flush_all(&mut store);
+    let (pin, _) = tracked_pin(&mut store, 2);
+    assert_eq!(changed(&pin, since), None);
+    // Other members list the settled epochs for one without a position.
     let position = None;
-    assert_eq!(
-        changed(&tracked_pin(&mut store, 2).0, Since { position, ..since }),
-        None
-    );
+    assert_eq!(changed(&pin, Since { position, ..since }).unwrap(), "f");
     0
 }
 

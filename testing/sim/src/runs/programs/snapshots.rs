@@ -47,6 +47,7 @@ pub(super) fn cut_of(outcome: SnapshotOutcome) -> Result<Cut> {
         tracking: cut.quorums.get(at).map(|quorum| Tracking {
             replicas: quorum.replicas,
             copies: quorum.copies,
+            nodes: quorum.nodes.clone(),
             flushes: token.flushes().collect(),
         }),
     };
