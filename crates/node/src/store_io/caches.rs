@@ -18,7 +18,7 @@ const PAGE_BYTES: u64 = 4 * 1024 * 1024;
 /// Records that are read from the store at a time.
 const READ_RECORDS: usize = 1_024;
 
-/// In the time that a scan takes for one record, so many entries of the index of deadlines are read.
+/// In the time that a scan takes for one record, so many entries of the deadline index are read.
 const ENTRIES_PER_RECORD: u64 = 4;
 
 /// In that time it also passes over so many bytes of values.

@@ -10,8 +10,8 @@
 //! 1. After the first count, each key is in the pool, or its range has a time that is not after the
 //!    key's last use.
 //! 2. A key is chosen if no other can be older. It is also chosen if it is the oldest in a pool
-//!    with enough candidates, and [`SAMPLES`] records have been read for it. A pool has enough if it
-//!    is half full, or if sampling is ahead of eviction by half of [`LOOKAHEAD_BYTES`].
+//!    with enough candidates, and [`SAMPLES`] records have been read for it. A pool has enough if
+//!    it is half full, or if sampling is ahead of eviction by half of [`LOOKAHEAD_BYTES`].
 //! 3. So while new keys replace old ones, at most that many records are read for each evicted key,
 //!    however many tombstones the store has.
 //! 4. With `volatile-lru`, a key without a TTL is treated like a tombstone: it is in neither the

@@ -1,7 +1,7 @@
 //! Which parts of the tables' filters and indexes are kept in memory.
 //!
-//! Filters come first. A lookup asks the filter of every run, and a write of a new key needs nothing
-//! else. An index is needed only in the one run that has the key.
+//! Filters come first. A lookup asks the filter of every run, and a write of a new key needs
+//! nothing else. An index is needed only in the one run that has the key.
 //!
 //! **Invariant**: the budget is exceeded by at most one table for each form.
 
