@@ -56,6 +56,8 @@ pub(super) struct Control {
     pub(super) recode: OnceLock<Recode>,
     pub(super) backlog: Mutex<Backlog>,
     is_level_0_stalled: AtomicBool,
+    /// The flushes since the engine was opened.
+    flushes: AtomicU64,
     last_flush_bytes: AtomicU64,
     /// The size of the last two flushes. A copy adds its records, and at once their deadlines.
     recent_flush_bytes: AtomicU64,
@@ -64,6 +66,7 @@ pub(super) struct Control {
 
 impl Control {
     pub(super) fn note_flush(&self, table_bytes: u64) {
+        self.flushes.fetch_add(1, Ordering::Relaxed);
         let previous_bytes = self.last_flush_bytes.swap(table_bytes, Ordering::Relaxed);
         self.recent_flush_bytes
             .store(previous_bytes + table_bytes, Ordering::Relaxed);
@@ -254,6 +257,7 @@ impl Compactor {
             oldest_snapshot: readers.oldest(),
             copied_bytes,
             is_trusted: self.tree.health.trust() == Trust::Full,
+            is_after_first_flush: self.control.flushes.load(Ordering::Relaxed) == 1,
         }
     }
 

@@ -52,6 +52,8 @@ pub(super) struct Shape {
     pub(super) copied_bytes: u64,
     /// Whether lookups can be trusted to show which entries are hidden.
     pub(super) is_trusted: bool,
+    /// Whether there was exactly one flush since the start, which usually has the replayed WAL.
+    pub(super) is_after_first_flush: bool,
 }
 
 #[derive(Clone, Debug)]

@@ -69,7 +69,9 @@ impl Shape {
         let (levels, level_0) = self.runs.split_at(LEVEL_0);
         let due_bytes = bytes_of(level_0.iter().flatten());
         let is_small = due_bytes < bytes_of(levels.iter().flatten()) / SMALL_PART;
-        let is_due = level_0.len() >= if is_small { SMALL_RUNS_DUE } else { RUNS_DUE };
+        let runs_due = if is_small { SMALL_RUNS_DUE } else { RUNS_DUE };
+        // A start alone begins no merge, which would compete with the reads of a cold cache.
+        let is_due = level_0.len() >= runs_due + usize::from(self.is_after_first_flush);
         let top_level = levels.iter().rposition(|level| !level.is_empty());
         let step = match level_0.first() {
             Some(oldest)

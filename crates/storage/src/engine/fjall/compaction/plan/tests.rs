@@ -44,6 +44,18 @@ fn add_flushes(shape: &mut Shape, count: u64) {
 }
 
 #[test]
+fn the_flush_of_a_start_begins_no_merge_unless_one_was_due_before() {
+    for (runs, is_after_first_flush, is_due) in
+        [(4, false, true), (4, true, false), (5, true, true)]
+    {
+        let mut shape = settled(4);
+        add_flushes(&mut shape, runs);
+        shape.is_after_first_flush = is_after_first_flush;
+        assert_eq!(shape.level_0_work().step.is_some(), is_due, "{runs} runs");
+    }
+}
+
+#[test]
 fn no_step_grows_with_the_tree() {
     for tables in [16, 160, 1_600, 16_000] {
         let mut shape = settled(tables);
