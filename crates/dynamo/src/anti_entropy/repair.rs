@@ -81,6 +81,8 @@ pub(super) struct RepairOp {
     wants_neighbours: bool,
     /// Whether its rows have taken more than one page.
     is_large: bool,
+    /// Even a few rows of the other can lie among many of this replica's.
+    has_read_many_own_rows: bool,
     began_ns: u64,
     records_merged: usize,
     merges_left: usize,
@@ -147,6 +149,7 @@ impl AntiEntropy {
                 sample_bucket: None,
                 wants_neighbours: false,
                 is_large: false,
+                has_read_many_own_rows: false,
                 began_ns: cx.now.mono_ns,
                 records_merged: 0,
                 merges_left: 0,
@@ -170,7 +173,7 @@ impl AntiEntropy {
         let key = (op.partition, op.epoch);
         self.queued.remove(&key);
         self.filling.remove(&id);
-        if op.is_large
+        if (op.is_large || op.has_read_many_own_rows)
             && op.records_merged == 0
             && let Some(member) = self.members.get_mut(&op.member)
         {
@@ -246,8 +249,13 @@ impl AntiEntropy {
                     page_rows,
                     is_sample,
                 },
-                Some(SyncAnswer::MissingRows { missing, unchecked }),
+                Some(SyncAnswer::MissingRows {
+                    missing,
+                    unchecked,
+                    has_read_many,
+                }),
             ) => {
+                op.has_read_many_own_rows |= has_read_many;
                 let by_key = missing.into_iter().map(|row| (row.key.clone(), row));
                 op.missing.extend(by_key);
                 if !unchecked.is_empty() {

@@ -328,6 +328,7 @@ pub(super) fn failed_answer(query: &SyncQuery) -> SyncAnswer {
         SyncQuery::MissingRows(_, rows) => SyncAnswer::MissingRows {
             missing: Vec::new(),
             unchecked: rows.clone(),
+            has_read_many: false,
         },
         SyncQuery::Missing(rows) => SyncAnswer::Missing(rows.clone()),
     }

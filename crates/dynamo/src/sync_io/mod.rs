@@ -177,6 +177,8 @@ pub enum SyncAnswer {
         missing: Vec<IndexRow>,
         /// The last rows, which have to be asked for again.
         unchecked: Vec<IndexRow>,
+        /// Whether the comparison has read at least a page of the index.
+        has_read_many: bool,
     },
     /// To `Records` and `RecordsWithNeighbours`.
     Records {

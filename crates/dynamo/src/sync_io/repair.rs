@@ -54,6 +54,7 @@ pub(super) fn missing_rows(
 ) -> Result<SyncAnswer, StoreError> {
     let mut missing = Vec::new();
     let mut rest = theirs.iter().peekable();
+    let mut own_rows = 0;
     if let Some(first) = theirs.first() {
         let mut buckets: Vec<u16> = theirs.iter().map(|row| row.bucket).collect();
         buckets.dedup();
@@ -61,7 +62,6 @@ pub(super) fn missing_rows(
             buckets: Some(&buckets),
             ..RowScope::of(epoch, first.partition)
         };
-        let mut own_rows = 0;
         let flow = reader.visit_rows(&scope, RowPosition::at(first), &mut |own| {
             while let Some(row) = rest.next_if(|row| row.order() <= own.order()) {
                 if row.key != own.key || row.rank() > own.rank() {
@@ -80,7 +80,11 @@ pub(super) fn missing_rows(
         }
     }
     let unchecked = rest.cloned().collect();
-    Ok(SyncAnswer::MissingRows { missing, unchecked })
+    Ok(SyncAnswer::MissingRows {
+        missing,
+        unchecked,
+        has_read_many: own_rows >= ROWS_MAX,
+    })
 }
 
 /// The records of these ascending keys, and their *neighbours*: the records of an epoch that lie
