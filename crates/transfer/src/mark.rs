@@ -89,9 +89,13 @@ impl Mark {
     }
 
     /// Whether the replicas of a later snapshot still have the record of each closed key. If one
-    /// replica with a copy has stayed, the ring change has brought that copy to the new ones.
+    /// replica with a copy has stayed, a ring change that was not forced has brought that copy to
+    /// the new ones.
     fn keeps_closed_keys(&self, now: &Tracking) -> bool {
         let before = &self.tracking;
+        if before.forced_changes != now.forced_changes {
+            return false;
+        }
         if before.replicas == now.replicas && before.copies == now.copies {
             return true;
         }
@@ -164,6 +168,17 @@ mod tests {
         assert!(!mark.holds_for(&among(&[1])));
         assert!(mark_among(&[1]).holds_for(&among(&[1, 2, 3])));
         assert!(!mark_among(&[1]).holds_for(&among(&[2, 3, 4])));
+    }
+
+    #[test]
+    fn no_mark_outlasts_a_forced_change() {
+        for nodes in [[1, 2, 3], [1, 2, 4]] {
+            let forced = Tracking {
+                forced_changes: 1,
+                ..among(&nodes)
+            };
+            assert!(!mark_among(&[1, 2, 3]).holds_for(&forced));
+        }
     }
 
     #[test]

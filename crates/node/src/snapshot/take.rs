@@ -357,6 +357,7 @@ impl Taking {
             partitions: Vec::new(),
             missing: Vec::new(),
             quorums: Vec::new(),
+            forced_changes: core.view.forced_changes,
             flush_records: BTreeMap::new(),
         };
         for (&partition, choice) in self.partitions.iter().zip(&held.choices) {

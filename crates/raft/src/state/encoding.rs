@@ -45,6 +45,9 @@ pub(super) const STATE_FORMAT_9: u8 = 9;
 /// Format 9 with the databases that evict only keys with a TTL behind it. Only where there are any.
 pub(super) const STATE_FORMAT_10: u8 = 10;
 
+/// Format 10 with the number of forced ring changes behind it. Only where there are any.
+pub(super) const STATE_FORMAT_11: u8 = 11;
+
 /// What format 1 held.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StateFormat1 {
@@ -101,12 +104,17 @@ impl ClusterState {
         if format >= STATE_FORMAT_10 {
             bytes = postcard::to_extend(&self.volatile_databases, bytes)?;
         }
+        if format >= STATE_FORMAT_11 {
+            bytes = postcard::to_extend(&self.forced_changes, bytes)?;
+        }
         Ok(bytes)
     }
 
     /// The oldest format that holds all of this state.
     fn oldest_format(&self) -> u8 {
-        if !self.volatile_databases.is_empty() {
+        if self.forced_changes > 0 {
+            STATE_FORMAT_11
+        } else if !self.volatile_databases.is_empty() {
             STATE_FORMAT_10
         } else if self.has_regions()
             || !self.followers.is_empty()
@@ -142,7 +150,7 @@ impl ClusterState {
         };
         let mut state = match format {
             STATE_FORMAT_1 => ClusterState::from(take::<StateFormat1>(&mut rest)?),
-            STATE_FORMAT_2..=STATE_FORMAT_10 => take(&mut rest)?,
+            STATE_FORMAT_2..=STATE_FORMAT_11 => take(&mut rest)?,
             _ => return Err(StateDecodeError::UnknownFormat(format)),
         };
         if format >= STATE_FORMAT_3 {
@@ -168,6 +176,9 @@ impl ClusterState {
         }
         if format >= STATE_FORMAT_10 {
             state.volatile_databases = take(&mut rest)?;
+        }
+        if format >= STATE_FORMAT_11 {
+            state.forced_changes = take(&mut rest)?;
         }
         if !rest.is_empty() {
             return damaged("trailing bytes");

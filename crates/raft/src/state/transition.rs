@@ -32,7 +32,8 @@ use std::collections::BTreeSet;
 
 use mds_types::planted;
 use mds_types::{
-    ClusterConfig, Epoch, Hlc, NodeId, RequestId, RingStage, Topology, TopologyVersion,
+    ClusterConfig, Epoch, FeatureLevel, Hlc, NodeId, RequestId, RingStage, Topology,
+    TopologyVersion,
 };
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -237,6 +238,9 @@ impl ClusterState {
             ));
         }
         self.remember(request, asked);
+        if change.forced {
+            self.count_forced_change();
+        }
         self.accepted_from = self.topology.version;
         self.transition = Some(Transition {
             request,
@@ -450,8 +454,18 @@ impl ClusterState {
         if let Some(open) = &mut self.transition {
             open.excluded = excluded;
         }
+        if forced {
+            self.count_forced_change();
+        }
         self.raise_version();
         Response::Done
+    }
+
+    /// A backup learns from this count that writes may have vanished without a trace.
+    fn count_forced_change(&mut self) {
+        if self.level >= FeatureLevel::NAMED_REPLICAS {
+            self.forced_changes += 1;
+        }
     }
 
     pub(super) fn remove_member(&mut self, node: NodeId) -> Response {

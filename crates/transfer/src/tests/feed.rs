@@ -100,8 +100,8 @@ impl Cuts for Node {
             tracking: Some(Tracking {
                 replicas: 1,
                 copies: 1,
-                nodes: Vec::new(),
                 flushes: [(0, self.flushes.get())].into(),
+                ..Tracking::default()
             }),
         };
         Ok(Cut {

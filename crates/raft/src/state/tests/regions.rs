@@ -85,6 +85,22 @@ fn a_region_with_local_writes_is_removed_as_dead_only_by_force() {
 }
 
 #[test]
+fn forced_changes_are_counted_once_all_members_know_the_count() {
+    for (level, counted) in [(14, 0), (15, 1)] {
+        let mut state = two_regions();
+        state.level = mds_types::FeatureLevel(level);
+        let remove = RingChange {
+            remove_dead: nodes(4..=6),
+            forced: true,
+            ..to("us=3")
+        };
+        change(&mut state, remove);
+        let decoded = ClusterState::decode(&state.encode().unwrap()).unwrap();
+        assert_eq!(decoded.forced_changes, counted);
+    }
+}
+
+#[test]
 fn a_forced_new_cluster_drops_the_region_that_it_has_lost() {
     let mut state = two_regions();
     state.past.lost = nodes(1..=3);
