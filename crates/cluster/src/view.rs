@@ -35,8 +35,8 @@ pub struct ClusterView {
     pub former_clusters: Vec<ClusterId>,
     /// Whether a member has ever left it, or was removed or given up.
     pub has_lost_members: bool,
-    /// The ring changes that were forced, and so may have lost acknowledged writes.
-    pub forced_changes: u64,
+    /// The ring changes that have excluded so many members that records may have been lost.
+    pub lossy_changes: u64,
     /// The agreed configuration, once the cluster is born and this node has learnt it.
     pub config: Option<ClusterConfig>,
     /// The epoch, as this node last heard.
@@ -233,7 +233,7 @@ impl ClusterView {
             volatile_databases: BTreeSet::new(),
             former_clusters: Vec::new(),
             has_lost_members: false,
-            forced_changes: 0,
+            lossy_changes: 0,
             settings: crate::state::Settings::default(),
             load: None,
             load_prefixes: Vec::new(),

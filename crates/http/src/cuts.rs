@@ -156,7 +156,7 @@ pub(super) fn body_of(taken: &Snapshot) -> cut::Cut {
             replicas: quorum.replicas,
             copies: quorum.copies,
             nodes: quorum.nodes.clone(),
-            forced_changes: taken.forced_changes,
+            lossy_changes: taken.lossy_changes,
             flushes: token.flushes().collect(),
         }),
     };

@@ -103,9 +103,9 @@ pub struct Tracking {
     /// The replicas themselves. Empty below feature level 15.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeId>,
-    /// The ring changes that were forced. Such a change may lose records that no replica lists.
+    /// The ring changes that may have lost records, which no replica lists.
     #[serde(default, skip_serializing_if = "is_zero")]
-    pub forced_changes: u64,
+    pub lossy_changes: u64,
     /// The timestamp of the last flush of each of its databases that has had one.
     pub flushes: BTreeMap<u8, u64>,
 }

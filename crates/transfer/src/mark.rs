@@ -89,11 +89,11 @@ impl Mark {
     }
 
     /// Whether the replicas of a later snapshot still have the record of each closed key. If one
-    /// replica with a copy has stayed, a ring change that was not forced has brought that copy to
+    /// replica with a copy has stayed, a ring change that was not lossy has brought that copy to
     /// the new ones.
     fn keeps_closed_keys(&self, now: &Tracking) -> bool {
         let before = &self.tracking;
-        if before.forced_changes != now.forced_changes {
+        if before.lossy_changes != now.lossy_changes {
             return false;
         }
         if before.replicas == now.replicas && before.copies == now.copies {
@@ -171,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn no_mark_outlasts_a_forced_change() {
+    fn no_mark_outlasts_a_lossy_change() {
         for nodes in [[1, 2, 3], [1, 2, 4]] {
-            let forced = Tracking {
-                forced_changes: 1,
+            let later = Tracking {
+                lossy_changes: 1,
                 ..among(&nodes)
             };
-            assert!(!mark_among(&[1, 2, 3]).holds_for(&forced));
+            assert!(!mark_among(&[1, 2, 3]).holds_for(&later));
         }
     }
 

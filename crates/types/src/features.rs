@@ -217,7 +217,7 @@ impl FeatureLevel {
     pub const REPLICA_HISTORIES: FeatureLevel = FeatureLevel(15);
 
     /// A snapshot names the replicas of each partition, so that a backup's marks outlast a ring
-    /// change. The cluster's state counts the forced changes, which they do not outlast.
+    /// change. The cluster's state counts the lossy changes, which they do not outlast.
     pub const NAMED_REPLICAS: FeatureLevel = FeatureLevel(15);
 
     /// What this version knows.

@@ -73,7 +73,7 @@ impl ViewPublisher {
             view.bounds = state.bounds.clone();
             view.former_clusters = state.past.clusters.clone();
             view.has_lost_members = !state.removed.is_empty() || !state.past.is_empty();
-            view.forced_changes = state.forced_changes;
+            view.lossy_changes = state.lossy_changes;
             view.volatile_databases = state.volatile_databases.clone();
             view.settings = state.settings.clone();
             view.load = state.load.clone();

@@ -110,8 +110,8 @@ pub struct Snapshot {
     pub missing: Vec<PartitionId>,
     /// One for each of `partitions` if the snapshot tracks changes.
     pub quorums: Vec<Quorum>,
-    /// The ring changes that were forced before it.
-    pub forced_changes: u64,
+    /// The ring changes before it that may have lost records.
+    pub lossy_changes: u64,
     /// The last flush of each database in `partitions`, if that has an ID.
     pub flush_records: BTreeMap<u8, FlushRecord>,
 }

@@ -357,7 +357,7 @@ impl Taking {
             partitions: Vec::new(),
             missing: Vec::new(),
             quorums: Vec::new(),
-            forced_changes: core.view.forced_changes,
+            lossy_changes: core.view.lossy_changes,
             flush_records: BTreeMap::new(),
         };
         for (&partition, choice) in self.partitions.iter().zip(&held.choices) {

@@ -45,7 +45,7 @@ pub(super) const STATE_FORMAT_9: u8 = 9;
 /// Format 9 with the databases that evict only keys with a TTL behind it. Only where there are any.
 pub(super) const STATE_FORMAT_10: u8 = 10;
 
-/// Format 10 with the number of forced ring changes behind it. Only where there are any.
+/// Format 10 with the number of lossy ring changes behind it. Only where there are any.
 pub(super) const STATE_FORMAT_11: u8 = 11;
 
 /// What format 1 held.
@@ -105,14 +105,14 @@ impl ClusterState {
             bytes = postcard::to_extend(&self.volatile_databases, bytes)?;
         }
         if format >= STATE_FORMAT_11 {
-            bytes = postcard::to_extend(&self.forced_changes, bytes)?;
+            bytes = postcard::to_extend(&self.lossy_changes, bytes)?;
         }
         Ok(bytes)
     }
 
     /// The oldest format that holds all of this state.
     fn oldest_format(&self) -> u8 {
-        if self.forced_changes > 0 {
+        if self.lossy_changes > 0 {
             STATE_FORMAT_11
         } else if !self.volatile_databases.is_empty() {
             STATE_FORMAT_10
@@ -178,7 +178,7 @@ impl ClusterState {
             state.volatile_databases = take(&mut rest)?;
         }
         if format >= STATE_FORMAT_11 {
-            state.forced_changes = take(&mut rest)?;
+            state.lossy_changes = take(&mut rest)?;
         }
         if !rest.is_empty() {
             return damaged("trailing bytes");

@@ -129,10 +129,10 @@ pub struct ClusterState {
     /// The continuous backups, by location. Encoded behind the others, if there are any.
     #[serde(skip)]
     pub followers: BTreeMap<String, Follower>,
-    /// The ring changes and exclusions since feature level 15 that were forced, and so may have
-    /// lost acknowledged writes. Encoded behind the others, if there are any.
+    /// How often since feature level 15 a ring change has excluded so many members that records may
+    /// have been lost. Encoded behind the others, if it is not 0.
     #[serde(skip)]
-    pub forced_changes: u64,
+    pub lossy_changes: u64,
 }
 
 impl ClusterState {

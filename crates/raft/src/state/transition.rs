@@ -238,9 +238,7 @@ impl ClusterState {
             ));
         }
         self.remember(request, asked);
-        if change.forced {
-            self.count_forced_change();
-        }
+        self.count_if_lossy(change.remove_dead.len(), &config);
         self.accepted_from = self.topology.version;
         self.transition = Some(Transition {
             request,
@@ -451,20 +449,29 @@ impl ClusterState {
         {
             return Response::Refused(reason);
         }
+        let next_config = open.config.clone();
+        self.count_if_lossy(excluded.len(), &next_config);
         if let Some(open) = &mut self.transition {
             open.excluded = excluded;
-        }
-        if forced {
-            self.count_forced_change();
         }
         self.raise_version();
         Response::Done
     }
 
-    /// A backup learns from this count that writes may have vanished without a trace.
-    fn count_forced_change(&mut self) {
-        if self.level >= FeatureLevel::NAMED_REPLICAS {
-            self.forced_changes += 1;
+    /// Counts a change that excludes so many members that they may hold all copies of a record
+    /// which a snapshot has read. A backup learns from the count that records may have vanished.
+    fn count_if_lossy(&mut self, excluded: usize, next_config: &ClusterConfig) {
+        let copies = |config: &ClusterConfig| {
+            if config.regions.is_empty() {
+                config.replicas.div_ceil(2).min(config.write_quorum)
+            } else {
+                1
+            }
+        };
+        let mut configs = self.config.iter().chain([next_config]);
+        let is_lossy = configs.any(|config| excluded >= copies(config).into());
+        if is_lossy && self.level >= FeatureLevel::NAMED_REPLICAS {
+            self.lossy_changes += 1;
         }
     }
 

@@ -85,7 +85,7 @@ fn a_region_with_local_writes_is_removed_as_dead_only_by_force() {
 }
 
 #[test]
-fn forced_changes_are_counted_once_all_members_know_the_count() {
+fn lossy_changes_are_counted_once_all_members_know_the_count() {
     for (level, counted) in [(14, 0), (15, 1)] {
         let mut state = two_regions();
         state.level = mds_types::FeatureLevel(level);
@@ -96,7 +96,26 @@ fn forced_changes_are_counted_once_all_members_know_the_count() {
         };
         change(&mut state, remove);
         let decoded = ClusterState::decode(&state.encode().unwrap()).unwrap();
-        assert_eq!(decoded.forced_changes, counted);
+        assert_eq!(decoded.lossy_changes, counted);
+    }
+}
+
+#[test]
+fn two_excluded_replicas_of_three_count_as_lossy_even_without_force() {
+    for (dead, counted) in [(6..=6, 0), (5..=6, 1)] {
+        let mut state = two_regions();
+        state.level = mds_types::FeatureLevel(15);
+        state.config = Some(ClusterConfig {
+            read_quorum: 3,
+            write_quorum: 3,
+            ..ClusterConfig::default()
+        });
+        let remove = RingChange {
+            remove_dead: nodes(dead),
+            ..RingChange::default()
+        };
+        change(&mut state, remove);
+        assert_eq!(state.lossy_changes, counted);
     }
 }
 

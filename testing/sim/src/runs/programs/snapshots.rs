@@ -48,7 +48,7 @@ pub(super) fn cut_of(outcome: SnapshotOutcome) -> Result<Cut> {
             replicas: quorum.replicas,
             copies: quorum.copies,
             nodes: quorum.nodes.clone(),
-            forced_changes: cut.forced_changes,
+            lossy_changes: cut.lossy_changes,
             flushes: token.flushes().collect(),
         }),
     };
