@@ -50,9 +50,14 @@ const BACKUP_ROWS_MS: u64 = 90 * 60 * 1_000;
 /// That time in epochs of the default length.
 const BACKUP_EPOCHS_MIN: u64 = 6;
 
-/// The [`StoreOptions::backup_epochs_min`] for epochs of this length.
+/// The [`StoreOptions::backup_epochs_min`] for epochs of this length. If they are so short that an
+/// hour of them cannot be kept, a part of it would only take space.
 pub fn backup_epochs_of(epoch_interval_ms: u64) -> u64 {
-    BACKUP_EPOCHS_MIN.max(BACKUP_ROWS_MS.div_ceil(epoch_interval_ms.max(1)))
+    let epochs = BACKUP_ROWS_MS.div_ceil(epoch_interval_ms.max(1));
+    if epochs > super::tracking::KEPT_EPOCHS_MAX {
+        return BACKUP_EPOCHS_MIN;
+    }
+    epochs.max(BACKUP_EPOCHS_MIN)
 }
 
 /// When the log is synced.

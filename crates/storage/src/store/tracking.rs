@@ -27,7 +27,7 @@ const FORMAT: u8 = 1;
 
 /// Rows are kept for at most this many epochs, and tracking ends so long after the last backup. It
 /// is eight days by default, which is enough for a weekly backup.
-const KEPT_EPOCHS_MAX: u64 = 768;
+pub(super) const KEPT_EPOCHS_MAX: u64 = 768;
 
 /// The rows take at most this part of the engine's size, or else [`KEPT_BYTES_MIN`]. With more
 /// changes, a full read costs no more than a read of each changed key.
