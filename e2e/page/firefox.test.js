@@ -103,7 +103,7 @@ test('the lab lists its experiments, and the one that needs no node is played to
   await link?.click()
   await page.waitForSelector('.trees')
   for (const [said, cost] of [
-    [/roots differ/, /: 1 hash,/],
+    [/root hashes differ/, /: 1 hash,/],
     [/eight children/, /: 9 hashes,/],
     [/of 64 differs/, /: 17 hashes,/],
     [/exchange keys and versions/, /: 17 hashes, .* rows/],
