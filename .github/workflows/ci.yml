@@ -26,8 +26,6 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
-        with:
-          packages: chromium libleveldb-dev redis-tools
       - run: .ci/run
 
   # .ci/run covers Linux. A release packages these binaries.

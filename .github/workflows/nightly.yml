@@ -16,7 +16,21 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [seeds, fuzz, soak, upgrade, sentinels, advisories]
+        job:
+          - seeds
+          - fuzz
+          - soak
+          - upgrade
+          - operations
+          - backups
+          - scale
+          - migration
+          - compatibility
+          - clients
+          - page
+          - deployments
+          - slow-tests
+          - advisories
     steps:
       - uses: actions/checkout@v6
         with:
@@ -24,10 +38,11 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
-        with:
-          packages: ${{ matrix.job == 'sentinels' && 'redis-server' || '' }}
-      - if: matrix.job == 'sentinels'
-        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - if: matrix.job == 'scale'
+        name: Make room on the disk
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+      # Several scenarios create user namespaces.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/nightly ${{ matrix.job }}
       - if: failure() && matrix.job == 'fuzz'
         uses: actions/upload-artifact@v7

@@ -1,9 +1,5 @@
 name: Prepare
 description: Installs Rust, Node.js, micromamba and system packages
-inputs:
-  packages:
-    description: Further Debian packages
-    default: ""
 runs:
   using: composite
   steps:
@@ -13,7 +9,5 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
-    - run: .ci/prepare $PACKAGES
+    - run: .ci/prepare
       shell: bash
-      env:
-        PACKAGES: ${{ inputs.packages }}
