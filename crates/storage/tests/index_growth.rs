@@ -196,6 +196,7 @@ fn costs_of_a_delta(files: u64, changed_files: u64) -> Costs {
     let since = Since {
         settled: Epoch(0),
         position: Some(store.pin(&[PARTITION]).unwrap().position(PARTITION)),
+        lists_earlier_keys: false,
     };
     for file in 0..changed_files {
         let numbers = file * ROWS_PER_FILE..(file + 1) * ROWS_PER_FILE;

@@ -81,8 +81,8 @@ impl<'a> ChangeReader<'a> {
         mark_of: impl Fn(u16) -> Option<&'m Mark>,
     ) -> ChangeReader<'a> {
         let marks = cut.partitions.iter().map(|part| {
-            let mark = mark_of(part.partition)?;
-            (part.has_quorum && mark.holds_for(part.tracking.as_ref()?)).then(|| mark.clone())
+            let tracking = part.tracking.as_ref().filter(|_| part.has_quorum)?;
+            mark_of(part.partition)?.for_reading(tracking)
         });
         ChangeReader {
             cuts,

@@ -4,8 +4,12 @@
 //! storing anything, or the next snapshot may have other members. Such a key is **open**: it is
 //! read again although no replica lists it as changed.
 //!
-//! **Invariant**: a key that is not open reads the same in every later snapshot, until a member of
-//! that snapshot lists it.
+//! **Invariants**
+//!
+//! 1. A key that is not open reads the same in every later snapshot, until a member of that
+//!    snapshot lists it.
+//! 2. Copies that were counted among other replicas close no key. When a partition has moved, each
+//!    replica that has stayed lists its unsettled keys once more. All replicas have the others.
 
 use bytes::Bytes;
 use mds_types::changes::{Change, Frontier};
@@ -79,24 +83,36 @@ impl OpenKey {
 }
 
 impl Mark {
+    /// The mark from which a later snapshot is read. `None` if it has to be read in full.
+    pub(crate) fn for_reading(&self, now: &Tracking) -> Option<Mark> {
+        let mut mark = self.holds_for(now).then(|| self.clone())?;
+        if self.has_moved(now) {
+            mark.frontier.read_before_move = self.frontier.positions.keys().copied().collect();
+        }
+        Some(mark)
+    }
+
     /// Whether the changes since this mark describe a partition of a later snapshot. A flush, and
     /// the end of one that was only pending, change keys without storing them.
-    pub(crate) fn holds_for(&self, now: &Tracking) -> bool {
+    fn holds_for(&self, now: &Tracking) -> bool {
         let has_same_flushes = self.tracking.flushes == now.flushes || planted!(DeltaIgnoresFlush);
         has_same_flushes
             && self.keeps_closed_keys(now)
             && self.open.is_sorted_by(|a, b| a.key < b.key)
     }
 
-    /// Whether the replicas of a later snapshot still have the record of each closed key. If one
-    /// replica with a copy has stayed, a ring change that was not lossy has brought that copy to
-    /// the new ones.
+    /// Whether the partition has other replicas or other quorums in a later snapshot.
+    fn has_moved(&self, now: &Tracking) -> bool {
+        self.tracking.replicas != now.replicas || self.tracking.copies != now.copies
+    }
+
+    /// Whether a replica of a later snapshot still has the record of each closed key.
     fn keeps_closed_keys(&self, now: &Tracking) -> bool {
         let before = &self.tracking;
         if before.lossy_changes != now.lossy_changes {
             return false;
         }
-        if before.replicas == now.replicas && before.copies == now.copies {
+        if !self.has_moved(now) {
             return true;
         }
         let gone = before.nodes.iter().filter(|node| !now.nodes.contains(node));
@@ -120,8 +136,11 @@ impl Mark {
                 let [life, segment, greatest, puts, wiped] = *position;
                 [life, segment, greatest, puts + 1, wiped]
             }, else *position);
-            if now.nodes.is_empty() || now.nodes.contains(node) {
-                read.positions.entry(*node).or_insert(position);
+            let has_stayed = now.nodes.is_empty() || now.nodes.contains(node);
+            if has_stayed && !read.positions.contains_key(node) {
+                read.positions.insert(*node, position);
+                read.read_before_move
+                    .extend(self.frontier.read_before_move.get(node));
             }
         }
         read
@@ -148,6 +167,7 @@ mod tests {
         Frontier {
             settled: Epoch(1),
             positions: positions.collect(),
+            ..Frontier::default()
         }
     }
 
@@ -168,6 +188,24 @@ mod tests {
         assert!(!mark.holds_for(&among(&[1])));
         assert!(mark_among(&[1]).holds_for(&among(&[1, 2, 3])));
         assert!(!mark_among(&[1]).holds_for(&among(&[2, 3, 4])));
+    }
+
+    #[test]
+    fn after_a_move_each_replica_lists_its_unsettled_keys_until_it_has_been_read() {
+        let now = among(&[1, 2, 4]);
+        let mut mark = mark_among(&[1, 2, 3]);
+        for (members, asked) in [
+            (&[1, 4][..], &[1, 2, 3][..]),
+            (&[1, 4], &[2]),
+            (&[2, 4], &[2]),
+            (&[1, 2], &[]),
+        ] {
+            mark = mark.for_reading(&now).unwrap();
+            let nodes = mark.frontier.read_before_move.iter();
+            assert_eq!(Vec::from_iter(nodes.map(|node| node.0)), asked);
+            mark.frontier = mark.advanced_to(frontier_of(members), &now);
+            mark.tracking = now.clone();
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! What a backup learns of one partition of a snapshot: its records, or only those that have
 //! changed since an earlier snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,10 @@ pub struct Frontier {
     pub settled: Epoch,
     /// The position of each replica.
     pub positions: BTreeMap<NodeId, Position>,
+    /// The replicas that were last read before the partition moved. Each also lists the keys of
+    /// its unsettled epochs, so that their copies are counted among today's replicas.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub read_before_move: BTreeSet<NodeId>,
 }
 
 /// A key as a snapshot has it.

@@ -164,6 +164,12 @@ impl ClusterConfig {
         self.regions.w(self.write_quorum)
     }
 
+    /// The replicas that a snapshot reads: a majority, and enough to meet every quorum of W.
+    pub fn snapshot_quorum(&self) -> u8 {
+        let meets_writes = self.replicas.saturating_sub(self.write_quorum) + 1;
+        crate::quorums::majority(self.replicas).max(meets_writes)
+    }
+
     /// Checks every field against its range.
     ///
     /// # Errors

@@ -171,8 +171,7 @@ impl Demand {
 
     /// A snapshot: a majority, and enough to meet every quorum of the cluster's W.
     pub(super) fn snapshot(config: &ClusterConfig) -> Demand {
-        let meeting = config.replicas.saturating_sub(config.write_quorum) + 1;
-        let demand = Demand::majority(config).at_least(meeting);
+        let demand = Demand::of(config.snapshot_quorum());
         match config.w() {
             Quorum::Local => demand.within(Scope::All),
             Quorum::Count(_) | Quorum::Each => demand,

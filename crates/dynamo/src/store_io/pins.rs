@@ -140,13 +140,12 @@ fn answer_part(
     let (place, after) = ((partition, &pending[..]), part.after.as_deref());
     let page = match part.settled.map(Epoch) {
         Some(settled) => {
-            let position = part.position[..].try_into().ok();
-            pin.changes(
-                place,
-                Since { settled, position },
-                (after, &part.keys),
-                *limit,
-            )?
+            let since = Since {
+                settled,
+                position: part.position[..].try_into().ok(),
+                lists_earlier_keys: part.lists_earlier_keys,
+            };
+            pin.changes(place, since, (after, &part.keys), *limit)?
         }
         None if part.keys.is_empty() => Some(pin.scan(place, after, *limit)?),
         None => Some(pin.get_all(place, &part.keys, *limit)?),

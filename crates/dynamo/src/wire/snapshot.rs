@@ -82,6 +82,9 @@ pub struct PartRequest {
     /// The replica's position at an earlier snapshot, if it has been a member.
     #[prost(uint64, repeated, tag = "6")]
     pub position: Vec<u64>,
+    /// The replica also lists the keys before its position whose epochs are above `settled`.
+    #[prost(bool, tag = "7")]
+    pub lists_earlier_keys: bool,
 }
 
 /// The answer to a [`PartRequest`].

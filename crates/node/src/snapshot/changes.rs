@@ -191,6 +191,7 @@ impl Part {
             if let Some(since) = &self.query.since {
                 request.keys.clone_from(&self.query.keys);
                 request.settled = Some(since.settled.0);
+                request.lists_earlier_keys = since.read_before_move.contains(&node);
                 request
                     .position
                     .extend(since.positions.get(&node).into_iter().flatten());

@@ -580,6 +580,30 @@ fn a_member_without_a_position_needs_another_to_list_the_settled_epochs() {
 }
 
 #[test]
+fn a_replica_that_was_read_before_a_move_lists_its_unsettled_keys_again() {
+    for is_flushed in [false, true] {
+        let mut trio = knowing_all();
+        changes(&mut trio, 1, b"{t}", None);
+        let mut record = absent("{t}single".into());
+        record.version.hlc.0 = 9;
+        record.epoch = Epoch(1);
+        let store = trio.node(1).io.store();
+        store.merge(&[record]).unwrap();
+        if is_flushed {
+            store.freeze().unwrap();
+            while store.flusher().work().unwrap() {}
+        }
+        let mut since = changes(&mut trio, 1, b"{t}", None).1.frontier;
+        let (_, page) = changes(&mut trio, 1, b"{t}", Some(since.clone()));
+        assert_eq!(page.changes, []);
+        since.read_before_move.insert(NodeId(1));
+        let (_, page) = changes(&mut trio, 1, b"{t}", Some(since));
+        let copies = page.changes.iter().map(|change| change.copies);
+        assert!(copies.eq([1]));
+    }
+}
+
+#[test]
 fn a_key_that_any_member_lists_is_read_from_all() {
     let store = |trio: &mut Trio, node, name: &str, version| {
         let mut record = absent(format!("{{t}}{name}").into());

@@ -463,7 +463,7 @@ impl ClusterState {
     fn count_if_lossy(&mut self, excluded: usize, next_config: &ClusterConfig) {
         let copies = |config: &ClusterConfig| {
             if config.regions.is_empty() {
-                config.replicas.div_ceil(2).min(config.write_quorum)
+                config.replicas.saturating_sub(config.snapshot_quorum()) + 1
             } else {
                 1
             }

@@ -37,6 +37,9 @@ pub struct Since {
     pub settled: Epoch,
     /// This replica's position, if it has been a member.
     pub position: Option<Position>,
+    /// The keys before the position are wanted too, if their epochs are above the watermark. The
+    /// position then only shows that the store has lost nothing.
+    pub lists_earlier_keys: bool,
 }
 
 /// The changed keys of the partition that is being read, in order.
@@ -128,7 +131,10 @@ impl Pin {
         let watermark = self.ledger.partition(partition).settled;
         let span = watermark.0.saturating_sub(since.settled.0);
         self.shared.note_demand(self.lowest_watermark, span);
-        let from = self.start_of(partition, since.position)?;
+        let mut from = self.start_of(partition, since.position)?;
+        if since.lists_earlier_keys {
+            from = (0, 0);
+        }
         let settled = if since.position.is_none() || planted!(DeltaSinceWatermark) {
             watermark.max(since.settled)
         } else {

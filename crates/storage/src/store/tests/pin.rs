@@ -113,6 +113,7 @@ fn tracked_pin(store: &mut Store, life: u64) -> (Pin, Since) {
     let since = Since {
         settled: pin.ledger().partition(partition).settled,
         position: Some(pin.position(partition)),
+        lists_earlier_keys: false,
     };
     (pin, since)
 }
