@@ -18,9 +18,11 @@
 use std::cell::OnceCell;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use mds_types::prefetch::{prefetch, prefetch_up_to};
 
 use super::Entry;
 use super::entries::USUAL_BYTES;
+use super::index::PREFETCHED_BYTES_MAX;
 use crate::part::{put_number, read_number};
 
 /// The typical bytes that one Paxos round adds to a buffer.
@@ -156,6 +158,16 @@ impl Buffer {
         self.removed_bytes = self
             .removed_bytes
             .map(|sum| sum.saturating_add(change.removed_bytes));
+    }
+
+    /// Starts to load what a search reads and a change writes, while the levels below are searched.
+    pub(super) fn prefetch(&self) {
+        if let Some(steps) = self.steps.get() {
+            prefetch_up_to(&steps[..], PREFETCHED_BYTES_MAX);
+        }
+        if let Some(end) = self.added.last() {
+            prefetch(end);
+        }
     }
 
     pub(super) fn has_same_changes(&self, other: &Buffer) -> bool {

@@ -37,6 +37,11 @@ impl Page {
         Arc::new(Page { hash, bytes, index })
     }
 
+    /// The approximate memory that it takes while it is kept.
+    pub(super) fn memory_bytes(&self) -> usize {
+        ENTRY_BYTES + self.bytes.len() + self.index.as_ref().map_or(0, Index::bytes)
+    }
+
     /// Its index, if that was built for this type of entries.
     pub(super) fn index_of<E: Entry>(&self) -> Option<&Index> {
         self.index.as_ref().filter(|index| index.is_of::<E>())
@@ -58,7 +63,7 @@ struct ByMemory;
 
 impl Weighter<PageName, Arc<Page>> for ByMemory {
     fn weight(&self, _: &PageName, page: &Arc<Page>) -> u64 {
-        (ENTRY_BYTES + page.bytes.len() + page.index.as_ref().map_or(0, Index::bytes)) as u64
+        page.memory_bytes() as u64
     }
 }
 

@@ -2,8 +2,9 @@
 //!
 //! A search through pages looks each one up in the [cache](super::cache), and scans a buffer on
 //! each level. A decoded node has the buffers above it applied already, so a search through such
-//! nodes needs one page and one buffer: those of the leaf. Leaves are not kept, because their
-//! [index](super::index) is smaller and faster to search than their decoded form.
+//! nodes needs one page and one buffer: those of the leaf. A leaf is not decoded, because its
+//! [index](super::index) is smaller and faster to search. Its link keeps the page instead, which
+//! saves the lookup in the cache.
 //!
 //! A tree takes its nodes when its root is read, and gives them back when it is dropped.
 //!
@@ -19,9 +20,11 @@
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::cache::Page;
 use super::pages::{Location, PageName};
 use super::{Entry, LEAF, Link, Node, Pages, Tree, USUAL_LINKS, overflow, seek};
 
@@ -39,6 +42,9 @@ const TREES_MAX: usize = 32;
 
 /// Without this much room no node is decoded, since it would probably be dropped again.
 const NODE_BYTES_USUAL_MAX: usize = 64 * 1024;
+
+/// A link keeps no larger leaf. Those hold a few large elements.
+const LEAF_BYTES_MAX: usize = 16 * 1024;
 
 /// The decoded nodes of hot trees. They belong to one thread, and clones share them.
 #[derive(Clone)]
@@ -67,9 +73,25 @@ struct KeptChild<E> {
     node: Rc<Node<E>>,
 }
 
+/// The indexed page of a leaf. Its hash and size are repeated, so that they cost no CPU cache miss.
+#[derive(Clone)]
+pub(super) struct KnownLeaf {
+    hash: u64,
+    memory_bytes: usize,
+    page: Arc<Page>,
+}
+
+impl std::fmt::Debug for KnownLeaf {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "a leaf of {} bytes", self.memory_bytes)
+    }
+}
+
 /// What a tree may still take while it is prepared for keeping.
 struct Allowance {
+    /// For nodes.
     bytes: usize,
+    leaf_bytes: usize,
     new_nodes: usize,
 }
 
@@ -170,7 +192,8 @@ impl<E: Entry> Tree<E> {
         drop(trees.take(location));
         let free_bytes = trees.0.borrow().bytes_max.saturating_sub(trees.bytes());
         let mut allowance = Allowance {
-            bytes: free_bytes,
+            bytes: free_bytes / 2,
+            leaf_bytes: free_bytes - free_bytes / 2,
             new_nodes,
         };
         let levels = pages.inner_levels_below(links);
@@ -190,7 +213,7 @@ impl<E: Entry> Tree<E> {
             trees.kept.push(KeptTree {
                 name: location.name_of(0),
                 children: Box::new(children),
-                bytes: free_bytes - allowance.bytes,
+                bytes: free_bytes - allowance.bytes - allowance.leaf_bytes,
                 last_execution: trees.executions,
                 executions_left,
             });
@@ -246,6 +269,34 @@ impl Pages {
 }
 
 impl<E: Entry> Link<E> {
+    /// The page that it leads to, if that is a leaf which has been searched through this link.
+    pub(super) fn known_leaf(&self) -> Option<&Page> {
+        let leaf = self.leaf.get().filter(|leaf| leaf.hash == self.hash)?;
+        Some(&leaf.page)
+    }
+
+    pub(super) fn remember_if_leaf(&self, page: &Arc<Page>) {
+        if page.bytes.first() == Some(&LEAF) && page.bytes.len() <= LEAF_BYTES_MAX {
+            self.leaf.get_or_init(|| KnownLeaf {
+                hash: page.hash,
+                memory_bytes: page.memory_bytes(),
+                page: page.clone(),
+            });
+        }
+    }
+
+    /// Forgets its leaf if that is outdated or does not fit.
+    fn keep_leaf(&mut self, allowance: &mut Allowance) {
+        let Some(leaf) = self.leaf.get() else {
+            return;
+        };
+        if leaf.hash == self.hash && leaf.memory_bytes <= allowance.leaf_bytes {
+            allowance.leaf_bytes -= leaf.memory_bytes;
+        } else {
+            self.leaf.take();
+        }
+    }
+
     /// Leaves the link with those nodes of the next `levels` levels that can be kept.
     fn prepare_to_keep(&mut self, pages: &Pages, levels: usize, allowance: &mut Allowance) {
         if !self.owns_bytes {
@@ -255,6 +306,7 @@ impl<E: Entry> Link<E> {
             self.owns_bytes = true;
         }
         self.buffer.forget_added_changes();
+        self.keep_leaf(allowance);
         if levels > 0 && self.node.get().is_none() && allowance.has_room_for_new_node() {
             allowance.new_nodes -= 1;
             if let Some(node) = pages.cached_inner_node(self) {

@@ -18,7 +18,7 @@ use super::{Entry, INNER, INNER_BUFFERED, LEAF};
 use crate::part::{read_number, read_part};
 
 /// The bytes that are prefetched of each array in an index, which is all of a usual one.
-const PREFETCHED_BYTES_MAX: usize = 1_024;
+pub(super) const PREFETCHED_BYTES_MAX: usize = 1_024;
 
 pub(super) struct Index {
     /// A discarded execution may have used the page's name in a tree of another type.

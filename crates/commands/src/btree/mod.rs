@@ -55,6 +55,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use buffer::{Buffer, Change, Kind, NewEntry};
 use cache::Page;
 pub use decoded::DecodedTrees;
+use decoded::KnownLeaf;
 pub(crate) use difference::{Changed, SharedRun};
 use entries::Entries;
 pub(crate) use group::{GROUP_KEYS_MAX, GROUP_KEYS_MIN, Spots};
@@ -197,6 +198,8 @@ struct Link<E> {
     owns_bytes: bool,
     /// A savepoint shares it until it changes.
     node: OnceCell<Rc<Node<E>>>,
+    /// The child's page, once a search has found that it is a leaf.
+    leaf: OnceCell<KnownLeaf>,
 }
 
 impl<E> Default for Node<E> {
@@ -247,6 +250,7 @@ impl<E: Entry> Node<E> {
                 is_changed: false,
                 owns_bytes: false,
                 node: OnceCell::new(),
+                leaf: OnceCell::new(),
             });
         }
         Some(Node::Inner(links))
@@ -431,6 +435,7 @@ impl<E: Entry> Link<E> {
             is_changed: true,
             owns_bytes: false,
             node: OnceCell::from(Rc::new(node)),
+            leaf: OnceCell::new(),
         }
     }
 

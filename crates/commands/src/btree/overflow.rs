@@ -150,6 +150,7 @@ impl Pages {
             bytes: link.bytes.saturating_sub(before.bytes() + after.bytes()),
             buffer: Default::default(),
             node: Default::default(),
+            leaf: Default::default(),
             ..*link
         };
         let before = last.map(|_| Link::of(link.from.clone(), Node::Leaf(before)));

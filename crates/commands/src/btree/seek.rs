@@ -7,10 +7,13 @@
 //! **Invariant**: the result is the same as with decoded pages.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use mds_types::prefetch::prefetch;
 
 use super::buffer::{Kind, Step};
+use super::cache::Page;
 use super::index::{Content, Leaf};
 use super::{Entry, Link, Node, Pages, overflow};
 
@@ -20,6 +23,9 @@ const SKIMMED_BYTES_MAX: usize = 16 * 1024;
 /// So is a child that has got more changes since it was read. Each of them searches first, and
 /// would scan all the earlier ones.
 const SKIMMED_CHANGES_MAX: usize = 128;
+
+/// All links of a usual inner node.
+const PREFETCHED_LINKS_MAX: usize = 32;
 
 /// Only a damaged tree is deeper.
 pub(super) const DEPTH_MAX: usize = 64;
@@ -136,7 +142,15 @@ impl<E: Entry> Node<E> {
             let Some(others) = links.get(1..) else {
                 return (Spot::FIRST.behind(before), None);
             };
+            // The binary search would otherwise wait for memory twice in each step.
+            for link in others.iter().take(PREFETCHED_LINKS_MAX) {
+                prefetch(&link.from[..]);
+            }
             let at = others.partition_point(|link| is_at_most(&link.from, sort_key));
+            if let Some(page) = links[at].known_leaf() {
+                prefetch(page);
+            }
+            links[at].buffer.prefetch();
             before = before.saturating_add(links[..at].iter().map(|link| link.entries).sum());
             if links[at].is_skimmed() {
                 return (Spot::FIRST.behind(before), Some(&links[at]));
@@ -165,13 +179,27 @@ impl<E: Entry> Link<E> {
 
     /// Searches its page, unless the result there is `known`, and then its buffer.
     pub(super) fn seek(&self, pages: &Pages, sort_key: &[u8], known: Option<Spot<E>>) -> Spot<E> {
-        let search = || in_page(pages, (self.page?, self.hash), sort_key, DEPTH_MAX);
-        let Some(mut spot) = known.or_else(search) else {
+        let Some(mut spot) = known.or_else(|| self.seek_in_page(pages, sort_key)) else {
             return Spot::FIRST;
         };
         let from = |start| self.buffer.bytes_from(start);
         spot.follow(self.buffer.steps::<E>(), from, sort_key);
         spot
+    }
+
+    /// None if a page is missing or damaged.
+    fn seek_in_page(&self, pages: &Pages, sort_key: &[u8]) -> Option<Spot<E>> {
+        if let Some(page) = self.known_leaf() {
+            return in_indexed_page(pages, page, sort_key, DEPTH_MAX);
+        }
+        let remember = |page: &Arc<Page>| self.remember_if_leaf(page);
+        in_page(
+            pages,
+            (self.page?, self.hash),
+            sort_key,
+            DEPTH_MAX,
+            remember,
+        )
     }
 }
 
@@ -181,12 +209,23 @@ fn in_page<E: Entry>(
     (number, hash): (u64, u64),
     sort_key: &[u8],
     depth: usize,
+    on_read: impl FnOnce(&Arc<Page>),
 ) -> Option<Spot<E>> {
     if overflow::is_head(number) {
         return pages.seek_in_overflow((number, hash), sort_key);
     }
     let name = pages.location.as_ref()?.name_of(number);
     let page = pages.reader.read_indexed::<E>(name, hash)?;
+    on_read(&page);
+    in_indexed_page(pages, &page, sort_key, depth)
+}
+
+fn in_indexed_page<E: Entry>(
+    pages: &Pages,
+    page: &Page,
+    sort_key: &[u8],
+    depth: usize,
+) -> Option<Spot<E>> {
     let index = page.index.as_ref()?;
     index.prefetch();
     match &index.content {
@@ -198,6 +237,7 @@ fn in_page<E: Entry>(
                 (child.page, child.hash),
                 sort_key,
                 depth.checked_sub(1)?,
+                |_| {},
             )?;
             spot.follow(steps, |start| &page.bytes[start..], sort_key);
             Some(spot.behind(child.before))
