@@ -677,7 +677,9 @@ impl WorkingSet {
     pub fn run_spec(&mut self, spec: &'static Spec, words: &[Bytes]) -> Result<Reply, Refusal> {
         let row = words.get(1).map_or(spec, |argument| spec.resolve(argument));
         if self.source.is_some() && row.takes(words.len()) {
-            row.keys.of(words).for_each(|at| self.load(&words[at]));
+            for at in row.keys.of(words) {
+                self.load(&words[at]);
+            }
         }
         let existed = self.existing_keys(row, words);
         let outcome = self.call(spec, words);

@@ -8,6 +8,7 @@
 //! 3. Its writes and replies are valid only if no key is [missing](Effects::missing) and no page is
 //!    [torn](Effects::is_torn). Otherwise the caller reads more, and starts again.
 
+use std::borrow::Cow;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -71,7 +72,8 @@ impl Environment {
 #[derive(Debug)]
 pub struct Execution<'a> {
     db: WorkingSet,
-    keys: &'a [Bytes],
+    /// The stored names of the first keys of the working set. The writes share their memory.
+    keys: Cow<'a, [Bytes]>,
     database: Option<u8>,
     has_run_long: bool,
 }
@@ -123,7 +125,7 @@ impl<'a> Execution<'a> {
         db.purge_for_events();
         Execution {
             db,
-            keys,
+            keys: Cow::Borrowed(keys),
             database,
             has_run_long: false,
         }
@@ -145,15 +147,26 @@ impl<'a> Execution<'a> {
         }
         Execution {
             db,
-            keys: &[],
+            keys: Cow::Borrowed(&[]),
             database: Some(database),
             has_run_long: false,
         }
     }
 
+    /// Makes room for so many keys that will be loaded.
+    pub fn reserve(&mut self, keys: usize) {
+        self.db.reserve(keys);
+        self.keys.to_mut().reserve(keys);
+    }
+
     /// Takes the keys that the next program names from the source.
     pub fn load(&mut self, keys: &[Bytes]) {
-        keys.iter().for_each(|key| self.db.load(&client_key(key)));
+        for key in keys {
+            let position = self.db.load(&client_key(key));
+            if position == self.keys.len() {
+                self.keys.to_mut().push(key.clone());
+            }
+        }
         self.db.purge_for_events();
     }
 

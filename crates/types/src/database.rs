@@ -47,6 +47,19 @@ pub fn key_in(database: u8, key: &[u8]) -> Bytes {
     stored.into()
 }
 
+/// Replaces each of a client's keys by its stored key. These share one allocation.
+pub fn move_keys_into(database: u8, keys: &mut [Bytes]) {
+    let length = keys.iter().map(|key| PREFIX_BYTES + key.len()).sum();
+    let mut joined = Vec::with_capacity(length);
+    for key in keys.iter() {
+        put_key_in(database, key, &mut joined);
+    }
+    let mut rest = Bytes::from(joined);
+    for key in keys {
+        *key = rest.split_to(PREFIX_BYTES + key.len());
+    }
+}
+
 /// Appends the stored key for a client's key.
 #[inline]
 pub fn put_key_in(database: u8, key: &[u8], out: &mut Vec<u8>) {

@@ -42,9 +42,15 @@ impl Value {
 }
 
 impl WorkingSet {
-    /// Takes a key from the source, unless it was placed or used before.
-    pub fn load(&mut self, key: &Bytes) {
-        self.index_without_content(key);
+    /// Takes a key from the source, unless it was placed or used before. Returns its position
+    /// among the [results](WorkingSet::into_results).
+    pub fn load(&mut self, key: &Bytes) -> usize {
+        self.index_without_content(key)
+    }
+
+    /// Makes room for so many more keys.
+    pub fn reserve(&mut self, keys: usize) {
+        self.cells.reserve(keys);
     }
 
     /// The value of a key, for its type, its size and its expiry. It may be [`Data::Unloaded`].

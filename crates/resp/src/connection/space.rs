@@ -8,7 +8,9 @@ use bytes::Bytes;
 use mds_node::api::{Op, Outcome, StatusPoll};
 use mds_node::listing::CursorName;
 use mds_types::Record;
-use mds_types::database::{LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, prefix};
+use mds_types::database::{
+    LIBRARIES, PREFIX_BYTES, client_key, database_of, key_in, move_keys_into, prefix,
+};
 use mds_types::slot::partition_of;
 
 /// In front of the keys of all databases.
@@ -66,10 +68,10 @@ impl Space {
                 expires_at_ms,
             },
             // The program keeps the keys as the client named them.
-            Op::Update { keys, program } => Op::Update {
-                keys: keys.into_iter().map(|key| inner(&key)).collect(),
-                program,
-            },
+            Op::Update { mut keys, program } => {
+                move_keys_into(number, &mut keys);
+                Op::Update { keys, program }
+            }
             Op::Await {
                 keys,
                 seen,

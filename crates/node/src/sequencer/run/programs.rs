@@ -194,7 +194,17 @@ impl Run {
             Execution::with_source(environment, self.database, source.clone(), pages);
         let (mut replies, mut obstacle, mut bytes) = (Replies::new(), None, self.bytes);
         replies.reserve(self.entries.len().min(GROUP_KEYS_MAX));
-        source.keys_found.set(0);
+        source.begin_execution();
+        let first = self
+            .entries
+            .front()
+            .and_then(|entry| entry.work.as_ref().ok());
+        let keys_of_first = first.map_or(0, |command| command.keys.len());
+        if keys_of_first > 1 {
+            // The following commands are probably alike.
+            let expected = keys_of_first * self.entries.len();
+            execution.reserve(expected.min(GROUP_KEYS_MAX + keys_of_first));
+        }
         if let Some(Ok(command)) = self.entries.front().map(|entry| &entry.work)
             && let Action::Write { content, .. } = &command.action
         {
@@ -369,17 +379,11 @@ impl Run {
         if effects.writes.is_empty() && !effects.messages.is_empty() {
             self.is_batch_due |= replies.iter().any(|(_, has_changed)| *has_changed);
         }
-        let counted: Vec<_> = effects
-            .writes
-            .iter()
-            .map(|(key, _)| {
-                if effects.is_flush {
-                    Some(false)
-                } else {
-                    source.counts(key)
-                }
-            })
-            .collect();
+        let counted = if effects.is_flush {
+            vec![Some(false); effects.writes.len()]
+        } else {
+            source.counts_of_written(effects.writes.iter().map(|(key, _)| key))
+        };
         if counted.contains(&None) {
             let keys = effects.writes.into_iter().zip(counted);
             let unknown = keys.filter_map(|((key, _), counts)| counts.is_none().then_some(key));

@@ -34,6 +34,9 @@ const MISSING_TOMBSTONES_MAX: usize = 4_096;
 const PREFETCHED_COMMANDS: usize = 32;
 const PREFETCHED_KEYS_MAX: usize = 1_024;
 
+/// An execution remembers for so many keys whether they are counted.
+const REMEMBERED_KEYS_MAX: usize = 1_024;
+
 /// What a run knows of its database besides the store.
 #[derive(Debug, Default)]
 pub(in crate::sequencer) struct Known {
@@ -100,6 +103,8 @@ pub(super) struct Source {
     bytes_read: Cell<usize>,
     /// The keys, without pages, that the current execution has asked for.
     pub keys_found: Cell<usize>,
+    /// The first of them, by their clients' names, and whether each is in the count.
+    counted_keys: RefCell<Vec<(Bytes, bool)>>,
     /// The prefixes that a load has closed, and whether the execution has asked for such a key.
     closed: Option<Vec<Vec<u8>>>,
     pub has_found_closed: Cell<bool>,
@@ -134,6 +139,7 @@ impl Source {
             read_ahead: read_ahead.map(RefCell::new),
             bytes_read: Cell::new(0),
             keys_found: Cell::new(0),
+            counted_keys: RefCell::default(),
             closed,
             has_found_closed: Cell::new(false),
             listing,
@@ -206,6 +212,27 @@ impl Source {
             Some(Some(version)) if version.hlc > known.legacy_stamp => version.hlc >= known.flushed,
             _ => self.read(key)?.as_ref().is_some_and(counts),
         })
+    }
+
+    /// [`Source::counts`] for the keys that an execution has written. It has found them in the same
+    /// order, so most need no second lookup.
+    pub(super) fn counts_of_written<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) -> Vec<Option<bool>> {
+        let counted_keys = self.counted_keys.borrow();
+        let mut found = counted_keys.iter();
+        let counts = |key: &Bytes| {
+            let name = key.get(PREFIX_BYTES..).filter(|name| !is_page(name));
+            match name.and_then(|name| found.find(|(other, _)| other == name)) {
+                Some((_, is_counted)) => {
+                    debug_assert_ne!(self.counts(key), Some(!is_counted));
+                    Some(*is_counted)
+                }
+                None => self.counts(key),
+            }
+        };
+        keys.map(counts).collect()
     }
 
     /// Whether the totals of the store contradict the number of keys, or cannot check it. Totals
@@ -297,6 +324,20 @@ impl Source {
         let result = work();
         read_ahead.borrow_mut().is_in_program = false;
         result
+    }
+
+    pub(super) fn begin_execution(&self) {
+        self.keys_found.set(0);
+        self.counted_keys.borrow_mut().clear();
+    }
+
+    fn remember_if_counted(&self, key: &Bytes, record: Option<&Record>) {
+        let known = self.known.borrow();
+        let mut counted_keys = self.counted_keys.borrow_mut();
+        if known.count.is_kept() && !is_page(key) && counted_keys.len() < REMEMBERED_KEYS_MAX {
+            let is_counted = record.is_some_and(|record| known.is_counted(record));
+            counted_keys.push((key.clone(), is_counted));
+        }
     }
 
     /// Forgets an execution, before which it had read so many bytes.
@@ -443,7 +484,8 @@ impl mds_commands::Source for Source {
         self.has_found_closed
             .update(|it| it || self.is_closed(stored));
         let guess = || self.guess(Bytes::copy_from_slice(stored));
-        let record = self.get(stored).or_else(guess)?;
+        let remember = |record: &Option<Record>| self.remember_if_counted(key, record.as_ref());
+        let record = self.get(stored).inspect(remember).or_else(guess)?;
         Some(record.map(|record| Found {
             body: record.body,
             expires_at_ms: record.expires_at_ms,
