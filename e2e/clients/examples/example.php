@@ -48,7 +48,8 @@ assert($cluster->get("greeting") === "hello");
 $password = getenv("REDIS_PASSWORD") ?: null;
 $sentinel = phpversion("redis") >= "6"
     ? new RedisSentinel(["host" => "127.0.0.1", "port" => 6101, "auth" => $password])
-    : new RedisSentinel("127.0.0.1", 6101, 0.5, null, 0, 0.5, $password);
+    // phpredis 5 would send null as an empty password.
+    : new RedisSentinel("127.0.0.1", 6101, 0.5, null, 0, 0.5, ...($password ? [$password] : []));
 [$host, $port] = $sentinel->getMasterAddrByName("mymaster");
 $single = new Redis();
 $single->connect($host, (int) $port, 0.5, null, 0, 3.0);
