@@ -59,11 +59,11 @@ from_conda() {
     PATH=$programs/$1/bin:$PATH
 }
 
-# These two print the path of their server.
+# `valkey` and `redis VERSION` print the path of their server.
 valkey() { (from_conda valkey-server valkey-server && command -v valkey-server); }
-redis_8() {
-    local prefix=$programs/redis-8
-    [ -x "$prefix/bin/redis-server" ] || micromamba create --quiet -y -p "$prefix" -c conda-forge 'redis-server=8.8' >&2 || return
+redis() {
+    local prefix=$programs/redis-$1
+    [ -x "$prefix/bin/redis-server" ] || micromamba create --quiet -y -p "$prefix" -c conda-forge "redis-server=$1" >&2 || return
     echo "$prefix/bin/redis-server"
 }
 

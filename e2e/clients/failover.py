@@ -6,7 +6,7 @@
 A lab runs with BINARY, each client in a process of its own: one request after the other, each a SET and a GET
 of a random key. For each event it says how many requests failed, how long none succeeded, and whether the
 client has found the new node. Needs redis-py, Node.js, Go, and Java with Maven; it leaves out what is not
-there, and says so.
+there, and says so, unless --only names it.
 """
 
 from __future__ import annotations
@@ -106,6 +106,8 @@ def main() -> int:
             if options.only and name not in options.only.split(","):
                 continue
             if shutil.which(prepare[0]) is None or subprocess.run(prepare, cwd=HERE / folder, check=False).returncode:
+                if options.only:
+                    sys.exit(f"{name} cannot be prepared")
                 print(f"{name}: left out, it cannot be prepared here")
                 continue
             clients.append(Client(name, command, HERE / folder, options.read))

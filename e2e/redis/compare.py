@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Sends the same random commands to a node and to a Redis 7.4 or 8, and compares the answers byte by byte.
+"""Sends the same random commands to a node and to a Redis 7.4, and compares the answers byte by byte.
 
     redis-server --port 29379 --bind 127.0.0.1 --save '' --hz 500
     mydatastore lab
     python3 e2e/redis/compare.py [--commands 100000] [--seed 1]
 
 They go in RESP 2 and 3, in pipelines, alone, in transactions and from scripts. It EMPTIES database 12 of both.
+Redis 8 works too, but differs from 7.4 in the digits of coordinates and in sorting empty strings.
 """
 
 from __future__ import annotations
@@ -40,6 +41,8 @@ ASIDES = [
 LAYOUT = re.compile(rb"(radix-tree-\w+\r\n:)\d+")
 #: What Valkey leaves out of errors.
 WORDING = re.compile(rb" Please use EVAL\.|(?<=script:) [0-9a-f]{40},")
+#: Streams follow Redis 8, whose error for an unbalanced XREAD also names `+`.
+LAST_ENTRY = b", '+',"
 #: Fields of XINFO STREAM that a node leaves out while they have these values.
 UNUSED = {
     b"$%d\r\n%s\r\n:%d\r\n" % (len(name), name, 100 if name.startswith(b"idmp") else 0)
@@ -61,7 +64,8 @@ class Connection:
         for command in commands:
             lines += [f"*{len(command.words)}\r\n", *(f"${len(word)}\r\n{word}\r\n" for word in command.words)]
         self.socket.sendall("".join(lines).encode())
-        return [WORDING.sub(b"", LAYOUT.sub(rb"\1", self.reply(command.is_unordered))) for command in commands]
+        replies = [self.reply(command.is_unordered).replace(LAST_ENTRY, b"") for command in commands]
+        return [WORDING.sub(b"", LAYOUT.sub(rb"\1", reply)) for reply in replies]
 
     def reply(self, is_unordered: bool) -> bytes:
         line = self.input.readline()
@@ -109,8 +113,10 @@ def step(known: list[str], lot: random.Random) -> list[Command]:
     return [command, *(draw(template, lot) for _ in range(3 if way == 2 else 0))]
 
 
-def is_known(step: list[Command], here: list[bytes]) -> bool:
-    """Whether it is the difference that the manual names: arguments are checked before the key is read."""
+def is_known(step: list[Command], here: list[bytes], there: list[bytes]) -> bool:
+    """Whether the manual names the difference: `BITCOUNT key start`, or arguments checked before the key is read."""
+    if b"-ERR syntax error" in b"".join(there) and any(command.words[-3:-2] == ["BITCOUNT"] for command in step):
+        return True
     words = {word for command in step for word in command.words}
     is_refused = re.search(rb"-ERR (syntax error|value is not a)", b"".join(here))
     return bool(is_refused and words & {"BITCOUNT", "BITPOS", "INCRBYFLOAT", "LCS"})
@@ -137,7 +143,7 @@ def main() -> int:
             for one in steps:
                 compared += len(one)
                 here, there = ([next(side) for _ in one] for side in (ours, theirs))
-                if here != there and is_known(one, here):
+                if here != there and is_known(one, here, there):
                     excused += 1
                 elif here != there:
                     print(f"RESP {protocol} {[command.words for command in one]}\n  here  {here}\n  Redis {there}")

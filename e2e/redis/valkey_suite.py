@@ -167,6 +167,8 @@ def main() -> None:
             passed_in_all += passed
             run_in_all += run
     print(f"{'all':22}{passed_in_all:5} of {run_in_all:4}")
+    if not passed_in_all:
+        sys.exit("no test has passed")
 
 
 if __name__ == "__main__":
