@@ -9,7 +9,7 @@
 //! | Part | Modules |
 //! |---|---|
 //! | The files of one instant, and the commit of the next | [`version`], [`tree`], [`output`] |
-//! | Reads | [`lookup`], [`snapshot`], [`visibility`] |
+//! | Reads | [`lookup`], [`probes`], [`snapshot`], [`visibility`] |
 //! | Merges, garbage collection and the conversion | [`compaction`], [`sample`] |
 //! | Formats | [`version_file`], [`blob`], [`database`], [`limits`] |
 //! | Checks of files | [`checksums`], [`scrub`], [`confirmed`], [`versions`], [`archives`] |
@@ -37,6 +37,7 @@ mod health;
 mod limits;
 mod lookup;
 mod output;
+mod probes;
 mod sample;
 mod scrub;
 mod side_files;
@@ -65,6 +66,7 @@ use self::compaction::{Compactor, Control};
 use self::health::Health;
 use self::lookup::Wait;
 use self::output::Output;
+use self::probes::Probes;
 use self::snapshot::{FjallSnapshot, live_entries};
 pub use self::tables::TableContent;
 use self::tree::Tree;
@@ -91,6 +93,7 @@ pub struct FjallEngine {
     open: Arc<RwLock<Option<Open>>>,
     health: Arc<Health>,
     control: Arc<Control>,
+    probes: Probes,
 }
 
 struct Open {
@@ -132,7 +135,14 @@ impl FjallEngine {
             open: Arc::new(RwLock::new(Some(open))),
             health,
             control: Arc::default(),
+            probes: Probes::default(),
         })
+    }
+
+    fn get_waiting(&self, key: &[u8], bytes_max: usize) -> Result<Option<Bytes>, EngineError> {
+        let value = self.call(|open| open.tree.view().get(key, Wait::Yes, bytes_max));
+        self.probes.note_read(key);
+        value
     }
 
     /// Only one may work at a time.
@@ -209,19 +219,26 @@ impl Engine for FjallEngine {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.call(|open| open.tree.view().get(key, Wait::Yes, usize::MAX))
+        self.get_waiting(key, usize::MAX)
     }
 
     fn try_get(&self, key: &[u8], limits: ReadLimits) -> Option<Option<Bytes>> {
         if limits.may_wait {
-            let get = |open: &Open| open.tree.view().get(key, Wait::Yes, limits.bytes_max);
-            return self.call(get).ok();
+            return self.get_waiting(key, limits.bytes_max).ok();
         }
         self.health.check_usable().ok()?;
         let open = self.open.try_read()?;
-        open.as_ref()?
-            .tree
-            .try_view(|view| unwound(|| view.get(key, Wait::No, limits.bytes_max)).ok())
+        let wait = if self.probes.are_allowed() {
+            Wait::No
+        } else {
+            Wait::NoRead
+        };
+        let tree = &open.as_ref()?.tree;
+        let value = tree.try_view(|view| unwound(|| view.get(key, wait, limits.bytes_max)).ok());
+        if value.is_none() && wait == Wait::No {
+            self.probes.note_failed(key);
+        }
+        value
     }
 
     fn visit(&self, from: &[u8], to: &[u8], visitor: Visitor<'_>) -> Result<bool, EngineError> {

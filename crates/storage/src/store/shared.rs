@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use mds_disk::Disk;
 use mds_types::slot::partition_of;
-use mds_types::{DecodeError, Epoch, PartitionId, Record};
+use mds_types::{Collection, DecodeError, Epoch, PartitionId, Record};
 use parking_lot::{Mutex, RwLock};
 
 use super::chores::Chores;
@@ -305,7 +305,8 @@ impl Shared {
             .map(Some)
     }
 
-    /// As [`Shared::decode_engine`], and the cache keeps the plain record.
+    /// As [`Shared::decode_engine`], and the cache keeps the plain record. It keeps no page: a scan
+    /// of one long collection would evict all keys, and hot pages have a cache of their own.
     pub(super) fn decode_and_cache(
         &self,
         ticket: Ticket,
@@ -315,7 +316,9 @@ impl Shared {
     ) -> Result<Record, StoreError> {
         let plain = stored::expand(value);
         let record = self.check_decoded(key, plain.clone().and_then(Record::decode))?;
-        if let Ok(plain) = plain {
+        if let Ok(plain) = plain
+            && record.collection() != Some(Collection::Page)
+        {
             self.cache.fill(ticket, partition, key, &plain);
         }
         Ok(record)

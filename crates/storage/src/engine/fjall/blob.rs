@@ -159,7 +159,7 @@ impl BlobFile {
         if let Some(file) = self.descriptors.access_for_blob_file(&key) {
             return Ok(file);
         }
-        if wait == Wait::No {
+        if wait != Wait::Yes {
             return Err(std::io::ErrorKind::WouldBlock.into());
         }
         let file = Arc::new(File::open(&self.path)?);

@@ -55,3 +55,26 @@ fn large_and_unreadable_records_are_left_to_single_reads() {
         ]
     );
 }
+
+#[test]
+fn a_key_that_is_read_enters_the_record_cache_and_a_page_does_not() {
+    let bench = Bench::new();
+    let mut store = bench.open();
+    let page = Record {
+        body: Body::Collection(mds_types::Collection::Page, "page".into()),
+        ..record("page", 100, "")
+    };
+    store.merge(&[page, record("key", 100, "value")]).unwrap();
+    store.freeze().unwrap();
+    store.flusher().work().unwrap();
+    drop(store);
+    let store = bench.open();
+    let reader = store.reader();
+    for (key, engine_gets) in [("key", 1), ("page", 2)] {
+        let before = reader.stats().engine_gets;
+        for _ in 0..2 {
+            assert!(reader.get(key.as_bytes()).unwrap().is_some());
+        }
+        assert_eq!(reader.stats().engine_gets - before, engine_gets, "{key}");
+    }
+}

@@ -16,7 +16,10 @@ use super::index::Place;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::engine::fjall) enum Wait {
     Yes,
+    /// It is a [probe](crate::engine::fjall::probes) of the page cache.
     No,
+    /// It fails at once. Filters and indexes in memory can still show that a key is absent.
+    NoRead,
 }
 
 pub(super) fn block(file: &File, place: Place, kind: BlockType, wait: Wait) -> Option<Block> {
@@ -82,6 +85,7 @@ impl Read for OneRead<'_> {
         let count = match self.wait {
             Wait::Yes => rustix::io::preadv(self.file, parts, self.offset)?,
             Wait::No => read_cached(self.file, parts, self.offset)?,
+            Wait::NoRead => return Err(io::ErrorKind::WouldBlock.into()),
         };
         if count < wanted {
             if self.wait == Wait::No {
