@@ -717,6 +717,25 @@ fn what_was_trimmed_away_unread_is_no_lag() {
 }
 
 #[test]
+fn an_entry_that_is_claimed_by_force_counts_as_delivered() {
+    check(
+        r#"XADD x 1 a b -> "1-0"
+        XGROUP CREATE x g 0 -> OK
+        XCLAIM x g c 0 1 FORCE JUSTID -> ["1-0"]
+        XPENDING x g - + 9 -> [["1-0" "c" 0 1]]"#,
+    );
+}
+
+#[test]
+fn zadd_nx_does_not_compute_the_score_of_an_existing_member() {
+    check(
+        "ZADD z inf a -> 1
+        ZADD z NX INCR -inf a -> nil
+        ZADD z GT INCR -inf a -> ERR resulting score is not a number (NaN)",
+    );
+}
+
+#[test]
 fn what_redis_7_2_does_otherwise_than_earlier_ones() {
     check(
         r#"XGROUP CREATE x g 0 MKSTREAM -> OK

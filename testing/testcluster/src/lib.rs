@@ -127,7 +127,8 @@ pub fn long_values() -> String {
         "HPEXPIREAT h 4102444800000 FIELDS 2 field-7 field-299".to_owned(),
         format!("ZADD z{}", many(&|n| format!(" {n}.1 member-{n}"))),
         many(&|n| format!("XADD x {}-1 n {n};", n + 1)),
-        "XGROUP CREATE x g 0;XCLAIM x g c 0 1-1 200-1 TIME 5 FORCE;XDEL x 1-1".to_owned(),
+        "XGROUP CREATE x g 0;XCLAIM x g c 0 1-1 200-1 TIME 5 RETRYCOUNT 1 FORCE".to_owned(),
+        "XDEL x 1-1".to_owned(),
         "XADD x 18446744073709551615-18446744073709551615 last 1".to_owned(),
     ]
     .join(";")

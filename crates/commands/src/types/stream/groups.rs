@@ -509,7 +509,7 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
             id,
             consumer: None,
             delivered_ms: now_ms,
-            deliveries: 0,
+            deliveries: 1,
         });
         group.pending.put(claim.take(pending));
         is_changed = true;

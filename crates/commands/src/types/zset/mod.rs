@@ -438,11 +438,11 @@ pub(crate) fn zadd(call: &mut Call<'_>) -> Outcome {
             (true, Some(old)) => old + score,
             _ => score,
         };
-        if new.is_nan() {
-            return Err("ERR resulting score is not a number (NaN)".into());
-        }
         if !conditions.allow(old, new) {
             continue;
+        }
+        if new.is_nan() {
+            return Err("ERR resulting score is not a number (NaN)".into());
         }
         latest = Some(new);
         if old != Some(new) {
