@@ -104,6 +104,11 @@ pub trait Source: std::fmt::Debug {
         None
     }
 
+    /// Whether it will read the keys that were not at hand, and then have the commands run again.
+    fn has_deferred_keys(&self) -> bool {
+        false
+    }
+
     /// The next documents from this key on. `None` if keys cannot be listed now.
     fn documents_from(&self, _key: &[u8]) -> Option<KeyPage> {
         None
@@ -174,6 +179,8 @@ pub struct WorkingSet {
     source: Option<Rc<dyn Source>>,
     before_flush: Option<BeforeFlush>,
     missing: Vec<Bytes>,
+    /// The replies that [`WorkingSet::guess_missing_values`] has changed.
+    guessed_values: usize,
     /// The keys that existed when they were placed.
     keys_found: usize,
     /// The size of the values that the source has supplied, each counted once.
@@ -234,6 +241,7 @@ impl WorkingSet {
             source: None,
             before_flush: None,
             missing: Vec::new(),
+            guessed_values: 0,
             keys_found: 0,
             found_bytes: 0,
             edited: Vec::new(),

@@ -15,13 +15,16 @@ use mds_types::Body;
 
 use super::{Cell, Found, WorkingSet};
 use crate::value::{Data, Value};
-use crate::{FieldTimes, is_in_pages};
+use crate::{FieldTimes, Reply, is_in_pages};
 
 /// The values that a working set keeps without knowing that a command needs them.
 const KEPT_BYTES: usize = 4 * 1024 * 1024;
 
 /// A value of up to this size takes no more memory than its key's cell.
 const SHORT_BYTES: usize = 256;
+
+/// This ends a script's loop that runs until it gets nil.
+const GUESSED_VALUES_MAX: usize = 1_024;
 
 fn bytes_of(body: &Body) -> usize {
     match body {
@@ -51,6 +54,25 @@ impl WorkingSet {
     /// Makes room for so many more keys.
     pub fn reserve(&mut self, keys: usize) {
         self.cells.reserve(keys);
+    }
+
+    /// Replaces each nil in a reply to a script by `0`, if the script will run again because of
+    /// [deferred keys](super::Source::has_deferred_keys). Such a key probably exists. With nil,
+    /// most scripts would fail before they have named their other keys.
+    pub fn guess_missing_values(&mut self, reply: &mut Reply) {
+        let source = self.source.as_ref();
+        if !source.is_some_and(|source| source.has_deferred_keys()) {
+            return;
+        }
+        let values = match reply {
+            Reply::Array(values) => &mut values[..],
+            value => std::slice::from_mut(value),
+        };
+        let missing = values.iter_mut().filter(|value| **value == Reply::Nil);
+        for value in missing.take(GUESSED_VALUES_MAX - self.guessed_values) {
+            *value = Reply::text("0");
+            self.guessed_values += 1;
+        }
     }
 
     /// The value of a key, for its type, its size and its expiry. It may be [`Data::Unloaded`].
@@ -124,7 +146,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
     use super::*;
-    use crate::{PageCache, Refusal, Reply, Source, Stored};
+    use crate::{PageCache, Refusal, Source, Stored};
 
     const MIB: usize = 1024 * 1024;
 

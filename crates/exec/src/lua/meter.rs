@@ -53,6 +53,8 @@ pub fn limit_time(clock: fn() -> Duration) {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Allowance {
     steps: usize,
+    /// The steps that were taken away unused, because a script has missed a key.
+    withheld_steps: usize,
     time: Duration,
     /// When that is over. Most scripts end before anybody has asked the clock.
     ends_at: Option<Duration>,
@@ -74,6 +76,7 @@ impl Allowance {
     /// For a thread that serves others too. Locks, limiters and queues need a tenth of it.
     pub const BRIEF: Allowance = Allowance {
         steps: 30_000,
+        withheld_steps: 0,
         time: Duration::from_micros(700),
         ends_at: None,
         memory_bytes: 512 * 1024,
@@ -126,9 +129,9 @@ impl Allowance {
         }
     }
 
-    /// Whether this rest of an allowance lacks more steps than [`Allowance::MODEST`] has.
+    /// Whether more steps than [`Allowance::MODEST`] has were used before this rest of `whole`.
     pub(crate) fn has_used_much_of(self, whole: Allowance) -> bool {
-        whole.steps.saturating_sub(self.steps) > Allowance::MODEST.steps
+        whole.steps.saturating_sub(self.steps + self.withheld_steps) > Allowance::MODEST.steps
     }
 
     /// This allowance with at most this much memory, and as much again for garbage.
@@ -260,7 +263,11 @@ impl Meter {
 
     /// The script has missed a key, or a page.
     pub(crate) fn go_on_blind(&self) {
-        self.left.set(self.left.get().min(BLIND_STEPS_MAX));
+        let excess = self.left.get().saturating_sub(BLIND_STEPS_MAX);
+        self.left.set(self.left.get() - excess);
+        let mut allowance = self.allowance.get();
+        allowance.withheld_steps += excess;
+        self.allowance.set(allowance);
     }
 
     /// There is no memory left for the script.

@@ -240,7 +240,7 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
         .borrow()
         .as_ref()
         .and_then(|user| user.confine(spec, &command));
-    let outcome = match confined {
+    let mut outcome = match confined {
         Some(words) => db.run(&words),
         None if spec.is_runnable() => db.run_spec(spec, &command),
         None => inquire(host, spec, &command, &mut db).map_err(stopped)?,
@@ -259,6 +259,9 @@ pub(crate) fn call(lua: &Lua, host: &Host, words: MultiValue) -> mlua::Result<(V
     }
     if !db.missing().is_empty() || db.is_short_of_pages() {
         host.meter.go_on_blind();
+        if let Ok(reply) = &mut outcome {
+            db.guess_missing_values(reply);
+        }
     }
     match outcome {
         Ok(reply) => {

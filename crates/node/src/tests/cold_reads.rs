@@ -85,8 +85,43 @@ fn a_script_that_finds_its_keys_one_by_one_reads_each_once() {
         return key";
     assert_eq!(
         read_cold(strings(100), vec![script(text)]),
-        (vec!["100".to_owned()], 101)
+        (vec!["100".to_owned()], 100)
     );
+}
+
+#[test]
+fn a_script_that_computes_with_its_values_names_all_keys_in_one_wave() {
+    let text = "local sum = 0 for n = 0, 63 do sum = sum + redis.call('GET', 's' .. n) end \
+        return sum";
+    assert_eq!(
+        read_cold(strings(64), vec![script(text)]),
+        (vec!["2016".to_owned()], 2)
+    );
+}
+
+#[test]
+fn a_script_gets_a_wave_for_each_level_of_a_tree() {
+    let text = "local sum = 0 for n = 1, 100 do sum = sum + #redis.call('HGET', 'h', n) end \
+        return sum";
+    let (replies, waits) = read_cold(long_hash(2_000), vec![script(text)]);
+    assert_eq!(replies, ["100000"]);
+    assert!(waits <= 10, "{waits}");
+}
+
+#[test]
+fn a_script_that_loops_until_nil_sees_no_guessed_value() {
+    let text = "local count = 0 while redis.call('RPOP', 'l') do count = count + 1 end \
+        return count";
+    let list = ["RPUSH l a b c".to_owned()].into_iter();
+    assert_eq!(read_cold(list, vec![script(text)]).0, ["3"]);
+}
+
+#[test]
+fn the_descent_to_a_range_leaves_waves_for_its_members() {
+    let members = (0..4_000).map(|number| format!("ZADD z {number} {number:0>200}"));
+    let (replies, waits) = read_cold(members, vec![command("ZREMRANGEBYRANK z 1000 1299")]);
+    assert_eq!(replies, ["300"]);
+    assert!(waits <= 25, "{waits}");
 }
 
 #[test]

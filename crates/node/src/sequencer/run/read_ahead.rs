@@ -130,7 +130,7 @@ impl ReadAhead {
                 found += self.read(group);
             }
         }
-        let has_paid = found > 1 + records_used / RECORDS_PER_READ;
+        let has_paid = found > records_used / RECORDS_PER_READ;
         self.wasted_waves += u32::from(!has_paid);
         self.waves += 1;
         if is_last || self.wasted_waves >= WASTED_WAVES_MAX || self.bytes >= self.bytes_max {

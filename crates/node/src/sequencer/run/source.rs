@@ -451,6 +451,10 @@ impl mds_commands::Source for Source {
         self.decoded_trees.clone()
     }
 
+    fn has_deferred_keys(&self) -> bool {
+        self.read_ahead().is_some_and(|reads| reads.deferred() > 0)
+    }
+
     fn documents_from(&self, key: &[u8]) -> Option<KeyPage> {
         let first = key_in(self.database, key);
         if self.store.is_none() {
