@@ -61,7 +61,7 @@ pub struct ChangeReader<'a> {
     /// For each partition of the cut, the mark since which it is read.
     marks: Vec<Option<Mark>>,
     /// The first pages of the next partitions, with their indexes.
-    ahead: VecDeque<(usize, Option<ChangePage>)>,
+    ahead: VecDeque<(usize, ChangePage)>,
     /// The partitions in the next request.
     width: usize,
     open_bytes: usize,
@@ -202,7 +202,7 @@ impl<'a> ChangeReader<'a> {
     /// `None` if the cut is lost, and `Some(None)` if the changes are unknown.
     fn page(&mut self, index: usize, after: Option<&Bytes>) -> Result<Option<Option<ChangePage>>> {
         if let Some((_, page)) = self.ahead.pop_front_if(|(ahead, _)| *ahead == index) {
-            return Ok(Some(page));
+            return Ok(Some(Some(page)));
         }
         self.receive(index, self.request(index, after))
     }
@@ -269,11 +269,117 @@ impl<'a> ChangeReader<'a> {
     ) -> Result<Option<Option<ChangePage>>> {
         let pages = request()?;
         self.width = (4 * pages.len()).clamp(1, PARTITIONS_MAX);
-        self.ahead = (index..).zip(pages).collect();
-        Ok(self.ahead.pop_front().map(|(_, page)| page))
+        let mut pages = (index..).zip(pages);
+        let first = pages.next();
+        self.ahead.clear();
+        for (later, page) in pages {
+            match page {
+                // Otherwise each such partition would ask for all the later ones again.
+                None => self.marks[later] = None,
+                Some(page) if later == index + 1 + self.ahead.len() => {
+                    self.ahead.push_back((later, page));
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(first.map(|(_, page)| page))
     }
 }
 
 fn out_of_order() -> Error {
     Error::Unavailable("the node has sent the records of a cut out of order".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use mds_types::changes::Frontier;
+
+    use super::*;
+    use crate::Page;
+    use crate::cut::{CutPartition, Source, Tracking, Wanted};
+
+    /// Empty partitions, of which only every third knows its changes.
+    #[derive(Default)]
+    struct Forgetful {
+        queries: Cell<usize>,
+    }
+
+    impl Cuts for Forgetful {
+        fn source(&self) -> Result<Source> {
+            unreachable!("the test has its cut")
+        }
+
+        fn take(&self, _: &Wanted) -> Result<Cut> {
+            unreachable!("the test has its cut")
+        }
+
+        fn page(&self, _: &str, _: Option<Bytes>) -> Result<Option<Page>> {
+            unreachable!("its cuts track changes")
+        }
+
+        fn changes(&self, queries: &[Query]) -> Result<Vec<Option<ChangePage>>> {
+            self.queries.update(|count| count + queries.len());
+            let page = |query: &Query| {
+                let is_known = query.token.parse::<u16>().unwrap().is_multiple_of(3);
+                (is_known || query.since.is_none()).then(ChangePage::default)
+            };
+            Ok(queries.iter().map(page).collect())
+        }
+
+        fn release(&self, _: &str) {}
+    }
+
+    #[derive(Default)]
+    struct FullReads(usize);
+
+    impl Visitor for FullReads {
+        fn begin_full_read(&mut self, _: &[u8]) -> Result<()> {
+            self.0 += 1;
+            Ok(())
+        }
+
+        fn record(&mut self, _: &Record, _: bool) -> Result<bool> {
+            Ok(true)
+        }
+
+        fn end_page(&mut self) -> Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn partitions_with_unknown_changes_are_asked_for_only_once_more() {
+        let partition = |partition: u16| CutPartition {
+            partition,
+            token: partition.to_string(),
+            has_quorum: true,
+            tracking: Some(Tracking::default()),
+        };
+        let cut = Cut {
+            id: String::new(),
+            at_ms: 0,
+            partitions: (0..240).map(partition).collect(),
+            missing: Vec::new(),
+            loading_databases: Vec::new(),
+            loading_cluster_keys: false,
+            loading_prefixes: Vec::new(),
+            flush_records: Default::default(),
+        };
+        let mark = Mark {
+            tracking: Tracking::default(),
+            frontier: Frontier::default(),
+            open: Vec::new(),
+            last_key: None,
+        };
+        let cuts = Forgetful::default();
+        let mut reader = ChangeReader::new(&cuts, &cut, |_| Some(&mark));
+        let mut full_reads = FullReads::default();
+        for index in 0..240 {
+            reader.partition(index, &mut full_reads).unwrap();
+        }
+        assert_eq!(full_reads.0, 160);
+        assert!(cuts.queries.get() <= 2 * 240, "{}", cuts.queries.get());
+    }
 }
