@@ -136,6 +136,7 @@ pub struct App {
     /// The location of the setting `backup`.
     own_backup: std::sync::OnceLock<own_backup::OwnBackup>,
     replica_link: rdb::status::LinkStatus,
+    served_loads: load::ServedLoads,
     /// When this front-end began, milliseconds since 1970.
     started_ms: u64,
 }
@@ -175,6 +176,7 @@ impl App {
             metrics: metrics::Metrics::new(Arc::clone(&database), &replica_link, &compaction),
             compaction,
             replica_link,
+            served_loads: load::ServedLoads::default(),
             names: names::Names::of(&settings),
             watch: watch::Watch::new(look_every),
             history: history::History::default(),

@@ -3,6 +3,8 @@
 //! The bodies are those of [`mds_transfer::wire`]. A batch may write any key, so only a user
 //! who can do that anyway may begin a load or send one.
 
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -39,6 +41,30 @@ const VIEW_POLL: Duration = Duration::from_millis(2);
 /// How long, and how often, a node checks whether it has begun or ceased to serve a load.
 const FENCE_WAIT: Duration = Duration::from_secs(8);
 const FENCE_POLL: Duration = Duration::from_millis(100);
+
+/// A load gets a new ID at a restart and at its cut-over.
+const SERVED_LOADS_MAX: usize = 8;
+
+/// The IDs of the last loads for which this node has served a request, oldest first.
+#[derive(Default)]
+pub(super) struct ServedLoads(Mutex<VecDeque<u64>>);
+
+impl ServedLoads {
+    fn contains(&self, id: u64) -> bool {
+        let ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        ids.contains(&id)
+    }
+
+    fn add(&self, id: u64) {
+        let mut ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !ids.contains(&id) {
+            ids.push_back(id);
+        }
+        if ids.len() > SERVED_LOADS_MAX {
+            ids.pop_front();
+        }
+    }
+}
 
 fn body_of(load: &Load) -> wire::Load {
     wire::Load {
@@ -96,10 +122,18 @@ pub(super) async fn named_in(app: &App, query: &Query) -> Result<Option<u64>, Re
         let why = "not ready: this node does not serve requests now";
         return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
     }
-    match learns(app, |view| view.load.as_ref().is_some_and(|it| it.id == id)).await {
-        true => Ok(Some(id)),
-        false => Err(conflict("this load has ended")),
+    let is_present = |view: &ClusterView| view.load.as_ref().is_some_and(|load| load.id == id);
+    // Only a load that this node has never served may still be on its way from the leader.
+    let is_current = if app.served_loads.contains(id) {
+        is_present(&app.database.view())
+    } else {
+        learns(app, is_present).await
+    };
+    if !is_current {
+        return Err(conflict("this load has ended"));
     }
+    app.served_loads.add(id);
+    Ok(Some(id))
 }
 
 pub(super) async fn show(State(app): Shared) -> Handled {
