@@ -6,14 +6,15 @@
     benches/compare/compare.py --json run.json --resume        # continue after an interruption
     benches/compare/compare.py --json run.json --only latency  # repeat one section, and keep the others
     benches/compare/compare.py --json run.json --render        # measure nothing; print the tables
-    benches/compare/compare.py --only one-node,one-node-emulated,three-nodes --write    # the manual; about an hour
+    benches/compare/compare.py --only one-node,one-node-emulated,three-nodes,cold-keys --write    # the manual
     benches/compare/compare.py --only plain --systems mydatastore,valkey --rounds 1
 
 Sections:
 
     one-node           `mydatastore start` and one Valkey that syncs each write, mostly under redis-benchmark
     one-node-emulated  the same on an emulated slow disk; needs root, FUSE, loop devices and libfuse3-dev
-    three-nodes        the main rows of the next two sections, measured for longer
+    three-nodes        the main rows of plain and applications, measured for longer, and JuiceFS
+    cold-keys          one node and Kvrocks on the emulated disk, with keys that are not in memory
     plain              SET and GET on the Cluster port
     applications       what software for Redis sends, on the single-Redis port; BullMQ (in NODE_PATH) and Sidekiq 6
     commands           commands that need Paxos on the Cluster port, relative to SET
@@ -21,7 +22,7 @@ Sections:
     latency            an open loop at half of the maximum load
     beyond-memory      many keys under a memory limit, beside Kvrocks
 
-The manual shows the first three sections. docs/benchmarks.md and README.md beside this script describe the method.
+The manual shows the first four sections. docs/benchmarks.md and README.md beside this script describe the method.
 Progress goes to stderr, and the tables to stdout. A peer that is not installed is skipped. The exit code is 1 if a
 measurement of MyDataStore failed. Needs Linux and Python 3.11.
 """
@@ -52,11 +53,11 @@ ROOT = Path(__file__).resolve().parents[2]
 PUBLISHED = ROOT / "benches/compare/results.json"
 #: For each server and tool, the programs that are looked for on the PATH.
 PEERS = {"valkey": ("valkey-server", "redis-server"), "kvrocks": ("kvrocks",), "etcd": ("etcd",),
-         "redis-benchmark": ("redis-benchmark", "valkey-benchmark")}
+         "redis-benchmark": ("redis-benchmark", "valkey-benchmark"), "juicefs": ("juicefs",)}
 ROUNDS, SECONDS, BIG_KEYS, MEMORY_MIB = 3, 1.5, 10_000_000, 512
 TRIAL_BELOW_S = 1
 #: The length of a measurement in the leading sections. Anything shorter is a trial.
-LEADING_SECONDS = 5
+LEADING_SECONDS = 3
 
 
 def some_of(names: Iterable[str]) -> Callable[[str], list[str]]:
@@ -109,6 +110,7 @@ def arguments() -> argparse.Namespace:
     add("--mydatastore", type=program, metavar="PROGRAM", help="default: target/release/mydatastore")
     add("--valkey", "--redis", type=program, metavar="PROGRAM", help="a valkey-server or a redis-server")
     add("--redis-benchmark", type=program, metavar="PROGRAM")
+    add("--juicefs", type=program, metavar="PROGRAM")
     add("--kvrocks", type=program, metavar="PROGRAM")
     add("--etcd", type=program, metavar="PROGRAM", help="with etcdctl beside it; by default, peers come from the PATH")
     add("--dir", help="where the servers keep their data (default: the directory for temporary files)")

@@ -1,9 +1,9 @@
 // The device of the emulated disk. emulated_disk.py builds and runs it.
 //
-//     emulated_disk FILE BYTES WRITE_US
+//     emulated_disk FILE BYTES WRITE_US READ_US
 //
 // Mounts BYTES of memory over the regular file FILE, and serves them until FILE is unmounted. A write is answered
-// WRITE_US microseconds after it arrived, whatever its size. Reads and syncs are answered at once.
+// WRITE_US microseconds after it arrived, and a read after READ_US, whatever their sizes. Syncs are answered at once.
 
 #define _GNU_SOURCE
 #define FUSE_USE_VERSION 312
@@ -24,7 +24,22 @@ struct device {
     int memory;
     off_t bytes;
     long write_ns;
+    long read_ns;
 };
+
+static struct timespec after(long nanoseconds) {
+    struct timespec due;
+    clock_gettime(CLOCK_MONOTONIC, &due);
+    due.tv_nsec += nanoseconds;
+    due.tv_sec += due.tv_nsec / 1000000000;
+    due.tv_nsec %= 1000000000;
+    return due;
+}
+
+static void sleep_until(struct timespec due) {
+    while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, NULL) == EINTR) {
+    }
+}
 
 static void on_init(void *device, struct fuse_conn_info *connection) {
     (void)device;
@@ -42,6 +57,7 @@ static void on_getattr(fuse_req_t request, fuse_ino_t inode, struct fuse_file_in
 static void on_read(fuse_req_t request, fuse_ino_t inode, size_t size, off_t offset, struct fuse_file_info *file) {
     (void)inode, (void)file;
     const struct device *device = fuse_req_userdata(request);
+    if (device->read_ns) sleep_until(after(device->read_ns));
     struct fuse_bufvec source = FUSE_BUFVEC_INIT(size);
     source.buf[0].flags = FUSE_BUF_IS_FD | FUSE_BUF_FD_SEEK;
     source.buf[0].fd = device->memory;
@@ -53,25 +69,24 @@ static void on_write(fuse_req_t request, fuse_ino_t inode, const char *data, siz
                      struct fuse_file_info *file) {
     (void)inode, (void)file;
     const struct device *device = fuse_req_userdata(request);
-    struct timespec due;
-    clock_gettime(CLOCK_MONOTONIC, &due);
-    due.tv_nsec += device->write_ns;
-    due.tv_sec += due.tv_nsec / 1000000000;
-    due.tv_nsec %= 1000000000;
-
+    struct timespec due = after(device->write_ns);
     ssize_t written = pwrite(device->memory, data, size, offset);
     if (written < 0) {
         fuse_reply_err(request, errno);
         return;
     }
-    while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, NULL) == EINTR) {
-    }
+    sleep_until(due);
     fuse_reply_write(request, written);
 }
 
 int main(int count, char **arguments) {
-    if (count != 4) errx(2, "usage: emulated_disk FILE BYTES WRITE_US");
-    struct device device = {memfd_create("emulated-disk", 0), atoll(arguments[2]), 1000 * atol(arguments[3])};
+    if (count != 5) errx(2, "usage: emulated_disk FILE BYTES WRITE_US READ_US");
+    struct device device = {
+        .memory = memfd_create("emulated-disk", 0),
+        .bytes = atoll(arguments[2]),
+        .write_ns = 1000 * atol(arguments[3]),
+        .read_ns = 1000 * atol(arguments[4]),
+    };
     if (device.memory < 0 || ftruncate(device.memory, device.bytes)) err(1, "cannot create the device's memory");
     // By default, the kernel may extend each sleep by 50 microseconds.
     prctl(PR_SET_TIMERSLACK, 1);

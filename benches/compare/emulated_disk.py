@@ -14,8 +14,9 @@ from measure import processes
 from measure.generator import Failed
 
 WRITE_US = 600
+READ_US = 600
 #: The device takes memory only for the blocks that have been written.
-BYTES = 4 * 2**30
+BYTES = 8 * 2**30
 PROGRAMS = ("cc", "pkg-config", "mkfs.ext4", "mount", "umount", "findmnt", "losetup")
 DEVICES = ("/dev/fuse", "/dev/loop-control")
 WAIT_S_MAX = 60
@@ -32,28 +33,28 @@ def missing() -> list[str]:
 
 
 @contextlib.contextmanager
-def mounted(parent: str | None) -> Iterator[str]:
+def mounted(parent: str | None, read_us: int) -> Iterator[str]:
     """Yields a directory on a new emulated disk, which is mounted below `parent`."""
     if needs := missing():
         raise Failed(f"it needs {', '.join(needs)}")
     undo = contextlib.ExitStack()
     try:
         with uninterrupted():
-            directory = create(parent, undo)
+            directory = create(parent, read_us, undo)
         yield str(directory)
     finally:
         with uninterrupted():
             undo.close()
 
 
-def create(parent: str | None, undo: contextlib.ExitStack) -> Path:
+def create(parent: str | None, read_us: int, undo: contextlib.ExitStack) -> Path:
     home = Path(undo.enter_context(tempfile.TemporaryDirectory(prefix="mds-compare-emulated-", dir=parent))).resolve()
     program, image, log, directory = home / "emulated_disk", home / "image", home / "log", home / "disk"
     flags = call("pkg-config", "--cflags", "--libs", "fuse3").split()
     call("cc", "-O2", "-o", program, Path(__file__).with_suffix(".c"), *flags)
 
     image.touch()
-    server = processes.start([program, image, str(BYTES), str(WRITE_US)], log)
+    server = processes.start([program, image, str(BYTES), str(WRITE_US), str(read_us)], log)
     undo.callback(reap, server)
     deadline = time.monotonic() + WAIT_S_MAX
     while image.stat().st_size != BYTES:

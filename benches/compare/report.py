@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from compare import chart, workloads
-from compare.results import EMULATED, LEADING, Results, Section
+from compare.results import COLD_KEYS, EMULATED, LEADING, Results, Section
 from compare.systems import ALL
-from compare.workloads import Load, Mix, Test, Workload
+from compare.workloads import Load, Workload
 from measure.generator import Failed
 
 COLUMNS = 120
@@ -99,7 +99,9 @@ def trial_note(results: Results) -> str:
 
 def releases(section: Section) -> list[str]:
     """The measured products. The hash of a binary tells a reader nothing, so it stays in the file of the results."""
-    return [f"{product.title} {product.version.partition(' (SHA-256')[0]}" for product in section.products.values()]
+    names = (f"{product.title.partition(' with ')[0]} {product.version.partition(' (SHA-256')[0]}"
+             for product in section.products.values())
+    return list(dict.fromkeys(names))
 
 
 def with_conditions(section: Section, figures: str) -> str:
@@ -112,23 +114,31 @@ def with_conditions(section: Section, figures: str) -> str:
         f"{section.hardware}. An append with `fdatasync` takes {section.sync_us:,.0f} µs{disk}."))
 
 
-def rate_ratio(section: Section, name: str) -> float | None:
-    found = section.ratios((OURS, name), ("valkey", name), "per_s")
+def rate_ratio(section: Section, name: str, peer: str = "valkey") -> float | None:
+    found = section.ratios((OURS, name), (peer, name), "per_s")
     return statistics.median(found) if found else None
 
 
-def rate(section: Section, name: str) -> str:
-    """Our requests per second on one node, and their ratio to the peer's."""
+def rate(section: Section, name: str, peer: str = "valkey") -> str:
+    """Our requests per second, and their ratio to the peer's."""
     if any(name in failures for failures in section.failures.values()):
         return "failed"
     per_s = number(section.median(OURS, name, "per_s"), PUBLISHED_DIGITS)
-    return f"{per_s} ({times(found)})" if (found := rate_ratio(section, name)) else per_s
+    return f"{per_s} ({times(found)})" if (found := rate_ratio(section, name, peer)) else per_s
+
+
+def mean_of(section: Section, names: Sequence[str], peer: str) -> str:
+    """Empty unless all rows have a ratio. A summary without the failed ones would look better than the run was."""
+    found = [ratio for name in names if (ratio := rate_ratio(section, name, peer))]
+    return times(statistics.geometric_mean(found)) if len(found) == len(names) else ""
 
 
 def mean_ratio(section: Section, load: Load) -> str:
-    """Empty unless all tests have a ratio. A summary without the failed ones would look better than the run was."""
-    found = [ratio for test in workloads.ONE_NODE if (ratio := rate_ratio(section, load.name_of(test)))]
-    return times(statistics.geometric_mean(found)) if len(found) == len(workloads.ONE_NODE) else ""
+    return mean_of(section, [load.name_of(test) for test in workloads.ONE_NODE], "valkey")
+
+
+def cold_mean_ratio(section: Section) -> str:
+    return mean_of(section, [workload.name for workload in workloads.COLD_KEYS], "kvrocks")
 
 
 def read_p99(section: Section, system: str, load: Load) -> str:
@@ -165,24 +175,46 @@ def one_node_emulated(section: Section) -> str:
     return paragraphs(wrap(f"The same on **{emulated_disk(section)}**:"), one_node(section))
 
 
+def cold_keys(section: Section) -> str:
+    def device_reads(system: str, name: str) -> str:
+        return number(section.median(system, name, "device_reads"), PUBLISHED_DIGITS)
+
+    rows = [[workload.title, rate(section, workload.name, "kvrocks"),
+             *(device_reads(system, workload.name) for system in (OURS, "kvrocks"))]
+            for workload in workloads.COLD_KEYS]
+    if mean := cold_mean_ratio(section):
+        rows.append([f"**Geometric mean of all {len(rows)} ratios**", f"**{mean}**", "", ""])
+    return table(["", "Operations per second (ratio to Kvrocks)", "Device reads for each", "In Kvrocks"], rows)
+
+
 def headline(results: Results) -> str:
-    """The README's summary of one node on both disks."""
-    own, emulated = results.get("one-node"), results.get(EMULATED)
-    if not (own and own.samples and emulated and emulated.samples):
-        return NOT_MEASURED
-    disks, load = {"Local disk": own, "Emulated slow disk": emulated}, workloads.USUAL_LOAD
-    shown: list[Test | Mix] = [*(test for test in workloads.ONE_NODE if test.name in ("set", "get")), workloads.MIX]
-    rows = [[test.title, *(rate(disk, load.name_of(test)) for disk in disks.values())] for test in shown]
-    rows += [[f"p99 of these reads in {title}, µs", *(read_p99(disk, system, load) for disk in disks.values())]
-             for system, title in titles(disks.values()).items()]
-    rows.append([f"Geometric mean of the ratios of {len(workloads.ONE_NODE)} tests",
-                 *(mean_ratio(disk, load) for disk in disks.values())])
-    runs = dict.fromkeys(f"{' and '.join(releases(disk))}, on {disk.date}" for disk in disks.values())
+    """The README's summary of the leading sections."""
+    shown = {name: section for name, section in results.items() if name in LEADING and section.samples}
+    rows = []
+
+    def add(title: str, peer_title: str, section: Section, name: str, peer: str) -> None:
+        if ratio := rate_ratio(section, name, peer):
+            per_s = number(section.median(OURS, name, "per_s"), PUBLISHED_DIGITS)
+            rows.append([title, peer_title, per_s, times(ratio)])
+
+    if section := shown.get("three-nodes"):
+        add("Three nodes: `SET`", "Valkey that waits for a replica (`WAITAOF`)", section, "database-set", "valkey-wait")
+        add("Three nodes: `SET`", "Valkey that does not wait", section, "database-set", "valkey")
+        add("Three nodes: `GET`", "Valkey", section, "database-get", "valkey")
+    if section := shown.get(COLD_KEYS):
+        add("One node, emulated disk: `GET` of 4 kB that are not in memory", "Kvrocks", section, "get-4k", "kvrocks")
+        title = f"One node, emulated disk: geometric mean of {len(workloads.COLD_KEYS)} tests with such keys"
+        rows.append([title, "Kvrocks", "", cold_mean_ratio(section)])
+    for name, disk in (("one-node", "local disk"), (EMULATED, "emulated disk")):
+        if section := shown.get(name):
+            rows.append([f"One node, {disk}: geometric mean of {len(workloads.ONE_NODE)} tests", "Valkey", "",
+                         mean_ratio(section, workloads.USUAL_LOAD)])
+    figures = table([workloads.USUAL_LOAD.title, "Peer", "Operations per second", "Ratio to the peer"], rows)
+    measured = (release for section in shown.values() for release in releases(section))
+    versions = dict.fromkeys(release for release in measured if not release.startswith("etcd"))
     return paragraphs(
-        wrap(f"One node with {load.title}, on the machine's local disk and on {emulated_disk(emulated)}:"),
-        trial_note(disks), table([rate_title(own), *disks], rows),
-        wrap(f"Both servers sync each write: {'; '.join(runs)}. An append with `fdatasync` takes {own.sync_us:,.0f} µs "
-             f"on the local disk, and {emulated.sync_us:,.0f} µs on the emulated one."))
+        trial_note(shown), figures.replace("|---|---:|", "|---|---|", 1),
+        wrap(f"All servers sync each write, and share one machine with the clients: {', '.join(versions)}."))
 
 
 def three_nodes(section: Section) -> str:
@@ -339,6 +371,7 @@ def published_blocks(results: Results) -> dict[str, str]:
         "three-nodes": leading({"three-nodes": three_nodes}),
         "promises": promises({name: section for name, section in results.items() if name == "three-nodes"}),
         "one-node": leading({"one-node": one_node, EMULATED: one_node_emulated}),
+        COLD_KEYS: leading({COLD_KEYS: cold_keys}),
     }
 
 

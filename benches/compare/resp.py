@@ -67,10 +67,10 @@ def receive(stream: socket.socket) -> bytes:
 
 
 def load(port: int, keys: int, progress: Callable[[int], None] = lambda _: None,
-         value_bytes: int = VALUE_BYTES) -> None:
+         value_bytes: int = VALUE_BYTES, prefix: str = "key:") -> None:
     """Writes the keys in ascending order with `MSET`. A refused batch is repeated, because a store may push back."""
-    pairs = [b"$%d\r\nkey:%%0%dd\r\n$%d\r\n%b\r\n" % (4 + DIGITS, DIGITS, value_bytes, letters(value_bytes))
-             for _ in range(LOAD_BATCH_KEYS)]
+    key = b"$%d\r\n%b%%0%dd\r\n" % (len(prefix) + DIGITS, prefix.encode(), DIGITS)
+    pairs = [key + b"$%d\r\n%b\r\n" % (value_bytes, letters(value_bytes)) for _ in range(LOAD_BATCH_KEYS)]
     waiting = collections.deque(range(first, min(first + LOAD_BATCH_KEYS, keys))
                                 for first in range(0, keys, LOAD_BATCH_KEYS))
     sent: collections.deque[tuple[socket.socket, range]] = collections.deque()
@@ -105,20 +105,32 @@ def reply_lines(commands: Sequence[str]) -> int:
         in_transaction &= command != "EXEC"
         # In a transaction, a command is also answered with QUEUED.
         lines += 1 + command.startswith("GET ") + in_transaction
+        if command.startswith("MGET "):
+            lines += 2 * command.count(" ")
         in_transaction |= command == "MULTI"
     return lines
 
 
 def batches(steps: Steps, wait: str) -> Iterator[bytes]:
     """Endless requests, each with as many steps as a client keeps in flight."""
-    key, new, value = "\1" * DIGITS, "\2" * DIGITS, letters(VALUE_BYTES).decode()
-    step = b"".join(encode(command.format(key=key, new=new, value=value).encode().split())
+    key, new, any_key = "\1" * DIGITS, "\2" * DIGITS, "\3" * DIGITS
+    value = letters(steps.value_bytes).decode()
+    step = b"".join(encode(command.format(key=key, new=new, any=any_key, value=value).encode().split())
                     for command in steps.commands)
     step = step.replace(key.encode(), b"%%(key)0%dd" % DIGITS).replace(new.encode(), b"%%(new)0%dd" % DIGITS)
+    places = [b"any%d" % place for place in range(step.count(any_key.encode()))]
+    for place in places:
+        step = step.replace(any_key.encode(), b"%%(%b)0%dd" % (place, DIGITS), 1)
+
+    def next_step() -> bytes:
+        numbers = {b"key": int(random.random() * steps.keys), b"new": next(NEW_NUMBERS)}
+        for place in places:
+            numbers[place] = int(random.random() * steps.keys)
+        return step % numbers
+
     end = encode(wait.encode().split()) if wait else b""
     while True:
-        yield b"".join([step % {b"key": int(random.random() * steps.keys), b"new": next(NEW_NUMBERS)}
-                        for _ in range(steps.pipeline)]) + end
+        yield b"".join([next_step() for _ in range(steps.pipeline)]) + end
 
 
 def drive(port: int, steps: Steps, seconds: float, wait: str = "", at_least: int = 1) -> Driven:

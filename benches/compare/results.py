@@ -12,8 +12,10 @@ from measure.generator import Failed
 FORMAT = 1
 #: The section `one-node` on the emulated slow disk.
 EMULATED = "one-node-emulated"
-#: The sections that the manual shows. They need no peer but Valkey, and are short enough to renew for each release.
-LEADING = ("one-node", EMULATED, "three-nodes")
+#: One node on the emulated disk, whose keys are not in memory.
+COLD_KEYS = "cold-keys"
+#: The sections that the manual shows. They are short enough to renew for each release.
+LEADING = ("one-node", EMULATED, "three-nodes", COLD_KEYS)
 
 
 @dataclass

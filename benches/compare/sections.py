@@ -9,16 +9,17 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
-from compare import emulated_disk, jobs, redis_benchmark, resp, workloads
+from compare import emulated_disk, jobs, juicefs, page_cache, redis_benchmark, resp, workloads
 from compare.resp import Driven
-from compare.results import EMULATED, Product, Sample, Section
+from compare.results import COLD_KEYS, EMULATED, Product, Sample, Section
 from compare.systems import Etcd, Kvrocks, MyDataStore, MyDataStoreOs, System, Valkey, ValkeyMemory, ValkeyWait
-from compare.systems.single import SingleMyDataStore, SingleValkey
+from compare.systems.single import SingleKvrocks, SingleMyDataStore, SingleValkey
 from compare.systems.system import REPLICAS, Setup
-from compare.workloads import Load, Mix, Plain, Queue, Steps, Test, Workload
+from compare.workloads import FileSystem, Load, Mix, Plain, Queue, Steps, Test, Workload
 from measure import generator, machine, processes
 from measure.generator import Failed
 
@@ -111,6 +112,10 @@ class Run:
             with jobs.running(workload, port) as watch:
                 # The jobs go on after the window, so there is no calm to wait for.
                 return timed(system, lambda: watch(2 * usual_s), settles=False)
+        if isinstance(workload, FileSystem):
+            program = self.setup.programs[juicefs.PROGRAM]
+            volume = juicefs.create_volume(program, port, system.directory)
+            return timed(system, lambda: juicefs.drive(program, volume, workload, usual_s), settles=True)
         if isinstance(workload, Steps):
             wait = system.wait if workload.writes else ""
             resp.drive(port, workload, WARM_UP * usual_s, wait, max(1, workload.prepare))
@@ -184,17 +189,17 @@ def one_node(run: Run) -> None:
             run.measure(kind, load.name_of(workloads.MIX), mixed, workloads.MIX, load, seconds)
 
 
-def one_node_emulated(run: Run) -> None:
+def on_emulated_disk(run: Run, work: Callable[[Run], None], read_us: int) -> None:
     with contextlib.ExitStack() as stack:
         try:
-            directory = stack.enter_context(emulated_disk.mounted(run.setup.parent))
+            directory = stack.enter_context(emulated_disk.mounted(run.setup.parent, read_us))
         except Failed as failure:
             run.skip(f"The emulated disk is not available: {str(failure).rstrip('.')}.")
             return
-        run.section.settings["write_us"] = emulated_disk.WRITE_US
+        run.section.settings.update(write_us=emulated_disk.WRITE_US, read_us=read_us)
         run.section.sync_us = round(machine.sync_us(directory)[0])
         say(f"{run.name}: an append with fdatasync takes {run.section.sync_us} µs on the emulated disk")
-        one_node(dataclasses.replace(run, setup=dataclasses.replace(run.setup, parent=directory)))
+        work(dataclasses.replace(run, setup=dataclasses.replace(run.setup, parent=directory)))
 
 
 def one_test(system: System, program: str, test: Test, load: Load, seconds: float) -> Figures:
@@ -214,17 +219,54 @@ def mixed(system: System, mix: Mix, load: Load, seconds: float) -> Figures:
             "read_p99_us": generator.latency(report, "read")["p99_us"]}
 
 
+def suits(kind: type[System], workload: Workload) -> bool:
+    if kind is Etcd:
+        # It has no commands of Redis, and no databases.
+        return isinstance(workload, Plain) and not workload.in_database
+    # WAITAOF changes no read, and no library sends it. A lone client would mostly wait for the report that an idle
+    # replica makes once a second.
+    return not kind.wait or (isinstance(workload, Steps) and workload.writes and workload.clients > 1)
+
+
 def three_nodes(run: Run) -> None:
     def row(system: System, workload: Workload) -> Figures:
-        fill(system)
-        return run.cost(system, workload, 0 if isinstance(workload, Plain) else system.database_port())
+        if isinstance(workload, Plain) and not workload.in_database:
+            fill(system)
+            return run.cost(system, workload)
+        port = system.database_port()
+        resp.load(port, run.setup.keys)
+        settle(system)
+        return run.cost(system, workload, port)
 
-    kinds = run.systems(MyDataStore, Valkey, Kvrocks, Etcd)
+    kinds = run.systems(MyDataStore, Valkey, ValkeyWait, Kvrocks, Etcd)
+    available = workloads.THREE_NODES
+    if program := run.setup.programs.get(juicefs.PROGRAM):
+        run.section.libraries["JuiceFS"] = juicefs.version(program)
+    else:
+        run.skip(f"{juicefs.PROGRAM} was not found (`--{juicefs.PROGRAM}`).")
+        available = [workload for workload in available if not isinstance(workload, FileSystem)]
     for _ in run.rounds():
-        for workload, kind in itertools.product(workloads.THREE_NODES, kinds):
-            # etcd has no commands of Redis.
-            if isinstance(workload, Plain) or kind is not Etcd:
+        for workload, kind in itertools.product(available, kinds):
+            if suits(kind, workload):
                 run.measure(kind, workload.name, row, workload)
+
+
+def cold_keys(run: Run) -> None:
+    def load(system: System) -> None:
+        for strings in (workloads.SHORT_STRINGS, workloads.LONG_STRINGS):
+            resp.load(system.port(), strings.keys, value_bytes=strings.value_bytes, prefix=strings.prefix)
+        settle(system)
+
+    def row(system: System, workload: Steps) -> Figures:
+        reads_before = page_cache.device_reads(system.directory)
+        with page_cache.kept_empty(system.directory):
+            driven = resp.drive(system.port(), workload, run.section.seconds)
+        reads = page_cache.device_reads(system.directory) - reads_before
+        settle(system)
+        return {"ops": driven.ops, "per_s": driven.per_s, "device_reads": reads / driven.ops}
+
+    with loaded_once(run, run.systems(SingleMyDataStore, SingleKvrocks), run.setup, load) as loaded:
+        take_turns(run, loaded, workloads.COLD_KEYS, row)
 
 
 def plain(run: Run) -> None:
@@ -261,9 +303,7 @@ def applications(run: Run) -> None:
         available.append(workload)
     for _ in run.rounds():
         for workload, kind in itertools.product(available, kinds):
-            # WAITAOF changes no read, and no queue library sends it. A lone client would mostly wait for the report
-            # that an idle replica makes once a second.
-            if not kind.wait or (isinstance(workload, Steps) and workload.writes and workload.clients > 1):
+            if suits(kind, workload):
                 run.measure(kind, workload.name, row, workload)
 
 
@@ -334,28 +374,38 @@ def half_load(system: System, seconds: float) -> Figures:
     }
 
 
+@contextlib.contextmanager
+def loaded_once(run: Run, kinds: list[type[System]], setup: Setup,
+                load: Callable[[System], None]) -> Iterator[list[System]]:
+    """Loading takes minutes, so each system is loaded once, and idles during the turns of the others."""
+    with contextlib.ExitStack() as stack:
+        loaded = []
+        for kind in kinds:
+            with run.attempt(kind.name), contextlib.ExitStack() as unless_loaded:
+                system = unless_loaded.enter_context(kind(setup))
+                load(system)
+                stack.push(unless_loaded.pop_all())
+                loaded.append(system)
+        yield loaded
+
+
+def take_turns(run: Run, loaded: list[System], rows: Sequence[Workload], work: Callable[..., Figures]) -> None:
+    for _ in run.rounds():
+        for workload, system in itertools.product(rows, loaded):
+            if not run.has_failed(system.name, workload.name):
+                with run.attempt(system.name, workload.name):
+                    run.record(system.name, workload.name, work(system, workload))
+
+
 def beyond_memory(run: Run) -> None:
-    """Loading takes minutes, so each system is loaded once, and idles during the turns of the other."""
     setup = dataclasses.replace(run.setup, keys=run.big_keys, memory_mib=run.memory_mib)
     run.section.settings.update(keys=run.big_keys, memory_mib=run.memory_mib)
     needed, free = setup.keys * DISK_BYTES_PER_KEY, shutil.disk_usage(setup.parent or tempfile.gettempdir()).free
     if free < needed:
         run.skip(f"{setup.keys:,} keys need {needed / 1e9:.0f} GB of disk, and {free / 1e9:.0f} GB were free.")
         return
-    with contextlib.ExitStack() as stack:
-        loaded = []
-        for kind in run.systems(MyDataStore, Kvrocks):
-            with run.attempt(kind.name), contextlib.ExitStack() as unless_loaded:
-                system = unless_loaded.enter_context(kind(setup))
-                load_many(run, system)
-                stack.push(unless_loaded.pop_all())
-                loaded.append(system)
-        for _ in run.rounds():
-            for workload in workloads.BEYOND_MEMORY:
-                for system in loaded:
-                    if not run.has_failed(system.name, workload.name):
-                        with run.attempt(system.name, workload.name):
-                            run.record(system.name, workload.name, run.cost(system, workload))
+    with loaded_once(run, run.systems(MyDataStore, Kvrocks), setup, partial(load_many, run)) as loaded:
+        take_turns(run, loaded, workloads.BEYOND_MEMORY, run.cost)
         for system in loaded:
             with run.attempt(system.name):
                 run.record(system.name, "size", {
@@ -383,8 +433,9 @@ def load_many(run: Run, system: System) -> None:
 #: Each section, and the length of its measurements as a multiple of `--seconds`.
 SECTIONS: dict[str, tuple[Callable[[Run], None], float]] = {
     "one-node": (one_node, 1),
-    EMULATED: (one_node_emulated, 1),
+    EMULATED: (partial(on_emulated_disk, work=one_node, read_us=0), 1),
     "three-nodes": (three_nodes, 1),
+    COLD_KEYS: (partial(on_emulated_disk, work=cold_keys, read_us=emulated_disk.READ_US), 1),
     "plain": (plain, 1),
     "applications": (applications, 0.4),
     "commands": (commands, 0.5),

@@ -26,14 +26,17 @@ class Plain:
     #: The length of the measurement, as a multiple of the section's.
     length: float = 1
     clients: int = CLIENTS
+    #: Whether MyDataStore gets it on the single-Redis port, instead of the Cluster port.
+    in_database: bool = False
 
 
 @dataclass(frozen=True)
 class Steps:
     """Commands that each client sends together, again and again. One such step counts as one operation.
 
-    In a command, `{key}` is a random number below `keys`, `{new}` is a number that no other step has, and `{value}`
-    has `VALUE_BYTES` bytes. A `GET` must find its key, and no other command may reply with a string or an array.
+    In a command, `{key}` is a random number below `keys`, which is the same within a step, and `{any}` is one that is
+    drawn for each place. `{new}` is a number that no other step has, and `{value}` has `value_bytes` bytes. A `GET` or
+    an `MGET` must find its keys, and no other command may reply with a string or an array.
     """
 
     name: str
@@ -45,6 +48,7 @@ class Steps:
     pipeline: int = 1
     #: Steps that run before the measurement, however long they take.
     prepare: int = 0
+    value_bytes: int = VALUE_BYTES
 
 
 @dataclass(frozen=True)
@@ -58,6 +62,25 @@ class Queue:
     #: Arguments of the interpreter that print the version of the library.
     version: tuple[str, ...]
     writes: bool = True
+
+
+@dataclass(frozen=True)
+class FileSystem:
+    """Threads of JuiceFS that create empty files. One file counts as one operation."""
+
+    name: str
+    title: str
+    threads: int
+    writes: bool = True
+
+
+@dataclass(frozen=True)
+class Strings:
+    """Keys that are loaded before a section: a prefix, and a number below `keys`."""
+
+    prefix: str
+    keys: int
+    value_bytes: int
 
 
 @dataclass(frozen=True)
@@ -92,7 +115,7 @@ class Load:
         return f"{test.name}/{self.clients}x{self.pipeline}"
 
 
-Workload = Plain | Steps | Queue
+Workload = Plain | Steps | Queue | FileSystem
 
 ONE_NODE = [
     *(Test(name, f"`{name.upper()}`") for name in ("set", "get", "incr", "lpush", "sadd", "hset", "zadd")),
@@ -144,7 +167,28 @@ APPLICATIONS: list[Steps | Queue] = [
 THREE_NODES: list[Workload] = [
     *(it for it in PLAIN if not it.weak),
     Steps("database-set", "`SET` in a database", SET),
+    Plain("database-get", "`GET` in a database", False, in_database=True),
     *(it for it in APPLICATIONS if it.name == "enqueue"),
+    Steps("single-set", "One client that waits for each `SET`", SET, clients=1),
+    FileSystem("juicefs", "JuiceFS creates a file", threads=1),
+]
+
+SHORT_STRINGS = Strings("short:", keys=1_000_000, value_bytes=400)
+LONG_STRINGS = Strings("long:", keys=100_000, value_bytes=4_000)
+
+
+def on_strings(name: str, title: str, command: str, strings: Strings, pipeline: int = 1) -> Steps:
+    return Steps(name, title, (command,), writes=command.startswith("SET "), keys=strings.keys, pipeline=pipeline,
+                 value_bytes=strings.value_bytes)
+
+
+COLD_KEYS = [
+    on_strings("get", "`GET` of 400 bytes", "GET short:{key}", SHORT_STRINGS),
+    on_strings("get-4k", "`GET` of 4 kB", "GET long:{key}", LONG_STRINGS),
+    on_strings("get-4k-16", "`GET` of 4 kB, 16 in flight", "GET long:{key}", LONG_STRINGS, pipeline=16),
+    on_strings("mget", "`MGET` of 8 keys of 400 bytes", "MGET" + " short:{any}" * 8, SHORT_STRINGS),
+    on_strings("set", "`SET` of 400 bytes", "SET short:{key} {value}", SHORT_STRINGS),
+    on_strings("set-4k", "`SET` of 4 kB", "SET long:{key} {value}", LONG_STRINGS),
 ]
 
 #: The first is the unit in which the others are shown.

@@ -2,6 +2,7 @@
 
 from compare import resp
 
+from .kvrocks import Kvrocks
 from .mydatastore import MyDataStore
 from .system import System
 from .valkey import Valkey
@@ -31,3 +32,12 @@ class SingleMyDataStore(System):
 class SingleValkey(Valkey):
     replicas = 1
     write_promise = "Synced on the only server (`appendfsync always`)."
+
+
+class SingleKvrocks(Kvrocks):
+    replicas = 1
+    write_promise = "Synced on the only server (`rocksdb.write_options.sync yes`)."
+
+    def options(self) -> list[object]:
+        """About as much cache as a node of MyDataStore has. A worker waits for the disk, so there are 16, not 8."""
+        return [*super().options(), "--rocksdb.block_cache_size", 64, "--rocksdb.compression", "lz4", "--workers", 16]

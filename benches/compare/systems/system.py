@@ -112,12 +112,13 @@ class System:
         weak = ("--read-quorum", 1) if plain.weak else ()
         result = self.bench("--workload", "set" if plain.writes else "get", "--distribution", plain.distribution,
                             "-c", plain.clients, "-P", plain.pipeline, "--warmup", 0, "--seconds", seconds,
-                            "--seed", seed, *weak)["result"]
+                            "--seed", seed, *weak, port=self.database_port() if plain.in_database else None)["result"]
         return Driven(result["ops"], result["rate"])
 
-    def bench(self, *arguments: object) -> Any:
+    def bench(self, *arguments: object, port: int | None = None) -> Any:
         """Runs `mydatastore bench` and returns its report. A failed request or a missing key fails the run."""
-        report = generator.bench([f"127.0.0.1:{self.port()}"], "--keys", self.setup.keys, "--key-bytes", KEY_BYTES,
+        target = f"127.0.0.1:{port or self.port()}"
+        report = generator.bench([target], "--keys", self.setup.keys, "--key-bytes", KEY_BYTES,
                                  "--value-bytes", VALUE_BYTES, *arguments, binary=self.setup.programs["mydatastore"])
         if report["result"]["errors"]:
             raise Failed(f"{generator.errors(report)} requests failed")
