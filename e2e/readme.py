@@ -61,10 +61,12 @@ def block_of_the_guide(beginning: str) -> list[str]:
     return found[0]
 
 
-def commands_of_the_table() -> list[str]:
+def commands_of_the_table() -> list[tuple[str, bool]]:
+    """Each command, and whether the README says that it works only after a moment."""
     table = README.read_text().partition(stated("| `mydatastore ...` | Chapter |\n"))[2].partition("\n\n")[0]
     _rule, *rows = table.splitlines()
-    return [f"mydatastore {row.split('|')[3].strip(' `')}" for row in rows]
+    cells = "".join(row.split("|")[3] for row in rows)
+    return [(f"mydatastore {words}", DELAYED in before) for before, words in re.findall("([^`]*)`(.*?)`", cells)]
 
 
 def blocks_of_the_readme() -> list[list[str]]:
@@ -176,10 +178,11 @@ def try_the_lab(user: User, start: list[str], experiment: list[str]) -> None:
     user.await_output(stated("ready: 3 of 3 nodes"))
     await_web_ui()
     user.run_and_check(experiment)
-    user.run([stated("mydatastore lab start-node 3")])
-    for command in commands_of_the_table():
-        # Some of them fail until node 3 has rejoined.
-        wait(command, functools.partial(user.run, [command]), pause_s=0.5)
+    for command, is_delayed in commands_of_the_table():
+        if is_delayed:
+            wait(command, functools.partial(user.run, [command]), pause_s=0.5)
+        else:
+            user.run([command])
     press_ctrl_c(lab)
 
 

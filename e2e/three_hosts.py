@@ -10,7 +10,6 @@ boot without their data, and must not serve. It needs BullMQ in NODE_PATH, and w
 from __future__ import annotations
 
 import argparse
-import json
 import re
 import shutil
 import subprocess
@@ -23,6 +22,7 @@ from hosts import ADDRESSES
 from machines import Machine, create_debian, machines
 
 E2E = Path(__file__).resolve().parent
+STATUS = "mydatastore status"
 
 
 def blocks_of_the_manual() -> list[str]:
@@ -45,11 +45,11 @@ def copy_files(block: str, first: Machine, other: Machine) -> None:
         other.run(remote, stdin=first.run(local.rstrip("| ")) if local else b"")
 
 
-def await_all_is_well(host: Machine, status: str) -> None:
+def await_all_is_well(host: Machine, wait_for_db2: str) -> None:
     def may_lose_any() -> bool:
-        health = json.loads(host.run("mydatastore status --json"))["health"]
-        answers = health and [node["restart"]["answer"] for node in health["nodes"]]
-        return answers == ["yes"] * 3 and host.run(status).startswith(b"all is well: 3 nodes")
+        for name in ("db1", "db2", "db3"):
+            host.run(wait_for_db2.replace("db2", name))
+        return host.run(STATUS).startswith(b"all is well: 3 nodes")
 
     wait(f"{host.name} says that any of three nodes may stop", may_lose_any, pause_s=1, patience_s=180)
 
@@ -64,7 +64,7 @@ def main() -> None:
     debian = args.root or Path(tempfile.gettempdir()) / f"mydatastore-debian-{args.suite}"
     newer = args.upgrade or args.package
     create_debian(debian, args.suite)
-    apt, beside, follow, cut_over, options, copy, haproxy, status = blocks_of_the_manual()
+    apt, beside, follow, cut_over, options, copy, haproxy, wait_for_db2 = blocks_of_the_manual()
     with machines(debian) as (app, hosts):
         first, *others = hosts
         first.run(f"printf 'bind 127.0.0.1 {ADDRESSES['db1']}\\nrequirepass {PASSWORD}\\n' >> /etc/redis/redis.conf")
@@ -86,10 +86,10 @@ def main() -> None:
                 first.run(cut_over)
             first.run(options)
             jobs.await_progress("after the cut-over")
-            wait("a warning of two missing hosts", lambda: b"2 hosts of --join" in first.run(f"({status}) || true"))
+            wait("a warning of two missing hosts", lambda: b"2 hosts of --join" in first.run(f"{STATUS} || true"))
             for host in others:
                 copy_files(copy, first, host)
-            await_all_is_well(first, status)
+            await_all_is_well(first, wait_for_db2)
 
         app.run(haproxy)
         with jobs.connected_to("127.0.0.1"):
@@ -97,13 +97,13 @@ def main() -> None:
             for host in hosts:
                 with jobs.backlog():
                     host.reboot()
-                await_all_is_well(host, status)
+                await_all_is_well(host, wait_for_db2)
                 jobs.await_progress(f"after {host.name} has rebooted")
             for host in hosts:
                 before = host.run("systemctl show --property MainPID mydatastore")
                 install(host, apt, newer)
                 assert host.run("systemctl show --property MainPID mydatastore") != before, "no restart"
-                await_all_is_well(host, status)
+                await_all_is_well(host, wait_for_db2)
                 jobs.await_progress(f"after the upgrade of {host.name}")
             for host, survivor in zip(hosts, [*others, first], strict=True):
                 with jobs.backlog():
@@ -111,7 +111,7 @@ def main() -> None:
                 host.create()
                 install(host, apt, newer)
                 copy_files(copy, survivor, host)
-                await_all_is_well(host, status)
+                await_all_is_well(host, wait_for_db2)
                 jobs.await_progress(f"after {host.name} has come back empty")
         assert Client(6379).pipeline([("GET", "from")]) == ["redis"]
         twice = len(jobs.done()) - len(set(jobs.done()))
@@ -122,7 +122,7 @@ def main() -> None:
             host.run("systemctl stop mydatastore; mv /var/lib/mydatastore /var/lib/unmounted")
         for host in hosts:
             host.reboot()
-        wait("the refusal of a new cluster", lambda: b"--new-cluster never" in first.run(f"({status}) 2>&1 || true"))
+        wait("the refusal of a new cluster", lambda: b"--new-cluster never" in first.run(f"{STATUS} 2>&1 || true"))
         print("without their data, the hosts form no new cluster")
 
 
