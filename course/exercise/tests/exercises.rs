@@ -94,7 +94,7 @@ fn each_exercise_fails_while_blank_and_passes_when_solved() {
 }
 
 #[test]
-#[ignore = "it builds a simulator, which takes minutes; CI does not run it"]
+#[ignore = "it builds a simulator, which takes minutes; the nightly job slow-tests runs it"]
 fn the_simulator_records_a_seed_that_fails_with_the_students_bug() {
     let dir = tempfile::tempdir().unwrap();
     let simulate = || {

@@ -110,7 +110,7 @@ fn allocations_grow_in_proportion_to_the_work() {
 }
 
 #[test]
-#[ignore = "it takes minutes without optimisation"]
+#[ignore = "it takes minutes without optimisation; the nightly job slow-tests runs it"]
 fn the_largest_sizes_fit_into_the_allowance_of_a_database() {
     for (name, programs, largest) in CASES {
         for size in [largest / 10, largest] {

@@ -282,8 +282,8 @@ fn a_target_that_is_not_there_is_said_plainly() {
     assert_eq!(output.status.code(), Some(2));
 }
 
-/// Where Redis is installed: it is measured by the same program.
 #[test]
+#[ignore = "needs the program `redis-server`; .ci/run installs it"]
 fn a_redis_server_is_measured_too() {
     let dir = tempfile::tempdir().unwrap();
     let started = Command::new("redis-server")
@@ -299,10 +299,7 @@ fn a_redis_server_is_measured_too() {
         .arg(dir.path())
         .stdout(Stdio::null())
         .spawn();
-    let Ok(mut server) = started else {
-        eprintln!("not tried: redis-server is not installed");
-        return;
-    };
+    let mut server = started.expect("redis-server is not installed");
     let began = Instant::now();
     while TcpStream::connect("127.0.0.1:28990").is_err() && began.elapsed() < PATIENCE {
         std::thread::sleep(Duration::from_millis(10));

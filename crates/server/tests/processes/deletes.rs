@@ -224,7 +224,7 @@ fn deletes_wait_for_a_replica_and_are_final() {
 }
 
 #[test]
-#[ignore = "takes a minute or more; see the top of the file"]
+#[ignore = "takes a minute or more; the nightly job slow-tests runs it"]
 fn a_hundred_thousand_deletes_wait_for_a_replica_and_are_final() {
     deletes_wait_for_the_replica_that_is_away_and_are_final("many-deletes", 100_000);
 }

@@ -57,7 +57,7 @@ fn wait_long(what: &str, mut is_so: impl FnMut() -> bool) -> Duration {
 }
 
 #[test]
-#[ignore = "takes minutes, and a million records; see the top of the file"]
+#[ignore = "takes minutes, and a million records; the nightly job slow-tests runs it"]
 fn one_record_of_a_million_that_one_disk_lost_is_found_and_brought_back() {
     let count = records();
     // A lab reads its disks slowly.
