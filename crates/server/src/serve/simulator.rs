@@ -1,8 +1,7 @@
 //! The simulator behind `GET /v1/simulate`, if this program has one.
 //!
-//! It is a feature, `simulator`, which is on unless somebody turns it off: whoever builds the
-//! program by the first command of the manual has the lab with all that belongs to it. Images for
-//! servers are built without. Nothing of it runs in a node whose configuration does not say so.
+//! The Cargo feature `simulator` is on by default. The code runs only on a node with the setting
+//! `simulator = true`.
 
 use mds_http::simulate::Simulator;
 
