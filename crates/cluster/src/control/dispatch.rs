@@ -133,7 +133,7 @@ impl Control {
             // These two are how nodes find out that they are of different clusters.
             Body::Invite { plan } => self.bootstrap.on_invite(local, from, addr, cluster, plan),
             Body::Invited { cluster } => {
-                self.relays.answered(from, is_direct);
+                self.relays.answered(from, is_direct, now_ns);
                 self.bootstrap.on_invited(local, from, cluster);
             }
             // Before there is a cluster.
@@ -217,7 +217,7 @@ impl Control {
             Body::Relay(relay) => self.on_relay(from, relay),
             Body::RaftReply { id, reply } => {
                 let (was_direct, id) = split_request_id(id);
-                self.relays.answered(from, is_direct && was_direct);
+                self.relays.answered(from, is_direct && was_direct, now_ns);
                 let distance = local.distances.answered(from, id, local.now_ns);
                 local.consensus.set_distance(from, distance);
                 let start = Sender {

@@ -76,6 +76,9 @@ struct Route {
     /// The hops for this node's replies to relayed requests, and until when they apply.
     answer_hops: u8,
     relay_answers_until_ns: u64,
+    /// Until when the latest direct reply proves that the link works. Meanwhile, relayed messages
+    /// do not cause relayed replies. Otherwise two nodes would keep each other relaying for ever.
+    works_until_ns: u64,
 }
 
 /// The routes to other nodes. Bounded by the nodes that gossip or Raft know.
@@ -107,7 +110,7 @@ impl Relays {
     }
 
     /// Notes a reply. `is_direct`: neither the request nor the reply was relayed.
-    pub(super) fn answered(&mut self, node: NodeId, is_direct: bool) {
+    pub(super) fn answered(&mut self, node: NodeId, is_direct: bool, now_ns: u64) {
         let Some(route) = self.routes.get_mut(&node) else {
             return;
         };
@@ -116,6 +119,7 @@ impl Relays {
         if is_direct {
             route.silent_since_ns = None;
             route.hops = 0;
+            route.works_until_ns = now_ns + SILENT_NS;
         }
     }
 
@@ -129,7 +133,8 @@ impl Relays {
     /// The hops for a reply, if it has to be relayed too.
     fn tell(&self, node: NodeId, now_ns: u64) -> Option<u8> {
         let route = self.routes.get(&node)?;
-        (now_ns < route.relay_answers_until_ns).then_some(route.answer_hops)
+        let relaying_ns = route.works_until_ns..route.relay_answers_until_ns;
+        relaying_ns.contains(&now_ns).then_some(route.answer_hops)
     }
 
     /// The hops for a message, if it has to be relayed too. Call it once for each message.
@@ -225,13 +230,13 @@ mod tests {
         let mut relays = Relays::default();
         assert_eq!(relays.ask(NODE, 0), None, "it has time to answer");
         assert_eq!(relays.ask(NODE, SILENT_NS), Some(1));
-        relays.answered(NODE, false);
+        relays.answered(NODE, false, SILENT_NS);
         let later_ns = SILENT_NS + 10 * WIDEN_NS;
         assert_eq!(relays.ask(NODE, later_ns), Some(1), "this way works");
         assert_eq!(relays.ask(NODE, later_ns + WIDEN_NS), Some(2));
         assert_eq!(relays.ask(NODE, later_ns + 2 * WIDEN_NS), Some(3));
         assert_eq!(relays.ask(NODE, later_ns + 3 * WIDEN_NS), Some(HOPS_MAX));
-        relays.answered(NODE, true);
+        relays.answered(NODE, true, later_ns + 3 * WIDEN_NS);
         assert_eq!(relays.ask(NODE, later_ns + 4 * WIDEN_NS), None);
     }
 
@@ -249,6 +254,16 @@ mod tests {
         relays.on_relayed(NODE, 2, 0);
         assert_eq!(relays.tell(NODE, 1), Some(2));
         assert_eq!(relays.tell(NODE, RELAY_ANSWERS_NS), None);
+    }
+
+    #[test]
+    fn the_relayed_copy_of_a_direct_reply_does_not_keep_a_node_relaying() {
+        let mut relays = Relays::default();
+        relays.ask(NODE, 0);
+        relays.answered(NODE, true, 1);
+        relays.on_relayed(NODE, 1, 2);
+        assert_eq!(relays.tell(NODE, 3), None);
+        assert_eq!(relays.tell(NODE, 1 + SILENT_NS), Some(1), "it broke again");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use mds_types::sweep;
 use super::sim::{SECOND, World, born, gather};
 use crate::admin::RingRequest;
 use crate::view::MemberState;
+use crate::wire::{Body, Envelope};
 
 const EPOCH_MS: u64 = 3_000;
 
@@ -59,6 +60,28 @@ fn a_node_that_the_leader_does_not_reach_learns_of_epochs() {
         world.heal();
         live_through_epochs(&mut world, 2);
     }
+}
+
+#[test]
+fn relaying_ends_when_the_link_is_back() {
+    let mut world = born(910, 3);
+    let leader = world.leader().unwrap();
+    let cut = (leader + 1) % 3;
+    let relay = (leader + 2) % 3;
+    let relayed_in_a_second = |world: &mut World| {
+        world.nodes[relay].heard = Some(Vec::new());
+        world.run_for(SECOND);
+        let heard = world.nodes[relay].heard.iter().flatten();
+        let envelopes = heard.filter_map(|message| Envelope::decode(message));
+        envelopes
+            .filter(|envelope| matches!(envelope.body, Body::Relay(_)))
+            .count()
+    };
+    world.cut.insert((leader, cut));
+    assert!(relayed_in_a_second(&mut world) > 0);
+    world.heal();
+    world.run_for(3 * SECOND);
+    assert_eq!(relayed_in_a_second(&mut world), 0);
 }
 
 #[test]
