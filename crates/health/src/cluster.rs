@@ -163,6 +163,11 @@ impl<'a> Cluster<'a> {
 
     /// The nodes of which something is true, in the order of their names.
     pub(crate) fn those(&self, is_so: impl Fn(&Node<'a>) -> bool) -> Vec<&Node<'a>> {
+        self.sorted_nodes(&is_so)
+    }
+
+    /// Not generic, so that the sort is compiled once and not for each caller.
+    fn sorted_nodes(&self, is_so: &dyn Fn(&Node<'a>) -> bool) -> Vec<&Node<'a>> {
         let mut those: Vec<&Node<'a>> = self.nodes.iter().filter(|node| is_so(node)).collect();
         those.sort_by_key(|node| (node.name.len(), node.name));
         those

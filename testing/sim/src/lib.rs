@@ -22,6 +22,12 @@
 //! | [`runs`] | Machines and clients put together, the phases of a run, and batches of runs |
 //! | [`teaching`] | Plays and measured sweeps for the course |
 
+// The server uses only `play` and `sweep`. What is not exported then is checked, but not compiled.
+#![cfg_attr(
+    not(feature = "runs"),
+    allow(dead_code, unreachable_pub, unused_imports)
+)]
+
 mod checks;
 mod random;
 mod runs;
@@ -29,19 +35,22 @@ mod teaching;
 mod workloads;
 mod world;
 
-pub use checks::checkers;
-pub use checks::exemptions::{Exemption, ExemptionTally};
-pub use checks::oracle::Violation;
-pub use coverage::Coverage;
-pub use runs::recipes::Destroyed;
-pub use runs::run::{Report, Settings, run};
-pub use runs::shrink::shrink;
-pub use runs::{batch, cores, coverage, mutations, run, shrink, swarm};
 pub use teaching::{play, sweep};
-pub use workloads::client::Workload;
-pub use world::deployment::Trial;
-pub use world::network::Conditions;
-pub use world::regions::RegionTrial;
-pub use world::sick_links::LinkFault;
-pub use world::trace::Detail;
-pub use world::{distribution, faults, rings};
+#[cfg(feature = "runs")]
+pub use {
+    checks::checkers,
+    checks::exemptions::{Exemption, ExemptionTally},
+    checks::oracle::Violation,
+    runs::coverage::Coverage,
+    runs::recipes::Destroyed,
+    runs::run::{Report, Settings, run},
+    runs::shrink::shrink,
+    runs::{batch, cores, coverage, mutations, run, shrink, swarm},
+    workloads::client::Workload,
+    world::deployment::Trial,
+    world::network::Conditions,
+    world::regions::RegionTrial,
+    world::sick_links::LinkFault,
+    world::trace::Detail,
+    world::{distribution, faults, rings},
+};

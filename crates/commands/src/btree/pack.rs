@@ -218,12 +218,10 @@ impl Pages {
     /// page write costs the same.
     fn flush<E: Entry>(&self, links: &mut Vec<Link<E>>, marks: Watermarks) {
         self.split_beside_overflow(links);
-        let mut bytes: usize = links.iter().map(|link| link.buffer.bytes()).sum();
+        let sizes = links.iter().map(|link| link.buffer.bytes());
+        let mut bytes: usize = sizes.clone().sum();
         if bytes > marks.high_bytes {
-            let mut longest: Vec<usize> = (0..links.len()).collect();
-            longest.sort_by_key(|index| std::cmp::Reverse(links[*index].buffer.bytes()));
-            for index in longest {
-                let late_bytes = links[index].buffer.bytes();
+            for (index, late_bytes) in largest_first(sizes.enumerate().collect()) {
                 if bytes <= marks.low_bytes || late_bytes == 0 {
                     break;
                 }
@@ -390,4 +388,10 @@ fn lengths_of(
         lengths.reverse();
     }
     lengths
+}
+
+/// Sorts pairs of a link's index and a size. It is not generic, so the sort is compiled only once.
+pub(super) fn largest_first(mut sizes: Vec<(usize, usize)>) -> Vec<(usize, usize)> {
+    sizes.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+    sizes
 }

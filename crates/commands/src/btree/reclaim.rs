@@ -11,8 +11,7 @@
 //! 2. All its buffers together remove at most [`GARBAGE_PAGES_MAX`] pages of bytes. So the first
 //!    rule only ever applies to a small subtree, and no single removal rewrites a large one.
 
-use std::cmp::Reverse;
-
+use super::pack::largest_first;
 use super::{Entry, Link, Node, Pages, Tree};
 use crate::btree::pages::PageWriter;
 
@@ -60,9 +59,10 @@ impl Pages {
         if writer.written.len() >= RECLAIMING_PAGES_MAX {
             return;
         }
-        let garbage = (links.iter_mut()).map(|link| (link.buffer.removed_bytes::<E>(), link));
-        let mut garbage: Vec<(usize, &mut Link<E>)> = garbage.collect();
-        let mut total = (garbage.iter()).fold(0_usize, |sum, it| sum.saturating_add(it.0));
+        let garbage = links.iter().map(|link| link.buffer.removed_bytes::<E>());
+        let garbage: Vec<(usize, usize)> = garbage.enumerate().collect();
+        let mut total =
+            (garbage.iter()).fold(0_usize, |sum, (_, bytes)| sum.saturating_add(*bytes));
         let page_bytes = writer.sizes.page_bytes_max;
         if is_at_edge && total <= page_bytes {
             return;
@@ -71,8 +71,8 @@ impl Pages {
             bytes_max if total > bytes_max => bytes_max / 2,
             bytes_max => bytes_max,
         };
-        garbage.sort_by_key(|(bytes, _)| Reverse(*bytes));
-        for (bytes, link) in garbage {
+        for (index, bytes) in largest_first(garbage) {
+            let link = &mut links[index];
             if total > kept_max || bytes > link.bytes / 2 {
                 total = total.saturating_sub(bytes);
                 link.node_mut(self);
