@@ -7,9 +7,7 @@
 //!   in messages;
 //! - [`Raft`]: a running one.
 //!
-//! What we ask of openraft, and why (see [`RaftTiming`]): a restarted leader may not resume without
-//! an election, because entries that it sent before its own sync may be lost with its power; and a
-//! node asks with a pre-vote before it disturbs a leader.
+//! A node asks with a pre-vote before it disturbs a leader: see [`RaftTiming`].
 
 mod chain;
 pub mod exec;
@@ -17,6 +15,7 @@ mod log;
 mod machine;
 mod net;
 mod random;
+mod rpc;
 pub mod rt;
 #[cfg(not(test))]
 mod running;
@@ -32,7 +31,8 @@ use crate::state::{Command, Response};
 pub use chain::Chain;
 pub use log::{LogStore, OpenMode};
 pub use machine::{Applied, Machine};
-pub use net::{Net, Post, Questions, RaftReply, RaftRpc, Sender};
+pub use net::{Net, Post, Questions, Sender};
+pub use rpc::{AppendReply, RaftReply, RaftRpc};
 #[cfg(not(test))]
 pub use running::{Outcome, Raft, Written};
 pub use timing::RaftTiming;

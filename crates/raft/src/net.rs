@@ -15,10 +15,11 @@
 //!
 //! **Distance.** openraft derives its timeouts from settings that are fixed at the start. Here a
 //! question has at least [`ROUND_TRIPS`] times the distance of its node instead. A heartbeat cannot
-//! wait that long, because openraft gives it up when the next one is due. So heartbeats to a
-//! distant node are pipelined: each is sent, and answered with the node's latest answer to the same
-//! leader. Raft cannot tell that from a delayed message, and it never confirms an entry that the
-//! node has not acknowledged. It lengthens the leader's lease, on which no read relies.
+//! wait that long, because openraft sends the next one only after it. So heartbeats to a distant
+//! node are pipelined: each is sent, and answered with the node's latest answer to the same leader,
+//! or given up when the next one is due. Raft cannot tell that answer from a delayed message, and
+//! it never confirms an entry that the node has not acknowledged. It lengthens the leader's lease,
+//! on which no read relies.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -29,15 +30,15 @@ use mds_types::NodeId;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, OptionalSend, RPCTypes};
 use openraft_rt::{AsyncRuntime, Instant as _, Oneshot, OneshotSender, Select2};
 use openraft_rt_tokio::TokioOneshot;
-use serde::{Deserialize, Serialize};
 
-use super::{LogId, Snapshot, SnapshotMeta, TypeConfig, Vote};
+use super::{LogId, Snapshot, TypeConfig, Vote};
 use crate::exec::lock;
+use crate::rpc::{AppendReply, RaftReply, RaftRpc};
 use crate::rt::{Instant, Rt};
 
 /// A question may take so many round trips: its own, a retransmission, and one for the disk.
@@ -64,55 +65,6 @@ pub struct Sender {
     pub addr: String,
 }
 
-/// A question of one Raft node to another.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum RaftRpc {
-    /// Take these entries up. Without any it is a heartbeat.
-    Append(AppendEntriesRequest<TypeConfig>),
-    /// Vote for me.
-    Vote(VoteRequest<TypeConfig>),
-    /// Would you vote for me?
-    PreVote(VoteRequest<TypeConfig>),
-    /// Go on from this state: the entries that led to it are gone.
-    Snapshot {
-        /// The leader's.
-        vote: Vote,
-        /// Where in the log it stands.
-        meta: SnapshotMeta,
-        /// As [`Machine`](crate::Machine) encodes it.
-        state: Vec<u8>,
-    },
-}
-
-/// The answer.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum RaftReply {
-    /// To [`RaftRpc::Append`].
-    Append(AppendEntriesResponse<TypeConfig>),
-    /// To [`RaftRpc::Vote`].
-    Vote(VoteResponse<TypeConfig>),
-    /// To [`RaftRpc::PreVote`].
-    PreVote(VoteResponse<TypeConfig>),
-    /// To [`RaftRpc::Snapshot`].
-    Snapshot(SnapshotResponse<TypeConfig>),
-    /// The asked node cannot answer; the text is for its log.
-    Failed(String),
-}
-
-impl RaftReply {
-    /// Whether the answering node turned out to have the log that the leader thinks it has.
-    pub fn confirms_log(&self) -> bool {
-        match self {
-            RaftReply::Append(response) => matches!(
-                response,
-                AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)
-            ),
-            RaftReply::Snapshot(_) => true,
-            RaftReply::Vote(_) | RaftReply::PreVote(_) | RaftReply::Failed(_) => false,
-        }
-    }
-}
-
 /// How Raft's messages get to other nodes. None has to arrive: Raft asks again.
 pub trait Post: Send + Sync {
     /// Asks a node's Raft. The answer comes back to [`Questions::answered`] with the same number.
@@ -134,7 +86,7 @@ struct Asked {
     /// The last entry that each node has acknowledged to this node as the leader of this vote.
     acknowledged: BTreeMap<NodeId, (Vote, LogId)>,
     /// The latest answer of each node to an append, the vote of that append, and when it came.
-    latest: BTreeMap<NodeId, (AppendEntriesResponse<TypeConfig>, Vote, Instant)>,
+    latest: BTreeMap<NodeId, (AppendReply, Vote, Instant)>,
     distances: BTreeMap<NodeId, Duration>,
 }
 
@@ -158,8 +110,8 @@ impl Questions {
         node: NodeId,
         (vote, before): (Vote, Option<LogId>),
         age_max: Duration,
-    ) -> Option<AppendEntriesResponse<TypeConfig>> {
-        use AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess, Success};
+    ) -> Option<AppendReply> {
+        use AppendReply::{Conflict, HigherVote, PartialSuccess, Success};
         let has_log = before <= self.acknowledged(node, &vote);
         let asked = lock(&self.0);
         let (response, of, at) = asked.latest.get(&node)?;
@@ -256,8 +208,18 @@ impl RaftNetworkFactory<TypeConfig> for Net {
     type Network = Client;
 
     async fn new_client(&mut self, target: NodeId, _node: &EmptyNode) -> Client {
-        let net = self.clone();
-        Client { net, target }
+        Client {
+            net: self.clone(),
+            target,
+            sends_heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &EmptyNode) -> Client {
+        Client {
+            sends_heartbeats: true,
+            ..self.new_client(target, node).await
+        }
     }
 }
 
@@ -266,6 +228,8 @@ impl RaftNetworkFactory<TypeConfig> for Net {
 pub struct Client {
     net: Net,
     target: NodeId,
+    /// Whether it sends the periodic heartbeats, and not the log.
+    sends_heartbeats: bool,
 }
 
 impl Client {
@@ -280,31 +244,31 @@ impl Client {
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
         limit: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendReply, RPCError<TypeConfig>> {
         let (vote, before) = (rpc.vote, rpc.prev_log_id);
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(before);
+        let last = rpc.last_log_id();
         let had = self.net.questions.acknowledged(self.target, &vote);
         let rpc = RaftRpc::Append(rpc);
         let asked = self.ask(rpc, RPCTypes::AppendEntries, limit);
         let (RaftReply::Append(response), start) = asked.await? else {
             return Err(unexpected());
         };
-        let latest = (response.clone(), vote, Instant::now());
+        let latest = (response, vote, Instant::now());
         lock(&self.net.questions.0)
             .latest
             .insert(self.target, latest);
         match &response {
-            AppendEntriesResponse::Success => {
+            AppendReply::Success => {
                 self.net
                     .questions
                     .note_acknowledged(self.target, &vote, last);
             }
-            AppendEntriesResponse::PartialSuccess(upto) => {
+            AppendReply::PartialSuccess(upto) => {
                 self.net
                     .questions
                     .note_acknowledged(self.target, &vote, *upto);
             }
-            AppendEntriesResponse::Conflict if before <= had => {
+            AppendReply::Conflict if before <= had => {
                 let index = had.map_or(0, |had| had.index);
                 tracing::error!(
                     node = %self.target, boot = start.boot, addr = start.addr, index,
@@ -315,9 +279,42 @@ impl Client {
                 let reason = "its log has lost entries that it had acknowledged";
                 return Err(unreachable(reason));
             }
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}
+            AppendReply::Conflict | AppendReply::HigherVote(_) => {}
         }
         Ok(response)
+    }
+
+    /// Sends a request without entries to a distant node.
+    async fn pipelined_append(
+        &self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        option: &RPCOption,
+        limit: Duration,
+    ) -> Result<AppendReply, RPCError<TypeConfig>> {
+        let asked = (rpc.vote, rpc.prev_log_id);
+        let client = self.clone();
+        // It outlives this call, so that its answer can stand for that to a later heartbeat.
+        let own = Rt::spawn(async move { client.append(rpc, limit).await });
+        let age_max = option.hard_ttl() * HEARTBEATS_ANSWERED;
+        if let Some(reply) = (self.net.questions).implied_answer(self.target, asked, age_max) {
+            return Ok(reply);
+        }
+        let ended = if self.sends_heartbeats {
+            let in_time = Rt::timeout(option.hard_ttl(), own).await;
+            in_time.map_err(|_| self.timed_out(RPCTypes::AppendEntries, option.hard_ttl()))?
+        } else {
+            own.await
+        };
+        ended.map_err(|_| unreachable("shutting down"))?
+    }
+
+    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RPCError<TypeConfig> {
+        RPCError::Timeout(Timeout {
+            action,
+            id: self.net.me,
+            target: self.target,
+            timeout,
+        })
     }
 
     async fn ask(
@@ -332,12 +329,7 @@ impl Client {
             Ok(Ok((RaftReply::Failed(reason), _))) => Err(unreachable(&reason)),
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(_)) => Err(unreachable("shutting down")),
-            Err(_) => Err(RPCError::Timeout(Timeout {
-                action,
-                id: self.net.me,
-                target: self.target,
-                timeout: limit,
-            })),
+            Err(_) => Err(self.timed_out(action, limit)),
         }
     }
 }
@@ -357,19 +349,16 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let before = rpc.prev_log_id;
+        let last = rpc.last_log_id();
         let limit = self.patience(&option, ROUND_TRIPS);
-        if limit == option.soft_ttl() || !rpc.entries.is_empty() {
-            return self.append(rpc, limit).await;
-        }
-        let (asked, client) = ((rpc.vote, rpc.prev_log_id), self.clone());
-        // It outlives this call, so that its answer can stand for that to a later heartbeat.
-        let own = Rt::spawn(async move { client.append(rpc, limit).await });
-        let age_max = option.hard_ttl() * HEARTBEATS_ANSWERED;
-        match (self.net.questions).implied_answer(self.target, asked, age_max) {
-            Some(response) => Ok(response),
-            None => own.await.map_err(|_| unreachable("shutting down"))?,
-        }
+        let reply = if limit == option.soft_ttl() || !rpc.entries.is_empty() {
+            self.append(rpc, limit).await?
+        } else {
+            self.pipelined_append(rpc, &option, limit).await?
+        };
+        reply.result(before, last).ok_or_else(unexpected)
     }
 
     async fn vote(
@@ -391,7 +380,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let limit = self.patience(&option, ROUND_TRIPS);
-        let asked = self.ask(RaftRpc::PreVote(rpc), RPCTypes::Vote, limit);
+        let asked = self.ask(RaftRpc::PreVote(rpc), RPCTypes::PreVote, limit);
         match asked.await?.0 {
             RaftReply::PreVote(response) => Ok(response),
             _ => Err(unexpected()),

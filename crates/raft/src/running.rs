@@ -10,9 +10,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use mds_types::NodeId;
-use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
+use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::raft::ClientWriteResponse;
-use openraft::{ChangeMembers, Config, EmptyNode, RaftMetrics};
+use openraft::{ChangeMembers, Config, ConfigError, EmptyNode, RaftMetrics};
 use openraft_rt::WatchReceiver;
 
 use crate::state::Command;
@@ -37,7 +37,7 @@ impl Raft {
         net: Net,
         log: LogStore,
         machine: Machine,
-    ) -> Outcome<Result<Raft, Fatal<TypeConfig>>> {
+    ) -> Outcome<Result<Raft, RaftError<TypeConfig, ConfigError>>> {
         Box::pin(async move {
             let raft = openraft::Raft::new(me, config, net, log, machine).await?;
             Ok(Raft(raft))
@@ -87,7 +87,7 @@ async fn answer(raft: &openraft::Raft<TypeConfig, Machine>, rpc: RaftRpc) -> Raf
         RaftRpc::Append(rpc) => raft
             .append_entries(rpc)
             .await
-            .map_or_else(failed, RaftReply::Append),
+            .map_or_else(failed, |result| RaftReply::Append(result.into())),
         RaftRpc::Vote(rpc) => raft.vote(rpc).await.map_or_else(failed, RaftReply::Vote),
         RaftRpc::PreVote(rpc) => raft
             .pre_vote(rpc)

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use mds_types::planted;
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
 /// Entries after which the state is written as a snapshot and the log before it is forgotten.
@@ -60,10 +59,8 @@ impl RaftTiming {
             max_payload_entries: APPEND_ENTRIES_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every_entries),
             max_in_snapshot_log_to_keep: LOG_KEPT_ENTRIES.min(self.snapshot_every_entries),
-            // Safety: a leader sends entries before its own sync. Restored without an election
-            // after a power loss, it would use the same (term, index) for other entries, which
-            // followers could not tell apart.
-            enable_leader_restore: Some(planted!(LeaderRestored)),
+            // A restarted leader waits for an election like any other node.
+            enable_leader_restore: Some(false),
             enable_pre_vote: Some(true),
             allow_log_reversion: Some(false),
             ..Config::default()

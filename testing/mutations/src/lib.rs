@@ -60,8 +60,6 @@ mutations! {
     RetryOtherEpoch,
     /// An old copy of a directory is let in again.
     CopyAccepted,
-    /// A restarted leader leads on without an election.
-    LeaderRestored,
     /// The epoch of a record counts before its version.
     EpochInOrder,
     /// Deletions are forgotten when they reach the engine.

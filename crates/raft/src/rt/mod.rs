@@ -78,6 +78,16 @@ impl openraft_rt::Instant for Instant {
     fn now() -> Instant {
         Instant(Exec::current().clock().now_ns())
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Instant> {
+        let ns = i64::try_from(duration.as_nanos()).ok()?;
+        self.0.checked_add(ns).map(Instant)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Instant> {
+        let ns = i64::try_from(duration.as_nanos()).ok()?;
+        self.0.checked_sub(ns).map(Instant)
+    }
 }
 
 /// Resolves when its deadline has come. Dropping it forgets the timer.

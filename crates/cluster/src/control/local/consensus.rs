@@ -354,7 +354,7 @@ impl Consensus {
             RaftMembers {
                 voters: membership.voter_ids().collect(),
                 next_voters: membership.get_joint_config().get(1).cloned(),
-                learners: membership.learner_ids().collect(),
+                learners: membership.non_write_voter_ids().collect(),
                 caught_up: caught_up.map(|(node, _)| *node).collect(),
             }
         })

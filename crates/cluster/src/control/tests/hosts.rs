@@ -262,19 +262,21 @@ impl Hosts {
 
     #[track_caller]
     fn run_until_three_copies(&mut self) {
-        self.run_until(|hosts| {
-            let is_whole = |host: &usize| {
-                let view = hosts.world.view(*host);
-                view.standing == MemberState::Active
-                    && view.members.len() == 3
-                    && view.rings.stage == RingStage::Stable
-                    && view
-                        .config
-                        .as_ref()
-                        .is_some_and(|config| config.replicas == 3)
-            };
-            hosts.serving() == HOSTS && HOSTS.iter().all(is_whole) && hosts.world.agree()
-        });
+        self.run_until(Hosts::has_three_copies);
+    }
+
+    fn has_three_copies(&self) -> bool {
+        let is_whole = |host: &usize| {
+            let view = self.world.view(*host);
+            view.standing == MemberState::Active
+                && view.members.len() == 3
+                && view.rings.stage == RingStage::Stable
+                && view
+                    .config
+                    .as_ref()
+                    .is_some_and(|config| config.replicas == 3)
+        };
+        self.serving() == HOSTS && HOSTS.iter().all(is_whole) && self.world.agree()
     }
 
     /// The hosts that admit clients.
@@ -316,7 +318,11 @@ fn further_clusters(seed: u64) -> usize {
             break;
         }
         hosts.world.heal();
-        hosts.run_until_three_copies();
+        hosts.run_until(|hosts| hosts.has_three_copies() || hosts.world.clusters().len() > 1);
+        clusters.extend(hosts.world.clusters());
+        if clusters.len() > 1 {
+            break;
+        }
         assert!(
             HOSTS
                 .iter()

@@ -207,9 +207,18 @@ impl Stage {
             self.world.run_for(60 * MILLISECOND_NS);
         }
         if play.database.is_some() {
-            // The database gets its sequencer, and every node learns which that is.
+            // The first replica writes alone, so it becomes the sequencer whatever the timing is.
+            let key = Bytes::from("nothing");
+            let mut replicas = Vec::new();
+            (self.world.env).note(|tape| replicas = tape.replicas(&play.stored(&key)));
+            let first = replicas
+                .first()
+                .map_or(0, |number| number.saturating_sub(1));
+            self.ask(play, first, &Wish::Delete, &key);
+            self.world.run_for(FIRST_TAKEOVER_NS);
+            // Every node learns which that is.
             for node in 0..play.nodes {
-                self.ask(play, node, &Wish::Delete, &Bytes::from("nothing"));
+                self.ask(play, node, &Wish::Delete, &key);
             }
             self.world.run_for(FIRST_TAKEOVER_NS);
         }

@@ -144,7 +144,7 @@ impl Tape {
     }
 
     /// The replicas of a key, by number.
-    pub(super) fn replicas(&self, key: &[u8]) -> Vec<usize> {
+    pub(crate) fn replicas(&self, key: &[u8]) -> Vec<usize> {
         let placed = self.placed.as_ref();
         let nodes = placed.map(|placed| placed.placement.replicas(self.partition_of(key)));
         let nodes = nodes.into_iter().flatten();
