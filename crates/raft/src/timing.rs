@@ -59,8 +59,9 @@ impl RaftTiming {
             max_payload_entries: APPEND_ENTRIES_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every_entries),
             max_in_snapshot_log_to_keep: LOG_KEPT_ENTRIES.min(self.snapshot_every_entries),
-            // A restarted leader waits for an election like any other node.
-            enable_leader_restore: Some(false),
+            // A restarted leader campaigns for a new term at once. Any other node first waits for
+            // that leader's lease to end, also after its own restart.
+            enable_leader_restore: Some(true),
             enable_pre_vote: Some(true),
             allow_log_reversion: Some(false),
             ..Config::default()
