@@ -356,6 +356,7 @@ fn a_lock_excludes_others_for_as_long_as_it_is_renewed() {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn planted_bugs_are_noticed() {
     use mds_mutations::{Mutation, assert_noticed};
 

@@ -582,6 +582,7 @@ fn wrong_in(seeds: Range<u64>, reached: &RefCell<BTreeMap<&'static str, u32>>) -
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn a_restore_does_exactly_what_was_asked_or_refuses() {
     let usual = sweep::short_or_full(12, 40);
     let seeds = std::env::var("MDS_SEEDS").map_or(usual, |count| count.parse().unwrap());
@@ -594,6 +595,7 @@ fn a_restore_does_exactly_what_was_asked_or_refuses() {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn planted_bugs_break_that_rule() {
     let bugs = [
         Mutation::TimeOrdersBases,

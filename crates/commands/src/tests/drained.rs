@@ -104,6 +104,7 @@ fn filled(add: &str, items: &[(usize, usize)], text_bytes: usize, sizes: Sizes) 
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn a_drained_collection_stores_a_small_multiple_of_what_is_left() {
     const ITEMS: usize = 1_200;
     let cases = (0..).zip(WAYS.iter().flat_map(|way| [way; 2]));
@@ -152,6 +153,7 @@ fn a_removal_writes_a_few_pages_and_none_rewrites_the_collection() {
 
 /// A Paxos round writes at most 3,000 pages.
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn many_removals_fit_into_one_round() {
     let items = items(12_000, Some(&mut SplitMix64::new(2)));
     let mut bench = filled("HSET k # @", &items, 300, SIZES);

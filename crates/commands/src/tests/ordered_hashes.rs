@@ -127,6 +127,7 @@ fn write_randomly(
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn a_hash_agrees_with_an_ordered_model_across_all_thresholds() {
     let mut transitions = BTreeSet::new();
     for seed in 0..2 {

@@ -182,6 +182,7 @@ fn distant_replicas_beyond_the_majority_slow_no_batch_and_stay_able_to_take_over
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn the_sequencer_goes_to_the_primary_region_and_stays_wherever_its_clients_are() {
     for round_trips_ms in [WORLD, [[0; 3]; 3]] {
         for client in [1, 2, 4] {

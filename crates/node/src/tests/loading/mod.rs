@@ -388,6 +388,7 @@ fn each_command_takes_effect_once_although_nodes_and_the_loader_crash() {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn the_planted_bugs_of_loading_are_noticed() {
     use mds_mutations::{Mutation, assert_noticed};
     assert_noticed(Mutation::MarkerWrittenApart, loaded_wrongly);

@@ -50,6 +50,7 @@ const WRONG_PAGES: [(&str, usize); 6] = [
 ];
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn the_course_works_as_written_and_mistakes_are_reported() {
     let lab = start_lab();
     let helpers = fs::read_to_string(course().join("helpers.sh")).unwrap();

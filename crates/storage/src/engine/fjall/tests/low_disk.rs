@@ -35,6 +35,7 @@ fn delete_half_on_a_full_disk(count: usize, value_bytes: usize, has_new_format: 
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn deleted_large_values_leave_a_disk_that_has_no_room_for_a_copy_of_the_rest() {
     for has_new_format in [false, true] {
         let percent = delete_half_on_a_full_disk(600, 40_000, has_new_format);
@@ -43,6 +44,7 @@ fn deleted_large_values_leave_a_disk_that_has_no_room_for_a_copy_of_the_rest() {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn deleted_small_values_leave_a_disk_that_has_no_room_for_a_copy_of_the_rest() {
     let percent = delete_half_on_a_full_disk(40_000, 600, false);
     assert!(percent < 55, "{percent}");

@@ -173,6 +173,7 @@ fn run_history(seed: u64) {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn no_step_changes_the_content_and_a_sweep_leaves_no_dead_value() {
     for seed in 0..mds_types::sweep::short_or_full(2, 4) {
         println!("seed {seed}");

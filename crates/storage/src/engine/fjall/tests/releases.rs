@@ -24,6 +24,7 @@ fn overlapping_run(number: usize) -> Vec<RunItem> {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn a_store_whose_number_of_runs_has_wrapped_opens_whole() {
     const RUNS: usize = 290;
     let directory = tempfile::tempdir().unwrap();
@@ -46,6 +47,7 @@ fn a_store_whose_number_of_runs_has_wrapped_opens_whole() {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn without_any_compaction_flushes_wait_and_are_then_refused_before_the_number_wraps() {
     let directory = tempfile::tempdir().unwrap();
     let mut by_hand = ByHand::open(directory.path(), &small_files());
@@ -74,6 +76,7 @@ fn without_any_compaction_flushes_wait_and_are_then_refused_before_the_number_wr
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn the_conversion_resumes_after_each_stop_and_needs_no_room_for_a_copy() {
     const KEYS: usize = 9_000;
     const RUNS: usize = 31;

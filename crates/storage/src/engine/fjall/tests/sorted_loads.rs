@@ -70,6 +70,7 @@ fn a_restore_with_its_markers_and_deadlines_is_written_once() {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn a_repair_among_a_few_older_keys_is_rewritten_once() {
     const KEYS_IN_RUN: usize = 100;
     const RECORD_BYTES: usize = 10_000;
@@ -96,6 +97,7 @@ fn a_repair_among_a_few_older_keys_is_rewritten_once() {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn a_copy_under_scattered_writes_is_written_once() {
     const KEYS_IN_RUN: usize = 200;
     const RECORD_BYTES: usize = 10_000;
@@ -121,6 +123,7 @@ fn a_copy_under_scattered_writes_is_written_once() {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn a_copy_is_rewritten_once_if_scattered_writes_have_reached_the_last_level() {
     const KEYS_IN_RUN: usize = 200;
     const RECORD_BYTES: usize = 10_000;
@@ -194,6 +197,7 @@ fn a_table_passes_no_older_value_or_removal_of_its_keys() {
 }
 
 #[test]
+#[ignore = "a long test, which .ci/run runs"]
 fn scattered_keys_are_written_little_more_often_in_a_tree_of_ten_times_the_size() {
     // As by default, a flush is a fifth of a full table.
     const KEYS_IN_FLUSH: usize = 50;
