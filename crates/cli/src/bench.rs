@@ -1,6 +1,6 @@
 //! `bench`.
 
-use std::net::ToSocketAddrs;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -403,11 +403,8 @@ fn targets(texts: &[String], login: &client::Login) -> Result<(Protocol, Vec<Tar
             }
             None => login.bare(text, scheme)?,
         };
-        let addr = name
-            .to_socket_addrs()
-            .ok()
-            .and_then(|mut addrs| addrs.next());
-        match addr {
+        let addresses: Vec<SocketAddr> = name.to_socket_addrs().into_iter().flatten().collect();
+        match listening_address(&addresses) {
             Some(addr) => Ok(Target { name, addr }),
             None => Err(format!(
                 "--target: `{name}` is not an address: expected HOST:PORT or http://HOST:PORT"
@@ -415,6 +412,18 @@ fn targets(texts: &[String], login: &client::Login) -> Result<(Protocol, Vec<Tar
         }
     });
     Ok((protocol, targets.collect::<Result<_, _>>()?))
+}
+
+/// The address to use among those of one name. `localhost` may be `::1` first, while the server
+/// listens only on IPv4. If none takes a connection, the run reports that for the first one.
+fn listening_address(addresses: &[SocketAddr]) -> Option<SocketAddr> {
+    if let [only] = addresses {
+        return Some(*only);
+    }
+    let listening = addresses
+        .iter()
+        .find(|address| TcpStream::connect_timeout(address, client::CONNECT_TIMEOUT).is_ok());
+    listening.or(addresses.first()).copied()
 }
 
 /// A number that no other run has: of the clock and this process.
@@ -438,6 +447,16 @@ mod tests {
         for text in ["", "-", "5-", "6-5", "x", "-1", "99999999999"] {
             assert!(range(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn of_several_addresses_the_one_with_a_server_is_used() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let listening = server.local_addr().unwrap();
+        let refusing = SocketAddr::from(([127, 0, 0, 2], listening.port()));
+        assert_eq!(listening_address(&[refusing, listening]), Some(listening));
+        assert_eq!(listening_address(&[refusing, refusing]), Some(refusing));
+        assert_eq!(listening_address(&[]), None);
     }
 
     #[test]

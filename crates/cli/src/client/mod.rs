@@ -38,7 +38,7 @@ pub(crate) use url::RedisUrl;
 pub(crate) use voters::await_voters;
 
 /// How long to wait for a connection to be made.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for a whole answer, unless a command says otherwise. Longer than any usual
 /// request timeout of a node, so that the node's own answer comes first.
