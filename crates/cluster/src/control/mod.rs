@@ -276,6 +276,9 @@ impl Control {
         self.rejoin.probe(local);
         self.bootstrap.invite(local);
         self.announcer.announce(local);
+        if let Some(epoch) = self.leader.overdue_epoch(local) {
+            self.reports.want_epoch(epoch);
+        }
         self.reports.send(local);
         self.leader.want_epoch(self.reports.wanted_epoch());
         self.ring_changes.forward(local);

@@ -25,11 +25,17 @@ use crate::membership::liveness::Liveness;
 /// An epoch that is ended early lasts this long, so that all coordinators learn of it.
 const WANTED_EPOCH_NS_MIN: u64 = 2_000_000_000;
 
+/// A member asks for the next epoch if that is so late. Each new leader gives the epoch a whole
+/// interval, so leaders that keep crashing would otherwise never end it.
+const OVERDUE_NS: u64 = 30_000_000_000;
+
 /// When the leader advances the epoch next.
 struct EpochClock {
     interval_ns: Option<u64>,
     /// The epoch last seen while leading, and since when.
     running: Option<(Epoch, u64)>,
+    /// The epoch last seen in any role, and since when.
+    seen: (Epoch, u64),
     wanted: Epoch,
 }
 
@@ -39,12 +45,24 @@ impl EpochClock {
         EpochClock {
             interval_ns,
             running: None,
+            seen: (Epoch(0), 0),
             wanted: Epoch(0),
         }
     }
 
     fn is_due_in_every_tick(&self) -> bool {
         self.interval_ns.is_some_and(|it| it <= TICK_NS)
+    }
+
+    fn is_overdue(&mut self, now_ns: u64, epoch: Epoch) -> bool {
+        if self.seen.0 != epoch {
+            self.seen = (epoch, now_ns);
+        }
+        let Some(interval_ns) = self.interval_ns else {
+            return false;
+        };
+        let lasted_ns = now_ns.saturating_sub(self.seen.1);
+        epoch > Epoch(0) && lasted_ns >= interval_ns.saturating_add(OVERDUE_NS)
     }
 
     /// Whether the leader has to advance the epoch. A new leader gives the epoch a whole interval.
@@ -81,6 +99,13 @@ impl Leader {
     /// A member wants this epoch ahead of the schedule.
     pub(super) fn want_epoch(&mut self, epoch: Epoch) {
         self.epoch.wanted = self.epoch.wanted.max(epoch);
+    }
+
+    /// The next epoch, if it is overdue. Every member checks that, whatever its role is.
+    pub(super) fn overdue_epoch(&mut self, local: &LocalNode) -> Option<Epoch> {
+        let epoch = local.consensus.state(|state| state.epoch)?;
+        let is_overdue = self.epoch.is_overdue(local.now_ns, epoch);
+        is_overdue.then_some(Epoch(epoch.0 + 1))
     }
 
     /// Starts the next task, if this node is the leader.

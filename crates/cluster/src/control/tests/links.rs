@@ -3,7 +3,7 @@
 use mds_types::Epoch;
 use mds_types::sweep;
 
-use super::sim::{SECOND, World, born, gather};
+use super::sim::{MS, SECOND, World, born, gather};
 use crate::admin::RingRequest;
 use crate::view::MemberState;
 use crate::wire::{Body, Envelope};
@@ -60,6 +60,20 @@ fn a_node_that_the_leader_does_not_reach_learns_of_epochs() {
         world.heal();
         live_through_epochs(&mut world, 2);
     }
+}
+
+#[test]
+fn epochs_advance_although_the_leader_keeps_restarting() {
+    let mut world = with_epochs(911, 3);
+    let leader = world.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    let before = world.view(follower).epoch;
+    for _ in 0..20 {
+        world.restart(leader);
+        world.run_for(EPOCH_MS * MS - SECOND / 4);
+        assert_eq!(world.leader(), Some(leader));
+    }
+    assert!(world.view(follower).epoch > before);
 }
 
 #[test]
