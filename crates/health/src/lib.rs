@@ -9,9 +9,9 @@
 //! 1. Nodes are identified by id. Names appear only in text.
 //! 2. A member without a report is never counted as well, whatever gossip says about it.
 //! 3. The level is `well` only if every member serves and reaches every node that holds data, every
-//!    partition has N complete replicas without gaps, Raft has a leader, verification keeps up, no
-//!    import has closed a keyspace, and no disk, compaction, clock, continuous backup or Redis
-//!    replica needs attention.
+//!    partition has N complete replicas without gaps, Raft has a leader and no member is known to
+//!    have another log, verification keeps up, no import has closed a keyspace, and no disk,
+//!    compaction, clock, continuous backup or Redis replica needs attention.
 //! 4. A node may be restarted only if reads, writes and Paxos keep a quorum in every partition of
 //!    every ring in use, and Raft keeps a majority, without it.
 //! 5. Equal inputs give equal results: nothing here reads a clock, and an assessment remembers no

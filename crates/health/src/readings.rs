@@ -97,6 +97,7 @@ impl Report {
             ring_version: view.topology.version.0,
             leader: view.raft.leader,
             raft_applied: Some(view.raft.applied),
+            raft_chain: view.raft.chain.map(|chain| chain.to_string()),
             raft_overdue: core.raft_overdue,
             raft_voters: view.raft.voters.to_vec(),
             unreachable: view

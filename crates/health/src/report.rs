@@ -99,6 +99,9 @@ pub struct Report {
     pub leader: Option<NodeId>,
     /// The index of the last entry of Raft's log that it has applied. Older versions report none.
     pub raft_applied: Option<u64>,
+    /// The hash chain over its entries up to that index. Older versions report none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raft_chain: Option<String>,
     /// An index that it had applied 5 to 10 s ago, so that every member should have it by now.
     #[serde(default)]
     pub raft_overdue: u64,

@@ -570,6 +570,40 @@ fn a_member_that_lacks_an_overdue_entry_of_raft_is_not_well() {
     assert_eq!(behind.restarts(), [Later, Later, Yes]);
 }
 
+/// Three nodes, each with its applied index and its hash chain. Node 1 leads.
+fn with_raft_logs(logs: [(u64, Option<&str>); 3]) -> Scene {
+    let mut scene = Scene::three();
+    for (number, (applied, chain)) in (1..).zip(logs) {
+        scene = scene.says(number, |report| {
+            report.raft_applied = Some(applied);
+            report.raft_chain = chain.map(str::to_owned);
+        });
+    }
+    scene
+}
+
+#[test]
+fn the_smaller_side_of_diverged_raft_logs_is_named() {
+    let follower = with_raft_logs([(9, Some("a")), (9, Some("a")), (9, Some("b"))]);
+    assert_eq!(follower.kinds(), ["raft_diverged"]);
+    assert_eq!(
+        follower.health().summary,
+        "node-3 has another Raft log than node-1 and node-2; replace node-3"
+    );
+    let leader = with_raft_logs([(9, Some("b")), (9, Some("a")), (9, Some("a"))]);
+    assert_eq!(leader.health().findings[0].nodes, [NodeId(1).to_string()]);
+    let tie = with_raft_logs([(9, Some("a")), (9, Some("b")), (9, None)]);
+    assert_eq!(tie.health().findings[0].nodes, [NodeId(2).to_string()]);
+}
+
+#[test]
+fn raft_logs_are_compared_only_at_one_index() {
+    let entry_on_its_way = with_raft_logs([(9, Some("a")), (9, Some("a")), (8, Some("b"))]);
+    assert_eq!(entry_on_its_way.kinds(), ["well"]);
+    let older_follower = with_raft_logs([(9, Some("a")), (9, Some("a")), (9, None)]);
+    assert_eq!(older_follower.kinds(), ["well"]);
+}
+
 #[test]
 fn no_restart_is_allowed_while_the_nodes_know_different_voters() {
     let restarts = |last| {

@@ -5,6 +5,7 @@ use mds_cluster::MemberStage;
 use super::Draft;
 use crate::cluster::{Cluster, Node};
 use crate::health::{Level, NodeState};
+use crate::report::Report;
 use crate::words::{names, subject};
 
 /// No leader that a majority follows.
@@ -44,6 +45,49 @@ pub(super) fn raft_lag(cluster: &Cluster) -> Option<Draft> {
         ))
         .advise("Check the network between it and the Raft leader, and its disk.")
         .remedy("check the network");
+    Some(draft)
+}
+
+/// Members that have applied as many entries of Raft's log as the leader, but not the same ones.
+///
+/// A hash chain stays different after the first different entry, so one comparison at any later
+/// index finds it. The finding is about the smaller side, because that takes fewer replacements.
+pub(super) fn raft_diverged(cluster: &Cluster) -> Option<Draft> {
+    let leader = cluster.node(cluster.leader()?)?.report()?;
+    let index = leader.raft_applied?;
+    let leaders_chain = leader.raft_chain.as_ref()?;
+    let is_comparable =
+        |report: &Report| report.raft_applied == Some(index) && report.raft_chain.is_some();
+    let is_as_leader = |report: &Report| report.raft_chain.as_ref() == Some(leaders_chain);
+    let agreeing = cluster.reporting(|report| is_comparable(report) && is_as_leader(report));
+    let differing = cluster.reporting(|report| is_comparable(report) && !is_as_leader(report));
+    let (minority, majority) = if differing.len() > agreeing.len() {
+        (agreeing, differing)
+    } else {
+        (differing, agreeing)
+    };
+    let first = minority.first()?;
+    let clause = format!(
+        "{} another Raft log than {}",
+        subject(&minority, "has", "have"),
+        names(&majority)
+    );
+    let draft = Draft::new("raft_diverged", Level::Warning, clause)
+        .about(&minority)
+        .why(format!(
+            "All of them have applied {index} entries, but not the same ones, so they may disagree \
+             on users, settings or the ring. This happens if a copy of a voter's data directory \
+             is started. Raft does not repair it."
+        ))
+        .advise("Make sure that no data directory is in use twice.")
+        .command(
+            format!(
+                "Stop {}, and replace it with a new, empty node:",
+                first.label
+            ),
+            &format!("replace {} --with NEW --wait", first.argument),
+        )
+        .remedy(format!("replace {}", first.label));
     Some(draft)
 }
 

@@ -127,6 +127,7 @@ pub(crate) fn of(
     found.extend(repairs::of(cluster));
     found.extend(nodes::not_serving(cluster));
     let checks = [
+        agreement::raft_diverged,
         nodes::unknown,
         agreement::stale_view,
         nodes::expired_certificates,
