@@ -597,6 +597,22 @@ fn the_smaller_side_of_diverged_raft_logs_is_named() {
 }
 
 #[test]
+fn a_diverged_node_is_not_to_be_stopped_while_the_quorums_need_it() {
+    let commands = |scene: Scene| {
+        let mut findings = scene.health().findings.into_iter();
+        let diverged = findings.find(|finding| finding.kind == "raft_diverged");
+        let advice = diverged.expect("the logs differ").todo.into_iter();
+        Vec::from_iter(advice.filter_map(|advice| advice.command))
+    };
+    let scene = || with_raft_logs([(9, Some("a")), (9, Some("b")), (9, Some("a"))]);
+    assert_eq!(
+        commands(scene()),
+        ["mydatastore replace node-2 --with NEW --wait"]
+    );
+    assert!(commands(scene().down(&[3])).is_empty());
+}
+
+#[test]
 fn raft_logs_are_compared_only_at_one_index() {
     let entry_on_its_way = with_raft_logs([(9, Some("a")), (9, Some("a")), (8, Some("b"))]);
     assert_eq!(entry_on_its_way.kinds(), ["well"]);

@@ -4,7 +4,7 @@ use mds_cluster::MemberStage;
 
 use super::Draft;
 use crate::cluster::{Cluster, Node};
-use crate::health::{Level, NodeState};
+use crate::health::{Level, NodeState, Restart, RestartAnswer};
 use crate::report::Report;
 use crate::words::{names, subject};
 
@@ -52,7 +52,7 @@ pub(super) fn raft_lag(cluster: &Cluster) -> Option<Draft> {
 ///
 /// A hash chain stays different after the first different entry, so one comparison at any later
 /// index finds it. The finding is about the smaller side, because that takes fewer replacements.
-pub(super) fn raft_diverged(cluster: &Cluster) -> Option<Draft> {
+pub(super) fn raft_diverged(cluster: &Cluster, restarts: &[Restart]) -> Option<Draft> {
     let leader = cluster.node(cluster.leader()?)?.report()?;
     let index = leader.raft_applied?;
     let leaders_chain = leader.raft_chain.as_ref()?;
@@ -79,15 +79,27 @@ pub(super) fn raft_diverged(cluster: &Cluster) -> Option<Draft> {
              on users, settings or the ring. This happens if a copy of a voter's data directory \
              is started. Raft does not repair it."
         ))
-        .advise("Make sure that no data directory is in use twice.")
+        .advise("Make sure that no data directory is in use twice.");
+    let label = &first.label;
+    // The cluster usually refuses the second copy, so its node is down when this finding appears.
+    let mut nodes = cluster.nodes.iter().zip(restarts);
+    let (_, restart) = nodes.find(|(node, _)| node.id == first.id)?;
+    if restart.answer == RestartAnswer::No && !restart.unavoidable {
+        let advice = format!(
+            "Do not stop {label} yet: {}. Resolve the other findings first, and then replace it.",
+            restart.reason
+        );
+        return Some(draft.advise(advice));
+    }
+    let draft = draft
         .command(
-            format!(
-                "Stop {}, and replace it with a new, empty node:",
-                first.label
-            ),
+            format!("Stop {label}, and replace it with a new, empty node:"),
             &format!("replace {} --with NEW --wait", first.argument),
         )
-        .remedy(format!("replace {}", first.label));
+        .advise(format!(
+            "Then check users and settings: changes that only {label} has applied are lost."
+        ))
+        .remedy(format!("replace {label}"));
     Some(draft)
 }
 

@@ -126,8 +126,8 @@ pub(crate) fn of(
     found.extend(region_down.or_else(|| redundancy::missing_replicas(cluster, restarts)));
     found.extend(repairs::of(cluster));
     found.extend(nodes::not_serving(cluster));
+    found.extend(agreement::raft_diverged(cluster, restarts));
     let checks = [
-        agreement::raft_diverged,
         nodes::unknown,
         agreement::stale_view,
         nodes::expired_certificates,
