@@ -4,7 +4,8 @@
     python3 e2e/disasters.py BINARY [--only NAME]... [--keys 2000]
 
 It prints what an administrator sees and types, and checks what is lost. `disk-full` needs `unshare`
-and permission to create a user namespace. `certificate` and `clock` need `faketime`.
+and permission to create a user namespace. `certificate` and `clock` need `faketime`, which has no effect on a static
+binary, such as that of the packages.
 """
 
 from __future__ import annotations
