@@ -10,18 +10,29 @@
 //!
 //! The folders that are named after commits have all types, functions, users and Paxos promises.
 //! From `08e0fad4` on they have batches of sequencers and a flush, and from `2d7f7b14` on a JSON
-//! document and search indexes. The server's test `released` also starts them and reads them as
-//! clients do. To make one again, build that commit, install `faketime`, and run:
+//! document and search indexes. That of `5648f6bd` has vectors too. The server's test `released`
+//! also starts them and reads them as clients do. To make one again, build that commit, install
+//! `faketime`, and run:
 //!
 //! ```text
 //! MDS_RELEASE=08e0fad4 MDS_PROGRAM=PATH/OF/mydatastore \
 //!     cargo test -p mds-storage --test released_data -- --ignored make_the_cluster_of_all_types
+//! ```
+//!
+//! The packs in the folder `cases` are read by the server's test `released_cases`, and those of
+//! LevelDB by `real_engine`. Each is made by the release in its name, built with the feature
+//! `engine-leveldb` if it needs that:
+//!
+//! ```text
+//! MDS_CASE=0.2.0-joining MDS_PROGRAM=PATH/OF/mydatastore \
+//!     cargo test -p mds-storage --test released_data -- --ignored make_the_case
 //! ```
 
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
 
+use mds_testkit::released::cases::Case;
 use mds_testkit::released::types::RELEASES;
 use mds_testkit::released::{self, NODES, PACK, data, released, tell, told, try_open, unpack};
 use mds_types::format::NEWER;
@@ -51,6 +62,9 @@ fn data_of_every_released_format_opens_whole() {
     }
 }
 
+/// From this feature level on, a release has converted its own files.
+const COMPRESSED_FROM: u8 = 15;
+
 /// The size of the engine's tables and blob files.
 fn engine_bytes(data: &std::path::Path) -> u64 {
     let keyspace = data.join("engine/keyspaces/1");
@@ -63,7 +77,7 @@ fn engine_bytes(data: &std::path::Path) -> u64 {
 
 #[test]
 fn data_of_every_release_is_whole_and_smaller_after_its_conversion() {
-    for release in RELEASES {
+    for release in RELEASES.iter().filter(|it| it.level < COMPRESSED_FROM) {
         let folder = released::folder().join(release.folder);
         let root = tempfile::tempdir().unwrap();
         unpack(&fs::read(folder.join(PACK)).unwrap(), root.path());
@@ -147,6 +161,12 @@ fn make_the_cluster_of_all_types() {
     let name = variable("MDS_RELEASE");
     let release = RELEASES.iter().find(|it| it.folder == name).unwrap();
     released::make_types::make(release, program());
+}
+
+#[test]
+#[ignore = "makes the files that other tests read"]
+fn make_the_case() {
+    released::make_cases::make(Case::named(&variable("MDS_CASE")), program());
 }
 
 #[test]

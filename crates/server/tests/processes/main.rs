@@ -25,6 +25,7 @@ mod real_disks;
 mod real_processes;
 mod reform;
 mod released;
+mod released_cases;
 mod ring_changes;
 mod scripts;
 mod scrub;

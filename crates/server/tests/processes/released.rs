@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use mds_testkit::client::Client;
 use mds_testkit::released::types::{
-    self, BOUND, LIBRARY, LONG, RELEASES, ROUNDS, Release, USERS, element,
+    self, BOUND, Key, LIBRARY, LONG, RELEASES, ROUNDS, Release, USERS, element,
 };
 use mds_testkit::released::{PACK, folder, unpack};
 use mds_types::FeatureLevel;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::lab::Lab;
 
-fn connect(lab: &Lab, node: usize, database: Option<u8>) -> Client {
+pub(crate) fn connect(lab: &Lab, node: usize, database: Option<u8>) -> Client {
     let mut client = lab.connect(node);
     if let Some(database) = database {
         client = Client::connect(lab.resp_port(node) - 1_000).unwrap();
@@ -22,16 +22,16 @@ fn connect(lab: &Lab, node: usize, database: Option<u8>) -> Client {
     client
 }
 
-fn call(client: &mut Client, command: &str) -> String {
+pub(crate) fn call(client: &mut Client, command: &str) -> String {
     client
         .call(&command.split(' ').collect::<Vec<_>>())
         .unwrap()
 }
 
-fn check_keys(lab: &Lab, node: usize, release: &Release) {
-    let keys = types::keys(release);
+/// Checks that each database has these keys and no others. `connect` gives a client of a database.
+pub(crate) fn check_keys(keys: &[Key], connect: impl Fn(Option<u8>) -> Client) {
     for database in (0..16).map(Some).chain([None]) {
-        let mut client = connect(lab, node, database);
+        let mut client = connect(database);
         let mut expected = BTreeSet::new();
         for key in keys.iter().filter(|key| key.database == database) {
             key.check(|words| client.call(words).unwrap());
@@ -124,19 +124,25 @@ fn all_that_2d7f7b14_has_stored_is_served_and_can_be_changed() {
     serve_and_change(&RELEASES[3]);
 }
 
+#[test]
+fn all_that_5648f6bd_has_stored_is_served_and_can_be_changed() {
+    serve_and_change(&RELEASES[4]);
+}
+
 fn serve_and_change(release: &Release) {
     let packed = std::fs::read(folder().join(release.folder).join(PACK)).unwrap();
     let temp = tempfile::tempdir().unwrap();
     unpack(&packed, &temp.path().join("lab"));
     let lab = Lab::resume_at(temp, release.offset, &["--epoch-interval-ms", "1000"]);
+    let keys = types::keys(release);
     for node in 1..=3 {
-        check_keys(&lab, node, release);
+        check_keys(&keys, |database| connect(&lab, node, database));
         check_functions_users_and_bounds(&lab, node);
     }
     lab.wait_until("the features of this version are in force", || {
         lab.metric(1, "feature_level") == f64::from(FeatureLevel::KNOWN.0)
     });
-    check_keys(&lab, 1, release);
+    check_keys(&keys, |database| connect(&lab, 1, database));
     write_on(&lab);
     lab.wait_equal();
     lab.stop();

@@ -15,12 +15,12 @@ use mds_testkit::client::Client;
 use crate::cluster::lab::{PATIENCE, mydatastore, program};
 
 /// The Redis port of node 0. The ports of labs are higher.
-const PORT: u16 = 12_379;
+pub(crate) const PORT: u16 = 12_379;
 const FIRST_PEER: &str = "127.0.0.1:15101";
 const PASSWORD: &str = "s3cret pass";
 
 /// A running `start`. Dropping it kills the process.
-struct Node {
+pub(crate) struct Node {
     child: Child,
     lines: Receiver<String>,
     log: std::path::PathBuf,
@@ -41,13 +41,13 @@ fn reserve(node: u16) {
 }
 
 impl Node {
-    fn start(root: &Path, node: u16, arguments: &[&str]) -> Node {
+    pub(crate) fn start(root: &Path, node: u16, arguments: &[&str]) -> Node {
         let local = ["--advertise", "127.0.0.1"];
         Node::installed(root, node, &[arguments, &local].concat())
     }
 
     /// Without `--advertise`, as the image and the package run it.
-    fn installed(root: &Path, node: u16, arguments: &[&str]) -> Node {
+    pub(crate) fn installed(root: &Path, node: u16, arguments: &[&str]) -> Node {
         reserve(node);
         let (port, log) = ((PORT + node).to_string(), root.join(format!("{node}.log")));
         let mut child = program()
@@ -231,7 +231,7 @@ fn one_node_grows_to_three_under_writes_and_loses_nothing_with_the_first() {
 }
 
 #[track_caller]
-fn eventually(holds: impl Fn() -> bool) {
+pub(crate) fn eventually(holds: impl Fn() -> bool) {
     let deadline = Instant::now() + 2 * PATIENCE;
     while !holds() {
         assert!(Instant::now() < deadline);

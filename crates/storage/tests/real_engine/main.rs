@@ -13,6 +13,8 @@ mod heap;
 mod kill;
 mod launch;
 mod model;
+#[cfg(feature = "engine-leveldb")]
+mod released_leveldb;
 mod scenarios;
 mod workload;
 

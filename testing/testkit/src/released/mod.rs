@@ -5,9 +5,13 @@
 //! Whatever comes later has to read the same there. [`make`] made it, from a build of that version.
 //! The folders that are named after a commit are of the same form, with all types, functions,
 //! users, Paxos promises and the state of sequencers: [`make_types`] made them.
+//! The folder `cases` has the smaller packs of the [`cases`], which [`make_cases`] made.
 
+pub mod cases;
 mod content;
+mod lab;
 pub mod make;
+pub mod make_cases;
 pub mod make_types;
 mod pack;
 pub mod types;
@@ -19,6 +23,7 @@ use std::sync::Arc;
 
 use mds_disk::datadir::DataDir;
 use mds_disk::{Disk, RealDisk, datadir};
+use mds_storage::engine::Engine;
 use mds_storage::hints::{HintLimits, HintStore};
 use mds_storage::store::PartitionState;
 use mds_storage::{Store, StoreOptions, engine};
@@ -146,22 +151,31 @@ pub fn try_open(data: &Path) -> Result<(), String> {
     opened.map(drop).map_err(|e| e.to_string())
 }
 
-/// Opens a data directory, switches compression on, and waits until all its files are converted.
-pub fn convert(data: &Path) {
+/// Opens the store of a data directory on the engine of this name for one job, and closes it.
+pub fn with_store(data: &Path, engine: &str, job: impl FnOnce(&mut Store, &dyn Engine)) {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(data.to_owned()));
-    let engine = engine::open("fjall", &data.join(datadir::ENGINE_DIR)).unwrap();
+    let engine = engine::open(engine, &data.join(datadir::ENGINE_DIR)).unwrap();
     let options = StoreOptions {
         partition_count: datadir::read_partition_count(&*disk).unwrap().unwrap(),
         ..StoreOptions::default()
     };
     let mut store = Store::open(disk, engine.clone(), options).unwrap();
-    store.allow_compression();
-    make::wait_until("the conversion has ended", || {
-        while store.flusher().work().unwrap() {}
-        !store.wants_flush() && engine.backlog().unconverted_bytes == 0 && !engine.is_compacting()
-    });
+    job(&mut store, &*engine);
     drop(store);
     engine.close().unwrap();
+}
+
+/// Opens a data directory, switches compression on, and waits until all its files are converted.
+pub fn convert(data: &Path) {
+    with_store(data, "fjall", |store, engine| {
+        store.allow_compression();
+        lab::wait_until("the conversion has ended", || {
+            while store.flusher().work().unwrap() {}
+            !store.wants_flush()
+                && engine.backlog().unconverted_bytes == 0
+                && !engine.is_compacting()
+        });
+    });
 }
 
 /// All records, and the newest epoch among them.

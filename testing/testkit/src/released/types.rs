@@ -15,7 +15,7 @@ pub struct Release {
 }
 
 /// Oldest first.
-pub const RELEASES: [Release; 4] = [
+pub const RELEASES: [Release; 5] = [
     Release {
         folder: "cbd6f49",
         offset: 12_900,
@@ -40,6 +40,12 @@ pub const RELEASES: [Release; 4] = [
         level: 14,
         has_sequencers: true,
     },
+    Release {
+        folder: "5648f6bd",
+        offset: 12_940,
+        level: 15,
+        has_sequencers: true,
+    },
 ];
 
 /// The database that was flushed.
@@ -58,6 +64,9 @@ pub const ROUNDS: usize = 12;
 
 /// The year 2100, seconds since 1970.
 const FAR: &str = "4102444800";
+
+/// How a client shows a missing value.
+pub const NIL: &str = "(nil)";
 
 /// A library of functions.
 pub const LIBRARY: &str = "#!lua name=kept\n\
@@ -260,6 +269,16 @@ fn others(database: Option<u8>) -> Vec<Key> {
     ]
 }
 
+/// A JSON document with a search index.
+fn document() -> Key {
+    Key::new(Some(0), "order:1", "ReJSON-RL")
+        .early("FT.CREATE orders ON JSON PREFIX 1 order: SCHEMA $.city AS city TAG")
+        .early(r#"JSON.SET KEY $ {"city":"oslo","total":120}"#)
+        .late("JSON.NUMINCRBY KEY $.total 1")
+        .reads("JSON.GET KEY", r#"{"city":"oslo","total":121}"#)
+        .reads("FT.SEARCH orders @city:{oslo} NOCONTENT", ":1 order:1")
+}
+
 /// Hashes and a JSON document, each with a search index. That of the hashes has pages.
 fn indexed() -> Vec<Key> {
     const ITEMS: usize = 200;
@@ -280,13 +299,7 @@ fn indexed() -> Vec<Key> {
         .reads(search("@color:{red}"), format!(":{} {red}", ITEMS / 2 - 1))
         .reads(search("@color:{green}"), ":1 item:0")
         .reads(search("word77"), ":1 item:77");
-    let document = Key::new(Some(0), "order:1", "ReJSON-RL")
-        .early("FT.CREATE orders ON JSON PREFIX 1 order: SCHEMA $.city AS city TAG")
-        .early(r#"JSON.SET KEY $ {"city":"oslo","total":120}"#)
-        .late("JSON.NUMINCRBY KEY $.total 1")
-        .reads("JSON.GET KEY", r#"{"city":"oslo","total":121}"#)
-        .reads("FT.SEARCH orders @city:{oslo} NOCONTENT", ":1 order:1");
-    let mut keys = vec![document, first];
+    let mut keys = vec![document(), first];
     keys.extend((1..ITEMS).map(item));
     keys
 }
@@ -326,6 +339,9 @@ pub fn keys(release: &Release) -> Vec<Key> {
         let huge = Key::new(Some(0), "huge", "string").early(format!("SET KEY {value}"));
         keys.push(huge.reads("GET KEY", value));
     }
+    if release.level >= 15 {
+        keys.extend(vectors());
+    }
     if release.has_sequencers {
         keys.push(Key::new(Some(FLUSHED), "before-flush", "none").early("SET KEY v"));
         let after = Key::new(Some(FLUSHED), "after-flush", "string").late("FLUSHDB");
@@ -335,6 +351,71 @@ pub fn keys(release: &Release) -> Vec<Key> {
             let key = Key::new(Some(database), "pending", "string");
             keys.push(key.late("SET KEY 5").reads("GET KEY", "5"));
         }
+    }
+    keys
+}
+
+/// Strings on the Cluster port, which every release has. They are spread over the partitions.
+pub fn plain_keys() -> Vec<Key> {
+    let key = |name: &str, value: &str| {
+        let kind = if value == NIL { "none" } else { "string" };
+        Key::new(None, name, kind).reads("GET KEY", value)
+    };
+    let large = "large-".repeat(5_000);
+    let mut keys = vec![
+        key("large", &large).early(format!("SET KEY {large}")),
+        key("plain-late", "new").late("SET KEY new"),
+        key("plain-changed", "new")
+            .early("SET KEY old")
+            .late("SET KEY new"),
+        key("plain-deleted", NIL)
+            .early("SET KEY old")
+            .late("DEL KEY"),
+    ];
+    for number in 0..64 {
+        let value = element(number);
+        keys.push(key(&format!("plain-{number}"), &value).early(format!("SET KEY {value}")));
+    }
+    keys
+}
+
+/// Two vectors with a search index. The bytes `AAAA` are the number 12.1, and `BBBB` are 48.6.
+fn vectors() -> Vec<Key> {
+    // Tabs, because blanks separate the words of a command.
+    let nearest = |vector: &str| {
+        format!("FT.SEARCH points *=>[KNN\t1\t@v\t$to] PARAMS 2 to {vector} NOCONTENT DIALECT 2")
+    };
+    let schema = "SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
+    let first = Key::new(Some(0), "point:1", "hash")
+        .early(format!("FT.CREATE points PREFIX 1 point: {schema}"))
+        .early("HSET KEY v AAAAAAAA")
+        .reads(nearest("BAAABAAA"), ":1 point:1");
+    let second = Key::new(Some(0), "point:2", "hash")
+        .late("HSET KEY v BBBBBBBB")
+        .reads(nearest("ABBBABBB"), ":1 point:2");
+    vec![first, second]
+}
+
+/// Every type of a feature level in few bytes, and a key in each database.
+pub fn few_keys(level: u8) -> Vec<Key> {
+    let mut keys = plain_keys();
+    if level == 0 {
+        return keys;
+    }
+    keys.extend(collections(None, "short", 5));
+    keys.extend(collections(Some(0), "short", 5));
+    keys.extend(others(Some(0)));
+    keys.extend(collections(Some(0), "long", LONG).into_iter().take(1));
+    for database in 0..16 {
+        let key = Key::new(Some(database), "visits", "string");
+        let key = key
+            .early(format!("SET KEY {database}"))
+            .late("INCRBY KEY 100");
+        keys.push(key.reads("GET KEY", (100 + database).to_string()));
+    }
+    if level >= 14 {
+        keys.push(document());
+        keys.extend(vectors());
     }
     keys
 }

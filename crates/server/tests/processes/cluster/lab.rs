@@ -163,7 +163,26 @@ impl Lab {
         Lab::run(program(), dir, Some(temp), offset, arguments)
     }
 
+    /// As [`Lab::resume_at`], but returns before the nodes serve.
+    pub(crate) fn spawn_at(temp: tempfile::TempDir, offset: u16, arguments: &[&str]) -> Lab {
+        let dir = temp.path().join("lab");
+        Lab::spawn(program(), dir, Some(temp), offset, arguments)
+    }
+
     fn run(
+        program: Command,
+        dir: PathBuf,
+        kept: Option<tempfile::TempDir>,
+        offset: u16,
+        arguments: &[&str],
+    ) -> Lab {
+        let lab = Lab::spawn(program, dir, kept, offset, arguments);
+        // It says so when all of them are.
+        lab.says("ready: ");
+        lab
+    }
+
+    fn spawn(
         mut program: Command,
         dir: PathBuf,
         kept: Option<tempfile::TempDir>,
@@ -186,7 +205,7 @@ impl Lab {
                 let _ = sender.send(line);
             }
         });
-        let lab = Lab {
+        Lab {
             child,
             lines,
             dir,
@@ -194,10 +213,7 @@ impl Lab {
             offset,
             settings: Vec::new(),
             _turn: turn,
-        };
-        // It says so when all of them are.
-        lab.says("ready: ");
-        lab
+        }
     }
 
     /// Waits until the lab prints a line with these words.
