@@ -52,6 +52,7 @@ mod workload;
 pub use keys::Distribution;
 pub use plan::{Login, Pace, Plan, Protocol, Target, Until, Verify};
 pub use processes::Named;
+pub use progress::live_line;
 pub use report::Report;
 pub use run::{BenchError, run};
 pub use schedule::Arrivals;

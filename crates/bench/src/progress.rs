@@ -1,14 +1,15 @@
 //! The line that lives while a run goes on: on standard error, and only if that is a terminal.
 
-use std::io::{IsTerminal, Write};
+use std::io::Write;
+
+use indicatif::{ProgressBar, ProgressStyle};
 
 use super::report::SecondBody;
 
 /// One line, written over and over.
 #[derive(Debug)]
 pub(super) struct Progress {
-    is_live: bool,
-    is_shown: bool,
+    line: ProgressBar,
     /// It was said that a target is waited for.
     has_waited: bool,
 }
@@ -16,15 +17,14 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new() -> Progress {
         Progress {
-            is_live: std::io::stderr().is_terminal(),
-            is_shown: false,
+            line: live_line(),
             has_waited: false,
         }
     }
 
     /// A target is waited for. Somebody who looks into a file later is told of it too, once.
     pub(super) fn waiting(&mut self, why: &str) {
-        if !self.is_live && !self.has_waited {
+        if self.line.is_hidden() && !self.has_waited {
             let _ = writeln!(std::io::stderr(), "waiting: {why}");
         }
         self.has_waited = true;
@@ -33,21 +33,20 @@ impl Progress {
 
     /// Takes the line away.
     pub(super) fn clear(&mut self) {
-        if self.is_shown {
-            self.is_shown = false;
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
-        }
+        self.line = live_line();
     }
 
     /// Replaces the line.
     pub(super) fn show(&mut self, text: &str) {
-        if self.is_live {
-            self.is_shown = true;
-            // A terminal that is gone leaves nobody to tell.
-            let _ = write!(std::io::stderr(), "\r\x1b[K{text}");
-            let _ = std::io::stderr().flush();
-        }
+        self.line.set_message(text.to_owned());
     }
+}
+
+/// A line on standard error that shows its latest message, and is erased when it is dropped. It is
+/// hidden unless that is a terminal which can do so.
+pub fn live_line() -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg}").expect("the template is valid");
+    ProgressBar::no_length().with_style(style)
 }
 
 /// So many keys of so many are there after so long.

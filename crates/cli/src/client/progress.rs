@@ -10,9 +10,10 @@
 //! verification, which waits for epochs to be closed.
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use indicatif::{ProgressBar, ProgressDrawTarget};
+use mds_bench::live_line;
 use mds_http::bodies::{BlockerBody, CopyingBody, TransitionBody};
 use mds_units::size_text;
 
@@ -44,9 +45,6 @@ const WATCHED_MIN: Duration = Duration::from_secs(2);
 
 /// How many partitions are copied while it is watched, at least, before the time left is told.
 const WATCHED_PARTITIONS_MIN: u64 = 8;
-
-/// Columns of a terminal that does not say how many it has.
-const COLUMNS: u16 = 80;
 
 /// Asks those that copy how far they are.
 pub(crate) fn ask_blockers(client: &Client, now: &mut TransitionBody) {
@@ -111,10 +109,12 @@ struct Watched {
 impl<'a> Waiting<'a> {
     /// Of the request of this name. `tells`: a person wants to see what happens.
     pub fn new(client: &'a Client, request: &'a str, tells: bool) -> Waiting<'a> {
-        let manner = match (tells, std::io::stdout().is_terminal()) {
+        let line = live_line();
+        line.set_draw_target(ProgressDrawTarget::stdout());
+        let manner = match (tells, line.is_hidden()) {
             (false, _) => Manner::Silent,
-            (true, true) => Manner::Live,
-            (true, false) => Manner::Lines,
+            (true, false) => Manner::Live(line),
+            (true, true) => Manner::Lines,
         };
         Waiting {
             client,
@@ -285,11 +285,10 @@ pub(crate) fn missing(blocker: &BlockerBody, left_s: Option<u64>) -> String {
 }
 
 /// How somebody is told.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Manner {
     Silent,
     /// One line, written over.
-    Live,
+    Live(ProgressBar),
     /// Lines that stay.
     Lines,
 }
@@ -300,8 +299,6 @@ struct Teller {
     /// What was told last.
     told: String,
     at: Option<Instant>,
-    /// A line waits to be written over.
-    is_open: bool,
 }
 
 impl Teller {
@@ -310,54 +307,42 @@ impl Teller {
             manner,
             told: String::new(),
             at: None,
-            is_open: false,
         }
     }
 
     fn tell(&mut self, words: String) -> Result<(), Failure> {
         let since = self.at.map_or(Duration::MAX, |at| at.elapsed());
-        if let Some(text) = self.text(&words, since) {
-            output::print(text.as_bytes())?;
-            self.at = Some(Instant::now());
-            self.is_open = self.manner == Manner::Live;
-            self.told = words;
-        } else if self.manner == Manner::Silent {
-            self.told = words;
+        if !self.is_due(&words, since) {
+            return Ok(());
         }
+        match &self.manner {
+            Manner::Silent => {}
+            Manner::Live(line) => line.set_message(words.clone()),
+            Manner::Lines => output::line(&words)?,
+        }
+        self.at = Some(Instant::now());
+        self.told = words;
         Ok(())
     }
 
-    /// What is to be written now, `since` after something was written last.
-    fn text(&self, words: &str, since: Duration) -> Option<String> {
-        match self.manner {
-            _ if self.told == words => None,
-            Manner::Lines if since >= LINE_PAUSE => Some(format!("{words}\n")),
-            Manner::Live => Some(format!(
-                "\r\x1b[2K{}",
-                clipped(words, output::columns().unwrap_or(COLUMNS))
-            )),
-            Manner::Silent | Manner::Lines => None,
-        }
+    /// Whether these words are to be told now, `since` after something was told last.
+    fn is_due(&self, words: &str, since: Duration) -> bool {
+        let is_too_soon = matches!(self.manner, Manner::Lines) && since < LINE_PAUSE;
+        self.told != words && !is_too_soon
     }
 }
 
 impl Drop for Teller {
+    /// The last state stays on the screen.
     fn drop(&mut self) {
-        if self.is_open {
+        if let Manner::Live(line) = &self.manner
+            && self.at.is_some()
+        {
+            line.finish_and_clear();
             // A closed standard output leaves nobody to tell.
-            let _ = output::print(b"\n");
+            let _ = output::line(&self.told);
         }
     }
-}
-
-/// As much as fits into a line: a terminal that breaks it could not take it back.
-fn clipped(words: &str, columns: u16) -> String {
-    let chars_max = usize::from(columns).saturating_sub(1);
-    if words.chars().count() <= chars_max {
-        return words.to_owned();
-    }
-    let kept: String = words.chars().take(chars_max.saturating_sub(1)).collect();
-    format!("{kept}…")
 }
 
 #[cfg(test)]
@@ -422,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_stay_and_a_live_line_is_written_over() {
+    fn lines_wait_for_a_pause_and_a_live_line_does_not() {
         let told = |manner| {
             let mut teller = Teller::new(manner);
             teller.told = "a 1".to_owned();
@@ -430,14 +415,11 @@ mod tests {
         };
         let soon = Duration::from_secs(1);
         let lines = told(Manner::Lines);
-        assert_eq!(lines.text("b 1", soon), None);
-        assert_eq!(lines.text("a 1", LINE_PAUSE), None);
-        assert_eq!(lines.text("a 2", LINE_PAUSE).as_deref(), Some("a 2\n"));
-        let live = told(Manner::Live);
-        assert_eq!(live.text("a 1", soon), None);
-        assert_eq!(live.text("b 1", soon).as_deref(), Some("\r\x1b[2Kb 1"));
-        assert_eq!(told(Manner::Silent).text("b 1", LINE_PAUSE), None);
-        assert_eq!(clipped(&"ä".repeat(200), 80).chars().count(), 79);
-        assert_eq!(clipped("short", 80), "short");
+        assert!(!lines.is_due("b 1", soon));
+        assert!(!lines.is_due("a 1", LINE_PAUSE));
+        assert!(lines.is_due("a 2", LINE_PAUSE));
+        let live = told(Manner::Live(ProgressBar::hidden()));
+        assert!(!live.is_due("a 1", soon));
+        assert!(live.is_due("b 1", soon));
     }
 }

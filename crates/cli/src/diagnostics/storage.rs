@@ -1,6 +1,5 @@
 //! `bigkeys` and `disk`. Both have the nodes count their records, and show the progress meanwhile.
 
-use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,7 @@ use super::{KeyListArgs, database_name, exit_code, get, key_name, print_table};
 use crate::NodeArgs;
 use crate::client::Client;
 use crate::output::{self, Failure};
+use crate::transfer::progress::Progress;
 
 /// Without a terminal, a line of progress is printed this often.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
@@ -64,26 +64,16 @@ fn counted<B: DeserializeOwned>(
     patience: Duration,
     count_of: fn(&B) -> &CountBody,
 ) -> Result<B, Failure> {
-    let (began, mut stderr) = (Instant::now(), std::io::stderr());
+    let began = Instant::now();
     let mut mode = if patience.is_zero() { "auto" } else { "now" };
-    let mut next_line = Duration::ZERO;
+    let mut line = Progress::at_once(PROGRESS_EVERY);
     loop {
-        let body = get(client, &format!("{path}count={mode}"));
-        // Progress that cannot be written does not stop the work.
-        if stderr.is_terminal() && mode == "no" {
-            let _ = write!(stderr, "\r\x1b[K");
-        }
-        let body: B = body?;
+        let body: B = get(client, &format!("{path}count={mode}"))?;
         let count = count_of(&body);
         if count.counting.is_empty() || began.elapsed() >= patience {
             return Ok(body);
         }
-        if stderr.is_terminal() {
-            let _ = write!(stderr, "{}", progress(count));
-        } else if began.elapsed() >= next_line {
-            next_line += PROGRESS_EVERY;
-            let _ = writeln!(stderr, "{}", progress(count));
-        }
+        line.show(|| progress(count));
         mode = "no";
     }
 }

@@ -1,53 +1,62 @@
 //! Shows how far long work is, on standard error: as a bar on a terminal, else as occasional lines.
 
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
 
+use indicatif::ProgressBar;
+use mds_bench::live_line;
 use mds_units::{duration_text, size_text};
 
 const BAR_COLUMNS: u64 = 30;
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
-/// Returns to the start of the line, and erases it.
-const ERASE: &str = "\r\x1b[2K";
-
-/// A line of progress on standard error.
+/// A line of progress on standard error. On a terminal it is erased when this is dropped.
 pub struct Progress {
-    is_terminal: bool,
+    line: ProgressBar,
     started: Instant,
-    shown: Instant,
-    is_drawn: bool,
+    every: Duration,
+    due: Instant,
 }
 
 impl Progress {
-    /// Begins to measure.
+    /// Begins to measure. Work that ends soon shows nothing.
     #[expect(clippy::new_without_default, reason = "it reads the clock")]
     pub fn new() -> Progress {
+        let mut progress = Progress::at_once(LINE_EVERY);
+        progress.due += progress.every;
+        progress
+    }
+
+    /// Shows the first text at once. Without a terminal, further lines follow at this interval.
+    pub(crate) fn at_once(line_every: Duration) -> Progress {
+        let line = live_line();
+        let started = Instant::now();
         Progress {
-            is_terminal: io::stderr().is_terminal(),
-            started: Instant::now(),
-            shown: Instant::now(),
-            is_drawn: false,
+            every: if line.is_hidden() {
+                line_every
+            } else {
+                REDRAW_EVERY
+            },
+            line,
+            started,
+            due: started,
         }
     }
 
     /// Shows a text, if it is time for that.
-    pub(super) fn show(&mut self, text: impl FnOnce() -> String) {
-        let every = if self.is_terminal {
-            REDRAW_EVERY
-        } else {
-            LINE_EVERY
-        };
-        if self.shown.elapsed() < every {
+    pub(crate) fn show(&mut self, text: impl FnOnce() -> String) {
+        let now = Instant::now();
+        if now < self.due {
             return;
         }
-        (self.shown, self.is_drawn) = (Instant::now(), self.is_terminal);
-        // A closed standard error leaves nobody to tell.
-        let _ = match self.is_terminal {
-            true => write!(io::stderr(), "{ERASE}{}", text()),
-            false => writeln!(io::stderr(), "{}", text()),
-        };
+        self.due = now + self.every;
+        if self.line.is_hidden() {
+            // A closed standard error leaves nobody to tell.
+            let _ = writeln!(io::stderr(), "{}", text());
+        } else {
+            self.line.set_message(text());
+        }
     }
 
     fn show_bytes(&mut self, label: &str, done: u64, total: Option<u64>) {
@@ -82,14 +91,6 @@ impl Progress {
                 in_words(total)
             )
         });
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.is_drawn {
-            let _ = write!(io::stderr(), "{ERASE}");
-        }
     }
 }
 

@@ -9,6 +9,8 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use procfs_core::FromRead;
+use procfs_core::process::{ProcState, Stat};
 use rustix::process::Signal;
 #[cfg(target_os = "linux")]
 use rustix::process::pidfd_send_signal;
@@ -51,11 +53,8 @@ impl Process {
     }
 
     fn has_arguments(&self, arguments: &[String]) -> bool {
-        // Empty for a process that has ended and is not yet collected by its parent.
-        let line = std::fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
-        let words: Vec<&[u8]> = line.split(|&byte| byte == 0).collect();
-        let arguments: Vec<&[u8]> = arguments.iter().map(String::as_bytes).collect();
-        (0..words.len()).any(|start| words[start..].starts_with(&arguments))
+        let words = command_line(self.pid);
+        (0..words.len()).any(|start| words[start..].starts_with(arguments))
     }
 
     /// The process' number.
@@ -98,10 +97,8 @@ impl Process {
 
     /// Whether it is stopped by SIGSTOP.
     pub(super) fn is_paused(&self) -> bool {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
-        // The state follows the name, which stands in parentheses and may contain any of them.
-        let state = stat.rsplit_once(')').map(|(_, rest)| rest.trim_start());
-        state.is_some_and(|rest| rest.starts_with('T'))
+        let stat = Stat::from_file(format!("/proc/{}/stat", self.pid));
+        matches!(stat.and_then(|stat| stat.state()), Ok(ProcState::Stopped))
     }
 
     /// How it ended, if it has and was a child of this process.
@@ -117,6 +114,18 @@ impl Process {
 fn open(pid: i32) -> Option<OwnedFd> {
     use rustix::process::{Pid, PidfdFlags, pidfd_open};
     pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()
+}
+
+/// Empty for a process that has ended, also before its parent has collected it.
+#[cfg(target_os = "linux")]
+fn command_line(pid: i32) -> Vec<String> {
+    let process = procfs::process::Process::new(pid);
+    process.and_then(|it| it.cmdline()).unwrap_or_default()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn command_line(_pid: i32) -> Vec<String> {
+    Vec::new()
 }
 
 #[cfg(not(target_os = "linux"))]

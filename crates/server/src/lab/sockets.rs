@@ -6,7 +6,6 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
-use std::path::Path;
 
 /// The type of the netlink request, and of a successful reply.
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -71,10 +70,15 @@ pub(super) fn check_support() -> io::Result<()> {
 }
 
 /// Whether a process has the socket with this inode open.
+#[cfg(target_os = "linux")]
 pub(super) fn is_owner(pid: i32, inode: u32) -> bool {
-    let name = format!("socket:[{inode}]");
-    let files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter();
-    let files = files.flatten().flatten();
-    let mut targets = files.flat_map(|file| file.path().read_link());
-    targets.any(|target| target == Path::new(&name))
+    use procfs::process::{FDTarget, Process};
+    let files = Process::new(pid).and_then(|process| process.fd());
+    let mut files = files.into_iter().flatten().flatten();
+    files.any(|file| file.target == FDTarget::Socket(inode.into()))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn is_owner(_pid: i32, _inode: u32) -> bool {
+    false
 }

@@ -6,6 +6,9 @@
 
 use std::path::{Path, PathBuf};
 
+use procfs_core::process::MountInfo;
+use procfs_core::{FromRead, ProcessCGroups};
+
 /// cgroup v1 shows "no limit" as a number near 2^63.
 const UNLIMITED_FROM: u64 = 1 << 60;
 
@@ -25,28 +28,23 @@ impl Cgroup {
     /// `None` if there is none, or it is not mounted.
     pub(super) fn find(files: Files<'_>) -> Option<Cgroup> {
         let groups = files(Path::new("/proc/self/cgroup"))?;
-        let mounts = files(Path::new("/proc/self/mountinfo"))?;
-        let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
-        // A line is `ID:CONTROLLERS:PATH`. That of v2 names no controllers.
-        let groups = groups
-            .lines()
-            .filter_map(|line| line.split_once(':')?.1.split_once(':'));
-        let v1 = groups.clone().find(|(names, _)| has_memory(names));
-        let (_, path) = v1.or_else(|| groups.clone().find(|(names, _)| names.is_empty()))?;
+        let groups = ProcessCGroups::from_read(groups.as_bytes()).ok()?.0;
+        let v1 = groups
+            .iter()
+            .find(|group| group.controllers.iter().any(|name| name == "memory"));
+        let v2 = groups.iter().find(|group| group.controllers.is_empty());
+        let path = &v1.or(v2)?.pathname;
         let is_v2 = v1.is_none();
-        // A line is `ID PARENT DEVICE ROOT POINT OPTIONS... - TYPE SOURCE OPTIONS`.
-        let mounts = mounts.lines().filter_map(|line| {
-            let (mount, system) = line.split_once(" - ")?;
-            let is_it = match system.split(' ').collect::<Vec<_>>()[..] {
-                ["cgroup2", ..] => is_v2,
-                ["cgroup", _, options] => !is_v2 && has_memory(options),
-                _ => false,
-            };
-            let mut fields = mount.split(' ').skip(3).map(unescaped);
-            is_it.then_some((fields.next()?, fields.next()?))
+        let mounts = files(Path::new("/proc/self/mountinfo"))?;
+        let mounts = mounts.lines().flat_map(MountInfo::from_line);
+        let mounts = mounts.filter(|mount| match mount.fs_type.as_str() {
+            "cgroup2" => is_v2,
+            "cgroup" => !is_v2 && mount.super_options.contains_key("memory"),
+            _ => false,
         });
-        let groups = mounts.map(|(root, mount)| {
-            let below = Path::new(path).strip_prefix(root).ok();
+        let groups = mounts.map(|mount| {
+            let below = Path::new(path).strip_prefix(unescaped(&mount.root)).ok();
+            let mount = unescaped(&mount.mount_point.to_string_lossy());
             let group = Cgroup {
                 // A container may see only its own group, under another path.
                 directory: below.map_or_else(|| mount.clone(), |below| mount.join(below)),

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mds_node::memory::{Budget, LIMIT_BYTES_MIN, Memory, pinned_bytes_of};
+use procfs_core::{FromRead, Meminfo};
 
 use self::cgroup::Cgroup;
 use self::gauge::ProcessGauge;
@@ -26,9 +27,7 @@ pub(crate) fn container_limit() -> Option<u64> {
 
 /// The physical memory, on Linux.
 fn machine_bytes() -> Option<u64> {
-    let text = read(Path::new("/proc/meminfo"))?;
-    let kib = text.strip_prefix("MemTotal:")?.split_whitespace().next()?;
-    kib.parse::<u64>().ok()?.checked_mul(1024)
+    Some(Meminfo::from_file("/proc/meminfo").ok()?.mem_total)
 }
 
 /// Why a node cannot run with a limit, if it cannot. `what` says where the limit comes from.

@@ -3,24 +3,22 @@
 use std::ffi::CStr;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use procfs_core::FromRead;
+use procfs_core::net::{RouteEntries, RouteEntry};
+
 /// Prefixes of the interfaces that lead to this machine's containers and virtual machines.
 const LOCAL_BRIDGES: [&str; 5] = ["docker", "br-", "virbr", "cni", "podman"];
 
 /// The addresses of the interfaces that are up. The one that other machines most probably reach
 /// comes first, and loopback addresses come last.
 pub(crate) fn addresses() -> Vec<IpAddr> {
-    let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
-    ranked(listed(), &routes)
+    let routes = RouteEntries::from_file("/proc/net/route");
+    ranked(listed(), &routes.map(|routes| routes.0).unwrap_or_default())
 }
 
-fn ranked(mut found: Vec<(String, IpAddr)>, routes: &str) -> Vec<IpAddr> {
-    let default_route = routes.lines().find_map(|line| {
-        let columns: Vec<&str> = line.split_whitespace().collect();
-        let [interface, "00000000", _, _, _, _, _, "00000000", ..] = columns[..] else {
-            return None;
-        };
-        Some(interface)
-    });
+fn ranked(mut found: Vec<(String, IpAddr)>, routes: &[RouteEntry]) -> Vec<IpAddr> {
+    let default_route = routes.iter().find(|route| route.mask.is_unspecified());
+    let default_route = default_route.map(|route| route.iface.as_str());
     found.retain(|(_, ip)| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
     found.sort_by_key(|(name, ip)| {
         let is_default = Some(name.as_str()) == default_route;
@@ -80,9 +78,13 @@ mod tests {
             ("eth1", "198.51.100.1"),
         ];
         let found = found.map(|(name, ip)| (name.to_owned(), ip.parse().unwrap()));
-        let first = |routes| ranked(found.to_vec(), routes)[0].to_string();
-        let routes = "eth0 000200C0 00000000 0001 0 0 0 00FFFFFF 0\n\
-            eth1 00000000 FE6433C6 0003 0 0 0 00000000 0";
+        let first = |routes: &str| {
+            let routes = RouteEntries::from_read(routes.as_bytes()).unwrap();
+            ranked(found.to_vec(), &routes.0)[0].to_string()
+        };
+        let routes = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT\n\
+            eth0 000200C0 00000000 0001 0 0 0 00FFFFFF 0 0 0\n\
+            eth1 00000000 FE6433C6 0003 0 0 0 00000000 0 0 0";
         assert_eq!(first(routes), "198.51.100.1");
         assert_eq!(first(""), "192.0.2.1");
         assert!(addresses().contains(&Ipv4Addr::LOCALHOST.into()));
