@@ -199,12 +199,32 @@ fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(dir, _)| dir)
 }
 
-/// Whether a read has failed because the stored bytes are lost. A drive reports a bad sector as
-/// `EIO`, and so do btrfs and ZFS for a bad checksum. ext4 and XFS have two more numbers for
-/// damaged metadata.
+/// Whether a read has failed because the device does not return the stored bytes.
+///
+/// Through the page cache every such failure is `EIO`, and so is a bad checksum on btrfs and ZFS. A
+/// direct read gets the block layer's own number instead (`blk_errors` in Linux). It has to count
+/// the same, or the way in which a sector is first read would decide whether it is repaired. The
+/// other numbers of that table mean a [`Shortage`], or a request that the device does not take.
 pub fn is_media_error(error: &io::Error) -> bool {
-    use libc::{EBADMSG, EIO, EUCLEAN};
-    matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
+    const NUMBERS: [i32; 11] = [
+        libc::EIO,
+        // A bad sector, and one whose protection information does not match.
+        libc::ENODATA,
+        libc::EILSEQ,
+        // The device has given up, or has tried for too long.
+        libc::EREMOTEIO,
+        libc::ETIMEDOUT,
+        libc::ETIME,
+        // It is out of reach, offline, or reserved by another host.
+        libc::ENOLINK,
+        libc::ENODEV,
+        libc::EBADE,
+        // Damaged metadata on ext4 and XFS.
+        libc::EBADMSG,
+        libc::EUCLEAN,
+    ];
+    let number = error.raw_os_error();
+    number.is_some_and(|number| NUMBERS.contains(&number))
         || error.kind() == io::ErrorKind::InvalidData
 }
 
@@ -212,6 +232,23 @@ pub fn is_media_error(error: &io::Error) -> bool {
 mod tests {
     use super::*;
     use std::io::ErrorKind;
+
+    #[test]
+    fn each_error_of_the_block_layer_is_classified_with_or_without_its_number() {
+        use libc::*;
+        let of_device = [
+            EIO, ENODATA, EILSEQ, EREMOTEIO, ETIMEDOUT, ETIME, ENOLINK, ENODEV, EBADE,
+        ];
+        let of_resources = [ENOSPC, ENOMEM, EAGAIN, EBUSY];
+        let of_request = [EOPNOTSUPP, EINVAL, ETOOMANYREFS, EOVERFLOW];
+        for number in [&of_device[..], &of_resources, &of_request].concat() {
+            let error = io::Error::from_raw_os_error(number);
+            let named = shortage::retold(&error, format!("log/1: {error}"));
+            let expected = of_device.contains(&number);
+            assert_eq!(is_media_error(&error), expected, "{error}");
+            assert_eq!(is_media_error(&named), expected, "{named}");
+        }
+    }
 
     /// What every disk does when nothing fails.
     pub(super) fn conformance(disk: &dyn Disk) {
