@@ -4,15 +4,15 @@
 //! service out of its own backups.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown, lchown};
+use std::os::unix::fs::{MetadataExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::{panic, thread};
 
 use bytes::Bytes;
-use mds_disk::atomic_file::{self, sync_parent};
+use mds_disk::{atomic_file, directories};
 use mds_transfer::{Error, Result};
 
 use crate::format::Store;
@@ -82,13 +82,10 @@ impl Directory {
     /// and not on every file system, so a failure of that is no error.
     fn write(&self, path: &Path, parts: &[Bytes]) -> io::Result<()> {
         let (user, group) = self.owner().unzip();
-        let is_missing = |above: &&Path| !above.as_os_str().is_empty() && !above.exists();
-        let missing = Vec::from_iter(path.ancestors().skip(1).take_while(is_missing));
-        for directory in missing.into_iter().rev() {
-            let mut builder = DirBuilder::new();
-            builder.recursive(true).mode(0o700).create(directory)?;
-            let _ = lchown(directory, user, group);
-            sync_parent(directory)?;
+        if let Some(folder) = path.parent().filter(|folder| !folder.exists()) {
+            for created in directories::create(folder, directories::PRIVATE)? {
+                let _ = lchown(created, user, group);
+            }
         }
         atomic_file::create(path, "partial", |file| {
             let _ = fchown(&file, user, group);

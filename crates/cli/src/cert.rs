@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use mds_disk::atomic_file::sync_parent;
+use mds_disk::directories;
 use mds_runtime::random_bytes;
 use mds_tls::authority::{Authority, Signed, SigningError, Term};
 use mds_tls::seal;
@@ -101,7 +103,7 @@ impl From<SigningError> for Failure {
 }
 
 fn authority(place: &Place) -> Result<Vec<PathBuf>, Failure> {
-    std::fs::create_dir_all(&place.dir)?;
+    directories::create(&place.dir, directories::USUAL)?;
     let (_, own) = Authority::new(place.term())?;
     let files = [
         (AUTHORITY_KEY_FILE, own.key),
@@ -164,6 +166,8 @@ fn write_all(files: Vec<(PathBuf, String)>) -> Result<Vec<PathBuf>, Failure> {
             .mode(if is_public { 0o644 } else { 0o600 })
             .open(&path)?;
         file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        sync_parent(&path)?;
         written.push(path);
     }
     Ok(written)

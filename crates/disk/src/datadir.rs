@@ -38,8 +38,8 @@ pub use self::place::{PLACE, Place, SystemFile, note_closed};
 use self::removed::ASIDE_PREFIX;
 pub use self::removed::{is_inhabited, note_removal, set_aside_removed};
 pub use self::starts::{STARTS_KEPT, keep_start, note_start};
-use crate::Disk;
 use crate::cell::{CellError, DurableCell, TEMPORARY_SUFFIX};
+use crate::{Disk, directories};
 
 /// The identity: format, engine, incarnation, cluster. A cell.
 pub const IDENTITY: &str = "IDENTITY";
@@ -484,7 +484,7 @@ impl DirLock {
             path: path.to_owned(),
             source,
         };
-        fs::create_dir_all(path).map_err(not_writable)?;
+        directories::create(path, directories::USUAL).map_err(not_writable)?;
         let file = File::options()
             .write(true)
             .create(true)

@@ -15,6 +15,7 @@ pub mod atomic_file;
 pub mod cell;
 pub mod datadir;
 mod direct;
+pub mod directories;
 pub mod faulty;
 pub mod frame;
 mod growth;

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 
 use mds_cluster::ClusterView;
 use mds_disk::datadir::{DataDir, DataDirError, DirLock, Place};
-use mds_disk::{Disk, RealDisk, datadir};
+use mds_disk::{Disk, RealDisk, datadir, directories};
 use mds_node::store_io::{StoreIo, row_seed};
 use mds_storage::engine::{EngineKind, EngineOptions, EnginesOnDisk};
 use mds_storage::hints::{HintLimits, HintStore};
@@ -38,7 +38,7 @@ pub(super) struct Opened {
 pub(super) fn open_directory(config: &NodeConfig) -> Result<Opened, NodeError> {
     let root = config.data_dir.as_path();
     let at = |what: &str| format!("{what} {}", root.display());
-    std::fs::create_dir_all(root)
+    directories::create(root, directories::USUAL)
         .map_err(|error| NodeError::new(at("cannot create the data directory"), error))?;
     let lock = DirLock::acquire(root).map_err(|error| NodeError(error.to_string()))?;
     let aside = datadir::set_aside_removed(root)

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use mds_disk::atomic_file;
+use mds_disk::{atomic_file, directories};
 use mds_transfer::redis::{Synced, read_indexes, receive_snapshot, receive_stream, sync};
 use mds_transfer::reread::Replayer;
 use mds_transfer::{
@@ -130,7 +130,7 @@ pub(super) struct Follower {
 impl Follower {
     fn at(directory: &Directory, id: u64, number: u16) -> Result<Follower> {
         let directory = directory.path.join(format!("{id:x}-{number}"));
-        fs::create_dir_all(&directory).map_err(in_file(&directory))?;
+        directories::create(&directory, directories::USUAL).map_err(in_file(&directory))?;
         Ok(Follower {
             number,
             directory,

@@ -11,13 +11,14 @@
 //! The stream is not synced. If a crash of the machine loses its end, that is asked for again.
 
 use std::collections::VecDeque;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use mds_disk::directories;
 use mds_transfer::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -42,8 +43,8 @@ impl Directory {
     pub(super) fn lock(spool: &Path, source: &str) -> Result<Directory> {
         let path = Directory::path_of(spool, source);
         // It holds all data of the source.
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&path);
-        let lock = created.and_then(|()| File::create(path.join(LOCK)));
+        let created = directories::create(&path, directories::PRIVATE);
+        let lock = created.and_then(|_| File::create(path.join(LOCK)));
         let lock = lock.map_err(in_file(&path))?;
         match lock.try_lock() {
             Ok(()) => Ok(Directory { path, _lock: lock }),

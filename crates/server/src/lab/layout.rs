@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use mds_cli::output::Failure;
+use mds_disk::directories;
 use mds_types::{ClusterConfig, Quorum, Quorums, Replication};
 use serde::{Deserialize, Serialize};
 
@@ -378,7 +379,7 @@ pub(super) struct LabDir(PathBuf);
 impl LabDir {
     /// The directory of a new or an existing lab.
     pub(super) fn create(dir: &Path) -> Result<LabDir, Failure> {
-        std::fs::create_dir_all(dir).map_err(|error| {
+        directories::create(dir, directories::USUAL).map_err(|error| {
             Failure::unavailable(format!(
                 "cannot create the directory {}: {error}",
                 dir.display()

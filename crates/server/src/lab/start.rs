@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use mds_cli::client::{Call, Client};
 use mds_cli::output::Failure;
-use mds_disk::atomic_file;
+use mds_disk::{atomic_file, directories};
 use rustix::process::Signal;
 use ureq::http::{Method, StatusCode};
 
@@ -54,7 +54,7 @@ pub(super) fn spawn(dir: &LabDir, settings: &Settings, node: u32) -> Result<(), 
         Failure::unavailable(format!("node {node}: cannot {what}: {error}"))
     };
     settings.addrs(node).check_free(node)?;
-    std::fs::create_dir_all(dir.node(node))
+    directories::create(&dir.node(node), directories::USUAL)
         .map_err(|error| cannot("create its directory", error))?;
     let mut config = settings.node_config(dir, node)?;
     if let Some(limit) = crate::memory::container_limit() {

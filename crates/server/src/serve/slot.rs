@@ -13,7 +13,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use mds_disk::datadir;
+use mds_disk::{datadir, directories};
 
 /// Stands for the number in `data_dir`.
 pub(crate) const SLOT: &str = "{slot}";
@@ -61,7 +61,7 @@ pub(super) fn take(data_dir: &Path, address: &str) -> Result<Option<Slot>, SlotE
         path: parent.to_owned(),
         source,
     };
-    fs::create_dir_all(parent).map_err(failed)?;
+    directories::create(parent, directories::USUAL).map_err(failed)?;
     let lock_of = |number: u32| parent.join(format!("{number}.lock"));
     let order = order(|number| {
         let is_inhabited = datadir::is_inhabited(&parent.join(number.to_string()));

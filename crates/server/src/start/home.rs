@@ -8,7 +8,6 @@
 //!    alone.
 
 use std::net::IpAddr;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -16,7 +15,7 @@ use std::{fs, io};
 use mds_cluster::membership::{Introduction, Probation, Rival};
 use mds_disk::atomic_file;
 use mds_disk::datadir::{DataDir, DirLock};
-use mds_disk::{RealDisk, datadir};
+use mds_disk::{RealDisk, datadir, directories};
 use mds_runtime::random_bytes;
 use mds_tls::Token;
 use mds_types::{ClusterId, IncarnationId, NodeId};
@@ -173,8 +172,10 @@ pub(super) fn store(
     membership: Option<&Membership>,
 ) -> Result<(), String> {
     // Only the owner may read a new directory. If it cannot be created, `open` says why.
-    let _ = dir.parent().map(fs::create_dir_all);
-    let _ = fs::DirBuilder::new().mode(0o700).create(dir);
+    if let Some(parent) = dir.parent() {
+        let _ = directories::create(parent, directories::USUAL);
+    }
+    let _ = directories::create(dir, directories::PRIVATE);
     let _opened = open(dir, engine)?;
     if let Some(membership) = membership {
         store_membership(dir, membership)?;
