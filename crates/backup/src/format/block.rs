@@ -13,24 +13,21 @@ use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes};
 use mds_transfer::{Error, Result, bad_input, refuse};
-use mds_types::FeatureLevel;
 use mds_types::format::{NEWER, is_rotten};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::codec::{Codec, expand};
+use super::codec::{compress, expand};
 
 const MARK: &[u8] = b"MDSBAKUP";
 
-/// A release refuses a location whose rules it does not know. Formats 2 and 3 have changed only the
-/// documents, so data files have format 1 or 4.
-pub(super) const FORMAT_1: u16 = 1;
-const FORMAT_2: u16 = 2;
-const FORMAT_3: u16 = 3;
-pub(super) const FORMAT_4: u16 = 4;
-const FORMAT: u16 = FORMAT_4;
+/// The format of new files. A release refuses a location whose rules it does not know.
+const FORMAT: u16 = 4;
+
+/// The oldest format that is read.
+const FORMAT_MIN: u16 = 1;
 
 const PLAIN: u8 = 0;
 const AES_GCM: u8 = 1;
@@ -39,16 +36,6 @@ const KEY_BYTES: usize = 32;
 
 const LENGTH_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 8;
-
-/// The newest format that all releases with this feature level read.
-pub(super) fn format_at(level: u32) -> u16 {
-    match FeatureLevel(level) {
-        level if level < FeatureLevel::DELTAS => FORMAT_1,
-        level if level < FeatureLevel::LINEAGES => FORMAT_2,
-        level if level < FeatureLevel::ZSTD_BACKUPS => FORMAT_3,
-        _ => FORMAT_4,
-    }
-}
 
 /// The key that encrypts the backups of a location.
 #[derive(Clone)]
@@ -104,7 +91,6 @@ fn nonce(number: u64) -> Nonce {
 /// Writes or reads the blocks of one file.
 pub(super) struct Blocks {
     pub(super) header: Bytes,
-    pub(super) format: u16,
     seed: u64,
     key: Option<LessSafeKey>,
 }
@@ -115,21 +101,20 @@ impl Blocks {
         Blocks {
             seed: xxh3_64(&[&header, name.as_bytes()].concat()),
             header,
-            format,
             key: None,
         }
     }
 
     /// For a new file. Each of its blocks must get another number.
-    pub(super) fn new(name: &str, format: u16, key: Option<&SecretKey>) -> Result<Blocks> {
+    pub(super) fn new(name: &str, key: Option<&SecretKey>) -> Result<Blocks> {
         let Some(key) = key else {
-            return Ok(Blocks::without_key(name, format, PLAIN, &[]));
+            return Ok(Blocks::without_key(name, FORMAT, PLAIN, &[]));
         };
         let mut salt = [0; SALT_BYTES];
         SystemRandom::new().fill(&mut salt).map_err(failed)?;
         Ok(Blocks {
             key: Some(key.of_file(name, &salt)?),
-            ..Blocks::without_key(name, format, AES_GCM, &salt)
+            ..Blocks::without_key(name, FORMAT, AES_GCM, &salt)
         })
     }
 
@@ -149,13 +134,13 @@ impl Blocks {
         let as_format = |format| Blocks::without_key(name, format, cipher, &salt);
         let check = |blocks: &Blocks| blocks.checked(0, &mut file.clone());
         let was = |known| is_rotten(format, known, || check(&as_format(known)).is_ok());
-        if format > FORMAT && !(FORMAT_1..=FORMAT).any(was) {
+        if format > FORMAT && !(FORMAT_MIN..=FORMAT).any(was) {
             return refuse(format!("it has format {format}, {NEWER}"));
         }
         let mut blocks = as_format(format);
         check(&blocks)?;
         match (cipher, key) {
-            _ if format < FORMAT_1 || cipher > AES_GCM => {
+            _ if format < FORMAT_MIN || cipher > AES_GCM => {
                 return bad_input("its header is damaged");
             }
             (PLAIN, None) => {}
@@ -173,11 +158,7 @@ impl Blocks {
 
     /// The block with this number and content.
     pub(super) fn write(&self, number: u64, content: &[u8]) -> Result<Bytes> {
-        let codec = match self.format {
-            ..FORMAT_4 => Codec::Deflate,
-            _ => Codec::Zstd,
-        };
-        let (codec_name, compressed) = codec.compress(content)?;
+        let (codec_name, compressed) = compress(content)?;
         let tag_bytes = self.key.as_ref().map_or(0, |key| key.algorithm().tag_len());
         let body_bytes = 1 + compressed.len() + tag_bytes;
         let mut block = Vec::with_capacity(LENGTH_BYTES + body_bytes + CHECKSUM_BYTES);

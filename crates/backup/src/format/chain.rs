@@ -285,7 +285,7 @@ impl Chain {
         }
         self.attempted_ms = cut.at_ms.max(self.attempted_ms + 1);
         let name = name_of(&self.base.id, (self.last_ms(), self.attempted_ms));
-        let mut writer = DeltaWriter::new(repository, host, name, source.level, self.sizes);
+        let mut writer = DeltaWriter::new(repository, host, name, self.sizes);
         let mut differ = Differ::new(cuts, cut, &self.states);
         let (mut layers, mut states) = (Layers::of_deltas(repository, &self.path), Vec::new());
         for (index, state) in self.states.iter().enumerate() {
@@ -344,7 +344,6 @@ impl Merge {
             repository,
             host,
             name_of(&self.base, delta.edge()),
-            delta.feature_level,
             self.sizes,
         );
         let mut layers = Layers::of_deltas(repository, &self.deltas);

@@ -6,16 +6,14 @@ use std::cell::RefCell;
 use std::io;
 
 use bytes::{Buf, Bytes};
-use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe::{CParameter, ParamSwitch};
 
 const STORED: u8 = 0;
+/// Only formats 1 to 3 have it.
 const DEFLATE: u8 = 1;
 const ZSTD: u8 = 2;
-
-const DEFLATE_LEVEL: u8 = 1;
 
 /// A fast level, but with the entropy coding that those levels omit. On JSON this is as dense as
 /// DEFLATE in two fifths of its time. Level 1 is a sixth denser, and takes two fifths longer.
@@ -30,33 +28,18 @@ thread_local! {
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Codec {
-    Deflate,
-    Zstd,
-}
-
-impl Codec {
-    /// Returns the byte that names the codec, and the bytes that follow it.
-    pub(super) fn compress(self, content: &[u8]) -> io::Result<(u8, Vec<u8>)> {
-        let (name, compressed) = match self {
-            Codec::Deflate => (DEFLATE, compress_to_vec(content, DEFLATE_LEVEL)),
-            Codec::Zstd => (ZSTD, compress_with_zstd(content)?),
-        };
-        if compressed.len() >= content.len() {
-            return Ok((STORED, content.to_vec()));
-        }
-        Ok((name, compressed))
-    }
-}
-
-fn compress_with_zstd(content: &[u8]) -> io::Result<Vec<u8>> {
-    COMPRESSOR.with_borrow_mut(|compressor| {
+/// Returns the byte that names the codec, and the bytes that follow it.
+pub(super) fn compress(content: &[u8]) -> io::Result<(u8, Vec<u8>)> {
+    let compressed = COMPRESSOR.with_borrow_mut(|compressor| {
         for parameter in ZSTD_PARAMETERS {
             compressor.set_parameter(parameter)?;
         }
         compressor.compress(content)
-    })
+    })?;
+    if compressed.len() >= content.len() {
+        return Ok((STORED, content.to_vec()));
+    }
+    Ok((ZSTD, compressed))
 }
 
 /// The content of a body. `None` if it is malformed, or expands beyond the limit.
@@ -77,8 +60,8 @@ mod tests {
     #[test]
     fn a_truncated_body_and_one_that_expands_beyond_the_limit_are_refused() {
         let content = [7; 100_000];
-        for codec in [Codec::Deflate, Codec::Zstd] {
-            let (name, compressed) = codec.compress(&content).unwrap();
+        let deflated = (DEFLATE, miniz_oxide::deflate::compress_to_vec(&content, 1));
+        for (name, compressed) in [deflated, compress(&content).unwrap()] {
             let body = Bytes::from([&[name], &compressed[..]].concat());
             assert!(body.len() < 1_000);
             assert_eq!(expand(body.slice(..body.len() - 2), 100_000), None);

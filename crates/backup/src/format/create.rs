@@ -16,7 +16,7 @@ use bytes::Bytes;
 use mds_transfer::cut::{Cut, Cuts, Source, Wanted};
 use mds_transfer::mark::Mark;
 use mds_transfer::{Error, Result};
-use mds_types::{FeatureLevel, planted};
+use mds_types::planted;
 
 use self::progress::Estimate;
 use super::ancestry::Survey;
@@ -201,12 +201,8 @@ impl Create {
             partitions: it.partitions,
         });
         let count = usize::from(source.partition_count);
-        let fits = |base: &Unfinished| {
-            // The release to which this cluster can roll back has to read all files.
-            let is_too_new = source.level < FeatureLevel::ZSTD_BACKUPS.0
-                && base.partitions.iter().any(Partition::needs_format_4);
-            base.partitions.len() == count && (base.is_full || !self.is_full) && !is_too_new
-        };
+        let fits =
+            |base: &Unfinished| base.partitions.len() == count && (base.is_full || !self.is_full);
         let unfinished = repository.unfinished()?.filter(fits);
         let is_resumed = unfinished.is_some();
         let mut base = unfinished.or(previous.filter(fits)).unwrap_or(Unfinished {
@@ -309,7 +305,7 @@ impl Run<'_> {
             let cut = self.cuts.take(&Wanted {
                 partitions: Some(self.todo.iter().copied().collect()),
                 whatever_is_left: self.options.takes_whatever_is_left,
-                tracks_changes: self.manifest.feature_level >= FeatureLevel::DELTAS.0,
+                tracks_changes: true,
             })?;
             let end = self.copy_cut(&cut);
             self.cuts.release(&cut.id);
@@ -470,13 +466,7 @@ impl Run<'_> {
                     "{DATA}/{}/{partition}-{}",
                     self.manifest.id, self.file_count
                 );
-                let level = self.manifest.feature_level;
-                none.insert(Writer::new(
-                    self.repository,
-                    name,
-                    level,
-                    self.options.sizes,
-                )?)
+                none.insert(Writer::new(self.repository, name, self.options.sizes)?)
             }
         };
         writer.add(key, value)?;
@@ -540,16 +530,14 @@ impl Run<'_> {
             cluster: self.manifest.cluster.clone(),
             partitions: self.manifest.partitions.clone(),
         };
-        self.repository
-            .put_document(UNFINISHED, self.manifest.feature_level, &unfinished)?;
+        self.repository.put_document(UNFINISHED, &unfinished)?;
         self.saved_files = self.file_count;
         Ok(())
     }
 
     fn put_manifest(&self) -> Result<()> {
         let name = manifest_name(&self.manifest.id);
-        self.repository
-            .put_document(&name, self.manifest.feature_level, &self.manifest)
+        self.repository.put_document(&name, &self.manifest)
     }
 
     fn commit(&mut self) -> Result<()> {

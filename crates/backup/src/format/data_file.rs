@@ -20,7 +20,7 @@ use mds_types::limits::RECORD_BYTES_MAX;
 use mds_types::{Body, Collection, Epoch, Record, Version};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::block::{Blocks, FORMAT_1, FORMAT_4, format_at, take};
+use super::block::{Blocks, take};
 use super::file_hash::FileHash;
 use super::manifest::DataFile;
 use super::{Repository, Sizes};
@@ -126,19 +126,9 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// For a cluster with this feature level.
-    pub(super) fn new(
-        repository: &Repository<'_>,
-        name: String,
-        level: u32,
-        sizes: Sizes,
-    ) -> Result<Writer> {
-        let format = match format_at(level) {
-            ..FORMAT_4 => FORMAT_1,
-            format => format,
-        };
+    pub(super) fn new(repository: &Repository<'_>, name: String, sizes: Sizes) -> Result<Writer> {
         Ok(Writer {
-            blocks: Blocks::new(&name, format, repository.key.as_ref())?,
+            blocks: Blocks::new(&name, repository.key.as_ref())?,
             name,
             sizes,
             index: Vec::new(),
@@ -212,10 +202,7 @@ impl Writer {
         let file = DataFile {
             name: self.name,
             bytes: length(&parts),
-            hash: match self.blocks.format {
-                ..FORMAT_4 => FileHash::sha256(&parts),
-                _ => FileHash::xxh128(&parts),
-            },
+            hash: FileHash::xxh128(&parts),
             values_at,
             last_key: Text(self.last_key.into()),
             record_bytes: self.record_bytes,
@@ -452,8 +439,7 @@ mod tests {
         for seed in 0..1_500 {
             let (mut random, store) = (SplitMix64::new(seed), Memory::default());
             let (repository, sizes) = (store.repository(None), Sizes::default());
-            let level = mds_types::FeatureLevel::KNOWN.0;
-            let mut writer = Writer::new(&repository, "f".to_owned(), level, sizes).unwrap();
+            let mut writer = Writer::new(&repository, "f".to_owned(), sizes).unwrap();
             let garbled = random.below(9);
             for pair in 0..3 {
                 for number in 0..4 {

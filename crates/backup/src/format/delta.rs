@@ -118,8 +118,6 @@ pub(super) struct DeltaWriter<'a> {
     repository: &'a Repository<'a>,
     host: &'a dyn Host,
     name: String,
-    /// The feature level of the cluster.
-    level: u32,
     sizes: Sizes,
     writer: Option<Writer>,
     files: Vec<DataFile>,
@@ -142,7 +140,6 @@ impl<'a> DeltaWriter<'a> {
         repository: &'a Repository<'a>,
         host: &'a dyn Host,
         name: String,
-        level: u32,
         mut sizes: Sizes,
     ) -> DeltaWriter<'a> {
         // A reader holds one file of each delta on its path.
@@ -151,7 +148,6 @@ impl<'a> DeltaWriter<'a> {
             repository,
             host,
             name,
-            level,
             sizes,
             writer: None,
             files: Vec::new(),
@@ -183,9 +179,7 @@ impl<'a> DeltaWriter<'a> {
         self.end_file()?;
         self.outbox.flush()?;
         delta.files = self.files;
-        let head = self
-            .repository
-            .encode_document(&self.name, delta.feature_level, &delta)?;
+        let head = self.repository.encode_document(&self.name, &delta)?;
         delta.place_first_file(head.iter().map(Bytes::len).sum());
         self.repository
             .store
@@ -200,7 +194,7 @@ impl Target for DeltaWriter<'_> {
             Some(writer) => writer,
             none => {
                 let name = part_name(&self.name, self.files.len());
-                none.insert(Writer::new(self.repository, name, self.level, self.sizes)?)
+                none.insert(Writer::new(self.repository, name, self.sizes)?)
             }
         };
         self.key.clear();

@@ -4,7 +4,7 @@
 //! backup, and write access to a plain file includes its manifest.
 
 use bytes::Bytes;
-use ring::digest::{Context, SHA256};
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -12,22 +12,16 @@ use xxhash_rust::xxh3::Xxh3Default;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum FileHash {
+    /// Formats 1 to 3.
     Sha256(String),
-    /// From format 4 on.
     Xxh128(String),
 }
 
 impl FileHash {
-    pub(super) fn sha256(parts: &[Bytes]) -> FileHash {
-        let mut hash = Context::new(&SHA256);
-        parts.iter().for_each(|part| hash.update(part));
-        let hash = hash.finish();
-        FileHash::Sha256(
-            hash.as_ref()
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect(),
-        )
+    fn sha256(content: &[u8]) -> FileHash {
+        let hash = digest(&SHA256, content);
+        let digits = hash.as_ref().iter().map(|byte| format!("{byte:02x}"));
+        FileHash::Sha256(digits.collect())
     }
 
     pub(super) fn xxh128(parts: &[Bytes]) -> FileHash {
@@ -39,7 +33,7 @@ impl FileHash {
     pub(super) fn matches(&self, content: Bytes) -> bool {
         *self
             == match self {
-                FileHash::Sha256(_) => FileHash::sha256(&[content]),
+                FileHash::Sha256(_) => FileHash::sha256(&content),
                 FileHash::Xxh128(_) => FileHash::xxh128(&[content]),
             }
     }

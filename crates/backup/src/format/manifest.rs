@@ -192,12 +192,6 @@ impl Partition {
         self.layers.iter().flatten()
     }
 
-    /// Whether any of its files has format 4.
-    pub(super) fn needs_format_4(&self) -> bool {
-        self.files()
-            .any(|file| matches!(file.hash, FileHash::Xxh128(_)))
-    }
-
     /// The length of the keys and values in all layers, superseded ones too.
     pub(super) fn layered_bytes(&self) -> u64 {
         sum(self.files().map(|file| file.record_bytes))

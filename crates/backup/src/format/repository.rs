@@ -16,7 +16,7 @@ use mds_transfer::{Error, Result, bad_input, refuse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::block::{Blocks, format_at};
+use super::block::Blocks;
 use super::delta::DELTAS;
 use super::graph::Graph;
 use super::manifest::{Partition, check_partitions, time_of};
@@ -94,28 +94,20 @@ impl Repository<'_> {
         self.store.get(name, range)?.map_or_else(missing, Ok)
     }
 
-    /// Stores a document of a cluster with this feature level.
-    pub(super) fn put_document(
-        &self,
-        name: &str,
-        level: u32,
-        document: &impl Serialize,
-    ) -> Result<()> {
-        self.store
-            .put(name, self.encode_document(name, level, document)?)
+    pub(super) fn put_document(&self, name: &str, document: &impl Serialize) -> Result<()> {
+        self.store.put(name, self.encode_document(name, document)?)
     }
 
     pub(super) fn encode_document(
         &self,
         name: &str,
-        level: u32,
         document: &impl Serialize,
     ) -> Result<Vec<Bytes>> {
         let json = serde_json::to_vec(document).map_err(std::io::Error::from)?;
         if json.len() > DOCUMENT_BYTES_MAX {
             return refuse("the backup has more files than a manifest can name");
         }
-        let blocks = Blocks::new(name, format_at(level), self.key.as_ref())?;
+        let blocks = Blocks::new(name, self.key.as_ref())?;
         let block = blocks.write(0, &json)?;
         Ok(vec![blocks.header, block])
     }

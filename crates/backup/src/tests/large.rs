@@ -19,7 +19,6 @@ static COUNTING: Counting = Counting;
 
 /// A replica whose keys are numbers. It is written only between snapshots.
 struct Replica {
-    level: FeatureLevel,
     value_bytes: usize,
     records: RefCell<BTreeMap<Bytes, Record>>,
     /// The keys that were written. A frontier has its length.
@@ -42,7 +41,6 @@ struct Replica {
 impl Replica {
     fn new(key_count: u64, value_bytes: usize, seed: u64) -> Replica {
         let replica = Replica {
-            level: FeatureLevel::KNOWN,
             value_bytes,
             records: RefCell::default(),
             log: RefCell::default(),
@@ -115,7 +113,6 @@ impl Replica {
 impl Cuts for Replica {
     fn source(&self) -> Result<Source> {
         Ok(Source {
-            level: self.level.0,
             partition_count: 1,
             bytes_estimate: self.key_count * (self.value_bytes as u64 / 2 + 70),
             ..Cutter::of(&Fake::default()).source()?
@@ -413,32 +410,6 @@ fn a_merge_does_not_build_on_a_damaged_increment() {
     let created = store.create(&replica, options).unwrap();
     assert!(store.notes.borrow().contains(&newest));
     replica.assert_equals(&store, &created.manifest);
-}
-
-#[test]
-fn format_4_waits_for_its_feature_level_and_builds_on_older_files() {
-    let mut replica = Replica::new(100, 100, 1);
-    let store = Memory::default();
-    for (level, formats, is_whole) in [(14, [1, 3], true), (15, [4, 4], false), (14, [1, 3], true)]
-    {
-        replica.level = FeatureLevel(level);
-        let manifest = store.create(&replica, options()).unwrap().manifest;
-        replica.assert_equals(&store, &manifest);
-        assert_eq!(manifest.added_bytes() == manifest.bytes(), is_whole);
-        let mut chain = Chain::new(manifest.clone(), SIZES);
-        chain
-            .step(&replica, &store.repository(None), &store)
-            .unwrap();
-        let files = store.files.borrow();
-        let new_files = files.iter().filter(|(name, _)| name.contains(&manifest.id));
-        // The first file of a delta has a second header behind its head.
-        let windows = new_files.flat_map(|(_, bytes)| bytes.windows(10));
-        let headers = windows.filter(|window| window.starts_with(b"MDSBAKUP"));
-        assert_eq!(
-            BTreeSet::from_iter(headers.map(|header| header[9])),
-            formats.into()
-        );
-    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod damage;
 mod following;
 mod large;
 mod lives;
+mod old_formats;
 mod open_keys;
 mod restoring;
 
@@ -264,6 +265,7 @@ impl Host for Memory {
 struct Cutter<'a> {
     cluster: &'a Fake,
     name: &'static str,
+    partition_count: u16,
     /// The records of the open cut.
     pinned: RefCell<Option<Vec<Record>>>,
     cuts: Cell<usize>,
@@ -278,6 +280,7 @@ impl<'a> Cutter<'a> {
         Cutter {
             cluster,
             name: "old",
+            partition_count: PARTITIONS,
             pinned: RefCell::default(),
             cuts: Cell::new(0),
             before_page: &|_| true,
@@ -292,7 +295,7 @@ impl Cuts for Cutter<'_> {
         Ok(Source {
             cluster: self.name.to_owned(),
             level: FeatureLevel::KNOWN.0,
-            partition_count: PARTITIONS,
+            partition_count: self.partition_count,
             users: BTreeMap::new(),
             bounds: BTreeMap::new(),
             volatile_limits: BTreeMap::new(),
@@ -325,7 +328,8 @@ impl Cuts for Cutter<'_> {
     fn page(&self, token: &str, after: Option<Bytes>) -> Result<Option<Page>> {
         let (partition, pinned) = (token.parse::<u16>().unwrap(), self.pinned.borrow());
         let rest = pinned.iter().flatten().filter(|it| {
-            Some(&it.key) > after.as_ref() && partition_of(&it.key, PARTITIONS).0 == partition
+            Some(&it.key) > after.as_ref()
+                && partition_of(&it.key, self.partition_count).0 == partition
         });
         let mut records = Vec::from_iter(rest.take(PAGE_RECORDS).cloned());
         let next = records.get(PAGE_RECORDS - 1).map(|it| it.key.clone());

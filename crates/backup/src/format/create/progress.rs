@@ -3,7 +3,6 @@
 //! A node knows only the size of its store, in which values may be compressed. So the backup
 //! compresses a sample of its records as the store does, and scales that size.
 
-use mds_types::FeatureLevel;
 use mds_types::record::HEADER_BYTES;
 
 use mds_transfer::cut::Source;
@@ -13,7 +12,6 @@ const SAMPLE_EVERY: u64 = 128;
 
 pub(super) struct Estimate {
     store_bytes: u64,
-    is_store_compressed: bool,
     records: u64,
     /// The length of the keys and values of the sample, and their size in a store.
     plain_bytes: usize,
@@ -24,7 +22,6 @@ impl Estimate {
     pub(super) fn of(source: &Source) -> Estimate {
         Estimate {
             store_bytes: source.bytes_estimate,
-            is_store_compressed: source.level >= FeatureLevel::COMPRESSED_VALUES.0,
             records: 0,
             plain_bytes: 1,
             stored_bytes: 1,
@@ -36,10 +33,7 @@ impl Estimate {
         if !self.records.is_multiple_of(SAMPLE_EVERY) {
             return;
         }
-        let mut value_bytes = value.len();
-        if self.is_store_compressed {
-            value_bytes = value_bytes.min(lz4_flex::block::compress(value).len());
-        }
+        let value_bytes = value.len().min(lz4_flex::block::compress(value).len());
         self.plain_bytes += key.len() + value.len();
         // The engine has the key once more.
         self.stored_bytes += HEADER_BYTES + 2 * key.len() + value_bytes;

@@ -434,7 +434,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         args,
         location,
         node: &node,
-        followers: node.followers(target.level)?,
+        followers: node.followers()?,
         target,
         resumed: Resumed::find(&node, &options.asked)?,
     };

@@ -11,7 +11,6 @@ use mds_http::percent_encode;
 use mds_transfer::cut::{Cut, Cuts, Wanted};
 use mds_transfer::follower::{self, Status};
 use mds_transfer::{Cluster, Error, Keyspace, Result, count_prefix};
-use mds_types::FeatureLevel;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
@@ -153,10 +152,7 @@ impl Node {
     }
 
     /// Its continuous backups that are running or failing, the healthy ones first.
-    pub(super) fn followers(&self, level: u32) -> Result<Vec<Status>> {
-        if level < FeatureLevel::FOLLOWERS.0 {
-            return Ok(Vec::new());
-        }
+    pub(super) fn followers(&self) -> Result<Vec<Status>> {
         // Another node may be about to take the lease over.
         for follower in self.all_followers()? {
             if !follower.is_running && follower.lag_ms.is_some_and(|ms| ms < JUST_ENDED_MS_MAX) {
