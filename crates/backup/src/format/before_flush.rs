@@ -1,7 +1,7 @@
 //! Choosing the last instant before the latest flush. Nothing here does I/O.
 //!
-//! `flush_lookup.rs` finds that flush, or `flush_guess.rs` if it has no ID. This file adds what the
-//! backups may not show: flushes in another cluster, in unreadable files, or of the Cluster port.
+//! `flush_lookup.rs` finds that flush. This file adds what the backups may not show: flushes in
+//! another cluster, in unreadable files, or of the Cluster port.
 //!
 //! **Invariant**: if the user may mean another flush, the choice has a doubt that names both.
 
@@ -12,8 +12,7 @@ use mds_transfer::{Keyspace, keyspace_name};
 
 use super::choose::Chooser;
 use super::events::{EventKind, LOST_KEYS_MIN, LOST_PART, LastFlush, Outline};
-use super::flush_guess::{FlushTimes, last_flush};
-use super::flush_lookup::latest_command;
+use super::flush_lookup::is_latest;
 use super::lineage::{Instant, Seen, Span};
 use super::time::utc;
 use super::wish::{Alternative, Choice, Refusal, Which};
@@ -31,8 +30,6 @@ pub(super) struct Flush {
     /// The last instant before it.
     pub(super) before_ms: u64,
     pub(super) flushed_ms: u64,
-    /// It had ended by this time.
-    pub(super) end_ms: u64,
     /// The instant that has shown it.
     pub(super) seen_ms: u64,
     /// The keys of its keyspaces at the last instant before it.
@@ -98,20 +95,14 @@ impl<'a> Chooser<'a> {
         let latest = *flushes.values().max_by_key(|flush| flush.stamp)?;
         let latest_ms = latest.time_ms();
         // A cluster that was reformed from this one has inherited its flushes.
-        let is_inherited = match latest.command() {
-            Some(command) => latest_command(&self.events()) == Some(command),
-            None => last_flush(&self.events())
-                .is_some_and(|flush| (flush.flushed_ms..=flush.end_ms).contains(&latest_ms)),
-        };
-        if is_inherited {
+        if is_latest(&self.events(), latest) {
             return None;
         }
-        let times = FlushTimes::of(Some(present));
         let mut alternatives = Vec::new();
         while let Some((&last, &end)) = flushes.iter().max_by_key(|(_, flush)| flush.stamp) {
             let is_part = |keyspace: &Keyspace, flush: &mut LastFlush| match end.command() {
                 Some(command) => flush.command() == Some(command),
-                None => *keyspace == last || times.are_one_flushall(*keyspace, last),
+                None => *keyspace == last,
             };
             let parts = flushes.extract_if(.., is_part);
             let command = parts
@@ -176,9 +167,7 @@ impl<'a> Chooser<'a> {
 
     fn before_latest_flush(&self) -> Result<Choice, Refusal> {
         let events = self.events();
-        let found = self
-            .look_up_flush(&events)
-            .or_else(|| self.guess_flush(&events));
+        let found = self.look_up_flush(&events);
         let before_deletion =
             self.before_deletion(&events, found.as_ref().map(|found| &found.flush));
         let Some(Found {

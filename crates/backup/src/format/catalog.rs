@@ -132,15 +132,6 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Makes its deltas look like those of format 2.
-    #[cfg(test)]
-    pub(crate) fn forget_what_format_2_lacks_of_flushes(&mut self) {
-        for event in self.entries.iter_mut().flat_map(|entry| &mut entry.events) {
-            event.flushed_ms = None;
-            event.flushall = None;
-        }
-    }
-
     /// Reads all manifests, and the names and the newest head of the deltas of each.
     ///
     /// # Errors

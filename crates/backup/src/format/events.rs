@@ -11,7 +11,6 @@ use mds_types::flush::{FlushCommand, FlushRecord, FlushScope};
 use mds_types::slot::partition_of;
 use serde::{Deserialize, Serialize};
 
-use super::flush_guess::{FlushTimes, Flushall, complete_flushall};
 use super::manifest::{all_keyspaces, gap_of, name_of};
 
 /// The number under which the last flush of the Cluster port stands among those of the databases.
@@ -42,7 +41,8 @@ pub struct Event {
     /// The time of a flush. Format 2 does not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flushed_ms: Option<u64>,
-    /// For a flush without an ID, how far its `FLUSHALL` had come within a second of `at_ms`.
+    /// For a flush without an ID, how far its `FLUSHALL` seemed to have come. Only older releases
+    /// have stored it, and it is only listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flushall: Option<Flushall>,
     /// The flush, if it has an ID.
@@ -51,6 +51,16 @@ pub struct Event {
     /// With `flush`, the last one that the database had at `before_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_flush: Option<LastFlush>,
+}
+
+/// How far a `FLUSHALL` has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Flushall {
+    /// It has reached at least half of the databases.
+    Begun,
+    /// It has reached all of them.
+    Complete,
 }
 
 /// The last flush of a keyspace at some instant.
@@ -193,10 +203,6 @@ impl Watch {
     }
 
     pub(super) fn see(&mut self, now: &Outline) {
-        let of_last = self.events.iter_mut().rev();
-        for event in of_last.take_while(|event| event.at_ms == self.last.at_ms) {
-            complete_flushall(event, now);
-        }
         for keyspace in all_keyspaces() {
             if let Some(event) = self.event_in(keyspace, now) {
                 self.add(event);
@@ -243,8 +249,6 @@ impl Watch {
             if flush.record.is_some() {
                 event.flush = Some(flush);
                 event.previous_flush = previous;
-            } else {
-                event.flushall = FlushTimes::of(Some(now)).flushall_at(database, flush.time_ms());
             }
             let may_have_had_keys = self.last.keys.contains_key(&name_of(database));
             return may_have_had_keys.then_some(event);
@@ -318,9 +322,6 @@ impl Event {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::before_flush::Flush;
-    use crate::format::flush_guess::last_flush;
-    use crate::format::lineage::Seen;
 
     /// Each second has the number of keys and the last flush of databases 0 and 1.
     fn events(seconds: impl IntoIterator<Item = [(u64, u64); 2]>) -> Vec<Event> {
@@ -348,47 +349,15 @@ mod tests {
     }
 
     #[test]
-    fn a_delta_within_a_flushall_is_not_before_it_and_a_flush_of_nothing_does_not_count() {
+    fn each_flush_has_the_instant_before_it_and_a_flush_of_nothing_does_not_count() {
         let found = events([
             [(500, 0), (5, 0)],
             [(0, 1), (5, 0)],
             [(0, 1), (0, 2)],
             [(0, 3), (0, 4)],
         ]);
-        assert_eq!(found.len(), 2);
-        let flush = last_of(found);
-        assert_eq!(flush.before_ms, 1_000);
-        assert_eq!(flush.keyspaces, [Some(0), Some(1)]);
-    }
-
-    #[test]
-    fn a_flushall_that_an_instant_has_split_is_complete_unless_it_is_slow() {
-        for (end_ms, expected) in [(2_010, Flushall::Complete), (3_500, Flushall::Begun)] {
-            let stamp = |at_ms: u64| Hlc::from_physical_us(at_ms * 1_000).0;
-            let mut outline = Outline {
-                at_ms: 1_000,
-                keys: [("0".to_owned(), 5)].into(),
-                ..Outline::default()
-            };
-            let mut watch = Watch::new(outline.clone());
-            outline.keys.clear();
-            for (at_ms, databases, flushed_ms) in [(2_000, 0..8, 1_990), (4_000, 8..16, end_ms)] {
-                outline.at_ms = at_ms;
-                let stamps = databases.map(|database| (database, stamp(flushed_ms)));
-                outline.flushes.extend(stamps);
-                watch.see(&outline);
-            }
-            assert_eq!(watch.events[0].flushall, Some(expected));
-        }
-    }
-
-    fn last_of(events: Vec<Event>) -> Flush {
-        let seen = events.into_iter().map(|event| Seen {
-            era: 0,
-            backup: String::new(),
-            event,
-        });
-        last_flush(&Vec::from_iter(seen)).unwrap()
+        let found = Vec::from_iter(found.iter().map(|event| (event.database, event.before_ms)));
+        assert_eq!(found, [(Some(0), 1_000), (Some(1), 2_000)]);
     }
 
     #[test]
@@ -397,7 +366,7 @@ mod tests {
         let mut found = events([[(500, 0), (5, 0)]].into_iter().chain(of_cache));
         assert_eq!(found.len(), EVENTS_MAX);
         found.retain(|event| event.database == Some(0));
-        assert_eq!(last_of(found).before_ms, 1_000);
+        assert_eq!(found[0].before_ms, 1_000);
     }
 
     #[test]
@@ -414,6 +383,6 @@ mod tests {
         }
         assert_eq!(watch.events.len(), 1);
         assert_eq!(watch.events[0].keys, [9_000, 3]);
-        assert_eq!(last_of(watch.events).before_ms, 1_000);
+        assert_eq!(watch.events[0].before_ms, 1_000);
     }
 }

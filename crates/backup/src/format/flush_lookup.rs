@@ -6,6 +6,8 @@
 //!    flush of the Cluster port is always a command of its own.
 //! 2. No wall clock decides which command is the latest, or which instant is before it. Commands
 //!    are in the order of their hybrid timestamps, and each event names its instant.
+//! 3. The flush of a database in a backup from below feature level 15 has no ID. It is offered, but
+//!    never chosen.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +25,9 @@ use super::wish::{Alternative, Refusal};
 /// Besides the flushes that it is about, a refusal offers this many earlier ones.
 const EARLIER_OFFERS_MAX: usize = 3;
 
+const WITHOUT_ID: &str = "the latest flush was made by an older release, which has not recorded \
+                          whether it was part of a FLUSHALL. Choose an instant with --at";
+
 /// The events of one command, in the order in which they were seen. There is at least one.
 struct Parts<'e>(Vec<&'e Seen>);
 
@@ -37,6 +42,11 @@ impl Parts<'_> {
 
     fn command(&self) -> Option<FlushCommand> {
         self.first().event.command()
+    }
+
+    /// Whether it is unknown which other flushes were the same command.
+    fn lacks_id(&self) -> bool {
+        self.command().is_none() && !self.covers(None)
     }
 
     fn is_flushall(&self) -> bool {
@@ -86,7 +96,6 @@ impl Parts<'_> {
             before_ms: first.before_ms,
             // The Cluster port has only a hybrid timestamp, which may be ahead of the wall clock.
             flushed_ms: first.time_ms().min(first.at_ms),
-            end_ms: last.at_ms,
             seen_ms: last.at_ms,
             keys: self
                 .events()
@@ -119,27 +128,37 @@ fn commands(events: &[Seen]) -> Vec<Parts<'_>> {
     commands
 }
 
-/// The command of the latest flush among these events, if that has an ID.
-pub(super) fn latest_command(events: &[Seen]) -> Option<FlushCommand> {
-    commands(events).last()?.command()
+/// Whether this is the latest flush among these events.
+pub(super) fn is_latest(events: &[Seen], flush: LastFlush) -> bool {
+    commands(events).last().is_some_and(|latest| {
+        let summary = latest.summary();
+        match flush.command() {
+            Some(command) => latest.command() == Some(command),
+            None => (summary.flushed_ms..=summary.seen_ms).contains(&flush.time_ms()),
+        }
+    })
 }
 
 impl<'a> Chooser<'a> {
-    /// The latest flush. `None` if there is none, or if it is a database's and has no ID.
+    /// The latest flush, if there is any.
     pub(super) fn look_up_flush(&self, events: &[Seen]) -> Option<Found<'a>> {
         let mut earlier = commands(events);
-        let mut latest = earlier.pop_if(|parts| parts.command().is_some() || parts.covers(None))?;
+        let mut latest = earlier.pop()?;
+        let lacks_id = latest.lacks_id();
         let before = self.lineage.instant_before(latest.first())?;
-        // Databases that the user has named are restored together if they need the same instant.
+        // Databases that need the same instant are restored together if the user has named them,
+        // and are offered together if their flushes have no ID.
         let joins = |other: &mut Parts<'_>| {
-            !self.wish.keyspaces.is_empty() && self.follows(other.first(), before)
+            let is_wanted = !self.wish.keyspaces.is_empty() || lacks_id && other.lacks_id();
+            is_wanted && self.follows(other.first(), before)
         };
         while let Some(other) = earlier.pop_if(joins) {
             latest.0.extend(other.0);
         }
         earlier.reverse();
-        let mut doubt = self
-            .hidden_flush(events, &latest)
+        let mut doubt = lacks_id
+            .then(|| Refusal::from(WITHOUT_ID.to_owned()))
+            .or_else(|| self.hidden_flush(events, &latest))
             .or_else(|| self.rival_flush(&earlier, &latest))
             .or_else(|| self.outage(&latest, before));
         if let Some(refusal) = &mut doubt {

@@ -14,7 +14,7 @@
 //! | `chain.rs`, `delta.rs`, `events.rs` | continuing one with deltas |
 //! | `catalog.rs`, `lineage.rs`, `graph.rs` | what a location has, and in which order |
 //! | `wish.rs`, `choose.rs`, `time.rs`, `history.rs` | finding an instant |
-//! | `before_flush.rs`, `flush_lookup.rs`, `flush_guess.rs` | the instant before a flush |
+//! | `before_flush.rs`, `flush_lookup.rs` | the instant before a flush |
 //! | `retention.rs`, `prune.rs` | deleting backups |
 //! | `contents.rs`, `verify.rs` | reading a backup |
 //! | `plan.rs`, `restore.rs`, `skipped.rs` | restoring one |
@@ -42,7 +42,6 @@ mod delta;
 mod diff;
 mod events;
 mod file_hash;
-mod flush_guess;
 mod flush_lookup;
 mod graph;
 mod history;
@@ -83,8 +82,7 @@ pub use self::choose::{choose, delta_due_ms};
 pub use self::contents::{Contents, Names};
 pub use self::create::{Continuous, Create, Created};
 pub use self::delta::Delta;
-pub use self::events::{Event, EventKind, LastFlush, Outline};
-pub use self::flush_guess::Flushall;
+pub use self::events::{Event, EventKind, Flushall, LastFlush, Outline};
 pub use self::history::history;
 pub use self::lineage::Span;
 pub use self::manifest::{Manifest, all_keyspaces};

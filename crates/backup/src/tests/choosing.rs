@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use mds_types::Hlc;
 use mds_types::database::DATABASE_COUNT;
+use mds_types::flush::{FlushCommand, FlushRecord};
 use mds_types::random::SplitMix64;
 
 use super::following::Tracker;
@@ -35,24 +36,40 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Flushes a database that has up to 200 keys, and lets a minute pass.
-    fn flush(&self, database: u8) {
-        self.store.pause(1);
-        for number in 0..200 {
-            self.cluster
-                .ask(Some(database), format!("DEL {number}").leak());
+    /// The cluster's timestamps grow, whatever its wall clock shows.
+    fn flush_by(&self, command: FlushCommand, databases: Range<u8>) {
+        for database in databases {
+            self.store.pause(1);
+            let mut keys = (0..).map(|number| format!("DEL {number}"));
+            keys.find(|deletion| self.cluster.ask(Some(database), deletion) == Reply::Integer(0));
+            self.stamp_flush(database);
+            let at_ms = self.store.now_ms() - self.tracker.behind_ms.get();
+            self.tracker
+                .flush_records
+                .borrow_mut()
+                .insert(database, FlushRecord { command, at_ms });
         }
-        self.stamp_flush(database);
+    }
+
+    fn flushdb(&self, database: u8) {
+        let command = FlushCommand::of_database(database, Hlc(self.store.now_ms()));
+        self.flush_by(command, database..database + 1);
+    }
+
+    fn flushall(&self) {
+        self.flush_by(FlushCommand::of_all(self.store.now_ms()), 0..DATABASE_COUNT);
+    }
+
+    /// Flushes a database, and lets a minute pass.
+    fn flush(&self, database: u8) {
+        self.flushdb(database);
         self.store.pause(MINUTE_MS);
     }
 
+    /// By itself, this is a flush without an ID.
     fn stamp_flush(&self, database: u8) {
         let stamp = Hlc::from_physical_us(self.store.now_ms() * 1_000).0;
         self.tracker.flushes.borrow_mut().insert(database, stamp);
-    }
-
-    fn stamp_flushall(&self) {
-        (0..DATABASE_COUNT).for_each(|database| self.stamp_flush(database));
     }
 
     /// Prunes as `backup create` does.
@@ -149,7 +166,7 @@ fn a_database_that_was_filled_and_flushed_between_two_deltas_does_not_lead_to_an
     scene.back_up();
     scene.flush(0);
     let mut chain = scene.tracker.chain(None);
-    scene.stamp_flush(1);
+    scene.flushdb(1);
     scene.tracker.step(&mut chain, None).unwrap();
     assert!(scene.choose(Which::BeforeFlush, &[]).is_err());
 }
@@ -160,8 +177,7 @@ fn a_flush_soon_after_a_flushall_that_a_backup_has_seen_complete_is_undone_alone
     let scene = Scene::of(&cluster, &store);
     scene.fill(0, 20);
     scene.back_up();
-    scene.stamp_flushall();
-    scene.flush(0);
+    scene.flushall();
     scene.fill(1, 20);
     let before = scene.back_up();
     scene.flush(1);
@@ -169,64 +185,6 @@ fn a_flush_soon_after_a_flushall_that_a_backup_has_seen_complete_is_undone_alone
     assert_eq!(scene.choose(Which::BeforeFlush, &[]), Ok(before));
     let choice = choose(&scene.catalog(), &store.wish(Which::BeforeFlush)).unwrap();
     assert!(choice.previous_flush_ms.is_some());
-}
-
-#[test]
-fn the_offer_for_a_repeated_flushall_goes_back_beyond_a_delta_that_has_split_it() {
-    let (cluster, store) = Default::default();
-    let scene = Scene::of(&cluster, &store);
-    scene.fill(0, 20);
-    scene.fill(1, 20);
-    let mut chain = scene.tracker.chain(None);
-    let stamp = |database: u8, after_ms: u64| {
-        let stamp = Hlc::from_physical_us((store.now_ms() + after_ms) * 1_000).0;
-        scene.tracker.flushes.borrow_mut().insert(database, stamp);
-    };
-    for database in (0..DATABASE_COUNT).filter(|database| *database != 1) {
-        stamp(database, 700);
-    }
-    scene.tracker.step(&mut chain, None).unwrap();
-    stamp(1, 200);
-    for _ in 0..3 {
-        scene.tracker.step(&mut chain, None).unwrap();
-    }
-    scene.stamp_flushall();
-    scene.tracker.step(&mut chain, None).unwrap();
-    let choice = choose(&scene.catalog(), &store.wish(Which::BeforeFlush)).unwrap();
-    let offer = choice.doubt.unwrap().alternatives.remove(0);
-    assert_eq!(offer.which, scene.time_of_backup(0));
-}
-
-#[test]
-fn a_repeated_slow_flushall_in_format_2_is_doubted_whichever_database_is_named() {
-    let (cluster, store) = Default::default();
-    let scene = Scene::of(&cluster, &store);
-    scene.fill(0, 20);
-    scene.fill(1, 20);
-    let mut chain = scene.tracker.chain(None);
-    let mut store_deltas = || {
-        for _ in 0..3 {
-            scene.tracker.step(&mut chain, None).unwrap();
-        }
-    };
-    store.pause(1);
-    for database in (0..DATABASE_COUNT).filter(|database| *database != 1) {
-        scene.stamp_flush(database);
-    }
-    store_deltas();
-    scene.stamp_flushall();
-    store_deltas();
-    let mut catalog = scene.catalog();
-    catalog.forget_what_format_2_lacks_of_flushes();
-    for keyspaces in [vec![], vec![Some(0)]] {
-        let wish = Wish {
-            keyspaces,
-            ..store.wish(Which::BeforeFlush)
-        };
-        let doubt = choose(&catalog, &wish).unwrap().doubt.unwrap();
-        assert!(doubt.why.ends_with("a slow FLUSHALL"), "{}", doubt.why);
-        assert_eq!(doubt.alternatives[0].which, scene.time_of_backup(0));
-    }
 }
 
 #[test]
@@ -238,46 +196,15 @@ fn a_flushall_of_nothing_repeats_only_a_flushall() {
         scene.back_up();
         store.pause(1);
         if is_first_flushall {
-            scene.stamp_flushall();
+            scene.flushall();
+        } else {
+            scene.flushdb(0);
         }
-        scene.flush(0);
         let mut chain = scene.tracker.chain(None);
-        scene.stamp_flushall();
+        scene.flushall();
         scene.tracker.step(&mut chain, None).unwrap();
         let choice = scene.choose(Which::BeforeFlush, &[]);
         assert_eq!(choice.is_ok(), is_first_flushall);
-    }
-}
-
-#[test]
-fn the_last_database_of_a_slow_flushall_is_not_restored_alone() {
-    for (has_backup_between, is_repeated) in [(false, false), (true, false), (true, true)] {
-        let (cluster, store) = Default::default();
-        let scene = Scene::of(&cluster, &store);
-        scene.fill(0, 20);
-        scene.fill(1, 20);
-        scene.back_up();
-        store.pause(1);
-        for database in (0..DATABASE_COUNT).filter(|database| *database != 1) {
-            scene.stamp_flush(database);
-        }
-        scene.flush(0);
-        if is_repeated {
-            // The application goes on writing, so the repetition flushes this database again.
-            scene.fill(0, 1);
-        }
-        if has_backup_between {
-            scene.back_up();
-        }
-        if is_repeated {
-            scene.stamp_flushall();
-        }
-        scene.flush(1);
-        scene.back_up();
-        let choice = choose(&scene.catalog(), &store.wish(Which::BeforeFlush)).unwrap();
-        let offer = choice.doubt.unwrap().alternatives.remove(0);
-        assert_eq!(offer.keyspaces, [Some(0), Some(1)]);
-        assert_eq!(offer.which, scene.time_of_backup(0));
     }
 }
 
@@ -290,8 +217,7 @@ fn a_second_flushall_does_not_hide_a_database_that_the_first_has_emptied() {
     scene.flush(1);
     scene.fill(0, 3);
     scene.back_up();
-    scene.stamp_flushall();
-    scene.flush(0);
+    scene.flushall();
     scene.back_up();
     let why = scene.choose(Which::BeforeFlush, &[]).unwrap_err();
     assert!(why.ends_with("about 3 against 200"), "{why}");
@@ -459,7 +385,7 @@ fn a_backup_from_the_future_neither_hides_a_flush_nor_ages_the_others() {
     scene.back_up();
     let choice = choose(&scene.catalog(), &store.wish(Which::BeforeFlush)).unwrap();
     assert!(choice.name.starts_with(&ahead), "{}", choice.name);
-    assert!(choice.doubt.unwrap().why.contains("clock was set back"));
+    assert_eq!(choice.doubt, None);
 
     store.pause(30 * DAY_MS);
     let keep = Keep {
@@ -501,11 +427,10 @@ fn a_closed_database_is_not_left_out_of_a_flushall() {
     scene.back_up();
     scene.tracker.cutter.loading.clear();
     store.pause(MINUTE_MS);
-    scene.stamp_flush(0);
-    scene.flush(3);
+    scene.flushall();
     scene.back_up();
     let why = scene.choose(Which::BeforeFlush, &[]).unwrap_err();
-    assert!(why.starts_with("database 0 was flushed"), "{why}");
+    assert!(why.ends_with("has deleted in database 0"), "{why}");
 }
 
 #[test]
@@ -627,79 +552,6 @@ fn deltas_without_their_manifest_do_not_lead_to_an_older_backup() {
 }
 
 #[test]
-fn two_flushes_are_not_taken_for_one_flushall_however_close_they_are() {
-    for pause_ms in [0, 10, 3_000] {
-        for second_has_keys in [true, false] {
-            let (cluster, store) = Default::default();
-            let scene = Scene::of(&cluster, &store);
-            scene.fill(0, 20);
-            scene.fill(1, if second_has_keys { 20 } else { 0 });
-            scene.back_up();
-            store.pause(1);
-            scene.stamp_flush(0);
-            store.pause(pause_ms);
-            scene.stamp_flush(1);
-            store.pause(1);
-            scene.back_up();
-            assert!(scene.choose(Which::BeforeFlush, &[]).is_err());
-            let named = scene.choose(Which::BeforeFlush, &[Some(0), Some(1)]);
-            assert_eq!(named.is_ok(), second_has_keys);
-        }
-    }
-}
-
-#[test]
-fn a_flushall_is_one_command_and_a_flush_after_it_is_another() {
-    for is_followed_by_flush in [false, true] {
-        let (cluster, store) = Default::default();
-        let scene = Scene::of(&cluster, &store);
-        scene.fill(0, 20);
-        scene.fill(1, 20);
-        scene.back_up();
-        for database in 0..DATABASE_COUNT {
-            store.pause(3);
-            scene.stamp_flush(database);
-        }
-        store.pause(200);
-        if is_followed_by_flush {
-            scene.flush(0);
-        }
-        scene.back_up();
-        let choice = scene.choose(Which::BeforeFlush, &[]);
-        assert_eq!(choice.is_err(), is_followed_by_flush);
-    }
-}
-
-#[test]
-fn databases_with_a_backup_between_their_flushes_each_get_their_own_instant() {
-    let (cluster, store) = Default::default();
-    let scene = Scene::of(&cluster, &store);
-    scene.fill(0, 20);
-    scene.fill(1, 20);
-    for database in [1, 0] {
-        scene.back_up();
-        store.pause(10);
-        scene.stamp_flush(database);
-        store.pause(10);
-    }
-    scene.back_up();
-    let instants = [0, 1].map(|index| scene.time_of_backup(index));
-    let wish = Wish {
-        keyspaces: vec![Some(0), Some(1)],
-        ..store.wish(Which::BeforeFlush)
-    };
-    let doubt = choose(&scene.catalog(), &wish).unwrap().doubt.unwrap();
-    let offers = doubt.alternatives.into_iter();
-    let offers = Vec::from_iter(offers.map(|offer| (offer.keyspaces, offer.which)));
-    let expected = [
-        (vec![Some(0), Some(1)], instants[0].clone()),
-        (vec![Some(0)], instants[1].clone()),
-        (vec![Some(1)], instants[0].clone()),
-    ];
-    assert_eq!(offers, expected);
-}
-
-#[test]
 fn among_drawn_flushes_only_the_latest_command_is_undone() {
     let mut undone = 0;
     for seed in 0..100 {
@@ -733,13 +585,11 @@ fn among_drawn_flushes_only_the_latest_command_is_undone() {
             let mut lost = Vec::from_iter(flushed.clone().map(Some));
             lost.retain(|keyspace| last_backup.1.contains(keyspace));
             expected = Some((last_backup.0.clone(), lost));
-            for database in flushed.clone() {
-                cluster.ask(Some(database), "DEL 0");
-                scene.stamp_flush(database);
-                filled.remove(&Some(database));
+            match flushed.len() {
+                1 => scene.flushdb(database),
+                _ => scene.flushall(),
             }
-            // The manual says that a flush within 0.1 s counts as a part of a `FLUSHALL`.
-            store.pause(if flushed.len() > 1 { 101 } else { 0 });
+            filled.retain(|keyspace| !flushed.contains(&keyspace.unwrap()));
         }
     }
     assert!(undone >= 20, "{undone}");
@@ -842,7 +692,7 @@ fn a_flush_of_a_successor_does_not_lead_to_an_older_flush_of_its_predecessor() {
     store.pause(MINUTE_MS);
     for is_refused in [false, true] {
         if is_refused {
-            scene.stamp_flush(0);
+            scene.flushdb(0);
         }
         assert_eq!(scene.before_flush_elsewhere().is_err(), is_refused);
     }
@@ -859,15 +709,18 @@ fn a_flush_of_a_successor_counts_while_its_predecessor_goes_on() {
     scene.fill(2, 30);
     scene.back_up();
     let inherited = scene.tracker.flushes.borrow().clone();
+    let inherited_records = scene.tracker.flush_records.borrow().clone();
     // No backup has keys of database 3.
     for database in [0, 2, 3] {
         store.pause(MINUTE_MS);
-        scene.stamp_flush(database);
+        scene.flushdb(database);
     }
     let of_successor = scene.tracker.flushes.replace(inherited);
+    let records_of_successor = scene.tracker.flush_records.replace(inherited_records);
     store.pause(MINUTE_MS);
     scene.back_up();
     scene.tracker.flushes.replace(of_successor);
+    scene.tracker.flush_records.replace(records_of_successor);
     let refusal = scene.before_flush_elsewhere().unwrap_err();
     let offered = refusal.alternatives.into_iter();
     let keyspaces = Vec::from_iter(offered.map(|offer| offer.keyspaces));

@@ -249,6 +249,15 @@ pub(super) fn load(store: &Memory, root: &Path, name: &str) {
     }
 }
 
+/// The wish that `--before-flush` offers in its place, for a flush without an ID.
+fn offer_before_flush(store: &Memory, key: Option<SecretKey>) -> Which {
+    let catalog = Catalog::read(&store.repository(key), store).unwrap();
+    let choice = choose(&catalog, &store.wish(Which::BeforeFlush)).unwrap();
+    let offer = choice.doubt.unwrap().alternatives.remove(0);
+    assert!(matches!(offer.which, Which::At(_)), "{offer:?}");
+    offer.which
+}
+
 /// These files must never be written again: they stand for the backups that users have.
 #[test]
 fn backups_of_format_1_are_read_and_restored() {
@@ -309,7 +318,7 @@ fn a_chain_of_format_2_is_read() {
     load(&store, &root.join("src/tests/fixtures/backup-2"), "");
     let repository = store.repository(key("5"));
     for (which, keys, greeting, fields) in [
-        (Which::BeforeFlush, 6, "hello", 1_000),
+        (offer_before_flush(&store, key("5")), 6, "hello", 1_000),
         (Which::Latest, 5, "bye", 999),
     ] {
         let name = store.choose(which, key("5")).unwrap();
@@ -331,8 +340,9 @@ fn the_continuous_backup_of_4b0fa3ad_is_restored() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let store = Memory::default();
     load(&store, &root.join("src/tests/fixtures/backup-4b0fa3ad"), "");
+    let before_flush = offer_before_flush(&store, None);
     for (which, keys, greeting, fields, exists_in_flushed) in [
-        (Which::BeforeFlush, 7, "hello", 300, "EXISTS flushed"),
+        (before_flush, 7, "hello", 300, "EXISTS flushed"),
         (Which::Latest, 6, "bye", 299, "EXISTS after"),
     ] {
         let target = Fake::default();
@@ -379,7 +389,7 @@ fn a_chain_of_format_3_is_restored_with_its_search_index() {
     assert_eq!(latest.ask(Some(0), query), expected.ask(Some(0), query));
 
     let earlier = Fake::with_search("");
-    let restored = store.restore_as(Which::BeforeFlush, &options, &earlier);
+    let restored = store.restore_as(offer_before_flush(&store, None), &options, &earlier);
     restored.unwrap();
     assert_eq!(earlier.ask(Some(0), "LLEN list"), Reply::Integer(800));
     assert_eq!(earlier.ask(Some(3), "EXISTS flushed"), Reply::Integer(1));

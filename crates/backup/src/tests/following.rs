@@ -439,7 +439,6 @@ fn a_follower_continues_in_a_location_of_format_2() {
     cluster.ask(Some(1), "SET new 1");
     let at_ms = tracker.step(&mut chain, None).unwrap();
     assert_eq!(store.at(at_ms, None), Ok(content(&cluster)));
-    // No follower ran between the two chains, so the Cluster port may have had a later flush.
     let restore = |which| store.restore_as(which, &Restore::default(), &Fake::default());
     let refusal = restore(Which::BeforeFlush).unwrap_err().to_string();
     assert!(

@@ -1,36 +1,10 @@
-//! `--before-flush` for flushes that have an ID.
-
-use mds_types::flush::{FlushCommand, FlushRecord};
+//! How `--before-flush` uses the IDs of flushes.
 
 use super::*;
 
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 
 impl Scene<'_> {
-    /// The cluster's timestamps grow, whatever its wall clock shows.
-    fn flush_by(&self, command: FlushCommand, databases: Range<u8>) {
-        for database in databases {
-            self.store.pause(1);
-            let mut keys = (0..).map(|number| format!("DEL {number}"));
-            keys.find(|deletion| self.cluster.ask(Some(database), deletion) == Reply::Integer(0));
-            self.stamp_flush(database);
-            let at_ms = self.store.now_ms() - self.tracker.behind_ms.get();
-            self.tracker
-                .flush_records
-                .borrow_mut()
-                .insert(database, FlushRecord { command, at_ms });
-        }
-    }
-
-    fn flushdb(&self, database: u8) {
-        let command = FlushCommand::of_database(database, Hlc(self.store.now_ms()));
-        self.flush_by(command, database..database + 1);
-    }
-
-    fn flushall(&self) {
-        self.flush_by(FlushCommand::of_all(self.store.now_ms()), 0..DATABASE_COUNT);
-    }
-
     /// Stores a delta, and returns its name.
     fn delta(&self, chain: &mut Chain) -> String {
         self.tracker.step(chain, None).unwrap();
@@ -218,4 +192,31 @@ fn another_cluster_inherits_a_flush_by_its_id() {
     scene.flushall();
     let refusal = scene.before_flush_elsewhere().unwrap_err();
     assert_eq!(refusal.alternatives.len(), 2);
+}
+
+#[test]
+fn flushes_without_an_id_are_refused_and_offered_with_their_instants() {
+    let (cluster, store) = Default::default();
+    let scene = Scene::of(&cluster, &store);
+    (0..3).for_each(|database| scene.fill(database, 20));
+    for flushed in [0..1, 1..3] {
+        scene.back_up();
+        store.pause(1);
+        flushed.for_each(|database| scene.stamp_flush(database));
+    }
+    scene.back_up();
+    let doubt = scene.before_flush(&[]).doubt.unwrap();
+    assert!(doubt.why.ends_with("with --at"), "{}", doubt.why);
+    let offers = doubt.alternatives.into_iter();
+    let offers = Vec::from_iter(offers.map(|offer| (offer.keyspaces, offer.which)));
+    let expected = [
+        (vec![Some(1), Some(2)], scene.time_of_backup(1)),
+        (vec![Some(0)], scene.time_of_backup(0)),
+    ];
+    assert_eq!(offers, expected);
+
+    let before = scene.back_up();
+    scene.flushdb(0);
+    scene.back_up();
+    assert_eq!(scene.choose(Which::BeforeFlush, &[]), Ok(before));
 }
