@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use chrono::{DateTime, NaiveDateTime};
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use mds_transfer::cut::Text;
 use mds_transfer::mark::Mark;
 use mds_transfer::{Keyspace, Result, bad_input, keyspace_name, shown};
@@ -15,6 +16,7 @@ use super::delta::Delta;
 use super::events::Outline;
 use super::file_hash::FileHash;
 use super::tally::Tally;
+use super::time::timestamp;
 use super::{Ancestry, FILE_BYTES_MAX};
 
 /// The most layers that a reader opens for one partition.
@@ -118,8 +120,8 @@ pub(super) struct DataFile {
 /// A new ID, which sorts after `newest` even if the clock is behind.
 pub(super) fn new_id(now_ms: u64, newest: Option<&str>, random: u64) -> String {
     let after = newest.and_then(time_of).map_or(0, |ms| ms + 1_000);
-    let time = DateTime::from_timestamp_millis(now_ms.max(after) as i64).unwrap_or_default();
-    format!("{}-{:08x}", time.format(TIME), random as u32)
+    let time = timestamp(now_ms.max(after));
+    format!("{}-{:08x}", time.strftime(TIME), random as u32)
 }
 
 /// The Unix time in milliseconds that an ID has. `None` if it is no ID.
@@ -129,8 +131,8 @@ pub(super) fn time_of(id: &str) -> Option<u64> {
     if !has_form || !random.bytes().all(|it| it.is_ascii_hexdigit()) {
         return None;
     }
-    let time = NaiveDateTime::parse_from_str(time, TIME).ok()?;
-    time.and_utc().timestamp_millis().try_into().ok()
+    let time = Offset::UTC.to_timestamp(DateTime::strptime(TIME, time).ok()?);
+    time.ok()?.as_millisecond().try_into().ok()
 }
 
 /// The ID of the run that wrote a data file, and the rest of the file's name.

@@ -10,10 +10,11 @@
 
 use std::collections::BTreeSet;
 
-use chrono::{DateTime, Datelike};
+use jiff::tz::Offset;
 use mds_types::planted;
 
 use super::catalog::{AHEAD_MS_MAX, Catalog, Entry};
+use super::time::timestamp;
 
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 
@@ -201,16 +202,14 @@ struct Kept {
 }
 
 fn periods_of(ms: u64) -> [u64; 4] {
-    let (date, day) = (
-        DateTime::from_timestamp_millis(ms as i64).unwrap_or_default(),
-        ms / HOUR_MS / 24,
-    );
+    let date = Offset::UTC.to_datetime(timestamp(ms));
+    let day = ms / HOUR_MS / 24;
     // 1970 began on a Thursday.
     [
         ms / HOUR_MS,
         day,
         (day + 3) / 7,
-        date.year() as u64 * 12 + u64::from(date.month0()),
+        date.year() as u64 * 12 + date.month() as u64,
     ]
 }
 

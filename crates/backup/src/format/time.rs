@@ -1,30 +1,39 @@
-//! Instants as people type and read them.
+//! Instants as people type and read them. jiff reads each part, and this file says which forms count.
 
-use chrono::{
-    DateTime, Datelike, Days, FixedOffset, Month, NaiveDate, NaiveDateTime, NaiveTime, TimeZone,
-    Weekday,
-};
+use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::fmt::temporal::DateTimeParser;
+use jiff::tz::{self, TimeZone};
+use jiff::{Span, SpanRelativeTo, Timestamp, Unit, Zoned};
+
+const DATE_FORMS: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%Y%m%d"];
+const TIME_FORMS: [&str; 5] = ["%H:%M:%S%.f", "%H:%M", "%H%M%S", "%I:%M:%S %p", "%I:%M %p"];
 
 const EXAMPLES: &str = "expected a time such as `2026-12-28 14:05`, `2026-12-28T13:05:09Z`, \
                         `14:05:09 +01:00`, `yesterday 23:00` or `10m ago`";
 
+/// A Unix time in milliseconds. One beyond the calendar is its last instant.
+pub fn timestamp(ms: u64) -> Timestamp {
+    let time = i64::try_from(ms).ok().map(Timestamp::from_millisecond);
+    time.and_then(Result::ok).unwrap_or(Timestamp::MAX)
+}
+
 /// An instant in the form that [`parse`] reads back exactly.
 pub fn utc(ms: u64) -> String {
-    let time = DateTime::from_timestamp_millis(ms as i64).unwrap_or_default();
-    time.format("%Y-%m-%dT%H:%M:%S%.3fZ").to_string()
+    format!("{:.3}", timestamp(ms))
 }
 
 /// Reads a time as Unix milliseconds. Without a zone it is in that of `now`.
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<u64, String> {
+pub fn parse(text: &str, now: &Zoned) -> Result<u64, String> {
     let mut words = text.split(|letter: char| !letter.is_alphabetic());
     if text.contains("ago") && words.any(|word| word == "M") {
         return Err("`M` may mean minutes or months: write `min`, or `30d` for a month".to_owned());
     }
-    let text = without_names(&text.to_ascii_lowercase(), now.date_naive()).ok_or(EXAMPLES)?;
-    let now_ms = now.timestamp_millis();
+    let text = without_names(&text.to_ascii_lowercase(), now.date()).ok_or(EXAMPLES)?;
+    let now_ms = now.timestamp().as_millisecond();
     let ms = match (
         text.strip_suffix("ago"),
         unix_ms(text.trim_start_matches('@')),
@@ -33,7 +42,7 @@ pub fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<u64, St
         (Some(age), _) => now_ms.saturating_sub(duration_ms(age).ok_or(EXAMPLES)?),
         (_, Some(ms)) => ms,
         _ => match split_zone(&text) {
-            Some((rest, zone)) => on_calendar(rest, &now.with_timezone(&zone))?,
+            Some((rest, zone)) => on_calendar(rest, &now.with_time_zone(zone))?,
             None => on_calendar(&text, now)?,
         },
     };
@@ -42,28 +51,35 @@ pub fn parse<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<u64, St
 
 /// Whether [`parse`] reads a time otherwise in another zone.
 pub fn depends_on_zone(text: &str) -> bool {
-    let in_zone = |hours: i32| {
-        let zone = FixedOffset::east_opt(hours * 3_600)?;
-        let noon = DateTime::from_timestamp(1_800_014_400, 0)?;
-        parse(text, &noon.with_timezone(&zone)).ok()
-    };
+    let noon = timestamp(1_800_014_400_000);
+    let in_zone = |hours| parse(text, &noon.to_zoned(tz::offset(hours).to_time_zone())).ok();
     in_zone(0) != in_zone(1)
+}
+
+/// The fields of a text that has one of these forms.
+fn fields(forms: &[&str], text: &str) -> Option<BrokenDownTime> {
+    let mut forms = forms.iter();
+    forms.find_map(|form| BrokenDownTime::parse(form, text).ok())
 }
 
 /// Drops a weekday, and puts a date with a month's name first, in digits. `date`, `journalctl` and
 /// `systemctl status` print such times. Without a year, the month is the last one of that name.
-fn without_names(text: &str, today: NaiveDate) -> Option<String> {
+fn without_names(text: &str, today: Date) -> Option<String> {
     let mut words = Vec::from_iter(text.split_whitespace());
-    let weekday = take_word(&mut words, |word| word.parse::<Weekday>().ok());
-    let date = if let Some(month) = take_word(&mut words, |word| word.parse::<Month>().ok()) {
-        let month = month.number_from_month();
-        let number = |word: &str| word.parse::<u16>().ok().filter(|_| !word.starts_with('+'));
+    let weekday = take_word(&mut words, |word| fields(&["%a", "%A"], word)?.weekday());
+    let month = take_word(&mut words, |word| fields(&["%b", "%B"], word)?.month());
+    let date = if let Some(month) = month {
+        let number = |word: &str| {
+            word.parse::<i16>()
+                .ok()
+                .filter(|_| !word.starts_with(['+', '-']))
+        };
         let day = take_word(&mut words, number)?;
-        let last_year = today.year() - i32::from(month > today.month());
-        let year = take_word(&mut words, number).map_or(last_year, i32::from);
-        NaiveDate::from_ymd_opt(year, month, day.into())?
+        let last_year = today.year() - i16::from(month > today.month());
+        let year = take_word(&mut words, number).unwrap_or(last_year);
+        Date::new(year, month, day.try_into().ok()?).ok()?
     } else if weekday.is_some() {
-        take_word(&mut words, |word| word.parse::<NaiveDate>().ok())?
+        take_word(&mut words, |word| fields(&DATE_FORMS, word)?.to_date().ok())?
     } else {
         return Some(words.join(" "));
     };
@@ -94,71 +110,72 @@ fn unix_ms(text: &str) -> Option<i64> {
     }
 }
 
-/// Such as `10m`, `1h 30m` or `2 days`.
+/// Such as `10m`, `1h 30m` or `1.5 days`. jiff takes neither a fraction of a day nor units in any
+/// order, so it reads each unit by itself.
 fn duration_ms(text: &str) -> Option<i64> {
     let text = text.replace(' ', "");
-    let (mut rest, mut seconds) = (&text[..], None);
+    let mut rest = &text[..];
+    let mut seconds = None;
     while !rest.is_empty() {
         let (number, tail) = rest.split_at(rest.find(char::is_alphabetic)?);
         let (unit, tail) = tail.split_at(tail.find(char::is_numeric).unwrap_or(tail.len()));
-        let unit = match unit {
-            "s" | "sec" | "secs" | "second" | "seconds" => 1.0,
-            "m" | "min" | "mins" | "minute" | "minutes" => 60.0,
-            "h" | "hr" | "hrs" | "hour" | "hours" => 3_600.0,
-            "d" | "day" | "days" => 86_400.0,
-            "w" | "week" | "weeks" => 604_800.0,
-            _ => return None,
-        };
-        *seconds.get_or_insert(0.0) += unit * number.parse::<f64>().ok().filter(|it| *it >= 0.0)?;
+        let number = number.parse::<f64>().ok().filter(|number| *number >= 0.0)?;
+        *seconds.get_or_insert(0.0) += number * seconds_in(unit)?;
         rest = tail;
     }
-    seconds.map(|it| (it * 1_000.0) as i64)
+    seconds.map(|seconds| (seconds * 1_000.0) as i64)
 }
 
-fn split_zone(text: &str) -> Option<(&str, FixedOffset)> {
-    if let Some(rest) = ["z", "utc", "gmt"]
-        .iter()
-        .find_map(|it| text.strip_suffix(it))
-    {
-        return Some((rest, FixedOffset::east_opt(0)?));
+/// The length of a unit, from a second to a week.
+fn seconds_in(unit: &str) -> Option<f64> {
+    let one = format!("1{unit}").parse::<Span>().ok()?;
+    let seconds = one.total((Unit::Second, SpanRelativeTo::days_are_24_hours()));
+    seconds.ok().filter(|seconds| *seconds >= 1.0)
+}
+
+fn split_zone(text: &str) -> Option<(&str, TimeZone)> {
+    let mut names = ["z", "utc", "gmt"].iter();
+    if let Some(rest) = names.find_map(|name| text.strip_suffix(name)) {
+        return Some((rest, TimeZone::UTC));
     }
     let sign = text
         .rfind(['+', '-'])
         .filter(|at| text[..*at].contains(':'))?;
     let (rest, offset) = text.split_at(sign);
-    let offset = match offset.len() {
-        3 => format!("{offset}00"),
-        5 | 6 => offset.to_owned(),
-        _ => return None,
-    };
-    Some((rest, offset.parse().ok()?))
+    let zone = DateTimeParser::new().parse_time_zone(offset.replace(' ', ""));
+    Some((rest, zone.ok()?))
 }
 
-fn on_calendar<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, String> {
-    let local = date_and_time(text.trim(), now.date_naive()).ok_or(EXAMPLES)?;
-    let why = "daylight saving time skips or repeats it: add a zone, such as +01:00";
-    let instant = now.timezone().from_local_datetime(&local).single();
-    Ok(instant.ok_or(why)?.timestamp_millis())
+fn on_calendar(text: &str, now: &Zoned) -> Result<i64, String> {
+    let local = date_and_time(text.trim(), now.date()).ok_or(EXAMPLES)?;
+    let instant = now.time_zone().to_ambiguous_timestamp(local);
+    if instant.is_ambiguous() {
+        let why = "daylight saving time skips or repeats it: add a zone, such as +01:00";
+        return Err(why.to_owned());
+    }
+    let instant = instant.unambiguous().map_err(|_| EXAMPLES)?;
+    Ok(instant.as_millisecond())
 }
 
-fn date_and_time(text: &str, today: NaiveDate) -> Option<NaiveDateTime> {
-    let forms = ["%Y-%m-%d", "%Y/%m/%d", "%Y%m%d"];
-    let dated = || {
-        forms
-            .iter()
-            .find_map(|it| NaiveDate::parse_and_remainder(text, it).ok())
+fn date_and_time(text: &str, today: Date) -> Option<DateTime> {
+    let dated = |form: &&str| {
+        let (fields, length) = BrokenDownTime::parse_prefix(form, text).ok()?;
+        Some((fields.to_date().ok()?, text.get(length..)?))
     };
     let (date, rest) = match (text.strip_prefix("yesterday"), text.strip_prefix("today")) {
-        (Some(rest), _) => (today.checked_sub_days(Days::new(1))?, rest),
+        (Some(rest), _) => (today.yesterday().ok()?, rest),
         (_, Some(rest)) => (today, rest),
-        _ => dated().or(text.contains(':').then_some((today, text)))?,
+        _ => DATE_FORMS
+            .iter()
+            .find_map(dated)
+            .or(text.contains(':').then_some((today, text)))?,
     };
     let rest = rest.trim_start_matches([' ', 't', '_']).replace(',', ".");
-    let forms = ["%H:%M:%S%.f", "%H:%M", "%H%M%S", "%I:%M:%S %p", "%I:%M %p"];
-    let time = forms
-        .iter()
-        .find_map(|it| NaiveTime::parse_from_str(&rest, it).ok());
-    Some(date.and_time(time.or(rest.is_empty().then_some(NaiveTime::MIN))?))
+    let time = match &rest[..] {
+        "" => Time::midnight(),
+        rest => fields(&TIME_FORMS, rest)?.to_time().ok()?,
+    };
+    Some(date.to_datetime(time))
 }
 
 #[cfg(test)]
@@ -167,11 +184,11 @@ mod tests {
 
     #[test]
     fn times_are_read_as_people_type_them() {
-        let now = DateTime::parse_from_rfc3339("2026-12-28T15:00:00+01:00").unwrap();
+        let now = "2026-12-28T15:00:00[+01:00]".parse::<Zoned>().unwrap();
         for (texts, expected) in [
             ("now|0s ago", "28T14:00:00.000"),
             (
-                "90m ago|1h 30m ago|1.5 Hours ago|13:30|today 1:30 PM",
+                "90m ago|1h 30m ago|30m 1h ago|1.5 Hours ago|0.0625d ago|13:30|today 1:30 PM",
                 "28T12:30:00.000",
             ),
             (
@@ -213,12 +230,24 @@ mod tests {
         for text in "monday 14:05|Tue 2026-12-28 14:05|Feb 30 14:05|Dec 14:05".split('|') {
             assert!(parse(text, &now).is_err(), "{text}");
         }
-        let in_january = now + Days::new(7);
+        let in_january = &now + Span::new().days(7);
         assert_eq!(parse("Dec 28 15:00", &in_january), parse("now", &now));
         let texts = ["12:00", "2026-07-01", "12:00Z", "10m ago", "1798463100"];
         assert_eq!(
             texts.map(depends_on_zone),
             [true, true, false, false, false]
         );
+    }
+
+    #[test]
+    fn a_time_that_daylight_saving_time_skips_or_repeats_needs_its_offset() {
+        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let now = timestamp(1_800_000_000_000).to_zoned(zone);
+        for text in ["2026-03-29 02:30", "2026-10-25 02:30"] {
+            assert!(parse(text, &now).unwrap_err().starts_with("daylight"));
+            assert!(parse(&format!("{text} +01:00"), &now).is_ok());
+        }
+        let in_summer = parse("2026-07-01 14:00", &now).map(utc);
+        assert_eq!(in_summer.unwrap(), "2026-07-01T12:00:00.000Z");
     }
 }

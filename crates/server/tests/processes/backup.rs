@@ -124,6 +124,12 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     shell.expect("backup list --json", 0, "\"keys\": 202");
     shell.expect("backup cat key:7", 1, "try --db cluster");
     shell.expect("backup cat b key:7 --db cluster", 0, "\"value 7\"");
+    let at_noon = "backup verify --at 2020-01-01T12:00";
+    let in_zone = |zone| shell.with("TZ", zone);
+    in_zone("JST-9").expect(at_noon, 2, "as old as 2020-01-01T03:00:00.000Z");
+    for unknown in ["Europe/Nowhere", "CEST", "CET-1CEST", "+01:00"] {
+        in_zone(unknown).expect(at_noon, 2, "a zone that this machine does not know");
+    }
     damage_changes_nothing(&shell);
     let guarded = shell.with("MYDATASTORE_BACKUP_NO_LOCKOUT", "true");
     guarded.expect("backup restore", 2, "--no-lockout");

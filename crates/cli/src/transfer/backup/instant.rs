@@ -1,9 +1,7 @@
 //! Reading and showing times, and the options that choose an instant.
 
-use std::ffi::CStr;
-use std::path::Path;
-
-use chrono::{DateTime, Local};
+use jiff::Zoned;
+use jiff::tz::TimeZone;
 use mds_backup::format::{
     AHEAD_MS_MAX, Catalog, Choice, Event, EventKind, Manifest, Repository, Which, Wish, choose,
     time,
@@ -17,14 +15,6 @@ use crate::output::{self, Failure};
 use crate::transfer::node::now_ms;
 use crate::transfer::summary::counted;
 
-/// Where the library looks for the zone that `TZ` names.
-const ZONE_DIRECTORIES: [&str; 4] = [
-    "/usr/share/zoneinfo",
-    "/share/zoneinfo",
-    "/etc/zoneinfo",
-    "/usr/share/lib/zoneinfo",
-];
-
 /// The value of `--at`.
 #[derive(Clone, Debug)]
 pub(super) struct At {
@@ -36,14 +26,15 @@ pub(super) struct At {
 pub(super) fn parse(text: &str) -> Result<At, String> {
     if let Ok(zone) = std::env::var("TZ")
         && time::depends_on_zone(text)
-        && !is_known_zone(&zone, &|path| path.is_file())
+        && !is_known_zone(&zone)
     {
         return Err(format!(
             "TZ is `{zone}`, a zone that this machine does not know: correct it, or add a zone to \
              the time, such as `Z` or `+01:00`"
         ));
     }
-    let ms = time::parse(text, &Local::now()).or_else(|why| in_own_zone(text).ok_or(why))?;
+    let now = Zoned::now();
+    let ms = time::parse(text, &now).or_else(|why| in_own_zone(text, &now).ok_or(why))?;
     if ms > now_ms() + AHEAD_MS_MAX {
         let time = local(ms);
         return Err(format!(
@@ -57,53 +48,28 @@ pub(super) fn parse(text: &str) -> Result<At, String> {
 }
 
 /// Reads a time with the abbreviation of the machine's zone, such as `CET`. Others are ambiguous.
-fn in_own_zone(text: &str) -> Option<u64> {
+fn in_own_zone(text: &str, now: &Zoned) -> Option<u64> {
     text.split_whitespace().find_map(|word| {
-        let ms = time::parse(&text.replace(word, ""), &Local::now()).ok()?;
-        (zone_abbreviation(ms)? == word).then_some(ms)
+        let ms = time::parse(&text.replace(word, ""), now).ok()?;
+        let offset = now.time_zone().to_offset_info(time::timestamp(ms));
+        (offset.abbreviation() == word).then_some(ms)
     })
 }
 
-fn zone_abbreviation(at_ms: u64) -> Option<String> {
-    let seconds = (at_ms / 1_000).try_into().ok()?;
-    // SAFETY: zeros are a valid `tm`, and `localtime_r` writes only to that. A `tm_zone` that it
-    // has set is a C string that stays valid, because this process does not change its zone.
-    unsafe {
-        let mut fields: libc::tm = std::mem::zeroed();
-        libc::localtime_r(&raw const seconds, &raw mut fields);
-        (!fields.tm_zone.is_null()).then(|| {
-            CStr::from_ptr(fields.tm_zone)
-                .to_string_lossy()
-                .into_owned()
-        })
-    }
-}
-
-/// Whether a value of `TZ` names a file, or is a POSIX rule. The library takes any other for the
-/// machine's zone, without an error.
-fn is_known_zone(zone: &str, is_file: &dyn Fn(&Path) -> bool) -> bool {
+/// Whether the library has understood this value of `TZ`. It takes any other for UTC, which is
+/// right for the names of UTC on a machine without a database of zones.
+fn is_known_zone(zone: &str) -> bool {
     let name = zone.strip_prefix(':').unwrap_or(zone);
-    let mut files = ZONE_DIRECTORIES
-        .iter()
-        .map(|root| Path::new(root).join(name));
-    let offset = zone.trim_start_matches(|letter: char| letter.is_ascii_alphabetic());
-    let summer = offset.trim_start_matches(|symbol| matches!(symbol, '0'..='9' | '+' | '-' | ':'));
-    let is_rule = zone.len() >= offset.len() + 3
-        && offset.len() > summer.len()
-        && offset.contains(|symbol: char| symbol.is_ascii_digit())
-        && (summer.is_empty() || summer.contains(','));
-    let is_quoted_rule = zone.starts_with('<');
-    matches!(name, "" | "UTC" | "Etc/UTC")
-        || is_rule
-        || is_quoted_rule
-        || files.any(|file| is_file(&file))
+    matches!(name, "" | "UTC" | "Etc/UTC") || TimeZone::try_system().is_ok()
 }
 
 /// An instant in the machine's zone, in a form that `--at` takes.
 pub(super) fn local(ms: u64) -> String {
-    let time = DateTime::from_timestamp_millis(ms as i64).unwrap_or_default();
-    time.with_timezone(&Local)
-        .to_rfc3339_opts(chrono::SecondsFormat::Millis, true)
+    let time = time::timestamp(ms);
+    match TimeZone::system().to_offset(time) {
+        offset if offset.is_zero() => time::utc(ms),
+        offset => format!("{:.3}", time.display_with_offset(offset)),
+    }
 }
 
 pub(super) fn describe(event: &Event) -> String {
@@ -183,19 +149,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_zone_needs_its_file_or_a_whole_rule() {
-        let is_file = |path: &Path| path == Path::new("/usr/share/zoneinfo/Asia/Tokyo");
-        for zone in [
-            "",
-            "UTC",
-            ":Asia/Tokyo",
-            "JST-9",
-            "CET-1CEST,M3.5.0,M10.5.0/3",
-        ] {
-            assert!(is_known_zone(zone, &is_file), "{zone}");
-        }
-        for zone in ["Europe/Berlin", "asia/tokyo", "CEST", "CET-1CEST", "+01:00"] {
-            assert!(!is_known_zone(zone, &is_file), "{zone}");
-        }
+    fn an_abbreviation_has_to_be_that_of_the_zone_at_that_time() {
+        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let now = time::timestamp(1_800_000_000_000).to_zoned(zone);
+        let read = |text| in_own_zone(text, &now).map(time::utc);
+        let in_summer = read("2026-07-01 14:00 CEST");
+        assert_eq!(in_summer.unwrap(), "2026-07-01T12:00:00.000Z");
+        assert_eq!(read("2026-07-01 14:00 CET"), None);
+        assert_eq!(read("2026-07-01 14:00 JST"), None);
     }
 }
