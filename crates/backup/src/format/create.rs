@@ -89,7 +89,7 @@ impl Create {
     /// # Errors
     /// The cluster or the location has failed, the location has another key, or another cluster is
     /// backing up to it. No backup was added then, unless the store has lost only its answer to
-    /// the manifest.
+    /// the manifest, or does not let it be deleted again.
     pub fn run(
         &self,
         cuts: &dyn Cuts,
@@ -104,7 +104,8 @@ impl Create {
         if repository.ids()? != survey.ids {
             survey = look()?;
         }
-        let (mut base, is_resumed) = self.base(repository, host, survey.newest, &source)?;
+        let (mut base, is_resumed) =
+            self.base(repository, host, &survey.ids, survey.newest, &source)?;
         check_partitions(&base.partitions)?;
         let scrubbed = scrub(repository, &mut base.partitions, host.now_ms(), |done| {
             lock.keep()?;
@@ -175,7 +176,7 @@ impl Create {
             }
             return Err(error);
         }
-        // If it stays, it is still a valid base.
+        // If it stays, the new backup supersedes it.
         let _ = discard(repository.store, UNFINISHED);
         Ok(Created {
             manifest: run.manifest,
@@ -188,6 +189,7 @@ impl Create {
         &self,
         repository: &Repository<'_>,
         host: &dyn Host,
+        ids: &[String],
         newest: Option<Result<Manifest, String>>,
         source: &Source,
     ) -> Result<(Unfinished, bool)> {
@@ -196,6 +198,7 @@ impl Create {
             None
         });
         let previous = previous.map(|it| Unfinished {
+            run: None,
             is_full: false,
             cluster: it.cluster,
             partitions: it.partitions,
@@ -203,9 +206,10 @@ impl Create {
         let count = usize::from(source.partition_count);
         let fits =
             |base: &Unfinished| base.partitions.len() == count && (base.is_full || !self.is_full);
-        let unfinished = repository.unfinished()?.filter(fits);
+        let unfinished = repository.unfinished(ids)?.filter(fits);
         let is_resumed = unfinished.is_some();
         let mut base = unfinished.or(previous.filter(fits)).unwrap_or(Unfinished {
+            run: None,
             is_full: true,
             cluster: String::new(),
             partitions: vec![Partition::default(); count],
@@ -524,13 +528,18 @@ impl Run<'_> {
 
     fn save(&mut self) -> Result<()> {
         self.outbox.flush()?;
-        self.lock.renew()?;
+        self.lock.check()?;
         let unfinished = Unfinished {
+            run: Some(self.manifest.id.clone()),
             is_full: self.is_full,
             cluster: self.manifest.cluster.clone(),
             partitions: self.manifest.partitions.clone(),
         };
-        self.repository.put_document(UNFINISHED, &unfinished)?;
+        match self.repository.put_document(UNFINISHED, &unfinished) {
+            // The location replaces no file. That matters only if this run is interrupted.
+            Ok(()) | Err(Error::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
         self.saved_files = self.file_count;
         Ok(())
     }
@@ -553,8 +562,14 @@ impl Run<'_> {
             let instant_ms = self.manifest.instant_ms();
             self.manifest.ancestry.begin_chain(instant_ms);
         }
-        self.lock.renew()?;
-        self.put_manifest()
+        self.lock.keep()?;
+        self.lock.check()?;
+        self.put_manifest()?;
+        // The request may have outlasted the lock, and a prune has then seen no use for the files.
+        self.lock.check().inspect_err(|_| {
+            let manifest = manifest_name(&self.manifest.id);
+            let _ = self.repository.store.delete(&manifest);
+        })
     }
 }
 

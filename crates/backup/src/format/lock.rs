@@ -3,27 +3,25 @@
 //! A command writes a lock file of its own, and then lists the others. Of two commands at least one
 //! sees the other, so the store needs no conditional writes.
 //!
-//! A full disk has room for a name, but not for a file's content. `prune` then takes a lock that is
-//! empty, and has its expiry in its name.
-//!
 //! **Invariants**
 //!
-//! 1. A lock that is not renewed expires, and a waiting command deletes it.
-//! 2. A holder stops when it finds its lock deleted. So a wrong clock can make a command fail, but
-//!    does not let two go on.
+//! 1. A lock that is not renewed expires. A waiting command ends it, and lists the locks again
+//!    before it goes on.
+//! 2. A renewal counts only if the file before it still exists afterwards. So no request, however
+//!    slow, brings back a lock that was ended.
+//! 3. If [`Lock::check`] succeeds, no other command has gone on since the lock was taken. A wrong
+//!    clock can make it fail, but not succeed.
 
-use std::collections::BTreeMap;
+mod files;
 
-use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
 use mds_transfer::{Error, Result};
-use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::repository::discard;
+use self::files::LockFiles;
+pub(super) use self::files::delete_ended;
 use super::{Host, Store};
-
-const LOCKS: &str = "locks";
-const LOCK_BYTES_MAX: u64 = 1024;
 
 pub(super) const EXPIRY_MS: u64 = 30_000;
 const RENEWAL_MS: u64 = EXPIRY_MS / 3;
@@ -31,178 +29,203 @@ const RENEWAL_MS: u64 = EXPIRY_MS / 3;
 /// A command waits long enough for the lock of a killed one.
 const WAIT_MS: u64 = EXPIRY_MS + RENEWAL_MS;
 
-#[derive(Serialize, Deserialize)]
-struct Content {
-    expires_at_ms: u64,
-}
+/// The file before the newest stays too, so that a listing during a renewal shows at least one.
+const KEPT_FILES: usize = 2;
 
 /// It is released when it is dropped.
 pub(super) struct Lock<'a> {
     store: &'a dyn Store,
     host: &'a dyn Host,
-    name: String,
+    /// All that it may have written, and has not tried to delete.
+    files: LockFiles,
+    /// That of the newest file that counts.
+    expiry_ms: u64,
     renewed_ms: u64,
-    /// The expiry in the name of its file, if that is empty.
-    named_expiry_ms: Option<u64>,
+    /// The numbers of the other locks at the last check.
+    others: BTreeSet<u64>,
 }
 
-/// The name of a lock's file without its expiry, and that expiry if it has one. `None` if it is no
-/// lock.
-fn parts_of(file: &str) -> Option<(&str, Option<u64>)> {
-    let (name, expiry_ms) = match file.split_once('-') {
-        Some((name, expiry)) => (name, Some(expiry.parse().ok()?)),
-        None => (file, None),
-    };
-    let number = name.get(LOCKS.len() + 1..)?;
-    let is_number = number.len() == 16 && number.bytes().all(|digit| digit.is_ascii_hexdigit());
-    is_number.then_some((name, expiry_ms))
+/// What a waiting command has seen of another lock.
+struct Sighting {
+    expiry_ms: Option<u64>,
+    /// How long the wait had lasted when it first had that expiry.
+    since_ms: u64,
+    is_ended: bool,
+}
+
+/// The locks that a command waits for.
+struct Wait<'a> {
+    store: &'a dyn Store,
+    host: &'a dyn Host,
+    sightings: BTreeMap<u64, Sighting>,
+    waited_ms: u64,
+}
+
+/// What the other locks allow.
+enum Way {
+    /// With the numbers of those that have ended.
+    Free(BTreeSet<u64>),
+    /// With the place of the lock.
+    HeldBy(String),
+}
+
+impl Wait<'_> {
+    /// Ends the other locks that have expired.
+    fn look(&mut self, own: Option<u64>) -> Result<Way> {
+        loop {
+            let mut others = files::list(self.store)?;
+            others.retain(|number, _| Some(*number) != own);
+            let mut has_ended_any = false;
+            for (number, files) in others.iter().filter(|(_, files)| !files.has_ended()) {
+                let fresh = Sighting {
+                    expiry_ms: files.expiry_ms(self.store)?,
+                    since_ms: self.waited_ms,
+                    is_ended: false,
+                };
+                let known = self.sightings.remove(number);
+                let known = known.filter(|known| known.expiry_ms == fresh.expiry_ms);
+                let sighting = self
+                    .sightings
+                    .entry(*number)
+                    .or_insert(known.unwrap_or(fresh));
+                let has_expired = sighting
+                    .expiry_ms
+                    .is_some_and(|ms| ms <= self.host.now_ms());
+                if !has_expired && self.waited_ms - sighting.since_ms <= EXPIRY_MS {
+                    return Ok(Way::HeldBy(self.store.place(&files.stem())));
+                }
+                if !sighting.is_ended {
+                    files.end(self.store)?;
+                    sighting.is_ended = true;
+                    has_ended_any = true;
+                }
+            }
+            if !has_ended_any {
+                return Ok(Way::Free(others.into_keys().collect()));
+            }
+        }
+    }
+
+    fn pause(&mut self, holder: &str, random: u64) -> Result<()> {
+        if self.waited_ms > WAIT_MS {
+            return Err(Error::Unavailable(format!(
+                "another `backup create` or `backup prune` is running, and holds {holder}"
+            )));
+        }
+        if self.waited_ms == 0 {
+            let seconds = EXPIRY_MS / 1_000;
+            self.host.note(&format!(
+                "waiting for {holder}; the lock of a killed command expires after {seconds} s"
+            ));
+        }
+        // Two commands that have seen each other try again at different times.
+        let pause_ms = 500 + random % 1_000;
+        self.host.pause(pause_ms);
+        self.waited_ms += pause_ms;
+        let seconds = (self.waited_ms / 1_000, WAIT_MS / 1_000);
+        self.host.progress("waiting", seconds, "s")
+    }
 }
 
 impl<'a> Lock<'a> {
     pub(super) fn take(store: &'a dyn Store, host: &'a dyn Host, random: u64) -> Result<Lock<'a>> {
-        let mut lock = Lock::new(store, host, random);
-        lock.write()?;
-        lock.wait(random)
+        Lock::take_if_room(store, host, random)?
     }
 
-    /// As [`Lock::take`], with an empty file if the location refuses another. The inner error says
-    /// why it refuses that too.
-    pub(super) fn take_without_room(
+    /// As [`Lock::take`]. The inner error says why the location refuses even an empty file.
+    pub(super) fn take_if_room(
         store: &'a dyn Store,
         host: &'a dyn Host,
-        random: u64,
+        mut random: u64,
     ) -> Result<Result<Lock<'a>>> {
-        let mut lock = Lock::new(store, host, random);
-        if lock.write().is_err() {
-            // Only the answer may have been lost.
-            let _ = store.delete(&lock.name);
-            lock.named_expiry_ms = Some(0);
-            if let Err(error) = lock.write() {
-                return Ok(Err(error));
-            }
-        }
-        lock.wait(random).map(Ok)
-    }
-
-    fn new(store: &'a dyn Store, host: &'a dyn Host, random: u64) -> Lock<'a> {
-        Lock {
+        let mut wait = Wait {
             store,
             host,
-            name: format!("{LOCKS}/{random:016x}"),
-            renewed_ms: 0,
-            named_expiry_ms: None,
-        }
-    }
-
-    fn file(&self) -> String {
-        match self.named_expiry_ms {
-            Some(expiry_ms) => format!("{}-{expiry_ms}", self.name),
-            None => self.name.clone(),
-        }
-    }
-
-    /// Waits until this lock, which has been written, is the only one.
-    fn wait(mut self, random: u64) -> Result<Lock<'a>> {
-        let store = self.store;
-        let host = self.host;
-        // The content of each other lock, and how long the wait had lasted when it was first seen.
-        let (mut seen, mut waited_ms) = (BTreeMap::<String, (Bytes, u64)>::new(), 0);
+            sightings: BTreeMap::new(),
+            waited_ms: 0,
+        };
         loop {
-            let mut holder = None;
-            for (name, named_expiry_ms) in self.others()? {
-                let Some(bytes) = store.get(&name, 0..LOCK_BYTES_MAX)? else {
-                    continue;
+            // A lock that has ended stays so, and each attempt needs another number.
+            random = xxh3_64_with_seed(&host.now_ms().to_be_bytes(), random);
+            // No file is written in vain, because it may stay for ever.
+            let mut way = wait.look(None)?;
+            if let Way::Free(_) = way {
+                let mut lock = Lock {
+                    store,
+                    host,
+                    files: LockFiles::new(random),
+                    expiry_ms: 0,
+                    renewed_ms: host.now_ms(),
+                    others: BTreeSet::new(),
                 };
-                let content = serde_json::from_slice::<Content>(&bytes).ok();
-                let expiry_ms = named_expiry_ms.or(content.map(|content| content.expires_at_ms));
-                let has_expired = expiry_ms.is_some_and(|ms| ms <= host.now_ms());
-                let unchanged = seen.get(&name).filter(|(earlier, _)| *earlier == bytes);
-                let since_ms = unchanged.map_or(waited_ms, |(_, since_ms)| *since_ms);
-                if has_expired || waited_ms - since_ms > EXPIRY_MS {
-                    discard(store, &name)?;
-                } else {
-                    holder = Some(store.place(&name));
-                    seen.insert(name, (bytes, since_ms));
+                lock.expiry_ms = match lock.write() {
+                    Ok(expiry_ms) => expiry_ms,
+                    Err(error) => return Ok(Err(error)),
+                };
+                way = wait.look(Some(random))?;
+                if let Way::Free(others) = way {
+                    lock.others = others;
+                    return Ok(Ok(lock));
                 }
             }
-            let Some(holder) = holder else {
-                return Ok(self);
-            };
-            discard(store, &self.file())?;
-            if waited_ms > WAIT_MS {
-                return Err(Error::Unavailable(format!(
-                    "another `backup create` or `backup prune` is running, and holds {holder}"
-                )));
+            if let Way::HeldBy(holder) = way {
+                wait.pause(&holder, random)?;
             }
-            if waited_ms == 0 {
-                let seconds = EXPIRY_MS / 1_000;
-                host.note(&format!(
-                    "waiting for {holder}; the lock of a killed command expires after {seconds} s"
-                ));
-            }
-            // Two commands that have seen each other try again at different times.
-            let pause_ms = 500 + xxh3_64(&(random ^ waited_ms).to_be_bytes()) % 1_000;
-            host.pause(pause_ms);
-            waited_ms += pause_ms;
-            host.progress("waiting", (waited_ms / 1_000, WAIT_MS / 1_000), "s")?;
-            self.write()?;
         }
     }
 
-    /// The files of the other locks, each with the expiry in its name.
-    fn others(&self) -> Result<Vec<(String, Option<u64>)>> {
-        let other = |(file, bytes): (String, u64)| {
-            let (name, expiry_ms) = parts_of(&file)?;
-            let is_other = name != self.name && (bytes > 0 || expiry_ms.is_some());
-            is_other.then_some((file, expiry_ms))
-        };
-        Ok(self
-            .store
-            .list(LOCKS)?
-            .into_iter()
-            .filter_map(other)
-            .collect())
-    }
-
-    fn write(&mut self) -> Result<()> {
-        self.renewed_ms = self.host.now_ms();
-        let expires_at_ms = self.renewed_ms + EXPIRY_MS;
-        if self.named_expiry_ms.is_none() {
-            let json = serde_json::json!(Content { expires_at_ms }).to_string();
-            return self.store.put(&self.name, vec![json.into()]);
-        }
-        let earlier = self.file();
-        self.named_expiry_ms = Some(expires_at_ms);
-        self.store.put(&self.file(), Vec::new())?;
-        if earlier != self.file() {
-            self.store.delete(&earlier)?;
-        }
-        Ok(())
+    /// Adds a file, and returns its expiry.
+    fn write(&mut self) -> Result<u64> {
+        let unused_ms = self.files.expiries_ms.last().map_or(0, |ms| ms + 1);
+        let expiry_ms = unused_ms.max(self.host.now_ms() + EXPIRY_MS);
+        self.files.expiries_ms.insert(expiry_ms);
+        self.store.put(&self.files.name(expiry_ms), Vec::new())?;
+        Ok(expiry_ms)
     }
 
     /// Renews the lock if that is due.
     pub(super) fn keep(&mut self) -> Result<()> {
-        match self.host.now_ms().abs_diff(self.renewed_ms) < RENEWAL_MS {
-            true => Ok(()),
-            false => self.renew(),
+        let now_ms = self.host.now_ms();
+        if now_ms.abs_diff(self.renewed_ms) < RENEWAL_MS {
+            return Ok(());
         }
+        let expiry_ms = self.write()?;
+        self.check()?;
+        self.expiry_ms = expiry_ms;
+        self.renewed_ms = now_ms;
+        while self.files.expiries_ms.len() > KEPT_FILES
+            && let Some(oldest_ms) = self.files.expiries_ms.pop_first()
+        {
+            // If it stays, it has expired.
+            let _ = self.store.delete(&self.files.name(oldest_ms));
+        }
+        Ok(())
     }
 
-    /// Checks that no other command has taken the lock over, and renews it.
-    pub(super) fn renew(&mut self) -> Result<()> {
-        match self.store.get(&self.file(), 0..LOCK_BYTES_MAX)? {
-            Some(content) if !content.is_empty() || self.named_expiry_ms.is_some() => self.write(),
-            _ => Err(Error::Unavailable(format!(
+    /// Fails if another command has taken the lock over. The lock may be lost right afterwards, so
+    /// this vouches for what was read and written before it.
+    pub(super) fn check(&mut self) -> Result<()> {
+        let mut locks = files::list(self.store)?;
+        let own = locks.remove(&self.files.number());
+        let is_intact =
+            own.is_some_and(|own| !own.has_ended() && own.expiries_ms.contains(&self.expiry_ms));
+        let others = BTreeSet::from_iter(locks.into_keys());
+        // Release 0.6.0 does not list again, and cannot end this lock without the right to delete.
+        let is_passed = self.expiry_ms <= self.host.now_ms() && !others.is_subset(&self.others);
+        if !is_intact || is_passed {
+            return Err(Error::Unavailable(format!(
                 "{} has expired, and another command has taken over",
-                self.store.place(&self.name)
-            ))),
+                self.store.place(&self.files.stem())
+            )));
         }
+        self.others = others;
+        Ok(())
     }
 }
 
 impl Drop for Lock<'_> {
     fn drop(&mut self) {
         // If this fails, the lock expires.
-        let _ = discard(self.store, &self.file());
+        let _ = self.files.end(self.store);
     }
 }

@@ -3,8 +3,9 @@
 //! **Invariants**
 //!
 //! 1. No data file is deleted that a remaining backup may need, even one that cannot be read.
-//! 2. Data files are deleted only under the lock. Manifests and deltas need none, so a location
-//!    without room for a lock still gets room.
+//! 2. Data files are chosen only under the lock, which is checked after the choice. No later backup
+//!    can need them, so a slow deletion is harmless. Manifests and deltas need no lock, so a
+//!    location without room for one still gets room.
 //! 3. A manifest outlives its deltas, so deltas without one are a sign of damage.
 
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ use mds_transfer::{Error, Result, refuse};
 use mds_types::planted;
 
 use super::delta::{DELTAS, owner_of};
-use super::lock::Lock;
+use super::lock::{Lock, delete_ended};
 use super::manifest::{time_of, writer_of};
 use super::repository::{DATA, manifest_name};
 use super::retention::Verdict;
@@ -74,6 +75,10 @@ impl Prune {
             run.delete_backups()?;
         }
         run.delete_data()?;
+        if !self.is_dry_run {
+            // Commands without the right to delete have left them. They do no harm.
+            let _ = delete_ended(repository.store);
+        }
         Ok(run.pruned)
     }
 }
@@ -90,10 +95,10 @@ impl Run<'_> {
     fn lock(&mut self) -> Result<()> {
         let store = self.repository.store;
         let seed = self.options.seed;
-        self.lock = Lock::take_without_room(store, self.host, seed)?.ok();
+        self.lock = Lock::take_if_room(store, self.host, seed)?.ok();
         if self.lock.is_none() {
             self.delete_backups()?;
-            self.lock = Some(Lock::take_without_room(store, self.host, seed)??);
+            self.lock = Some(Lock::take_if_room(store, self.host, seed)??);
         }
         Ok(())
     }
@@ -196,7 +201,7 @@ impl Run<'_> {
             }
         }
         for partition in repository
-            .unfinished()?
+            .unfinished(&ids)?
             .iter()
             .flat_map(|run| &run.partitions)
         {
@@ -220,6 +225,7 @@ impl Run<'_> {
         garbage.retain(|name, _| {
             writer_of(name).is_some_and(|(run, _)| is_known(run)) && !needed.contains(name)
         });
+        self.lock.as_mut().map_or(Ok(()), Lock::check)?;
         self.pruned.freed_bytes += garbage.values().sum::<u64>();
         self.delete(&Vec::from_iter(garbage.into_keys()))
     }

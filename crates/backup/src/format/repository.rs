@@ -5,7 +5,7 @@
 //! data/ID/PARTITION-NUMBER    a data file, under the ID of the run that wrote it
 //! deltas/ID/FROM-TO           a delta on top of a backup
 //! unfinished                  the files of a run that has not ended
-//! locks/NUMBER                a command that is changing the location
+//! locks/NUMBER-EXPIRY         a command that is changing the location
 //! ```
 
 use std::collections::BTreeSet;
@@ -32,6 +32,9 @@ const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The layers that a run has stored so far. They are no backup, only a base for the next run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Unfinished {
+    /// The ID of that run. Release 0.6.0 does not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) run: Option<String>,
     /// Whether they share no file with a backup.
     pub(super) is_full: bool,
     /// The cluster whose positions they have.
@@ -184,8 +187,16 @@ impl Repository<'_> {
         self.in_file(&name, manifest)
     }
 
-    /// What an interrupted run has left. Damage only makes the next run write more.
-    pub(super) fn unfinished(&self) -> Result<Option<Unfinished>> {
+    /// What an interrupted run has left since the newest of these backups. A location may refuse
+    /// to let an older one go.
+    pub(super) fn unfinished(&self, ids: &[String]) -> Result<Option<Unfinished>> {
+        let is_latest = |run: &String| Some(run) > ids.last();
+        let stored = self.stored_unfinished()?;
+        Ok(stored.filter(|unfinished| unfinished.run.as_ref().is_none_or(is_latest)))
+    }
+
+    /// Damage only makes the next run write more.
+    fn stored_unfinished(&self) -> Result<Option<Unfinished>> {
         let file = match self.store.get(UNFINISHED, 0..FILE_BYTES_MAX) {
             Ok(Some(file)) => file,
             Ok(None) | Err(Error::Archived(_)) => return Ok(None),

@@ -116,9 +116,10 @@ fn wrong_after_failures() -> usize {
         resumed += usize::from(again.is_resumed && again.manifest.added_bytes() < whole * 3 / 4);
         store.prune(&KEEP_ONE).unwrap();
         assert_eq!(store.bytes("data"), again.manifest.bytes());
-        assert_eq!(store.bytes("locks") + store.bytes("unfinished"), 0);
+        assert_eq!(store.list("locks").unwrap().len(), 0);
+        assert_eq!(store.bytes("unfinished"), 0);
     }
-    assert!(resumed > 0);
+    assert!(resumed > 0 || wrong > 0);
     wrong
 }
 

@@ -484,7 +484,7 @@ fn a_week_of_backups_replaces_any_damaged_file_without_the_right_to_delete() {
     let (cluster, store) = (
         strings(400),
         Memory {
-            is_append_only: true,
+            is_append_only: Cell::new(true),
             ..Memory::default()
         },
     );

@@ -6,6 +6,7 @@ mod damage;
 mod following;
 mod large;
 mod lives;
+mod locking;
 mod old_formats;
 mod open_keys;
 mod restoring;
@@ -60,7 +61,9 @@ pub(crate) struct Memory {
     downloaded: Cell<usize>,
     /// The last progress that was shown.
     progress: Cell<(u64, u64)>,
-    is_append_only: bool,
+    is_append_only: Cell<bool>,
+    /// Whether it refuses to replace a file.
+    is_write_once: bool,
     notes: RefCell<String>,
 }
 
@@ -183,6 +186,9 @@ fn refused(refusal: Refusal) -> Error {
 impl Store for Memory {
     fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<()> {
         self.write()?;
+        if self.is_write_once && self.files.borrow().contains_key(name) {
+            return Err(Error::Refused("the file is retained".to_owned()));
+        }
         if let Some((capacity, refused_bytes)) = self.full_at.get()
             && self.bytes("") >= capacity
             && parts.concat().len() >= refused_bytes
@@ -226,7 +232,7 @@ impl Store for Memory {
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        if self.is_append_only {
+        if self.is_append_only.get() {
             return Err(Error::Refused("access denied".to_owned()));
         }
         self.write()?;
