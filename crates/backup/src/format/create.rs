@@ -302,9 +302,7 @@ impl Run<'_> {
     fn copy_all(&mut self) -> Result<()> {
         let (all, mut lost_cuts) = (self.todo.clone(), 0);
         while !self.todo.is_empty() {
-            for number in self.todo.clone() {
-                self.make_room(number.into())?;
-            }
+            self.make_room()?;
             let left = self.todo.len();
             let cut = self.cuts.take(&Wanted {
                 partitions: Some(self.todo.iter().copied().collect()),

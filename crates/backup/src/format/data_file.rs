@@ -235,14 +235,24 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// The part of a file that is read first.
+    pub(super) fn first_range(file: &DataFile, read_ahead_bytes: u64) -> Range<u64> {
+        let length = file.bytes.min(file.values_at + read_ahead_bytes);
+        file.offset..file.offset + length
+    }
+
+    /// `first` has the bytes of [`Reader::first_range`], if they have been fetched.
     pub(super) fn open(
         repository: &'a Repository<'a>,
         file: &'a DataFile,
         floor: Bytes,
         read_ahead_bytes: u64,
+        first: Option<Bytes>,
     ) -> Result<Reader<'a>> {
-        let length = file.bytes.min(file.values_at + read_ahead_bytes);
-        let fetched = repository.read(&file.name, file.offset..file.offset + length)?;
+        let fetched = match first {
+            Some(fetched) => fetched,
+            None => repository.read(&file.name, Reader::first_range(file, read_ahead_bytes))?,
+        };
         let mut start = fetched.slice(..fetched.len().min(file.values_at as usize));
         let opened = Blocks::open(&file.name, &mut start, repository.key.as_ref());
         let opened = opened.and_then(|blocks| {

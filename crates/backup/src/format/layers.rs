@@ -2,10 +2,13 @@
 //!
 //! For each key the newest layer that has it decides. Memory holds one file's keys and one pair of
 //! blocks for each layer. Values are fetched only when they are asked for. The cursors are kept in
-//! key order, so a step costs the logarithm of their number.
+//! key order, so a step costs the logarithm of their number. A seek of all cursors fetches their
+//! files side by side, because each request to a bucket is a round trip.
+
+use std::borrow::Cow;
 
 use bytes::{Buf, Bytes};
-use mds_transfer::Result;
+use mds_transfer::{Error, Result};
 use mds_types::Record;
 
 use super::data_file::{Entry, Reader, Summary};
@@ -36,6 +39,8 @@ struct Cursor<'a> {
     /// The range of the keys that it is reading, or has failed to read.
     unread: Option<[Bytes; 2]>,
     read_ahead_bytes: u64,
+    /// The index and the first bytes of the file that it opens next.
+    prefetched: Option<(usize, Bytes)>,
 }
 
 impl<'a> Cursor<'a> {
@@ -47,6 +52,7 @@ impl<'a> Cursor<'a> {
             partition,
             unread: None,
             read_ahead_bytes: partition.map_or(0, |_| FILE_BYTES_MAX),
+            prefetched: None,
         }
     }
 
@@ -75,11 +81,13 @@ impl<'a> Cursor<'a> {
                 let floor = self.files[..file].last().map(|it| it.last_key.0.clone());
                 let floor = floor.unwrap_or_default();
                 self.unread = Some([floor.clone(), self.files[file].last_key.0.clone()]);
+                let prefetched = self.prefetched.take().filter(|(index, _)| *index == file);
                 Reader::open(
                     self.repository,
                     &self.files[file],
                     floor,
                     self.read_ahead_bytes,
+                    prefetched.map(|(_, bytes)| bytes),
                 )?
             }
         };
@@ -103,11 +111,28 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
+    /// A key as its files have it.
+    fn stored<'k>(&self, key: &'k [u8]) -> Cow<'k, [u8]> {
+        match self.partition {
+            Some(partition) => [&partition.to_be_bytes(), key].concat().into(),
+            None => key.into(),
+        }
+    }
+
+    fn file_of(&self, stored: &[u8]) -> usize {
+        self.files.partition_point(|file| file.last_key.0 < stored)
+    }
+
+    /// The file that a seek of this key has to fetch, if any.
+    fn file_to_fetch(&self, key: &[u8]) -> Option<usize> {
+        let file = self.file_of(&self.stored(key));
+        let is_open = self.position.as_ref().is_some_and(|open| open.file == file);
+        (!is_open && file < self.files.len()).then_some(file)
+    }
+
     fn seek(&mut self, key: &[u8]) -> Result<()> {
-        let prefixed = self.partition.map(|it| [&it.to_be_bytes(), key].concat());
-        let stored = prefixed.as_deref().unwrap_or(key);
-        let file = self.files.partition_point(|it| it.last_key.0 < stored);
-        self.enter(file, |reader| reader.pair_of(stored))?;
+        let stored = self.stored(key);
+        self.enter(self.file_of(&stored), |reader| reader.pair_of(&stored))?;
         if let Some(position) = &mut self.position {
             position.entry = position
                 .entries
@@ -300,11 +325,38 @@ impl<'a> Layers<'a> {
     /// Goes to the first entry, a deletion too, whose key is not below this one.
     fn seek_entry(&mut self, key: &[u8]) -> Result<()> {
         self.forget_position();
+        self.prefetch(key)?;
         for index in 0..self.cursors.len() {
             self.cursors[index].seek(key)?;
             self.enqueue(index);
         }
         self.dequeue_least();
+        Ok(())
+    }
+
+    /// Fetches the files in which the cursors will seek a key. A cursor that gets none asks again,
+    /// and so learns what is wrong with its file.
+    fn prefetch(&mut self, key: &[u8]) -> Result<()> {
+        let mut wanting = Vec::new();
+        let mut parts = Vec::new();
+        for cursor in &mut self.cursors {
+            if let Some(index) = cursor.file_to_fetch(key) {
+                let file = &cursor.files[index];
+                let range = Reader::first_range(file, cursor.read_ahead_bytes);
+                parts.push((file.name.clone(), range));
+                wanting.push((cursor, index));
+            }
+        }
+        if parts.len() < 2 {
+            return Ok(());
+        }
+        let fetched = match self.repository.store.get_all(&parts) {
+            Err(Error::Archived(_)) => Vec::new(),
+            fetched => fetched?,
+        };
+        for ((cursor, index), bytes) in wanting.into_iter().zip(fetched) {
+            cursor.prefetched = bytes.map(|bytes| (index, bytes));
+        }
         Ok(())
     }
 

@@ -91,6 +91,27 @@ fn layers_do_not_pile_up() {
     assert!(store.bytes("data") < 400, "{}", store.bytes("data"));
 }
 
+#[test]
+fn the_round_trips_of_merges_and_comparisons_do_not_grow_with_the_increments() {
+    let cluster = Fake::default();
+    let store = Memory::default();
+    let mut round_trips = Vec::new();
+    for round in 0..SIZES.increments_max + 3 {
+        for number in 0..40 {
+            ask(&cluster, None, format!("SET {round}:{number} value"));
+        }
+        round_trips.push(store.round_trips(|| drop(store.back_up(&cluster))));
+    }
+    // Each partition is read once for its merge, and once for the comparison.
+    let limit = round_trips[2] + 2 * usize::from(PARTITIONS);
+    assert!(
+        round_trips.iter().all(|count| *count < limit),
+        "{round_trips:?}"
+    );
+    let newest = store.repository(None).find(None).unwrap();
+    assert_eq!(store.read(&newest, None), Ok(content(&cluster)));
+}
+
 /// Lets the store fail from each of its writes on. Counts the backups that are visible but wrong.
 fn wrong_after_failures() -> usize {
     let cluster = strings(300);

@@ -56,6 +56,8 @@ pub(crate) struct Memory {
     full_at: Cell<Option<(u64, usize)>>,
     elapsed_ms: Cell<u64>,
     requests: Cell<usize>,
+    /// Those among them that a bucket would have sent beside another.
+    overlapped: Cell<usize>,
     /// The bytes that were stored under each first part of a name.
     uploaded: RefCell<BTreeMap<String, usize>>,
     downloaded: Cell<usize>,
@@ -88,6 +90,19 @@ impl Memory {
             Some(0) => Err(Error::Unavailable("the bucket has failed".to_owned())),
             _ => Ok(()),
         }
+    }
+
+    fn overlap(&self, requests: usize) {
+        let overlapped = requests.saturating_sub(1);
+        self.overlapped.update(|count| count + overlapped);
+    }
+
+    /// The requests of some work that have waited for the one before.
+    fn round_trips(&self, work: impl FnOnce()) -> usize {
+        let count = || self.requests.get() - self.overlapped.get();
+        let before = count();
+        work();
+        count() - before
     }
 
     fn bytes(&self, folder: &str) -> u64 {
@@ -222,6 +237,18 @@ impl Store for Memory {
             self.downloaded.update(|bytes| bytes + part.len());
             Bytes::copy_from_slice(part)
         }))
+    }
+
+    fn put_all(&self, files: Vec<(String, Vec<Bytes>)>) -> Result<()> {
+        self.overlap(files.len());
+        let mut files = files.into_iter();
+        files.try_for_each(|(name, parts)| self.put(&name, parts))
+    }
+
+    fn get_all(&self, parts: &[(String, Range<u64>)]) -> Result<Vec<Option<Bytes>>> {
+        self.overlap(parts.len());
+        let get = |(name, range): &(String, Range<u64>)| self.get(name, range.clone());
+        parts.iter().map(get).collect()
     }
 
     fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>> {

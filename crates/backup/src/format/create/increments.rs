@@ -3,8 +3,8 @@
 //! **Invariants**
 //!
 //! 1. A merge reads and writes only increments, never the first layer. It keeps their deletions.
-//! 2. A merged layer replaces its parts only once it is stored. The content stays the same, so the
-//!    partition's mark stays valid.
+//! 2. A merged layer replaces its parts only once it is whole, and is stored before it is read. The
+//!    content stays the same, so the partition's mark stays valid.
 //! 3. Superseded bytes are dropped only once they are a third of the layers. That uploads at most
 //!    twice as many as it drops.
 //! 4. An intact partition is stored whole again only if a merge of all increments would not drop
@@ -72,19 +72,23 @@ fn next_merge(layer_bytes: &[u64], increments_max: usize) -> Option<Range<usize>
 }
 
 impl Run<'_> {
-    /// Makes room for another layer. It needs no snapshot, so none is held meanwhile.
-    pub(super) fn make_room(&mut self, number: usize) -> Result<()> {
-        match self.shrink_layers(number) {
-            Err(Error::Input(why) | Error::Archived(why)) => {
-                start_over(self.host, &mut self.manifest.partitions, number, &why);
-                Ok(())
+    /// Makes room for another layer in the partitions that are left. It needs no snapshot, so none
+    /// is held meanwhile.
+    pub(super) fn make_room(&mut self) -> Result<()> {
+        for number in self.todo.clone().into_iter().map(usize::from) {
+            match self.shrink_layers(number) {
+                Err(Error::Input(why) | Error::Archived(why)) => {
+                    start_over(self.host, &mut self.manifest.partitions, number, &why);
+                }
+                other => other?,
             }
-            other => other,
         }
+        self.outbox.flush()
     }
 
     fn shrink_layers(&mut self, number: usize) -> Result<()> {
-        if RecordBytes::of(&self.manifest.partitions[number]).is_worn() {
+        let mut has_changed = RecordBytes::of(&self.manifest.partitions[number]).is_worn();
+        if has_changed {
             self.drop_superseded(number)?;
         }
         loop {
@@ -93,7 +97,11 @@ impl Run<'_> {
             let Some(range) = next_merge(&layer_bytes, self.options.sizes.increments_max) else {
                 return Ok(());
             };
+            if has_changed {
+                self.outbox.flush()?;
+            }
             self.merge(number, range)?;
+            has_changed = true;
         }
     }
 
@@ -133,7 +141,6 @@ impl Run<'_> {
                 .progress("merging increments", (self.layer.bytes, total), "bytes")
         })?;
         self.end_file()?;
-        self.outbox.flush()?;
         let merged = std::mem::take(&mut self.layer.merged);
         self.manifest.partitions[number]
             .layers
