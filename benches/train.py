@@ -62,7 +62,7 @@ def train(lab: Lab) -> None:
 
 def back_up_and_restore(lab: Lab) -> None:
     location = os.path.join(lab.directory, "backup")
-    for arguments in (["create", location], ["restore", location, "--replace"]):
+    for arguments in (["create", location], ["restore", location, "--replace", "--no-undo"]):
         command = [lab.binary, "backup", *arguments, "--node", f"127.0.0.1:{8101 + lab.port_offset}"]
         done = subprocess.run(command, env=lab.environment, capture_output=True, text=True, timeout=COMMAND_S_MAX)
         if done.returncode != 0:

@@ -197,7 +197,7 @@ class Scenarios:
             ages = []
             for _ in range(20):
                 at_ms = int(random.uniform(began, ended) * 1000)
-                node.cli("backup", "restore", BUCKET, "--replace", "--at", str(at_ms))
+                node.cli("backup", "restore", BUCKET, "--replace", "--no-undo", "--at", str(at_ms))
                 ages += [bank.age_s(node, at_ms / 1000) for bank in banks]
             check(max(ages) <= 2, f"20 random instants are whole, and at most {max(ages):.2f} s old")
 

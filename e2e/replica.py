@@ -221,7 +221,7 @@ def keep_the_last_copy(options: argparse.Namespace, stack: contextlib.ExitStack)
     shutil.copytree(node.directory, home / "older")
     node.process = node.spawn()
     replicate("after the crash")
-    node.cli("backup", "restore", str(home / "backup"), "--replace")
+    node.cli("backup", "restore", str(home / "backup"), "--replace", "--no-undo")
     expect_refusal("before a restore", "after the crash")
     (home / "empty").mkdir()
     for directory, words in (("older", "a later state"), ("empty", "another cluster")):

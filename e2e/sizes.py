@@ -97,7 +97,7 @@ def main() -> None:
             measure("`backup create`", node, "backup", "create", backups)
             measure("`export`", node, "export", dump)
         with new_node(binary, home) as node:
-            measure("`backup restore`", node, "backup", "restore", backups, "--replace")
+            measure("`backup restore`", node, "backup", "restore", backups, "--replace", "--no-undo")
             check(node, batches)
         shutil.rmtree(backups)
         with new_node(binary, home) as node:

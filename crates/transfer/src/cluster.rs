@@ -189,11 +189,10 @@ pub fn count_prefix(records: &dyn Records, keyspace: Keyspace, prefix: &Bytes) -
 }
 
 /// Whether a keyspace has a key that begins with a prefix, and is alive at this time.
-pub(crate) fn has_prefix(
-    records: &dyn Records,
-    keys: (Keyspace, &Bytes),
-    now_ms: u64,
-) -> Result<bool> {
+///
+/// # Errors
+/// The cluster has failed.
+pub fn has_prefix(records: &dyn Records, keys: (Keyspace, &Bytes), now_ms: u64) -> Result<bool> {
     let mut is_found = false;
     scan_prefix(records, keys, |page| {
         is_found = page.iter().any(|record| record.is_visible_key(now_ms));

@@ -62,7 +62,8 @@ pub mod verify;
 pub mod wire;
 
 pub use cluster::{
-    Cluster, Keyspace, Live, Page, Records, count_prefix, keyspace_name, scan_prefix, stored_key,
+    Cluster, Keyspace, Live, Page, Records, count_prefix, has_prefix, keyspace_name, scan_prefix,
+    stored_key,
 };
 pub use error::{Error, Result, bad_input, refuse, shown};
 pub use import::{Importer, Mapping, Prefixes, Rules, Survey};

@@ -98,7 +98,13 @@ fn a_backup_undoes_a_flush_and_fills_another_cluster() {
     );
     assert_eq!(client.call(&["LLEN", "list"]).unwrap(), ":900");
     assert_eq!(client.call(&["HGET", "hash", "field"]).unwrap(), "new");
-    shell.expect("backup restore b --prefix hash --replace", 0, "1 key");
+    let replace = "backup restore b --prefix hash --replace";
+    shell.expect(replace, 2, "no running continuous backup\nAdd --no-undo");
+    assert_eq!(client.call(&["HGET", "hash", "field"]).unwrap(), "new");
+    shell.expect(&format!("{replace} --no-undo"), 0, "1 key");
+    // Nothing can be lost where there is no key.
+    client.call(&["DEL", "hash"]).unwrap();
+    shell.expect(replace, 0, "1 key");
     assert_eq!(client.call(&["HGET", "hash", "field"]).unwrap(), "old");
     assert!(!shell.expect("user list", 0, "").contains("gone"));
 

@@ -386,7 +386,7 @@ fn a_node_takes_the_place_of_a_hardened_redis() {
         |line: String| assert_eq!(ask(70, &Vec::from_iter(line.split(' '))).0, 0, "{line}");
     for (save, load, name) in [
         ("export", "import", "dump.rdb"),
-        ("backup create", "backup restore", "backups"),
+        ("backup create", "backup restore --no-undo", "backups"),
     ] {
         let path = root.join(name).display().to_string();
         assert_eq!(client.call(&["SET", "cart", name]).unwrap(), "+OK");

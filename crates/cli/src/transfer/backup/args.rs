@@ -411,7 +411,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "TOKEN", requires = "keyspaces")]
     #[arg(conflicts_with_all = ["backup", "at", "before_flush", "cluster"])]
     pub(super) undo: Option<String>,
-    /// Do not wait until the cluster's continuous backup has the keys that --replace deletes
+    /// Let --replace delete keys that no continuous backup has stored, without a wait or a question
     #[arg(long)]
     pub(super) no_undo: bool,
     /// Restore the keys that are intact, name the others, and then exit with 1

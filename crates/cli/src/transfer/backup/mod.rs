@@ -11,6 +11,7 @@
 
 mod advice;
 mod args;
+mod consent;
 mod create;
 mod follow;
 mod history;

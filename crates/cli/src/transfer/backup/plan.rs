@@ -101,8 +101,7 @@ impl Plan {
                 "none if the backup in {location} keeps failing: {error}"
             )),
             (None, _) if deletes => Some(
-                "none: the deleted keys are lost. To keep them, first run `mydatastore backup \
-                 create` with another location"
+                "none: the deleted keys are lost. A script has to allow that with --no-undo"
                     .to_owned(),
             ),
             (None, _) => None,

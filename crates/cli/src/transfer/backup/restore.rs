@@ -1,6 +1,6 @@
 //! `backup restore` and `backup abort`.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use serde_json::json;
 
 use super::advice::{explained, refused, restore_with};
 use super::args::RestoreArgs;
+use super::consent::Consent;
 use super::instant::local;
 use super::plan::Plan;
 use super::target::{DEFAULT_USER, FOLLOWER_WAIT};
@@ -319,7 +320,7 @@ impl Command<'_> {
             cluster: &self.target.cluster,
             follower: follower.clone(),
             began_ms: Cell::new(0),
-            is_given_up: Cell::new(false),
+            failure: OnceCell::new(),
             location: Some(&self.location).filter(|ours| ours.is_named(&follower.location)),
         })
     }
@@ -386,11 +387,34 @@ struct Steps<'a> {
     settings: &'a Settings,
     loads_keys: bool,
     way_back: Option<WayBack<'a>>,
+    consent: Consent,
     /// The arguments of the restore that undoes this one.
     undo: RefCell<Option<String>>,
 }
 
 impl Steps<'_> {
+    /// Why no backup keeps the keys that the restore deletes, as far as that is known by now.
+    fn lack_of_way_back(&self) -> Option<&str> {
+        if self.options.existing != Existing::Deleted {
+            return None;
+        }
+        match &self.way_back {
+            Some(way_back) => way_back.failure.get().map(String::as_str),
+            None => Some("the cluster has no running continuous backup"),
+        }
+    }
+
+    /// Waits and asks before the keys close, so that clients do not wait too.
+    fn prepare(&self) -> Result<()> {
+        if let Some(way_back) = &self.way_back {
+            way_back.prepare()?;
+        }
+        match self.lack_of_way_back() {
+            Some(why) => self.consent.require(&self.command.node.records()?, why),
+            None => Ok(()),
+        }
+    }
+
     /// Waits until the continuous backup has the closed keys. Returns the arguments of an undo.
     fn secure_way_back(&self) -> Result<Option<String>> {
         let Some(way_back) = &self.way_back else {
@@ -412,6 +436,11 @@ impl Steps<'_> {
 impl Hooks for Steps<'_> {
     fn before_deleting(&self) -> Result<Option<String>> {
         let undo = self.secure_way_back()?;
+        // The backup may have failed only now, or a client may have written the first key.
+        if let Some(why) = self.lack_of_way_back() {
+            let session = Session::current(self.command.node)?.ok_or(Error::Ended)?;
+            self.consent.require(&session.records(), why)?;
+        }
         // The disks may have filled during that wait, or since an interruption.
         if self.loads_keys {
             self.command.node.check_disk_space()?;
@@ -503,6 +532,11 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         settings: &settings,
         loads_keys,
         way_back: command.way_back(&options, &prepared),
+        consent: Consent {
+            keyspaces: prepared.loads.keys().copied().collect(),
+            prefix: options.prefix.clone(),
+            is_given: Cell::new(args.no_undo),
+        },
         undo: RefCell::new(
             command
                 .resumed
@@ -510,8 +544,8 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
                 .and_then(|resumed| resumed.undo.clone()),
         ),
     };
-    if let (Some(way_back), None) = (&steps.way_back, &command.resumed) {
-        way_back.prepare()?;
+    if command.resumed.is_none() {
+        steps.prepare()?;
     }
     let restored = prepared.run(&node, &Terminal::default(), &steps);
     let restored = restored.map_err(|error| with_advice(error, &node, id))?;

@@ -5,11 +5,9 @@
 //! although backups otherwise hide closed keys. So `--undo` takes a token, which names the instant
 //! and is valid only for those keys.
 //!
-//! If the backup fails to store that instant, a user at a terminal decides whether the restore goes
-//! on. A script gets a warning, and goes on.
+//! If the backup fails to store that instant, the restore needs [consent](super::consent).
 
-use std::cell::Cell;
-use std::io::{self, IsTerminal};
+use std::cell::{Cell, OnceCell};
 use std::time::Duration;
 
 use mds_backup::Location;
@@ -23,7 +21,7 @@ use super::advice::{Word, quoted};
 use super::target::FOLLOWER_WAIT;
 use super::terminal::Terminal;
 use crate::diagnostics::database_name;
-use crate::output::{self, Failure};
+use crate::output::Failure;
 use crate::transfer::node::Node;
 
 /// The first base of a new cluster may have to wait until the lost one has missed a delta.
@@ -63,8 +61,8 @@ pub(super) struct WayBack<'a> {
     pub(super) follower: Status,
     /// The cluster's time before the keys were closed; 0 if the restore was resumed.
     pub(super) began_ms: Cell<u64>,
-    /// The backup has failed, and the restore goes on without it.
-    pub(super) is_given_up: Cell<bool>,
+    /// Why it is given up, once it has failed.
+    pub(super) failure: OnceCell<String>,
     /// Its location, if this command has opened that.
     pub(super) location: Option<&'a Location>,
 }
@@ -94,25 +92,14 @@ impl WayBack<'_> {
             }
             _ => "has stopped".to_owned(),
         };
-        self.give_up(&why).map(|()| None)
+        self.give_up(&why);
+        Ok(None)
     }
 
-    /// Fails if the user does not want to go on without a way back.
-    fn give_up(&self, why: &str) -> Result<()> {
+    fn give_up(&self, why: &str) {
         let location = &self.follower.location;
-        output::warn(format!(
-            "there is no way back from this restore: the continuous backup in {location} {why}"
-        ));
-        if io::stdin().is_terminal() && io::stderr().is_terminal() {
-            output::aside("Type `yes` to delete the present keys and restore anyway:");
-            let mut answer = String::new();
-            if io::stdin().read_line(&mut answer).is_err() || answer.trim() != "yes" {
-                let why = "nothing was restored: repair that backup, or add --no-undo";
-                return Err(Error::Refused(why.to_owned()));
-            }
-        }
-        self.is_given_up.set(true);
-        Ok(())
+        let describe = || format!("the continuous backup in {location} {why}");
+        self.failure.get_or_init(describe);
     }
 
     /// Opens the instant that an undo would take. The follower may see other files under the same
@@ -139,7 +126,8 @@ impl WayBack<'_> {
             "lacks the present state, although {} has stored it. Do all machines share that \
              location?",
             self.follower.runner
-        ))
+        ));
+        Ok(())
     }
 
     /// Waits for a backup that is behind before the keys close, so that clients do not wait too.
@@ -163,7 +151,7 @@ impl WayBack<'_> {
     /// Waits until it has the keys that the restore has closed. Returns the arguments of the
     /// restore that brings them back, unless it is given up.
     pub(super) fn secure(&self, prefix: &[u8]) -> Result<Option<String>> {
-        if self.is_given_up.get() {
+        if self.failure.get().is_some() {
             return Ok(None);
         }
         let session = Session::current(self.node)?.ok_or(Error::Ended)?;
@@ -187,6 +175,6 @@ impl WayBack<'_> {
             words.push([b"--prefix=", prefix].concat());
         }
         words.push("--replace".into());
-        Ok((!self.is_given_up.get()).then(|| quoted(&words)))
+        Ok(self.failure.get().is_none().then(|| quoted(&words)))
     }
 }
