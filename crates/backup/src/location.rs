@@ -86,6 +86,10 @@ impl Location {
         self.is_directory && !Path::new(&self.name()).exists()
     }
 
+    pub(crate) fn is_directory(&self) -> bool {
+        self.is_directory
+    }
+
     pub(crate) fn store(&self) -> &(dyn Store + Send + Sync) {
         &*self.store
     }

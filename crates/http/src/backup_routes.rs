@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response};
-use axum::routing::put;
+use axum::routing::get;
 use axum::{Extension, Router};
 use bytes::Bytes;
 use tower::ServiceExt as _;
@@ -24,7 +24,8 @@ pub struct BackupRoutes {
 impl BackupRoutes {
     /// Requests will run on the current runtime.
     pub fn new(app: Arc<App>) -> BackupRoutes {
-        let routes = cuts::routes().route(followers::PATH, put(followers::note));
+        let routes =
+            cuts::routes().route(followers::PATH, get(followers::list).put(followers::note));
         BackupRoutes {
             router: routes.layer(Extension(Asker::node())).with_state(app),
             runtime: tokio::runtime::Handle::current(),

@@ -1,15 +1,19 @@
 //! A follower's reports to the cluster, which also take and renew its lease.
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use mds_transfer::follower::{PATH, PROGRESS_MS_MAX, REPORT_EVERY_MS, Report};
+use mds_transfer::follower::{PATH, PROGRESS_MS_MAX, REPORT_EVERY_MS, Report, Status};
 use ureq::http::{Method, StatusCode};
 
 use crate::format::Chain;
 
+use super::succession::Succession;
 use super::{STOP_CHECK_EVERY, Surroundings};
-use crate::{Api, Request};
+use crate::{Api, Location, Request, Response};
 
 /// A follower that has stored nothing for so long lets another one try, which may reach the bucket.
 const FAILING_MAX: Duration = Duration::from_secs(60);
@@ -21,6 +25,8 @@ const PROMPT_REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Each report is a write to the Raft log, so an idle cluster gets fewer.
 const IDLE_REPORT_EVERY: Duration = Duration::from_secs(10);
+
+const REPORT_EVERY: Duration = Duration::from_millis(REPORT_EVERY_MS);
 
 /// The lease on a location, as one follower knows it.
 pub struct Lease(Mutex<State>);
@@ -103,64 +109,134 @@ impl Lease {
     }
 
     /// Sends reports until the follower has finished.
-    pub(super) fn keep(&self, api: &dyn Api, surroundings: &dyn Surroundings) {
-        let every = Duration::from_millis(REPORT_EVERY_MS);
-        let mut has_waited = false;
+    pub(super) fn keep(&self, api: &dyn Api, location: &Location, surroundings: &dyn Surroundings) {
+        let mut reporter = Reporter::new(self, api, location, surroundings);
         loop {
             let began = Instant::now();
-            let (report, is_last) = self.state().next_report();
-            let request = Request {
-                timeout: every,
-                ..Request::new(Method::PUT, PATH).json(&report)
-            };
-            match api.exchange(&request) {
-                _ if is_last => return,
-                Ok(response) if response.status.is_success() => {
-                    self.state().is_held = true;
-                    has_waited = false;
-                }
-                Ok(response) if response.is_refusal() => {
-                    if !std::mem::replace(&mut has_waited, true) {
-                        let text = format!("the backup is on standby: {}", response.error());
-                        surroundings.say(&text, response.status != StatusCode::CONFLICT);
-                    }
-                    self.state().lose();
-                }
-                // Snapshots need no Raft leader, so the holder goes on.
-                Ok(_) | Err(_) => self.state().repeat_promptly(),
+            if self.state().has_finished {
+                return reporter.release();
             }
-            while !self.state().is_report_due(began.elapsed(), every) {
+            reporter.report();
+            while !self.state().is_report_due(began.elapsed()) {
                 std::thread::sleep(STOP_CHECK_EVERY);
             }
         }
     }
 }
 
+/// The state of the thread that sends the reports.
+struct Reporter<'a> {
+    lease: &'a Lease,
+    api: &'a dyn Api,
+    surroundings: &'a dyn Surroundings,
+    succession: Succession<'a>,
+    /// It has said that it is on standby.
+    has_waited: bool,
+}
+
+impl<'a> Reporter<'a> {
+    fn new(
+        lease: &'a Lease,
+        api: &'a dyn Api,
+        location: &'a Location,
+        surroundings: &'a dyn Surroundings,
+    ) -> Reporter<'a> {
+        Reporter {
+            lease,
+            api,
+            surroundings,
+            succession: Succession::new(location, lease.state().report.runner.clone()),
+            has_waited: false,
+        }
+    }
+
+    fn exchange(&self, mut request: Request) -> Option<Response> {
+        request.timeout = REPORT_EVERY;
+        self.api.exchange(&request).ok()
+    }
+
+    /// With an objection, the report shows that in `status`, and leaves the lease free.
+    fn send(&self) -> Option<Response> {
+        let mut report = self.lease.state().next_report();
+        if let Some(objection) = &self.succession.objection {
+            report.error = Some(objection.clone());
+            report.has_stopped = true;
+        }
+        self.exchange(Request::new(Method::PUT, PATH).json(&report))
+    }
+
+    fn release(&self) {
+        if self.lease.is_held() {
+            self.send();
+        }
+    }
+
+    /// Takes or renews the lease.
+    fn report(&mut self) {
+        let backups_in = |response: &Response| response.json::<Vec<Status>>("backups").ok();
+        let is_taking_over = self.succession.is_needed() && !self.lease.is_held();
+        let had_objection = self.succession.objection.is_some();
+        if is_taking_over
+            && let Some(listed) = self.exchange(Request::new(Method::GET, PATH))
+            && let Some(backups) = backups_in(&listed)
+        {
+            self.succession.before_report(&backups);
+        }
+        let has_asked = self.succession.objection.is_none();
+        match self.send() {
+            Some(response) if response.status.is_success() => {
+                if is_taking_over && let Some(backups) = backups_in(&response) {
+                    self.succession.after_report(&backups);
+                }
+                match (has_asked, &self.succession.objection) {
+                    (true, None) => self.lease.state().is_held = true,
+                    (true, Some(_)) => drop(self.send()),
+                    (false, None) => self.lease.state().repeat_promptly(),
+                    (false, Some(_)) => {}
+                }
+                self.has_waited = false;
+            }
+            Some(response) if response.is_refusal() => {
+                if !std::mem::replace(&mut self.has_waited, true) {
+                    let text = format!("the backup is on standby: {}", response.error());
+                    let is_warning = response.status != StatusCode::CONFLICT;
+                    self.surroundings.say(&text, is_warning);
+                }
+                self.lease.state().lose();
+            }
+            // Snapshots need no Raft leader, so the holder goes on.
+            Some(_) | None => self.lease.state().repeat_promptly(),
+        }
+        if let (false, Some(objection)) = (had_objection, &self.succession.objection) {
+            let text = format!("the backup does not take over, because {objection}");
+            self.surroundings.say(&text, true);
+        }
+    }
+}
+
 impl State {
-    /// With whether it is the last.
-    fn next_report(&mut self) -> (Report, bool) {
+    fn next_report(&mut self) -> Report {
         let is_failing = self.report.error.is_some() && self.progressed.elapsed() > FAILING_MAX;
         let progress_max = Duration::from_millis(PROGRESS_MS_MAX);
         let stored_files = self.stored_files;
         let is_storing = stored_files.is_some_and(|stored| stored.elapsed() < progress_max);
         self.prompt_reports = self.prompt_reports.saturating_sub(1);
-        let report = Report {
+        Report {
             has_stopped: self.has_finished || is_failing,
             is_without_progress: self.report.stored_ms == 0 && !is_storing,
             ..self.report.clone()
-        };
-        (report, self.has_finished)
+        }
     }
 
     fn repeat_promptly(&mut self) {
         self.prompt_reports = self.prompt_reports.max(1);
     }
 
-    fn is_report_due(&self, elapsed: Duration, every: Duration) -> bool {
+    fn is_report_due(&self, elapsed: Duration) -> bool {
         let every = if self.is_idle {
             IDLE_REPORT_EVERY
         } else {
-            every
+            REPORT_EVERY
         };
         let is_prompt = self.prompt_reports > 0 && elapsed >= PROMPT_REPORT_EVERY;
         self.has_finished || is_prompt || elapsed >= every

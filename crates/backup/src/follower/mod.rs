@@ -11,6 +11,7 @@
 mod clock;
 mod lease;
 mod schedule;
+mod succession;
 
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, Scope};
@@ -108,7 +109,7 @@ impl Follower<'_> {
             started: Instant::now(),
         };
         thread::scope(|scope| {
-            scope.spawn(|| self.lease.keep(self.api, self.surroundings));
+            scope.spawn(|| self.lease.keep(self.api, self.location, self.surroundings));
             while !self.surroundings.is_stopped() {
                 let began = Instant::now();
                 for result in results.try_iter() {

@@ -132,6 +132,14 @@ pub struct Catalog {
 }
 
 impl Catalog {
+    /// The last instant of any continuous backup, readable or not. Zero if there is none.
+    pub(crate) fn last_followed_ms(&self) -> u64 {
+        let chains = self.entries.iter().filter(|entry| entry.is_continuous());
+        let unreadable = self.unreadable.iter().flat_map(|backup| &backup.instants);
+        let instants = chains.map(Entry::last_ms).chain(unreadable.copied());
+        instants.max().unwrap_or(0)
+    }
+
     /// Reads all manifests, and the names and the newest head of the deltas of each.
     ///
     /// # Errors

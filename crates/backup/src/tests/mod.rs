@@ -386,6 +386,22 @@ fn options() -> Create {
     }
 }
 
+/// Stores the base of a continuous backup, whose instant is [`NOW_MS`].
+pub(crate) fn store_base(repository: &Repository<'_>) {
+    let continuous = Continuous {
+        interval_ms: 1_000,
+        deltas_kept_ms: 1_000,
+        periods: [0; 4],
+    };
+    let options = Create {
+        continuous: Some(continuous),
+        ..options()
+    };
+    let cluster = strings(1);
+    let created = options.run(&Cutter::of(&cluster), repository, &Memory::default());
+    created.unwrap();
+}
+
 fn ask(cluster: &Fake, keyspace: Keyspace, command: String) -> Reply {
     let reply = cluster.ask(keyspace, &command);
     assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
