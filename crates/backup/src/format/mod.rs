@@ -186,7 +186,8 @@ pub struct Sizes {
     pub file_bytes: usize,
     /// The data that is read from one cut. Replicas keep the values that change meanwhile.
     pub cut_bytes: u64,
-    /// A partition with this many increments has some of them merged. It is at least two.
+    /// A partition with this many increments has some of them merged, or with up to a third more.
+    /// It is at least two.
     pub increments_max: usize,
 }
 

@@ -79,7 +79,13 @@ fn layers_do_not_pile_up() {
     }
     let fresh = Memory::default();
     fresh.back_up(&cluster);
-    assert_eq!(files_max, fresh.list("data").unwrap().len() + 24);
+    let partition = partition_of(
+        &mds_transfer::stored_key(Some(1), &"key".into()),
+        PARTITIONS,
+    )
+    .0;
+    let increments = 24 + usize::from(partition);
+    assert_eq!(files_max, fresh.list("data").unwrap().len() + increments);
     // Space returns with the second backup after most keys were deleted.
     for n in 0..59 {
         ask(&cluster, Some(1), format!("DEL key:{n:03}"));
@@ -96,7 +102,7 @@ fn the_round_trips_of_merges_and_comparisons_do_not_grow_with_the_increments() {
     let cluster = Fake::default();
     let store = Memory::default();
     let mut round_trips = Vec::new();
-    for round in 0..SIZES.increments_max + 3 {
+    for round in 0..SIZES.increments_max * 3 / 2 {
         for number in 0..40 {
             ask(&cluster, None, format!("SET {round}:{number} value"));
         }

@@ -55,6 +55,12 @@ impl RecordBytes {
     }
 }
 
+/// The increments that a partition may have. Partitions that change together get different limits,
+/// up to a third above the least, so that their merges fall into different backups.
+fn increments_max(partition: usize, least: usize) -> usize {
+    least + partition % least.div_ceil(3)
+}
+
 /// The layers to merge, if there is no room for another increment: those neighbours whose sum is
 /// the greatest multiple of their largest. A byte is rewritten less often, the more its layer grows
 /// each time.
@@ -91,10 +97,11 @@ impl Run<'_> {
         if has_changed {
             self.drop_superseded(number)?;
         }
+        let limit = increments_max(number, self.options.sizes.increments_max);
         loop {
             let layers = &self.manifest.partitions[number].layers;
             let layer_bytes = Vec::from_iter(layers.iter().map(|files| bytes_of(files)));
-            let Some(range) = next_merge(&layer_bytes, self.options.sizes.increments_max) else {
+            let Some(range) = next_merge(&layer_bytes, limit) else {
                 return Ok(());
             };
             if has_changed {
@@ -154,6 +161,14 @@ mod tests {
     use mds_types::random::SplitMix64;
 
     use super::*;
+
+    #[test]
+    fn an_eighth_of_the_partitions_reaches_its_limit_at_a_time() {
+        let limits = Vec::from_iter((0..256).map(|partition| increments_max(partition, 24)));
+        for count in 24..32 {
+            assert_eq!(limits.iter().filter(|limit| **limit == count).count(), 32);
+        }
+    }
 
     #[test]
     fn a_year_of_hourly_increments_is_rewritten_a_few_times() {
